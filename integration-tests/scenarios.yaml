@@ -167,15 +167,63 @@
   not_for:
     kafka-go: it has no transactional producer
 
-- id: refuse-consumer-protocol
-  about: A consumer that requires the consumer group protocol (KIP-848) is refused, because it is not supported.
-  refusal: true
+- id: group-takeover-consumer-protocol
+  about: The takeover with `group.protocol=consumer` (KIP-848), and with the session timeout as a setting of the group.
   not_for:
     java-2.8.2: it only supports classic groups
     kafka-python: it only supports classic groups
     kafka-python-2: it only supports classic groups
     aiokafka: it only supports classic groups
-    franz-go: it falls back to the classic protocol if the broker refuses the API
     sarama: it only supports classic groups
     kafka-go: it only supports classic groups
     kafkajs: it only supports classic groups
+
+- id: group-cooperative-consumer-protocol
+  about: With the consumer protocol, members keep their partitions in a rebalance where possible.
+  not_for:
+    java-2.8.2: it only supports classic groups
+    kafka-python: it only supports classic groups
+    kafka-python-2: it only supports classic groups
+    aiokafka: it only supports classic groups
+    sarama: it only supports classic groups
+    kafka-go: it only supports classic groups
+    kafkajs: it only supports classic groups
+
+- id: group-static-member-consumer-protocol
+  about: With the consumer protocol, a static member that is shut down and restarted gets its partitions back.
+  not_for:
+    java-2.8.2: it only supports classic groups
+    kafka-python: it only supports classic groups
+    kafka-python-2: it only supports classic groups
+    aiokafka: it only supports classic groups
+    sarama: it only supports classic groups
+    kafka-go: it only supports classic groups
+    kafkajs: it only supports classic groups
+    platformatic-kafka: its static members leave the group for good when they are closed
+
+- id: group-migration-consumer-protocol
+  about: A classic group becomes a consumer group and a classic one again while its first member keeps reading.
+  not_for:
+    java-2.8.2: it only supports classic groups
+    kafka-python: it only supports classic groups
+    kafka-python-2: it only supports classic groups
+    aiokafka: it only supports classic groups
+    sarama: it only supports classic groups
+    kafka-go: it only supports classic groups
+    kafkajs: it only supports classic groups
+
+- id: produce-through-kills-consumer-protocol
+  about: A member with the consumer protocol reads and commits all records while the broker is killed again and again.
+  not_for:
+    java-2.8.2: it only supports classic groups
+    kafka-python: it only supports classic groups
+    kafka-python-2: it only supports classic groups
+    aiokafka: it only supports classic groups
+    sarama: it only supports classic groups
+    kafka-go: it only supports classic groups
+    kafkajs: it only supports classic groups
+  leaves_out:
+    librdkafka:
+      order: without idempotence it may reorder records when it retries, with any broker
+    confluent-kafka:
+      order: it uses librdkafka, which may reorder records when it retries, with any broker

@@ -44,6 +44,9 @@ deviations:
       - { api: AlterClientQuotas, field: Entries.Entity }
       - { api: AlterClientQuotas, field: Entries.ErrorCode, dohle: "35" }
       - { api: AlterClientQuotas, field: Entries.ErrorMessage }
+  - reason: a member of a consumer group that waits for partitions gets a shorter heartbeat interval
+    places:
+      - { api: ConsumerGroupHeartbeat, field: HeartbeatIntervalMs, kafka: "5000", dohle: "500" }
   - reason: share groups are refused with a final error, so that clients do not retry forever
     places:
       - { api: FindCoordinator, field: ErrorCode, dohle: "35" }

@@ -33,6 +33,8 @@ pub(crate) enum Before {
     Member,
     /// The case's own group, with committed offsets for `plain` and no members.
     Offsets,
+    /// The case's own consumer group, whose member `first` has all partitions of `plain`.
+    Consumer,
     /// An unused group id.
     Group,
 }
@@ -271,6 +273,28 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ("MemberId", Value::symbol(&format!("member:{group}"))),
                 ("Members.MemberId", Value::symbol(&format!("member:{group}"))),
             ];
+        }
+        "ConsumerGroupHeartbeat" => {
+            base.before = Group;
+            base.fields = vec![
+                ("MemberId", text("first")),
+                ("MemberEpoch", int(0)),
+                ("InstanceId", Value::Null),
+                ("RebalanceTimeoutMs", int(60_000)),
+                ("SubscribedTopicNames", texts(&["plain"])),
+                ("SubscribedTopicRegex", Value::Null),
+                ("ServerAssignor", Value::Null),
+                ("TopicPartitions", Value::Array(Vec::new())),
+            ];
+            base.special = vec![("MemberEpoch", int(-2)), ("RackId", text(" ")), ("ServerAssignor", text("range"))];
+            base.special.extend(
+                ["[", "(a", "*", "a\\", "(a)\\1", "[[a]", "a{,2}", "\\Q["].map(|it| ("SubscribedTopicRegex", text(it))),
+            );
+        }
+        "ConsumerGroupDescribe" => {
+            base.before = Before::Consumer;
+            base.fields = vec![("GroupIds", texts(&[group]))];
+            base.others = vec![("a classic group", vec![("GroupIds", texts(&[STANDING_GROUP, ""]))])];
         }
         "DescribeGroups" => {
             base.fields = vec![("Groups", texts(&[STANDING_GROUP]))];

@@ -3,6 +3,7 @@
 
 use crate::bases::{Base, Before, STANDING_GROUP, base};
 use crate::batches::oddities;
+use crate::consumer_groups;
 use crate::schema::{Field, Schema, Type, Versions};
 use crate::value::{Value, default};
 
@@ -177,7 +178,9 @@ impl Generator<'_> {
                 _ => "plain",
             };
             let group = match before {
-                Before::JoinedMember | Before::Member | Before::Offsets | Before::Group => own.as_str(),
+                Before::JoinedMember | Before::Member | Before::Offsets | Before::Consumer | Before::Group => {
+                    own.as_str()
+                }
                 _ => STANDING_GROUP,
             };
             // Generated again for each case, because they contain its names.
@@ -188,7 +191,7 @@ impl Generator<'_> {
             let (what, request) = variants.swap_remove(index);
             let mut steps = preparation(before, group);
             let step = Step::new(key, version, request);
-            steps.push(if message.name == "JoinGroup" {
+            steps.push(if message.name == "JoinGroup" || (message.name == "ConsumerGroupHeartbeat" && version == 0) {
                 step.remember(format!("member:{group}"), "MemberId")
             } else {
                 step
@@ -212,6 +215,7 @@ fn preparation(before: Before, group: &str) -> Vec<Step> {
         Before::Nothing | Before::Name | Before::Group | Before::Topic => Vec::new(),
         Before::JoinedMember => vec![join(group, 3)],
         Before::Member => vec![join(group, 3), sync(group)],
+        Before::Consumer => vec![consumer_groups::join(group, "first")],
         Before::Offsets => vec![commit(group)],
     }
 }
@@ -237,6 +241,7 @@ fn look_after(name: &str, topic: &str, group: &str) -> Vec<Step> {
         "CreateTopics" | "AlterConfigs" | "IncrementalAlterConfigs" => vec![describe_topic, describe_configs],
         "DeleteTopics" | "CreatePartitions" | "AlterPartitionReassignments" => vec![describe_topic],
         "JoinGroup" | "SyncGroup" | "Heartbeat" | "LeaveGroup" => vec![describe_group],
+        "ConsumerGroupHeartbeat" => vec![consumer_groups::describe(group)],
         "OffsetCommit" | "OffsetDelete" => vec![offsets],
         "DeleteGroups" => vec![describe_group, offsets],
         _ => Vec::new(),

@@ -7,6 +7,7 @@ mod allowances;
 mod bases;
 mod batches;
 mod compare;
+mod consumer_groups;
 mod corpus;
 mod peer;
 mod report;

@@ -52,6 +52,9 @@ transaction.state.log.replication.factor=1
 transaction.state.log.min.isr=1
 transaction.state.log.num.partitions=1
 group.initial.rebalance.delay.ms=0
+group.consumer.assignment.interval.ms=0
+group.consumer.session.timeout.ms=7200000
+group.consumer.max.session.timeout.ms=7200000
 broker.rack=rack-1
 log.retention.check.interval.ms=3600000
 ";
@@ -67,7 +70,7 @@ const CLUSTER_ID: &str = "RGlmZmVyZW50aWFsLWNoaw";
 /// The initial levels of the optional features, the same for both brokers.
 const FEATURES: [(&str, u8); 5] = [
     ("eligible.leader.replicas.version", 1),
-    ("group.version", 0),
+    ("group.version", 1),
     ("share.version", 0),
     ("streams.version", 0),
     ("transaction.version", 2),

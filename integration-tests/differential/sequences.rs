@@ -19,23 +19,24 @@ pub(crate) fn sequences() -> Vec<Case> {
         topic_again(),
     ];
     cases.extend((0..=9).map(join_version));
+    cases.extend(crate::consumer_groups::sequences());
     cases
 }
 
-fn case(name: &str, topic: Option<&str>, steps: Vec<Step>) -> Case {
+pub(crate) fn case(name: &str, topic: Option<&str>, steps: Vec<Step>) -> Case {
     let preparation = topic.map_or(Preparation::Nothing, |topic| Preparation::NoTopic(topic.to_owned()));
     Case { name: format!("sequence: {name}"), steps, preparation }
 }
 
-fn member(group: &str) -> Value {
+pub(crate) fn member(group: &str) -> Value {
     Value::symbol(&format!("member:{group}"))
 }
 
-fn generation(group: &str) -> Value {
+pub(crate) fn generation(group: &str) -> Value {
     Value::symbol(&format!("generation:{group}"))
 }
 
-fn with(mut step: Step, changes: Vec<(&str, Value)>) -> Step {
+pub(crate) fn with(mut step: Step, changes: Vec<(&str, Value)>) -> Step {
     if let Value::Struct(fields) = &mut step.request {
         for (name, value) in changes {
             fields.retain(|(own, _)| own != name);
@@ -45,7 +46,7 @@ fn with(mut step: Step, changes: Vec<(&str, Value)>) -> Step {
     step
 }
 
-fn heartbeat(group: &str, generation: Value, member: Value) -> Step {
+pub(crate) fn heartbeat(group: &str, generation: Value, member: Value) -> Step {
     let request = vec![
         ("GroupId", Value::text(group)),
         ("GenerationId", generation),
@@ -55,26 +56,26 @@ fn heartbeat(group: &str, generation: Value, member: Value) -> Step {
     Step::new(12, 4, Value::of(request))
 }
 
-fn describe(group: &str) -> Step {
+pub(crate) fn describe(group: &str) -> Step {
     Step::new(15, 5, Value::of(vec![("Groups", Value::Array(vec![Value::text(group)]))]))
 }
 
-fn leave(group: &str, member: Value) -> Step {
+pub(crate) fn leave(group: &str, member: Value) -> Step {
     let leaving =
         Value::of(vec![("MemberId", member), ("GroupInstanceId", Value::Null), ("Reason", Value::text("done"))]);
     Step::new(13, 5, Value::of(vec![("GroupId", Value::text(group)), ("Members", Value::Array(vec![leaving]))]))
 }
 
-fn offsets(group: &str) -> Step {
+pub(crate) fn offsets(group: &str) -> Step {
     let asked = Value::of(vec![("GroupId", Value::text(group)), ("Topics", Value::Null)]);
     Step::new(9, 8, Value::of(vec![("Groups", Value::Array(vec![asked]))]))
 }
 
-fn delete_group(group: &str) -> Step {
+pub(crate) fn delete_group(group: &str) -> Step {
     Step::new(42, 2, Value::of(vec![("GroupsNames", Value::Array(vec![Value::text(group)]))]))
 }
 
-fn delete_offsets(group: &str, topic: &str) -> Step {
+pub(crate) fn delete_offsets(group: &str, topic: &str) -> Step {
     let partition = Value::of(vec![("PartitionIndex", Value::Int(0))]);
     let topic = Value::of(vec![("Name", Value::text(topic)), ("Partitions", Value::Array(vec![partition]))]);
     Step::new(47, 0, Value::of(vec![("GroupId", Value::text(group)), ("Topics", Value::Array(vec![topic]))]))

@@ -32,7 +32,13 @@ impl BrokerOptions {
     /// one second.
     #[must_use]
     pub fn with_quick_groups() -> Self {
-        Self::with(&["group.initial.rebalance.delay.ms=0", "group.min.session.timeout.ms=1000"])
+        Self::with(&[
+            "group.initial.rebalance.delay.ms=0",
+            "group.min.session.timeout.ms=1000",
+            "group.consumer.min.session.timeout.ms=1000",
+            "group.consumer.max.session.timeout.ms=120000",
+            "group.consumer.min.heartbeat.interval.ms=1000",
+        ])
     }
 
     /// Sets these properties, given as `name=value`.

@@ -16,6 +16,9 @@ use crate::waiting::PATIENCE;
 /// Groups that settle at once, session timeouts as short as one second, and transactions that survive a node.
 const SETTINGS: &str = "group.initial.rebalance.delay.ms=0
 group.min.session.timeout.ms=1000
+group.consumer.min.session.timeout.ms=1000
+group.consumer.max.session.timeout.ms=120000
+group.consumer.min.heartbeat.interval.ms=1000
 transaction.state.log.replication.factor=3
 transaction.state.log.min.isr=2
 ";

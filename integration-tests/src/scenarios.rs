@@ -13,9 +13,6 @@ pub struct Scenario {
     pub id: String,
     /// What it tests, in one sentence.
     pub about: String,
-    /// Whether it tests a refusal that is specific to Dohle, so that other brokers may behave differently.
-    #[serde(default)]
-    pub refusal: bool,
     /// The families that cannot play it, with reasons.
     #[serde(default)]
     pub not_for: BTreeMap<String, String>,

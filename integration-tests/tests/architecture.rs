@@ -64,7 +64,8 @@ const BELOW_BROKER: [&str; 14] = [
 
 /// The binary starts the broker with the network and store that it links, formats folders with the storage tool, and asks
 /// clusters for their state.
-const BELOW_DOHLE: [&str; 15] = [
+const BELOW_DOHLE: [&str; 16] = [
+    "group-coordinator",
     "model",
     "seams",
     "config",

@@ -233,6 +233,8 @@ metrics! {
         "1 if the disk of a log directory is almost full, so that records of producers are refused.";
 
     GROUPS = Gauge "dohle_groups" ["state"], "The groups that this broker coordinates, by their state.";
+    GROUPS_BY_PROTOCOL = Gauge "kafka_server_group_coordinator_metrics_group_count" ["protocol"],
+        "The groups that this broker coordinates, by their type: `classic` or `consumer`.";
     GROUP_MEMBERS = Gauge "kafka_consumergroup_members" ["consumergroup"], "The members of a group.";
     GROUP_OFFSET = Gauge "kafka_consumergroup_current_offset" ["consumergroup", "topic", "partition"],
         "The committed offset of a group, reported by its coordinator.";

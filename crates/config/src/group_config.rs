@@ -1,4 +1,4 @@
-//! Validation of group settings (KIP-848, KIP-932, KIP-1071), including the bounds that the broker's settings define.
+//! Values and validation of group settings (KIP-848, KIP-932, KIP-1071), including the bounds that the broker's settings define.
 
 use std::collections::BTreeMap;
 
@@ -32,6 +32,35 @@ pub(crate) fn fallback(server: &ServerConfig, name: &str) -> Value {
     }
 }
 
+/// The value of a numeric setting of a group, such as `consumer.session.timeout.ms`. The broker's bounds may have changed since
+/// it was stored, and win.
+#[must_use]
+pub fn group_number(server: &ServerConfig, overrides: &BTreeMap<String, String>, name: &str) -> i64 {
+    let own = overrides.get(name).and_then(|text| text.trim().parse().ok());
+    let value = own.or_else(|| fallback(server, name).as_i64()).unwrap_or_default();
+    let (min, max) = bounds_of(name);
+    let bound = |name: String| server.value(&name).as_i64();
+    value.max(min.and_then(bound).unwrap_or(i64::MIN)).min(bound(max).unwrap_or(i64::MAX))
+}
+
+/// The names of the broker's lower and upper bound for a setting.
+fn bounds_of(name: &str) -> (Option<String>, String) {
+    match name.split_once('.').unwrap_or((name, "")) {
+        (_, "num.standby.replicas") => (None, "group.streams.max.standby.replicas".to_owned()),
+        (kind, rest) => (Some(format!("group.{kind}.min.{rest}")), format!("group.{kind}.max.{rest}")),
+    }
+}
+
+/// The name of the assignor that an entry of `group.consumer.assignors` stands for. `None` for a class of the user's own.
+#[must_use]
+pub fn built_in_assignor(entry: &str) -> Option<&'static str> {
+    match entry {
+        "uniform" | "org.apache.kafka.coordinator.group.assignor.UniformAssignor" => Some("uniform"),
+        "range" | "org.apache.kafka.coordinator.group.assignor.RangeAssignor" => Some("range"),
+        _ => None,
+    }
+}
+
 /// Checks all settings of a group individually, against each other and against the broker's bounds.
 ///
 /// # Errors
@@ -54,11 +83,7 @@ pub fn validate_group_configs(server: &ServerConfig, overrides: &BTreeMap<String
         if name.ends_with("assignment.interval.ms") && !overrides.contains_key(name) {
             continue;
         }
-        let (kind, rest) = name.split_once('.').unwrap_or((name, ""));
-        let (min, max) = match rest {
-            "num.standby.replicas" => (None, "group.streams.max.standby.replicas".to_owned()),
-            rest => (Some(format!("group.{kind}.min.{rest}")), format!("group.{kind}.max.{rest}")),
-        };
+        let (min, max) = bounds_of(name);
         let value = values[name];
         if let Some(min) = min.filter(|min| bound(min).is_some_and(|bound| value < bound)) {
             return Err(format!("{name} must be greater than or equal to {min}"));
@@ -161,6 +186,14 @@ mod tests {
             check(&[("consumer.session.timeout.ms", "a"), ("zzz", "5")]),
             Err("Unknown group config name: zzz".to_owned())
         );
+    }
+
+    #[test]
+    fn stored_values_are_clamped_to_the_bounds() {
+        const NAME: &str = "consumer.session.timeout.ms";
+        let server = ServerConfig::zero_config(None).unwrap();
+        let effective = |text: &str| group_number(&server, &BTreeMap::from([(NAME.to_owned(), text.to_owned())]), NAME);
+        assert_eq!(["7", " 50000", "900000"].map(effective), [45_000, 50_000, 60_000]);
     }
 
     #[test]

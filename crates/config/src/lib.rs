@@ -41,7 +41,7 @@ pub use dynamic_config::DynamicConfig;
 pub use dynamic_layers::{DynamicLayers, Layer};
 pub use dynamic_validation::validate_dynamic_settings;
 pub use environment::FromEnvironment;
-pub use group_config::validate_group_configs;
+pub use group_config::{built_in_assignor, group_number, validate_group_configs};
 pub use listener::{Advertised, Listener, SecurityProtocol};
 pub use references::ReferenceSource;
 pub use resolution::Roles;

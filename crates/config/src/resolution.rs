@@ -18,6 +18,7 @@ use crate::authorizer::{AUDIT_LOG, CLASS, STANDARD, SUPER_USERS, parse_super_use
 use crate::broker_values::BrokerValues;
 use crate::dynamic_layers::DynamicLayers;
 use crate::dynamic_rules::listener_property;
+use crate::group_config::built_in_assignor;
 use crate::property::{DefaultValue, Property, Scope, Served, properties};
 use crate::server_config::{REPLICA_SELECTORS, Resolved, ServerConfig, Sources};
 use crate::settings::{ConfigError, ConfigErrors, Origin, Setting, Settings};
@@ -376,6 +377,9 @@ impl<'a> Resolution<'a> {
         self.require("group.coordinator.rebalance.protocols", has_classic, || {
             "group.coordinator.rebalance.protocols: Disabling the 'classic' protocol is not supported.".to_owned()
         });
+        for class in self.values.list("group.consumer.assignors").iter().filter(|it| built_in_assignor(it).is_none()) {
+            self.warnings.push(format!("group.consumer.assignors: {class} is ignored; Dohle has uniform and range"));
+        }
         for kind in ["consumer", "share", "streams"] {
             for setting in ["session.timeout.ms", "heartbeat.interval.ms", "assignment.interval.ms"] {
                 self.check_within(kind, setting);

@@ -197,7 +197,11 @@ server_config! {
     default_replication_factor: i32 = "default.replication.factor",
     delete_topic_enable: bool = "delete.topic.enable",
     fetch_max_bytes: i32 = "fetch.max.bytes",
+    group_consumer_assignors: Vec<String> = "group.consumer.assignors",
+    group_consumer_max_size: i32 = "group.consumer.max.size",
+    group_consumer_migration_policy: String = "group.consumer.migration.policy",
     group_coordinator_append_linger_ms: i32 = "group.coordinator.append.linger.ms",
+    group_coordinator_rebalance_protocols: Vec<String> = "group.coordinator.rebalance.protocols",
     group_initial_rebalance_delay_ms: i32 = "group.initial.rebalance.delay.ms",
     group_max_session_timeout_ms: i32 = "group.max.session.timeout.ms",
     group_max_size: i32 = "group.max.size",
@@ -367,6 +371,13 @@ impl ServerConfig {
         let DynamicLayers { broker, default } = &self.sources.layers;
         let text = broker.get(name).or_else(|| default.get(name));
         text.and_then(|text| text.trim().parse().ok()).unwrap_or(i64::MAX)
+    }
+
+    /// Whether responses to heartbeats of consumer groups wait for news (`group.consumer.heartbeat.hold.enable`).
+    #[must_use]
+    pub fn holds_heartbeats(&self) -> bool {
+        let text = self.static_values().get("group.consumer.heartbeat.hold.enable");
+        text.is_none_or(|text| text.trim().eq_ignore_ascii_case("true"))
     }
 
     /// The `HOST:PORT` that serves metrics and health (`monitoring.listener`). `None` if it is empty.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use dohle_config::ServerConfig;
-use dohle_metadata::features::{self, ELIGIBLE_LEADER_REPLICAS, METADATA_VERSION, TRANSACTION_VERSION};
+use dohle_metadata::features::{self, ELIGIBLE_LEADER_REPLICAS, GROUP_VERSION, METADATA_VERSION, TRANSACTION_VERSION};
 use dohle_metadata::{FeatureRange, metadata_versions};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::update_features_request::FeatureUpdateKey;
@@ -20,7 +20,7 @@ const KRAFT_VERSION: &str = "kraft.version";
 
 /// The other features known to Kafka 4.3. Unsupported ones are off, and may be set to off explicitly.
 const OTHER_FEATURES: [&str; 5] =
-    [ELIGIBLE_LEADER_REPLICAS, "group.version", "share.version", "streams.version", TRANSACTION_VERSION];
+    [ELIGIBLE_LEADER_REPLICAS, GROUP_VERSION, "share.version", "streams.version", TRANSACTION_VERSION];
 
 /// The range of a feature that is always off.
 const OFF: FeatureRange = FeatureRange { min: 0, max: 0 };
@@ -71,6 +71,8 @@ pub(crate) fn update_features(
     }
     if request.validate_only {
         records.clear();
+    } else if request.feature_updates.iter().any(|it| it.feature == GROUP_VERSION && it.max_version_level > 0) {
+        tracing::info!("consumer groups are enabled: nodes cannot return to a release without them any more");
     }
     let results = request.feature_updates.iter().map(|update| UpdatableFeatureResult {
         feature: update.feature.clone(),
@@ -90,7 +92,16 @@ fn nodes(context: &Context<'_>, feature: &str) -> Vec<(String, FeatureRange)> {
     let brokers = context.image.brokers().map(|broker| (format!("Broker {}", broker.id), range_in(&broker.features)));
     let others = context.image.controllers().filter(|controller| controller.id != local);
     let controllers = others.map(|other| (format!("Controller {}", other.id), range_in(&other.features)));
-    [(format!("Local controller {local}"), own)].into_iter().chain(brokers).chain(controllers).collect()
+    // Controllers of the first release do not register. They support all that this one does, except for consumer groups.
+    let first_release = if feature == GROUP_VERSION { OFF } else { own };
+    let unregistered = context.voters.iter().filter(|id| **id != local && context.image.controller(**id).is_none());
+    let unregistered = unregistered.map(|id| (format!("Controller {id}"), first_release));
+    [(format!("Local controller {local}"), own)]
+        .into_iter()
+        .chain(brokers)
+        .chain(controllers)
+        .chain(unregistered)
+        .collect()
 }
 
 /// Checks one update in Kafka's order, against the feature's current level and the levels that each node supports.

@@ -29,6 +29,8 @@ pub struct Effects<C: Coordinator> {
     pub completions: Vec<C::Completion>,
     /// Whether the records may be spread over several batches.
     pub may_be_split: bool,
+    /// Whether the records get batches of their own, which are applied before the next input is decided.
+    pub is_applied_first: bool,
     /// The producer in whose transaction the records are written, if any.
     pub transaction: Option<TransactionalProducer>,
 }
@@ -53,6 +55,7 @@ impl<C: Coordinator> Default for Effects<C> {
             timers: Vec::new(),
             completions: Vec::new(),
             may_be_split: false,
+            is_applied_first: false,
             transaction: None,
         }
     }
@@ -67,6 +70,12 @@ impl<C: Coordinator> Effects<C> {
     /// Allows the decision's records to be spread over several batches, because each is valid without the others.
     pub fn allow_split(&mut self) {
         self.may_be_split = true;
+    }
+
+    /// Applies the decision's records before the next input is decided. State that only changes in this way is always settled,
+    /// so inputs that read it need no turn of their own.
+    pub fn apply_before_next_input(&mut self) {
+        self.is_applied_first = true;
     }
 
     /// Writes the decision's records as a part of a producer's transaction. They take effect when it commits.

@@ -416,8 +416,10 @@ impl<C: Coordinator> Shard<C> {
         let mut records = std::mem::take(&mut self.effects.records);
         let may_be_split = std::mem::take(&mut self.effects.may_be_split);
         let transaction = self.effects.transaction.take().filter(|_| !records.is_empty());
-        if transaction.is_some() {
-            // A batch has only one producer. If the append of the earlier records fails, their callers receive the error.
+        // A batch has only one producer.
+        let has_own_batch = std::mem::take(&mut self.effects.is_applied_first) || transaction.is_some();
+        if has_own_batch {
+            // If the append of the earlier records fails, their callers receive the error.
             let _ = self.append_turn().await;
             self.turn = Turn::new(self.options.logs.codec(), transaction);
         }
@@ -433,7 +435,7 @@ impl<C: Coordinator> Shard<C> {
             return;
         }
         self.turn.waiting.append(&mut waiting);
-        if alone || transaction.is_some() {
+        if alone || has_own_batch {
             // A failure is reported to the waiting callers.
             let _ = self.append_turn().await;
         }

@@ -19,6 +19,7 @@ mod signals;
 mod status;
 mod storage_adopt;
 mod storage_features;
+mod storage_leftovers;
 mod storage_release;
 mod storage_tool;
 mod storage_verify;

@@ -71,7 +71,7 @@ pub(crate) struct LockedDirectories {
     pub(crate) replica: ReplicaKey,
     /// Those in `log.dirs` that were not closed cleanly.
     unclean: Vec<PathBuf>,
-    _locked: Vec<LogDirectory>,
+    pub(crate) locked: Vec<LogDirectory>,
 }
 
 impl LockedDirectories {
@@ -110,7 +110,7 @@ impl LockedDirectories {
             config.log_dirs.iter().any(|path| path == directory.path()) && !directory.was_cleanly_shut_down()
         });
         let unclean = unclean.map(|directory| directory.path().to_owned()).collect();
-        Ok(Self { replica, unclean, _locked: locked })
+        Ok(Self { replica, unclean, locked })
     }
 
     /// Checks that the last process of `broker` has closed all logs.

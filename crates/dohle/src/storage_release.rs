@@ -8,6 +8,7 @@ use dohle_quorum::Release;
 use dohle_seams::Disk;
 
 use crate::storage_adopt::{LockedDirectories, OpenStore};
+use crate::storage_leftovers;
 
 /// Releases the log directories of a node, or only prints what would happen.
 ///
@@ -33,6 +34,7 @@ pub(crate) fn release(
             )?;
             writeln!(out, "Apache Kafka will continue there:")?;
             writeln!(out, "  Records, committed offsets and settings stay as they are, in their folders.")?;
+            writeln!(out, "  Records of groups that other groups have replaced get their tombstones.")?;
             for (name, present, new) in &found.restored {
                 writeln!(out, "  {name} changes from {present} back to {new}.")?;
             }
@@ -43,6 +45,11 @@ pub(crate) fn release(
         return Ok(());
     }
     out.flush()?;
+    if release.found().is_some() {
+        for directory in &directories.locked {
+            storage_leftovers::remove(disk, config, directory, out)?;
+        }
+    }
     release.carry_out()?;
     writeln!(out, "Released. Apache Kafka can start with the same configuration as before.")?;
     Ok(())

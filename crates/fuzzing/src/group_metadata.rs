@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_coordinator_runtime::memory_logs::MemoryLogs;
-use dohle_group_coordinator::{GroupCoordinator, GroupCoordinatorConfig, KnownTopic, RequestInfo, TopicIndex};
+use dohle_group_coordinator::{
+    FixedCluster, GroupCoordinator, GroupCoordinatorConfig, KnownTopic, RequestInfo, TopicFilter,
+};
 use dohle_model::{TopicId, Uuid};
 use dohle_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use dohle_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
@@ -27,19 +29,9 @@ const PROTOCOL: &str = "range";
 const BATCH_BYTES_MAX: usize = 32 * 1024;
 
 /// One topic, and an offsets topic with a single partition.
-#[derive(Debug)]
-struct Topics;
-
-impl TopicIndex for Topics {
-    fn topic(&self, name: &str) -> Option<KnownTopic> {
-        let number = [TOPIC, "__consumer_offsets"].iter().position(|known| *known == name)?;
-        let id = TopicId(Uuid([if number == 0 { 1 } else { 2 }; 16]));
-        Some(KnownTopic { name: name.into(), id, partition_count: 1 })
-    }
-
-    fn topic_by_id(&self, id: TopicId) -> Option<KnownTopic> {
-        self.topic(TOPIC).filter(|topic| topic.id == id)
-    }
+fn cluster() -> FixedCluster {
+    let topic = |name: &str, id, partition_count| KnownTopic { name: name.into(), id, partition_count };
+    FixedCluster(vec![topic(TOPIC, TopicId(Uuid([1; 16])), 1), topic("__consumer_offsets", TopicId(Uuid([2; 16])), 1)])
 }
 
 fn coordinator(logs: &Arc<MemoryLogs>) -> GroupCoordinator {
@@ -48,7 +40,7 @@ fn coordinator(logs: &Arc<MemoryLogs>) -> GroupCoordinator {
         batch_bytes_max: BATCH_BYTES_MAX,
         ..GroupCoordinatorConfig::default()
     };
-    GroupCoordinator::new(config, Arc::clone(logs) as _, Arc::new(Topics), world(1, SimulatedDisk::new(1)))
+    GroupCoordinator::new(config, Arc::clone(logs) as _, Arc::new(cluster()), world(1, SimulatedDisk::new(1)))
 }
 
 async fn elect(groups: &GroupCoordinator, leader_epoch: i32) {
@@ -59,7 +51,12 @@ async fn elect(groups: &GroupCoordinator, leader_epoch: i32) {
 }
 
 fn info(api_version: i16) -> RequestInfo {
-    RequestInfo { client_id: "client".to_owned(), client_address: Ipv4Addr::LOCALHOST.into(), api_version }
+    RequestInfo {
+        client_id: "client".to_owned(),
+        client_address: Ipv4Addr::LOCALHOST.into(),
+        api_version,
+        visible_topics: TopicFilter::default(),
+    }
 }
 
 async fn join(groups: &GroupCoordinator, member_id: &str, metadata: &Bytes) -> JoinGroupResponse {

@@ -2,6 +2,38 @@
 
 use std::time::Duration;
 
+use crate::consumer::assignors::Assignor;
+
+/// The settings that each consumer group can have for itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GroupSettings {
+    /// How long a member may be silent (`consumer.session.timeout.ms`).
+    pub session_timeout: Duration,
+    /// The time between two heartbeats of a stable member (`consumer.heartbeat.interval.ms`).
+    pub heartbeat_interval: Duration,
+    /// The minimum time between two target assignments (`consumer.assignment.interval.ms`).
+    pub assignment_interval: Duration,
+}
+
+impl Default for GroupSettings {
+    fn default() -> Self {
+        Self {
+            session_timeout: Duration::from_secs(45),
+            heartbeat_interval: Duration::from_secs(5),
+            assignment_interval: Duration::from_secs(1),
+        }
+    }
+}
+
+/// The conversions of groups with members that are allowed. Empty groups can always be converted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MigrationPolicy {
+    /// From a classic group to a consumer group.
+    pub upgrades: bool,
+    /// From a consumer group to a classic group.
+    pub downgrades: bool,
+}
+
 /// Group coordinator settings. The broker's configuration has already validated the values.
 #[derive(Clone, Debug)]
 pub struct GroupCoordinatorConfig {
@@ -13,8 +45,16 @@ pub struct GroupCoordinatorConfig {
     pub session_timeout_max: Duration,
     /// How long an empty group waits for more members (`group.initial.rebalance.delay.ms`).
     pub initial_rebalance_delay: Duration,
-    /// Maximum number of members in a group (`group.max.size`).
+    /// Maximum number of members in a classic group (`group.max.size`).
     pub group_size_max: usize,
+    /// Maximum number of members in a consumer group (`group.consumer.max.size`).
+    pub consumer_group_size_max: usize,
+    /// The assignors that members may ask for; the first is the default (`group.consumer.assignors`).
+    pub assignors: Vec<Assignor>,
+    /// `group.consumer.migration.policy`.
+    pub migration: MigrationPolicy,
+    /// Whether responses to heartbeats wait for news (`group.consumer.heartbeat.hold.enable`).
+    pub holds_heartbeats: bool,
     /// How long a new member may wait in a join phase before it is considered dead. Fixed at 5 minutes; not a property.
     pub new_member_join_timeout: Duration,
     /// Maximum length, in characters, of the metadata stored with a committed offset (`offset.metadata.max.bytes`).
@@ -41,6 +81,10 @@ impl Default for GroupCoordinatorConfig {
             session_timeout_max: Duration::from_secs(30 * 60),
             initial_rebalance_delay: Duration::from_secs(3),
             group_size_max: i32::MAX as usize,
+            consumer_group_size_max: i32::MAX as usize,
+            assignors: vec![Assignor::Uniform, Assignor::Range],
+            migration: MigrationPolicy { upgrades: true, downgrades: true },
+            holds_heartbeats: true,
             new_member_join_timeout: Duration::from_secs(5 * 60),
             offset_metadata_length_max: 4096,
             offsets_retention: Duration::from_secs(7 * 24 * 60 * 60),

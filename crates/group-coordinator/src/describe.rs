@@ -8,24 +8,24 @@ use dohle_protocol::messages::describe_groups_response::{DescribedGroup, Describ
 use dohle_protocol::messages::list_groups_response::ListedGroup;
 
 use crate::classic::group::{ClassicGroup, DEAD, GroupState};
-use crate::group::Group;
+use crate::group::{Group, why_missing};
 use crate::shard::GroupShard;
 
 impl GroupShard {
-    /// Describes groups. A missing group is `Dead`, and since version 6 also `GROUP_ID_NOT_FOUND`.
+    /// Describes classic groups. Any other is `Dead`, and since version 6 also `GROUP_ID_NOT_FOUND`.
     pub(crate) fn describe(&self, group_ids: Vec<String>, reports_missing_groups: bool) -> Vec<DescribedGroup> {
         group_ids
             .into_iter()
             .map(|group_id| match self.groups.get(group_id.as_str()) {
-                Some(group) => group.describe(),
-                None if reports_missing_groups => DescribedGroup {
+                Some(Group::Classic(group)) => group.describe(),
+                found if reports_missing_groups => DescribedGroup {
                     error_code: ErrorCode::GroupIdNotFound.code(),
-                    error_message: Some(format!("Group {group_id} not found.")),
+                    error_message: Some(why_missing(&group_id, "classic", found)),
                     group_state: DEAD.to_owned(),
                     group_id,
                     ..DescribedGroup::default()
                 },
-                None => DescribedGroup { group_state: DEAD.to_owned(), group_id, ..DescribedGroup::default() },
+                _ => DescribedGroup { group_state: DEAD.to_owned(), group_id, ..DescribedGroup::default() },
             })
             .collect()
     }
@@ -42,7 +42,10 @@ impl GroupShard {
             group_state: group.state(),
             group_type: group.kind().to_owned(),
         };
-        self.groups.iter().filter(|(_, group)| is_listed(group)).map(listed).collect()
+        let mut groups: Vec<_> = self.groups.iter().filter(|(_, group)| is_listed(group)).collect();
+        // The protocol leaves the order open, but a test of Kafka expects a consumer group before a classic one.
+        groups.sort_by_key(|(_, group)| matches!(group, Group::Classic(_)));
+        groups.into_iter().map(listed).collect()
     }
 }
 

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::describe_groups_response::DescribedGroup;
 
-use crate::classic::group::{ClassicGroup, GroupState};
+use crate::classic::group::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, GroupState};
+use crate::consumer::group::ConsumerGroup;
+use crate::consumer::refusal::Refusal;
 use crate::offsets::CommittedOffset;
 use crate::offsets::commit::Commit;
+use crate::records::GroupRecord;
 use crate::shard::Turn;
 
 /// A group. Its kind decides which rules apply to its members.
@@ -15,6 +17,21 @@ use crate::shard::Turn;
 pub(crate) enum Group {
     /// The members compute their assignment. A group without members and protocol type is a *simple* one: it only has offsets.
     Classic(ClassicGroup),
+    /// The coordinator computes the assignment (KIP-848).
+    Consumer(ConsumerGroup),
+}
+
+/// Checks that the group which was `found` under an id is a consumer group.
+pub(crate) fn consumer_group<'a>(id: &str, found: Option<&'a Group>) -> Result<&'a ConsumerGroup, Refusal> {
+    match found {
+        Some(Group::Consumer(group)) => Ok(group),
+        _ => Err(Refusal::new(ErrorCode::GroupIdNotFound, why_missing(id, "consumer", found))),
+    }
+}
+
+/// Kafka's message for a group that does not exist, or is not of this kind.
+pub(crate) fn why_missing(id: &str, kind: &str, found: Option<&Group>) -> String {
+    if found.is_some() { format!("Group {id} is not a {kind} group.") } else { format!("Group {id} not found.") }
 }
 
 impl Group {
@@ -27,6 +44,7 @@ impl Group {
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::Classic(_) => "classic",
+            Self::Consumer(_) => "consumer",
         }
     }
 
@@ -34,6 +52,7 @@ impl Group {
     pub(crate) fn state(&self) -> String {
         match self {
             Self::Classic(group) => group.state.to_string(),
+            Self::Consumer(group) => group.state().to_owned(),
         }
     }
 
@@ -41,12 +60,14 @@ impl Group {
     pub(crate) fn protocol_type(&self) -> &str {
         match self {
             Self::Classic(group) => group.protocol_type.as_deref().unwrap_or_default(),
+            Self::Consumer(_) => CONSUMER_PROTOCOL_TYPE,
         }
     }
 
     pub(crate) fn member_count(&self) -> usize {
         match self {
             Self::Classic(group) => group.members.len(),
+            Self::Consumer(group) => group.members.size(),
         }
     }
 
@@ -54,13 +75,15 @@ impl Group {
     pub(crate) fn last_rebalance(&self) -> Option<(&'static str, i64)> {
         match self {
             Self::Classic(group) => group.last_rebalance,
+            Self::Consumer(group) => group.epoch.cause,
         }
     }
 
-    /// The answer to DescribeGroups.
-    pub(crate) fn describe(&self) -> DescribedGroup {
+    /// The records that end the group.
+    pub(crate) fn tombstones(&self) -> Vec<GroupRecord> {
         match self {
-            Self::Classic(group) => group.describe(),
+            Self::Classic(group) => vec![GroupRecord::Group { group_id: Arc::clone(&group.id), value: None }],
+            Self::Consumer(group) => GroupRecord::tombstones_of(group).collect(),
         }
     }
 
@@ -68,6 +91,7 @@ impl Group {
     pub(crate) fn is_empty(&self) -> bool {
         match self {
             Self::Classic(group) => group.state == GroupState::Empty,
+            Self::Consumer(group) => group.members.is_empty(),
         }
     }
 
@@ -75,6 +99,7 @@ impl Group {
     pub(crate) fn awaits_members(&self) -> bool {
         match self {
             Self::Classic(group) => !group.pending_joins.is_empty(),
+            Self::Consumer(_) => false,
         }
     }
 
@@ -86,6 +111,7 @@ impl Group {
                 group.on_commit(turn, &commit.member_id);
                 Ok(Arc::clone(&group.id))
             }
+            Self::Consumer(group) => group.validate_commit(commit).map(|()| Arc::clone(&group.id)),
         }
     }
 
@@ -93,6 +119,7 @@ impl Group {
     pub(crate) fn unused_since_ms(&self, topic: &str, committed: &CommittedOffset) -> Option<i64> {
         match self {
             Self::Classic(group) => group.unused_since_ms(topic, committed),
+            Self::Consumer(_) => (!self.is_reading(topic)).then_some(committed.commit_timestamp_ms),
         }
     }
 
@@ -100,6 +127,7 @@ impl Group {
     pub(crate) fn has_known_subscriptions(&self) -> bool {
         match self {
             Self::Classic(group) => group.uses_consumer_protocol(),
+            Self::Consumer(_) => true,
         }
     }
 
@@ -107,6 +135,7 @@ impl Group {
     pub(crate) fn is_reading(&self, topic: &str) -> bool {
         match self {
             Self::Classic(group) => group.state != GroupState::Empty && group.is_subscribed_to(topic),
+            Self::Consumer(group) => group.topics.of(topic) > 0,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Consumer groups and committed offsets (classic protocol).
+//! Consumer groups and committed offsets.
 //!
 //! [`GroupCoordinator`] takes the generated requests and returns complete responses, with errors in the form that the
 //! request's version expects. Behind it, each partition of `__consumer_offsets` has a shard whose rules are pure: they
@@ -9,14 +9,18 @@
 //! replacement of a static member. A coordinator that loads the log continues from the last snapshot: groups with
 //! members are `Stable`, and members that were joining have to ask again.
 //!
-//! Loading ignores the records of the other group types (3 to 23), with one warning per type. A log written by a
-//! cluster with consumer, share or streams groups therefore keeps their committed offsets, which are records of type 1,
-//! but not their members.
+//! The members and assignments of a consumer group (KIP-848) are all in the log, so the next coordinator continues exactly there.
+//!
+//! Loading ignores the records of share and streams groups, with one warning per type. They stay in the log until another group
+//! takes their id. The committed offsets of such groups are served.
 
 mod classic;
+mod cluster_view;
 mod config;
+mod consumer;
 mod describe;
 mod group;
+mod leftovers;
 mod offsets;
 mod records;
 mod service;
@@ -24,9 +28,10 @@ mod shard;
 mod summary;
 #[cfg(test)]
 mod tests;
-mod topic_index;
 
-pub use config::GroupCoordinatorConfig;
+pub use cluster_view::{ClusterView, FixedCluster, KnownTopic, TopicFilter};
+pub use config::{GroupCoordinatorConfig, GroupSettings, MigrationPolicy};
+pub use consumer::assignors::Assignor;
+pub use leftovers::{Leftovers, RawRecord};
 pub use service::{GroupCoordinator, RequestInfo};
 pub use summary::GroupSummary;
-pub use topic_index::{KnownTopic, TopicIndex};

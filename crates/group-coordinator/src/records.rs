@@ -1,4 +1,4 @@
-//! The records of `__consumer_offsets` that classic groups use: types 0 to 2.
+//! The records of `__consumer_offsets`, and the encoding of offsets and classic groups: types 0 to 2.
 
 use std::sync::Arc;
 
@@ -11,6 +11,10 @@ use dohle_protocol::records::group::{
 };
 use dohle_protocol::{Message, Reader, Writer};
 
+use crate::classic::group::ClassicGroup;
+use crate::consumer::group::ConsumerGroup;
+use crate::consumer::records::ConsumerRecord;
+use crate::leftovers::RawRecord;
 use crate::offsets::CommittedOffset;
 
 /// The version used to write group metadata.
@@ -27,9 +31,42 @@ pub(crate) enum GroupRecord {
     Offset { group_id: Arc<str>, topic: TopicName, partition: i32, committed: Option<CommittedOffset> },
     /// A generation of a group with its members, or the removal of the group.
     Group { group_id: Arc<str>, value: Option<GroupMetadataValue> },
+    /// A part of a consumer group.
+    Consumer { group_id: Arc<str>, record: ConsumerRecord },
+    /// The classic group that replaces a consumer group, and its record, which has only a part of it.
+    Downgrade(Box<(ClassicGroup, GroupMetadataValue)>),
+    /// A record that tidies up the log, and changes no group.
+    Raw(RawRecord),
+}
+
+fn encode_classic_group(
+    group_id: &str,
+    metadata: Option<&GroupMetadataValue>,
+    key: &mut Writer,
+    value: &mut Writer,
+) -> bool {
+    key.int16(GroupMetadataKey::TYPE);
+    key.string(group_id, false);
+    let Some(metadata) = metadata else { return false };
+    value.int16(GROUP_METADATA_VERSION);
+    metadata.encode(value, GROUP_METADATA_VERSION);
+    true
 }
 
 impl GroupRecord {
+    /// The records that end a consumer group.
+    pub(crate) fn tombstones_of(group: &ConsumerGroup) -> impl Iterator<Item = Self> {
+        group.tombstones().into_iter().map(|record| Self::Consumer { group_id: Arc::clone(&group.id), record })
+    }
+
+    /// The id that the record claims for a classic or consumer group.
+    pub(crate) fn claimed_id(&self) -> Option<&str> {
+        match self {
+            Self::Group { group_id, .. } | Self::Consumer { group_id, .. } => Some(group_id),
+            Self::Offset { .. } | Self::Downgrade(_) | Self::Raw(_) => None,
+        }
+    }
+
     /// Writes the key and the value. Returns `false` for a tombstone.
     pub(crate) fn encode(&self, key: &mut Writer, value: &mut Writer) -> bool {
         match self {
@@ -49,13 +86,13 @@ impl GroupRecord {
                 committed.to_value().encode(value, version);
                 true
             }
-            Self::Group { group_id, value: metadata } => {
-                key.int16(GroupMetadataKey::TYPE);
-                key.string(group_id, false);
-                let Some(metadata) = metadata else { return false };
-                value.int16(GROUP_METADATA_VERSION);
-                metadata.encode(value, GROUP_METADATA_VERSION);
-                true
+            Self::Group { group_id, value: metadata } => encode_classic_group(group_id, metadata.as_ref(), key, value),
+            Self::Consumer { group_id, record } => record.encode(group_id, key, value),
+            Self::Downgrade(downgrade) => encode_classic_group(&downgrade.0.id, Some(&downgrade.1), key, value),
+            Self::Raw((raw_key, raw_value)) => {
+                key.raw(raw_key);
+                value.raw(raw_value.as_deref().unwrap_or_default());
+                raw_value.is_some()
             }
         }
     }
@@ -84,7 +121,10 @@ impl GroupRecord {
                 let value = value.map(decode_versioned::<GroupMetadataValue>).transpose()?;
                 Ok(Self::Group { group_id: key.group.into(), value })
             }
-            kind => Err(ReplayError::UnknownType(kind)),
+            kind => {
+                let (group_id, record) = ConsumerRecord::decode(kind, &mut reader, value)?;
+                Ok(Self::Consumer { group_id: group_id.into(), record })
+            }
         }
     }
 }
@@ -134,7 +174,7 @@ mod tests {
         let (key, value) = encoded(&offset_record(None));
         assert_eq!(value, None);
         assert_eq!(GroupRecord::decode(&key, None), Ok(offset_record(None)));
-        let unknown = Bytes::from_static(&[0, 3, 0, 1, b'g']);
-        assert_eq!(GroupRecord::decode(&unknown, None), Err(ReplayError::UnknownType(3)));
+        let unknown = Bytes::from_static(&[0, 11, 0, 1, b'g']);
+        assert_eq!(GroupRecord::decode(&unknown, None), Err(ReplayError::UnknownType(11)));
     }
 }

@@ -42,13 +42,13 @@ use tokio::time::sleep;
 use crate::classic::join::{Join, join_error};
 use crate::classic::member::{Protocol, milliseconds};
 use crate::classic::sync::{Sync, sync_error};
+use crate::cluster_view::{ClusterView, TopicFilter};
 use crate::config::GroupCoordinatorConfig;
 use crate::offsets::commit::{Commit, CommitPartition, CommitTopic};
 use crate::offsets::fetch::{Fetch, FetchTopic, partition_without_offset};
 use crate::offsets::leader_epoch;
 use crate::shard::{GroupReply, GroupRequest, GroupShard};
 use crate::summary::GroupSummary;
-use crate::topic_index::TopicIndex;
 
 /// The topic that stores groups and offsets.
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -73,12 +73,14 @@ pub struct RequestInfo {
     pub client_address: IpAddr,
     /// The version of the request.
     pub api_version: i16,
+    /// The topics that the client may see.
+    pub visible_topics: TopicFilter,
 }
 
 struct Shared {
     config: Arc<GroupCoordinatorConfig>,
     runtime: CoordinatorRuntime<GroupShard>,
-    topics: Arc<dyn TopicIndex>,
+    cluster: Arc<dyn ClusterView>,
     randomness: Arc<dyn Randomness>,
     /// Set once the topic exists and fixed from then on: a different count would map groups to other partitions.
     partition_count: OnceLock<i32>,
@@ -108,13 +110,16 @@ macro_rules! expect_reply {
     };
 }
 
+// After the macro, which it uses.
+mod consumer_groups;
+
 impl GroupCoordinator {
     /// Creates a coordinator that does not lead any partition yet.
     #[must_use]
     pub fn new(
         config: GroupCoordinatorConfig,
         logs: Arc<dyn PartitionLogs>,
-        topics: Arc<dyn TopicIndex>,
+        cluster: Arc<dyn ClusterView>,
         environment: Environment,
     ) -> Self {
         let config = Arc::new(config);
@@ -127,10 +132,10 @@ impl GroupCoordinator {
         };
         let randomness = Arc::clone(&environment.randomness);
         let shard_config = Arc::clone(&config);
-        let shard_topics = Arc::clone(&topics);
-        let new_shard = move |_partition| GroupShard::new(Arc::clone(&shard_config), Arc::clone(&shard_topics));
+        let shard_cluster = Arc::clone(&cluster);
+        let new_shard = move |_partition| GroupShard::new(Arc::clone(&shard_config), Arc::clone(&shard_cluster));
         let runtime = CoordinatorRuntime::new(runtime_config, logs, environment, new_shard);
-        Self(Arc::new(Shared { config, runtime, topics, randomness, partition_count: OnceLock::new() }))
+        Self(Arc::new(Shared { config, runtime, cluster, randomness, partition_count: OnceLock::new() }))
     }
 
     /// Loads a partition of `__consumer_offsets` after this broker became its leader. Must be called in the order of
@@ -183,7 +188,8 @@ impl GroupCoordinator {
         let count = match shared.partition_count.get() {
             Some(count) => *count,
             None => {
-                match shared.topics.topic(OFFSETS_TOPIC).map(|topic| topic.partition_count).filter(|count| *count > 0) {
+                match shared.cluster.topic(OFFSETS_TOPIC).map(|topic| topic.partition_count).filter(|count| *count > 0)
+                {
                     Some(count) => *shared.partition_count.get_or_init(|| count),
                     None => shared.config.offsets_topic_partitions.max(1),
                 }
@@ -261,6 +267,7 @@ impl GroupCoordinator {
             protocol_type: request.protocol_type,
             requires_known_member_id: info.api_version >= 4,
             supports_skipping_assignment: info.api_version >= 9,
+            visible: info.visible_topics.clone(),
         }
     }
 
@@ -471,9 +478,9 @@ impl GroupCoordinator {
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
             let resolved = if uses_topic_ids {
-                self.0.topics.topic_by_id(TopicId(topic.topic_id)).ok_or(ErrorCode::UnknownTopicId)
+                self.0.cluster.topic_by_id(TopicId(topic.topic_id)).ok_or(ErrorCode::UnknownTopicId)
             } else {
-                self.0.topics.topic(&topic.name).ok_or(ErrorCode::UnknownTopicOrPartition)
+                self.0.cluster.topic(&topic.name).ok_or(ErrorCode::UnknownTopicOrPartition)
             };
             // Kafka omits existing topics for which the request has no partitions.
             if resolved.is_ok() && topic.partitions.is_empty() {
@@ -522,7 +529,7 @@ impl GroupCoordinator {
             instance_id: request.group_instance_id,
             retention_ms: (request.retention_time_ms != -1).then_some(request.retention_time_ms),
             topics,
-            reports_missing_groups: api_version >= 9,
+            knows_member_epochs: api_version >= 9,
             transaction: None,
         });
         (response, commit)
@@ -578,7 +585,13 @@ impl GroupCoordinator {
         // Before version 2, only partitions have an error code.
         let error_topics = if version < 2 { topics.clone() } else { None };
         let group_id = request.group_id.clone();
-        let fetch = Fetch { group_id: request.group_id, topics, require_stable };
+        let fetch = Fetch {
+            group_id: request.group_id,
+            member_id: request.member_id,
+            member_epoch: request.member_epoch,
+            topics,
+            require_stable,
+        };
         match expect_reply!(self.ask(&group_id, GroupRequest::Fetch(fetch)).await, Fetch) {
             Ok(mut group) => {
                 if uses_topic_ids {
@@ -602,7 +615,7 @@ impl GroupCoordinator {
         let mut name = topic.name;
         let mut refused = None;
         if uses_topic_ids {
-            match self.0.topics.topic_by_id(TopicId(topic.topic_id)) {
+            match self.0.cluster.topic_by_id(TopicId(topic.topic_id)) {
                 Some(known) => known.name.as_str().clone_into(&mut name),
                 None => refused = Some(ErrorCode::UnknownTopicId),
             }
@@ -615,7 +628,7 @@ impl GroupCoordinator {
     fn add_topic_ids(&self, topics: &mut Vec<OffsetFetchResponseTopics>) {
         topics.retain_mut(|topic| {
             if topic.topic_id.is_zero()
-                && let Some(known) = self.0.topics.topic(&topic.name)
+                && let Some(known) = self.0.cluster.topic(&topic.name)
             {
                 topic.topic_id = known.id.0;
             }

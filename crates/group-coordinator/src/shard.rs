@@ -1,6 +1,6 @@
 //! The groups of one partition of `__consumer_offsets`: replays records and passes each input on to the group's rules.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -8,6 +8,7 @@ use dohle_coordinator_runtime::{
     Coordinator, CoordinatorError, Effects, Input, Now, RecordPosition, ReplayError, Ticket,
 };
 use dohle_model::{TopicName, Uuid};
+use dohle_protocol::messages::consumer_group_describe_response::DescribedGroup as DescribedConsumerGroup;
 use dohle_protocol::messages::describe_groups_response::DescribedGroup;
 use dohle_protocol::messages::leave_group_request::MemberIdentity;
 use dohle_protocol::messages::leave_group_response::MemberResponse;
@@ -19,18 +20,25 @@ use dohle_protocol::messages::{
 use dohle_protocol::{ErrorCode, Writer};
 
 use crate::classic::group::ClassicGroup;
-use crate::classic::join::Join;
+use crate::classic::join::{Join, join_error};
 use crate::classic::member::Member;
-use crate::classic::sync::Sync;
+use crate::classic::sync::{Sync, sync_error};
+use crate::cluster_view::ClusterView;
 use crate::config::GroupCoordinatorConfig;
+use crate::consumer::attendance::Attendance;
+use crate::consumer::group::ConsumerGroup;
+use crate::consumer::heartbeat::{Heartbeat, HeartbeatReply};
+use crate::consumer::metadata_hash::TopicHashes;
+use crate::consumer::records::ConsumerRecord;
+use crate::consumer::refusal::Refusal;
 use crate::group::Group;
+use crate::leftovers::{Leftovers, RawRecord};
 use crate::offsets::GroupOffsets;
 use crate::offsets::commit::Commit;
 use crate::offsets::fetch::Fetch;
 use crate::offsets::transactions::PendingTransactions;
 use crate::records::GroupRecord;
 use crate::summary::GroupSummary;
-use crate::topic_index::TopicIndex;
 
 /// The requests that a shard accepts.
 #[derive(Debug)]
@@ -48,6 +56,9 @@ pub(crate) enum GroupRequest {
     DeleteGroups(Vec<String>),
     DeleteOffsets(OffsetDeleteRequest),
     TopicsDeleted(Arc<[(TopicName, Uuid)]>),
+    ConsumerHeartbeat(Box<Heartbeat>),
+    DescribeConsumerGroup(String),
+    MetadataChanged,
 }
 
 /// The replies of a shard.
@@ -66,6 +77,9 @@ pub(crate) enum GroupReply {
     DeleteGroups(Vec<(String, ErrorCode)>),
     DeleteOffsets(OffsetDeleteResponse),
     TopicsDeleted,
+    ConsumerHeartbeat(Result<HeartbeatReply, Refusal>),
+    DescribeConsumerGroup(Result<DescribedConsumerGroup, Refusal>),
+    MetadataChanged,
 }
 
 impl GroupReply {
@@ -78,8 +92,13 @@ impl GroupReply {
             Self::Join(response) => !is_fenced(response.error_code),
             Self::Sync(response) => !is_fenced(response.error_code),
             Self::Heartbeat(code) | Self::Commit(Err(code)) => !is_fenced(code.code()),
-            Self::Describe(_) | Self::List(_) | Self::Summarize(_) => true,
+            Self::Describe(_)
+            | Self::List(_)
+            | Self::Summarize(_)
+            | Self::DescribeConsumerGroup(_)
+            | Self::MetadataChanged => true,
             Self::Leave(_)
+            | Self::ConsumerHeartbeat(_)
             | Self::Commit(Ok(_))
             | Self::Fetch(_)
             | Self::DeleteGroups(_)
@@ -98,6 +117,10 @@ pub(crate) enum GroupTimer {
     JoinPhase { group_id: Arc<str> },
     /// The time for members to request their assignments is over.
     SyncPhase { group_id: Arc<str> },
+    /// A member of a consumer group may have missed a deadline.
+    Presence { group_id: Arc<str>, member_id: Arc<str> },
+    /// A consumer group may compute its next target.
+    NextTarget { group_id: Arc<str> },
     /// Time to check for expired offsets.
     Expiry,
 }
@@ -109,6 +132,8 @@ pub(crate) enum GroupCompletion {
     Created { group_id: Arc<str> },
     /// The assignment of a generation was written.
     Assigned { group_id: Arc<str>, generation_id: i32, assignments: BTreeMap<Arc<str>, Bytes> },
+    /// A consumer group has taken up the current metadata.
+    MetadataFollowed { group_id: Arc<str> },
     /// The new id of a static member was written.
     StaticMemberReplaced { group_id: Arc<str>, former: Box<Member>, new_id: Arc<str> },
 }
@@ -141,20 +166,31 @@ fn answer(effects: &mut GroupEffects, ticket: Ticket, reply: GroupReply) {
 pub(crate) struct GroupShard {
     pub(crate) config: Arc<GroupCoordinatorConfig>,
     /// The topics that exist now. Their ids tell to which of several topics of one name an offset belongs.
-    pub(crate) topics: Arc<dyn TopicIndex>,
+    pub(crate) cluster: Arc<dyn ClusterView>,
     pub(crate) groups: BTreeMap<Arc<str>, Group>,
     pub(crate) offsets: GroupOffsets,
     pub(crate) transactions: PendingTransactions,
+    /// By id of the consumer group.
+    pub(crate) attendances: BTreeMap<Arc<str>, Attendance>,
+    pub(crate) topic_hashes: TopicHashes,
+    /// Only filled while the log is loaded.
+    leftovers: Leftovers,
+    /// The share and streams groups in the log, with their tombstones.
+    unserved: BTreeMap<String, Vec<RawRecord>>,
 }
 
 impl GroupShard {
-    pub(crate) fn new(config: Arc<GroupCoordinatorConfig>, topics: Arc<dyn TopicIndex>) -> Self {
+    pub(crate) fn new(config: Arc<GroupCoordinatorConfig>, cluster: Arc<dyn ClusterView>) -> Self {
         Self {
             config,
-            topics,
+            cluster,
             groups: BTreeMap::new(),
             offsets: GroupOffsets::default(),
             transactions: PendingTransactions::default(),
+            attendances: BTreeMap::new(),
+            topic_hashes: TopicHashes::default(),
+            leftovers: Leftovers::default(),
+            unserved: BTreeMap::new(),
         }
     }
 
@@ -168,11 +204,35 @@ impl GroupShard {
     }
 
     fn loaded(&mut self, now: Now, effects: &mut GroupEffects) {
-        let (groups, mut turn) = self.split(now, effects);
-        for Group::Classic(group) in groups.values_mut() {
-            group.resume(&mut turn);
+        // If the append fails, the next load finds the same leftovers.
+        let leftovers = std::mem::take(&mut self.leftovers);
+        for (group_id, repair) in leftovers.repairs() {
+            tracing::info!(group_id, "removing the records of an earlier group with this id");
+            effects.records.extend(repair.into_iter().map(GroupRecord::Raw));
+            effects.allow_split();
+        }
+        self.unserved = leftovers.into_unserved();
+        for id in self.groups.keys().cloned().collect::<Vec<_>>() {
+            let (groups, mut turn) = self.split(now, effects);
+            match groups.get_mut(&id) {
+                Some(Group::Classic(group)) => group.resume(&mut turn),
+                _ => self.resume_consumer_group(&id, now, effects),
+            }
         }
         self.schedule_expiry(now, effects);
+    }
+
+    /// Ends the share and streams groups whose ids the records of a decision take over.
+    fn displace_unserved(&self, effects: &mut GroupEffects) {
+        let claimed: BTreeSet<&str> = effects.records.iter().filter_map(GroupRecord::claimed_id).collect();
+        let tombstones: Vec<_> =
+            claimed.into_iter().filter_map(|id| self.unserved.get(id)).flatten().cloned().collect();
+        effects.records.splice(..0, tombstones.into_iter().map(GroupRecord::Raw));
+    }
+
+    /// Whether requests of the classic protocol go to a consumer group. An empty one becomes a classic group instead.
+    fn is_live_consumer_group(&self, group_id: &str) -> bool {
+        matches!(self.groups.get(group_id), Some(Group::Consumer(group)) if !group.members.is_empty())
     }
 
     fn timer_expired(&mut self, timer: GroupTimer, now: Now, effects: &mut GroupEffects) {
@@ -191,6 +251,14 @@ impl GroupShard {
             GroupTimer::SyncPhase { group_id } => {
                 if let Some(Group::Classic(group)) = groups.get_mut(&group_id) {
                     group.sync_phase_expired(&mut turn);
+                }
+            }
+            GroupTimer::Presence { group_id, member_id } => self.check_presence(&group_id, &member_id, now, effects),
+            GroupTimer::NextTarget { group_id } => {
+                if matches!(groups.get(&group_id), Some(Group::Consumer(group)) if group.needs_target())
+                    && let Some(attendance) = self.attendances.get_mut(&group_id)
+                {
+                    attendance.wake_any();
                 }
             }
             GroupTimer::Expiry => {
@@ -223,6 +291,11 @@ impl GroupShard {
                     group.assignment_stored(&mut turn, generation_id, &assignments, result);
                 }
             }
+            GroupCompletion::MetadataFollowed { group_id } => {
+                if let (Err(_), Some(attendance)) = (result, self.attendances.get_mut(&group_id)) {
+                    attendance.settings = None;
+                }
+            }
             GroupCompletion::StaticMemberReplaced { group_id, former, new_id } => {
                 if let (Err(_), Some(Group::Classic(group))) = (result, groups.get_mut(&group_id)) {
                     group.undo_static_replacement(&mut turn, *former, &new_id);
@@ -233,6 +306,33 @@ impl GroupShard {
 
     fn request(&mut self, ticket: Ticket, request: GroupRequest, now: Now, effects: &mut GroupEffects) {
         let reply = match request {
+            GroupRequest::ConsumerHeartbeat(heartbeat) => {
+                return self.consumer_heartbeat(ticket, heartbeat, now, effects);
+            }
+            // In a consumer group, generations and assignments come from the log.
+            GroupRequest::Join(join) if self.is_live_consumer_group(&join.group_id) => {
+                let response =
+                    self.join_consumer_group(&join, now, effects).unwrap_or_else(|code| join_error("", code));
+                return effects.reply(ticket, GroupReply::Join(response));
+            }
+            GroupRequest::Sync(sync) if self.is_live_consumer_group(&sync.group_id) => {
+                let response = self.sync_consumer_group(*sync, now, effects).unwrap_or_else(sync_error);
+                return effects.reply(ticket, GroupReply::Sync(response));
+            }
+            GroupRequest::Heartbeat(heartbeat) if self.is_live_consumer_group(&heartbeat.group_id) => {
+                let result = self.classic_heartbeat_in_consumer_group(&heartbeat, now, effects);
+                GroupReply::Heartbeat(result.err().unwrap_or(ErrorCode::None))
+            }
+            GroupRequest::Leave { group_id, members } if self.is_live_consumer_group(&group_id) => {
+                GroupReply::Leave(Ok(self.leave_consumer_group(&group_id, members, now, effects)))
+            }
+            GroupRequest::DescribeConsumerGroup(id) => {
+                GroupReply::DescribeConsumerGroup(self.describe_consumer_group(id))
+            }
+            GroupRequest::MetadataChanged => {
+                self.metadata_changed();
+                GroupReply::MetadataChanged
+            }
             // These wait for the other members.
             GroupRequest::Join(join) => return self.join(ticket, *join, now, effects),
             GroupRequest::Sync(sync) => return self.sync(ticket, *sync, now, effects),
@@ -270,6 +370,7 @@ impl Coordinator for GroupShard {
     }
 
     fn replay(&mut self, position: RecordPosition, key: &Bytes, value: Option<&Bytes>) -> Result<(), ReplayError> {
+        self.leftovers.note(key, value);
         match GroupRecord::decode(key, value)? {
             GroupRecord::Group { group_id, value: Some(value) } => {
                 let group = ClassicGroup::from_value(Arc::clone(&group_id), value);
@@ -309,9 +410,15 @@ impl Coordinator for GroupShard {
             Input::Timer(timer) => self.timer_expired(timer, now, effects),
             Input::Completed(completion, result) => self.completed(completion, result, now, effects),
         }
+        if !self.unserved.is_empty() {
+            self.displace_unserved(effects);
+        }
     }
 
     fn apply(&mut self, record: GroupRecord, position: RecordPosition) {
+        if let Some(group_id) = record.claimed_id() {
+            self.unserved.remove(group_id);
+        }
         match record {
             GroupRecord::Offset { group_id, topic, partition, committed: Some(mut committed) } => {
                 committed.record_offset = position.offset;
@@ -327,18 +434,38 @@ impl Coordinator for GroupShard {
             }
             // Everything but a live group's offsets already changed when the record was decided. The record is only for
             // the log.
-            GroupRecord::Group { value: Some(_), .. } => {}
-            GroupRecord::Group { group_id, value: None } => {
-                self.groups.remove(&group_id);
-                if self.offsets.of_group(&group_id).is_some() {
-                    self.ensure_group(&group_id);
-                }
+            GroupRecord::Group { value: Some(_), .. } | GroupRecord::Raw(_) => {}
+            GroupRecord::Group { group_id, value: None } => self.remove_group(&group_id),
+            GroupRecord::Downgrade(downgrade) => {
+                self.groups.insert(Arc::clone(&downgrade.0.id), Group::Classic(downgrade.0));
             }
+            GroupRecord::Consumer { group_id, record } => self.apply_to_consumer_group(group_id, &record),
         }
     }
 }
 
 impl GroupShard {
+    fn apply_to_consumer_group(&mut self, group_id: Arc<str>, record: &ConsumerRecord) {
+        match self.groups.get_mut(&group_id) {
+            Some(Group::Consumer(_)) if *record == ConsumerRecord::Epoch(None) => self.remove_group(&group_id),
+            Some(Group::Consumer(group)) => group.apply(record),
+            _ if record.is_tombstone() => {}
+            _ => {
+                let mut group = ConsumerGroup::new(Arc::clone(&group_id));
+                group.apply(record);
+                self.groups.insert(group_id, Group::Consumer(group));
+            }
+        }
+    }
+
+    /// A group's offsets outlive it, in a simple group.
+    fn remove_group(&mut self, group_id: &Arc<str>) {
+        self.groups.remove(group_id);
+        if self.offsets.of_group(group_id).is_some() {
+            self.ensure_group(group_id);
+        }
+    }
+
     /// The first offset of a missing group creates a simple group.
     fn ensure_group(&mut self, group_id: &Arc<str>) {
         if !self.groups.contains_key(group_id) {

@@ -10,6 +10,8 @@ use crate::shard::GroupShard;
 pub struct GroupSummary {
     /// Its id.
     pub group_id: String,
+    /// Its type: `classic` or `consumer`.
+    pub kind: &'static str,
     /// Kafka's name of its state.
     pub state: String,
     /// The number of members.
@@ -31,6 +33,7 @@ impl GroupShard {
         });
         GroupSummary {
             group_id: id.to_owned(),
+            kind: group.kind(),
             state: group.state(),
             members: group.member_count(),
             last_rebalance: group.last_rebalance(),

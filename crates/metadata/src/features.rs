@@ -18,6 +18,12 @@ const ELIGIBLE_LEADER_REPLICAS_FROM: i16 = 23;
 /// The level of `metadata.version` from which new clusters use eligible leader replicas.
 const ELIGIBLE_LEADER_REPLICAS_BY_DEFAULT_FROM: i16 = 26;
 
+/// The feature that enables consumer groups (KIP-848).
+pub const GROUP_VERSION: &str = "group.version";
+
+/// The level of `metadata.version` from which new clusters have consumer groups.
+const GROUP_VERSION_1_BY_DEFAULT_FROM: i16 = 22;
+
 /// The feature that changes how transactions work (KIP-890). From level 2 on, each has an epoch of its own.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 
@@ -57,9 +63,10 @@ impl FeatureRange {
 }
 
 /// Every feature that this release supports, by name. Any other feature is off (level 0) and cannot be enabled.
-pub const SUPPORTED: [(&str, FeatureRange); 3] = [
+pub const SUPPORTED: [(&str, FeatureRange); 4] = [
     (METADATA_VERSION, metadata_versions::RANGE),
     (ELIGIBLE_LEADER_REPLICAS, FeatureRange { min: 0, max: 1 }),
+    (GROUP_VERSION, FeatureRange { min: 0, max: 1 }),
     (TRANSACTION_VERSION, FeatureRange { min: 0, max: 2 }),
 ];
 
@@ -68,14 +75,20 @@ pub const SUPPORTED: [(&str, FeatureRange); 3] = [
 pub const READABLE_RECORDS: (&str, FeatureRange) = ("dohle.readable.records", FeatureRange { min: 0, max: 1 });
 
 /// The levels at which a new cluster starts, unless it is formatted with others. Existing clusters keep theirs.
-pub const NEW_CLUSTER: [(&str, i16); 3] = new_cluster(METADATA_VERSION_LEVEL);
+pub const NEW_CLUSTER: [(&str, i16); 4] = new_cluster(METADATA_VERSION_LEVEL);
 
 /// The levels at which a new cluster with this level of `metadata.version` starts.
 #[must_use]
-pub const fn new_cluster(metadata_version: i16) -> [(&'static str, i16); 3] {
+pub const fn new_cluster(metadata_version: i16) -> [(&'static str, i16); 4] {
     let eligible = if metadata_version >= ELIGIBLE_LEADER_REPLICAS_BY_DEFAULT_FROM { 1 } else { 0 };
+    let group = if metadata_version >= GROUP_VERSION_1_BY_DEFAULT_FROM { 1 } else { 0 };
     let transaction = if metadata_version >= TRANSACTION_VERSION_2_BY_DEFAULT_FROM { 2 } else { 0 };
-    [(METADATA_VERSION, metadata_version), (ELIGIBLE_LEADER_REPLICAS, eligible), (TRANSACTION_VERSION, transaction)]
+    [
+        (METADATA_VERSION, metadata_version),
+        (ELIGIBLE_LEADER_REPLICAS, eligible),
+        (GROUP_VERSION, group),
+        (TRANSACTION_VERSION, transaction),
+    ]
 }
 
 /// Whether log directories can be cordoned (KIP-1066).

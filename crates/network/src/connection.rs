@@ -82,7 +82,8 @@ impl Connection {
     }
 
     /// Resolves once another frame has arrived behind the request that calls this, which must do so in its first stage. A request that
-    /// waits for news may then answer without any, so that it does not hold up the next one. Never resolves if the connection ends.
+    /// waits for news may then answer without any, so that it does not hold up the next one. Also resolves if the connection only waits
+    /// for this request in order to close.
     pub fn next_frame(&self) -> impl Future<Output = ()> + Send + 'static {
         let mut waiting = self.waiting_frames.get_or_init(watch::Sender::default).subscribe();
         async move {
@@ -92,7 +93,7 @@ impl Connection {
         }
     }
 
-    /// Reports a frame that cannot start because earlier requests are pending.
+    /// Reports that pending requests hold up a frame, or the end of the connection.
     pub(crate) fn frame_waits(&self) {
         if let Some(waiting) = self.waiting_frames.get() {
             waiting.send_modify(|count| *count += 1);

@@ -107,7 +107,7 @@ pub(crate) struct ConnectionTask<S> {
     unfinished_since: Option<Instant>,
     /// If set, no more frames are taken, and the connection closes once all pending requests are answered.
     ending: Option<CloseReason>,
-    /// Whether the next frame has been reported to the requests that it waits for.
+    /// Whether the next frame, or the end of the connection, has been reported to the requests that it waits for.
     is_next_reported: bool,
     throttled_until: Option<Instant>,
     throttle_timer: Option<Pin<Box<Sleep>>>,
@@ -455,7 +455,10 @@ impl<S: Service> ConnectionTask<S> {
         }
         // While a frame is waiting to start, nothing more is read: further requests queue in the peer's own buffer.
         let has_next = !matches!(self.input.head(), Ok(None));
-        if has_next && !self.pending.is_empty() && !std::mem::replace(&mut self.is_next_reported, true) {
+        if (has_next || self.ending.is_some())
+            && !self.pending.is_empty()
+            && !std::mem::replace(&mut self.is_next_reported, true)
+        {
             self.connection.frame_waits();
         }
         let reads = self.ending.is_none() && self.throttled_until.is_none() && !has_next;
@@ -463,7 +466,10 @@ impl<S: Service> ConnectionTask<S> {
             match self.input.poll_fill(self.stream.as_mut(), context) {
                 Poll::Ready(Ok(0)) if self.pending.is_empty() => return Poll::Ready(Err(CloseReason::PeerClosed)),
                 // The peer may have closed only its sending side. It still gets the responses that it awaits.
-                Poll::Ready(Ok(0)) => self.ending = Some(CloseReason::PeerClosed),
+                Poll::Ready(Ok(0)) => {
+                    self.ending = Some(CloseReason::PeerClosed);
+                    self.connection.frame_waits();
+                }
                 Poll::Ready(Ok(received)) => {
                     self.spent += received;
                     self.last_active = Instant::now();

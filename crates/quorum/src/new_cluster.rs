@@ -185,8 +185,8 @@ mod tests {
         let mut cluster = NewCluster::default();
         cluster.write(&*disk, folder).unwrap();
         assert_eq!(levels(), new);
-        assert!(!cluster.set_level("eligible.leader.replicas.version", 2) && !cluster.set_level("group.version", 1));
-        assert!(cluster.set_level("eligible.leader.replicas.version", 0) && cluster.set_level("group.version", 0));
+        assert!(!cluster.set_level("eligible.leader.replicas.version", 2) && !cluster.set_level("share.version", 1));
+        assert!(cluster.set_level("eligible.leader.replicas.version", 0) && cluster.set_level("share.version", 0));
         cluster.write(&*disk, folder).unwrap();
         assert_eq!(levels(), [new[0].clone(), new[2].clone()]);
         let endpoint = Endpoint { listener: "CONTROLLER".to_owned(), host: "controller-2".to_owned(), port: 9093 };

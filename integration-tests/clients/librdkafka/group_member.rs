@@ -15,14 +15,18 @@ pub(crate) fn play(play: &Play) -> Result<()> {
     let told = told_to_end();
     let mut settings = vec![
         ("auto.offset.reset", "earliest"),
-        ("session.timeout.ms", play.text("session_ms")?),
-        ("heartbeat.interval.ms", play.text("heartbeat_ms")?),
         ("auto.commit.interval.ms", "100"),
         STORED_BY_HAND,
         ("topic.metadata.refresh.interval.ms", "1000"),
         ("reconnect.backoff.max.ms", "200"),
     ];
-    for (parameter, setting) in [("instance", "group.instance.id"), ("assignor", "partition.assignment.strategy")] {
+    for (parameter, setting) in [
+        ("protocol", "group.protocol"),
+        ("session_ms", "session.timeout.ms"),
+        ("heartbeat_ms", "heartbeat.interval.ms"),
+        ("instance", "group.instance.id"),
+        ("assignor", "partition.assignment.strategy"),
+    ] {
         if let Some(value) = play.parameters.get(parameter) {
             settings.push((setting, value));
         }

@@ -8,7 +8,6 @@ mod group_member;
 mod large_records;
 mod payloads;
 mod producing;
-mod refusals;
 mod seeking;
 mod topics;
 mod transactions;
@@ -41,7 +40,6 @@ fn main() -> Result<()> {
         "topics" => topics::play(&play),
         "admin" => admin::play(&play),
         "transactions" => transactions::play(&play),
-        "refuse-consumer-protocol" => refusals::consumer_protocol(&play),
         unknown => bail!("unknown scenario {unknown}"),
     }
 }

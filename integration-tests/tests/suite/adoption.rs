@@ -1,5 +1,7 @@
 //! Data directories of an Apache Kafka that Dohle takes over and gives back.
 
+mod groups;
+
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
@@ -22,7 +24,12 @@ use crate::command_line::{CLUSTER, dohle, one_line};
 use crate::stage::{Suite, same, trial_with_brokers, with_tools};
 
 pub(crate) fn trials(_suite: &Arc<Suite>) -> Vec<Trial> {
-    vec![trial_with_brokers("adoption::node_moves_from_kafka_to_dohle_and_back", || with_tools(|_| there_and_back()))]
+    vec![
+        trial_with_brokers("adoption::node_moves_from_kafka_to_dohle_and_back", || with_tools(|_| there_and_back())),
+        trial_with_brokers("adoption::consumer_groups_move_from_kafka_to_dohle_and_back", || {
+            with_tools(|_| groups::there_and_back())
+        }),
+    ]
 }
 
 /// A node whose configuration and log directories both brokers use in turns.
@@ -35,7 +42,8 @@ struct Node {
 }
 
 impl Node {
-    fn new() -> Result<Self> {
+    /// Lets Apache Kafka format the folders. `more` are further lines of the configuration.
+    fn new(more: &str) -> Result<Self> {
         // In memory if possible, because creating topics mostly waits for the disk.
         let folder =
             TempDir::with_prefix_in("dohle-test-", "/dev/shm").or_else(|_| TempDir::with_prefix("dohle-test-"))?;
@@ -49,10 +57,13 @@ impl Node {
              controller.quorum.bootstrap.servers=127.0.0.1:{controller}\nlog.dirs={disks}\n\
              offsets.topic.num.partitions=3\noffsets.topic.replication.factor=1\n\
              transaction.state.log.num.partitions=2\ntransaction.state.log.replication.factor=1\n\
-             transaction.state.log.min.isr=1\nmetadata.log.max.record.bytes.between.snapshots=3000\n"
+             transaction.state.log.min.isr=1\nmetadata.log.max.record.bytes.between.snapshots=3000\n{more}"
         );
         let node = Self { folder, port, jars: kafka_jars()?, _permit: JvmPermits::acquire(1) };
         std::fs::write(node.file(), properties).context("write server.properties")?;
+        let format =
+            node.kafka(&["kafka.tools.StorageTool", "format", "--standalone", "--cluster-id", CLUSTER, "--config"]);
+        Running::start("format", format)?.succeed(PATIENCE)?;
         Ok(node)
     }
 
@@ -150,13 +161,7 @@ fn go_on(node: &Node, observer: &Observer, new_topic: &str) -> Result<Vec<(Strin
 }
 
 fn there_and_back() -> Result<()> {
-    let node = Node::new()?;
-    let formatted = Running::start(
-        "format",
-        node.kafka(&["kafka.tools.StorageTool", "format", "--standalone", "--cluster-id", CLUSTER, "--config"]),
-    )?;
-    let formatted = formatted.finish(PATIENCE)?;
-    ensure!(formatted.status.success(), "{formatted:?}");
+    let node = Node::new("")?;
     let mut expected = Vec::new();
     node.with_kafka(|observer| {
         observer.create_topic("orders", 4, &[("segment.bytes", "1048576")])?;
@@ -170,7 +175,7 @@ fn there_and_back() -> Result<()> {
     let refused = dohle(&["server", "--config", &node.file()])?;
     one_line("a plain start", &refused, &["Apache Kafka", "`dohle storage adopt --config FILE`"])?;
     let planned = node.storage(&["adopt", "--dry-run"])?;
-    ensure!(planned.status.success() && planned.text().contains("group.version changes from 1 to 0"), "{planned:?}");
+    ensure!(planned.status.success() && planned.text().contains("share.version changes from 1 to 0"), "{planned:?}");
     ensure!(planned.text().contains("Nothing was changed") && node.storage(&["release"])?.status.code() == Some(1));
     let adopted = node.storage(&["adopt"])?;
     ensure!(adopted.status.success(), "{adopted:?}");
@@ -184,7 +189,7 @@ fn there_and_back() -> Result<()> {
     ensure!(!refused.status.success() && refused.text().contains("dohle storage release"), "{refused:?}");
     let released = node.storage(&["release"])?;
     ensure!(
-        released.status.success() && released.text().contains("group.version changes from 0 back to 1"),
+        released.status.success() && released.text().contains("share.version changes from 0 back to 1"),
         "{released:?}"
     );
     let first = node.checkpoints()?;

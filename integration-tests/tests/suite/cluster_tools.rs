@@ -100,8 +100,8 @@ fn features(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
 
 fn unsupported_features_are_refused(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
     let described = lines(tools, bootstrap, "kafka-features", &["describe"])?;
-    ensure!(described.len() == 4, "unsupported features are listed: {described:?}");
-    for feature in ["group.version=1", "share.version=1"] {
+    ensure!(described.len() == 5, "unsupported features are listed: {described:?}");
+    for feature in ["streams.version=1", "share.version=1"] {
         let message = "Local controller 1 does not support this feature.";
         refused(tools, bootstrap, "kafka-features", &["upgrade", "--feature", feature], message)?;
     }

@@ -12,6 +12,7 @@ use libtest_mimic::{Completion, Trial};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::group_protocol::Protocol;
 use crate::kills::{Brokers, play};
 use crate::stage::{Suite, trial_with_brokers, with_tools};
 
@@ -24,7 +25,7 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
         let _permits = family.permits(2);
         with_tools(|tools| {
             let mut moving = Moving::start(tools)?;
-            let played = play(&mut moving, family, true, 2);
+            let played = play(&mut moving, family, true, 2, Protocol::Classic);
             played.with_context(|| format!("the broker's log ends with:\n{}", moving.broker.last_words()))
         })
     })]

@@ -7,6 +7,7 @@ use dohle_integration_tests::families::Family;
 use dohle_integration_tests::requirement::skip;
 use libtest_mimic::{Completion, Trial};
 
+use crate::group_protocol::Protocol;
 use crate::kills::produce_through_failovers;
 use crate::stage::{Suite, trial_with_brokers};
 use crate::transactions::transactions_through_failovers;
@@ -18,8 +19,11 @@ type Test = fn(&Family) -> Result<()>;
 
 pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
     let families = suite.families.iter().filter(|family| FAMILIES.contains(&family.name())).cloned();
-    let tests: [(&str, Test); 2] =
-        [("failover", produce_through_failovers), ("transactions::three-brokers", transactions_through_failovers)];
+    let tests: [(&str, Test); 3] = [
+        ("failover", |family| produce_through_failovers(family, Protocol::Classic)),
+        ("failover-consumer-protocol", |family| produce_through_failovers(family, Protocol::Consumer)),
+        ("transactions::three-brokers", transactions_through_failovers),
+    ];
     let run = |family: &Family, test: Test| match family.prepare()? {
         Ok(()) => test(family).map(|()| Completion::Completed),
         Err(missing) => skip(&missing),

@@ -1,4 +1,5 @@
-//! Rebalances in which members keep their partitions: the cooperative assignor (KIP-429) and static members (KIP-345).
+//! Rebalances in which members keep their partitions: the cooperative assignor (KIP-429), static members (KIP-345), and
+//! the consumer protocol (KIP-848).
 
 use std::collections::BTreeSet;
 
@@ -6,24 +7,21 @@ use anyhow::{Result, ensure};
 use dohle_integration_tests::events::Record;
 use dohle_integration_tests::waiting::PATIENCE;
 
+use crate::group_protocol::Protocol;
 use crate::group_takeover::{PARTITIONS, send, wait_for_assignment, wait_until_received};
 use crate::scenario::Scene;
 
 /// Long enough that no session times out during the test, even on a slow machine.
-const SESSION_MS: u32 = 30_000;
+const SESSION_MS: u128 = 30_000;
 
-pub(crate) fn cooperative(scene: &Scene<'_>) -> Result<()> {
+pub(crate) fn cooperative(scene: &Scene<'_>, protocol: Protocol) -> Result<()> {
     scene.observer.create_topic(&scene.topic, PARTITIONS, &[])?;
     let mut sent: BTreeSet<Record> = send(scene, "before")?;
     let _permits = scene.family.permits(2);
-    let parameters = [
-        ("session_ms", SESSION_MS.to_string()),
-        ("heartbeat_ms", "300".to_owned()),
-        ("assignor", "cooperative-sticky".to_owned()),
-    ];
-    let first = scene.start("group-member", &parameters)?;
+    let assignor = (protocol == Protocol::Classic).then_some(("assignor", "cooperative-sticky"));
+    let first = protocol.member(scene, SESSION_MS, assignor)?;
     wait_for_assignment(&first, "all partitions for the only member", |partitions| partitions.len() == 4)?;
-    let second = scene.start("group-member", &parameters)?;
+    let second = protocol.member(scene, SESSION_MS, assignor)?;
     let of_second = wait_for_assignment(&second, "half of the partitions", |partitions| partitions.len() == 2)?;
     let of_first = wait_for_assignment(&first, "half of the partitions", |partitions| partitions.len() == 2)?;
     ensure!(of_first.iter().all(|partition| !of_second.contains(partition)), "{of_first:?} and {of_second:?}");
@@ -46,17 +44,10 @@ pub(crate) fn cooperative(scene: &Scene<'_>) -> Result<()> {
     Ok(())
 }
 
-pub(crate) fn static_member(scene: &Scene<'_>) -> Result<()> {
+pub(crate) fn static_member(scene: &Scene<'_>, protocol: Protocol) -> Result<()> {
     scene.observer.create_topic(&scene.topic, PARTITIONS, &[])?;
     let _permits = scene.family.permits(2);
-    let start = |instance: &str| {
-        let parameters = [
-            ("session_ms", SESSION_MS.to_string()),
-            ("heartbeat_ms", "300".to_owned()),
-            ("instance", instance.to_owned()),
-        ];
-        scene.start("group-member", &parameters)
-    };
+    let start = |instance: &str| protocol.member(scene, SESSION_MS, Some(("instance", instance)));
     let stays = start("stays")?;
     wait_for_assignment(&stays, "all partitions for the only member", |partitions| partitions.len() == 4)?;
     let mut comes_back = start("comes-back")?;
@@ -66,7 +57,14 @@ pub(crate) fn static_member(scene: &Scene<'_>) -> Result<()> {
     let mut sent: BTreeSet<Record> = send(scene, "before")?;
     wait_until_received(&sent, &[&stays, &comes_back])?;
 
-    comes_back.kill();
+    match protocol {
+        Protocol::Classic => comes_back.kill(),
+        // The instance id of a killed member would stay taken until its session expires.
+        Protocol::Consumer => {
+            comes_back.close_input();
+            comes_back.wait(PATIENCE)?;
+        }
+    }
     let back = start("comes-back")?;
     wait_for_assignment(&back, "the partitions it had", |partitions| partitions == had)?;
     sent.extend(send(scene, "after")?);
@@ -79,4 +77,24 @@ pub(crate) fn static_member(scene: &Scene<'_>) -> Result<()> {
     stays.succeed(PATIENCE)?;
     back.succeed(PATIENCE)?;
     Ok(())
+}
+
+pub(crate) fn migration(scene: &Scene<'_>) -> Result<()> {
+    scene.observer.create_topic(&scene.topic, PARTITIONS, &[])?;
+    let _permits = scene.family.permits(2);
+    let classic = Protocol::Classic.member(scene, SESSION_MS, None)?;
+    wait_until_received(&send(scene, "before")?, &[&classic])?;
+
+    let modern = Protocol::Consumer.member(scene, SESSION_MS, None)?;
+    let taken = wait_for_assignment(&modern, "half of the partitions", |partitions| partitions.len() == 2)?;
+    wait_for_assignment(&classic, "the other half", |rest| {
+        rest.len() == 2 && !rest.iter().any(|it| taken.contains(it))
+    })?;
+    wait_until_received(&send(scene, "shared")?, &[&classic, &modern])?;
+    Protocol::Consumer.check(scene)?;
+
+    modern.succeed(PATIENCE)?;
+    wait_until_received(&send(scene, "after")?, &[&classic])?;
+    Protocol::Classic.check(scene)?;
+    classic.succeed(PATIENCE).map(drop)
 }

@@ -7,6 +7,7 @@ use dohle_integration_tests::events::{Event, Record, received};
 use dohle_integration_tests::process::Running;
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
 
+use crate::group_protocol::Protocol;
 use crate::scenario::Scene;
 
 pub(crate) const PARTITIONS: i32 = 4;
@@ -14,17 +15,16 @@ pub(crate) const RECORDS_PER_PARTITION: usize = 25;
 /// Session timeout of the member that leaves cleanly.
 const LEAVERS_SESSION_MS: u128 = 2 * PATIENCE.as_millis();
 
-pub(crate) fn takeover(scene: &Scene<'_>) -> Result<()> {
+pub(crate) fn takeover(scene: &Scene<'_>, protocol: Protocol) -> Result<()> {
     scene.observer.create_topic(&scene.topic, PARTITIONS, &[])?;
     let mut sent: BTreeSet<Record> = send(scene, "before")?;
     let _permits = scene.family.permits(2);
     // An external broker has Kafka's default lower bound for session timeouts.
     let session_ms = if scene.cluster.is_external() { 6000 } else { 3000 };
-    let parameters = [("session_ms", session_ms.to_string()), ("heartbeat_ms", "300".to_owned())];
 
-    let survivor = scene.start("group-member", &parameters)?;
+    let survivor = protocol.member(scene, session_ms, None)?;
     wait_for_assignment(&survivor, "all partitions for the only member", |partitions| partitions.len() == 4)?;
-    let mut victim = scene.start("group-member", &parameters)?;
+    let mut victim = protocol.member(scene, session_ms, None)?;
     let of_victim = wait_for_assignment(&victim, "half of the partitions", |partitions| partitions.len() == 2)?;
     wait_for_assignment(&survivor, "the other half of the partitions", |partitions| {
         partitions.len() == 2 && partitions.iter().all(|partition| !of_victim.contains(partition))
@@ -39,6 +39,7 @@ pub(crate) fn takeover(scene: &Scene<'_>) -> Result<()> {
         "a member with partitions {of_victim:?} received {by_victim:?}"
     );
 
+    protocol.check(scene)?;
     victim.kill();
     wait_for_assignment(&survivor, "all partitions after the other member's death", |partitions| {
         partitions.len() == 4
@@ -54,8 +55,7 @@ pub(crate) fn takeover(scene: &Scene<'_>) -> Result<()> {
     drop(victim);
 
     // The session timeout exceeds all time limits here, so the takeover must be caused by the member's leave request.
-    let parameters = [("session_ms", LEAVERS_SESSION_MS.to_string()), ("heartbeat_ms", "300".to_owned())];
-    let leaver = scene.start("group-member", &parameters)?;
+    let leaver = protocol.member(scene, LEAVERS_SESSION_MS, None)?;
     wait_for_assignment(&leaver, "half of the partitions", |partitions| partitions.len() == 2)?;
     wait_for_assignment(&survivor, "the other half of the partitions", |partitions| partitions.len() == 2)?;
     let together = send(scene, "together")?;

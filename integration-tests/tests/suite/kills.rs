@@ -11,32 +11,39 @@ use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::process::Running;
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
 
+use crate::group_protocol::Protocol;
 use crate::stage::same;
 
 /// Number of kills for librdkafka, the fastest client.
 const KILLS: usize = 20;
 /// Number of kills for other clients, which only have to show that they recover.
 const KILLS_FOR_OTHERS: usize = 5;
+/// The producers are the same as with the classic protocol, so only the group has something to show.
+const KILLS_FOR_CONSUMER_PROTOCOL: usize = 3;
 /// Number of records that must be acknowledged to each producer between kills.
 const ACKNOWLEDGED_BETWEEN: usize = 500;
 const GROUP: &str = "readers";
 
-pub(crate) fn produce_through_kills(family: &Family, leaves_out: &BTreeSet<String>) -> Result<()> {
+pub(crate) fn produce_through_kills(family: &Family, leaves_out: &BTreeSet<String>, protocol: Protocol) -> Result<()> {
     for left_out in leaves_out {
         ensure!(left_out == "order", "cannot leave out {left_out}");
     }
     let _permits = family.permits(2);
     let mut broker = Broker::start(BrokerOptions::with_quick_groups())?;
-    let kills = if family.name() == "librdkafka" { KILLS } else { KILLS_FOR_OTHERS };
-    play(&mut broker, family, !leaves_out.contains("order"), kills)
+    let kills = match protocol {
+        Protocol::Consumer => KILLS_FOR_CONSUMER_PROTOCOL,
+        Protocol::Classic if family.name() == "librdkafka" => KILLS,
+        Protocol::Classic => KILLS_FOR_OTHERS,
+    };
+    play(&mut broker, family, !leaves_out.contains("order"), kills, protocol)
         .with_context(|| format!("the broker's log ends with:\n{}", broker.last_words()))
 }
 
 /// The same with three brokers, which are killed in turn. The others carry on in the meantime.
-pub(crate) fn produce_through_failovers(family: &Family) -> Result<()> {
+pub(crate) fn produce_through_failovers(family: &Family, protocol: Protocol) -> Result<()> {
     let _permits = family.permits(2);
     let mut nodes = Nodes::start()?;
-    play(&mut nodes, family, true, KILLS_FOR_OTHERS)
+    play(&mut nodes, family, true, KILLS_FOR_OTHERS, protocol)
         .with_context(|| format!("the logs end with:\n{}", nodes.last_words()))
 }
 
@@ -85,7 +92,13 @@ impl Brokers for Nodes {
 }
 
 /// `keeps_order`: whether the non-idempotent producer preserves order when it retries.
-pub(crate) fn play(brokers: &mut dyn Brokers, family: &Family, keeps_order: bool, kills: usize) -> Result<()> {
+pub(crate) fn play(
+    brokers: &mut dyn Brokers,
+    family: &Family,
+    keeps_order: bool,
+    kills: usize,
+    protocol: Protocol,
+) -> Result<()> {
     let bootstrap = brokers.bootstrap();
     let start = |scenario, topic, parameters: &[(&str, String)]| {
         family.start(&Play { scenario, bootstrap: &bootstrap, topic, group: GROUP, parameters })
@@ -94,11 +107,7 @@ pub(crate) fn play(brokers: &mut dyn Brokers, family: &Family, keeps_order: bool
     for topic in ["idempotent", "plain"] {
         observer.create_replicated_topic(topic, 2, brokers.replicas(), &[])?;
     }
-    let reader = start(
-        "group-member",
-        "idempotent",
-        &[("session_ms", "10000".to_owned()), ("heartbeat_ms", "1000".to_owned())],
-    )?;
+    let reader = start("group-member", "idempotent", &protocol.parameters(10_000, 1000))?;
     let idempotent = start("produce-until-told", "idempotent", &[("idempotent", "true".to_owned())])?;
     let plain = start("produce-until-told", "plain", &[("idempotent", "false".to_owned())])?;
     let producers_continue = || {

@@ -14,10 +14,11 @@ use dohle_integration_tests::scenarios::{Scenario, scenarios};
 use dohle_integration_tests::waiting::PATIENCE;
 use libtest_mimic::{Completion, Trial};
 
+use crate::group_protocol::Protocol::{Classic, Consumer};
 use crate::stage::{Suite, explained_by, trial, trial_with_brokers};
 use crate::{
-    admin, consuming, group_members, group_takeover, kills, large_records, partitioning, payloads, producing, refusals,
-    security, seeking, topics, transactions,
+    admin, consuming, group_members, group_takeover, kills, large_records, partitioning, payloads, producing, security,
+    seeking, topics, transactions,
 };
 
 /// The context of one scenario with one family, on shared brokers.
@@ -73,7 +74,12 @@ fn judge(id: &str) -> Result<Judge> {
         "secured" => Judge::WithBrokerOfItsOwn(security::secured),
         "produce-callbacks" => Judge::OnSharedBroker(producing::callbacks),
         "produce-idempotent" => Judge::OnSharedBroker(producing::idempotent),
-        "produce-through-kills" => Judge::WithBrokerOfItsOwn(kills::produce_through_kills),
+        "produce-through-kills" => {
+            Judge::WithBrokerOfItsOwn(|family, out| kills::produce_through_kills(family, out, Classic))
+        }
+        "produce-through-kills-consumer-protocol" => {
+            Judge::WithBrokerOfItsOwn(|family, out| kills::produce_through_kills(family, out, Consumer))
+        }
         "in-flight" => Judge::OnSharedBroker(producing::in_flight),
         "partitioning" => Judge::OnSharedBroker(partitioning::partitioning),
         "payloads" => Judge::OnSharedBroker(payloads::payloads),
@@ -84,12 +90,19 @@ fn judge(id: &str) -> Result<Judge> {
         "consume-automatic" => Judge::OnSharedBroker(consuming::automatic),
         "consume-manual" => Judge::OnSharedBroker(consuming::manual),
         "consume-own-offsets" => Judge::OnSharedBroker(consuming::own_offsets),
-        "group-takeover" => Judge::OnSharedBroker(group_takeover::takeover),
-        "group-cooperative" => Judge::OnSharedBroker(group_members::cooperative),
-        "group-static-member" => Judge::OnSharedBroker(group_members::static_member),
+        "group-takeover" => Judge::OnSharedBroker(|scene| group_takeover::takeover(scene, Classic)),
+        "group-takeover-consumer-protocol" => Judge::OnSharedBroker(|scene| group_takeover::takeover(scene, Consumer)),
+        "group-cooperative" => Judge::OnSharedBroker(|scene| group_members::cooperative(scene, Classic)),
+        "group-cooperative-consumer-protocol" => {
+            Judge::OnSharedBroker(|scene| group_members::cooperative(scene, Consumer))
+        }
+        "group-static-member" => Judge::OnSharedBroker(|scene| group_members::static_member(scene, Classic)),
+        "group-static-member-consumer-protocol" => {
+            Judge::OnSharedBroker(|scene| group_members::static_member(scene, Consumer))
+        }
         "topics" => Judge::OnSharedBroker(topics::topics),
         "transactions" => Judge::WithBrokerOfItsOwn(transactions::transactions),
-        "refuse-consumer-protocol" => Judge::OnSharedBroker(refusals::consumer_protocol),
+        "group-migration-consumer-protocol" => Judge::OnSharedBroker(group_members::migration),
         _ => bail!("no test implements scenario {id}"),
     })
 }
@@ -109,8 +122,8 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Result<Vec<Trial>> {
         for scenario in scenarios()? {
             let judge = judge(&scenario.id)?;
             let name = format!("{}::{}", family.name(), scenario.id);
-            // A refusal does not depend on the number of brokers, and some scenarios start their own.
-            if matches!(judge, Judge::OnSharedBroker(_)) && !scenario.refusal {
+            // Some scenarios start their own brokers.
+            if matches!(judge, Judge::OnSharedBroker(_)) {
                 let is_extra = !ON_THREE_BROKERS.contains(&family.name());
                 let (suite, family, scenario) = (Arc::clone(suite), family.clone(), scenario.clone());
                 let run = move || run(&suite, &family, &scenario, &judge, Stage::ThreeBrokers);
@@ -136,9 +149,6 @@ fn run(suite: &Suite, family: &Family, scenario: &Scenario, judge: &Judge, stage
     match judge {
         Judge::WithBrokerOfItsOwn(_) if is_external => {
             return Ok(Completion::ignored_with("starts its own brokers"));
-        }
-        Judge::OnSharedBroker(_) if is_external && scenario.refusal => {
-            return Ok(Completion::ignored_with("the refusal is specific to Dohle"));
         }
         Judge::WithBrokerOfItsOwn(play) => play(family, &leaves_out)?,
         Judge::OnSharedBroker(play) => {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use dohle_config::ServerConfig;
-use dohle_group_coordinator::{GroupCoordinator, GroupCoordinatorConfig};
+use dohle_config::{ServerConfig, built_in_assignor};
+use dohle_group_coordinator::{Assignor, GroupCoordinator, GroupCoordinatorConfig, MigrationPolicy};
 use dohle_metadata::features::TRANSACTION_VERSION;
 use dohle_metadata::{Delta, Image, TopicImage};
 use dohle_model::{BrokerId, TopicId, TopicName};
@@ -19,10 +19,10 @@ use dohle_transaction_coordinator::{
 };
 use futures_util::future::BoxFuture;
 
+use crate::coordination::cluster_view::PublishedCluster;
 use crate::coordination::coordinator_logs::CoordinatorLogs;
 use crate::coordination::internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use crate::coordination::producer_ids::ProducerIds;
-use crate::coordination::topic_index::ImageTopicIndex;
 
 /// The coordinators of this broker.
 #[derive(Clone, Debug)]
@@ -72,20 +72,21 @@ impl ProducerIdSource for ProducerIds {
 impl Coordinators {
     /// Creates the coordinators, which load their partitions according to `image`.
     pub(crate) fn start(
-        config: &ServerConfig,
+        settings: &Arc<ArcSwap<ServerConfig>>,
         environment: &Environment,
         replicas: &Arc<ReplicaManager>,
         image: &Arc<ArcSwap<Image>>,
         producer_ids: Arc<ProducerIds>,
         outbox: Arc<dyn MarkerOutbox>,
     ) -> Self {
+        let config = &settings.load();
         let logs = |topic, codec| Arc::new(CoordinatorLogs::new(topic, codec, Arc::clone(replicas), Arc::clone(image)));
         let offsets_codec = i16::try_from(config.offsets_topic_compression_codec).ok();
         let offsets_codec = offsets_codec.and_then(Compression::from_code).unwrap_or(Compression::None);
         let groups = GroupCoordinator::new(
             group_coordinator_config(config),
             logs(CONSUMER_OFFSETS, offsets_codec),
-            Arc::new(ImageTopicIndex(Arc::clone(image))),
+            Arc::new(PublishedCluster { image: Arc::clone(image), settings: Arc::clone(settings) }),
             environment.clone(),
         );
         let (topics, features) = (Arc::clone(image), Arc::clone(image));
@@ -173,12 +174,21 @@ fn count(value: i32) -> usize {
 
 /// Derives the group coordinator's configuration from the node's.
 fn group_coordinator_config(config: &ServerConfig) -> GroupCoordinatorConfig {
+    let defaults = GroupCoordinatorConfig::default();
+    let assignors = config.group_consumer_assignors.iter().filter_map(|entry| built_in_assignor(entry));
+    let assignors: Vec<_> = assignors.filter_map(Assignor::named).collect();
+    let allows =
+        |way| [way, "bidirectional"].iter().any(|it| config.group_consumer_migration_policy.eq_ignore_ascii_case(it));
     GroupCoordinatorConfig {
         offsets_topic_partitions: config.offsets_topic_num_partitions,
         session_timeout_min: milliseconds(config.group_min_session_timeout_ms),
         session_timeout_max: milliseconds(config.group_max_session_timeout_ms),
         initial_rebalance_delay: milliseconds(config.group_initial_rebalance_delay_ms),
         group_size_max: count(config.group_max_size),
+        consumer_group_size_max: count(config.group_consumer_max_size),
+        assignors: if assignors.is_empty() { defaults.assignors } else { assignors },
+        migration: MigrationPolicy { upgrades: allows("upgrade"), downgrades: allows("downgrade") },
+        holds_heartbeats: config.holds_heartbeats(),
         offset_metadata_length_max: count(config.offset_metadata_max_bytes),
         offsets_retention: Duration::from_secs(60 * u64::try_from(config.offsets_retention_minutes).unwrap_or(0)),
         offsets_retention_check_interval: Duration::from_millis(
@@ -187,7 +197,7 @@ fn group_coordinator_config(config: &ServerConfig) -> GroupCoordinatorConfig {
         commit_timeout: milliseconds(config.offsets_commit_timeout_ms),
         load_buffer_bytes: count(config.offsets_load_buffer_size),
         batch_bytes_max: count(config.topic_defaults.max_message_bytes),
-        ..GroupCoordinatorConfig::default()
+        ..defaults
     }
 }
 

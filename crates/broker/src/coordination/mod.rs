@@ -1,11 +1,11 @@
 //! The coordinators of groups and transactions on this broker: their logs, what they ask and tell other brokers, and lag.
 
+pub(crate) mod cluster_view;
 pub(crate) mod coordinator_logs;
 pub(crate) mod coordinators;
 pub(crate) mod internal_topics;
 pub(crate) mod lag;
 pub(crate) mod producer_ids;
-pub(crate) mod topic_index;
 pub(crate) mod transaction_inquiries;
 pub(crate) mod transaction_markers;
 pub(crate) mod transactional_appends;

@@ -4,7 +4,9 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use dohle_config::ServerConfig;
+use dohle_group_coordinator::TopicFilter;
 use dohle_metadata::Image;
 use dohle_model::{TopicId, Uuid};
 use dohle_network::Connection;
@@ -61,6 +63,14 @@ impl Access {
     ) -> Self {
         let principal = connection.session().principal().clone();
         Self { guard, image, principal, host: connection.peer_address().ip(), api, creates_topics }
+    }
+
+    /// The topics that the client may see under the rules of the moment, for a request that waits for a long time.
+    pub(crate) fn visible_topics(&self, image: &Arc<ArcSwap<Image>>) -> TopicFilter {
+        let (access, image) = (self.clone(), Arc::clone(image));
+        TopicFilter::new(move |name| {
+            Self { image: image.load_full(), ..access.clone() }.includes(Operation::Describe, ResourceKind::Topic, name)
+        })
     }
 
     /// Whether this node creates topics on first use.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use dohle_config::{Advertised, Listener};
 use dohle_group_coordinator::RequestInfo;
+use dohle_metadata::features::GROUP_VERSION;
 use dohle_metadata::{BrokerImage, Image, PartitionImage, TopicImage};
 use dohle_model::{BrokerId, DirectoryId, PartitionIndex, TopicId};
 use dohle_network::Connection;
@@ -146,7 +147,15 @@ impl RequestContext<'_> {
             client_id: self.header.client_id.clone().unwrap_or_default(),
             client_address: self.connection.peer_address().ip(),
             api_version: self.header.api_version,
+            visible_topics: self.access.as_ref().map(|it| it.visible_topics(&self.broker.image)).unwrap_or_default(),
         }
+    }
+
+    /// Whether both the cluster and this broker have enabled consumer groups (KIP-848).
+    pub(crate) fn serves_consumer_groups(&self) -> bool {
+        let protocols = &self.broker.config.group_coordinator_rebalance_protocols;
+        self.image.feature_level(GROUP_VERSION) > Some(0)
+            && protocols.iter().any(|it| it.eq_ignore_ascii_case("consumer"))
     }
 
     /// Stores the client library's name and version for logs and metrics (KIP-511).

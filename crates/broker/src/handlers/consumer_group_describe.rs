@@ -1,12 +1,15 @@
-//! ConsumerGroupDescribe (API key 69): always refused, because the consumer group protocol (KIP-848) is not supported.
+//! ConsumerGroupDescribe (API key 69): the members, epochs and assignments of consumer groups (KIP-848).
 
-use crate::door::access::{Access, message};
+use std::collections::BTreeSet;
+
+use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
 use dohle_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use dohle_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
 use dohle_protocol::{ApiKey, ErrorCode};
-use dohle_security::Operation;
+use dohle_security::{Operation, ResourceKind};
 
+use super::authorized_operations::GROUP_OPERATIONS;
 use super::{Answer, RequestContext};
 
 impl Api for ConsumerGroupDescribeRequest {
@@ -15,24 +18,46 @@ impl Api for ConsumerGroupDescribeRequest {
 
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ConsumerGroupDescribeResponse> {
         let denied: Vec<String> = self.group_ids.extract_if(.., |id| !access.group(Operation::Describe, id)).collect();
+        let access = access.clone();
         Screening::partly(move |response: &mut ConsumerGroupDescribeResponse| {
-            response.groups.extend(denied.into_iter().map(|group_id| DescribedGroup {
-                group_id,
-                error_code: ErrorCode::GroupAuthorizationFailed.code(),
-                error_message: message(ErrorCode::GroupAuthorizationFailed),
-                ..Default::default()
-            }));
+            response.groups.iter_mut().for_each(|group| restrict(group, &access));
+            response.groups.splice(..0, denied.into_iter().map(|id| refusal(id, ErrorCode::GroupAuthorizationFailed)));
         })
     }
 }
 
-/// Refuses every group, as Kafka does with the feature disabled.
+fn refusal(group_id: String, error: ErrorCode) -> DescribedGroup {
+    DescribedGroup { group_id, error_code: error.code(), ..Default::default() }
+}
+
+/// Hides a group that reads a topic which the client may not see.
+fn restrict(group: &mut DescribedGroup, access: &Access) {
+    let assignments = group.members.iter().flat_map(|member| [&member.assignment, &member.target_assignment]);
+    let topics: BTreeSet<_> = assignments.flat_map(|it| &it.topic_partitions).map(|topic| &topic.topic_name).collect();
+    if !topics.into_iter().all(|name| access.topic(Operation::Describe, name)) {
+        *group = refusal(std::mem::take(&mut group.group_id), ErrorCode::TopicAuthorizationFailed);
+        group.error_message =
+            Some("The group has described topic(s) that the client is not authorized to describe.".to_owned());
+    } else if group.authorized_operations != i32::MIN {
+        group.authorized_operations = access.operations(GROUP_OPERATIONS, ResourceKind::Group, &group.group_id);
+    }
+}
+
+/// Forwards the request to the group coordinator.
 pub(crate) async fn handle(
-    _: &RequestContext<'_>,
+    context: &RequestContext<'_>,
     request: ConsumerGroupDescribeRequest,
 ) -> Answer<ConsumerGroupDescribeResponse> {
-    let error_code = ErrorCode::UnsupportedVersion.code();
-    let refuse = |group_id| DescribedGroup { group_id, error_code, ..Default::default() };
-    let groups = request.group_ids.into_iter().map(refuse).collect();
-    Answer::Now(ConsumerGroupDescribeResponse { groups, ..Default::default() })
+    if !context.serves_consumer_groups() {
+        let groups = request.group_ids.into_iter().map(|id| refusal(id, ErrorCode::UnsupportedVersion)).collect();
+        return Answer::Now(ConsumerGroupDescribeResponse { groups, ..Default::default() });
+    }
+    let coordinator = context.broker.coordinators.groups.clone();
+    Answer::Later(Box::pin(async move {
+        let mut groups = coordinator.consumer_group_describe(request.group_ids).await;
+        for group in groups.iter_mut().filter(|group| request.include_authorized_operations && group.error_code == 0) {
+            group.authorized_operations = GROUP_OPERATIONS;
+        }
+        ConsumerGroupDescribeResponse { groups, ..Default::default() }
+    }))
 }

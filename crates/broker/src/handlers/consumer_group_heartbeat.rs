@@ -1,6 +1,6 @@
-//! ConsumerGroupHeartbeat (API key 68): always refused, because the consumer group protocol (KIP-848) is not supported.
+//! ConsumerGroupHeartbeat (API key 68): keeps a member in its consumer group, and gives it its partitions (KIP-848).
 
-use crate::door::access::{Access, message};
+use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
 use dohle_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use dohle_protocol::{ApiKey, ErrorCode};
@@ -13,20 +13,27 @@ impl Api for ConsumerGroupHeartbeatRequest {
     const KEY: ApiKey = ApiKey::ConsumerGroupHeartbeat;
 
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ConsumerGroupHeartbeatResponse> {
-        Screening::all_or_nothing(access.group(Operation::Read, &self.group_id), || ConsumerGroupHeartbeatResponse {
-            error_code: ErrorCode::GroupAuthorizationFailed.code(),
-            error_message: message(ErrorCode::GroupAuthorizationFailed),
-            ..Default::default()
-        })
+        if !access.group(Operation::Read, &self.group_id) {
+            return Screening::Refused(refusal(ErrorCode::GroupAuthorizationFailed));
+        }
+        let sees_all = self.subscribed_topic_names.iter().flatten().all(|name| access.topic(Operation::Describe, name));
+        Screening::all_or_nothing(sees_all, || refusal(ErrorCode::TopicAuthorizationFailed))
     }
 }
 
-/// Refuses the request as Kafka does with the feature disabled. If this API were not advertised, clients would wait for
-/// a coordinator that supports it.
+fn refusal(error: ErrorCode) -> ConsumerGroupHeartbeatResponse {
+    ConsumerGroupHeartbeatResponse { error_code: error.code(), ..Default::default() }
+}
+
+/// Forwards the request to the group coordinator. Commits use the same connection, and responses keep their order, so the next
+/// frame ends the wait for news.
 pub(crate) async fn handle(
-    _: &RequestContext<'_>,
-    _: ConsumerGroupHeartbeatRequest,
+    context: &RequestContext<'_>,
+    request: ConsumerGroupHeartbeatRequest,
 ) -> Answer<ConsumerGroupHeartbeatResponse> {
-    let error_code = ErrorCode::UnsupportedVersion.code();
-    Answer::Now(ConsumerGroupHeartbeatResponse { error_code, ..Default::default() })
+    if !context.serves_consumer_groups() {
+        return Answer::Now(refusal(ErrorCode::UnsupportedVersion));
+    }
+    let (groups, info) = (context.broker.coordinators.groups.clone(), context.group_request_info());
+    Answer::Later(Box::pin(groups.consumer_group_heartbeat(info, request, context.connection.next_frame())))
 }

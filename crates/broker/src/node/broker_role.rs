@@ -194,7 +194,7 @@ impl BrokerRole {
         let producer_ids = Arc::new(ProducerIds::new(controller.clone(), config.node_id));
         let (outbox, outgoing_markers) = Outbox::new();
         let coordinators = Coordinators::start(
-            &effective.load(),
+            &effective,
             &environment,
             &replicas,
             &published_image,

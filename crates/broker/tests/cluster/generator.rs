@@ -247,7 +247,7 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
     // A broker that hears nothing from the controllers goes on as the coordinator of a group, which may then be torn between two.
     let may_tear_groups = is_alone && faults.iter().any(|timed| matches!(timed.fault, Fault::Late { .. }));
     let mut clients = Scenario::default().clients;
-    clients.retain(|kind| *kind != Clients::Readers || !may_tear_groups);
+    clients.retain(|kind| ![Clients::Readers, Clients::Mixed].contains(kind) || !may_tear_groups);
     Scenario {
         nodes: generator.nodes,
         controllers: generator.controllers,

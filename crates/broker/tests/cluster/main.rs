@@ -20,6 +20,7 @@ mod invariants;
 mod large_decisions;
 mod ledger;
 mod logs;
+mod mixed_group;
 mod moves;
 mod readers;
 mod replication;

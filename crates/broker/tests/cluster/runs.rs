@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::faults::carry_out;
 use crate::invariants::check_replicas_are_equal;
 use crate::ledger::{self, LEDGER, Ledger};
+use crate::mixed_group::{self, MixedGroup};
 use crate::readers::{self, Readers};
 use crate::scenario::{Clients, Scenario};
 use crate::topics;
@@ -105,6 +106,7 @@ struct Crowd {
     workload: Arc<Workload>,
     ledgers: Vec<Arc<Ledger>>,
     readers: Option<Arc<Readers>>,
+    mixed: Option<Arc<MixedGroup>>,
     faults_are_over: Arc<AtomicBool>,
     copiers_done: Arc<AtomicI32>,
     copiers_may_end: Arc<AtomicBool>,
@@ -154,6 +156,10 @@ impl Crowd {
         for readers in readers.iter().flat_map(|readers| (0..readers::MEMBERS).map(move |_| readers)) {
             cluster.spawn(Arc::clone(readers).run());
         }
+        let mixed = has(Clients::Mixed).then(|| MixedGroup::new(randomness, nodes, &cluster.network));
+        for mixed in mixed.iter().cycle().take(mixed_group::MEMBERS) {
+            cluster.spawn(Arc::clone(mixed).run());
+        }
         let faults_are_over = Arc::new(AtomicBool::new(false));
         if has(Clients::Topics) {
             let network = Arc::clone(&cluster.network);
@@ -162,18 +168,21 @@ impl Crowd {
         if let Some(gap_max) = scenario.gap_max.filter(|_| has(Clients::Orders)) {
             cluster.spawn(watch(gap_max, Arc::clone(&workload), readers.clone(), Arc::clone(&faults_are_over)));
         }
-        Self { workload, ledgers, readers, faults_are_over, copiers_done, copiers_may_end, copiers }
+        Self { workload, ledgers, readers, mixed, faults_are_over, copiers_done, copiers_may_end, copiers }
     }
 
-    /// Waits until consumers share all partitions.
+    /// Waits until the members of each group share all partitions.
     fn check_readers(&self, cluster: &mut Cluster) {
-        let Some(readers) = &self.readers else { return };
-        readers.calm_down();
+        self.readers.iter().for_each(|readers| readers.calm_down());
+        self.mixed.iter().for_each(|mixed| mixed.calm_down());
         let since = cluster.run(async { Instant::now() });
         let started = cluster.time();
         loop {
-            let unread = readers.unread_since(since);
-            if unread.is_empty() {
+            let unread = [
+                self.readers.as_ref().map(|it| it.unread_since(since)),
+                self.mixed.as_ref().map(|it| it.unread_since(since)),
+            ];
+            if unread.iter().flatten().all(Vec::is_empty) {
                 return;
             }
             let waited = cluster.time() - started;
@@ -216,7 +225,7 @@ impl Crowd {
 /// Runs a scenario. Panics at the first violation.
 pub(crate) fn run(scenario: &Scenario) -> Report {
     let Scenario { nodes, randomness, controllers, .. } = *scenario;
-    let properties = format!("{}{}", readers::PROPERTIES, scenario.property_lines());
+    let properties = format!("{}{}{}", readers::PROPERTIES, mixed_group::PROPERTIES, scenario.property_lines());
     let mut cluster = Cluster::with_controllers(randomness, nodes, controllers, &properties);
     cluster.start(&(1..=nodes).collect::<Vec<_>>());
     let crowd = Crowd::start(scenario, &mut cluster);

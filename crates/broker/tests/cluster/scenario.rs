@@ -30,16 +30,19 @@ pub(crate) enum Clients {
     Ledger,
     /// A group of consumers (`readers.rs`).
     Readers,
+    /// A group with members of both protocols (`mixed_group.rs`).
+    Mixed,
     /// Creates and deletes topics (`topics.rs`).
     Topics,
 }
 
 impl Clients {
-    const ALL: [(Self, &'static str); 5] = [
+    const ALL: [(Self, &'static str); 6] = [
         (Self::Orders, "orders"),
         (Self::Copies, "copies"),
         (Self::Ledger, "ledger"),
         (Self::Readers, "readers"),
+        (Self::Mixed, "mixed"),
         (Self::Topics, "topics"),
     ];
 }

@@ -213,7 +213,7 @@ fn feature_levels_are_returned_and_updated_in_every_version() {
                 ("metadata.version", 30, ErrorCode::None),
                 ("metadata.version", 31, ErrorCode::InvalidUpdateVersion),
                 ("eligible.leader.replicas.version", 1, ErrorCode::None),
-                ("group.version", 1, ErrorCode::InvalidUpdateVersion),
+                ("share.version", 1, ErrorCode::InvalidUpdateVersion),
                 ("nope", 0, ErrorCode::InvalidUpdateVersion),
             ] {
                 let update =

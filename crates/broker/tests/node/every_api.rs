@@ -98,8 +98,6 @@ fn expected_error(api: ApiKey, version: i16) -> ErrorCode {
         ApiKey::ElectLeaders => ErrorCode::ElectionNotNeeded,
         ApiKey::DescribeUserScramCredentials => ErrorCode::ResourceNotFound,
         ApiKey::AlterClientQuotas
-        | ApiKey::ConsumerGroupHeartbeat
-        | ApiKey::ConsumerGroupDescribe
         | ApiKey::ShareGroupHeartbeat
         | ApiKey::ShareGroupDescribe
         | ApiKey::ShareFetch

@@ -164,3 +164,12 @@ fn last_update_of_a_feature_wins() {
     let (response, _) = ask(&mut cluster, twice, true);
     assert_eq!((response.error_code, response.results.len()), (0, 2));
 }
+
+#[test]
+fn consumer_groups_wait_for_voters_that_have_not_registered() {
+    let mut cluster = Cluster::of(&[1]);
+    cluster.controller.follow_voters(vec![1, 7]);
+    let (response, _) = ask(&mut cluster, vec![update("group.version", 1, UPGRADE)], false);
+    assert!(response.error_message.unwrap().ends_with("Controller 7 does not support this feature."));
+    assert_eq!(ask(&mut cluster, vec![update("transaction.version", 2, UPGRADE)], false).0.error_code, 0);
+}

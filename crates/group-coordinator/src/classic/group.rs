@@ -47,7 +47,7 @@ impl fmt::Display for GroupState {
 }
 
 /// The initial delay of a group that was empty (`group.initial.rebalance.delay.ms`).
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct InitialDelay {
     /// The current part of the delay.
     pub(crate) delay: Duration,
@@ -58,7 +58,7 @@ pub(crate) struct InitialDelay {
 }
 
 /// A group whose members compute their assignment. A *simple* group has no protocol type.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ClassicGroup {
     pub(crate) id: Arc<str>,
     pub(crate) state: GroupState,
@@ -372,6 +372,13 @@ impl ClassicGroup {
         self.subscribed_topics = self.compute_subscribed_topics();
         let next = if self.members.is_empty() { GroupState::Empty } else { GroupState::CompletingRebalance };
         self.transition_to(next, now_ms);
+    }
+
+    /// Continues with members that already have their assignments, from a consumer group.
+    pub(crate) fn start_stable(&mut self, generation_id: i32) {
+        (self.state, self.generation_id) = (GroupState::Stable, generation_id);
+        self.protocol_name = self.select_protocol();
+        self.subscribed_topics = self.compute_subscribed_topics();
     }
 
     fn compute_subscribed_topics(&self) -> Option<BTreeSet<String>> {

@@ -11,6 +11,7 @@ use dohle_protocol::messages::JoinGroupResponse;
 use crate::classic::group::{ClassicGroup, GroupState, InitialDelay};
 use crate::classic::member::{Member, Protocol, milliseconds};
 use crate::classic::sync::sync_error;
+use crate::cluster_view::TopicFilter;
 use crate::group::Group;
 use crate::records::GroupRecord;
 use crate::shard::{GroupCompletion, GroupEffects, GroupReply, GroupShard, GroupTimer, Turn};
@@ -37,6 +38,14 @@ pub(crate) struct Join {
     pub(crate) supports_skipping_assignment: bool,
     /// Makes the id of a new member unique.
     pub(crate) unique_suffix: String,
+    /// For the regular expressions of other members, in a consumer group.
+    pub(crate) visible: TopicFilter,
+}
+
+impl Join {
+    pub(crate) fn new_member_id(&self) -> Arc<str> {
+        format!("{}-{}", self.instance_id.as_ref().unwrap_or(&self.client_id), self.unique_suffix).into()
+    }
 }
 
 /// A response that refuses a join.
@@ -58,16 +67,20 @@ impl GroupShard {
     /// Handles a JoinGroup. The reply is immediate only if there is no join phase to wait for.
     pub(crate) fn join(&mut self, ticket: Ticket, join: Join, now: Now, effects: &mut GroupEffects) {
         let (groups, mut turn) = self.split(now, effects);
-        let is_new_group = !groups.contains_key(join.group_id.as_str());
+        let is_new_group = !matches!(groups.get(join.group_id.as_str()), Some(Group::Classic(_)));
+        // An empty consumer group gives way.
+        let mut replaced = None;
         if is_new_group {
             if !join.member_id.is_empty() {
                 refuse(&mut turn, ticket, &join.member_id, ErrorCode::UnknownMemberId);
                 return;
             }
             let id: Arc<str> = join.group_id.as_str().into();
-            groups.insert(Arc::clone(&id), Group::Classic(ClassicGroup::new(id, Some(now.wall_ms))));
+            replaced = groups.insert(Arc::clone(&id), Group::Classic(ClassicGroup::new(id, Some(now.wall_ms))));
         }
-        let Group::Classic(group) = groups.get_mut(join.group_id.as_str()).expect("inserted above if missing");
+        let Some(Group::Classic(group)) = groups.get_mut(join.group_id.as_str()) else {
+            unreachable!("inserted above if missing")
+        };
         if !group.accepts(&turn, &join.member_id) {
             group.remove_member(&mut turn, &join.member_id);
             refuse(&mut turn, ticket, "", ErrorCode::GroupMaxSizeReached);
@@ -81,7 +94,9 @@ impl GroupShard {
         if is_new_group {
             if group.is_unused() {
                 groups.remove(join.group_id.as_str());
+                groups.extend(replaced.map(|replaced| (join.group_id.into(), replaced)));
             } else {
+                turn.effects.records.extend(replaced.iter().flat_map(Group::tombstones));
                 // The log records a group from the start, so that the next coordinator lists it as well.
                 let group_id = Arc::clone(&group.id);
                 let value = Some(ClassicGroup::created_value(now.wall_ms));
@@ -115,8 +130,7 @@ impl ClassicGroup {
     }
 
     fn join_new(&mut self, turn: &mut Turn<'_>, ticket: Ticket, join: &Join) {
-        let prefix = join.instance_id.as_deref().unwrap_or(&join.client_id);
-        let new_id: Arc<str> = format!("{prefix}-{}", join.unique_suffix).into();
+        let new_id = join.new_member_id();
         match &join.instance_id {
             Some(instance_id) => match self.static_members.get(instance_id) {
                 Some(current) => {
@@ -448,6 +462,17 @@ impl ClassicGroup {
         self.pending_syncs.remove(member_id);
         if self.pending_syncs.is_empty() {
             turn.effects.cancel_timer(self.sync_timer());
+        }
+    }
+
+    /// Answers all waiting requests, because the group becomes a consumer group.
+    pub(crate) fn ask_waiting_members_to_rejoin(&mut self, turn: &mut Turn<'_>) {
+        self.release_syncs(turn, ErrorCode::RebalanceInProgress);
+        for id in self.members.keys().cloned().collect::<Vec<_>>() {
+            if let Some(ticket) = self.take_awaiting_join(&id) {
+                refuse(turn, ticket, &id, ErrorCode::RebalanceInProgress);
+                self.restart_session(turn, &id);
+            }
         }
     }
 

@@ -24,7 +24,7 @@ impl GroupShard {
         effects: &mut GroupEffects,
     ) -> Result<Vec<MemberResponse>, ErrorCode> {
         let (groups, mut turn) = self.split(now, effects);
-        let Group::Classic(group) = groups.get_mut(group_id).ok_or(ErrorCode::UnknownMemberId)?;
+        let Some(Group::Classic(group)) = groups.get_mut(group_id) else { return Err(ErrorCode::UnknownMemberId) };
         let mut responses = Vec::with_capacity(members.len());
         let mut someone_left = false;
         for identity in members {

@@ -25,7 +25,7 @@ pub(crate) struct SessionDeadline {
 }
 
 /// A member and its waiting requests.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Member {
     pub(crate) id: Arc<str>,
     /// Set if the member is static (KIP-345).

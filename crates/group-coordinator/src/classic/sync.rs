@@ -43,7 +43,7 @@ impl GroupShard {
                 }
                 Err(code) => code,
             },
-            None => ErrorCode::UnknownMemberId,
+            _ => ErrorCode::UnknownMemberId,
         };
         turn.reply(ticket, GroupReply::Sync(sync_error(code)));
     }
@@ -133,7 +133,7 @@ impl ClassicGroup {
         self.release_syncs(turn, code);
     }
 
-    fn release_syncs(&mut self, turn: &mut Turn<'_>, code: ErrorCode) {
+    pub(super) fn release_syncs(&mut self, turn: &mut Turn<'_>, code: ErrorCode) {
         let waiting: Vec<Arc<str>> = self
             .members
             .values()

@@ -14,15 +14,15 @@ use crate::shard::{GroupEffects, GroupShard};
 #[derive(Clone, Debug)]
 pub(crate) struct Commit {
     pub(crate) group_id: String,
-    /// Negative if the caller is not a member.
+    /// The generation or the member epoch. Negative if the caller is not a member.
     pub(crate) generation_id: i32,
     pub(crate) member_id: String,
     pub(crate) instance_id: Option<String>,
     /// How long to keep the offsets, if the request specifies it (versions 2 to 4).
     pub(crate) retention_ms: Option<i64>,
     pub(crate) topics: Vec<CommitTopic>,
-    /// Whether a missing group is reported as `GROUP_ID_NOT_FOUND` (since version 9) instead of `ILLEGAL_GENERATION`.
-    pub(crate) reports_missing_groups: bool,
+    /// Since version 9. Such a client also understands `GROUP_ID_NOT_FOUND` in place of `ILLEGAL_GENERATION`.
+    pub(crate) knows_member_epochs: bool,
     /// The producer in whose transaction the offsets are committed, if any.
     pub(crate) transaction: Option<TransactionalProducer>,
 }
@@ -64,7 +64,7 @@ impl GroupShard {
             Some(group) => group.admit_commit(&mut turn, commit)?,
             // A consumer that assigns its own partitions, or an operator: this creates a simple group.
             None if commit.generation_id < 0 => commit.group_id.as_str().into(),
-            None if commit.reports_missing_groups => return Err(ErrorCode::GroupIdNotFound),
+            None if commit.knows_member_epochs => return Err(ErrorCode::GroupIdNotFound),
             None => return Err(ErrorCode::IllegalGeneration),
         };
         if let Some(producer) = commit.transaction {

@@ -15,10 +15,6 @@ fn offset_tombstone(group_id: &Arc<str>, topic: &TopicName, partition: i32) -> G
     GroupRecord::Offset { group_id: Arc::clone(group_id), topic: topic.clone(), partition, committed: None }
 }
 
-fn group_tombstone(group_id: &Arc<str>) -> GroupRecord {
-    GroupRecord::Group { group_id: Arc::clone(group_id), value: None }
-}
-
 impl GroupShard {
     /// Schedules the next check for expired offsets.
     pub(crate) fn schedule_expiry(&self, now: Now, effects: &mut GroupEffects) {
@@ -59,7 +55,7 @@ impl GroupShard {
                 || self.transactions.of_group(group_id).next().is_some();
             if !in_use {
                 tracing::info!(%group_id, "removing an unused group");
-                effects.append(group_tombstone(group_id));
+                effects.records.extend(group.tombstones());
             }
         }
     }
@@ -101,7 +97,7 @@ impl GroupShard {
             let code = match self.groups.get_key_value(group_id.as_str()) {
                 None => ErrorCode::GroupIdNotFound,
                 Some((_, group)) if !group.is_empty() => ErrorCode::NonEmptyGroup,
-                Some((id, _)) => {
+                Some((id, group)) => {
                     for (topic, partitions) in self.offsets.topics_of(id) {
                         for partition in partitions.keys() {
                             effects.append(offset_tombstone(id, topic, *partition));
@@ -112,7 +108,7 @@ impl GroupShard {
                             effects.append(offset_tombstone(id, &pending.topic, pending.partition));
                         }
                     }
-                    effects.append(group_tombstone(id));
+                    effects.records.extend(group.tombstones());
                     ErrorCode::None
                 }
             };

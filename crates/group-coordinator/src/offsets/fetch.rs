@@ -6,6 +6,7 @@ use dohle_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
 };
 
+use crate::group::Group;
 use crate::offsets::CommittedOffset;
 use crate::shard::GroupShard;
 
@@ -13,6 +14,9 @@ use crate::shard::GroupShard;
 #[derive(Clone, Debug)]
 pub(crate) struct Fetch {
     pub(crate) group_id: String,
+    /// The sender, if it is a member of a consumer group.
+    pub(crate) member_id: Option<String>,
+    pub(crate) member_epoch: i32,
     /// `None` for all offsets of the group.
     pub(crate) topics: Option<Vec<FetchTopic>>,
     /// Whether to withhold offsets that an open transaction may still change (KIP-447).
@@ -33,6 +37,11 @@ pub(crate) struct FetchTopic {
 impl GroupShard {
     /// Returns the requested offsets. A group, topic or partition without offsets yields -1 and no error.
     pub(crate) fn fetch(&self, fetch: Fetch) -> OffsetFetchResponseGroup {
+        if let Some(Group::Consumer(group)) = self.groups.get(fetch.group_id.as_str())
+            && let Err(code) = group.validate_fetch(&fetch)
+        {
+            return OffsetFetchResponseGroup { group_id: fetch.group_id, topics: Vec::new(), error_code: code.code() };
+        }
         let offsets = self.offsets.of_group(&fetch.group_id);
         let offset_of = |topic: &str, partition: i32, committed: Option<&CommittedOffset>| {
             if fetch.require_stable && self.transactions.contains(&fetch.group_id, topic, partition) {
@@ -79,7 +88,7 @@ impl GroupShard {
 
     /// The id of the topic that has this name now.
     pub(crate) fn id_of(&self, topic: &str) -> Option<Uuid> {
-        self.topics.topic(topic).map(|known| known.id.0)
+        self.cluster.topic(topic).map(|known| known.id.0)
     }
 
     /// The offsets of a group without those of deleted topics, which may still be in the log if no coordinator was there

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_coordinator_runtime::{
-    Coordinator as _, CoordinatorError, Effects, Input, Now, RecordPosition, Ticket, TimerChange,
+    Coordinator as _, CoordinatorError, Effects, Input, Now, RecordPosition, ReplayError, Ticket, TimerChange,
 };
 use dohle_model::{TopicId, Uuid};
 use dohle_protocol::messages::leave_group_request::MemberIdentity;
@@ -24,7 +24,7 @@ use crate::offsets::commit::{Commit, CommitPartition, CommitTopic};
 use crate::offsets::fetch::{Fetch, FetchTopic};
 use crate::records::GroupRecord;
 use crate::shard::{GroupReply, GroupRequest, GroupShard, GroupTimer};
-use crate::{KnownTopic, TopicIndex};
+use crate::{ClusterView, GroupSettings, KnownTopic, TopicFilter};
 
 /// The group id for tests with a single group.
 pub(crate) const GROUP: &str = "group";
@@ -36,7 +36,7 @@ pub(crate) const TOPIC_ID: Uuid = Uuid([7; 16]);
 #[derive(Debug, Default)]
 pub(crate) struct Topics(pub(crate) Mutex<BTreeMap<String, Option<Uuid>>>);
 
-impl TopicIndex for Topics {
+impl ClusterView for Topics {
     fn topic(&self, name: &str) -> Option<KnownTopic> {
         let id = self.0.lock().unwrap().get(name).copied().unwrap_or(Some(TOPIC_ID));
         id.map(|id| KnownTopic { name: name.into(), id: TopicId(id), partition_count: 1 })
@@ -44,6 +44,18 @@ impl TopicIndex for Topics {
 
     fn topic_by_id(&self, _id: TopicId) -> Option<KnownTopic> {
         None
+    }
+
+    fn topic_names(&self, _: &dyn Fn(&str) -> bool) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn racks(&self, _: TopicId) -> Vec<Vec<String>> {
+        Vec::new()
+    }
+
+    fn group_settings(&self, _: &str) -> GroupSettings {
+        GroupSettings::default()
     }
 }
 
@@ -93,10 +105,11 @@ impl Machine {
 
     /// Creates a machine that loads this one's log.
     pub(crate) fn replayed(&self) -> Self {
-        let mut shard = GroupShard::new(Arc::clone(&self.shard.config), Arc::clone(&self.topics) as _);
+        let mut shard = GroupShard::new(Arc::clone(&self.shard.config), Arc::clone(&self.shard.cluster));
         for (offset, (key, value)) in (0..).zip(&self.log) {
             let position = RecordPosition { offset, transactional_producer_id: None };
-            shard.replay(position, key, value.as_ref()).unwrap();
+            let replayed = shard.replay(position, key, value.as_ref());
+            assert!(!matches!(replayed, Err(ReplayError::Malformed(_))), "{replayed:?}");
         }
         let mut machine = Self {
             shard,
@@ -286,7 +299,13 @@ impl Machine {
     pub(crate) fn fetch(&mut self, topic: &str) -> i64 {
         let topics =
             vec![FetchTopic { name: topic.to_owned(), topic_id: Uuid::ZERO, partitions: vec![0], refused: None }];
-        let fetch = Fetch { group_id: GROUP.to_owned(), topics: Some(topics), require_stable: false };
+        let fetch = Fetch {
+            group_id: GROUP.to_owned(),
+            member_id: None,
+            member_epoch: -1,
+            topics: Some(topics),
+            require_stable: false,
+        };
         match self.reply_now(GroupRequest::Fetch(fetch)) {
             GroupReply::Fetch(group) => group.topics[0].partitions[0].committed_offset,
             other => panic!("{other:?}"),
@@ -294,7 +313,7 @@ impl Machine {
     }
 
     pub(crate) fn group(&self) -> &ClassicGroup {
-        let Group::Classic(group) = &self.shard.groups[GROUP];
+        let Group::Classic(group) = &self.shard.groups[GROUP] else { panic!("not a classic group") };
         group
     }
 
@@ -330,6 +349,7 @@ pub(crate) fn join_of(member_id: &str, suffix: &str) -> Join {
         requires_known_member_id: true,
         supports_skipping_assignment: true,
         unique_suffix: suffix.to_owned(),
+        visible: TopicFilter::default(),
     }
 }
 
@@ -358,7 +378,7 @@ pub(crate) fn commit_of(member_id: &str, generation_id: i32, topic: &str, offset
                 metadata: String::new(),
             }],
         }],
-        reports_missing_groups: true,
+        knows_member_epochs: true,
         transaction: None,
     }
 }

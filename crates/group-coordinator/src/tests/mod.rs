@@ -1,5 +1,6 @@
 //! Tests of the group rules (`machine`), of the interface to the handlers (`service`), and seeded simulations of both.
 
+mod consumer;
 mod machine;
 mod membership;
 mod offsets;

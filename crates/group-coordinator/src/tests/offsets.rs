@@ -30,7 +30,7 @@ fn commit_by_non_member_creates_simple_group() {
 fn commit_with_generation_of_missing_group_is_refused() {
     let mut machine = Machine::new();
     assert_eq!(machine.commit(commit_of("m", 1, "topic", 5)), Err(ErrorCode::GroupIdNotFound));
-    let older = Commit { reports_missing_groups: false, ..commit_of("m", 1, "topic", 5) };
+    let older = Commit { knows_member_epochs: false, ..commit_of("m", 1, "topic", 5) };
     assert_eq!(machine.commit(older), Err(ErrorCode::IllegalGeneration));
 }
 
@@ -79,7 +79,13 @@ fn offset_of_earlier_topic_with_same_name_is_not_returned() {
     machine.commit(commit_of("", -1, "topic", 5)).unwrap();
     let mut offset_of = |topic_id: Uuid| {
         let topic = FetchTopic { name: "topic".to_owned(), topic_id, partitions: vec![0], refused: None };
-        let fetch = Fetch { group_id: GROUP.to_owned(), topics: Some(vec![topic]), require_stable: true };
+        let fetch = Fetch {
+            group_id: GROUP.to_owned(),
+            member_id: None,
+            member_epoch: -1,
+            topics: Some(vec![topic]),
+            require_stable: true,
+        };
         match machine.reply_now(GroupRequest::Fetch(fetch)) {
             GroupReply::Fetch(group) => group.topics[0].partitions[0].committed_offset,
             other => panic!("{other:?}"),
@@ -94,7 +100,13 @@ fn offsets_of_deleted_topics_do_not_apply_and_expire() {
     let mut machine = Machine::new();
     machine.commit(commit_of("", -1, "topic", 5)).unwrap();
     let all = |machine: &mut Machine| {
-        let fetch = Fetch { group_id: GROUP.to_owned(), topics: None, require_stable: false };
+        let fetch = Fetch {
+            group_id: GROUP.to_owned(),
+            member_id: None,
+            member_epoch: -1,
+            topics: None,
+            require_stable: false,
+        };
         match machine.reply_now(GroupRequest::Fetch(fetch)) {
             GroupReply::Fetch(group) => group.topics.len(),
             other => panic!("{other:?}"),
@@ -126,7 +138,13 @@ fn offsets_are_unstable_until_their_transaction_ends() {
         let position = RecordPosition { offset: 100, transactional_producer_id: Some(3) };
         machine.shard.replay(position, &key, value.as_ref()).unwrap();
         let stable = |machine: &mut Machine| {
-            let fetch = Fetch { group_id: GROUP.to_owned(), topics: None, require_stable: true };
+            let fetch = Fetch {
+                group_id: GROUP.to_owned(),
+                member_id: None,
+                member_epoch: -1,
+                topics: None,
+                require_stable: true,
+            };
             match machine.reply_now(GroupRequest::Fetch(fetch)) {
                 GroupReply::Fetch(group) => group.topics[0].partitions[0].clone(),
                 other => panic!("{other:?}"),

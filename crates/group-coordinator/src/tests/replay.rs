@@ -10,7 +10,6 @@ use super::machine::{GROUP, Machine, commit_of, join_of, static_join, subscripti
 use crate::classic::group::{ClassicGroup, GroupState};
 use crate::classic::join::Join;
 use crate::classic::member::Protocol;
-use crate::group::Group;
 use crate::shard::GroupRequest;
 
 type Members = Vec<(String, Option<String>, Bytes, Bytes)>;
@@ -51,12 +50,9 @@ fn check(machine: &Machine, seed: u64) {
     let loaded = machine.replayed();
     let ids = |machine: &Machine| machine.shard.groups.keys().cloned().collect::<Vec<_>>();
     assert_eq!((ids(machine), &machine.shard.offsets), (ids(&loaded), &loaded.shard.offsets), "seed {seed}");
-    for (id, Group::Classic(group)) in &machine.shard.groups {
-        // An ongoing rebalance is not in the log.
-        if matches!(group.state, GroupState::Stable | GroupState::Empty) {
-            let Group::Classic(loaded) = &loaded.shard.groups[id];
-            assert_eq!(picture(group), picture(loaded), "seed {seed}");
-        }
+    // An ongoing rebalance is not in the log.
+    if machine.has_group() && matches!(machine.group().state, GroupState::Stable | GroupState::Empty) {
+        assert_eq!(picture(machine.group()), picture(loaded.group()), "seed {seed}");
     }
 }
 

@@ -26,33 +26,23 @@ use dohle_protocol::messages::{
 use dohle_seams::simulated::{SimulatedDisk, world};
 
 use super::machine::subscription;
-use crate::{GroupCoordinator, GroupCoordinatorConfig, KnownTopic, RequestInfo, TopicIndex};
+use crate::{FixedCluster, GroupCoordinator, GroupCoordinatorConfig, KnownTopic, RequestInfo, TopicFilter};
 
 const GROUP: &str = "group";
 const OFFSETS_PARTITIONS: i32 = 4;
 
 /// `topic` and `other` with 3 partitions each, and the offsets topic.
-#[derive(Debug)]
-struct Topics;
+fn cluster() -> FixedCluster {
+    let topic = |name: &str, id, partition_count| KnownTopic { name: name.into(), id, partition_count };
+    FixedCluster(vec![
+        topic("topic", id_of(1), 3),
+        topic("other", id_of(2), 3),
+        topic("__consumer_offsets", id_of(3), OFFSETS_PARTITIONS),
+    ])
+}
 
 fn id_of(number: u8) -> TopicId {
     TopicId(Uuid([number; 16]))
-}
-
-impl TopicIndex for Topics {
-    fn topic(&self, name: &str) -> Option<KnownTopic> {
-        let (id, partition_count) = match name {
-            "topic" => (1, 3),
-            "other" => (2, 3),
-            "__consumer_offsets" => (3, OFFSETS_PARTITIONS),
-            _ => return None,
-        };
-        Some(KnownTopic { name: name.into(), id: id_of(id), partition_count })
-    }
-
-    fn topic_by_id(&self, id: TopicId) -> Option<KnownTopic> {
-        ["topic", "other"].into_iter().filter_map(|name| self.topic(name)).find(|topic| topic.id == id)
-    }
 }
 
 struct Service {
@@ -61,7 +51,12 @@ struct Service {
 }
 
 fn version(api_version: i16) -> RequestInfo {
-    RequestInfo { client_id: "client".to_owned(), client_address: Ipv4Addr::LOCALHOST.into(), api_version }
+    RequestInfo {
+        client_id: "client".to_owned(),
+        client_address: Ipv4Addr::LOCALHOST.into(),
+        api_version,
+        visible_topics: TopicFilter::default(),
+    }
 }
 
 impl Service {
@@ -73,7 +68,7 @@ impl Service {
             ..GroupCoordinatorConfig::default()
         };
         let environment = world(1, SimulatedDisk::new(1));
-        let groups = GroupCoordinator::new(config, Arc::clone(&logs) as _, Arc::new(Topics), environment);
+        let groups = GroupCoordinator::new(config, Arc::clone(&logs) as _, Arc::new(cluster()), environment);
         Self { logs, groups }
     }
 

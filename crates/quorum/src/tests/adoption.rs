@@ -111,7 +111,7 @@ fn begin() -> MetadataRecord {
 /// Everything that an Apache Kafka may write, in 4 batches. The last one completes a metadata transaction.
 fn usual_log() -> Log {
     let mut log = Log::default();
-    let levels = [("metadata.version", 30), ("group.version", 1), ("share.version", 1), ("transaction.version", 2)];
+    let levels = [("metadata.version", 30), ("share.version", 1), ("streams.version", 1), ("transaction.version", 2)];
     log.push([begin()].into_iter().chain(levels.map(|(name, level)| feature(name, level))));
     let broker = RegisterBrokerRecord {
         broker_id: 1,
@@ -195,7 +195,7 @@ fn quorum_continues_where_kafka_has_stopped() {
         let found = plan.found().unwrap();
         assert_eq!((found.end_offset, found.epoch), (u64::try_from(log.next_offset).unwrap(), 4));
         assert_eq!((found.topics, found.partitions), (2, 4), "aborted changes do not count");
-        assert_eq!(found.lowered, [("group.version".to_owned(), 1, 0), ("share.version".to_owned(), 1, 0)]);
+        assert_eq!(found.lowered, [("share.version".to_owned(), 1, 0), ("streams.version".to_owned(), 1, 0)]);
         plan.carry_out(&open_store(&machine.disk)).unwrap();
 
         let shared = Arc::clone(&machine.disk) as Arc<dyn Disk>;

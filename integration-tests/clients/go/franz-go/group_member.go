@@ -49,9 +49,6 @@ func groupMember(play *driver.Play) error {
 	options := []kgo.Opt{
 		kgo.ConsumerGroup(play.Group),
 		kgo.ConsumeTopics(play.Topic),
-		kgo.SessionTimeout(time.Duration(play.Number("session_ms")) * time.Millisecond),
-		kgo.HeartbeatInterval(time.Duration(play.Number("heartbeat_ms")) * time.Millisecond),
-		kgo.Balancers(balancer),
 		kgo.AutoCommitMarks(),
 		kgo.AutoCommitInterval(100 * time.Millisecond),
 		kgo.MetadataMaxAge(time.Second),
@@ -60,6 +57,14 @@ func groupMember(play *driver.Play) error {
 		kgo.OnPartitionsRevoked(revoked),
 		kgo.OnPartitionsLost(lost),
 		quickRetries,
+	}
+	if _, given := play.Parameter("protocol"); given {
+		options = append(options, kgo.ServerSideBalancer())
+	} else {
+		options = append(options,
+			kgo.Balancers(balancer),
+			kgo.SessionTimeout(time.Duration(play.Number("session_ms"))*time.Millisecond),
+			kgo.HeartbeatInterval(time.Duration(play.Number("heartbeat_ms"))*time.Millisecond))
 	}
 	if instance, given := play.Parameter("instance"); given {
 		options = append(options, kgo.InstanceID(instance))

@@ -31,7 +31,6 @@ public final class Driver {
             case "topics": Topics.play(play); break;
             case "admin": Administration.play(play); break;
             case "transactions": Transactions.play(play); break;
-            case "refuse-consumer-protocol": Refusals.consumerProtocol(play); break;
             default: throw new IllegalArgumentException("unknown scenario " + arguments[0]);
         }
         // A hanging thread of the client must not keep the program running after the scenario.

@@ -58,15 +58,6 @@ final class Events {
         print("fact", name, value);
     }
 
-    static void refused(Throwable error, long startNanos) {
-        StringBuilder text = new StringBuilder();
-        for (Throwable cause = error; cause != null; cause = cause.getCause()) {
-            text.append(text.length() == 0 ? "" : " <- ").append(cause);
-        }
-        refused(text.toString().replaceAll("\\s+", " "), startNanos);
-    }
-
-    /** Reports a refusal with a name instead of a chain of causes. */
     static void refused(String error, long startNanos) {
         print("refused", error, (System.nanoTime() - startNanos) / 1_000_000);
     }

@@ -20,8 +20,10 @@ final class GroupMember {
         BooleanSupplier toldToEnd = Driver.toldToEnd();
         Properties settings = Clients.properties(
                 play, "group.id", play.group, "auto.offset.reset", "earliest",
-                "session.timeout.ms", play.text("session_ms"), "heartbeat.interval.ms", play.text("heartbeat_ms"),
                 "auto.commit.interval.ms", "100", "metadata.max.age.ms", "1000", "reconnect.backoff.max.ms", "200");
+        play.ifGiven("protocol", name -> settings.put("group.protocol", name));
+        play.ifGiven("session_ms", time -> settings.put("session.timeout.ms", time));
+        play.ifGiven("heartbeat_ms", time -> settings.put("heartbeat.interval.ms", time));
         play.ifGiven("instance", instance -> settings.put("group.instance.id", instance));
         play.ifGiven("assignor", name -> settings.put("partition.assignment.strategy", assignor(name)));
         try (KafkaConsumer<String, String> consumer =

@@ -7,7 +7,6 @@ import { consumeManual, hello } from './consuming.mjs'
 import { groupMember } from './group-member.mjs'
 import { largeRecords, payloads } from './payloads.mjs'
 import { inFlight, partitioning, produceCallbacks, produceIdempotent, produceUntilTold } from './producing.mjs'
-import { refuseConsumerProtocol } from './refusals.mjs'
 import { consumeOwnOffsets, seek } from './seeking.mjs'
 import { topics } from './topics.mjs'
 import { transactions } from './transactions.mjs'
@@ -27,6 +26,5 @@ await main({
   'group-member': groupMember,
   topics,
   admin: administer,
-  transactions,
-  'refuse-consumer-protocol': refuseConsumerProtocol
+  transactions
 })

@@ -3,17 +3,21 @@ import { toldToEnd } from '../play.mjs'
 import { newConsumer, printReceived } from './clients.mjs'
 import { fromCommitted } from './consuming.mjs'
 
+function classicTimes (play) {
+  const sessionTimeout = play.number('session_ms')
+  const heartbeatInterval = play.number('heartbeat_ms')
+  return { sessionTimeout, rebalanceTimeout: Math.max(sessionTimeout, 10_000), heartbeatInterval }
+}
+
 /** A group member that runs until standard input ends. */
 export async function groupMember (play) {
   const assignor = play.parameter('assignor')
   // The client's only assignor, and its default.
   if (assignor !== undefined && assignor !== 'roundrobin') throw new Error(`assignor ${assignor} is unknown`)
-  const sessionTimeout = play.number('session_ms')
+  const groupProtocol = play.parameter('protocol')
   const consumer = newConsumer(play, {
     groupInstanceId: play.parameter('instance'),
-    sessionTimeout,
-    rebalanceTimeout: Math.max(sessionTimeout, 10_000),
-    heartbeatInterval: play.number('heartbeat_ms'),
+    ...(groupProtocol ? { groupProtocol } : classicTimes(play)),
     // Automatic commits would include fetched records that were not read yet.
     autocommit: false,
     // The number of retries must be limited. Some errors persist until the stream is replaced, such as that of an
@@ -29,7 +33,11 @@ export async function groupMember (play) {
     // If a commit fails, the records are read again.
     await Promise.allSettled(messages.map(message => message.commit()))
   }
-  consumer.on('consumer:group:join', ({ assignments }) => {
+  let assignments = null
+  // With the consumer protocol, there is no event for a new assignment, but a heartbeat acknowledges it.
+  consumer.on(groupProtocol ? 'consumer:heartbeat:start' : 'consumer:group:join', () => {
+    if (!consumer.assignments || consumer.assignments === assignments) return
+    assignments = consumer.assignments
     // Other members may have received this member's partitions.
     read = new Map()
     events.assigned(assignments.find(({ topic }) => topic === play.topic)?.partitions ?? [])

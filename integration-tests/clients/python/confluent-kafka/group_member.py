@@ -10,12 +10,15 @@ def member(play):
     told = told_to_end()
     settings = {
         "auto.offset.reset": "earliest",
-        "session.timeout.ms": play.number("session_ms"),
-        "heartbeat.interval.ms": play.number("heartbeat_ms"),
         "auto.commit.interval.ms": 100,
         "topic.metadata.refresh.interval.ms": 1000,
         "reconnect.backoff.max.ms": 200,
     }
+    if "protocol" in play.parameters:
+        settings["group.protocol"] = play.text("protocol")
+    else:
+        settings["session.timeout.ms"] = play.number("session_ms")
+        settings["heartbeat.interval.ms"] = play.number("heartbeat_ms")
     if "instance" in play.parameters:
         settings["group.instance.id"] = play.text("instance")
     if "assignor" in play.parameters:

@@ -1,23 +1,34 @@
-//! Requests for the group types that are always refused: consumer groups (KIP-848), share groups, and streams groups.
+//! Requests for consumer groups (KIP-848), and for share groups and streams groups, which are always refused.
 
 use bytes::Bytes;
 use dohle_protocol::ApiKey;
 use dohle_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use dohle_protocol::messages::*;
 
-use super::{GROUP, decode, encode};
+use super::{GROUP, TOPIC, decode, encode};
 
-/// Builds the body of a request about [`GROUP`].
+const CONSUMER_GROUP: &str = "consumers";
+
+/// Builds the body of a request about a group.
 pub fn request(api: ApiKey, version: i16) -> Bytes {
     let group_id = GROUP.to_owned();
     let group_ids = vec![GROUP.to_owned()];
     match api {
         ApiKey::ConsumerGroupHeartbeat => {
-            encode(&ConsumerGroupHeartbeatRequest { group_id, ..Default::default() }, version)
+            let join = ConsumerGroupHeartbeatRequest {
+                group_id: CONSUMER_GROUP.to_owned(),
+                member_id: "member".to_owned(),
+                rebalance_timeout_ms: 1000,
+                subscribed_topic_names: Some(vec![TOPIC.to_owned()]),
+                topic_partitions: Some(Vec::new()),
+                ..Default::default()
+            };
+            encode(&join, version)
         }
-        ApiKey::ConsumerGroupDescribe => {
-            encode(&ConsumerGroupDescribeRequest { group_ids, ..Default::default() }, version)
-        }
+        ApiKey::ConsumerGroupDescribe => encode(
+            &ConsumerGroupDescribeRequest { group_ids: vec![CONSUMER_GROUP.to_owned()], ..Default::default() },
+            version,
+        ),
         ApiKey::ShareGroupHeartbeat => encode(&ShareGroupHeartbeatRequest { group_id, ..Default::default() }, version),
         ApiKey::ShareGroupDescribe => encode(&ShareGroupDescribeRequest { group_ids, ..Default::default() }, version),
         ApiKey::ShareFetch => encode(&ShareFetchRequest { group_id: Some(group_id), ..Default::default() }, version),

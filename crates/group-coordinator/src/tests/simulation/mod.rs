@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::consumer::Consumer;
 use self::offsets_log::{BrokerLogs, OffsetsLog};
-use crate::{GroupCoordinator, GroupCoordinatorConfig, KnownTopic, RequestInfo, TopicIndex};
+use crate::{FixedCluster, GroupCoordinator, GroupCoordinatorConfig, KnownTopic, RequestInfo, TopicFilter};
 
 const GROUP: &str = "group";
 const TOPIC: &str = "topic";
@@ -42,22 +42,9 @@ const TROUBLE: Duration = Duration::from_secs(240);
 /// Longer than the sessions, rebalances and timeouts of dead members take one after another.
 const RECOVERY_MAX: Duration = Duration::from_secs(180);
 
-#[derive(Debug)]
-struct Topics;
-
-impl TopicIndex for Topics {
-    fn topic(&self, name: &str) -> Option<KnownTopic> {
-        let (id, partition_count) = match name {
-            TOPIC => (TOPIC_ID, PARTITIONS),
-            "__consumer_offsets" => (OFFSETS_TOPIC_ID, 1),
-            _ => return None,
-        };
-        Some(KnownTopic { name: name.into(), id, partition_count })
-    }
-
-    fn topic_by_id(&self, id: TopicId) -> Option<KnownTopic> {
-        self.topic(TOPIC).filter(|topic| topic.id == id)
-    }
+fn cluster() -> FixedCluster {
+    let topic = |name: &str, id, partition_count| KnownTopic { name: name.into(), id, partition_count };
+    FixedCluster(vec![topic(TOPIC, TOPIC_ID, PARTITIONS), topic("__consumer_offsets", OFFSETS_TOPIC_ID, 1)])
 }
 
 /// The assignment of a consumer.
@@ -125,7 +112,12 @@ struct World {
 }
 
 fn info(api_version: i16) -> RequestInfo {
-    RequestInfo { client_id: "consumer".to_owned(), client_address: Ipv4Addr::new(10, 0, 0, 1).into(), api_version }
+    RequestInfo {
+        client_id: "consumer".to_owned(),
+        client_address: Ipv4Addr::new(10, 0, 0, 1).into(),
+        api_version,
+        visible_topics: TopicFilter::default(),
+    }
 }
 
 impl World {
@@ -141,7 +133,7 @@ impl World {
         let brokers = (0..2_u64).map(|broker| {
             let logs = BrokerLogs::new(Arc::clone(&log), usize::try_from(broker).unwrap());
             let environment = world(seed.wrapping_mul(31) + broker, SimulatedDisk::new(seed));
-            GroupCoordinator::new(config.clone(), Arc::new(logs), Arc::new(Topics), environment)
+            GroupCoordinator::new(config.clone(), Arc::new(logs), Arc::new(cluster()), environment)
         });
         let brokers: Vec<_> = brokers.collect();
         let epoch = log.lead(0);

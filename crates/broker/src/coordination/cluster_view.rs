@@ -1,0 +1,70 @@
+//! Looks up the cluster's topics and the settings of groups for the group coordinator.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use dohle_config::{ServerConfig, group_number};
+use dohle_group_coordinator::{ClusterView, GroupSettings, KnownTopic};
+use dohle_metadata::{Delta, Image, TopicImage};
+use dohle_model::{BrokerId, TopicId};
+
+/// The published metadata image, and the effective settings.
+#[derive(Debug)]
+pub(crate) struct PublishedCluster {
+    pub(crate) image: Arc<ArcSwap<Image>>,
+    pub(crate) settings: Arc<ArcSwap<ServerConfig>>,
+}
+
+impl ClusterView for PublishedCluster {
+    fn topic(&self, name: &str) -> Option<KnownTopic> {
+        self.image.load().topic(name).map(|topic| known(topic))
+    }
+
+    fn topic_by_id(&self, id: TopicId) -> Option<KnownTopic> {
+        self.image.load().topic_by_id(id).map(|topic| known(topic))
+    }
+
+    fn topic_names(&self, is_wanted: &dyn Fn(&str) -> bool) -> Vec<String> {
+        self.image.load().topics().filter(|topic| is_wanted(&topic.name)).map(|topic| topic.name.to_string()).collect()
+    }
+
+    fn racks(&self, id: TopicId) -> Vec<Vec<String>> {
+        let image = self.image.load();
+        let racks_of = |replicas: &[BrokerId]| replicas.iter().filter_map(|id| rack(&image, *id).cloned()).collect();
+        replicas(&image, id).map(racks_of).collect()
+    }
+
+    fn group_settings(&self, group_id: &str) -> GroupSettings {
+        let (server, overrides) = (self.settings.load(), self.image.load().group_overrides(group_id));
+        let time = |name| Duration::from_millis(u64::try_from(group_number(&server, &overrides, name)).unwrap_or(0));
+        GroupSettings {
+            session_timeout: time("consumer.session.timeout.ms"),
+            heartbeat_interval: time("consumer.heartbeat.interval.ms"),
+            assignment_interval: time("consumer.assignment.interval.ms"),
+        }
+    }
+}
+
+/// Whether a change matters to consumer groups. The frequent ones, of leaders and in-sync replicas, do not.
+pub(crate) fn concerns_groups(Delta { from, to, touched, .. }: &Delta) -> bool {
+    touched.access_rules()
+        || touched.group_configs().next().is_some()
+        || touched.broker_configs().next().is_some()
+        || touched.brokers().any(|id| rack(from, id) != rack(to, id))
+        || touched.topics().any(|id| !replicas(from, id).eq(replicas(to, id)))
+}
+
+fn rack(image: &Image, broker: BrokerId) -> Option<&String> {
+    image.broker(broker)?.rack.as_ref()
+}
+
+/// The replicas of each partition of a topic.
+fn replicas(image: &Image, topic: TopicId) -> impl Iterator<Item = &[BrokerId]> {
+    image.topic_by_id(topic).into_iter().flat_map(|topic| topic.partitions()).map(|(_, it)| it.replicas.as_slice())
+}
+
+fn known(topic: &TopicImage) -> KnownTopic {
+    let partition_count = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX);
+    KnownTopic { name: topic.name.clone(), id: topic.id, partition_count }
+}

@@ -1,0 +1,83 @@
+//! The coordinator's view of the cluster's metadata.
+
+use std::fmt;
+use std::sync::Arc;
+
+use dohle_model::{TopicId, TopicName};
+
+use crate::config::GroupSettings;
+
+/// A topic of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KnownTopic {
+    /// Its name.
+    pub name: TopicName,
+    /// Its id.
+    pub id: TopicId,
+    /// The number of partitions.
+    pub partition_count: i32,
+}
+
+/// Looks up topics and settings. Implemented by the broker, which reports changes with
+/// [`GroupCoordinator::on_metadata_changed`](crate::GroupCoordinator::on_metadata_changed).
+pub trait ClusterView: Send + Sync + 'static {
+    /// Returns a topic by name, or `None` if it does not exist.
+    fn topic(&self, name: &str) -> Option<KnownTopic>;
+    /// Returns a topic by id, or `None` if it does not exist.
+    fn topic_by_id(&self, id: TopicId) -> Option<KnownTopic>;
+    /// Returns the wanted names of topics, internal ones included, in any order.
+    fn topic_names(&self, is_wanted: &dyn Fn(&str) -> bool) -> Vec<String>;
+    /// Returns for each partition of a topic the racks of those replicas that have one.
+    fn racks(&self, id: TopicId) -> Vec<Vec<String>>;
+    /// Returns the effective settings of a consumer group.
+    fn group_settings(&self, group_id: &str) -> GroupSettings;
+}
+
+/// A cluster without racks that never changes, for tests and fuzzing.
+#[derive(Clone, Debug)]
+pub struct FixedCluster(pub Vec<KnownTopic>);
+
+impl ClusterView for FixedCluster {
+    fn topic(&self, name: &str) -> Option<KnownTopic> {
+        self.0.iter().find(|topic| topic.name.as_str() == name).cloned()
+    }
+
+    fn topic_by_id(&self, id: TopicId) -> Option<KnownTopic> {
+        self.0.iter().find(|topic| topic.id == id).cloned()
+    }
+
+    fn topic_names(&self, is_wanted: &dyn Fn(&str) -> bool) -> Vec<String> {
+        self.0.iter().map(|topic| topic.name.to_string()).filter(|name| is_wanted(name)).collect()
+    }
+
+    fn racks(&self, id: TopicId) -> Vec<Vec<String>> {
+        self.topic_by_id(id).iter().flat_map(|topic| 0..topic.partition_count).map(|_| Vec::new()).collect()
+    }
+
+    fn group_settings(&self, _: &str) -> GroupSettings {
+        GroupSettings::default()
+    }
+}
+
+type NamePredicate = dyn Fn(&str) -> bool + Send + Sync;
+
+/// The topics that a client may see, and that regular expressions therefore match on its behalf. The default has all.
+#[derive(Clone, Default)]
+pub struct TopicFilter(Option<Arc<NamePredicate>>);
+
+impl TopicFilter {
+    /// Creates a filter from a test of names.
+    pub fn new(includes: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
+        Self(Some(Arc::new(includes)))
+    }
+
+    pub(crate) fn includes(&self, name: &str) -> bool {
+        self.0.as_ref().is_none_or(|includes| includes(name))
+    }
+}
+
+impl fmt::Debug for TopicFilter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.0.is_some() { "some topics" } else { "all topics" })
+    }
+}

@@ -1,0 +1,134 @@
+//! The state of a consumer group that is not in the log: the deadlines of its members, and their held heartbeats.
+//!
+//! It changes with a decision, whose records may then fail to be written. So it may know members that the group lacks; their
+//! timers remove them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dohle_coordinator_runtime::Ticket;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::group::ConsumerGroup;
+use super::partitions::Partition;
+use crate::config::GroupSettings;
+use crate::shard::{GroupEffects, GroupTimer};
+
+/// Something that a member has to do within its rebalance timeout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Duty {
+    Revoke,
+    /// For classic members.
+    Join,
+    /// For classic members.
+    Sync,
+}
+
+/// Identifies a heartbeat, also across loads of the shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Arrival {
+    pub(crate) ticket: Ticket,
+    pub(crate) at: Instant,
+}
+
+/// The contact with one member.
+#[derive(Debug)]
+pub(crate) struct Presence {
+    pub(crate) session_end: Instant,
+    pub(crate) duty: Option<(Duty, Instant)>,
+    /// When the member's timer fires. It is only moved to earlier times, so that most heartbeats leave it alone.
+    pub(crate) timer_at: Option<Instant>,
+    /// The latest heartbeat, and the interval in its response.
+    pub(crate) latest: Option<(Arrival, Duration)>,
+    /// Whether the member has reported exactly the partitions that are assigned to it.
+    pub(crate) has_acknowledged: bool,
+    /// Until when the latest heartbeat is held, and the signal to decide it again.
+    pub(crate) hold: Option<(Instant, oneshot::Sender<()>)>,
+}
+
+impl Presence {
+    /// Makes sure that the member's timer fires no later than its next deadline.
+    pub(crate) fn arm(&mut self, group_id: &Arc<str>, member_id: &Arc<str>, effects: &mut GroupEffects) {
+        let due = self.duty.map_or(self.session_end, |(_, at)| at.min(self.session_end));
+        if self.timer_at.is_none_or(|at| at > due) {
+            self.timer_at = Some(due);
+            let timer = GroupTimer::Presence { group_id: Arc::clone(group_id), member_id: Arc::clone(member_id) };
+            effects.set_timer(timer, due);
+        }
+    }
+
+    /// Has the held heartbeat decided again. Returns whether one was still waiting.
+    pub(crate) fn wake(&mut self) -> bool {
+        self.hold.take().is_some_and(|(_, news)| news.send(()).is_ok())
+    }
+}
+
+/// The contact with all members of a group.
+#[derive(Debug, Default)]
+pub(crate) struct Attendance {
+    pub(crate) members: BTreeMap<Arc<str>, Presence>,
+    /// The group's settings. `None` until the group has been compared with the current metadata.
+    pub(crate) settings: Option<GroupSettings>,
+    /// The partitions for which held heartbeats wait.
+    awaited: BTreeMap<Partition, Arc<str>>,
+}
+
+impl Attendance {
+    /// The presence of a member. The session of a new one ends at `now`, until the caller extends it.
+    pub(crate) fn of(&mut self, member_id: &Arc<str>, now: Instant) -> &mut Presence {
+        self.members.entry(Arc::clone(member_id)).or_insert_with(|| Presence {
+            session_end: now,
+            duty: None,
+            timer_at: None,
+            latest: None,
+            has_acknowledged: false,
+            hold: None,
+        })
+    }
+
+    pub(crate) fn wake(&mut self, member_id: &str) {
+        self.members.get_mut(member_id).map(Presence::wake);
+    }
+
+    /// As in Kafka, only a heartbeat takes up new metadata and computes a target. A held one serves as well as a new one.
+    pub(crate) fn wake_any(&mut self) {
+        self.members.values_mut().any(Presence::wake);
+    }
+
+    /// Wakes the heartbeats whose hold ends before a time, so that their members learn when to come back.
+    pub(crate) fn wake_ending_before(&mut self, at: Instant) {
+        for presence in self.members.values_mut() {
+            if presence.hold.as_ref().is_some_and(|(until, _)| *until < at) {
+                presence.wake();
+            }
+        }
+    }
+
+    /// Wakes a member as soon as one of the partitions that it lacks is released.
+    pub(crate) fn await_missing(&mut self, group: &ConsumerGroup, member_id: &Arc<str>) {
+        self.awaited.extend(group.missing(member_id).map(|partition| (*partition, Arc::clone(member_id))));
+    }
+
+    pub(crate) fn released(&mut self, partition: &Partition) {
+        if let Some(member_id) = self.awaited.remove(partition) {
+            self.wake(&member_id);
+        }
+    }
+
+    /// Wakes the members whose assignments the new target changes at once. A new epoch alone can wait.
+    pub(crate) fn target_changed(&mut self, group: &ConsumerGroup) {
+        self.awaited.clear();
+        let held = self.members.iter().filter(|(_, presence)| presence.hold.is_some());
+        for id in held.map(|(id, _)| Arc::clone(id)).collect::<Vec<_>>() {
+            let target = group.target(&id);
+            let loses = group.holding(&id).assigned.keys().any(|partition| !target.contains(partition));
+            if loses || group.missing(&id).any(|partition| group.owner(partition).is_none()) {
+                self.wake(&id);
+            } else {
+                self.await_missing(group, &id);
+            }
+        }
+    }
+}

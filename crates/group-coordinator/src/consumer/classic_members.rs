@@ -1,0 +1,172 @@
+//! Members of a consumer group that use JoinGroup, SyncGroup and Heartbeat. Each join is one step of their reconciliation, and
+//! their generation is their member epoch. There is no leader and no join phase.
+
+use std::sync::Arc;
+
+use dohle_coordinator_runtime::Now;
+use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::{HeartbeatRequest, JoinGroupResponse, SyncGroupResponse};
+use dohle_protocol::records::group::consumer_group_member_metadata_value::ClassicProtocol;
+
+use super::attendance::Duty;
+use super::draft::Draft;
+use super::embedded;
+use super::reconciliation::Progress;
+use super::records::Member;
+use crate::classic::group::CONSUMER_PROTOCOL_TYPE;
+use crate::classic::join::{Join, join_error};
+use crate::classic::member::Protocol;
+use crate::classic::sync::Sync;
+use crate::shard::{GroupEffects, GroupShard};
+
+impl GroupShard {
+    /// Handles a JoinGroup for a consumer group with members.
+    pub(crate) fn join_consumer_group(
+        &mut self,
+        join: &Join,
+        now: Now,
+        effects: &mut GroupEffects,
+    ) -> Result<JoinGroupResponse, ErrorCode> {
+        let mut draft = self.draft(&join.group_id, now);
+        draft.visible = join.visible.clone();
+        let protocol = draft.check_join(join)?;
+        let is_new = join.member_id.is_empty();
+        let id = if is_new { join.new_member_id() } else { join.member_id.as_str().into() };
+        let mut replaced_modern = None;
+        match &join.instance_id {
+            None if is_new && join.requires_known_member_id => return Ok(join_error(&id, ErrorCode::MemberIdRequired)),
+            None => {}
+            Some(instance_id) if !is_new => drop(draft.group.identify(&id, Some(instance_id))?),
+            Some(instance_id) => {
+                if let Some(holder) = draft.group.static_member(instance_id).cloned() {
+                    replaced_modern = Some(Arc::clone(&holder)).filter(|holder| !draft.group.is_classic(holder));
+                    draft.replace_member(&holder, &id);
+                }
+            }
+        }
+        // Kafka has no better error for it.
+        let subscription = embedded::decode(&protocol.metadata).ok_or(ErrorCode::UnknownServerError)?;
+        let reported = embedded::owned(&subscription, draft.cluster);
+        let member =
+            embedded::classic_member(draft.member(&id), subscription, &join.protocols, join.session_timeout_ms);
+        let member = Member {
+            instance_id: join.instance_id.clone().or(member.instance_id),
+            client_id: join.client_id.clone(),
+            client_host: join.client_host.clone(),
+            rebalance_timeout_ms: join.rebalance_timeout_ms,
+            ..member
+        };
+        draft.put_member(&id, member)?;
+        draft.follow_metadata();
+        draft.update_epoch();
+        if let Some(gone) = replaced_modern.filter(|_| draft.may_downgrade()) {
+            if !draft.group.needs_target() {
+                draft.reconcile(&id, Some(&reported));
+            }
+            draft.downgrade(&gone, effects);
+        } else {
+            draft.update_target();
+            draft.reconcile(&id, Some(&reported));
+            // Each join has the whole timeout for its sync.
+            draft.keep_alive(&id, None, effects);
+            draft.keep_alive(&id, Some(Duty::Sync), effects);
+        }
+        let response = JoinGroupResponse {
+            generation_id: draft.group.holding(&id).epoch,
+            protocol_type: Some(CONSUMER_PROTOCOL_TYPE.to_owned()),
+            protocol_name: Some(protocol.name.clone()),
+            member_id: id.as_ref().to_owned(),
+            ..JoinGroupResponse::default()
+        };
+        draft.submit(effects);
+        Ok(response)
+    }
+
+    /// Handles a SyncGroup for a consumer group.
+    pub(crate) fn sync_consumer_group(
+        &mut self,
+        sync: Sync,
+        now: Now,
+        effects: &mut GroupEffects,
+    ) -> Result<SyncGroupResponse, ErrorCode> {
+        let mut draft = self.draft(&sync.group_id, now);
+        let (id, protocol) = draft.classic_sender(&sync.member_id, sync.instance_id.as_deref(), sync.generation_id)?;
+        if sync.protocol_type.as_ref().is_some_and(|asked| asked != CONSUMER_PROTOCOL_TYPE)
+            || sync.protocol_name.as_ref().is_some_and(|asked| *asked != protocol.name)
+        {
+            return Err(ErrorCode::InconsistentGroupProtocol);
+        }
+        let holding = draft.group.holding(&id);
+        // A member that has to revoke partitions learns which from this response.
+        if holding.epoch < draft.group.assignment_epoch() && holding.progress != Progress::Revoking {
+            draft.keep_alive(&id, Some(Duty::Join), effects);
+            return Err(ErrorCode::RebalanceInProgress);
+        }
+        let assignment = embedded::encode_assignment(holding.assigned.keys(), &protocol.metadata, draft.cluster);
+        draft.keep_alive(&id, draft.duty(&id).filter(|duty| *duty != Duty::Sync), effects);
+        let Sync { protocol_type, protocol_name, .. } = sync;
+        Ok(SyncGroupResponse { protocol_type, protocol_name, assignment, ..SyncGroupResponse::default() })
+    }
+
+    /// Handles a Heartbeat for a consumer group.
+    pub(crate) fn classic_heartbeat_in_consumer_group(
+        &mut self,
+        request: &HeartbeatRequest,
+        now: Now,
+        effects: &mut GroupEffects,
+    ) -> Result<(), ErrorCode> {
+        let mut draft = self.draft(&request.group_id, now);
+        let (id, _) =
+            draft.classic_sender(&request.member_id, request.group_instance_id.as_deref(), request.generation_id)?;
+        // No other request would move a group on that the policy keeps from becoming a classic one.
+        if !draft.group.has_modern_members() {
+            draft.follow_metadata();
+            draft.update_epoch();
+            draft.update_target();
+        }
+        let (group, holding) = (&draft.group, draft.group.holding(&id));
+        let can_move = holding.epoch < group.assignment_epoch()
+            || match holding.progress {
+                Progress::Stable => false,
+                Progress::Revoking => true,
+                Progress::Awaiting => group.missing(&id).all(|partition| group.owner(partition).is_none()),
+            };
+        draft.keep_alive(&id, draft.duty(&id).or(can_move.then_some(Duty::Join)), effects);
+        draft.submit(effects);
+        if can_move { Err(ErrorCode::RebalanceInProgress) } else { Ok(()) }
+    }
+}
+
+impl Draft<'_> {
+    /// Returns the protocol that the member prefers.
+    fn check_join<'j>(&self, join: &'j Join) -> Result<&'j Protocol, ErrorCode> {
+        if !self.config.migration.upgrades && !self.config.migration.downgrades {
+            return Err(ErrorCode::InconsistentGroupProtocol);
+        }
+        self.check_room(&join.member_id)?;
+        // The members need a common protocol once the group is a classic one again.
+        let is_common = |it: &Protocol| self.group.classic_protocols.of(&it.name) == self.group.classic_member_count;
+        let fits = join.protocol_type == CONSUMER_PROTOCOL_TYPE && join.protocols.iter().any(is_common);
+        join.protocols.first().filter(|_| fits).ok_or(ErrorCode::InconsistentGroupProtocol)
+    }
+
+    /// Finds a classic member, and the protocol that it prefers.
+    fn classic_sender(
+        &self,
+        member_id: &str,
+        instance_id: Option<&str>,
+        generation_id: i32,
+    ) -> Result<(Arc<str>, &ClassicProtocol), ErrorCode> {
+        let id = self.group.identify(member_id, instance_id)?;
+        let classic = self.group.members[id].classic_member_metadata.as_ref();
+        let protocol = classic.and_then(|it| it.supported_protocols.first()).ok_or(ErrorCode::UnknownMemberId)?;
+        if self.group.holding(id).epoch != generation_id {
+            return Err(ErrorCode::IllegalGeneration);
+        }
+        Ok((Arc::clone(id), protocol))
+    }
+
+    fn duty(&self, id: &str) -> Option<Duty> {
+        self.attendances.get(&self.group.id)?.members.get(id)?.duty.map(|(duty, _)| duty)
+    }
+}

@@ -1,0 +1,375 @@
+//! A decision about a consumer group in the making, and the steps that decisions share.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dohle_coordinator_runtime::Now;
+use dohle_model::{TopicId, Uuid};
+use dohle_protocol::ErrorCode;
+use regex::Regex;
+
+use super::assignors::Assignor;
+use super::attendance::{Attendance, Duty};
+use super::group::{ConsumerGroup, pattern_of};
+use super::metadata_hash::TopicHashes;
+use super::partitions::{Partition, Partitions};
+use super::patterns;
+use super::reconciliation::{Course, Holding, JOINING, Progress};
+use super::records::{ConsumerRecord, GroupEpoch, Matches, Member, TargetEpoch, sorted};
+use super::refusal::Refusal;
+use crate::classic::member::milliseconds;
+use crate::cluster_view::{ClusterView, TopicFilter};
+use crate::config::{GroupCoordinatorConfig, GroupSettings};
+use crate::group::Group;
+use crate::records::GroupRecord;
+use crate::shard::{GroupCompletion, GroupEffects, GroupShard, GroupTimer};
+
+/// The records of a decision, and the group as it will be with them. Nothing takes effect before [`Self::submit`].
+pub(super) struct Draft<'a> {
+    pub(super) group: Cow<'a, ConsumerGroup>,
+    /// The group that has this id before the decision.
+    pub(super) former: Option<&'a Group>,
+    pub(super) records: Vec<GroupRecord>,
+    pub(super) config: &'a GroupCoordinatorConfig,
+    pub(super) cluster: &'a dyn ClusterView,
+    pub(super) settings: GroupSettings,
+    pub(super) now: Now,
+    /// The reason for a new group epoch, which [`Self::update_epoch`] starts.
+    pub(super) cause: Option<&'static str>,
+    /// The topics that the sender may see.
+    pub(super) visible: TopicFilter,
+    pub(super) attendances: &'a mut BTreeMap<Arc<str>, Attendance>,
+    hashes: &'a mut TopicHashes,
+    metadata: MetadataCheck,
+    has_other_subscription: bool,
+}
+
+/// Whether the group reflects the current metadata.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MetadataCheck {
+    Needless,
+    Due,
+    Done,
+}
+
+impl GroupShard {
+    /// Starts a decision. If the id has no consumer group, the draft has a new one.
+    pub(super) fn draft(&mut self, group_id: &str, now: Now) -> Draft<'_> {
+        let former = self.groups.get(group_id);
+        let known = self.attendances.get(group_id).and_then(|attendance| attendance.settings);
+        Draft {
+            group: match former {
+                Some(Group::Consumer(group)) => Cow::Borrowed(group),
+                _ => Cow::Owned(ConsumerGroup::new(group_id.into())),
+            },
+            former,
+            records: Vec::new(),
+            config: &self.config,
+            cluster: &*self.cluster,
+            settings: known.unwrap_or_else(|| self.cluster.group_settings(group_id)),
+            now,
+            cause: None,
+            visible: TopicFilter::default(),
+            attendances: &mut self.attendances,
+            hashes: &mut self.topic_hashes,
+            metadata: if known.is_some() { MetadataCheck::Needless } else { MetadataCheck::Due },
+            has_other_subscription: false,
+        }
+    }
+
+    /// Has every group compared with the metadata at its next heartbeat.
+    pub(crate) fn metadata_changed(&mut self) {
+        self.topic_hashes = TopicHashes::default();
+        for attendance in self.attendances.values_mut() {
+            attendance.settings = None;
+            attendance.wake_any();
+        }
+    }
+}
+
+impl Draft<'_> {
+    pub(super) fn write(&mut self, record: ConsumerRecord) {
+        self.group.to_mut().apply(&record);
+        self.records.push(GroupRecord::Consumer { group_id: Arc::clone(&self.group.id), record });
+    }
+
+    /// Checks `group.consumer.max.size`.
+    pub(super) fn check_room(&self, member_id: &str) -> Result<(), Refusal> {
+        let size_max = self.config.consumer_group_size_max;
+        if self.group.members.size() < size_max || self.group.members.contains_key(member_id) {
+            return Ok(());
+        }
+        let message = format!("The consumer group has reached its maximum capacity of {size_max} members.");
+        Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message))
+    }
+
+    /// A copy of a member, or a blank one.
+    pub(super) fn member(&self, id: &str) -> Member {
+        self.group.members.get(id).map_or_else(blank_member, |member| Member::clone(member))
+    }
+
+    /// Adds or changes a member.
+    ///
+    /// # Errors
+    /// If its regular expression is invalid.
+    pub(super) fn put_member(&mut self, id: &Arc<str>, member: Member) -> Result<(), Refusal> {
+        let former = self.group.members.get(id).cloned();
+        if former.as_deref() == Some(&member) {
+            return Ok(());
+        }
+        let cause = if former.is_some() { "a member's subscription changed" } else { "a member joined" };
+        let (former, member) = (former.unwrap_or_else(|| Arc::new(blank_member())), Arc::new(member));
+        self.write(ConsumerRecord::Member(Arc::clone(id), Some(Arc::clone(&member))));
+        let mut is_other = member.subscribed_topic_names != former.subscribed_topic_names;
+        if pattern_of(&member) != pattern_of(&former) {
+            match pattern_of(&member).filter(|pattern| !self.group.matches.contains_key(*pattern)) {
+                // As in Kafka, a new expression without matches starts no epoch.
+                Some(new) => {
+                    is_other |= self.resolve(new, &patterns::compile(new)?);
+                    is_other |= self.group.subscription(&former) != self.group.subscription(&member);
+                }
+                None => is_other = true,
+            }
+            self.drop_unused_pattern(&former);
+        }
+        if is_other {
+            self.has_other_subscription = true;
+            self.cause = Some(cause);
+        }
+        Ok(())
+    }
+
+    fn erase(&mut self, id: &Arc<str>) {
+        self.write(ConsumerRecord::Holding(Arc::clone(id), None));
+        self.write(ConsumerRecord::Target(Arc::clone(id), None));
+        self.write(ConsumerRecord::Member(Arc::clone(id), None));
+    }
+
+    /// Removes a member if the group has it.
+    pub(super) fn remove_member(&mut self, id: &Arc<str>, cause: &'static str) {
+        if let Some(member) = self.group.members.get(id).cloned() {
+            self.erase(id);
+            self.drop_unused_pattern(&member);
+            self.cause = Some(cause);
+        }
+    }
+
+    /// Passes the place of a static member, with its partitions, on to its successor.
+    pub(super) fn replace_member(&mut self, former: &Arc<str>, successor: &Arc<str>) {
+        if successor != former {
+            self.remove_member(successor, "a static member was replaced");
+        }
+        let (member, target) = (self.member(former), self.group.target(former).clone());
+        let holding = Holding { epoch: JOINING, previous_epoch: JOINING, ..self.group.holding(former).clone() };
+        self.erase(former);
+        self.write_member(successor, member, target, holding);
+    }
+
+    /// Writes all records of a member.
+    pub(super) fn write_member(&mut self, id: &Arc<str>, member: Member, target: Partitions, holding: Holding) {
+        self.write(ConsumerRecord::Member(Arc::clone(id), Some(Arc::new(member))));
+        self.write(ConsumerRecord::Target(Arc::clone(id), Some(Arc::new(target))));
+        self.write_holding(id, holding);
+    }
+
+    pub(super) fn write_holding(&mut self, id: &Arc<str>, holding: Holding) {
+        self.write(ConsumerRecord::Holding(Arc::clone(id), Some(Arc::new(holding))));
+    }
+
+    fn drop_unused_pattern(&mut self, former: &Member) {
+        if let Some(unused) = pattern_of(former).filter(|pattern| self.group.patterns.of(pattern) == 0) {
+            self.write(ConsumerRecord::Pattern(unused.into(), None));
+        }
+    }
+
+    /// Matches an expression against the topics that the sender may see. Returns whether that changes any subscription.
+    fn resolve(&mut self, pattern: &str, compiled: &Regex) -> bool {
+        let topics = sorted(self.cluster.topic_names(&|name| compiled.is_match(name) && self.visible.includes(name)));
+        let known = self.group.matches.get(pattern);
+        let is_other = known.map_or(&[][..], |known| &known.topics) != topics;
+        if is_other || known.is_none() {
+            // With the lowest version of the metadata, a Kafka that takes the group over matches the expression again.
+            let matches = Matches { topics, version: 0, timestamp: self.now.wall_ms };
+            self.write(ConsumerRecord::Pattern(pattern.into(), Some(Arc::new(matches))));
+        }
+        is_other
+    }
+
+    pub(super) fn metadata_hash(&mut self) -> i64 {
+        self.hashes.of_all(self.group.topics.names(), self.cluster)
+    }
+
+    /// Takes up the changes of the metadata since the last call for this group.
+    pub(super) fn follow_metadata(&mut self) {
+        if self.metadata != MetadataCheck::Due {
+            return;
+        }
+        self.metadata = MetadataCheck::Done;
+        let mut is_other = false;
+        for pattern in self.group.patterns.names().map(str::to_owned).collect::<Vec<_>>() {
+            match patterns::compile(&pattern) {
+                Ok(compiled) => is_other |= self.resolve(&pattern, &compiled),
+                Err(Refusal { message: error, .. }) => {
+                    tracing::warn!(group_id = %self.group.id, error, "a stored subscription does not follow new topics");
+                }
+            }
+        }
+        if is_other || self.metadata_hash() != self.group.epoch.metadata_hash {
+            self.cause.get_or_insert("subscribed topics changed");
+        }
+    }
+
+    /// Starts one new group epoch for all changes so far, if any of them needs one.
+    pub(super) fn update_epoch(&mut self) {
+        if let Some(reason) = self.cause.take() {
+            let (number, metadata_hash) = (self.group.epoch.number.saturating_add(1), self.metadata_hash());
+            let cause = Some((reason, self.now.wall_ms));
+            self.write(ConsumerRecord::Epoch(Some(GroupEpoch { number, metadata_hash, cause })));
+        }
+    }
+
+    /// The time until the next target may be computed (KIP-1263), or `None` if the group needs none.
+    pub(super) fn next_target(&self) -> Option<Duration> {
+        self.group.needs_target().then(|| {
+            // A clock that was set back must not delay the target.
+            let age_ms = self.now.wall_ms.saturating_sub(self.group.target_epoch.assignment_timestamp);
+            let age = u64::try_from(age_ms).map_or(Duration::MAX, Duration::from_millis);
+            self.settings.assignment_interval.saturating_sub(age)
+        })
+    }
+
+    /// Computes a new target if one is due.
+    pub(super) fn update_target(&mut self) {
+        if self.next_target() != Some(Duration::ZERO) {
+            return;
+        }
+        let group = ConsumerGroup::clone(&self.group);
+        let assignor = Assignor::elected(&self.config.assignors, &group);
+        for (id, target) in group.members.keys().zip(assignor.assign(&group, self.cluster)) {
+            if group.stored_target(id).is_none_or(|stored| **stored != target) {
+                self.write(ConsumerRecord::Target(Arc::clone(id), Some(Arc::new(target))));
+            }
+        }
+        // The epoch comes last: a target that is only written in part is computed again.
+        let epoch = TargetEpoch { assignment_epoch: group.epoch.number, assignment_timestamp: self.now.wall_ms };
+        self.write(ConsumerRecord::TargetEpoch(Some(epoch)));
+        tracing::info!(
+            group_id = %group.id,
+            group_epoch = group.epoch.number,
+            members = group.members.size(),
+            assignor = assignor.name(),
+            reason = group.epoch.cause.map(|(reason, _)| reason),
+            "computed a target assignment"
+        );
+    }
+
+    /// Moves a member towards its target. Returns whether its assignment has changed.
+    pub(super) fn reconcile(&mut self, id: &Arc<str>, reported: Option<&Partitions>) -> bool {
+        let group = &*self.group;
+        let holding = group.holding(id);
+        if holding.has_reached(group.assignment_epoch()) && !self.has_other_subscription {
+            return false;
+        }
+        let subscription = group.subscription(&group.members[id]);
+        let is_named =
+            |name: &str| subscription.iter().any(|it| it.binary_search_by(|it| it.as_str().cmp(name)).is_ok());
+        let is_subscribed = |topic: Uuid| self.cluster.topic_by_id(TopicId(topic)).is_some_and(|it| is_named(&it.name));
+        let is_free = |partition: &Partition| group.owner(partition).is_none_or(|owner| owner == id);
+        let course = Course {
+            target_epoch: group.assignment_epoch(),
+            target: group.target(id),
+            reported,
+            is_subscribed: &is_subscribed,
+            is_free: &is_free,
+        };
+        let Some(next) = holding.step(&course) else { return false };
+        assert!(next.partitions().all(|it| holding.since(it).is_some() || is_free(it)), "a partition has one owner");
+        let has_changed = !next.assigned.keys().eq(holding.assigned.keys());
+        self.write_holding(id, next);
+        has_changed
+    }
+
+    /// Starts a member's session again, and its rebalance timeout if it has a new duty.
+    pub(super) fn keep_alive(&mut self, id: &Arc<str>, duty: Option<Duty>, effects: &mut GroupEffects) {
+        let (member, now) = (&self.group.members[id], self.now.instant);
+        let presence = self.attendances.entry(Arc::clone(&self.group.id)).or_default().of(id, now);
+        let classic = member.classic_member_metadata.as_ref();
+        presence.session_end =
+            now + classic.map_or(self.settings.session_timeout, |it| milliseconds(it.session_timeout_ms));
+        if presence.duty.map(|(duty, _)| duty) != duty {
+            presence.duty = duty.map(|duty| (duty, now + self.group.rebalance_timeout(id)));
+        }
+        presence.arm(&self.group.id, id, effects);
+    }
+
+    /// Starts the sessions of all members of a group that was loaded or converted.
+    pub(super) fn keep_all_alive(&mut self, effects: &mut GroupEffects) {
+        for id in self.group.members.clone().keys() {
+            let is_revoking = self.group.holding(id).progress == Progress::Revoking;
+            self.keep_alive(id, is_revoking.then_some(Duty::Revoke), effects);
+        }
+    }
+
+    /// Passes the records on to the log, and wakes the heartbeats for which they are news. These are decided again after the
+    /// records have been applied.
+    pub(super) fn submit(mut self, effects: &mut GroupEffects) {
+        if self.records.is_empty() && self.metadata != MetadataCheck::Done {
+            return;
+        }
+        let (next_target, group_id) = (self.next_target(), Arc::clone(&self.group.id));
+        if let Some(attendance) = self.attendances.get_mut(&group_id) {
+            if self.metadata == MetadataCheck::Done {
+                attendance.settings = Some(self.settings);
+            }
+            if let Some(Group::Consumer(former)) = self.former {
+                announce(attendance, former, &self.group, &self.records);
+                if let Some(wait) = next_target {
+                    // The wall clock counts whole milliseconds.
+                    let due = self.now.instant + wait + Duration::from_millis(1);
+                    if !former.needs_target() {
+                        attendance.wake_ending_before(due);
+                    }
+                    effects.set_timer(GroupTimer::NextTarget { group_id: Arc::clone(&group_id) }, due);
+                }
+                // The target of a large group exceeds a batch.
+                if former.assignment_epoch() != self.group.assignment_epoch() {
+                    effects.allow_split();
+                }
+            }
+        }
+        if !self.records.is_empty() {
+            if self.metadata == MetadataCheck::Done {
+                effects.when_committed(GroupCompletion::MetadataFollowed { group_id });
+            }
+            effects.records.append(&mut self.records);
+            effects.apply_before_next_input();
+        }
+    }
+}
+
+fn announce(attendance: &mut Attendance, former: &ConsumerGroup, group: &ConsumerGroup, records: &[GroupRecord]) {
+    for record in records {
+        let GroupRecord::Consumer { record, .. } = record else { continue };
+        match record {
+            ConsumerRecord::TargetEpoch(Some(_)) => attendance.target_changed(group),
+            ConsumerRecord::Member(id, None) => attendance.wake(id),
+            ConsumerRecord::Holding(id, _) => {
+                let released = former.holding(id).partitions().filter(|partition| group.owner(partition).is_none());
+                released.for_each(|partition| attendance.released(partition));
+            }
+            _ => {}
+        }
+    }
+}
+
+fn blank_member() -> Member {
+    Member {
+        instance_id: None,
+        rack_id: None,
+        server_assignor: None,
+        subscribed_topic_regex: Some(String::new()),
+        ..Member::default()
+    }
+}

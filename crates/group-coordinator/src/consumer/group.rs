@@ -1,0 +1,253 @@
+//! The state of a consumer group: the latest record of each key, and indexes over them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dohle_protocol::ErrorCode;
+use rpds::RedBlackTreeMapSync as Map;
+
+use super::partitions::{Partition, Partitions};
+use super::reconciliation::{Holding, NEWCOMER};
+use super::records::{ConsumerRecord, GroupEpoch, Matches, Member, TargetEpoch};
+use super::refusal::Refusal;
+use crate::classic::member::milliseconds;
+
+static NO_PARTITIONS: Partitions = Partitions::new();
+
+/// How often each name occurs.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Tally(Map<String, usize>);
+
+impl Tally {
+    pub(crate) fn of(&self, name: &str) -> usize {
+        self.0.get(name).copied().unwrap_or(0)
+    }
+
+    /// The names that occur, sorted.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+
+    fn add(&mut self, names: impl IntoIterator<Item = impl AsRef<str>>, change: isize) {
+        for name in names {
+            let name = name.as_ref();
+            match self.of(name).checked_add_signed(change).expect("only counted names are taken out") {
+                0 => drop(self.0.remove_mut(name)),
+                count => self.0.insert_mut(name.to_owned(), count),
+            }
+        }
+    }
+}
+
+/// A consumer group. Clones share their memory. Records may arrive in any order, and with gaps that compaction has left.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct ConsumerGroup {
+    pub(crate) id: Arc<str>,
+    pub(crate) epoch: GroupEpoch,
+    pub(crate) target_epoch: TargetEpoch,
+    pub(crate) members: Map<Arc<str>, Arc<Member>>,
+    pub(crate) matches: Map<Arc<str>, Arc<Matches>>,
+    targets: Map<Arc<str>, Arc<Partitions>>,
+    holdings: Map<Arc<str>, Arc<Holding>>,
+    owners: Map<Partition, Arc<str>>,
+    /// The ids of static members, by instance id.
+    instances: Map<String, Arc<str>>,
+    /// The topics that members name or match.
+    pub(crate) topics: Tally,
+    pub(crate) patterns: Tally,
+    /// The protocols that classic members support.
+    pub(crate) classic_protocols: Tally,
+    pub(crate) classic_member_count: usize,
+}
+
+/// The regular expression that a member subscribes to.
+pub(crate) fn pattern_of(member: &Member) -> Option<&str> {
+    member.subscribed_topic_regex.as_deref().filter(|pattern| !pattern.is_empty())
+}
+
+/// Sets or removes an entry, and returns the former value.
+fn replace<V>(map: &mut Map<Arc<str>, Arc<V>>, key: &Arc<str>, value: Option<&Arc<V>>) -> Option<Arc<V>> {
+    let former = map.get(key).cloned();
+    match value {
+        Some(value) => map.insert_mut(Arc::clone(key), Arc::clone(value)),
+        None => drop(map.remove_mut(key)),
+    }
+    former
+}
+
+impl ConsumerGroup {
+    /// A group without records. Its epochs are 1, because members join with 0.
+    pub(crate) fn new(id: Arc<str>) -> Self {
+        Self {
+            id,
+            epoch: GroupEpoch { number: 1, metadata_hash: 0, cause: None },
+            target_epoch: TargetEpoch { assignment_epoch: 1, assignment_timestamp: 0 },
+            members: Map::default(),
+            matches: Map::default(),
+            targets: Map::default(),
+            holdings: Map::default(),
+            owners: Map::default(),
+            instances: Map::default(),
+            topics: Tally::default(),
+            patterns: Tally::default(),
+            classic_protocols: Tally::default(),
+            classic_member_count: 0,
+        }
+    }
+
+    pub(crate) fn apply(&mut self, record: &ConsumerRecord) {
+        match record {
+            ConsumerRecord::Epoch(Some(epoch)) => self.epoch = *epoch,
+            ConsumerRecord::TargetEpoch(Some(epoch)) => self.target_epoch = epoch.clone(),
+            // These precede the end of the group.
+            ConsumerRecord::Epoch(None) | ConsumerRecord::TargetEpoch(None) | ConsumerRecord::TopicList => {}
+            ConsumerRecord::Member(id, member) => self.set_member(id, member.as_ref()),
+            ConsumerRecord::Target(id, target) => drop(replace(&mut self.targets, id, target.as_ref())),
+            ConsumerRecord::Holding(id, holding) => self.set_holding(id, holding.as_ref()),
+            ConsumerRecord::Pattern(pattern, matches) => {
+                let former = replace(&mut self.matches, pattern, matches.as_ref());
+                self.topics.add(former.iter().flat_map(|former| &former.topics), -1);
+                self.topics.add(matches.iter().flat_map(|matches| &matches.topics), 1);
+            }
+        }
+    }
+
+    fn set_member(&mut self, id: &Arc<str>, member: Option<&Arc<Member>>) {
+        if let Some(former) = replace(&mut self.members, id, member) {
+            self.count(&former, -1);
+            if let Some(instance_id) = former.instance_id.as_ref().filter(|it| self.instances.get(*it) == Some(id)) {
+                self.instances.remove_mut(instance_id);
+            }
+        }
+        if let Some(member) = member {
+            self.count(member, 1);
+            if let Some(instance_id) = &member.instance_id {
+                self.instances.insert_mut(instance_id.clone(), Arc::clone(id));
+            }
+        }
+    }
+
+    fn count(&mut self, member: &Member, change: isize) {
+        self.topics.add(&member.subscribed_topic_names, change);
+        self.patterns.add(pattern_of(member), change);
+        if let Some(classic) = &member.classic_member_metadata {
+            self.classic_protocols.add(classic.supported_protocols.iter().map(|protocol| &protocol.name), change);
+            self.classic_member_count = self.classic_member_count.saturating_add_signed(change);
+        }
+    }
+
+    /// In a compacted log, a partition's new owner may appear before the old one has released it. The later record wins.
+    fn set_holding(&mut self, id: &Arc<str>, holding: Option<&Arc<Holding>>) {
+        let former = replace(&mut self.holdings, id, holding);
+        for partition in former.iter().flat_map(|former| former.partitions()) {
+            if holding.is_none_or(|holding| holding.since(partition).is_none()) && self.owner(partition) == Some(id) {
+                self.owners.remove_mut(partition);
+            }
+        }
+        for partition in holding.iter().flat_map(|holding| holding.partitions()) {
+            if self.owner(partition) != Some(id) {
+                self.owners.insert_mut(*partition, Arc::clone(id));
+            }
+        }
+    }
+
+    /// The tombstones of all records, in an order that Kafka's loader accepts.
+    pub(crate) fn tombstones(&self) -> Vec<ConsumerRecord> {
+        let mut records = Vec::new();
+        // Kafka expects the tombstone of a holding even for a member that never had one.
+        let without_holding = self.members.keys().filter(|id| !self.holdings.contains_key(*id));
+        let holders = self.holdings.keys().chain(without_holding);
+        records.extend(holders.map(|id| ConsumerRecord::Holding(Arc::clone(id), None)));
+        records.extend(self.targets.keys().map(|id| ConsumerRecord::Target(Arc::clone(id), None)));
+        records.push(ConsumerRecord::TargetEpoch(None));
+        records.extend(self.members.keys().map(|id| ConsumerRecord::Member(Arc::clone(id), None)));
+        records.extend(self.matches.keys().map(|pattern| ConsumerRecord::Pattern(Arc::clone(pattern), None)));
+        records.extend([ConsumerRecord::TopicList, ConsumerRecord::Epoch(None)]);
+        records
+    }
+
+    pub(crate) fn assignment_epoch(&self) -> i32 {
+        self.target_epoch.assignment_epoch
+    }
+
+    /// Whether members or topics have changed since the target was computed.
+    pub(crate) fn needs_target(&self) -> bool {
+        self.assignment_epoch() < self.epoch.number
+    }
+
+    pub(crate) fn has_modern_members(&self) -> bool {
+        self.classic_member_count < self.members.size()
+    }
+
+    pub(crate) fn target(&self, member_id: &str) -> &Partitions {
+        self.stored_target(member_id).map_or(&NO_PARTITIONS, |target| target)
+    }
+
+    /// `None` for a member that has joined since the target was computed.
+    pub(crate) fn stored_target(&self, member_id: &str) -> Option<&Arc<Partitions>> {
+        self.targets.get(member_id)
+    }
+
+    pub(crate) fn holding(&self, member_id: &str) -> &Holding {
+        self.holdings.get(member_id).map_or(&NEWCOMER, |holding| holding)
+    }
+
+    /// The partitions of a member's target that are not assigned to it yet.
+    pub(crate) fn missing(&self, member_id: &str) -> impl Iterator<Item = &Partition> {
+        let assigned = &self.holding(member_id).assigned;
+        self.target(member_id).iter().filter(|partition| !assigned.contains_key(partition))
+    }
+
+    /// The member that may be reading a partition.
+    pub(crate) fn owner(&self, partition: &Partition) -> Option<&Arc<str>> {
+        self.owners.get(partition)
+    }
+
+    pub(crate) fn static_member(&self, instance_id: &str) -> Option<&Arc<str>> {
+        self.instances.get(instance_id)
+    }
+
+    pub(crate) fn rebalance_timeout(&self, member_id: &str) -> Duration {
+        milliseconds(self.members.get(member_id).map_or(0, |member| member.rebalance_timeout_ms))
+    }
+
+    pub(crate) fn is_classic(&self, member_id: &str) -> bool {
+        self.members.get(member_id).is_some_and(|member| member.classic_member_metadata.is_some())
+    }
+
+    /// The sorted lists of the topics that a member names, and of those that its regular expression matches.
+    pub(crate) fn subscription<'a>(&'a self, member: &'a Member) -> [&'a [String]; 2] {
+        let matches = pattern_of(member).and_then(|pattern| self.matches.get(pattern));
+        [&member.subscribed_topic_names, matches.map_or(&[], |matches| &matches.topics)]
+    }
+
+    /// Finds the sender of a request. A static member must be the current holder of its instance id.
+    pub(crate) fn identify(&self, member_id: &str, instance_id: Option<&str>) -> Result<&Arc<str>, Refusal> {
+        let unknown = |message: String| Refusal::new(ErrorCode::UnknownMemberId, message);
+        let Some(instance_id) = instance_id else {
+            let found = self.members.get_key_value(member_id).map(|(id, _)| id);
+            return found.ok_or_else(|| unknown(format!("Member {member_id} is not a member of group {}.", self.id)));
+        };
+        match self.static_member(instance_id) {
+            Some(id) if **id == *member_id => Ok(id),
+            Some(id) => Err(Refusal::new(
+                ErrorCode::FencedInstanceId,
+                format!("Static member {member_id} with instance id {instance_id} was fenced by member {id}."),
+            )),
+            None => Err(unknown(format!("Instance id {instance_id} is unknown."))),
+        }
+    }
+
+    /// Kafka's name of the group's state.
+    pub(crate) fn state(&self) -> &'static str {
+        if self.members.is_empty() {
+            "Empty"
+        } else if self.needs_target() {
+            "Assigning"
+        } else if self.members.keys().all(|id| self.holding(id).has_reached(self.assignment_epoch())) {
+            "Stable"
+        } else {
+            "Reconciling"
+        }
+    }
+}

@@ -1,0 +1,319 @@
+//! ConsumerGroupHeartbeat: members join, report their partitions, receive their assignments, and leave.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use dohle_coordinator_runtime::{Now, Ticket};
+use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
+use dohle_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::attendance::{Arrival, Duty};
+use super::draft::Draft;
+use super::pace::{Occasion, Pace};
+use super::partitions::{Partitions, by_topic, of_topic};
+use super::reconciliation::{ABSENT, Holding, JOINING, Progress};
+use super::records::sorted;
+use super::refusal::Refusal;
+use crate::cluster_view::TopicFilter;
+use crate::group::{Group, consumer_group};
+use crate::shard::{GroupEffects, GroupReply, GroupShard};
+
+/// The rebalance timeout of a request that does not change it.
+pub(crate) const UNCHANGED_TIMEOUT: i32 = -1;
+
+/// A valid request, which has a member id.
+#[derive(Debug)]
+pub(crate) struct Heartbeat {
+    pub(crate) request: ConsumerGroupHeartbeatRequest,
+    pub(crate) client_id: String,
+    pub(crate) client_address: IpAddr,
+    pub(crate) visible: TopicFilter,
+    /// Set if this stands for a held heartbeat: when that arrived, and when its hold ends.
+    pub(crate) resumes: Option<(Arrival, Instant)>,
+}
+
+/// The permission to hold a response back.
+#[derive(Debug)]
+pub(crate) struct Hold {
+    pub(crate) until: Instant,
+    /// Resolves if the response may be outdated.
+    pub(crate) news: oneshot::Receiver<()>,
+    /// The request for a newer response.
+    pub(crate) resumption: Box<Heartbeat>,
+}
+
+/// The decision about a heartbeat.
+#[derive(Debug)]
+pub(crate) struct HeartbeatReply {
+    pub(crate) response: ConsumerGroupHeartbeatResponse,
+    pub(crate) hold: Option<Hold>,
+}
+
+impl PartialEq for HeartbeatReply {
+    fn eq(&self, other: &Self) -> bool {
+        let until = |reply: &Self| reply.hold.as_ref().map(|hold| hold.until);
+        self.response == other.response && until(self) == until(other)
+    }
+}
+
+/// The effect of a heartbeat on its member.
+struct Outcome {
+    id: Arc<str>,
+    reported: Option<Partitions>,
+    /// Whether the request had all fields.
+    is_complete: bool,
+    has_other_assignment: bool,
+}
+
+impl GroupShard {
+    /// Handles a ConsumerGroupHeartbeat.
+    pub(crate) fn consumer_heartbeat(
+        &mut self,
+        ticket: Ticket,
+        heartbeat: Box<Heartbeat>,
+        now: Now,
+        effects: &mut GroupEffects,
+    ) {
+        let epoch = heartbeat.request.member_epoch;
+        let decided = if epoch < JOINING {
+            self.depart(heartbeat.request, now, effects).map(|response| HeartbeatReply { response, hold: None })
+        } else {
+            self.attend(ticket, heartbeat, now, effects)
+        };
+        // A response that only repeats the request reveals nothing of the log, so a slow follower need not delay it.
+        let repeats =
+            |reply: &HeartbeatReply| reply.response.member_epoch == epoch && reply.response.assignment.is_none();
+        if effects.records.is_empty() && decided.as_ref().is_ok_and(repeats) {
+            effects.reply_at_once(ticket, GroupReply::ConsumerHeartbeat(decided));
+        } else {
+            effects.reply(ticket, GroupReply::ConsumerHeartbeat(decided));
+        }
+    }
+
+    fn depart(
+        &mut self,
+        request: ConsumerGroupHeartbeatRequest,
+        now: Now,
+        effects: &mut GroupEffects,
+    ) -> Result<ConsumerGroupHeartbeatResponse, Refusal> {
+        let mut draft = self.draft(&request.group_id, now);
+        let group = consumer_group(&request.group_id, draft.former)?;
+        let id = group.identify(&request.member_id, request.instance_id.as_deref())?;
+        if request.member_epoch == ABSENT {
+            let mut holding = Holding { epoch: ABSENT, ..group.holding(id).clone() };
+            holding.revoking.clear();
+            holding.assigned.values_mut().for_each(|since| *since = JOINING);
+            draft.write_holding(id, holding);
+            draft.submit(effects);
+        } else {
+            draft.dismiss(&[Arc::clone(id)], "members left", effects);
+        }
+        Ok(ConsumerGroupHeartbeatResponse {
+            member_id: Some(request.member_id),
+            member_epoch: request.member_epoch,
+            ..Default::default()
+        })
+    }
+
+    fn attend(
+        &mut self,
+        ticket: Ticket,
+        mut heartbeat: Box<Heartbeat>,
+        now: Now,
+        effects: &mut GroupEffects,
+    ) -> Result<HeartbeatReply, Refusal> {
+        let mut draft = self.draft(&heartbeat.request.group_id, now);
+        draft.visible = heartbeat.visible.clone();
+        let outcome = draft.decide(&mut heartbeat)?;
+        let converted = matches!(draft.former, Some(Group::Classic(_))).then(|| Arc::clone(&draft.group.id));
+        if converted.is_some() {
+            draft.keep_all_alive(effects);
+        }
+        let reply = draft.respond(ticket, heartbeat, &outcome, effects);
+        draft.submit(effects);
+        let (groups, mut turn) = self.split(now, effects);
+        if let Some(Group::Classic(classic)) = converted.and_then(|id| groups.get_mut(&id)) {
+            classic.ask_waiting_members_to_rejoin(&mut turn);
+        }
+        Ok(reply)
+    }
+}
+
+impl Draft<'_> {
+    /// Takes the optional fields out of the request.
+    fn decide(&mut self, heartbeat: &mut Heartbeat) -> Result<Outcome, Refusal> {
+        let request = &mut heartbeat.request;
+        let reported: Option<Partitions> = (request.topic_partitions.take())
+            .map(|topics| topics.iter().flat_map(|topic| of_topic(topic.topic_id, &topic.partitions)).collect());
+        let has_timeout = request.rebalance_timeout_ms != UNCHANGED_TIMEOUT;
+        let has_subscription = request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
+        let has_details =
+            has_timeout || has_subscription || request.rack_id.is_some() || request.server_assignor.is_some();
+        let id = match request.member_epoch {
+            JOINING => self.admit(request)?,
+            _ => self.recognize(heartbeat, reported.as_ref())?,
+        };
+        // A client with a new address has lost its connection, and sends all details again.
+        if has_details || (self.group.classic_member_count > 0 && self.group.is_classic(&id)) {
+            self.update_member(&id, heartbeat)?;
+        }
+        self.follow_metadata();
+        self.update_epoch();
+        self.update_target();
+        let has_other_assignment = self.reconcile(&id, reported.as_ref());
+        Ok(Outcome {
+            id,
+            is_complete: has_timeout && has_subscription && reported.is_some(),
+            reported,
+            has_other_assignment,
+        })
+    }
+
+    fn admit(&mut self, request: &ConsumerGroupHeartbeatRequest) -> Result<Arc<str>, Refusal> {
+        if let Some(Group::Classic(classic)) = self.former {
+            self.upgrade(classic)?;
+        }
+        self.check_room(&request.member_id)?;
+        let id: Arc<str> = request.member_id.as_str().into();
+        if let Some(instance_id) = &request.instance_id
+            && let Some(holder) = self.group.static_member(instance_id).cloned()
+        {
+            // Unlike Kafka, this lets the holder itself join again: the response to its join may have been lost.
+            if self.group.holding(&holder).epoch == ABSENT || self.group.is_classic(&holder) {
+                self.replace_member(&holder, &id);
+            } else if holder != id {
+                let message = format!(
+                    "Static member {id} with instance id {instance_id} cannot join the group because the instance id is \
+                     owned by {holder} member."
+                );
+                return Err(Refusal::new(ErrorCode::UnreleasedInstanceId, message));
+            }
+        }
+        Ok(id)
+    }
+
+    fn recognize(&self, heartbeat: &Heartbeat, reported: Option<&Partitions>) -> Result<Arc<str>, Refusal> {
+        let request = &heartbeat.request;
+        if self.former.is_none() {
+            let message = format!("Consumer group {} not found.", request.group_id);
+            return Err(Refusal::new(ErrorCode::GroupIdNotFound, message));
+        }
+        let group = consumer_group(&request.group_id, self.former)?;
+        self.check_room(&request.member_id)?;
+        let id = group.identify(&request.member_id, request.instance_id.as_deref())?;
+        if let Some((arrival, _)) = heartbeat.resumes {
+            // The client may have sent another heartbeat over a new connection. News on the old one would never reach it.
+            let latest = self.attendances.get(&group.id).and_then(|attendance| attendance.members.get(id)?.latest);
+            if latest.is_none_or(|(latest, _)| latest != arrival) {
+                return Err(ErrorCode::CoordinatorLoadInProgress.into());
+            }
+        }
+        let (holding, sent) = (group.holding(id), request.member_epoch);
+        let has_missed_response = || {
+            let is_assigned = |reported: &Partitions| reported.iter().all(|it| holding.assigned.contains_key(it));
+            sent < holding.epoch && sent == holding.previous_epoch && reported.is_some_and(is_assigned)
+        };
+        if sent == holding.epoch || has_missed_response() {
+            return Ok(Arc::clone(id));
+        }
+        let message = format!(
+            "The consumer group member has a {} member epoch ({sent}) than the one known by the group coordinator ({}). \
+             The member must abandon all its partitions and rejoin.",
+            if sent > holding.epoch { "greater" } else { "smaller" },
+            holding.epoch
+        );
+        Err(Refusal::new(ErrorCode::FencedMemberEpoch, message))
+    }
+
+    fn update_member(&mut self, id: &Arc<str>, heartbeat: &mut Heartbeat) -> Result<(), Refusal> {
+        let (request, mut member) = (&mut heartbeat.request, self.member(id));
+        member.instance_id = request.instance_id.clone().or(member.instance_id);
+        member.rack_id = request.rack_id.take().or(member.rack_id);
+        member.server_assignor = request.server_assignor.take().or(member.server_assignor);
+        member.subscribed_topic_regex = request.subscribed_topic_regex.take().or(member.subscribed_topic_regex);
+        if let Some(names) = request.subscribed_topic_names.take() {
+            member.subscribed_topic_names = sorted(names);
+        }
+        if request.rebalance_timeout_ms != UNCHANGED_TIMEOUT {
+            member.rebalance_timeout_ms = std::mem::replace(&mut request.rebalance_timeout_ms, UNCHANGED_TIMEOUT);
+        }
+        member.client_id.clone_from(&heartbeat.client_id);
+        member.client_host = format!("/{}", heartbeat.client_address);
+        member.classic_member_metadata = None;
+        self.put_member(id, member)
+    }
+
+    fn respond(
+        &mut self,
+        ticket: Ticket,
+        mut heartbeat: Box<Heartbeat>,
+        outcome: &Outcome,
+        effects: &mut GroupEffects,
+    ) -> HeartbeatReply {
+        let (id, now, next_target) = (&outcome.id, self.now.instant, self.next_target());
+        let (group, sent_epoch) = (&*self.group, heartbeat.request.member_epoch);
+        let holding = group.holding(id);
+        let attendance = self.attendances.entry(Arc::clone(&group.id)).or_default();
+        let presence = attendance.of(id, now);
+        let arrival = heartbeat.resumes.map_or(Arrival { ticket, at: now }, |(arrival, _)| arrival);
+
+        presence.session_end = arrival.at + self.settings.session_timeout;
+        if holding.progress != Progress::Revoking {
+            presence.duty = None;
+        } else if outcome.has_other_assignment || presence.duty.is_none() {
+            presence.duty = Some((Duty::Revoke, now + group.rebalance_timeout(id)));
+        }
+        presence.arm(&group.id, id, effects);
+        let is_assignment = |reported: &Partitions| reported.iter().eq(holding.assigned.keys());
+        presence.has_acknowledged =
+            !outcome.has_other_assignment && outcome.reported.as_ref().map_or(presence.has_acknowledged, is_assignment);
+
+        let pace = Pace {
+            settings: self.settings,
+            holds_heartbeats: self.config.holds_heartbeats,
+            occasion: match (heartbeat.resumes, presence.latest) {
+                (Some((_, until)), _) => Occasion::Resumed { remaining: until - now },
+                _ if sent_epoch == JOINING => Occasion::Join,
+                (_, Some((previous, announced))) if !outcome.is_complete => {
+                    Occasion::Regular { elapsed: now - previous.at, announced }
+                }
+                _ => Occasion::Recovery,
+            },
+            next_target,
+            awaits_partitions: holding.progress == Progress::Awaiting,
+            has_classic_members: group.classic_member_count > 0,
+        };
+        presence.latest = Some((arrival, pace.interval()));
+        presence.hold = None;
+        let response = ConsumerGroupHeartbeatResponse {
+            member_id: Some(heartbeat.request.member_id.clone()),
+            member_epoch: holding.epoch,
+            heartbeat_interval_ms: i32::try_from(pace.interval().as_millis()).unwrap_or(i32::MAX),
+            assignment: (outcome.is_complete || outcome.has_other_assignment).then(|| assignment_of(holding)),
+            ..Default::default()
+        };
+        // A member needs its epoch to fetch offsets, unless it has no partitions yet.
+        let needs_epoch = holding.epoch != sent_epoch && !(pace.is_waiting() && holding.assigned.is_empty());
+        let may_wait = presence.has_acknowledged && !needs_epoch;
+        let Some(until) = pace.hold().filter(|_| may_wait).map(|hold| now + hold) else {
+            return HeartbeatReply { response, hold: None };
+        };
+        let (signal, news) = oneshot::channel();
+        presence.hold = Some((until, signal));
+        if pace.awaits_partitions {
+            attendance.await_missing(group, id);
+        }
+        heartbeat.request.member_epoch = holding.epoch;
+        heartbeat.resumes = Some((arrival, until));
+        HeartbeatReply { response, hold: Some(Hold { until, news, resumption: heartbeat }) }
+    }
+}
+
+fn assignment_of(holding: &Holding) -> Assignment {
+    let topics =
+        by_topic(holding.assigned.keys()).map(|(topic_id, partitions)| TopicPartitions { topic_id, partitions });
+    Assignment { topic_partitions: topics.collect() }
+}

@@ -1,0 +1,175 @@
+//! Conversions between classic groups and consumer groups while their members keep reading.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dohle_protocol::ErrorCode;
+use dohle_protocol::records::embedded::ConsumerProtocolAssignment;
+use dohle_protocol::records::group::group_metadata_value::MemberMetadata;
+
+use super::draft::Draft;
+use super::embedded;
+use super::partitions::Partitions;
+use super::reconciliation::{Holding, NEWCOMER};
+use super::records::{ConsumerRecord, GroupEpoch, Member, TargetEpoch};
+use super::refusal::Refusal;
+use crate::classic::group::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, GroupState};
+use crate::classic::member::{Member as ClassicMember, Protocol};
+use crate::records::GroupRecord;
+use crate::shard::{GroupEffects, Turn};
+
+const CHANGED_PROTOCOL: &str = "the group changed its protocol";
+
+impl Draft<'_> {
+    /// Fills a new consumer group with the members of the classic group that it replaces.
+    ///
+    /// # Errors
+    /// `GROUP_ID_NOT_FOUND`, with the obstacle.
+    pub(super) fn upgrade(&mut self, classic: &ClassicGroup) -> Result<(), Refusal> {
+        self.records.push(GroupRecord::Group { group_id: Arc::clone(&classic.id), value: None });
+        let converted = if classic.state == GroupState::Empty {
+            return Ok(());
+        } else if !self.config.migration.upgrades {
+            Err("online upgrade is disabled")
+        } else if !classic.uses_consumer_protocol() {
+            Err("the group does not use the consumer embedded protocol")
+        } else if classic.members.len() > self.config.consumer_group_size_max {
+            Err("the group size exceeds the consumer group maximum size")
+        } else {
+            self.take_over_members(classic)
+        };
+        converted.map_err(|obstacle| {
+            let message = format!("Cannot upgrade classic group {} to consumer group because {obstacle}.", classic.id);
+            Refusal::new(ErrorCode::GroupIdNotFound, message)
+        })?;
+        let (number, metadata_hash) = (classic.generation_id, self.metadata_hash());
+        self.write(ConsumerRecord::Epoch(Some(GroupEpoch { number, metadata_hash, cause: classic.last_rebalance })));
+        self.write(ConsumerRecord::TargetEpoch(Some(TargetEpoch {
+            assignment_epoch: number,
+            assignment_timestamp: 0,
+        })));
+        // The assignments of an unfinished rebalance need not cover all partitions.
+        if classic.state != GroupState::Stable {
+            self.cause = Some(CHANGED_PROTOCOL);
+        }
+        tracing::info!(group_id = %classic.id, "converting a classic group to a consumer group");
+        Ok(())
+    }
+
+    fn take_over_members(&mut self, classic: &ClassicGroup) -> Result<(), &'static str> {
+        const MALFORMED: &str = "the embedded consumer protocol is malformed";
+        let epoch = classic.generation_id;
+        let mut claims = Vec::new();
+        for (id, old) in &classic.members {
+            let assignment: ConsumerProtocolAssignment = if old.assignment.is_empty() {
+                Default::default()
+            } else {
+                embedded::decode(&old.assignment).ok_or(MALFORMED)?
+            };
+            if assignment.user_data.as_ref().is_some_and(|data| !data.is_empty()) {
+                return Err(
+                    "an unsupported custom assignor is in use. Please refer to the documentation or switch to a \
+                            default assignor before re-attempting the upgrade",
+                );
+            }
+            let chosen = old.protocols.iter().find(|protocol| Some(&protocol.name) == classic.protocol_name.as_ref());
+            let protocol = chosen.or(old.protocols.first()).ok_or(MALFORMED)?;
+            let subscription = embedded::decode(&protocol.metadata).ok_or(MALFORMED)?;
+            claims.push((id, embedded::owned(&subscription, self.cluster)));
+            let member = Member {
+                instance_id: old.instance_id.clone(),
+                client_id: old.client_id.clone(),
+                client_host: old.client_host.clone(),
+                rebalance_timeout_ms: old.rebalance_timeout_ms,
+                ..embedded::classic_member(self.member(id), subscription, &old.protocols, old.session_timeout_ms)
+            };
+            let target = self.unowned(embedded::assigned(&assignment, self.cluster));
+            let assigned = target.iter().map(|partition| (*partition, epoch)).collect();
+            self.write_member(
+                id,
+                member,
+                target,
+                Holding { epoch, previous_epoch: epoch, assigned, ..NEWCOMER.clone() },
+            );
+        }
+        // During a rebalance, a cooperative consumer may still read partitions that are in no assignment.
+        for (id, claimed) in claims {
+            let claimed = self.unowned(claimed);
+            if !claimed.is_empty() {
+                let mut holding = self.group.holding(id).clone();
+                holding.assigned.extend(claimed.into_iter().map(|partition| (partition, epoch)));
+                self.write_holding(id, holding);
+                self.cause = Some(CHANGED_PROTOCOL);
+            }
+        }
+        Ok(())
+    }
+
+    fn unowned(&self, mut partitions: Partitions) -> Partitions {
+        partitions.retain(|partition| self.group.owner(partition).is_none());
+        partitions
+    }
+
+    /// Whether only classic members are left, and the settings let them have a classic group.
+    pub(super) fn may_downgrade(&self) -> bool {
+        self.config.migration.downgrades
+            && !self.group.has_modern_members()
+            && (1..=self.config.group_size_max).contains(&self.group.members.size())
+    }
+
+    /// Replaces the group by a classic one, after the member `gone` has left or was replaced.
+    pub(super) fn downgrade(&mut self, gone: &str, effects: &mut GroupEffects) {
+        let group = &*self.group;
+        let mut classic = ClassicGroup::new(Arc::clone(&group.id), Some(self.now.wall_ms));
+        classic.protocol_type = Some(CONSUMER_PROTOCOL_TYPE.to_owned());
+        for (id, member) in &group.members {
+            classic.add(self.as_classic(id, member));
+        }
+        classic.start_stable(group.epoch.number);
+        let mut value = classic.to_value(|member| member.assignment.clone());
+        let mut turn = Turn { config: self.config, now: self.now, effects };
+        classic.resume(&mut turn);
+        let has_target = |id: &Arc<str>| {
+            let holding = group.holding(id);
+            holding.revoking.is_empty() && holding.assigned.keys().eq(group.target(id))
+        };
+        if self.cause.is_some() || group.needs_target() || !group.members.keys().all(has_target) {
+            classic.prepare_rebalance(&mut turn, CHANGED_PROTOCOL);
+            // The record cannot express a rebalance. With a member whose session expires at once, the next coordinator starts
+            // one, too, and no partition stays without an owner.
+            value.members.push(MemberMetadata {
+                member_id: gone.to_owned(),
+                group_instance_id: None,
+                session_timeout: 0,
+                assignment: Bytes::new(),
+                ..value.members[0].clone()
+            });
+        }
+        tracing::info!(group_id = %group.id, "converting a consumer group to a classic group");
+        self.records.extend(GroupRecord::tombstones_of(group));
+        self.records.push(GroupRecord::Downgrade(Box::new((classic, value))));
+    }
+
+    fn as_classic(&self, id: &Arc<str>, member: &Member) -> ClassicMember {
+        let classic = member.classic_member_metadata.clone().expect("only classic members are left");
+        let subscription = classic.supported_protocols.first().map(|first| first.metadata.clone()).unwrap_or_default();
+        let protocols = classic.supported_protocols.into_iter();
+        let held: Partitions = self.group.holding(id).partitions().copied().collect();
+        ClassicMember {
+            id: Arc::clone(id),
+            instance_id: member.instance_id.clone(),
+            client_id: member.client_id.clone(),
+            client_host: member.client_host.clone(),
+            rebalance_timeout_ms: member.rebalance_timeout_ms,
+            session_timeout_ms: classic.session_timeout_ms,
+            protocols: protocols
+                .map(|protocol| Protocol { name: protocol.name, metadata: protocol.metadata })
+                .collect(),
+            assignment: embedded::encode_assignment(&held, &subscription, self.cluster),
+            awaiting_join: None,
+            awaiting_sync: None,
+            is_new: false,
+            session: None,
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! When a heartbeat is answered, and when its member sends the next one. `docs/decisions/held-heartbeats.md` has the behaviour of
+//! clients from which these rules follow.
+
+use std::time::Duration;
+
+use crate::config::GroupSettings;
+
+/// librdkafka gives up on a heartbeat after one interval, and Java polls in a busy loop. So every response has at least this much
+/// time for the network and the log.
+const MARGIN_MIN: Duration = Duration::from_millis(250);
+/// The interval of a member that waits for partitions. Its heartbeats are held for half of it.
+const WAITING_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a join waits for its first partition. Owners whose heartbeats are held need only milliseconds.
+const JOIN_HOLD: Duration = Duration::from_millis(100);
+
+/// The kinds of heartbeats.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Occasion {
+    Join,
+    /// A complete request, as clients send after an error, or the first one at this coordinator. The interval that the client
+    /// knows is uncertain, and a repetition must get an equal response.
+    Recovery,
+    /// The time since the previous heartbeat, and the interval in its response.
+    Regular {
+        elapsed: Duration,
+        announced: Duration,
+    },
+    /// A held heartbeat is decided again.
+    Resumed {
+        remaining: Duration,
+    },
+}
+
+/// The situation of a member after a heartbeat.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Pace {
+    pub(crate) settings: GroupSettings,
+    pub(crate) holds_heartbeats: bool,
+    pub(crate) occasion: Occasion,
+    /// The time until the next target may be computed, if one is needed.
+    pub(crate) next_target: Option<Duration>,
+    /// Whether other members have to release partitions for this one.
+    pub(crate) awaits_partitions: bool,
+    pub(crate) has_classic_members: bool,
+}
+
+impl Pace {
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.awaits_partitions || self.next_target.is_some()
+    }
+
+    /// Classic members learn of a newcomer only with their next heartbeat, so there is no use in hurrying it.
+    fn joins_classic_members(&self) -> bool {
+        self.occasion == Occasion::Join && self.has_classic_members
+    }
+
+    /// The interval for the response. Never longer than the configured one.
+    pub(crate) fn interval(&self) -> Duration {
+        let configured = self.settings.heartbeat_interval;
+        if !self.is_waiting() || self.joins_classic_members() {
+            return configured;
+        }
+        configured.min(match self.next_target {
+            Some(wait) if self.occasion != Occasion::Recovery && !self.awaits_partitions => wait.max(MARGIN_MIN),
+            _ if self.holds_heartbeats => WAITING_INTERVAL,
+            _ => MARGIN_MIN,
+        })
+    }
+
+    /// How long a response without news may be held.
+    pub(crate) fn hold(&self) -> Option<Duration> {
+        let limit = match self.occasion {
+            _ if !self.holds_heartbeats => return None,
+            Occasion::Join if self.is_waiting() && !self.joins_classic_members() => JOIN_HOLD,
+            Occasion::Join | Occasion::Recovery => return None,
+            Occasion::Resumed { remaining } => remaining,
+            // A client that asks early wants an answer.
+            Occasion::Regular { elapsed, announced } if !self.is_waiting() && elapsed < announced / 2 => return None,
+            Occasion::Regular { announced, .. } => announced.saturating_sub(MARGIN_MIN.max(announced / 10)),
+        };
+        // Some clients count the interval from the response, and the session must outlast both.
+        let mut hold = limit.min(self.settings.session_timeout.saturating_sub(self.settings.heartbeat_interval) / 2);
+        let until_news = self.next_target.filter(|_| !self.awaits_partitions).unwrap_or_default();
+        if self.is_waiting() {
+            hold = hold.min(until_news + WAITING_INTERVAL - MARGIN_MIN);
+        }
+        (hold > until_news).then_some(hold)
+    }
+}

@@ -1,0 +1,120 @@
+//! Records of consumer, share and streams groups whose id another group has taken over without writing their tombstones.
+//!
+//! Earlier releases left such records in adopted logs. They stay hidden behind the successor's record until compaction removes
+//! that. Then Apache Kafka finds two owners of a partition, or a group of two kinds, and cannot load the log any more.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use dohle_protocol::records::group::GroupMetadataKey;
+use dohle_protocol::{Message as _, Reader, Writer};
+
+/// The key of a record, and its value or `None` for a tombstone.
+pub type RawRecord = (Bytes, Option<Bytes>);
+
+/// The record types of one kind of group.
+#[derive(Debug, PartialEq, Eq)]
+struct Kind {
+    /// In the order in which Kafka expects tombstones.
+    types: &'static [i16],
+    /// The epochs of the target and of the group. Kafka only ends a group with both tombstones.
+    epochs: &'static [i16],
+    is_served: bool,
+}
+
+const CLASSIC: Kind = Kind { types: &[GroupMetadataKey::TYPE], epochs: &[], is_served: true };
+const CONSUMER: Kind = Kind { types: &[8, 7, 6, 5, 16, 4, 3], epochs: &[6, 3], is_served: true };
+const SHARE: Kind = Kind { types: &[14, 13, 12, 10, 9, 15, 11], epochs: &[12, 11], is_served: false };
+const STREAMS: Kind = Kind { types: &[22, 21, 20, 19, 18, 17, 23], epochs: &[20, 17], is_served: false };
+const KINDS: [&Kind; 4] = [&CLASSIC, &CONSUMER, &SHARE, &STREAMS];
+
+fn kind_of(key: &[u8]) -> Option<&'static Kind> {
+    let record_type = i16::from_be_bytes(*key.first_chunk()?);
+    KINDS.into_iter().find(|kind| kind.types.contains(&record_type))
+}
+
+fn key_of(record_type: i16, group_id: &str) -> Bytes {
+    let mut key = Writer::new();
+    key.int16(record_type);
+    key.string(group_id, false);
+    key.into_bytes()
+}
+
+/// The records of one group id that have no tombstone.
+#[derive(Debug, Default)]
+struct Records {
+    /// The keys and values of the group that has the id now.
+    current: BTreeMap<Bytes, Bytes>,
+    /// The keys of its predecessors.
+    left_over: BTreeSet<Bytes>,
+}
+
+impl Records {
+    fn kind(&self) -> Option<&'static Kind> {
+        kind_of(self.current.keys().next()?)
+    }
+}
+
+/// Finds the leftovers in one partition of `__consumer_offsets`.
+#[derive(Debug, Default)]
+pub struct Leftovers(BTreeMap<String, Records>);
+
+impl Leftovers {
+    /// Takes note of the next record of the log. Offsets, unknown types and malformed keys are ignored.
+    pub fn note(&mut self, key: &Bytes, value: Option<&Bytes>) {
+        let Some(kind) = kind_of(key) else { return };
+        // All keys start with the group's id.
+        let Ok(GroupMetadataKey { group }) = GroupMetadataKey::decode(&mut Reader::new(&key.slice(2..)), 0) else {
+            return;
+        };
+        let records = self.0.entry(group.clone()).or_default();
+        // The tombstone of a classic group ends a group of any kind.
+        if (value.is_some() || *kind == CLASSIC) && records.kind() != Some(kind) {
+            records.left_over.extend(std::mem::take(&mut records.current).into_keys());
+        }
+        records.left_over.remove(key);
+        // Copies, because the originals are parts of a large buffer.
+        match value {
+            Some(value) => records.current.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)),
+            None => records.current.remove(key),
+        };
+        if records.current.is_empty() && records.left_over.is_empty() {
+            self.0.remove(&group);
+        }
+    }
+
+    /// The groups that have leftovers, each with the records to append. These leave the current group as it is.
+    pub fn repairs(&self) -> impl Iterator<Item = (&str, Vec<RawRecord>)> {
+        self.0.iter().filter(|(_, records)| !records.left_over.is_empty()).map(|(group_id, records)| {
+            let mut repair = tombstones(group_id, records.left_over.clone());
+            repair.extend(records.current.iter().map(|(key, value)| (key.clone(), Some(value.clone()))));
+            (group_id.as_str(), repair)
+        })
+    }
+
+    /// The share and streams groups, each with the tombstones to append before another group takes its id.
+    pub(crate) fn into_unserved(self) -> BTreeMap<String, Vec<RawRecord>> {
+        let unserved = self.0.into_iter().filter(|(_, records)| records.kind().is_some_and(|kind| !kind.is_served));
+        let with_tombstones = unserved.map(|(group_id, records)| {
+            let tombstones = tombstones(&group_id, records.current.into_keys().collect());
+            (group_id, tombstones)
+        });
+        with_tombstones.collect()
+    }
+}
+
+/// Kafka fails at a tombstone for another kind of group than the current one. So the first record ends that group, whatever it is.
+fn tombstones(group_id: &str, mut keys: BTreeSet<Bytes>) -> Vec<RawRecord> {
+    keys.insert(key_of(GroupMetadataKey::TYPE, group_id));
+    let mut records = Vec::new();
+    for kind in KINDS {
+        if keys.iter().any(|key| kind_of(key) == Some(kind)) {
+            keys.extend(kind.epochs.iter().map(|record_type| key_of(*record_type, group_id)));
+        }
+        for record_type in kind.types {
+            let of_type = keys.iter().filter(|key| key.starts_with(&record_type.to_be_bytes()));
+            records.extend(of_type.map(|key| (key.clone(), None)));
+        }
+    }
+    records
+}

@@ -1,0 +1,133 @@
+//! The APIs of consumer groups (KIP-848).
+
+use std::pin::pin;
+
+use dohle_coordinator_runtime::CoordinatorError;
+use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::consumer_group_describe_response::DescribedGroup;
+use dohle_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use dohle_seams::RandomnessExt as _;
+use futures_util::future::join_all;
+use tokio::time::sleep_until;
+
+use super::{GroupCoordinator, RequestInfo};
+use crate::consumer::assignors::Assignor;
+use crate::consumer::heartbeat::{Heartbeat, HeartbeatReply, Hold, UNCHANGED_TIMEOUT};
+use crate::consumer::reconciliation::{ABSENT, JOINING};
+use crate::consumer::refusal::Refusal;
+use crate::shard::{GroupReply, GroupRequest};
+
+impl GroupCoordinator {
+    /// ConsumerGroupHeartbeat, versions 0 and 1. A response without news may be held for most of the heartbeat interval, until
+    /// there are news or `interruption` resolves.
+    pub async fn consumer_group_heartbeat(
+        self,
+        info: RequestInfo,
+        mut request: ConsumerGroupHeartbeatRequest,
+        interruption: impl Future<Output = ()>,
+    ) -> ConsumerGroupHeartbeatResponse {
+        if let Err(refusal) = validate(&request, info.api_version, &self.0.config.assignors) {
+            return refusal.into_response();
+        }
+        if request.member_id.is_empty() && request.member_epoch == JOINING {
+            request.member_id = self.0.randomness.uuid().to_string();
+        }
+        let partition = self.partition_for(&request.group_id);
+        let RequestInfo { client_id, client_address, visible_topics: visible, .. } = info;
+        let mut heartbeat = Box::new(Heartbeat { request, client_id, client_address, visible, resumes: None });
+        let mut interruption = pin!(interruption);
+        let mut unsent_assignment = None;
+        loop {
+            let reply = self.0.runtime.request(partition, GroupRequest::ConsumerHeartbeat(heartbeat)).await;
+            let HeartbeatReply { mut response, hold } = match flatten(expect_reply!(reply, ConsumerHeartbeat)) {
+                Ok(reply) => reply,
+                Err(refusal) => return refusal.into_response(),
+            };
+            response.assignment = response.assignment.or(unsent_assignment);
+            let Some(Hold { until, news, resumption }) = hold else { return response };
+            tokio::select! {
+                biased;
+                // The end of the shard is news as well.
+                _ = news => (heartbeat, unsent_assignment) = (resumption, response.assignment),
+                () = &mut interruption => return response,
+                () = sleep_until(until) => return response,
+            }
+        }
+    }
+
+    /// ConsumerGroupDescribe, versions 0 and 1. The caller adds the authorized operations.
+    pub async fn consumer_group_describe(&self, mut group_ids: Vec<String>) -> Vec<DescribedGroup> {
+        // Kafka reports invalid ids first.
+        group_ids.sort_by_key(|id| !id.is_empty());
+        let described = group_ids.into_iter().map(|group_id| async move {
+            let described = if group_id.is_empty() {
+                Err(ErrorCode::InvalidGroupId.into())
+            } else {
+                let reply = self.ask(&group_id, GroupRequest::DescribeConsumerGroup(group_id.clone())).await;
+                flatten(expect_reply!(reply, DescribeConsumerGroup))
+            };
+            described.unwrap_or_else(|Refusal { code, message }| DescribedGroup {
+                group_id,
+                error_code: code.code(),
+                error_message: message,
+                ..DescribedGroup::default()
+            })
+        });
+        join_all(described).await
+    }
+
+    /// Reports that topics, racks, access rules or the settings of groups have changed. The future only has to be polled for
+    /// shards whose mailboxes are full; all others have the report when this returns.
+    pub fn on_metadata_changed(&self) -> impl Future<Output = ()> + Send + use<> {
+        let runtime = &self.0.runtime;
+        let report = |partition| runtime.request(partition, GroupRequest::MetadataChanged);
+        let reports: Vec<_> = runtime.partitions().into_iter().map(report).collect();
+        // A shard that is loading or gone has nothing that could be outdated.
+        async move { drop(join_all(reports).await) }
+    }
+}
+
+fn flatten<T>(reply: Result<Result<T, Refusal>, CoordinatorError>) -> Result<T, Refusal> {
+    reply.unwrap_or_else(|error| Err(error.error_code().into()))
+}
+
+/// The checks that do not depend on the group, in Kafka's order and with its messages.
+fn validate(request: &ConsumerGroupHeartbeatRequest, version: i16, assignors: &[Assignor]) -> Result<(), Refusal> {
+    let is_blank = |text: &str| text.bytes().all(|byte| byte <= b' ');
+    let epoch = request.member_epoch;
+    let joins = epoch == JOINING;
+    let needs_member_id = version >= 1 || (epoch > ABSENT && !joins);
+    let lacks_subscription = request.subscribed_topic_names.is_none() && request.subscribed_topic_regex.is_none();
+    let mistakes = [
+        (needs_member_id && is_blank(&request.member_id), "MemberId can't be empty."),
+        (is_blank(&request.group_id), "GroupId can't be empty."),
+        (request.instance_id.as_deref().is_some_and(is_blank), "InstanceId can't be empty."),
+        (request.rack_id.as_deref().is_some_and(is_blank), "RackId can't be empty."),
+        (
+            joins && request.rebalance_timeout_ms == UNCHANGED_TIMEOUT,
+            "RebalanceTimeoutMs must be provided in first request.",
+        ),
+        (
+            joins && !request.topic_partitions.as_ref().is_some_and(Vec::is_empty),
+            "TopicPartitions must be empty when (re-)joining.",
+        ),
+        (
+            joins && lacks_subscription,
+            "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.",
+        ),
+        (epoch == ABSENT && request.instance_id.is_none(), "InstanceId can't be null."),
+        (epoch < ABSENT, "MemberEpoch is invalid."),
+    ];
+    if let Some((_, message)) = mistakes.into_iter().find(|(applies, _)| *applies) {
+        return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+    }
+    let names = || assignors.iter().map(|assignor| assignor.name());
+    match request.server_assignor.as_ref().filter(|asked| !names().any(|name| name == *asked)) {
+        None => Ok(()),
+        Some(asked) => {
+            let supported = names().collect::<Vec<_>>().join(", ");
+            let message = format!("ServerAssignor {asked} is not supported. Supported assignors: {supported}.");
+            Err(Refusal::new(ErrorCode::UnsupportedAssignor, message))
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Heartbeats that wait for news.
+
+use super::*;
+
+fn held_for(client: &Client, machine: &Machine) -> Option<u128> {
+    client.hold.as_ref().map(|hold| (hold.until - machine.now.instant).as_millis())
+}
+
+fn group_with_held_heartbeat() -> (Machine, Client) {
+    let (mut machine, mut first) = group_of_one();
+    assert_eq!(held_for(&first, &machine), None, "an early heartbeat is answered at once");
+    machine.advance(5 * SECOND);
+    first.beat(&mut machine).unwrap();
+    assert_eq!((held_for(&first, &machine), first.interval_ms), (Some(4500), 5000));
+    (machine, first)
+}
+
+#[test]
+fn partitions_move_without_any_wait() {
+    let ((mut machine, mut first), mut second) = (group_with_held_heartbeat(), Client::new("second"));
+    second.beat(&mut machine).unwrap();
+    assert!(first.take_news(&mut machine) && first.hold.is_none());
+    assert!(!second.take_news(&mut machine), "the first member has not acknowledged yet");
+    first.beat(&mut machine).unwrap();
+    assert!(second.take_news(&mut machine));
+    assert_eq!((first.numbers(), second.numbers()), (vec![0, 1], vec![2, 3]));
+}
+
+#[test]
+fn new_partitions_are_news_and_other_topics_are_not() {
+    let (mut machine, mut first) = group_with_held_heartbeat();
+    machine.advance(SECOND);
+    machine.set_topics(&[("topic", TOPIC_ID, 4), ("other", OTHER_ID, 1)]);
+    first.take_news(&mut machine);
+    assert_eq!(held_for(&first, &machine), Some(3500));
+    machine.set_topics(&[("topic", TOPIC_ID, 6)]);
+    first.take_news(&mut machine);
+    assert_eq!((first.held.len(), held_for(&first, &machine)), (6, None));
+}
+
+#[test]
+fn waiting_members_get_short_intervals() {
+    let (mut machine, _) = group_of_one();
+    Arc::make_mut(&mut machine.shard.config).holds_heartbeats = false;
+    let (mut second, mut third) = (Client::new("second"), Client::new("third"));
+    second.beat(&mut machine).unwrap();
+    machine.advance(Duration::from_millis(300));
+    third.beat(&mut machine).unwrap();
+    assert!(second.hold.is_none());
+    assert_eq!((second.interval_ms, third.interval_ms), (250, 700), "for partitions, and for the next target");
+}
+
+#[test]
+fn a_heartbeat_on_an_abandoned_connection_does_not_take_the_news() {
+    let (mut machine, mut first) = group_with_held_heartbeat();
+    let abandoned = first.hold.take().unwrap();
+    first.beat(&mut machine).unwrap();
+    Client::new("second").beat(&mut machine).unwrap();
+    assert!(machine.send(abandoned.resumption).is_err());
+    first.beat(&mut machine).unwrap();
+    assert_eq!(first.numbers(), [0, 1]);
+}

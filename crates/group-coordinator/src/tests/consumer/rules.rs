@@ -1,0 +1,111 @@
+//! Rules that depend on time, on a failing log, or on a change of the coordinator.
+
+use dohle_coordinator_runtime::CoordinatorError;
+
+use super::*;
+use crate::classic::group::GroupState;
+use crate::tests::machine::{commit_of, join_of};
+
+#[test]
+fn an_old_epoch_commits_only_partitions_that_the_member_has_kept() {
+    let ((mut machine, mut first), mut second) = (group_of_one(), Client::new("second"));
+    machine.settle(&mut [&mut first, &mut second]);
+    let commit = |machine: &mut Machine, epoch, partition| {
+        let mut commit = commit_of("first", epoch, "topic", 5);
+        commit.topics[0].partitions[0].partition = partition;
+        machine.commit(commit).err()
+    };
+    let stale = Some(ErrorCode::StaleMemberEpoch);
+    assert_eq!(
+        [(2, 0), (2, 3), (4, 0)].map(|(epoch, number)| commit(&mut machine, epoch, number)),
+        [None, stale, stale]
+    );
+    second.leave(&mut machine, -1).unwrap();
+    machine.settle(&mut [&mut first]);
+    machine = machine.replayed();
+    assert_eq!(
+        [(2, 0), (3, 3), (4, 3)].map(|(epoch, number)| commit(&mut machine, epoch, number)),
+        [None, stale, None]
+    );
+}
+
+#[test]
+fn a_member_that_keeps_revoked_partitions_is_removed_after_its_rebalance_timeout() {
+    let ((mut machine, first), mut second) = (group_of_one(), Client::new("second"));
+    for _ in 0..20 {
+        second.beat(&mut machine).unwrap();
+        machine.send(first.heartbeat()).unwrap();
+        assert!(second.held.is_empty());
+        machine.advance(SECOND);
+    }
+    assert_eq!(machine.send(first.heartbeat()).err(), Some(ErrorCode::UnknownMemberId));
+    second.beat(&mut machine).unwrap();
+    assert_eq!(second.held.len(), 4);
+    assert_eq!(machine.shard.summarize()[0].last_rebalance.unwrap().0, "a member did not release its partitions");
+}
+
+#[test]
+fn an_expiry_is_repeated_until_the_log_takes_it_and_leaves_nothing_behind() {
+    let (mut machine, _) = group_of_one();
+    machine.append_result = Err(CoordinatorError::NotAvailable);
+    assert!(Client::new("unlucky").beat(&mut machine).is_err());
+    machine.advance(50 * SECOND);
+    assert_eq!(machine.consumers().members.size(), 1);
+    machine.append_result = Ok(());
+    machine.advance(SECOND);
+    assert_eq!(machine.consumers().state(), "Empty");
+    machine.advance(600 * SECOND);
+    assert!(!machine.has_group() && !machine.replayed().has_group() && machine.shard.attendances.is_empty());
+}
+
+#[test]
+fn a_static_member_keeps_its_partitions_for_its_successor() {
+    let of_instance = |id| Client { instance_id: Some("instance".to_owned()), ..Client::new(id) };
+    let (mut machine, mut first) = group_of_one();
+    let (mut former, mut successor) = (of_instance("former"), of_instance("successor"));
+    // The response to its first join is lost.
+    machine.send(former.heartbeat()).unwrap();
+    machine.settle(&mut [&mut first, &mut former]);
+    assert_eq!(successor.beat(&mut machine), Err(ErrorCode::UnreleasedInstanceId));
+    former.leave(&mut machine, -2).unwrap();
+    successor.beat(&mut machine).unwrap();
+    assert_eq!((successor.epoch, successor.numbers()), (3, vec![2, 3]));
+    assert_eq!(former.leave(&mut machine, -1), Err(ErrorCode::FencedInstanceId));
+}
+
+#[test]
+fn a_regular_expression_matches_new_topics_that_the_client_may_see() {
+    let mut machine = Machine::with_topic();
+    let visible = TopicFilter::new(|name| name != "top-secret");
+    let mut client = Client { topics: Vec::new(), pattern: "top.*".to_owned(), visible, ..Client::new("first") };
+    client.beat(&mut machine).unwrap();
+    assert_eq!(client.held.len(), 4);
+    machine.set_topics(&[("topic", TOPIC_ID, 4), ("top-secret", Uuid([9; 16]), 7), ("top", OTHER_ID, 1)]);
+    machine.settle(&mut [&mut client]);
+    assert_eq!((client.epoch, client.held.len()), (3, 5));
+}
+
+#[test]
+fn the_rebalance_of_a_downgrade_survives_a_change_of_the_coordinator() {
+    let (mut machine, mut first) = group_of_one();
+    let (classic, _) = machine.join_dynamic("classic");
+    first.leave(&mut machine, -1).unwrap();
+    for mut machine in [machine.replayed(), machine] {
+        machine.advance(Duration::ZERO);
+        assert_eq!((machine.group().state, machine.group().members.len()), (GroupState::PreparingRebalance, 1));
+        assert_eq!(machine.heartbeat(&classic, 3), ErrorCode::RebalanceInProgress);
+    }
+}
+
+#[test]
+fn classic_members_take_over_all_partitions_even_if_the_group_may_not_be_downgraded() {
+    let (mut machine, mut first) = group_of_one();
+    Arc::make_mut(&mut machine.shard.config).migration.downgrades = false;
+    let (classic, _) = machine.join_dynamic("classic");
+    first.leave(&mut machine, -1).unwrap();
+    machine.join(join_of(&classic, ""));
+    machine.advance(SECOND);
+    assert_eq!(machine.heartbeat(&classic, 3), ErrorCode::RebalanceInProgress);
+    machine.join(join_of(&classic, ""));
+    assert_eq!(machine.consumers().holding(&classic).assigned.len(), 4);
+}
