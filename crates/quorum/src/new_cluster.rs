@@ -179,7 +179,12 @@ mod tests {
         let disk: Arc<dyn Disk> = SimulatedDisk::new(1);
         let folder = Path::new("/data");
         let levels = || NewCluster::read(&disk, folder).unwrap().into_levels();
-        let new = [("metadata.version", 30), ("eligible.leader.replicas.version", 1), ("transaction.version", 2)];
+        let new = [
+            ("metadata.version", 30),
+            ("eligible.leader.replicas.version", 1),
+            ("group.version", 1),
+            ("transaction.version", 2),
+        ];
         let new = new.map(|(name, level)| (name.to_owned(), level));
         assert_eq!(levels(), new, "a directory without the file");
         let mut cluster = NewCluster::default();
@@ -188,7 +193,7 @@ mod tests {
         assert!(!cluster.set_level("eligible.leader.replicas.version", 2) && !cluster.set_level("share.version", 1));
         assert!(cluster.set_level("eligible.leader.replicas.version", 0) && cluster.set_level("share.version", 0));
         cluster.write(&*disk, folder).unwrap();
-        assert_eq!(levels(), [new[0].clone(), new[2].clone()]);
+        assert_eq!(levels(), [new[0].clone(), new[2].clone(), new[3].clone()]);
         let endpoint = Endpoint { listener: "CONTROLLER".to_owned(), host: "controller-2".to_owned(), port: 9093 };
         let founders =
             vec![(ReplicaKey::from(1), Endpoints::default()), (ReplicaKey::from(2), Endpoints(vec![endpoint]))];

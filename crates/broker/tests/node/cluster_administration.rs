@@ -199,11 +199,26 @@ fn feature_levels_are_returned_and_updated_in_every_version() {
                 finalized.map(|it| (it.name.as_str(), it.min_version_level, it.max_version_level)).collect();
             let (metadata, eligible, transaction, quorum) =
                 ("metadata.version", "eligible.leader.replicas.version", "transaction.version", "kraft.version");
-            let finalized_levels = vec![(eligible, 1, 1), (metadata, 30, 30), (transaction, 2, 2), (quorum, 1, 1)];
+            let finalized_levels = vec![
+                (eligible, 1, 1),
+                ("group.version", 1, 1),
+                (metadata, 30, 30),
+                (transaction, 2, 2),
+                (quorum, 1, 1),
+            ];
             let expected = match version {
                 0..=2 => (vec![], vec![]),
                 3 => (vec![(metadata, 7, 30)], finalized_levels),
-                _ => (vec![(metadata, 7, 30), (eligible, 0, 1), (transaction, 0, 2), (quorum, 0, 1)], finalized_levels),
+                _ => (
+                    vec![
+                        (metadata, 7, 30),
+                        (eligible, 0, 1),
+                        ("group.version", 0, 1),
+                        (transaction, 0, 2),
+                        (quorum, 0, 1),
+                    ],
+                    finalized_levels,
+                ),
             };
             assert_eq!((supported, finalized), expected);
             assert_eq!(response.finalized_features_epoch > 0, version >= 3);
