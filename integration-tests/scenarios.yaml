@@ -199,6 +199,7 @@
     sarama: it only supports classic groups
     kafka-go: it only supports classic groups
     kafkajs: it only supports classic groups
+    franz-go: its static members leave without their instance id, which Apache Kafka refuses as well
     platformatic-kafka: its static members leave the group for good when they are closed
 
 - id: group-migration-consumer-protocol
@@ -211,6 +212,7 @@
     sarama: it only supports classic groups
     kafka-go: it only supports classic groups
     kafkajs: it only supports classic groups
+    platformatic-kafka: its classic subscription claims version 1 without the fields of it, so the conversion is refused
 
 - id: produce-through-kills-consumer-protocol
   about: A member with the consumer protocol reads and commits all records while the broker is killed again and again.
