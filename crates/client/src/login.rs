@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
+use dohle_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use dohle_security::jaas::{LoginModule, parse_module};
-use dohle_security::scram::{ScramClient, ScramError, ScramHash};
+use dohle_security::login::{Account, session_lifetime};
+use dohle_security::scram::{ScramError, ScramHash};
 
 use crate::connection::Connection;
 use crate::credentials::nonce;
@@ -21,20 +22,8 @@ const CLASSES: [&str; 3] =
 const HIDDEN: &str = "[hidden]";
 
 /// A user, with the way to prove it.
-#[derive(Clone)]
-pub(crate) struct Login {
-    /// PLAIN without one.
-    hash: Option<ScramHash>,
-    user: String,
-    password: String,
-}
-
-/// Leaves out the password.
-impl std::fmt::Debug for Login {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Login").field("mechanism", &self.mechanism()).field("user", &self.user).finish_non_exhaustive()
-    }
-}
+#[derive(Clone, Debug)]
+pub(crate) struct Login(Account);
 
 impl Login {
     /// Reads the `sasl.*` properties.
@@ -68,11 +57,7 @@ impl Login {
         let Some((user, password)) = module.login() else {
             return Err(PropertyError::value(JAAS, HIDDEN, "username or password is missing"));
         };
-        Ok(Self { hash, user: user.to_owned(), password: password.to_owned() })
-    }
-
-    fn mechanism(&self) -> &'static str {
-        self.hash.map_or("PLAIN", ScramHash::mechanism)
+        Ok(Self(Account { hash, user: user.to_owned(), password: password.to_owned() }))
     }
 
     /// Logs in, also again before the end of a session. Returns how long the session lasts, if it ends.
@@ -80,7 +65,7 @@ impl Login {
     /// # Errors
     /// [`ClientError::Refused`] if the broker does not accept the account or the mechanism, and the errors of the connection.
     pub(crate) async fn log_in(&self, connection: &mut Connection) -> Result<Option<Duration>, ClientError> {
-        let mechanism = self.mechanism();
+        let mechanism = self.0.mechanism();
         let handshake = SaslHandshakeRequest { mechanism: mechanism.to_owned() };
         let chosen = connection.call_directly(&handshake).await?;
         let enabled = chosen.mechanisms.join(", ");
@@ -94,16 +79,16 @@ impl Login {
             _ => None,
         };
         ClientError::check(chosen.error_code, message.as_deref())?;
-        let Some(hash) = self.hash else {
-            let token = format!("\0{}\0{}", self.user, self.password).into_bytes();
-            return Ok(lifetime(&send(connection, token).await?));
-        };
-        let (mut client, first) = ScramClient::begin(hash, &self.user, &self.password, &nonce());
-        let challenge = send(connection, first).await?;
-        let proof = client.prove(&challenge.auth_bytes).map_err(|error| untrusted(&error))?;
-        let last = send(connection, proof).await?;
-        client.verify(&last.auth_bytes).map_err(|error| untrusted(&error))?;
-        Ok(lifetime(&last))
+        let mut exchange = self.0.begin(&nonce());
+        loop {
+            let request = SaslAuthenticateRequest { auth_bytes: exchange.token().into() };
+            let answer = connection.call_directly(&request).await?;
+            ClientError::check(answer.error_code, answer.error_message.as_deref())?;
+            match exchange.advance(&answer.auth_bytes).map_err(|error| untrusted(&error))? {
+                Some(next) => exchange = next,
+                None => return Ok(session_lifetime(answer.session_lifetime_ms)),
+            }
+        }
     }
 }
 
@@ -118,16 +103,6 @@ fn check(module: &LoginModule, hash: Option<ScramHash>) -> Result<(), String> {
         ("PlainLoginModule", Some(hash)) => Err(format!("PlainLoginModule does not log in with {}", hash.mechanism())),
         _ => Err(format!("the login module {} is not supported", module.class)),
     }
-}
-
-async fn send(connection: &mut Connection, token: Vec<u8>) -> Result<SaslAuthenticateResponse, ClientError> {
-    let answer = connection.call_directly(&SaslAuthenticateRequest { auth_bytes: token.into() }).await?;
-    ClientError::check(answer.error_code, answer.error_message.as_deref())?;
-    Ok(answer)
-}
-
-fn lifetime(answer: &SaslAuthenticateResponse) -> Option<Duration> {
-    u64::try_from(answer.session_lifetime_ms).ok().filter(|lifetime| *lifetime > 0).map(Duration::from_millis)
 }
 
 /// The server has not proven that it knows the user.
@@ -153,7 +128,7 @@ mod tests {
         ] {
             let module =
                 format!("org.apache.kafka.common.security.{module} required \\\n  username=\"a\" password=\"b;\";");
-            let login = login(&format!("sasl.mechanism={mechanism}\nsasl.jaas.config={module}")).unwrap();
+            let Login(login) = login(&format!("sasl.mechanism={mechanism}\nsasl.jaas.config={module}")).unwrap();
             assert_eq!((login.hash, login.user.as_str(), login.password.as_str()), (hash, "a", "b;"));
             assert!(!format!("{login:?}").contains("b;"), "{login:?}");
         }

@@ -7,6 +7,7 @@ mod access_rules;
 mod authorizer;
 mod client_identity;
 pub mod jaas;
+pub mod login;
 mod principal;
 pub mod scram;
 mod secrets;

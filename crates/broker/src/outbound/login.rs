@@ -14,7 +14,8 @@ use dohle_protocol::messages::{
 };
 use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, Writer};
 use dohle_seams::Randomness;
-use dohle_security::scram::{ScramClient, ScramHash};
+use dohle_security::login::{Account, session_lifetime};
+use dohle_security::scram::ScramHash;
 use tokio::time::{Instant, sleep};
 
 use crate::door::authentication::{LoginError, login_module, nonce};
@@ -23,18 +24,10 @@ use crate::door::authentication::{LoginError, login_module, nonce};
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
 /// The account of this node.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(crate) struct Login {
-    mechanism: String,
-    user: String,
-    password: String,
+    account: Account,
     randomness: Arc<dyn Randomness>,
-}
-
-impl std::fmt::Debug for Login {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Login").field("mechanism", &self.mechanism).field("user", &self.user).finish_non_exhaustive()
-    }
 }
 
 fn invalid(reason: impl Into<String>) -> io::Error {
@@ -53,7 +46,8 @@ impl Login {
         randomness: &Arc<dyn Randomness>,
     ) -> Result<Self, LoginError> {
         let mechanism = config.value(property).text().unwrap_or_default();
-        if mechanism != "PLAIN" && !ScramHash::ALL.iter().any(|hash| hash.mechanism() == mechanism) {
+        let hash = ScramHash::ALL.into_iter().find(|hash| hash.mechanism() == mechanism);
+        if hash.is_none() && mechanism != "PLAIN" {
             return Err(LoginError(format!(
                 "{property}={mechanism} is not supported: set it to SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN"
             )));
@@ -65,8 +59,8 @@ impl Login {
                                 this node logs in at others"
             ))
         })?;
-        let (user, password) = (user.to_owned(), password.to_owned());
-        Ok(Self { mechanism, user, password, randomness: Arc::clone(randomness) })
+        let account = Account { hash, user: user.to_owned(), password: password.to_owned() };
+        Ok(Self { account, randomness: Arc::clone(randomness) })
     }
 
     /// Logs in. Returns how long the session lasts, if it ends.
@@ -74,23 +68,28 @@ impl Login {
     /// # Errors
     /// The network's error, or `PermissionDenied` with the reason.
     pub(crate) async fn log_in(&self, stream: &mut dyn ByteStream, client_id: &str) -> io::Result<Option<Duration>> {
-        let mut calls = Calls { stream, client_id, next: 0, incoming: BytesMut::new() };
-        let handshake = SaslHandshakeRequest { mechanism: self.mechanism.clone() };
-        let chosen: SaslHandshakeResponse = calls.call(ApiKey::SaslHandshake, &handshake).await?;
+        self.exchange(Line::New(Calls { stream, client_id, next: 0, incoming: BytesMut::new() })).await
+    }
+
+    async fn exchange(&self, mut line: Line<'_>) -> io::Result<Option<Duration>> {
+        let mechanism = self.account.mechanism();
+        let handshake = SaslHandshakeRequest { mechanism: mechanism.to_owned() };
+        let chosen: SaslHandshakeResponse = line.call(ApiKey::SaslHandshake, &handshake).await?;
         if chosen.error_code != ErrorCode::None.code() {
-            let offered = chosen.mechanisms.join(", ");
-            return Err(invalid(format!("the node does not offer {}, only {offered}", self.mechanism)));
+            let (code, offered) = (chosen.error_code, chosen.mechanisms.join(", "));
+            return Err(invalid(format!("the node refuses {mechanism} with error {code}; it offers [{offered}]")));
         }
-        let Some(hash) = ScramHash::ALL.into_iter().find(|hash| hash.mechanism() == self.mechanism) else {
-            let token = format!("\0{}\0{}", self.user, self.password).into_bytes();
-            return Ok(calls.send_token(token).await?.1);
-        };
-        let (mut client, first) = ScramClient::begin(hash, &self.user, &self.password, &nonce(&*self.randomness));
-        let (challenge, _) = calls.send_token(first).await?;
-        let proof = client.prove(&challenge).map_err(|error| invalid(error.to_string()))?;
-        let (last, lifetime) = calls.send_token(proof).await?;
-        client.verify(&last).map_err(|error| invalid(error.to_string()))?;
-        Ok(lifetime)
+        let mut exchange = self.account.begin(&nonce(&*self.randomness));
+        loop {
+            let request = SaslAuthenticateRequest { auth_bytes: exchange.token().into() };
+            let response: SaslAuthenticateResponse = line.call(ApiKey::SaslAuthenticate, &request).await?;
+            if response.error_code != ErrorCode::None.code() {
+                return Err(invalid(response.error_message.unwrap_or_else(|| "authentication failed".to_owned())));
+            }
+            let next = exchange.advance(&response.auth_bytes).map_err(|error| invalid(error.to_string()))?;
+            let Some(next) = next else { return Ok(session_lifetime(response.session_lifetime_ms)) };
+            exchange = next;
+        }
     }
 }
 
@@ -105,45 +104,33 @@ impl Login {
         loop {
             sleep(lifetime.mul_f64(RENEWED_AFTER)).await;
             let Some(connection) = connection.upgrade().filter(|connection| !connection.has_ended()) else { return };
-            match self.log_in_again(&connection).await {
+            match self.exchange(Line::Open(&connection)).await {
                 Ok(Some(next)) => lifetime = next,
                 Ok(None) => return,
-                // The peer closes the connection, and whoever uses it opens another one.
+                // The peer closes the connection, and its user opens another one.
                 Err(error) => {
                     return tracing::warn!(peer = %connection.peer_address(), %error, "cannot renew a session");
                 }
             }
         }
     }
+}
 
-    async fn log_in_again(&self, connection: &Client) -> Result<Option<Duration>, String> {
-        let deadline = || Instant::now() + RENEWAL_MAX;
-        let handshake = SaslHandshakeRequest { mechanism: self.mechanism.clone() };
-        let version = SaslHandshakeRequest::MAX_VERSION;
-        let chosen = connection.call(ApiKey::SaslHandshake, version, &handshake, deadline()).await;
-        let chosen: SaslHandshakeResponse = chosen.map_err(|error| error.to_string())?;
-        if chosen.error_code != ErrorCode::None.code() {
-            return Err(format!("the node refuses with error {}", chosen.error_code));
-        }
-        let send = async |token: Vec<u8>| {
-            let request = SaslAuthenticateRequest { auth_bytes: token.into() };
-            let version = SaslAuthenticateRequest::MAX_VERSION;
-            let response = connection.call(ApiKey::SaslAuthenticate, version, &request, deadline()).await;
-            let response: SaslAuthenticateResponse = response.map_err(|error| error.to_string())?;
-            match response.error_code {
-                0 => Ok((response.auth_bytes, u64::try_from(response.session_lifetime_ms).ok())),
-                code => Err(response.error_message.unwrap_or_else(|| format!("error {code}"))),
+/// The connection that carries a login.
+enum Line<'a> {
+    New(Calls<'a>),
+    /// Other requests use it at the same time.
+    Open(&'a Client),
+}
+
+impl Line<'_> {
+    async fn call<Q: Message, R: Message>(&mut self, key: ApiKey, request: &Q) -> io::Result<R> {
+        match self {
+            Self::New(calls) => calls.call(key, request).await,
+            Self::Open(client) => {
+                client.call(key, Q::MAX_VERSION, request, Instant::now() + RENEWAL_MAX).await.map_err(io::Error::other)
             }
-        };
-        let Some(hash) = ScramHash::ALL.into_iter().find(|hash| hash.mechanism() == self.mechanism) else {
-            let (_, lifetime) = send(format!("\0{}\0{}", self.user, self.password).into_bytes()).await?;
-            return Ok(lifetime.filter(|lifetime| *lifetime > 0).map(Duration::from_millis));
-        };
-        let (mut client, first) = ScramClient::begin(hash, &self.user, &self.password, &nonce(&*self.randomness));
-        let (challenge, _) = send(first).await?;
-        let (last, lifetime) = send(client.prove(&challenge).map_err(|error| error.to_string())?).await?;
-        client.verify(&last).map_err(|error| error.to_string())?;
-        Ok(lifetime.filter(|lifetime| *lifetime > 0).map(Duration::from_millis))
+        }
     }
 }
 
@@ -156,16 +143,6 @@ struct Calls<'a> {
 }
 
 impl Calls<'_> {
-    async fn send_token(&mut self, token: Vec<u8>) -> io::Result<(Bytes, Option<Duration>)> {
-        let request = SaslAuthenticateRequest { auth_bytes: token.into() };
-        let response: SaslAuthenticateResponse = self.call(ApiKey::SaslAuthenticate, &request).await?;
-        if response.error_code != ErrorCode::None.code() {
-            return Err(invalid(response.error_message.unwrap_or_else(|| "authentication failed".to_owned())));
-        }
-        let lifetime = u64::try_from(response.session_lifetime_ms).ok().filter(|lifetime| *lifetime > 0);
-        Ok((response.auth_bytes, lifetime.map(Duration::from_millis)))
-    }
-
     async fn call<Q: Message, R: Message>(&mut self, key: ApiKey, request: &Q) -> io::Result<R> {
         let version = Q::MAX_VERSION;
         let client_id = Some(self.client_id.to_owned());

@@ -1,0 +1,115 @@
+//! A client's side of a SASL login, for tools and for nodes. The caller carries the tokens.
+
+use std::time::Duration;
+
+use crate::scram::{ScramClient, ScramError, ScramHash};
+
+/// A user, with the way to prove it.
+#[derive(Clone)]
+pub struct Account {
+    /// The hash function of SCRAM. `None` for PLAIN.
+    pub hash: Option<ScramHash>,
+    /// The name of the user.
+    pub user: String,
+    /// The password.
+    pub password: String,
+}
+
+/// Leaves out the password.
+impl std::fmt::Debug for Account {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Account")
+            .field("mechanism", &self.mechanism())
+            .field("user", &self.user)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Account {
+    /// The name of the mechanism, for SaslHandshake.
+    #[must_use]
+    pub fn mechanism(&self) -> &'static str {
+        self.hash.map_or("PLAIN", ScramHash::mechanism)
+    }
+
+    /// Begins a login. `nonce` is a random text without commas, which no other login has.
+    #[must_use]
+    pub fn begin(&self, nonce: &str) -> Exchange {
+        let Some(hash) = self.hash else {
+            let token = format!("\0{}\0{}", self.user, self.password).into_bytes();
+            return Exchange { token, awaited: Awaited::Consent };
+        };
+        let (client, token) = ScramClient::begin(hash, &self.user, &self.password, nonce);
+        Exchange { token, awaited: Awaited::Challenge(client) }
+    }
+}
+
+/// A login that has a token to send.
+pub struct Exchange {
+    token: Vec<u8>,
+    awaited: Awaited,
+}
+
+/// The server's answer to the token.
+enum Awaited {
+    Consent,
+    Challenge(ScramClient),
+    Signature(ScramClient),
+}
+
+impl Exchange {
+    /// The content of the next SaslAuthenticate request.
+    #[must_use]
+    pub fn token(&self) -> Vec<u8> {
+        self.token.clone()
+    }
+
+    /// Takes the token of a response without an error. Returns `None` once the login is complete.
+    ///
+    /// # Errors
+    /// If the token is malformed, or the server does not prove that it knows the user.
+    pub fn advance(self, answer: &[u8]) -> Result<Option<Self>, ScramError> {
+        match self.awaited {
+            Awaited::Consent => Ok(None),
+            Awaited::Challenge(mut client) => {
+                Ok(Some(Self { token: client.prove(answer)?, awaited: Awaited::Signature(client) }))
+            }
+            Awaited::Signature(client) => client.verify(answer).map(|()| None),
+        }
+    }
+}
+
+/// The length of a session, from the last response of its login. `None` if it does not end.
+#[must_use]
+pub fn session_lifetime(session_lifetime_ms: i64) -> Option<Duration> {
+    u64::try_from(session_lifetime_ms).ok().filter(|lifetime| *lifetime > 0).map(Duration::from_millis)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scram::{ITERATIONS_MIN, ScramServer};
+
+    fn account(hash: Option<ScramHash>) -> Account {
+        Account { hash, user: "alice".to_owned(), password: "pencil".to_owned() }
+    }
+
+    #[test]
+    fn plain_takes_one_token() {
+        let exchange = account(None).begin("nonce");
+        assert_eq!(exchange.token(), b"\0alice\0pencil");
+        assert!(exchange.advance(b"").unwrap().is_none());
+    }
+
+    #[test]
+    fn scram_is_complete_only_with_the_signature_of_the_server() {
+        let hash = ScramHash::Sha256;
+        let keys = hash.keys(&hash.salted_password("pencil", b"salt", ITERATIONS_MIN), b"salt", ITERATIONS_MIN);
+        let first = || account(Some(hash)).begin("nonce");
+        let (server, challenge) = ScramServer::begin(hash, &first().token(), "n", b"s", |_| Some(keys)).unwrap();
+        let second = || first().advance(&challenge).unwrap().unwrap();
+        let (_, signature) = server.finish(&second().token()).unwrap();
+        assert!(second().advance(&signature).unwrap().is_none());
+        assert!(second().advance(b"").is_err());
+    }
+}
