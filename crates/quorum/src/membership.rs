@@ -175,7 +175,8 @@ impl Membership {
         let mut own = self.changes.own_endpoints.0.clone();
         // A node that does not know its own name was recorded with the host from which it called.
         for endpoint in own.iter_mut().filter(|endpoint| endpoint.host.is_empty()) {
-            endpoint.host.clone_from(&recorded.iter().find(|it| it.listener == endpoint.listener)?.host);
+            let known = recorded.iter().find(|it| it.listener == endpoint.listener).or(recorded.first())?;
+            endpoint.host.clone_from(&known.host);
         }
         let is_recorded = own.len() == recorded.len() && own.iter().all(|endpoint| recorded.contains(endpoint));
         (!is_recorded && !own.is_empty()).then_some(Endpoints(own))

@@ -49,7 +49,11 @@ pub struct Endpoints(pub Vec<Endpoint>);
 /// The voters in `controller.quorum.voters`, by `node.id`. The file is where their addresses are changed, so these hold whatever
 /// the quorum recorded when it was founded.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct StaticVoters(Arc<BTreeMap<i32, Endpoints>>);
+pub(crate) struct StaticVoters {
+    voters: Arc<BTreeMap<i32, Endpoints>>,
+    /// The listener through which this node reaches the others.
+    listener: Arc<str>,
+}
 
 impl StaticVoters {
     pub(crate) fn new(config: &ServerConfig) -> Self {
@@ -57,15 +61,18 @@ impl StaticVoters {
         let voter = |(id, host, port): &(i32, String, u16)| {
             (*id, Endpoints(vec![Endpoint { listener: listener.clone(), host: host.clone(), port: *port }]))
         };
-        Self(Arc::new(config.static_voters.iter().map(voter).collect()))
+        Self { voters: Arc::new(config.static_voters.iter().map(voter).collect()), listener: listener.into() }
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (i32, &Endpoints)> {
-        self.0.iter().map(|(id, endpoints)| (*id, endpoints))
+        self.voters.iter().map(|(id, endpoints)| (*id, endpoints))
     }
 
-    /// The endpoints of a replica for which the quorum has recorded `recorded`.
+    /// The endpoints of a replica for which the quorum has recorded `recorded`. This node connects to the first one. Others may
+    /// use another one while the controllers change their listener.
     pub(crate) fn endpoints_of(&self, replica: ReplicaKey, recorded: Option<&Endpoints>) -> Endpoints {
-        self.0.get(&replica.id).or(recorded).cloned().unwrap_or_default()
+        let mut endpoints = self.voters.get(&replica.id).or(recorded).cloned().unwrap_or_default();
+        endpoints.0.sort_by_key(|endpoint| !endpoint.listener.eq_ignore_ascii_case(&self.listener));
+        endpoints
     }
 }

@@ -59,6 +59,37 @@ pub(crate) struct ControllerState {
     pub(crate) endpoints: Vec<broker_registration_request::Listener>,
 }
 
+impl ControllerState {
+    /// The host and port of a listener of another controller. `controller.quorum.voters` names only one listener of each; its
+    /// registration has all.
+    fn address_of(&self, id: i32, listener: &str) -> Option<(String, u16)> {
+        let (_, endpoints) = self.controller.voters().into_iter().find(|(voter, _)| *voter == id)?;
+        if let Some(endpoint) = endpoints.0.into_iter().find(|endpoint| endpoint.listener == listener) {
+            return Some((endpoint.host, endpoint.port));
+        }
+        let image = self.controller.image();
+        let endpoint = image.controller(id)?.endpoints.iter().find(|it| it.name == listener && !it.host.is_empty())?;
+        Some((endpoint.host.clone(), endpoint.port))
+    }
+
+    /// Names the active controller to a client of `listener`, which could not speak the protocol of another listener.
+    fn inactive(&self, listener: &str) -> Responder {
+        Responder::Inactive(match &self.config.controller_listeners[..] {
+            [_] => self.controller.other_controller(),
+            _ => {
+                let active = self.controller.active_controller().filter(|id| *id != self.config.node_id.0);
+                active.and_then(|id| self.address_of(id, listener))
+            }
+        })
+    }
+
+    /// The active controller, if a request failed because this node is not the active one, or no longer part of the quorum.
+    fn redirection(&self, listener: &str, error: Option<&QuorumError>) -> Option<Responder> {
+        let goes_elsewhere = matches!(error, Some(QuorumError::NotController { .. } | QuorumError::Stopped));
+        goes_elsewhere.then(|| self.inactive(listener))
+    }
+}
+
 /// Answers the requests on a controller's listeners.
 #[derive(Clone, Debug)]
 pub(crate) struct ControllerService(pub(crate) Arc<ControllerState>);
@@ -226,7 +257,8 @@ impl Call<'_> {
     /// Answers a request that only the active controller can answer fully, which another controller says.
     fn answer_as_controller<R: Message>(&self, response: &R) -> Outcome {
         let controller = &self.state.controller;
-        let responder = if controller.is_active() { PLAIN } else { Responder::Inactive(controller.other_controller()) };
+        let responder =
+            if controller.is_active() { PLAIN } else { self.state.inactive(self.connection.listener_name()) };
         self.state.request_errors.count_all(self.key, response);
         Outcome::Now(encode(self.key, self.version, self.correlation_id, response, &responder))
     }
@@ -265,25 +297,21 @@ async fn decide_request<Q: Forwarded>(
     let version = call.version;
     let request = request.in_newest_form(version);
     let refusal = request.refusal();
-    let (controller, requester) = (call.state.controller.clone(), call.requester.clone());
+    let (state, requester) = (Arc::clone(call.state), call.requester.clone());
+    let listener = call.connection.listener_name().to_owned();
     let response = async move {
+        let controller = &state.controller;
         // The client's broker waits until it has the change itself.
         let awaits_change = matches!(requester, Requester::Client { is_forwarded: true, .. });
         let answer = controller.ask_here(request, requester).await;
         let metadata_offset = awaits_change.then(|| controller.image().metadata_offset());
         let responder =
-            redirection(&controller, answer.as_ref().err()).unwrap_or(Responder::Competent { metadata_offset });
+            state.redirection(&listener, answer.as_ref().err()).unwrap_or(Responder::Competent { metadata_offset });
         let mut response = Q::in_form_of(answer.unwrap_or_else(|error| refusal(&error)), version);
         complete(&mut response);
         (response, responder)
     };
     Ok(call.answer(Box::pin(response)).await)
-}
-
-/// The active controller, if a request failed because this node is not the active one, or no longer part of the quorum.
-fn redirection(controller: &ControllerHandle, error: Option<&QuorumError>) -> Option<Responder> {
-    let goes_elsewhere = matches!(error, Some(QuorumError::NotController { .. } | QuorumError::Stopped));
-    goes_elsewhere.then(|| Responder::Inactive(controller.other_controller()))
 }
 
 async fn register(call: Call<'_>) -> Result<Outcome, DecodeError> {
@@ -318,7 +346,7 @@ async fn heartbeat(call: Call<'_>) -> Result<Outcome, DecodeError> {
     if answer.as_ref().is_ok_and(|answer| answer.error_code == ErrorCode::None.code() && !answer.is_fenced) {
         call.state.lost_brokers.on_heartbeat(call.connection, broker, epoch);
     }
-    let responder = redirection(&call.state.controller, answer.as_ref().err()).unwrap_or(PLAIN);
+    let responder = call.state.redirection(call.connection.listener_name(), answer.as_ref().err()).unwrap_or(PLAIN);
     let response = answer
         .unwrap_or_else(|error| BrokerHeartbeatResponse { error_code: as_refusal(&error).0, ..Default::default() });
     call.state.request_errors.count_all(call.key, &response);

@@ -63,9 +63,9 @@ pub(super) async fn cluster(call: Call<'_>) -> Result<Outcome, DecodeError> {
         described(node_id, host, endpoint.port)
     });
     let voters = call.state.controller.voters();
-    let others = voters.iter().filter(|(id, _)| *id != node_id).filter_map(|(id, endpoints)| {
-        let endpoint = endpoints.0.iter().find(|endpoint| endpoint.listener == listener)?;
-        Some(described(*id, endpoint.host.clone(), endpoint.port))
+    let others = voters.iter().filter(|(id, _)| *id != node_id).filter_map(|(id, _)| {
+        let (host, port) = call.state.address_of(*id, listener)?;
+        Some(described(*id, host, port))
     });
     let mut response = DescribeClusterResponse {
         endpoint_type: request.endpoint_type,
