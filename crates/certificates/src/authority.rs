@@ -46,7 +46,7 @@ impl Authority {
             }
             (key, None) => {
                 // An interrupted run may have written the key alone.
-                let key = key.map_or_else(|| Ok(KeyPair::generate()?), |key| parse_key(&key_path, &key))?;
+                let key = key.map_or_else(|| Ok(new_key()?), |key| parse_key(&key_path, &key))?;
                 let pem = authority_params(now_s).self_signed(&key)?.pem().into_bytes();
                 create_folder(folder)?;
                 let mut batch = Batch::default();
@@ -107,7 +107,7 @@ impl Authority {
         if member.kind == Kind::Node {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let pem = params.signed_by(&key, &self.issuer)?.pem().into_bytes();
         let certificate = Certificate::first(&pem).map_err(|_| rcgen::Error::CouldNotParseCertificate)?;
         Ok(Credentials { key, pem, certificate })
@@ -140,4 +140,9 @@ fn set_life(params: &mut CertificateParams, now_s: i64, end_s: i64) {
     let time = |time_s: i64| date_time_ymd(1970, 1, 1) + Duration::from_secs(time_s.try_into().unwrap_or_default());
     params.not_before = time(now_s - HEAD_START_S);
     params.not_after = time(end_s);
+}
+
+/// The library's own choice is P-384, with which a handshake takes several times as long.
+fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }

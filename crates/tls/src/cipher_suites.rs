@@ -47,7 +47,9 @@ const NAMES: [(CipherSuite, &str, &str); 9] = [
     reason = "Java's clients have no algorithms against quantum computers either, and the alternative takes much longer to compile"
 )]
 fn cryptography() -> CryptoProvider {
-    ring::default_provider()
+    // The order of Java and OpenSSL. The library begins with P-384, with which a handshake takes several times as long.
+    let kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1, ring::kx_group::SECP384R1];
+    CryptoProvider { kx_groups, ..ring::default_provider() }
 }
 
 /// The cryptography with the given cipher suites in the given order; with all if there are none.
