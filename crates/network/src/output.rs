@@ -55,6 +55,8 @@ pub(crate) struct Output {
     size_bytes: usize,
     /// The part of `size_bytes` that is in memory.
     memory_bytes: usize,
+    /// Whether the stream could not send the last large region from its file, as with TLS.
+    reads_regions: bool,
 }
 
 impl Output {
@@ -104,6 +106,7 @@ impl Output {
                 if sent == 0 {
                     return Poll::Ready(Err(cut_off(file.as_ref())));
                 }
+                self.reads_regions = false;
                 *position += sent as u64;
                 *size_bytes -= sent;
                 if *size_bytes == 0 {
@@ -112,31 +115,39 @@ impl Output {
                 self.size_bytes -= sent;
                 return Poll::Ready(Ok(sent));
             }
-            let bytes = read_region(file.as_ref(), *position, (*size_bytes).min(REGION_READ_BYTES))?;
-            *position += bytes.len() as u64;
-            *size_bytes -= bytes.len();
-            if *size_bytes == 0 {
-                self.parts.pop_front();
-            }
-            self.memory_bytes += bytes.len();
-            self.parts.push_front(ResponsePart::Bytes(bytes));
+            self.reads_regions = true;
         }
-        let sent = ready!(self.poll_write(stream, context))?;
-        Poll::Ready(Ok(sent))
+        self.poll_write(stream, context)
+    }
+
+    /// Replaces the start of the part at `index` with its bytes, if it is a region.
+    fn read_part(&mut self, index: usize) -> Result<(), SendError> {
+        let ResponsePart::Region { file, position, size_bytes } = &mut self.parts[index] else { return Ok(()) };
+        let bytes = read_region(file.as_ref(), *position, (*size_bytes).min(REGION_READ_BYTES))?;
+        *position += bytes.len() as u64;
+        *size_bytes -= bytes.len();
+        self.memory_bytes += bytes.len();
+        if *size_bytes == 0 {
+            self.parts[index] = ResponsePart::Bytes(bytes);
+        } else {
+            self.parts.insert(index, ResponsePart::Bytes(bytes));
+        }
+        Ok(())
     }
 
     fn poll_write(&mut self, stream: &mut dyn ByteStream, context: &mut Context<'_>) -> Poll<Result<usize, SendError>> {
         let mut gathered = 0;
         let mut count = 0;
-        for part in self.parts.iter_mut().take(GATHER_PARTS) {
-            if let ResponsePart::Region { file, position, size_bytes } = part {
-                if *size_bytes >= REGION_READ_BELOW_BYTES {
+        while count < self.parts.len().min(GATHER_PARTS) {
+            if let ResponsePart::Region { size_bytes, .. } = self.parts[count] {
+                // The head of a response leaves together with the first slice of its records.
+                let joins = self.reads_regions && gathered < REGION_READ_BELOW_BYTES;
+                if size_bytes >= REGION_READ_BELOW_BYTES && !joins {
                     break;
                 }
-                self.memory_bytes += *size_bytes;
-                *part = ResponsePart::Bytes(read_region(file.as_ref(), *position, *size_bytes)?);
+                self.read_part(count)?;
             }
-            gathered += part.size_bytes();
+            gathered += self.parts[count].size_bytes();
             count += 1;
             if gathered >= GATHER_BYTES {
                 break;
