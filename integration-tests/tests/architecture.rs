@@ -28,7 +28,7 @@ const ALLOWED: [(&str, &[&str]); 25] = [
     ("certificates", &["seams"]),
     ("broker", &BELOW_BROKER),
     // Kafka's tools reach brokers as any client does, with its ways to encrypt and to log in.
-    ("client", &["model", "protocol", "network", "security", "seams", "tls"]),
+    ("client", &["config", "model", "protocol", "network", "security", "seams", "tls"]),
     ("tools", &["client", "model", "protocol", "security"]),
     ("dohle", &BELOW_DOHLE),
     // Feeds hostile bytes to everything that parses bytes.

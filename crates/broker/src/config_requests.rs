@@ -16,6 +16,7 @@ use dohle_security::Operation;
 
 use crate::door::access::Access;
 use crate::node::loggers::{LogLevel, Loggers, ROOT};
+use crate::state::BrokerState;
 
 /// Error code and message. The message is `None` if Kafka has none.
 pub(crate) type Refusal = (ErrorCode, Option<String>);
@@ -44,20 +45,23 @@ pub(crate) fn refusal_of_change(access: &Access, resource_type: i8, name: &str) 
 }
 
 /// Checks the resources of a request in order. Every occurrence of a repeated resource is rejected.
-pub(crate) fn preprocess<R>(
-    resources: &[R],
+pub(crate) async fn preprocess<'r, R, F: Future<Output = Result<Step, Refusal>>>(
+    resources: &'r [R],
     key: impl for<'a> Fn(&'a R) -> (i8, &'a str),
-    mut check: impl FnMut(&R) -> Result<Step, Refusal>,
+    mut check: impl FnMut(&'r R) -> F,
 ) -> Vec<Result<Step, Refusal>> {
     let mut times: BTreeMap<(i8, &str), usize> = BTreeMap::new();
     for resource in resources {
         *times.entry(key(resource)).or_default() += 1;
     }
-    let mut one = |resource| match times[&key(resource)] {
-        1 => check(resource),
-        _ => Err(invalid("Each resource must appear at most once.")),
-    };
-    resources.iter().map(&mut one).collect()
+    let mut outcomes = Vec::with_capacity(resources.len());
+    for resource in resources {
+        outcomes.push(match times[&key(resource)] {
+            1 => check(resource).await,
+            _ => Err(invalid("Each resource must appear at most once.")),
+        });
+    }
+    outcomes
 }
 
 /// The controller's results: type and name of each resource, with error code and message.
@@ -115,13 +119,23 @@ pub(crate) fn layer_of(node_id: BrokerId, name: &str) -> Result<Layer, Refusal> 
     Ok(Layer::Broker)
 }
 
-/// Validates the complete settings of a layer for this broker.
+/// Validates the complete settings of a layer for this broker. Returns the configuration that they lead to.
 pub(crate) fn check_broker_settings(
     effective: &ServerConfig,
     layer: Layer,
     settings: &BTreeMap<String, String>,
-) -> Result<(), Refusal> {
+) -> Result<ServerConfig, Refusal> {
     validate_dynamic_settings(effective, layer, settings).map_err(invalid)
+}
+
+/// Tries the key and trust stores of a configuration that a change of `layer` would lead to. A broken file that only the settings
+/// file names prevents no change.
+pub(crate) async fn check_stores(broker: &BrokerState, layer: Layer, changed: ServerConfig) -> Result<(), Refusal> {
+    let has_tls = |config: &ServerConfig| config.layers().layer(layer).keys().any(|name| name.contains("ssl."));
+    if !has_tls(&changed) && !has_tls(&broker.effective.load()) {
+        return Ok(());
+    }
+    broker.network.check_stores(changed).await.map_err(invalid)
 }
 
 /// Same as [`check_broker_settings`], for individual changes to the layer's settings in `image`.
@@ -130,7 +144,7 @@ pub(crate) fn check_broker_changes(
     image: &Image,
     layer: Layer,
     changes: &[AlterableConfig],
-) -> Result<(), Refusal> {
+) -> Result<ServerConfig, Refusal> {
     let mut operations = Vec::with_capacity(changes.len());
     for change in changes {
         let operation = ConfigOperation::from_code(change.config_operation)
@@ -229,7 +243,8 @@ mod tests {
     #[test]
     fn repeated_resource_is_rejected_every_time() {
         let resources = [(2, "a"), (4, "a"), (2, "a"), (2, "b")];
-        let outcomes = preprocess(&resources, |it| (it.0, it.1), |_| Ok(Step::Forward));
+        let outcomes = preprocess(&resources, |it| (it.0, it.1), |_| async { Ok(Step::Forward) });
+        let outcomes = futures_util::FutureExt::now_or_never(outcomes).unwrap();
         let twice = Err(invalid("Each resource must appear at most once."));
         assert_eq!(outcomes, [twice.clone(), Ok(Step::Forward), twice, Ok(Step::Forward)]);
     }
@@ -248,11 +263,17 @@ mod tests {
     fn changes_apply_to_valid_stored_settings() {
         let server = ServerConfig::zero_config(None).unwrap();
         let check = |changes: &[AlterableConfig]| {
-            check_broker_changes(&server, &Image::default(), Layer::Broker, changes).map_err(|(code, message)| {
-                let message = message.unwrap_or_default();
-                assert_eq!(code == ErrorCode::InvalidConfig, message.starts_with("Unknown config name"), "{message}");
-                message
-            })
+            check_broker_changes(&server, &Image::default(), Layer::Broker, changes).map(drop).map_err(
+                |(code, message)| {
+                    let message = message.unwrap_or_default();
+                    assert_eq!(
+                        code == ErrorCode::InvalidConfig,
+                        message.starts_with("Unknown config name"),
+                        "{message}"
+                    );
+                    message
+                },
+            )
         };
         assert_eq!(check(&[change("log.retention.ms", 0, "5"), change("log.cleanup.policy", 2, "compact")]), Ok(()));
         assert_eq!(check(&[change("zzz", 7, "5")]), Err("Unknown operations type 7".to_owned()));

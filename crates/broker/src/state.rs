@@ -18,6 +18,7 @@ use crate::door::access::Guard;
 use crate::door::request_errors::RequestErrors;
 use crate::fetching::sessions::FetchSessions;
 use crate::large_checks::LargeChecks;
+use crate::node::listeners::Listen;
 use crate::node::loggers::Loggers;
 use crate::outbound::peers::BrokerConnections;
 use crate::outbound::suspected_brokers::SuspectedBrokers;
@@ -32,6 +33,8 @@ pub(crate) struct BrokerState {
     pub(crate) config: Arc<ServerConfig>,
     /// The settings including dynamic overrides.
     pub(crate) effective: Arc<ArcSwap<ServerConfig>>,
+    /// Has the key and trust stores.
+    pub(crate) network: Arc<dyn Listen>,
     /// Decides what clients may do. `None` if everyone may do everything.
     pub(crate) guard: Option<Arc<Guard>>,
     pub(crate) loggers: Arc<dyn Loggers>,

@@ -1,7 +1,10 @@
 //! Properties of the Java client, from files and command lines.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
+
+use dohle_config::{Providers, ReferenceSource};
 
 use crate::cluster::Endpoint;
 
@@ -21,6 +24,9 @@ pub enum PropertyError {
         /// The problem.
         reason: String,
     },
+    /// A provider cannot be used, or a reference leads nowhere.
+    #[error("org.apache.kafka.common.config.ConfigException: {0}")]
+    Reference(String),
     /// An address is not `HOST:PORT`.
     #[error("org.apache.kafka.common.config.ConfigException: Invalid url in {name}: {address}")]
     Address {
@@ -67,7 +73,25 @@ const LONG: [&str; 3] = ["linger.ms", "retry.backoff.ms", "socket.connection.set
 
 /// Client properties by name. Later values win. Unknown names are kept and have no effect, as in the Java client.
 #[derive(Clone, Debug, Default)]
-pub struct Properties(BTreeMap<String, String>);
+pub struct Properties {
+    values: BTreeMap<String, String>,
+    /// The reason why a reference could not be resolved.
+    unresolved: Option<String>,
+}
+
+/// The files and variables of the user.
+struct Machine;
+
+impl ReferenceSource for Machine {
+    #[expect(clippy::disallowed_methods, reason = "a tool reads files that its user names")]
+    fn file(&self, path: &Path) -> std::io::Result<Vec<u8>> {
+        std::fs::read(path)
+    }
+
+    fn variable(&self, name: &str) -> Option<String> {
+        std::env::var(name).ok()
+    }
+}
 
 impl Properties {
     /// Reads the bytes of a `.properties` file. As in Java, blanks at the end of a value belong to it.
@@ -78,34 +102,50 @@ impl Properties {
         // Editors on Windows put a mark at the start.
         let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
         let read = java_properties::read(bytes).map_err(|error| PropertyError::Syntax(error.to_string()))?;
-        Ok(Self(read.into_iter().collect()))
+        Ok(Self { values: read.into_iter().collect(), unresolved: None })
     }
 
-    /// The same properties without blanks around their values, which nobody sees in a file.
+    /// The properties of a client's file as they take effect: with the values that references such as `${file:PATH:KEY}` lead to
+    /// (`config.providers`), and without blanks around them, which nobody sees in a file. [`Self::bootstrap`] reports a reference
+    /// that leads nowhere, so no connection uses it.
     #[must_use]
-    pub fn trimmed(self) -> Self {
-        Self(self.0.into_iter().map(|(name, value)| (name, value.trim().to_owned())).collect())
+    pub fn trimmed(mut self) -> Self {
+        self.unresolved = self.resolve_references().err();
+        self.values.values_mut().for_each(|value| *value = value.trim().to_owned());
+        self
+    }
+
+    fn resolve_references(&mut self) -> Result<(), String> {
+        let providers =
+            Providers::new(self.values.iter().map(|(name, value)| (name.as_str(), value.trim())), &Machine)?;
+        for (name, value) in &mut self.values {
+            if let Some(resolved) = providers.resolve(value, &Machine).map_err(|why| format!("{name}: {why}"))? {
+                *value = resolved;
+            }
+        }
+        Ok(())
     }
 
     /// Sets a property.
     pub fn set(&mut self, name: &str, value: &str) {
-        self.0.insert(name.to_owned(), value.to_owned());
+        self.values.insert(name.to_owned(), value.to_owned());
     }
 
     /// Sets a property unless it has a value.
     pub fn set_default(&mut self, name: &str, value: &str) {
-        self.0.entry(name.to_owned()).or_insert_with(|| value.to_owned());
+        self.values.entry(name.to_owned()).or_insert_with(|| value.to_owned());
     }
 
     /// Adds the properties of `other`, whose values win.
     pub fn extend(&mut self, other: Self) {
-        self.0.extend(other.0);
+        self.values.extend(other.values);
+        self.unresolved = self.unresolved.take().or(other.unresolved);
     }
 
     /// The value of a property.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str)
+        self.values.get(name).map(String::as_str)
     }
 
     /// The value of a property that is a number, or `default`.
@@ -152,8 +192,11 @@ impl Properties {
     /// The addresses in `bootstrap.servers` or `bootstrap.controllers`, whichever is set.
     ///
     /// # Errors
-    /// [`PropertyError::Value`] if there is none, or one is not `HOST:PORT`.
+    /// [`PropertyError::Value`] if there is none, or one is not `HOST:PORT`. [`PropertyError::Reference`] for any property.
     pub fn bootstrap(&self) -> Result<(Endpoint, Vec<(String, u16)>), PropertyError> {
+        if let Some(reason) = &self.unresolved {
+            return Err(PropertyError::Reference(reason.clone()));
+        }
         let (endpoint, name) = match self.get("bootstrap.controllers") {
             Some(_) => (Endpoint::Controller, "bootstrap.controllers"),
             None => (Endpoint::Broker, "bootstrap.servers"),
@@ -183,7 +226,7 @@ impl IntoIterator for Properties {
     type IntoIter = std::collections::btree_map::IntoIter<String, String>;
 
     fn into_iter(self) -> Self::IntoIter {
-        self.0.into_iter()
+        self.values.into_iter()
     }
 }
 

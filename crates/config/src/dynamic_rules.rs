@@ -53,6 +53,11 @@ pub(crate) fn needs_listener_prefix(name: &str) -> bool {
     KEY_STORES.contains(&name)
 }
 
+/// Whether a setting belongs to the stores of one listener, and is never shown to clients.
+pub(crate) fn is_secret_of_store(name: &str) -> bool {
+    KEY_STORES.contains(&base_name(name)) && listener_property(name).is_some_and(Property::is_sensitive)
+}
+
 /// Whether a property can only be set for a single broker.
 pub(crate) fn is_per_broker(name: &str) -> bool {
     match listener_and_rest(name) {

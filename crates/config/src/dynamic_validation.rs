@@ -37,7 +37,7 @@ const REQUIREMENTS: [&str; 8] = [
 /// The only metrics reporter that is part of Kafka.
 const JMX_REPORTER: &str = "org.apache.kafka.common.metrics.JmxReporter";
 
-/// Checks the new settings of a layer, together with all other settings in `current`.
+/// Checks the new settings of a layer, together with all other settings in `current`. Returns the resulting configuration.
 ///
 /// # Errors
 /// Kafka's message for INVALID_REQUEST, word for word, or the unsupported feature.
@@ -45,7 +45,10 @@ pub fn validate_dynamic_settings(
     current: &ServerConfig,
     layer: Layer,
     settings: &BTreeMap<String, String>,
-) -> Result<(), String> {
+) -> Result<ServerConfig, String> {
+    // Stored settings, such as those from a Kafka, must not prevent other changes.
+    let mut changed = settings.iter().filter(|(name, text)| current.layers().layer(layer).get(*name) != Some(*text));
+    changed.try_for_each(|(name, text)| current.providers().check_dynamic(name, text))?;
     check_names(layer, settings)?;
     check_connection_overrides(settings)?;
     let layers = current.layers().with(layer, settings.clone());
@@ -60,7 +63,8 @@ pub fn validate_dynamic_settings(
              configuration"
         )
     })?;
-    check_served(current, &new)
+    check_served(current, &new)?;
+    Ok(new)
 }
 
 /// Checks every name and value individually.
@@ -196,7 +200,13 @@ fn check_local_retention(current: &ServerConfig, new: &ServerConfig) -> Result<(
     Ok(())
 }
 
-const PROVIDERS: &str = "config.providers";
+/// Whether a setting decides about logins on a listener of this node. The node reads these only from its file.
+fn concerns_logins(config: &ServerConfig, name: &str) -> bool {
+    let own = listener_and_rest(name).map(|(listener, _)| listener);
+    let mut listeners = config.listeners.iter().chain(&config.controller_listeners);
+    (base_name(name).contains("sasl.") || name.ends_with("connections.max.reauth.ms"))
+        && listeners.any(|it| it.protocol.has_sasl() && own.is_none_or(|own| own.eq_ignore_ascii_case(&it.name)))
+}
 
 /// Refuses changes that Kafka supports and Dohle does not.
 fn check_served(current: &ServerConfig, new: &ServerConfig) -> Result<(), String> {
@@ -207,11 +217,13 @@ fn check_served(current: &ServerConfig, new: &ServerConfig) -> Result<(), String
                 .to_owned(),
         );
     }
-    if current.value(PROVIDERS) != new.value(PROVIDERS) {
-        return Err(format!("{PROVIDERS} only applies to the settings file: change it there, and restart the broker"));
-    }
     let changed = new.set_values().iter().filter(|(name, text)| current.set_values().get(*name) != Some(*text));
     for (name, text) in changed {
+        if concerns_logins(new, name) && new.static_values().get(name) != Some(text) {
+            return Err(format!(
+                "{name} cannot be changed while the broker runs: change it in its file and restart it"
+            ));
+        }
         let (Some((_, rest)), Some(property)) = (listener_and_rest(name), listener_property(name)) else { continue };
         if let crate::property::Served::Refused { why } = property.served
             && property.parse(text).is_ok_and(|value| value != property.default_value())
@@ -418,14 +430,25 @@ mod tests {
             ("metric.reporters", ""),
         ] {
             let result = validate_dynamic_settings(&server(), Layer::Broker, &map(&[(name, value)]));
-            assert_eq!(result, Ok(()), "{name}={value}");
+            assert_eq!(result.err(), None, "{name}={value}");
+        }
+    }
+
+    #[test]
+    fn logins_of_an_open_listener_do_not_change() {
+        let mut settings = crate::Settings::built_in();
+        settings.set_override("listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT").unwrap();
+        let (server, _) = ServerConfig::resolve(&settings).unwrap();
+        for name in ["sasl.enabled.mechanisms", "listener.name.plaintext.plain.sasl.jaas.config"] {
+            let message = validate_dynamic_settings(&server, Layer::Broker, &map(&[(name, "PLAIN")])).unwrap_err();
+            assert!(message.contains("cannot be changed while the broker runs"), "{message}");
         }
     }
 
     #[test]
     fn unsupported_settings_are_refused() {
         for (name, value, why) in [
-            ("config.providers", "file", "config.providers only applies to the settings file"),
+            ("config.providers", "file", "config.providers may only repeat the settings file"),
             ("principal.builder.class", "x.Y", "principal.builder.class is not supported yet"),
             ("listener.name.plaintext.principal.builder.class", "x.Y", "principal.builder.class is not supported yet"),
             (

@@ -43,7 +43,7 @@ pub use dynamic_validation::validate_dynamic_settings;
 pub use environment::FromEnvironment;
 pub use group_config::{built_in_assignor, group_number, validate_group_configs};
 pub use listener::{Advertised, Listener, SecurityProtocol};
-pub use references::ReferenceSource;
+pub use references::{Providers, ReferenceSource};
 pub use resolution::Roles;
 pub use server_config::{ConfigSource, ServerConfig};
 pub use settings::{ConfigError, ConfigErrors, Origin, Setting, Settings};

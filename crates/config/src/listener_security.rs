@@ -1,6 +1,7 @@
 //! The settings that secure a listener: its own, or else those of all listeners.
 
 use crate::listener::SecurityProtocol;
+use crate::references::ReferenceSource;
 use crate::server_config::ServerConfig;
 
 impl SecurityProtocol {
@@ -17,6 +18,10 @@ impl SecurityProtocol {
     }
 }
 
+fn own_name(listener: &str, property: &str) -> String {
+    format!("listener.name.{}.{property}", listener.to_ascii_lowercase())
+}
+
 impl ServerConfig {
     /// The protocol of a listener of this or another node.
     #[must_use]
@@ -27,14 +32,34 @@ impl ServerConfig {
     /// The text of a property that is set for this listener alone (`listener.name.NAME.PROPERTY`).
     #[must_use]
     pub fn own_text_of_listener(&self, listener: &str, property: &str) -> Option<&str> {
-        let name = format!("listener.name.{}.{property}", listener.to_ascii_lowercase());
-        self.set_values().get(&name).map(|text| text.trim())
+        self.set_values().get(&own_name(listener, property)).map(|text| text.trim())
     }
 
     /// The text of a property for a listener: its own, or that of all listeners, or the default. `None` if there is none.
     #[must_use]
     pub fn text_of_listener(&self, listener: &str, property: &str) -> Option<String> {
         self.own_text_of_listener(listener, property).map(str::to_owned).or_else(|| self.value(property).text())
+    }
+
+    /// Like [`text_of_listener`](Self::text_of_listener), for a password, key or certificate of a store. Resolves the references in a
+    /// dynamic setting, which the configuration keeps as they were written. Blocks.
+    ///
+    /// # Errors
+    /// If a reference leads nowhere, or the settings file does not allow it.
+    pub fn secret_of_listener(
+        &self,
+        listener: &str,
+        property: &str,
+        source: &dyn ReferenceSource,
+    ) -> Result<Option<String>, String> {
+        let name = own_name(listener, property);
+        if let Some(text) = self.layers().broker.get(&name) {
+            self.providers().check_dynamic(&name, text)?;
+            if let Some(secret) = self.providers().resolve(text, source).map_err(|why| format!("{name}: {why}"))? {
+                return Ok(Some(secret.trim().to_owned()));
+            }
+        }
+        Ok(self.text_of_listener(listener, property))
     }
 
     /// The entries of a list for a listener, see [`text_of_listener`](Self::text_of_listener).

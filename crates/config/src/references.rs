@@ -6,12 +6,15 @@ use std::path::{Component, Path, PathBuf};
 
 use fancy_regex::Regex;
 
+use crate::dynamic_rules::is_secret_of_store;
 use crate::encoding::{Contents, decode};
 use crate::properties_file;
 use crate::settings::{ConfigError, Settings};
 
 const PROVIDERS: &str = "config.providers";
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
+/// The option in `KAFKA_OPTS` with which Kafka limits the classes of providers.
+const ALLOWED_CLASSES: &str = "-Dorg.apache.kafka.automatic.config.providers=";
 
 /// The files and variables that settings refer to.
 pub trait ReferenceSource {
@@ -25,15 +28,23 @@ pub trait ReferenceSource {
     fn variable(&self, name: &str) -> Option<String>;
 }
 
+/// The providers that some settings name.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Providers {
+    by_name: BTreeMap<String, Provider>,
+    /// The settings that begin with `config.providers.`.
+    settings: BTreeMap<String, String>,
+}
+
 /// One of Kafka's providers.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum Provider {
     /// `${name:/path/of/a.properties:key}`
     File { allowed: Option<Vec<PathBuf>> },
     /// `${name:/path/of/folder:file}`
     Directory { allowed: Option<Vec<PathBuf>> },
     /// `${name:VARIABLE}`
-    Variable { allowed: Option<Regex> },
+    Variable { allowed: Option<String> },
 }
 
 /// A reference within a value.
@@ -48,13 +59,16 @@ impl Settings {
     /// Replaces the references in all values, once: resolved values are not searched again. References to providers without a name
     /// in `config.providers` stay, as in Kafka. One that leads nowhere is an error, which is reported when the settings are resolved.
     pub fn resolve_references(&mut self, source: &dyn ReferenceSource) {
-        let providers = self.providers();
-        if providers.is_empty() {
-            return;
+        let Some(origin) = self.get(PROVIDERS).map(|setting| setting.origin.clone()) else { return };
+        match Providers::new(self.iter().map(|(name, setting)| (name, setting.value.as_str())), source) {
+            Ok(providers) => self.providers = providers,
+            Err(message) => self.errors.push((PROVIDERS.to_owned(), ConfigError { origin, message })),
         }
+        // They are not settings of the node.
+        self.entries.retain(|name, _| !is_detail(name));
         let mut errors = Vec::new();
         for (name, setting) in &mut self.entries {
-            match replace(&setting.value, &providers, source) {
+            match self.providers.resolve(&setting.value, source) {
                 Ok(Some(value)) => value.trim().clone_into(&mut setting.value),
                 Ok(None) => {}
                 Err(message) => {
@@ -65,31 +79,85 @@ impl Settings {
         }
         self.errors.append(&mut errors);
     }
+}
 
-    /// Takes out the settings of the providers, which are not settings of the node.
-    fn providers(&mut self) -> BTreeMap<String, Provider> {
-        let Some(named) = self.get(PROVIDERS).cloned() else { return BTreeMap::new() };
-        let beginning = format!("{PROVIDERS}.");
-        let own = self.entries.extract_if(.., |name, _| name.starts_with(&beginning));
-        let own: BTreeMap<String, String> = own.map(|(name, setting)| (name, setting.value)).collect();
-        let mut providers = BTreeMap::new();
-        for name in named.value.split(',').map(str::trim).filter(|name| !name.is_empty()) {
-            match provider(name, &own) {
-                Ok(provider) => _ = providers.insert(name.to_owned(), provider),
-                Err(message) => {
-                    let error = ConfigError { origin: named.origin.clone(), message };
-                    self.errors.push((PROVIDERS.to_owned(), error));
-                }
-            }
+impl Providers {
+    /// Reads `config.providers` and its details from settings, given by name and value.
+    ///
+    /// # Errors
+    /// If a provider has no class, one that is not supported or that `KAFKA_OPTS` forbids, or an invalid allowlist.
+    pub fn new<'a>(
+        settings: impl Iterator<Item = (&'a str, &'a str)>,
+        source: &dyn ReferenceSource,
+    ) -> Result<Self, String> {
+        let own = settings.filter(|(name, _)| *name == PROVIDERS || is_detail(name));
+        let mut settings: BTreeMap<_, _> = own.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let names = settings.remove(PROVIDERS).unwrap_or_default();
+        let options = source.variable("KAFKA_OPTS").unwrap_or_default();
+        let classes = options.split_whitespace().rev().find_map(|option| option.strip_prefix(ALLOWED_CLASSES));
+        let by_name = entries(&names).map(|name| Ok((name.to_owned(), provider(name, &settings, classes)?)));
+        Ok(Self { by_name: by_name.collect::<Result<_, String>>()?, settings })
+    }
+
+    /// The value with its references replaced, or `None` if it has none to these providers. Blocks.
+    ///
+    /// # Errors
+    /// If a reference leads nowhere, or out of its provider's allowlist. The text contains nothing that was read.
+    pub fn resolve(&self, value: &str, source: &dyn ReferenceSource) -> Result<Option<String>, String> {
+        replace(value, |reference| {
+            self.by_name.get(reference.provider).map(|provider| provider.resolve(reference, source)).transpose()
+        })
+    }
+
+    /// Checks a dynamic setting. A client has written it, and must neither choose which files and variables a node may read, nor
+    /// see their content.
+    pub(crate) fn check_dynamic(&self, name: &str, value: &str) -> Result<(), String> {
+        let is_new = match name {
+            PROVIDERS => entries(value).any(|name| !self.by_name.contains_key(name)),
+            _ => is_detail(name) && self.settings.get(name).is_none_or(|known| known != value.trim()),
+        };
+        if is_new {
+            return Err(format!(
+                "{name} may only repeat the settings file: define the provider there, and restart the broker"
+            ));
         }
-        providers
+        let check = |reference: &Reference<'_>| match self.by_name.get(reference.provider) {
+            None => Ok(None),
+            Some(_) if !is_secret_of_store(name) => Err(format!(
+                "{name}: among dynamic settings, only the passwords, keys and certificates of a listener's stores may have references"
+            )),
+            Some(
+                Provider::File { allowed: None }
+                | Provider::Directory { allowed: None }
+                | Provider::Variable { allowed: None },
+            ) => Err(format!(
+                "{name}: dynamic settings may use the provider {} only if the settings file limits it with allowed.paths or \
+                 allowlist.pattern",
+                reference.provider
+            )),
+            Some(_) => Ok(None),
+        };
+        replace(value, check).map(drop)
     }
 }
 
-fn provider(name: &str, settings: &BTreeMap<String, String>) -> Result<Provider, String> {
+/// Whether a setting is the class or a parameter of a provider.
+pub(crate) fn is_detail(name: &str) -> bool {
+    name.strip_prefix(PROVIDERS).is_some_and(|rest| rest.starts_with('.'))
+}
+
+fn entries(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|entry| !entry.is_empty())
+}
+
+/// `classes` lists the allowed ones, unless all are.
+fn provider(name: &str, settings: &BTreeMap<String, String>, classes: Option<&str>) -> Result<Provider, String> {
     let get = |end: &str| settings.get(&format!("{PROVIDERS}.{name}.{end}")).filter(|value| !value.is_empty());
     let class =
         get("class").ok_or_else(|| format!("{PROVIDERS} names {name}, but {PROVIDERS}.{name}.class is not set"))?;
+    if classes.is_some_and(|classes| !entries(classes.trim_matches('"')).any(|allowed| allowed == class)) {
+        return Err(format!("{class} is not allowed: add it to {ALLOWED_CLASSES} in KAFKA_OPTS"));
+    }
     let paths = || -> Result<Option<Vec<PathBuf>>, String> {
         let Some(paths) = get("param.allowed.paths") else { return Ok(None) };
         let absolute = |path: &str| {
@@ -103,9 +171,9 @@ fn provider(name: &str, settings: &BTreeMap<String, String>) -> Result<Provider,
         Some("FileConfigProvider") => Ok(Provider::File { allowed: paths()? }),
         Some("DirectoryConfigProvider") => Ok(Provider::Directory { allowed: paths()? }),
         Some("EnvVarConfigProvider") => {
-            let pattern = get("param.allowlist.pattern").map(|pattern| Regex::new(&format!("^(?:{pattern})$")));
-            let allowed =
-                pattern.transpose().map_err(|error| format!("{PROVIDERS}.{name}.param.allowlist.pattern: {error}"))?;
+            let allowed = get("param.allowlist.pattern").map(|pattern| format!("^(?:{pattern})$"));
+            let compiled = allowed.as_deref().map(Regex::new).transpose();
+            compiled.map_err(|error| format!("{PROVIDERS}.{name}.param.allowlist.pattern: {error}"))?;
             Ok(Provider::Variable { allowed })
         }
         _ => Err(format!(
@@ -129,11 +197,10 @@ fn normal(path: &Path) -> PathBuf {
     normal
 }
 
-/// The value with its references replaced, or `None` if there are none.
+/// The value with those references replaced for which `resolve` has a text, or `None` if there are none.
 fn replace(
     value: &str,
-    providers: &BTreeMap<String, Provider>,
-    source: &dyn ReferenceSource,
+    resolve: impl Fn(&Reference<'_>) -> Result<Option<String>, String>,
 ) -> Result<Option<String>, String> {
     let (mut replaced, mut rest) = (String::new(), value);
     let mut is_changed = false;
@@ -146,9 +213,9 @@ fn replace(
             rest = &from[2..];
             continue;
         };
-        match providers.get(reference.provider) {
-            Some(provider) => {
-                replaced.push_str(&provider.resolve(&reference, source)?);
+        match resolve(&reference)? {
+            Some(text) => {
+                replaced.push_str(&text);
                 is_changed = true;
             }
             None => replaced.push_str(&from[..from.len() - after.len()]),
@@ -198,7 +265,8 @@ impl Provider {
                 Err(format!("a reference to a variable has no path, but this one has {path}"))
             }
             Self::Variable { allowed } => {
-                let is_allowed = allowed.as_ref().is_none_or(|allowed| allowed.is_match(key).unwrap_or(false));
+                let matches = |pattern| Regex::new(pattern).is_ok_and(|pattern| pattern.is_match(key).unwrap_or(false));
+                let is_allowed = allowed.as_deref().is_none_or(matches);
                 let value = is_allowed
                     .then(|| source.variable(key))
                     .ok_or_else(|| format!("the variable {key} does not match allowlist.pattern of its provider"))?;
@@ -211,7 +279,7 @@ impl Provider {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ServerConfig, Settings};
+    use crate::{DynamicLayers, Layer, ServerConfig, Settings, validate_dynamic_settings};
 
     /// A folder with two files, and a variable.
     struct Secrets;
@@ -256,6 +324,54 @@ mod tests {
             let config = resolve(rack, "").unwrap_or_else(|error| panic!("{rack}: {error}"));
             assert_eq!(config.broker_rack.as_deref(), Some(expected), "{rack}");
         }
+    }
+
+    const PASSWORD: &str = "listener.name.c.ssl.key.password";
+
+    fn one(name: &str, value: &str) -> BTreeMap<String, String> {
+        BTreeMap::from([(name.to_owned(), value.to_owned())])
+    }
+
+    #[test]
+    fn clients_neither_define_providers_nor_see_their_values() {
+        let file = resolve("x", "config.providers.dir.param.allowed.paths=/s").unwrap();
+        let validate = |name, value| validate_dynamic_settings(&file, Layer::Broker, &one(name, value));
+        for (name, value, cause) in [
+            ("config.providers", "dir,mine", "may only repeat"),
+            ("config.providers.dir.param.allowed.paths", "/", "may only repeat"),
+            ("listener.name.c.ssl.keystore.type", "${dir:/s:rack}", "only the passwords"),
+            ("log.retention.ms", "${dir:/s:rack}", "only the passwords"),
+            (PASSWORD, "${env:RACK}", "only if the settings file limits it"),
+        ] {
+            let error = validate(name, value).unwrap_err();
+            assert!(error.contains(cause), "{name}={value}: {error}");
+        }
+        validate("config.providers", "dir").unwrap();
+        validate("config.providers.dir.param.allowed.paths", "/s").unwrap();
+        validate(PASSWORD, "${dir:/s:rack}").unwrap();
+    }
+
+    /// A controller stores settings that no broker has checked.
+    #[test]
+    fn stored_references_stay_within_the_allowlists_of_the_file() {
+        let file = resolve("x", "config.providers.dir.param.allowed.paths=/s/rack").unwrap();
+        let password = |value| {
+            let mut stored = one(PASSWORD, value);
+            stored.extend(one("config.providers.dir.param.allowed.paths", "/"));
+            let (config, _) = file.with_layers(&DynamicLayers::of_stored(BTreeMap::new(), stored).0).unwrap();
+            config.secret_of_listener("C", "ssl.key.password", &Secrets)
+        };
+        assert_eq!(password("${dir:/s:rack}"), Ok(Some("from a folder".to_owned())));
+        assert!(password("${dir:/s:a.properties}").unwrap_err().contains("not within allowed.paths"));
+        assert!(password("${file:/s/a.properties:rack}").unwrap_err().contains("limits it"));
+    }
+
+    #[test]
+    fn option_of_the_jvm_limits_the_classes() {
+        let class = format!("{PACKAGE}FileConfigProvider");
+        let settings = one("config.providers.file.class", &class);
+        provider("file", &settings, Some(&format!("x.Y,{class}"))).unwrap();
+        assert!(provider("file", &settings, Some("none")).unwrap_err().contains("is not allowed"));
     }
 
     #[test]

@@ -17,9 +17,10 @@ use dohle_model::BrokerId;
 use crate::authorizer::{AUDIT_LOG, CLASS, STANDARD, SUPER_USERS, parse_super_users};
 use crate::broker_values::BrokerValues;
 use crate::dynamic_layers::DynamicLayers;
-use crate::dynamic_rules::listener_property;
+use crate::dynamic_rules::{is_secret_of_store, listener_property};
 use crate::group_config::built_in_assignor;
 use crate::property::{DefaultValue, Property, Scope, Served, properties};
+use crate::references::is_detail;
 use crate::server_config::{REPLICA_SELECTORS, Resolved, ServerConfig, Sources};
 use crate::settings::{ConfigError, ConfigErrors, Origin, Setting, Settings};
 use crate::slips::instead_of;
@@ -141,11 +142,11 @@ impl<'a> Resolution<'a> {
                 }
             } else if let Some(property) = properties().find(Scope::Authorizer, name) {
                 self.note_served(property, name, &setting.origin);
-            } else if warns {
+            } else if warns && !(is_dynamic && is_detail(name)) {
                 let advice = instead_of(name).map(|advice| format!("; {advice}")).unwrap_or_default();
                 self.warnings.push(format!("{}: unknown property {name} is ignored{advice}", setting.origin));
             }
-            if setting.value.contains("${") && warns {
+            if setting.value.contains("${") && warns && !(is_dynamic && is_secret_of_store(name)) {
                 self.warnings
                     .push(format!("{}: references such as ${{...}} in {name} are not resolved", setting.origin));
             }

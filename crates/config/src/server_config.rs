@@ -425,4 +425,9 @@ impl ServerConfig {
         }
         crate::resolution::resolve_layers(&self.sources.file, layers)
     }
+
+    /// The providers that the static settings define.
+    pub(crate) fn providers(&self) -> &crate::Providers {
+        &self.sources.file.providers
+    }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::references::Providers;
 use crate::slips::slip_in_value;
 use crate::synonyms::names_of_setting;
 
@@ -116,6 +117,8 @@ pub struct Settings {
     /// Settings that could not be read, by name.
     pub(crate) errors: Vec<(String, ConfigError)>,
     pub(crate) file: Option<String>,
+    /// Known once the references are resolved.
+    pub(crate) providers: Providers,
 }
 
 impl Settings {

@@ -66,7 +66,7 @@ fn complete(settings: &mut Settings, disk: &dyn Disk) -> anyhow::Result<()> {
 }
 
 /// The disk, and the environment of this process.
-struct Surroundings<'a>(&'a dyn Disk);
+pub(crate) struct Surroundings<'a>(pub(crate) &'a dyn Disk);
 
 impl ReferenceSource for Surroundings<'_> {
     fn file(&self, path: &Path) -> std::io::Result<Vec<u8>> {

@@ -24,8 +24,8 @@ mod storage_release;
 mod storage_tool;
 mod storage_verify;
 mod tcp_network;
-mod tls_renewal;
 mod tls_settings;
+mod tls_stores;
 
 use dohle_seams::WallClock;
 use dohle_seams::live::LiveClock;

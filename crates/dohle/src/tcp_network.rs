@@ -1,7 +1,5 @@
 //! The production network: name resolution and TCP listeners.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -10,15 +8,13 @@ use dohle_broker::Listen;
 use dohle_config::{ConfigSource, Listener, ServerConfig};
 use dohle_network::tcp::{TcpAcceptor, TcpByteStream, TcpOptions};
 use dohle_network::{Acceptor, ByteStream, Connect};
-use dohle_seams::{Environment, Offload};
-use dohle_tls::{ClientTls, TlsAcceptor, TlsError};
+use dohle_seams::Environment;
+use dohle_tls::TlsAcceptor;
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 
-use crate::tls_renewal::{self, Renewed};
-use crate::tls_settings;
+use crate::tls_stores::TlsStores;
 
 /// Opens listeners with the socket options of a node.
 #[derive(Debug)]
@@ -27,11 +23,7 @@ pub(crate) struct TcpNetwork {
     connections_max: Option<usize>,
     /// The runtime that serves connections.
     runtime: Handle,
-    /// Reads renewed certificates.
-    offload: Arc<dyn Offload>,
-    config: ServerConfig,
-    /// For connections to the listeners of other nodes, by name. Read when they are first needed.
-    clients: Mutex<BTreeMap<String, ClientTls>>,
+    stores: Arc<TlsStores>,
 }
 
 impl TcpNetwork {
@@ -54,16 +46,8 @@ impl TcpNetwork {
             options,
             connections_max,
             runtime: environment.data_runtime.clone(),
-            offload: Arc::clone(&environment.offload),
-            config: config.clone(),
-            clients: Mutex::default(),
+            stores: TlsStores::new(config, environment),
         }
-    }
-
-    /// Takes up renewed certificates for as long as the runtime exists.
-    fn renew(&self, listener: &str, renewed: Renewed) {
-        let offload = Arc::clone(&self.offload);
-        self.runtime.spawn(tls_renewal::follow(self.config.clone(), listener.to_owned(), renewed, offload));
     }
 
     /// Binds all addresses to the same port. Skips addresses that this system does not have, unless there is no other.
@@ -126,18 +110,16 @@ impl Connect for TcpNetwork {
         Box::pin(connect(host, port))
     }
 
-    fn encrypt(&self, listener: &str, host: &str, stream: Box<dyn ByteStream>) -> io::Result<Box<dyn ByteStream>> {
-        let invalid = |error: TlsError| io::Error::new(io::ErrorKind::InvalidInput, error);
-        let mut clients = self.clients.lock();
-        let client = match clients.entry(listener.to_owned()) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(vacant) => {
-                let client = tls_settings::client(&self.config, listener).map_err(invalid)?;
-                self.renew(listener, Renewed::Connections(client.clone()));
-                vacant.insert(client)
-            }
-        };
-        client.connect(host, stream).map_err(invalid)
+    fn encrypt<'a>(
+        &'a self,
+        listener: &'a str,
+        host: &'a str,
+        stream: Box<dyn ByteStream>,
+    ) -> BoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
+        Box::pin(async move {
+            let client = self.stores.client(listener).await.map_err(io::Error::other)?;
+            client.connect(host, stream).map_err(io::Error::other)
+        })
     }
 }
 
@@ -145,12 +127,9 @@ impl Listen for TcpNetwork {
     fn listen<'a>(&'a self, listener: &'a Listener) -> BoxFuture<'a, io::Result<Vec<Box<dyn Acceptor>>>> {
         Box::pin(async move {
             let tls = match listener.protocol.has_tls() {
-                true => Some(tls_settings::server(&self.config, &listener.name).map_err(io::Error::other)?),
+                true => Some(self.stores.server(&listener.name).await.map_err(io::Error::other)?),
                 false => None,
             };
-            if let Some(tls) = &tls {
-                self.renew(&listener.name, Renewed::Listener(tls.clone()));
-            }
             let acceptors = match &listener.host {
                 Some(host) => self.bind(addresses_of(host).await?, listener.port),
                 // The unspecified IPv6 address also accepts IPv4 connections.
@@ -169,6 +148,14 @@ impl Listen for TcpNetwork {
 
     fn resolve<'a>(&'a self, host: &'a str) -> BoxFuture<'a, io::Result<Vec<IpAddr>>> {
         Box::pin(addresses_of(host))
+    }
+
+    fn check_stores(&self, config: ServerConfig) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move { self.stores.check(config).await.map_err(|error| format!("{error:#}")) })
+    }
+
+    fn use_stores(&self, config: Arc<ServerConfig>) -> BoxFuture<'_, ()> {
+        Box::pin(self.stores.follow(config))
     }
 
     fn connections_max(&self) -> Option<usize> {

@@ -2,28 +2,39 @@
 
 use std::path::PathBuf;
 
-use dohle_config::{SecurityProtocol, ServerConfig};
-use dohle_tls::{ClientAuth, ClientTls, PrincipalRules, ServerTls, Store, TlsError, TlsOptions};
+use dohle_config::{ReferenceSource, SecurityProtocol, ServerConfig};
+use dohle_tls::{ClientAuth, NameChanges, PrincipalRules, Store, TlsError, TlsOptions};
 
-/// The options of a listener, for its own connections and for those of this node to the same listener of others.
-pub(crate) fn options(config: &ServerConfig, listener: &str) -> TlsOptions {
+/// The options of a listener, for its own connections and for those of this node to the same listener of others. Blocks.
+///
+/// # Errors
+/// If a reference in a dynamic setting cannot be resolved.
+pub(crate) fn options(
+    config: &ServerConfig,
+    listener: &str,
+    source: &dyn ReferenceSource,
+) -> anyhow::Result<TlsOptions> {
     let text = |name: &str| config.text_of_listener(listener, name).filter(|text| !text.is_empty());
-    let store = |kind: &str, pem: &str, key: Option<&str>| {
-        if let Some(certificates) = text(pem) {
-            return Some(Store::Pem { certificates, key: key.and_then(text) });
+    let secret = |name: &str| {
+        let secret = config.secret_of_listener(listener, name, source).map_err(anyhow::Error::msg)?;
+        anyhow::Ok(secret.filter(|text| !text.is_empty()))
+    };
+    let store = |kind: &str, pem: &str, key: Option<String>| {
+        if let Some(certificates) = secret(pem)? {
+            return Ok(Some(Store::Pem { certificates, key }));
         }
-        let path = PathBuf::from(text(&format!("{kind}.location"))?);
-        Some(Store::File { path, password: text(&format!("{kind}.password")) })
+        let password = secret(&format!("{kind}.password"))?;
+        anyhow::Ok(text(&format!("{kind}.location")).map(|path| Store::File { path: PathBuf::from(path), password }))
     };
     // As in Kafka, only a setting of its own counts for a listener with SASL: its clients have another way to log in.
     let client_auth = match config.protocol_of(listener) {
         SecurityProtocol::SaslSsl => config.own_text_of_listener(listener, "ssl.client.auth").map(str::to_owned),
         _ => text("ssl.client.auth"),
     };
-    TlsOptions {
-        keys: store("ssl.keystore", "ssl.keystore.certificate.chain", Some("ssl.keystore.key")),
-        key_password: text("ssl.key.password"),
-        trust: store("ssl.truststore", "ssl.truststore.certificates", None),
+    Ok(TlsOptions {
+        keys: store("ssl.keystore", "ssl.keystore.certificate.chain", secret("ssl.keystore.key")?)?,
+        key_password: secret("ssl.key.password")?,
+        trust: store("ssl.truststore", "ssl.truststore.certificates", None)?,
         client_auth: match client_auth.unwrap_or_default().to_ascii_lowercase().as_str() {
             "required" => ClientAuth::Required,
             "requested" => ClientAuth::Requested,
@@ -32,16 +43,16 @@ pub(crate) fn options(config: &ServerConfig, listener: &str) -> TlsOptions {
         protocols: config.list_of_listener(listener, "ssl.enabled.protocols"),
         cipher_suites: config.list_of_listener(listener, "ssl.cipher.suites"),
         checks_host_name: text("ssl.endpoint.identification.algorithm").is_some(),
-    }
+    })
 }
 
-/// The TLS of a listener.
-pub(crate) fn server(config: &ServerConfig, listener: &str) -> Result<ServerTls, TlsError> {
-    let rules = config.text_of_listener(listener, "ssl.principal.mapping.rules").unwrap_or_default();
-    Ok(ServerTls::new(&options(config, listener))?.with_rules(PrincipalRules::parse(&rules)?))
+/// The rules that name the clients of a listener.
+pub(crate) fn principal_rules(config: &ServerConfig, listener: &str) -> Result<PrincipalRules, TlsError> {
+    PrincipalRules::parse(&config.text_of_listener(listener, "ssl.principal.mapping.rules").unwrap_or_default())
 }
 
-/// The TLS of connections to this listener of other nodes.
-pub(crate) fn client(config: &ServerConfig, listener: &str) -> Result<ClientTls, TlsError> {
-    ClientTls::new(&options(config, listener))
+/// The names that may differ in the renewed certificates of a listener.
+pub(crate) fn name_changes(config: &ServerConfig) -> NameChanges {
+    let is_allowed = |name: &str| config.value(name).text().as_deref() == Some("true");
+    NameChanges { distinguished: is_allowed("ssl.allow.dn.changes"), alternative: is_allowed("ssl.allow.san.changes") }
 }

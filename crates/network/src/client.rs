@@ -46,9 +46,14 @@ pub trait Connect: Send + Sync + Debug {
     ///
     /// # Errors
     /// If the settings cannot be used, or the network has no encryption.
-    fn encrypt(&self, listener: &str, host: &str, stream: Box<dyn ByteStream>) -> io::Result<Box<dyn ByteStream>> {
+    fn encrypt<'a>(
+        &'a self,
+        listener: &'a str,
+        host: &'a str,
+        stream: Box<dyn ByteStream>,
+    ) -> BoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
         let _ = (listener, host, stream);
-        Err(io::Error::new(io::ErrorKind::Unsupported, "this network has no encryption"))
+        Box::pin(async { Err(io::Error::new(io::ErrorKind::Unsupported, "this network has no encryption")) })
     }
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use dohle_config::ServerConfig;
 use dohle_controller::ControllerSettings;
 use dohle_model::DirectoryId;
+use dohle_protocol::records::metadata::UserScramCredentialRecord;
 use dohle_seams::{Environment, Offload, OffloadExt, RandomnessExt};
 use futures_util::FutureExt;
 use openraft::async_runtime::WatchReceiver;
@@ -95,6 +96,7 @@ pub struct Quorum {
     environment: Environment,
     active_in: watch::Receiver<Option<u64>>,
     failure: watch::Receiver<Option<QuorumFailure>>,
+    first_accounts: Vec<UserScramCredentialRecord>,
     tasks: Tasks,
 }
 
@@ -148,6 +150,12 @@ impl Quorum {
             Ok(started) => started,
             Err(error) => Err(QuorumError::Start { path, reason: error.to_string() }),
         }
+    }
+
+    /// The users with whom this node was formatted. The metadata may have changed or removed them since.
+    #[must_use]
+    pub fn first_accounts(&self) -> &[UserScramCredentialRecord] {
+        &self.first_accounts
     }
 
     /// The term in which this node is the active controller, as a channel that reports changes. `None` while it is not.
@@ -387,6 +395,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         environment: environment.clone(),
         active_in,
         failure,
+        first_accounts: new_cluster.accounts().to_vec(),
         tasks: Tasks::default(),
     };
     if let Some(end) = lost_entries.end() {

@@ -10,6 +10,7 @@ pub mod jaas;
 pub mod login;
 mod principal;
 pub mod scram;
+mod scram_decoy;
 mod secrets;
 mod session;
 

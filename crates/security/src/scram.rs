@@ -80,7 +80,7 @@ impl ScramHash {
         }
     }
 
-    fn hmac(self, key: &[u8], text: &[u8]) -> Vec<u8> {
+    pub(crate) fn hmac(self, key: &[u8], text: &[u8]) -> Vec<u8> {
         let algorithm = match self {
             Self::Sha256 => hmac::HMAC_SHA256,
             Self::Sha512 => hmac::HMAC_SHA512,
@@ -157,8 +157,8 @@ impl std::fmt::Debug for ScramServer {
 }
 
 impl ScramServer {
-    /// Reads the client's first message. Returns the exchange and the response. `secret` belongs to this server, and makes the salts
-    /// of unknown users stable, so that nobody can tell them from known ones.
+    /// Reads the client's first message. Returns the exchange and the response. A user without keys gets a
+    /// [decoy](ScramKeys::decoy) made with `secret`.
     ///
     /// # Errors
     /// If the message is malformed, or names somebody else to act for.
@@ -183,10 +183,7 @@ impl ScramServer {
         }
         let known = keys_of(&user).filter(|keys| keys.iterations >= ITERATIONS_MIN);
         let is_known = known.is_some();
-        let keys = known.unwrap_or_else(|| {
-            let salt = hash.hmac(secret, user.as_bytes())[..20].to_vec();
-            ScramKeys { salt, iterations: ITERATIONS_MIN, stored_key: Vec::new(), server_key: Vec::new() }
-        });
+        let keys = known.unwrap_or_else(|| ScramKeys::decoy(hash, secret, &user, &[]));
         let nonce = format!("{client_nonce}{server_nonce}");
         let response = format!("r={nonce},s={},i={}", BASE64.encode(&keys.salt), keys.iterations);
         let signed = format!("{bare},{response}");
@@ -332,6 +329,15 @@ mod tests {
         };
         assert_eq!(begin("alice", "1"), begin("alice", "2"));
         assert_ne!(begin("alice", "1"), begin("bob", "1"));
+    }
+
+    #[test]
+    fn decoy_accepts_no_password() {
+        let hash = ScramHash::Sha256;
+        let (mut client, first) = ScramClient::begin(hash, "alice", "", "nonce");
+        let decoy = |user: &str| Some(ScramKeys::decoy(hash, b"secret", user, &[]));
+        let (server, challenge) = ScramServer::begin(hash, &first, "n", b"secret", decoy).unwrap();
+        assert_eq!(server.finish(&client.prove(&challenge).unwrap()), Err(ScramError::InvalidCredentials));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The two ends of a TLS connection. Each keeps a configuration that can be replaced while connections are open.
 
 use std::fmt;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -8,14 +9,14 @@ use dohle_network::ByteStream;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 use rustls::server::ResolvesServerCert;
-use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection};
+use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 
 use crate::PrincipalRules;
 use crate::certified_keys::CertifiedKeys;
 use crate::cipher_suites;
 use crate::error::TlsError;
 use crate::options::{ClientAuth, NameChanges, TlsOptions};
-use crate::stream::TlsStream;
+use crate::stream::{TlsStream, reason};
 use crate::trust::Trust;
 use crate::verifiers::{Clients, Servers};
 
@@ -77,10 +78,22 @@ impl ServerTls {
     /// # Errors
     /// As for [`Self::new`], and [`TlsError::NameChange`].
     pub fn reload_within(&self, options: &TlsOptions, allowed: NameChanges) -> Result<(), TlsError> {
+        self.served.store(Arc::new(self.successor(options, allowed)?));
+        Ok(())
+    }
+
+    /// Finds out whether [`Self::reload_within`] would succeed, and changes nothing.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn check_within(&self, options: &TlsOptions, allowed: NameChanges) -> Result<(), TlsError> {
+        self.successor(options, allowed).map(drop)
+    }
+
+    fn successor(&self, options: &TlsOptions, allowed: NameChanges) -> Result<Served, TlsError> {
         let newer = Served::new(options)?;
         self.served.load().keys.permit(&newer.keys, allowed)?;
-        self.served.store(Arc::new(newer));
-        Ok(())
+        Ok(newer)
     }
 }
 
@@ -145,6 +158,31 @@ impl ClientTls {
         self.0.store(client_config(options)?);
         Ok(())
     }
+}
+
+/// Finds out whether a client and a server accept each other, apart from the server's host name. Reads the stores, and uses no
+/// network.
+///
+/// # Errors
+/// If a store cannot be read, or [`TlsError::Handshake`].
+pub fn try_handshake(client: &TlsOptions, server: &TlsOptions) -> Result<(), TlsError> {
+    let client = client_config(&TlsOptions { checks_host_name: false, ..client.clone() })?;
+    let mut sender = Connection::from(ClientConnection::new(client, Ipv4Addr::LOCALHOST.into())?);
+    let mut receiver = Connection::from(ServerConnection::new(Served::new(server)?.config)?);
+    let failed = |error: std::io::Error| TlsError::Handshake(error.to_string());
+    while sender.wants_write() {
+        let mut flight = Vec::new();
+        while sender.wants_write() {
+            sender.write_tls(&mut flight).map_err(failed)?;
+        }
+        let mut rest = &flight[..];
+        while !rest.is_empty() {
+            receiver.read_tls(&mut rest).map_err(failed)?;
+            receiver.process_new_packets().map_err(|error| TlsError::Handshake(reason(&error)))?;
+        }
+        std::mem::swap(&mut sender, &mut receiver);
+    }
+    Ok(())
 }
 
 fn client_config(options: &TlsOptions) -> Result<Arc<ClientConfig>, TlsError> {

@@ -34,6 +34,9 @@ pub enum TlsError {
     /// New certificates have other names than the old ones.
     #[error("the names in the certificates of a listener must not change: {0}")]
     NameChange(String),
+    /// A client and a server do not accept each other.
+    #[error("{0}")]
+    Handshake(String),
     /// A host cannot be in a certificate.
     #[error("{0:?} is neither a host name nor an address")]
     Host(String),

@@ -31,7 +31,7 @@ mod trust;
 mod verifiers;
 
 pub use acceptor::TlsAcceptor;
-pub use endpoint::{ClientTls, ServerTls};
+pub use endpoint::{ClientTls, ServerTls, try_handshake};
 pub use error::TlsError;
 pub use options::{ClientAuth, NameChanges, Store, TlsOptions};
 pub use principal_rules::PrincipalRules;

@@ -1,5 +1,6 @@
 //! Reads keys and trusted certificates from any supported store.
 
+use std::io::{ErrorKind, Read};
 use std::path::Path;
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -47,7 +48,15 @@ impl Format {
     reason = "stores belong to the machine, not to the data of a node, and simulated nodes have none"
 )]
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    std::fs::read(path).map_err(|error| TlsError::Unreadable { path: path.to_owned(), error })
+    /// A dynamic setting can name any file, also one without an end. A system's certificates take 200 KB.
+    const BYTES_MAX: u64 = 16 << 20;
+    let mut bytes = Vec::new();
+    let error = match std::fs::File::open(path).and_then(|file| file.take(BYTES_MAX).read_to_end(&mut bytes)) {
+        Ok(count) if (count as u64) < BYTES_MAX => return Ok(bytes),
+        Ok(_) => ErrorKind::FileTooLarge.into(),
+        Err(error) => error,
+    };
+    Err(TlsError::Unreadable { path: path.to_owned(), error })
 }
 
 /// An error that names the store.

@@ -20,7 +20,9 @@ use crate::{PrincipalRules, distinguished_name, trust};
 
 /// The limits of one read from the other stream.
 const RECEIVED_BYTES_MIN: usize = 4 * 1024;
-const RECEIVED_BYTES_MAX: usize = 64 * 1024;
+const RECEIVED_BYTES_MAX: usize = 128 * 1024;
+/// The limit of one write to the other stream. A slice of a file and the bytes around it fit, and so take one system call.
+const ENCRYPTED_BYTES_MAX: usize = 192 * 1024;
 /// Room for the additions of encryption to a small read.
 const OVERHEAD_BYTES: usize = 512;
 /// The first byte of a handshake and of a refusal. Nothing else can be the first byte from a peer that speaks TLS.
@@ -96,7 +98,8 @@ impl Read for Nothing {
 }
 
 impl TlsStream {
-    pub(crate) fn new(stream: Box<dyn ByteStream>, connection: Connection) -> Self {
+    pub(crate) fn new(stream: Box<dyn ByteStream>, mut connection: Connection) -> Self {
+        connection.set_buffer_limit(Some(ENCRYPTED_BYTES_MAX));
         Self {
             stream,
             connection,
@@ -246,7 +249,7 @@ impl TlsStream {
 }
 
 /// Describes an error for the log. Most come from certificates, and concern an operator.
-fn reason(error: &rustls::Error) -> String {
+pub(crate) fn reason(error: &rustls::Error) -> String {
     match error {
         rustls::Error::AlertReceived(alert) => format!("the peer refused: {alert:?}"),
         rustls::Error::InvalidCertificate(rustls::CertificateError::Other(error)) => {

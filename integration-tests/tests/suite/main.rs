@@ -40,6 +40,7 @@ mod restart;
 mod scale;
 mod scenario;
 mod security;
+mod security_changes;
 mod seeking;
 mod stage;
 mod tools;
@@ -80,6 +81,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(command_line::trials(&suite));
     trials.extend(own_tools::trials());
     trials.extend(security::trials());
+    trials.extend(security_changes::trials());
     trials.extend(log_directories::trials(&suite));
     trials.extend(adoption::trials(&suite));
     trials.extend(damaged_files::trials(&suite));

@@ -18,7 +18,7 @@ use tempfile::TempDir;
 
 use crate::stage::{trial_with_brokers, with_tools};
 
-const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
+pub(crate) const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 const ADMIN: &str = "SCRAM-SHA-512=[name=admin,password=admin-secret]";
 const BOB: &str = "SCRAM-SHA-512=[name=bob,password=bob-secret]";
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_config::{Listener, ServerConfig};
-use dohle_metadata::Image;
 use dohle_network::{CloseReason, Connection, Outcome, Response};
 use dohle_protocol::header::RequestHeader;
 use dohle_protocol::messages::{
@@ -15,7 +14,6 @@ use dohle_protocol::messages::{
     SaslHandshakeResponse,
 };
 use dohle_protocol::{ApiKey, ErrorCode, Message, Reader};
-use dohle_quorum::ControllerHandle;
 use dohle_seams::Randomness;
 use dohle_security::jaas::{LoginModule, parse_module};
 use dohle_security::scram::{ScramHash, ScramKeys, ScramServer};
@@ -23,6 +21,7 @@ use dohle_security::{Principal, Session};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
+use crate::door::scram_users::ScramUsers;
 use crate::handlers::encode;
 
 const PLAIN: &str = "PLAIN";
@@ -42,8 +41,7 @@ pub struct LoginError(pub(crate) String);
 enum Mechanism {
     /// The users are in the settings.
     Plain(LoginModule),
-    /// The users are in the metadata. Before there is any, and for nodes that have no metadata yet, the account with which this node
-    /// itself logs in counts, too.
+    /// The users are in the metadata. The account with which this node itself logs in counts, too, unless they have one of this name.
     Scram(ScramHash, Option<(String, ScramKeys)>),
 }
 
@@ -60,10 +58,8 @@ impl Mechanism {
 #[derive(Debug)]
 pub(crate) struct Gate {
     mechanisms: Vec<Mechanism>,
-    controller: ControllerHandle,
+    users: ScramUsers,
     randomness: Arc<dyn Randomness>,
-    /// Belongs to this process.
-    secret: [u8; 32],
     /// `connection.failed.authentication.delay.ms`
     failure_delay: Duration,
     /// `connections.max.reauth.ms`
@@ -123,12 +119,12 @@ impl Gates {
     pub(crate) fn new(
         listeners: &[Listener],
         config: &ServerConfig,
-        controller: &ControllerHandle,
+        users: &ScramUsers,
         randomness: &Arc<dyn Randomness>,
     ) -> Result<Self, LoginError> {
         let secured = listeners.iter().filter(|listener| listener.protocol.has_sasl());
         let gates = secured.map(|listener| {
-            let gate = Gate::new(&listener.name, config, controller.clone(), Arc::clone(randomness))?;
+            let gate = Gate::new(&listener.name, config, users.clone(), Arc::clone(randomness))?;
             Ok((listener.name.clone(), Arc::new(gate)))
         });
         Ok(Self(Arc::new(gates.collect::<Result<_, LoginError>>()?)))
@@ -170,23 +166,20 @@ impl Gate {
     fn new(
         listener: &str,
         config: &ServerConfig,
-        controller: ControllerHandle,
+        users: ScramUsers,
         randomness: Arc<dyn Randomness>,
     ) -> Result<Self, LoginError> {
         let mechanisms = config.list_of_listener(listener, "sasl.enabled.mechanisms");
         let mechanisms =
-            mechanisms.iter().map(|name| mechanism(config, listener, name)).collect::<Result<Vec<_>, _>>()?;
+            mechanisms.iter().map(|name| mechanism(config, listener, name, &users)).collect::<Result<Vec<_>, _>>()?;
         let milliseconds = |property: &str| {
             let text = config.text_of_listener(listener, property)?;
             text.parse().ok().filter(|value| *value > 0).map(Duration::from_millis)
         };
-        let mut secret = [0; 32];
-        randomness.fill(&mut secret);
         Ok(Self {
             mechanisms,
-            controller,
+            users,
             randomness,
-            secret,
             failure_delay: milliseconds("connection.failed.authentication.delay.ms").unwrap_or_default(),
             session_max: milliseconds("connections.max.reauth.ms"),
             receive_max: config
@@ -391,12 +384,13 @@ impl Gate {
                 exchange.finish(token).map(|(user, response)| Step::Known(user, response))
             }
             (Mechanism::Scram(hash, own), None) => {
-                let image = self.controller.image();
                 let keys_of = |user: &str| {
                     let own = own.as_ref().filter(|(name, _)| name == user).map(|(_, keys)| keys.clone());
-                    stored_keys(&image, user, *hash).or(own)
+                    // Made for every user, so that the time reveals nothing either.
+                    let decoy = self.users.decoy(user, *hash);
+                    Some(self.users.find(user, *hash).or(own).unwrap_or(decoy))
                 };
-                ScramServer::begin(*hash, token, &nonce(&*self.randomness), &self.secret, keys_of)
+                ScramServer::begin(*hash, token, &nonce(&*self.randomness), self.users.secret(), keys_of)
                     .map(|(exchange, challenge)| Step::Challenge(challenge, Box::new(exchange)))
             }
         };
@@ -405,16 +399,6 @@ impl Gate {
             invalid()
         })
     }
-}
-
-fn stored_keys(image: &Image, user: &str, hash: ScramHash) -> Option<ScramKeys> {
-    let credential = image.accounts().credential(user, hash.code())?;
-    Some(ScramKeys {
-        salt: credential.salt.clone(),
-        iterations: u32::try_from(credential.iterations).ok()?,
-        stored_key: credential.stored_key.clone(),
-        server_key: credential.server_key.clone(),
-    })
 }
 
 /// The user of a PLAIN token, if the password is right: `[acts for] NUL user NUL password`.
@@ -447,7 +431,7 @@ pub(crate) fn login_module(config: &ServerConfig, listener: &str, mechanism: &st
     parse_module(text).map_err(|error| LoginError(format!("{property}: {error}")))
 }
 
-fn mechanism(config: &ServerConfig, listener: &str, name: &str) -> Result<Mechanism, LoginError> {
+fn mechanism(config: &ServerConfig, listener: &str, name: &str, users: &ScramUsers) -> Result<Mechanism, LoginError> {
     if name == PLAIN {
         return Ok(Mechanism::Plain(login_module(config, listener, name)?));
     }
@@ -460,8 +444,7 @@ fn mechanism(config: &ServerConfig, listener: &str, name: &str) -> Result<Mechan
     // A server needs no account of its own.
     let own = login_module(config, listener, name).ok();
     let own = own.as_ref().and_then(LoginModule::login).map(|(user, password)| {
-        let salt = format!("{user} on {listener}").into_bytes();
-        let iterations = dohle_security::scram::ITERATIONS_MIN;
+        let ScramKeys { salt, iterations, .. } = ScramKeys::decoy(hash, users.secret(), user, &[]);
         (user.to_owned(), hash.keys(&hash.salted_password(password, &salt, iterations), &salt, iterations))
     });
     Ok(Mechanism::Scram(hash, own))

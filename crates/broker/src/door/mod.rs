@@ -10,3 +10,4 @@ pub(crate) mod controller_service;
 pub(crate) mod entrance;
 pub(crate) mod request_context;
 pub(crate) mod request_errors;
+pub(crate) mod scram_users;

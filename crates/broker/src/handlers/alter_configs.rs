@@ -12,8 +12,8 @@ use dohle_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
 use super::{Answer, RequestContext};
 use crate::config_requests::{
-    Decided, Refusal, Step, check_broker_settings, check_entries, layer_of, preprocess, refusal_of_change, results,
-    unknown_resource_type,
+    Decided, Refusal, Step, check_broker_settings, check_entries, check_stores, layer_of, preprocess,
+    refusal_of_change, results, unknown_resource_type,
 };
 use crate::controller_change::{after_change, as_refusal};
 
@@ -42,7 +42,7 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: AlterConfigsRe
     let AlterConfigsRequest { resources, validate_only } = request;
     let key = |it: &AlterConfigsResource| (it.resource_type, it.resource_name.clone());
     let outcomes =
-        preprocess(&resources, |it| (it.resource_type, &it.resource_name), |resource| check(context, resource));
+        preprocess(&resources, |it| (it.resource_type, &it.resource_name), |resource| check(context, resource)).await;
     let keys: Vec<_> = resources.iter().map(key).collect();
     let left = resources.into_iter().zip(&outcomes).filter(|(_, outcome)| **outcome == Ok(Step::Forward));
     let left: Vec<_> = left.map(|(resource, _)| resource).collect();
@@ -65,7 +65,7 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: AlterConfigsRe
     }))
 }
 
-fn check(context: &RequestContext<'_>, resource: &AlterConfigsResource) -> Result<Step, Refusal> {
+async fn check(context: &RequestContext<'_>, resource: &AlterConfigsResource) -> Result<Step, Refusal> {
     let configs = &resource.configs;
     let has_no_value = configs.iter().filter(|it| it.value.is_none()).map(|it| it.name.as_str());
     check_entries(configs.iter().map(|it| it.name.as_str()), has_no_value)?;
@@ -73,7 +73,8 @@ fn check(context: &RequestContext<'_>, resource: &AlterConfigsResource) -> Resul
         BROKER => {
             let layer = layer_of(context.broker.node_id, &resource.resource_name)?;
             let settings = configs.iter().filter_map(|it| Some((it.name.clone(), it.value.clone()?))).collect();
-            check_broker_settings(&context.broker.effective.load(), layer, &settings)?;
+            let changed = check_broker_settings(&context.broker.effective.load(), layer, &settings)?;
+            check_stores(context.broker, layer, changed).await?;
             Ok(Step::Forward)
         }
         TOPIC | CLIENT_METRICS | GROUP => Ok(Step::Forward),

@@ -12,7 +12,7 @@ use dohle_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterC
 
 use super::{Answer, RequestContext};
 use crate::config_requests::{
-    Decided, Refusal, Step, change_loggers, check_broker_changes, check_entries, layer_of, preprocess,
+    Decided, Refusal, Step, change_loggers, check_broker_changes, check_entries, check_stores, layer_of, preprocess,
     refusal_of_change, results, unknown_resource_type,
 };
 use crate::controller_change::{after_change, as_refusal};
@@ -51,7 +51,8 @@ pub(crate) async fn handle(
         &resources,
         |it| (it.resource_type, &it.resource_name),
         |resource| check(context, resource, validate_only),
-    );
+    )
+    .await;
     let keys: Vec<_> = resources.iter().map(key).collect();
     let left = resources.into_iter().zip(&outcomes).filter(|(_, outcome)| **outcome == Ok(Step::Forward));
     let left: Vec<_> = left.map(|(resource, _)| resource).collect();
@@ -74,7 +75,11 @@ pub(crate) async fn handle(
     }))
 }
 
-fn check(context: &RequestContext<'_>, resource: &AlterConfigsResource, validate_only: bool) -> Result<Step, Refusal> {
+async fn check(
+    context: &RequestContext<'_>,
+    resource: &AlterConfigsResource,
+    validate_only: bool,
+) -> Result<Step, Refusal> {
     let changes = &resource.configs;
     let has_no_value = changes.iter().filter(|it| it.config_operation != DELETE && it.value.is_none());
     check_entries(changes.iter().map(|it| it.name.as_str()), has_no_value.map(|it| it.name.as_str()))?;
@@ -86,7 +91,8 @@ fn check(context: &RequestContext<'_>, resource: &AlterConfigsResource, validate
         }
         BROKER => {
             let layer = layer_of(broker.node_id, name)?;
-            check_broker_changes(&broker.effective.load(), &context.image, layer, changes)?;
+            let changed = check_broker_changes(&broker.effective.load(), &context.image, layer, changes)?;
+            check_stores(broker, layer, changed).await?;
             Ok(Step::Forward)
         }
         TOPIC | CLIENT_METRICS | GROUP => Ok(Step::Forward),

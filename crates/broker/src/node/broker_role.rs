@@ -45,6 +45,7 @@ use crate::coordination::transaction_markers::{self, Outbox};
 use crate::door::broker_service::BrokerService;
 use crate::door::entrance::Entrance;
 use crate::door::request_errors::RequestErrors;
+use crate::door::scram_users::ScramUsers;
 use crate::node::publisher::Publisher;
 use crate::node::removed_directories::{self, RemovedDirectory};
 use crate::node::replica_directories::ReplicaDirectories;
@@ -151,7 +152,7 @@ impl BrokerRole {
         let broker_epoch =
             register(&controller, &registration, registration_deadline, &*environment.randomness).await?;
         let image = registered_image(&mut metadata, config.node_id, broker_epoch).await;
-        let settings = DynamicSettings::start(Arc::clone(&config), &image);
+        let settings = DynamicSettings::start(Arc::clone(&config), &image, Arc::clone(&network)).await;
         let effective = Arc::clone(settings.effective());
         let followed_limits = Arc::new(FollowedLimits::new(Arc::clone(&network), Arc::clone(&effective)));
         let lifecycle = Arc::new(Lifecycle::start(
@@ -237,12 +238,14 @@ impl BrokerRole {
         tasks.spawn_on(reporting, runtime);
         tasks.spawn_on(failures.clone().watch(publisher_failed), runtime);
         tasks.spawn_on(failures.clone().watch(directories_failed), runtime);
-        let gates = Gates::new(&config.listeners, &config, &controller, &environment.randomness)?;
+        let users = ScramUsers::new(&controller, &cluster_id, &[]);
+        let gates = Gates::new(&config.listeners, &config, &users, &environment.randomness)?;
         let state = Arc::new(BrokerState {
             node_id: config.node_id,
             cluster_id,
             config: Arc::clone(&config),
             effective,
+            network,
             guard,
             loggers,
             environment: environment.clone(),

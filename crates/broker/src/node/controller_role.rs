@@ -22,6 +22,7 @@ use crate::door::authentication::{Gates, LoginError};
 use crate::door::controller_service::{ControllerService, ControllerState};
 use crate::door::entrance::Entrance;
 use crate::door::request_errors::RequestErrors;
+use crate::door::scram_users::ScramUsers;
 use crate::node::connection_settings::between_controllers;
 use crate::node::controller_registration::{register, registration};
 use crate::node::listeners::{ListenError, Listeners};
@@ -139,7 +140,8 @@ impl ControllerRole {
             let lost_brokers = LostBrokers::new(reachable, controller.clone(), runtime.clone());
             let checks = Arc::clone(&lost_brokers).check_after_elections(config.node_id, quorum.active_in());
             tasks.spawn_on(checks, &runtime);
-            let gates = Gates::new(&config.controller_listeners, &config, &controller, &environment.randomness)?;
+            let users = ScramUsers::new(&controller, &cluster_id, quorum.first_accounts());
+            let gates = Gates::new(&config.controller_listeners, &config, &users, &environment.randomness)?;
             let state = ControllerState {
                 guard,
                 cluster_id,

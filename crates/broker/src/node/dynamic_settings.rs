@@ -9,6 +9,9 @@ use dohle_config::property::{Scope, properties};
 use dohle_config::{DynamicConfig, ServerConfig};
 use dohle_metadata::{Delta, Image};
 use dohle_model::BrokerId;
+use dohle_quorum::DeltaSubscription;
+
+use crate::node::listeners::Listen;
 
 /// Tracks the dynamic settings of this node. Owned by the task that follows the metadata.
 #[derive(Debug)]
@@ -16,15 +19,23 @@ pub(crate) struct DynamicSettings {
     node_id: BrokerId,
     config: DynamicConfig,
     effective: Arc<ArcSwap<ServerConfig>>,
+    network: Arc<dyn Listen>,
 }
 
 impl DynamicSettings {
     /// Starts with the settings in `image`.
-    pub(crate) fn start(file: Arc<ServerConfig>, image: &Image) -> Self {
+    pub(crate) async fn start(file: Arc<ServerConfig>, image: &Image, network: Arc<dyn Listen>) -> Self {
         let effective = Arc::new(ArcSwap::new(Arc::clone(&file)));
-        let mut settings = Self { node_id: file.node_id, config: DynamicConfig::new(file), effective };
-        settings.follow(image);
+        let mut settings = Self { node_id: file.node_id, config: DynamicConfig::new(file), effective, network };
+        settings.follow(image).await;
         settings
+    }
+
+    /// Applies changes until the subscription ends, on a node without the broker role.
+    pub(crate) async fn run(mut self, mut subscription: DeltaSubscription) {
+        while let Some(delta) = subscription.next().await {
+            self.follow_change(&delta).await;
+        }
     }
 
     /// Returns the effective settings, which are replaced as a whole when they change.
@@ -33,13 +44,20 @@ impl DynamicSettings {
     }
 
     /// Applies the settings of a metadata change. Returns whether the effective settings have changed.
-    pub(crate) fn follow_change(&mut self, delta: &Delta) -> bool {
-        let mut changed = delta.touched.broker_configs();
-        changed.any(|broker| broker.is_none_or(|id| id == self.node_id)) && self.follow(&delta.to)
+    pub(crate) async fn follow_change(&mut self, delta: &Delta) -> bool {
+        let is_concerned = delta.touched.broker_configs().any(|broker| broker.is_none_or(|id| id == self.node_id));
+        is_concerned && self.follow(&delta.to).await
+    }
+
+    async fn follow(&mut self, image: &Image) -> bool {
+        let has_changed = self.update(image);
+        // As in Kafka, setting the same path again makes a node read the renewed file.
+        self.network.use_stores(self.effective.load_full()).await;
+        has_changed
     }
 
     /// Settings that conflict with each other or with the file are not applied: the node keeps its previous ones.
-    fn follow(&mut self, image: &Image) -> bool {
+    fn update(&mut self, image: &Image) -> bool {
         let (default, own) = (image.broker_overrides(None), image.broker_overrides(Some(self.node_id)));
         match self.config.update(default, own) {
             Ok(None) => false,

@@ -3,8 +3,9 @@
 use std::fmt::Debug;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
-use dohle_config::{Advertised, Listener};
+use dohle_config::{Advertised, Listener, ServerConfig};
 use dohle_network::{Acceptor, Connect, ListenerOptions};
 use dohle_protocol::messages::broker_registration_request;
 use futures_util::future::{BoxFuture, join_all};
@@ -24,6 +25,22 @@ pub trait Listen: Connect + Debug {
     /// # Errors
     /// Returns the network's error, or an error if the host has no address.
     fn resolve<'a>(&'a self, host: &'a str) -> BoxFuture<'a, io::Result<Vec<IpAddr>>>;
+
+    /// Tries the key and trust stores that `config` names, and changes nothing.
+    ///
+    /// # Errors
+    /// The reason why they could not replace those in use.
+    fn check_stores(&self, config: ServerConfig) -> BoxFuture<'_, Result<(), String>> {
+        let _ = config;
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Lets new connections use the key and trust stores that `config` names. Logs those that cannot be used, and keeps the former
+    /// ones. Waits for a disk only for a limited time.
+    fn use_stores(&self, config: Arc<ServerConfig>) -> BoxFuture<'_, ()> {
+        let _ = config;
+        Box::pin(async {})
+    }
 
     /// Returns how many connections the system can handle on all listeners together, or `None` if unknown.
     fn connections_max(&self) -> Option<usize> {

@@ -35,6 +35,7 @@ use crate::node::broker_role::{BrokerError, BrokerOptions, BrokerRole};
 use crate::node::connection_settings::{SettingError, connection_limits};
 use crate::node::controller_role::{ControllerError, ControllerOptions, ControllerRole};
 use crate::node::directories::{Directories, DirectoriesError, open_directories};
+use crate::node::dynamic_settings::DynamicSettings;
 use crate::node::failure::{Failures, NodeFailure};
 use crate::node::listeners::{Listen, ListenError, Listeners};
 use crate::node::loggers::Loggers;
@@ -200,6 +201,10 @@ impl Node {
             addresses.extend(broker.addresses.iter().cloned());
             Some(broker)
         } else {
+            if config.controller_listeners.iter().any(|listener| listener.protocol.has_tls()) {
+                let settings = DynamicSettings::start(config, &controller.image(), network).await;
+                tasks.spawn_on(settings.run(subscription), &environment.control_runtime);
+            }
             None
         };
         if let Metadata::Controller(controller) = &metadata {

@@ -58,7 +58,7 @@ impl Publisher {
     }
 
     async fn publish(&mut self, delta: &Delta) {
-        let has_other_settings = self.settings.follow_change(delta);
+        let has_other_settings = self.settings.follow_change(delta).await;
         warn_of_no_effect(delta);
         if has_other_settings {
             let settings = self.settings.effective().load_full();

@@ -99,7 +99,7 @@ impl Dialer {
         let connecting = async {
             let mut stream = self.network.connect(host, port).await?;
             if way.protocol.has_tls() {
-                stream = self.network.encrypt(&way.listener, host, stream)?;
+                stream = self.network.encrypt(&way.listener, host, stream).await?;
             }
             let mut lifetime = None;
             if let Some(login) = &way.login {
