@@ -2,7 +2,6 @@
 //! responds.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -36,6 +35,7 @@ use crate::frames::requests::frame;
 use crate::frames::responses::check_produce;
 use crate::frames::versions;
 use crate::interrupt::wait_for;
+use crate::socket::{Socket, Target};
 
 /// Creating ten thousand partitions takes a while.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -56,7 +56,7 @@ pub(crate) enum ConfigOwner<'a> {
 /// A connection that handles one request at a time.
 #[derive(Debug)]
 pub(crate) struct Admin {
-    stream: TcpStream,
+    stream: Socket,
 }
 
 impl Admin {
@@ -64,10 +64,9 @@ impl Admin {
     ///
     /// # Errors
     /// If nothing listens on the address.
-    pub(crate) fn connect(address: SocketAddr) -> Result<Self> {
-        let stream = TcpStream::connect(address).with_context(|| format!("connect to {address}"))?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+    pub(crate) fn connect(target: impl Into<Target>) -> Result<Self> {
+        let stream = Socket::connect(target.into())?;
+        stream.tcp().set_read_timeout(Some(PATIENCE))?;
         Ok(Self { stream })
     }
 
@@ -76,7 +75,7 @@ impl Admin {
     /// # Errors
     /// If the connection ends or no response arrives.
     pub(crate) fn exchange(&mut self, frame: &[u8]) -> Result<Bytes> {
-        self.stream.write_all(frame).context("send a request")?;
+        self.stream.write_all(frame).and_then(|()| self.stream.flush()).context("send a request")?;
         let mut length = [0; 4];
         self.stream.read_exact(&mut length).context("wait for a response")?;
         let mut response = vec![0; usize::try_from(i32::from_be_bytes(length))?];
@@ -360,12 +359,13 @@ pub(crate) fn decode_response<R: Message>(key: ApiKey, version: i16, response: &
 }
 
 /// Whether the error is temporary.
-fn may_pass(error_code: i16) -> bool {
+pub(crate) fn may_pass(error_code: i16) -> bool {
     let passing = [ErrorCode::CoordinatorNotAvailable, ErrorCode::CoordinatorLoadInProgress, ErrorCode::NotCoordinator];
     passing.iter().any(|error| error.code() == error_code)
 }
 
-fn succeeded(what: &str, error_code: i16) -> Result<()> {
+/// Turns an error code into an error that names the request.
+pub(crate) fn succeeded(what: &str, error_code: i16) -> Result<()> {
     if error_code != 0 {
         bail!("{what}: error {error_code} ({})", ErrorCode::from_code(error_code).map_or("unknown", ErrorCode::name));
     }

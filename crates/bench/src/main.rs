@@ -22,7 +22,9 @@ mod schedule;
 mod selection;
 mod server;
 mod session;
+mod socket;
 mod statistics;
+mod tls;
 mod verdict;
 
 use std::process::ExitCode;
@@ -37,6 +39,6 @@ fn main() -> anyhow::Result<ExitCode> {
         Command::Report(options) => report::write(&options).map(|()| ExitCode::SUCCESS),
         Command::Endurance(options) => endurance::run(&options),
         Command::Rows => report::list_rows().map(|()| ExitCode::SUCCESS),
-        Command::Floor(options) => floor::serve(options.listen, options.data).map(|()| ExitCode::SUCCESS),
+        Command::Floor(options) => floor::serve(options).map(|()| ExitCode::SUCCESS),
     }
 }

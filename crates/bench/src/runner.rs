@@ -281,7 +281,7 @@ impl Run<'_> {
     fn prepare(&mut self, index: usize, case: &dyn Case) -> Result<Sample> {
         let fresh = case.spec().fresh;
         let slot = &mut self.slots[index];
-        if slot.ensure_running()? && slot.launcher.wants_warming() {
+        if slot.ensure_running(&case.spec())? && slot.launcher.wants_warming() {
             let seconds = if fresh { SHORT_WARMING_SECONDS } else { WARMING_SECONDS };
             self.progress.show(&format!("warming {}", slot.launcher.name()));
             slot.warm(self.conditions, seconds)?;
@@ -326,8 +326,8 @@ impl Run<'_> {
 fn takes_part(slot: &Slot, case: &dyn Case) -> bool {
     match slot.launcher.role() {
         Role::Floor => case.spec().floor,
-        // The command of another broker starts a single server.
-        Role::Peer => !case.spec().cluster,
+        // The command of another broker starts a single server with a single listener.
+        Role::Peer => !case.spec().cluster && !case.spec().tls,
         Role::Ours | Role::Kafka => true,
     }
 }

@@ -8,15 +8,18 @@ use anyhow::{Context as _, Result};
 
 use crate::machine::idle::wait_until_idle;
 use crate::rows::context::Context;
+use crate::rows::spec::Spec;
 use crate::rows::warming::warm;
 use crate::server::{Launcher, Running};
+use crate::socket::Target;
+use crate::tls::TlsListener;
 
 /// Warm-up time in seconds for servers that need it.
 pub(crate) const WARMING_SECONDS: f64 = 25.0;
 /// Warm-up time before cases that need fresh servers. These cases depend less on hot code.
 pub(crate) const SHORT_WARMING_SECONDS: f64 = 9.0;
-/// One port for the server, one for its controller, two for a server started by a case, and four for a cluster.
-const PORTS_PER_SERVER: u16 = 8;
+/// One port for the server, one for its controller, two for a server started by a case, four for a cluster, and one for TLS.
+const PORTS_PER_SERVER: u16 = 9;
 
 /// A server of the run.
 pub(crate) struct Slot {
@@ -27,6 +30,9 @@ pub(crate) struct Slot {
     address: SocketAddr,
     own_address: SocketAddr,
     cluster_address: SocketAddr,
+    tls_address: SocketAddr,
+    /// The listener for the load.
+    target: Target,
     running: Option<Running>,
 }
 
@@ -64,24 +70,32 @@ impl Slot {
             address: address(port),
             own_address: address(port + 2),
             cluster_address: address(port + 4),
+            tls_address: address(port + 8),
+            target: address(port).into(),
             running: None,
         })
     }
 
-    /// Starts the server on an empty folder, unless it is running. Returns whether it was started.
+    /// Starts the server on an empty folder, unless it is running with TLS or without, as the case needs it.
+    /// Returns whether it was started.
     ///
     /// # Errors
     /// If the server cannot be started.
-    pub(crate) fn ensure_running(&mut self) -> Result<bool> {
-        if self.running.is_some() {
+    pub(crate) fn ensure_running(&mut self, spec: &Spec) -> Result<bool> {
+        if self.running.is_some() && self.target.tls.is_some() == spec.tls {
             return Ok(false);
         }
-        if self.folder.exists() {
-            std::fs::remove_dir_all(&self.folder)?;
-        }
+        self.discard()?;
         std::fs::create_dir_all(&self.folder)?;
-        self.launcher.format(&self.folder, self.address)?;
-        let mut running = self.launcher.start(&self.folder, self.address)?;
+        let mut running = if spec.tls {
+            let tls = TlsListener::new(&self.folder, self.tls_address)?;
+            self.target = tls.target.clone();
+            self.launcher.start_with_tls(&self.folder, self.address, &tls)?
+        } else {
+            self.target = self.address.into();
+            self.launcher.format(&self.folder, self.address)?;
+            self.launcher.start(&self.folder, self.address)?
+        };
         running.await_ready()?;
         self.running = Some(running);
         Ok(true)
@@ -117,6 +131,7 @@ impl Slot {
         Ok(Context {
             launcher: self.launcher.as_ref(),
             running: self.running.as_ref().context("the server is not running")?,
+            target: &self.target,
             folder: &self.folder,
             work: &self.work,
             own_address: self.own_address,

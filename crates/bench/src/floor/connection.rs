@@ -2,9 +2,10 @@
 //! single send.
 
 use std::collections::HashMap;
+use std::fs::File;
 use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -13,20 +14,28 @@ use rustix::fs::sendfile;
 use rustix::net::{SendFlags, send};
 
 use super::fetch::{self, FetchRequest};
+use super::heartbeat;
 use super::partition::Slice;
 use super::produce::{self, Placed};
 use super::topics::{Topic, Topics};
 use crate::frames::cursor::Cursor;
+use crate::socket::Socket;
 
 const BUFFER_BYTES: usize = 1 << 20;
+/// The size of the buffer until a read fills it. Clearing the large one would cost as much as a handshake.
+const FIRST_BUFFER_BYTES: usize = 512;
+/// With TLS, the part of a file that is read at once. It stays in the processor's cache until it is sent.
+const PIECE_BYTES: usize = 128 * 1024;
 
 /// A connection.
 pub(super) struct Connection {
-    stream: TcpStream,
+    stream: Socket,
     topics: Arc<Topics>,
     buffer: Vec<u8>,
     filled: usize,
     out: Vec<u8>,
+    /// With TLS, a part of a fetch response.
+    piece: Vec<u8>,
     /// The most recently used topic. A connection of the load generator uses only one.
     topic: Option<(Vec<u8>, Topic)>,
 }
@@ -39,8 +48,16 @@ struct Pending {
 
 impl Connection {
     /// Serves `stream`.
-    pub(super) fn new(stream: TcpStream, topics: Arc<Topics>) -> Self {
-        Self { stream, topics, buffer: vec![0; BUFFER_BYTES], filled: 0, out: Vec::new(), topic: None }
+    pub(super) fn new(stream: Socket, topics: Arc<Topics>) -> Self {
+        Self {
+            stream,
+            topics,
+            buffer: vec![0; FIRST_BUFFER_BYTES],
+            filled: 0,
+            out: Vec::new(),
+            piece: Vec::new(),
+            topic: None,
+        }
     }
 
     /// Serves requests until the client disconnects.
@@ -54,6 +71,9 @@ impl Connection {
                 return Ok(());
             }
             self.filled += count;
+            if self.filled == self.buffer.len() && self.filled < BUFFER_BYTES {
+                self.buffer.resize(BUFFER_BYTES, 0);
+            }
             self.serve()?;
         }
     }
@@ -78,6 +98,7 @@ impl Connection {
             self.stream.write_all(&self.out)?;
             self.out.clear();
         }
+        self.stream.flush()?;
         self.buffer.copy_within(start..self.filled, 0);
         self.filled -= start;
         Ok(())
@@ -118,6 +139,10 @@ impl Connection {
             let partition = topic.get(request.partition).context("no such partition")?;
             let slice = partition.read(request.offset, request.max_bytes, request.wait);
             self.send_slice(&request, slice, &topic, correlation_id)?;
+        } else if key == ApiKey::ConsumerGroupHeartbeat.code() {
+            cursor.short_string()?;
+            cursor.tagged_fields()?;
+            heartbeat::respond(&mut self.out, correlation_id, &mut cursor)?;
         } else {
             let answer = self.topics.answer(frame)?;
             self.topic = None;
@@ -180,18 +205,38 @@ impl Connection {
             self.out.extend(fetch::TAIL);
             return Ok(());
         }
+        if self.stream.has_tls() {
+            return self.send_encrypted(topic[request.partition].file(), slice);
+        }
         let mut sent = 0;
         while sent < self.out.len() {
-            sent += send(&self.stream, &self.out[sent..], SendFlags::MORE | SendFlags::NOSIGNAL)?;
+            sent += send(self.stream.tcp(), &self.out[sent..], SendFlags::MORE | SendFlags::NOSIGNAL)?;
         }
         self.out.clear();
         let (mut position, mut left) = (slice.position, slice.size);
         while left > 0 {
-            let count = sendfile(&self.stream, topic[request.partition].file(), Some(&mut position), left)?;
+            let count = sendfile(self.stream.tcp(), topic[request.partition].file(), Some(&mut position), left)?;
             ensure!(count > 0, "the file is shorter than expected");
             left -= count;
         }
         self.stream.write_all(&fetch::TAIL)?;
+        Ok(())
+    }
+
+    /// Sends the head of a response with the first piece of its records, and the tail with the last one.
+    fn send_encrypted(&mut self, file: &File, slice: Slice) -> Result<()> {
+        self.piece.resize(self.out.len() + PIECE_BYTES + fetch::TAIL.len(), 0);
+        for start in (0..slice.size).step_by(PIECE_BYTES) {
+            let (head, count) = (self.out.len(), PIECE_BYTES.min(slice.size - start));
+            let tail: &[u8] = if start + count == slice.size { &fetch::TAIL } else { &[] };
+            let piece = &mut self.piece[..head + count + tail.len()];
+            piece[..head].copy_from_slice(&self.out);
+            file.read_exact_at(&mut piece[head..head + count], slice.position + start as u64)?;
+            piece[head + count..].copy_from_slice(tail);
+            self.stream.write_all(piece)?;
+            self.stream.flush()?;
+            self.out.clear();
+        }
         Ok(())
     }
 }

@@ -1,36 +1,47 @@
 //! The floor server measures what the kernel alone costs for the requests of the load generator, which is the lower
 //! limit for any broker on this machine. It uses a blocking thread per connection, and for each wake-up it receives,
 //! checks the CRCs, makes one gathered write and replies. A fetch is a header and a `sendfile`. There is no validation,
-//! no sessions, no groups and no restart: it is not a broker.
+//! no sessions, no groups and no restart: it is not a broker. With TLS it uses Dohle's library, and reads the files that it sends.
 
 mod connection;
 mod fetch;
+mod heartbeat;
 mod partition;
 mod produce;
 mod topics;
 
 use std::net::{SocketAddr, TcpListener};
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use rustls::ServerConfig;
 
 use self::connection::Connection;
 use self::topics::Topics;
+use crate::command_line::FloorOptions;
+use crate::socket::Socket;
+use crate::tls::server_config;
 
 /// Serves requests until the process is terminated.
 ///
 /// # Errors
-/// If the server cannot listen, or cannot store data in `folder`.
-pub(crate) fn serve(listen: SocketAddr, folder: PathBuf) -> Result<()> {
-    std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
-    let topics = Arc::new(Topics::new(folder));
-    let listener = TcpListener::bind(listen).with_context(|| format!("listen on {listen}"))?;
+/// If the server cannot listen, or cannot store data.
+pub(crate) fn serve(FloorOptions { listen, listen_tls, key_store, data }: FloorOptions) -> Result<()> {
+    std::fs::create_dir_all(&data).with_context(|| format!("create {}", data.display()))?;
+    let topics = Arc::new(Topics::new(data));
+    let bind = |address: SocketAddr| TcpListener::bind(address).with_context(|| format!("listen on {address}"));
+    if let Some((address, key_store)) = listen_tls.zip(key_store) {
+        let (listener, config, topics) = (bind(address)?, server_config(&key_store)?, Arc::clone(&topics));
+        std::thread::Builder::new().spawn(move || accept(&listener, Some(&config), &topics))?;
+    }
+    accept(&bind(listen)?, None, &topics)
+}
+
+fn accept(listener: &TcpListener, tls: Option<&Arc<ServerConfig>>, topics: &Arc<Topics>) -> Result<()> {
     loop {
         let (stream, _) = listener.accept().context("accept a connection")?;
-        stream.set_nodelay(true)?;
-        let topics = Arc::clone(&topics);
+        let (tls, topics) = (tls.cloned(), Arc::clone(topics));
         // Errors of a connection are left for the client to notice.
-        std::thread::Builder::new().spawn(move || Connection::new(stream, topics).run())?;
+        std::thread::Builder::new().spawn(move || Connection::new(Socket::accept(stream, tls)?, topics).run())?;
     }
 }

@@ -34,6 +34,8 @@ pub(crate) mod versions {
     pub(crate) const SYNC_GROUP: i16 = 5;
     /// Heartbeat.
     pub(crate) const HEARTBEAT: i16 = 4;
+    /// ConsumerGroupHeartbeat.
+    pub(crate) const CONSUMER_GROUP_HEARTBEAT: i16 = 1;
     /// EndTxn.
     pub(crate) const END_TXN: i16 = 5;
     /// IncrementalAlterConfigs.

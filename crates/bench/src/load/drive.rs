@@ -1,7 +1,6 @@
 //! Runs connections against a broker: some in a closed loop with a fixed number of requests in flight, others on a
 //! schedule.
 
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -13,6 +12,7 @@ use super::poller::Poller;
 use crate::interrupt;
 use crate::machine::process::CpuClock;
 use crate::schedule::Schedule;
+use crate::socket::Target;
 
 /// The time limit for requests that are still in flight at the end.
 const DRAIN_LIMIT: Duration = Duration::from_secs(60);
@@ -52,8 +52,8 @@ pub(crate) struct Scheduled<'a> {
 
 /// The plan of a measurement.
 pub(crate) struct Plan<'a> {
-    /// The address of the broker.
-    pub(crate) address: SocketAddr,
+    /// The listener of the broker.
+    pub(crate) target: Target,
     /// The CPU clock of the broker, and of others that work for it.
     pub(crate) cpu: Vec<CpuClock>,
     /// The measurement window.
@@ -101,7 +101,7 @@ impl Plan<'_> {
         let mut endings = Vec::new();
         for closed in self.closed {
             let pace = Pace::InFlight(closed.in_flight);
-            lanes.push(Lane::open(self.address, closed.exchange, pace, &poller, lanes.len())?);
+            lanes.push(Lane::open(&self.target, closed.exchange, pace, &poller, lanes.len())?);
             endings.push(closed.ending);
         }
         let first_scheduled = lanes.len();
@@ -109,7 +109,7 @@ impl Plan<'_> {
         if let Some(scheduled) = self.scheduled {
             per_second = Some(scheduled.per_second);
             for exchange in scheduled.exchanges {
-                lanes.push(Lane::open(self.address, exchange, Pace::Scheduled, &poller, lanes.len())?);
+                lanes.push(Lane::open(&self.target, exchange, Pace::Scheduled, &poller, lanes.len())?);
                 endings.push(Ending::Drained);
             }
         }

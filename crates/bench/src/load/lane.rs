@@ -1,7 +1,6 @@
 //! A connection with its exchange. Tracks the requests that are waiting to be sent and those in flight.
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
@@ -9,6 +8,7 @@ use anyhow::{Context, Result};
 use super::exchange::{Exchange, Moved};
 use super::link::Link;
 use super::poller::{Interest, Poller};
+use crate::socket::Target;
 
 /// The rule for when to send requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,13 +40,13 @@ impl<'a> Lane<'a> {
     /// # Errors
     /// If nothing listens on the address.
     pub(crate) fn open(
-        address: SocketAddr,
+        target: &Target,
         exchange: &'a mut dyn Exchange,
         pace: Pace,
         poller: &Poller,
         token: usize,
     ) -> Result<Self> {
-        let link = Link::connect(address, exchange.head_bytes())?;
+        let link = Link::connect(target.clone(), exchange.head_bytes())?;
         poller.add(&link, token, Interest::Read)?;
         let (waiting, under_way) = (VecDeque::new(), VecDeque::new());
         Ok(Self { link, exchange, token, pace, waiting, under_way, interest: Interest::Read, began: None })

@@ -1,12 +1,13 @@
 //! A non-blocking connection to a broker. It sends as much of a frame as the socket accepts, and receives as much of
-//! each response as is needed. The kernel discards the rest.
+//! each response as is needed. Without TLS, the kernel discards the rest.
 
-use std::net::{SocketAddr, TcpStream};
+use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};
 
 use anyhow::{Context, Result, bail, ensure};
-use rustix::io::Errno;
-use rustix::net::{RecvFlags, SendFlags, recv, send};
+use rustix::net::{RecvFlags, recv};
+
+use crate::socket::{Socket, Target};
 
 /// Buffer size for responses that are read completely.
 const BUFFER_BYTES: usize = 64 * 1024;
@@ -18,7 +19,7 @@ const RESPONSE_BYTES_MAX: usize = 512 << 20;
 /// A connection.
 #[derive(Debug)]
 pub(crate) struct Link {
-    stream: TcpStream,
+    stream: Socket,
     /// How much of the current frame has been sent.
     sent: usize,
     buffer: Vec<u8>,
@@ -27,7 +28,7 @@ pub(crate) struct Link {
     discard: usize,
     /// Whether only the heads of responses are kept.
     heads_only: bool,
-    /// Target for discarded bytes. The kernel does not write to it, so it occupies no physical memory.
+    /// Target for discarded bytes. Without TLS, nothing writes to it, so it occupies no physical memory.
     sink: Vec<u8>,
 }
 
@@ -37,10 +38,9 @@ impl Link {
     ///
     /// # Errors
     /// If nothing listens on the address, or the socket cannot be configured.
-    pub(crate) fn connect(address: SocketAddr, head_bytes: Option<usize>) -> Result<Self> {
-        let stream = TcpStream::connect(address).with_context(|| format!("connect to {address}"))?;
-        stream.set_nodelay(true)?;
-        stream.set_nonblocking(true)?;
+    pub(crate) fn connect(target: impl Into<Target>, head_bytes: Option<usize>) -> Result<Self> {
+        let stream = Socket::connect(target.into())?;
+        stream.tcp().set_nonblocking(true)?;
         let sink = if head_bytes.is_some() { vec![0; DISCARD_BYTES] } else { Vec::new() };
         Ok(Self {
             stream,
@@ -59,16 +59,28 @@ impl Link {
     /// # Errors
     /// If the connection has ended.
     pub(crate) fn send(&mut self, frame: &[u8]) -> Result<bool> {
-        while self.sent < frame.len() {
-            match send(&self.stream, &frame[self.sent..], SendFlags::NOSIGNAL) {
-                Ok(count) => self.sent += count,
-                Err(Errno::WOULDBLOCK) => return Ok(false),
-                Err(Errno::INTR) => {}
-                Err(error) => return Err(error).context("send a request"),
-            }
+        match self.write(frame) {
+            Ok(()) => Ok(true),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(false),
+            Err(error) => Err(error).context("send a request"),
         }
+    }
+
+    fn write(&mut self, frame: &[u8]) -> io::Result<()> {
+        while self.sent < frame.len() {
+            self.sent += self.stream.write(&frame[self.sent..])?;
+        }
+        self.stream.flush()?;
         self.sent = 0;
-        Ok(true)
+        Ok(())
+    }
+
+    /// Receives up to `count` bytes that are not needed.
+    fn skip(&mut self, count: usize) -> io::Result<usize> {
+        if self.stream.has_tls() {
+            return self.stream.read(&mut self.sink[..count]);
+        }
+        Ok(recv(self.stream.tcp(), &mut self.sink[..count], RecvFlags::TRUNC)?.1)
     }
 
     /// Whether a frame has been sent partially.
@@ -84,17 +96,16 @@ impl Link {
         loop {
             let (wanted, received) = if self.discard > 0 {
                 let wanted = self.discard.min(self.sink.len());
-                (wanted, recv(&self.stream, &mut self.sink[..wanted], RecvFlags::TRUNC).map(|(_, count)| count))
+                (wanted, self.skip(wanted))
             } else {
                 let wanted = self.buffer.len() - self.filled;
                 let free = &mut self.buffer[self.filled..];
-                (wanted, recv(&self.stream, free, RecvFlags::empty()).map(|(_, count)| count))
+                (wanted, self.stream.read(free))
             };
             let count = match received {
                 Ok(0) => bail!("the broker has closed the connection"),
                 Ok(count) => count,
-                Err(Errno::WOULDBLOCK) => return Ok(()),
-                Err(Errno::INTR) => continue,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) => return Err(error).context("receive a response"),
             };
             if self.discard > 0 {
@@ -141,17 +152,17 @@ impl Link {
 
 impl AsFd for Link {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.stream.as_fd()
+        self.stream.tcp().as_fd()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::io::{Read, Write};
     use std::net::TcpListener;
 
     use super::*;
     use crate::load::poller::{Interest, Poller};
+    use crate::tls::{TlsListener, server_config};
 
     /// Receives until `count` responses have arrived from a server that writes `pieces` one after another.
     fn received(head_bytes: Option<usize>, pieces: Vec<Vec<u8>>, count: usize) -> Vec<Vec<u8>> {
@@ -164,8 +175,14 @@ mod tests {
             }
             peer
         });
+        let responses = collect(&mut link, count);
+        drop(writer.join().unwrap());
+        responses
+    }
+
+    fn collect(link: &mut Link, count: usize) -> Vec<Vec<u8>> {
         let poller = Poller::new().unwrap();
-        poller.add(&link, 0, Interest::Read).unwrap();
+        poller.add(&*link, 0, Interest::Read).unwrap();
         let mut events = Vec::new();
         let mut responses = Vec::new();
         while responses.len() < count {
@@ -176,7 +193,6 @@ mod tests {
             })
             .unwrap();
         }
-        drop(writer.join().unwrap());
         responses
     }
 
@@ -207,6 +223,27 @@ mod tests {
         large.resize(3_000_004, 7);
         let pieces = vec![large, response(10, 8), response(100, 9)];
         assert_eq!(received(Some(40), pieces, 3), [vec![7; 36], vec![8; 10], vec![9; 36]]);
+    }
+
+    #[test]
+    fn large_frames_pass_through_tls_in_both_directions() {
+        let (listener, folder) = (TcpListener::bind("127.0.0.1:0").unwrap(), tempfile::tempdir().unwrap());
+        let tls = TlsListener::new(folder.path(), listener.local_addr().unwrap()).unwrap();
+        let frame = [&9_000_000_i32.to_be_bytes()[..], &vec![7; 9_000_000], &response(10, 8)].concat();
+        let mut echoed = vec![0; frame.len()];
+        let echo = std::thread::spawn(move || {
+            let config = server_config(&tls.key_store).unwrap();
+            let mut peer = Socket::accept(listener.accept().unwrap().0, Some(config)).unwrap();
+            peer.read_exact(&mut echoed).unwrap();
+            peer.write_all(&echoed).and_then(|()| peer.flush()).unwrap();
+            peer
+        });
+        let mut link = Link::connect(tls.target, Some(40)).unwrap();
+        while !link.send(&frame).unwrap() {
+            std::thread::yield_now();
+        }
+        assert_eq!(collect(&mut link, 2), [vec![7; 36], vec![8; 10]]);
+        drop(echo.join().unwrap());
     }
 
     #[test]

@@ -38,10 +38,10 @@ fn goals(results: &Results) -> String {
     for case in &results.cases {
         let judged = Judged::new(results, case);
         for goal in &case.spec.goals {
-            let (word, found) = figures::verdict(judged.verdict(goal));
+            let (word, found) = figures::verdict(&case.spec, goal, judged.verdict(goal));
             let label = case.spec.metric(&goal.metric).map_or("", |metric| &metric.label);
             let word = if word == "missed" { "**missed**" } else { word };
-            let (row, name, wanted) = (case.spec.row, &case.spec.name, figures::goal(goal));
+            let (row, name, wanted) = (case.spec.row, &case.spec.name, figures::goal(&case.spec, goal));
             let _ = writeln!(text, "| {row} | {name} | {label}: {wanted} | {found} | {word} |");
         }
     }
@@ -55,9 +55,9 @@ fn losing(results: &Results) -> String {
         let judged = Judged::new(results, case);
         let name = &case.spec.name;
         for goal in &case.spec.goals {
-            if let Verdict::Missed(summary) = judged.verdict(goal) {
+            if let verdict @ Verdict::Missed(_) = judged.verdict(goal) {
                 let label = case.spec.metric(&goal.metric).map_or("", |metric| &metric.label);
-                let (found, wanted) = (figures::ratio(Some(summary)), figures::goal(goal));
+                let (found, wanted) = (figures::verdict(&case.spec, goal, verdict).1, figures::goal(&case.spec, goal));
                 let _ = writeln!(lines, "- Row {}, {name}, {label}: {found}; the goal is {wanted}.", case.spec.row);
             }
         }
@@ -151,7 +151,7 @@ const REPEAT: &str = "\
 ## Reproducing the results
 
 ```text
-make bench          all rows, compared with a live Apache Kafka; takes about a quarter of an hour
+make bench          all rows, compared with a live Apache Kafka; takes about 25 minutes
 make bench-report   this page and its charts, from the results of the last run
 make bench-quick    six rows, compared with the floor; fails if a ratio exceeds its limit
 ```

@@ -1,6 +1,6 @@
 //! Formats figures for people.
 
-use crate::rows::spec::{Goal, Wanted};
+use crate::rows::spec::{Goal, Spec, Wanted};
 use crate::statistics::Summary;
 use crate::verdict::Verdict;
 
@@ -28,11 +28,15 @@ pub(super) fn median(summary: Option<Summary>) -> String {
 
 /// Formats a ratio with its quartiles.
 pub(super) fn ratio(summary: Option<Summary>) -> String {
+    with_quartiles(summary, "x")
+}
+
+fn with_quartiles(summary: Option<Summary>, unit: &str) -> String {
     match summary {
         None => "-".to_owned(),
-        Some(summary) if summary.count == 1 => format!("{}x", number(summary.median)),
+        Some(summary) if summary.count == 1 => format!("{}{unit}", number(summary.median)),
         Some(summary) => format!(
-            "{}x ({} to {}){}",
+            "{}{unit} ({} to {}){}",
             number(summary.median),
             number(summary.lower_quartile),
             number(summary.upper_quartile),
@@ -41,21 +45,30 @@ pub(super) fn ratio(summary: Option<Summary>) -> String {
     }
 }
 
+/// The unit of a goal, after a blank. `None` for a ratio.
+fn unit(spec: &Spec, goal: &Goal) -> Option<String> {
+    let is_absolute = matches!(goal.wanted, Wanted::AtMost(_) | Wanted::AtLeast(_));
+    let metric = spec.metric(&goal.metric).filter(|metric| is_absolute && !metric.unit.is_empty())?;
+    Some(format!(" {}", metric.unit))
+}
+
 /// Describes a goal.
-pub(super) fn goal(goal: &Goal) -> String {
+pub(super) fn goal(spec: &Spec, goal: &Goal) -> String {
+    let unit = unit(spec, goal).unwrap_or_default();
     match goal.wanted {
         Wanted::TimesKafka(times) => format!("{times}x better than Kafka"),
         Wanted::WithinFloor(times) => format!("within {times}x of the floor"),
-        Wanted::AtMost(limit) => format!("at most {limit}"),
-        Wanted::AtLeast(limit) => format!("at least {limit}"),
+        Wanted::AtMost(limit) => format!("at most {limit}{unit}"),
+        Wanted::AtLeast(limit) => format!("at least {limit}{unit}"),
     }
 }
 
 /// Describes a verdict and the result that it is based on.
-pub(super) fn verdict(verdict: Verdict) -> (&'static str, String) {
+pub(super) fn verdict(spec: &Spec, goal: &Goal, verdict: Verdict) -> (&'static str, String) {
+    let found = |summary| with_quartiles(Some(summary), unit(spec, goal).as_deref().unwrap_or("x"));
     match verdict {
-        Verdict::Met(summary) => ("met", ratio(Some(summary))),
-        Verdict::Missed(summary) => ("missed", ratio(Some(summary))),
+        Verdict::Met(summary) => ("met", found(summary)),
+        Verdict::Missed(summary) => ("missed", found(summary)),
         Verdict::NotMeasured => ("not measured", "-".to_owned()),
     }
 }

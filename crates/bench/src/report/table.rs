@@ -69,7 +69,7 @@ fn goals(results: &Results) -> Vec<Vec<String>> {
         let judged = Judged::new(results, case);
         for goal in &case.spec.goals {
             let verdict = judged.verdict(goal);
-            let (word, mut found) = figures::verdict(verdict);
+            let (word, mut found) = figures::verdict(&case.spec, goal, verdict);
             let first = case.spec.metrics.first().is_some_and(|metric| metric.name == goal.metric);
             if verdict == Verdict::NotMeasured
                 && first
@@ -82,7 +82,7 @@ fn goals(results: &Results) -> Vec<Vec<String>> {
             lines.push(vec![
                 format!("goal {}", case.spec.row),
                 case.spec.name.to_string(),
-                format!("{label}: {}", figures::goal(goal)),
+                format!("{label}: {}", figures::goal(&case.spec, goal)),
                 word.to_owned(),
                 found,
             ]);

@@ -11,6 +11,7 @@ use crate::load::exchange::Exchange;
 use crate::load::meter::Window;
 use crate::machine::memory;
 use crate::server::{Launcher, Running};
+use crate::socket::Target;
 
 /// Data beyond this size would use memory that has not been primed.
 const BYTES_MAX: u64 = 1_500_000_000;
@@ -26,6 +27,8 @@ pub(crate) struct Context<'a> {
     pub(crate) launcher: &'a dyn Launcher,
     /// The server that the cases share.
     pub(crate) running: &'a Running,
+    /// Its listener for the load: the one with TLS if the case asks for it.
+    pub(crate) target: &'a Target,
     /// The data folder of the shared server.
     pub(crate) folder: &'a Path,
     /// The folder for servers started by a case.
@@ -118,7 +121,7 @@ impl Context<'_> {
         closed: Vec<Closed<'a>>,
         scheduled: Option<Scheduled<'a>>,
     ) -> Plan<'a> {
-        Plan { address: self.running.address(), cpu: vec![self.running.cpu()], window, closed, scheduled }
+        Plan { target: self.target.clone(), cpu: vec![self.running.cpu()], window, closed, scheduled }
     }
 
     /// Returns the folder of a partition of the shared server.

@@ -2,6 +2,7 @@
 
 mod compaction;
 mod connections;
+mod consumer_groups;
 pub(crate) mod context;
 mod fetch;
 mod flush;
@@ -15,6 +16,7 @@ mod real_client;
 mod recovery;
 mod replication;
 pub(crate) mod spec;
+mod tls;
 mod transactions;
 pub(crate) mod warming;
 
@@ -69,6 +71,9 @@ pub(crate) fn all() -> Vec<Box<dyn Case>> {
     cases.extend(real_client::cases());
     cases.extend(transactions::cases());
     cases.push(Box::new(compaction::Compaction));
+    cases.extend(tls::cases());
+    cases.push(Box::new(consumer_groups::Rebalance));
+    cases.push(Box::new(consumer_groups::Heartbeats));
     cases
 }
 
@@ -81,7 +86,7 @@ mod tests {
     #[test]
     fn every_row_is_measured() {
         let rows: BTreeSet<u32> = all().iter().map(|case| case.spec().row).collect();
-        assert_eq!(rows, (1..=22).collect());
+        assert_eq!(rows, (1..=25).collect());
     }
 
     #[test]

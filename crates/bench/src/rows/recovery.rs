@@ -111,7 +111,7 @@ fn fill(running: &Running, partitions: i32, batch: &Batch, bytes: u64) -> Result
     let mut producer = Produce::new(frames, batch, 1);
     let window = until_bytes(bytes.max(batch.bytes.len() as u64 * u64::try_from(partitions)?));
     let closed = vec![Closed { exchange: &mut producer, in_flight: 5, ending: Ending::Drained }];
-    let plan = Plan { address: running.address(), cpu: vec![running.cpu()], window, closed, scheduled: None };
+    let plan = Plan { target: running.address().into(), cpu: vec![running.cpu()], window, closed, scheduled: None };
     Ok(plan.run()?.closed.moved_in_all.records)
 }
 
@@ -124,7 +124,7 @@ fn read_back(running: &Running, batch: &Batch, ends: &[i64]) -> Result<()> {
         // The window ends with the last complete batch. Partial batches that are fetched again do not count.
         let closed = vec![Closed { exchange: &mut reader, in_flight: 1, ending: Ending::Dropped }];
         let window = Window { bytes_max: bytes, ..until_bytes(bytes) };
-        let plan = Plan { address: running.address(), cpu: vec![running.cpu()], window, closed, scheduled: None };
+        let plan = Plan { target: running.address().into(), cpu: vec![running.cpu()], window, closed, scheduled: None };
         plan.run()?;
         ensure!(
             reader.next_offset() == *end,

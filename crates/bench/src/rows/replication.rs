@@ -174,7 +174,7 @@ impl Load<'_> {
     }
 
     fn plan<'a>(&self, window: Window, closed: Vec<Closed<'a>>, scheduled: Option<Scheduled<'a>>) -> Plan<'a> {
-        Plan { address: self.address, cpu: self.servers.clone(), window, closed, scheduled }
+        Plan { target: self.address.into(), cpu: self.servers.clone(), window, closed, scheduled }
     }
 
     fn produce(&self, are_followed: bool) -> Result<Outcome> {

@@ -37,6 +37,9 @@ pub(crate) struct Spec {
     /// Whether the case starts several brokers that form a cluster.
     #[serde(default)]
     pub(crate) cluster: bool,
+    /// Whether the load goes to a listener with TLS.
+    #[serde(default)]
+    pub(crate) tls: bool,
     /// Whether the case needs freshly started servers.
     pub(crate) fresh: bool,
     /// If set, the case is part of the short form and must not exceed this limit there.
@@ -59,6 +62,7 @@ impl Spec {
             rounds: ROUNDS,
             seconds: 3.0,
             cluster: false,
+            tls: false,
             fresh: false,
             guard: None,
             recorded_kafka_over_floor: None,
@@ -112,9 +116,9 @@ pub(crate) enum Wanted {
     /// At most this many times the floor's value in the same round. For a rate, at least the floor's value divided by
     /// this number.
     WithinFloor(f64),
-    /// At most this value, for metrics that are already ratios.
+    /// At most this value, in the unit of the metric.
     AtMost(f64),
-    /// At least this value, for metrics that are already ratios.
+    /// At least this value, in the unit of the metric.
     AtLeast(f64),
 }
 

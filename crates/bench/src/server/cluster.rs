@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 
 use super::{COMMON_SETTINGS, Launcher, Running};
 use crate::interrupt::wait_for;
+use crate::tls::TlsListener;
 
 /// An arbitrary cluster id.
 const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
@@ -24,6 +25,30 @@ pub(crate) struct Node<'a> {
     pub(crate) properties: String,
     /// The id of the cluster.
     pub(crate) cluster_id: &'static str,
+}
+
+impl<'a> Node<'a> {
+    /// A node that is its whole cluster, with a second listener. Its controller has the port after `address`.
+    pub(super) fn with_tls(folder: &'a Path, data: &Path, address: SocketAddr, tls: &TlsListener) -> Self {
+        let controller = SocketAddr::new(address.ip(), address.port() + 1);
+        let common = COMMON_SETTINGS.map(|(name, value)| format!("{name}={value}\n")).concat();
+        let properties = format!(
+            "process.roles=broker,controller\n\
+             node.id=1\n\
+             controller.quorum.voters=1@{controller}\n\
+             controller.listener.names=CONTROLLER\n\
+             listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL\n\
+             listeners=SSL://{},PLAINTEXT://{address},CONTROLLER://{controller}\n\
+             ssl.keystore.type=PEM\n\
+             ssl.keystore.location={}\n\
+             log.dirs={}\n\
+             {common}",
+            tls.target.address,
+            tls.key_store.display(),
+            data.display()
+        );
+        Self { folder, address, properties, cluster_id: CLUSTER_ID }
+    }
 }
 
 /// A running cluster. Its servers are killed when it is dropped.

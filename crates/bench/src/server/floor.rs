@@ -7,6 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use super::{Launcher, Role, Running};
+use crate::tls::TlsListener;
 
 /// Starts the floor server.
 #[derive(Debug)]
@@ -28,8 +29,20 @@ impl Launcher for Floor {
     }
 
     fn start(&self, folder: &Path, address: SocketAddr) -> Result<Running> {
+        Running::start(self.name(), self.command(folder, address)?, folder, address)
+    }
+
+    fn start_with_tls(&self, folder: &Path, address: SocketAddr, tls: &TlsListener) -> Result<Running> {
+        let mut command = self.command(folder, address)?;
+        command.arg("--listen-tls").arg(tls.target.address.to_string()).arg("--key-store").arg(&tls.key_store);
+        Running::start(self.name(), command, folder, address)
+    }
+}
+
+impl Floor {
+    fn command(&self, folder: &Path, address: SocketAddr) -> Result<Command> {
         let mut command = Command::new(std::env::current_exe().context("this program")?);
         command.arg("floor").arg("--listen").arg(address.to_string()).arg("--data").arg(self.data(folder));
-        Running::start(self.name(), command, folder, address)
+        Ok(command)
     }
 }

@@ -13,6 +13,7 @@ use std::path::Path;
 use anyhow::{Result, bail};
 use serde::{Deserialize, Serialize};
 
+use crate::tls::TlsListener;
 use cluster::Node;
 pub(crate) use running::Running;
 
@@ -55,6 +56,16 @@ pub(crate) trait Launcher {
     /// # Errors
     /// If the program cannot be started.
     fn start(&self, folder: &Path, address: SocketAddr) -> Result<Running>;
+
+    /// Prepares a new folder, and starts the server with a second listener. Does not wait until it is ready.
+    ///
+    /// # Errors
+    /// If the preparation fails, or the program cannot be started.
+    fn start_with_tls(&self, folder: &Path, address: SocketAddr, tls: &TlsListener) -> Result<Running> {
+        let node = Node::with_tls(folder, &self.data(folder), address, tls);
+        self.format_node(&node)?;
+        self.start_node(&node)
+    }
 
     /// Prepares the folder of a cluster's node before its first start.
     ///
