@@ -6,7 +6,7 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 use dohle_integration_tests::checkout::package_folder;
 
 /// The workspace crates that each crate may depend on. The list is kept minimal: adding an edge is a design decision.
-const ALLOWED: [(&str, &[&str]); 25] = [
+const ALLOWED: [(&str, &[&str]); 26] = [
     ("model", &[]),
     ("seams", &["model"]),
     ("config", &["model"]),
@@ -25,10 +25,11 @@ const ALLOWED: [(&str, &[&str]); 25] = [
     ("transaction-coordinator", &["model", "protocol", "coordinator-runtime", "seams"]),
     ("network", &["protocol", "security", "seams"]),
     ("tls", &["network"]),
+    ("oauth", &["network", "seams", "security", "tls"]),
     ("certificates", &["seams"]),
     ("broker", &BELOW_BROKER),
     // Kafka's tools reach brokers as any client does, with its ways to encrypt and to log in.
-    ("client", &["config", "model", "protocol", "network", "security", "seams", "tls"]),
+    ("client", &["oauth", "config", "model", "protocol", "network", "security", "seams", "tls"]),
     ("tools", &["client", "model", "protocol", "security"]),
     ("dohle", &BELOW_DOHLE),
     // Feeds hostile bytes to everything that parses bytes.
@@ -45,7 +46,8 @@ const ALLOWED: [(&str, &[&str]); 25] = [
 ];
 
 /// Everything except the quorum's store, which `dohle` passes in.
-const BELOW_BROKER: [&str; 14] = [
+const BELOW_BROKER: [&str; 15] = [
+    "oauth",
     "model",
     "seams",
     "config",

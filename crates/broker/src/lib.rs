@@ -19,7 +19,7 @@ mod state;
 mod topic_creation;
 
 pub use dohle_replication::reserve_bytes;
-pub use door::authentication::LoginError;
+pub use door::mechanisms::LoginError;
 pub use node::broker_role::BrokerError;
 pub use node::connection_settings::SettingError;
 pub use node::controller_role::ControllerError;

@@ -5,6 +5,7 @@
 //! under way, and a call takes `&mut self`. Brokers are asked again after errors that pass, until `default.api.timeout.ms`, as the
 //! Java client does.
 
+mod bearer;
 mod calls;
 mod cluster;
 mod connection;

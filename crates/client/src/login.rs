@@ -1,13 +1,16 @@
 //! The account of a client, and how it logs in over a new connection.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_oauth::{Settings, TokenSource};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use dohle_security::jaas::{LoginModule, parse_module};
 use dohle_security::login::{Account, session_lifetime};
 use dohle_security::scram::{ScramError, ScramHash};
 
+use crate::bearer;
 use crate::connection::Connection;
 use crate::credentials::nonce;
 use crate::errors::ClientError;
@@ -16,14 +19,16 @@ use crate::properties::{Properties, PropertyError};
 const MECHANISM: &str = "sasl.mechanism";
 const JAAS: &str = "sasl.jaas.config";
 /// Java classes that replace how a client logs in.
-const CLASSES: [&str; 3] =
-    ["sasl.client.callback.handler.class", "sasl.login.callback.handler.class", "sasl.login.class"];
+const CLASSES: [&str; 2] = ["sasl.client.callback.handler.class", "sasl.login.class"];
 /// Appears in errors instead of a value with a password, as in Java.
 const HIDDEN: &str = "[hidden]";
 
 /// A user, with the way to prove it.
 #[derive(Clone, Debug)]
-pub(crate) struct Login(Account);
+pub(crate) enum Login {
+    Password(Account),
+    Token(Arc<TokenSource>),
+}
 
 impl Login {
     /// Reads the `sasl.*` properties.
@@ -34,11 +39,15 @@ impl Login {
         properties.refuse_classes(&CLASSES)?;
         // Java's default.
         let mechanism = properties.text(MECHANISM).unwrap_or("GSSAPI");
+        if mechanism == dohle_oauth::MECHANISM {
+            return Self::with_token(properties);
+        }
+        properties.refuse_classes(&["sasl.login.callback.handler.class"])?;
         let hash = ScramHash::ALL.into_iter().find(|hash| hash.mechanism() == mechanism);
         if hash.is_none() && mechanism != "PLAIN" {
             let instead = match properties.text(MECHANISM) {
-                None => "it is the default: set sasl.mechanism=SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN",
-                Some(_) => "set it to SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN",
+                None => "it is the default: set sasl.mechanism=SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER",
+                Some(_) => "set it to SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER",
             };
             return Err(PropertyError::not_supported(MECHANISM, mechanism, instead));
         }
@@ -57,7 +66,18 @@ impl Login {
         let Some((user, password)) = module.login() else {
             return Err(PropertyError::value(JAAS, HIDDEN, "username or password is missing"));
         };
-        Ok(Self(Account { hash, user: user.to_owned(), password: password.to_owned() }))
+        Ok(Self::Password(Account { hash, user: user.to_owned(), password: password.to_owned() }))
+    }
+
+    fn with_token(properties: &Properties) -> Result<Self, PropertyError> {
+        // The module has nothing to add if the properties name the client.
+        let module = parse_module(properties.text(JAAS).unwrap_or("OAuthBearerLoginModule required;"))
+            .map_err(|reason| PropertyError::value(JAAS, HIDDEN, &reason))?;
+        let source =
+            TokenSource::new(&Settings { property: &|name| properties.get(name).map(str::to_owned), module: &module });
+        source
+            .map(|source| Self::Token(Arc::new(source)))
+            .map_err(|reason| PropertyError::value(MECHANISM, dohle_oauth::MECHANISM, &reason))
     }
 
     /// Logs in, also again before the end of a session. Returns how long the session lasts, if it ends.
@@ -65,7 +85,10 @@ impl Login {
     /// # Errors
     /// [`ClientError::Refused`] if the broker does not accept the account or the mechanism, and the errors of the connection.
     pub(crate) async fn log_in(&self, connection: &mut Connection) -> Result<Option<Duration>, ClientError> {
-        let mechanism = self.0.mechanism();
+        let (mechanism, mut exchange) = match self {
+            Self::Password(account) => (account.mechanism(), account.begin(&nonce())),
+            Self::Token(source) => (dohle_oauth::MECHANISM, bearer::begin(source).await?),
+        };
         let handshake = SaslHandshakeRequest { mechanism: mechanism.to_owned() };
         let chosen = connection.call_directly(&handshake).await?;
         let enabled = chosen.mechanisms.join(", ");
@@ -79,7 +102,6 @@ impl Login {
             _ => None,
         };
         ClientError::check(chosen.error_code, message.as_deref())?;
-        let mut exchange = self.0.begin(&nonce());
         loop {
             let request = SaslAuthenticateRequest { auth_bytes: exchange.token().into() };
             let answer = connection.call_directly(&request).await?;
@@ -128,7 +150,11 @@ mod tests {
         ] {
             let module =
                 format!("org.apache.kafka.common.security.{module} required \\\n  username=\"a\" password=\"b;\";");
-            let Login(login) = login(&format!("sasl.mechanism={mechanism}\nsasl.jaas.config={module}")).unwrap();
+            let Login::Password(login) =
+                login(&format!("sasl.mechanism={mechanism}\nsasl.jaas.config={module}")).unwrap()
+            else {
+                panic!("{mechanism} has a password")
+            };
             assert_eq!((login.hash, login.user.as_str(), login.password.as_str()), (hash, "a", "b;"));
             assert!(!format!("{login:?}").contains("b;"), "{login:?}");
         }
@@ -139,9 +165,12 @@ mod tests {
         const ACCOUNT: &str = "required username=a password=s3cret";
         for (lines, words) in [
             (String::new(), "sasl.mechanism=GSSAPI is not supported: it is the default: set sasl.mechanism=SCRAM"),
-            ("sasl.mechanism=OAUTHBEARER".to_owned(), "sasl.mechanism=OAUTHBEARER is not supported: set it to SCRAM"),
+            ("sasl.mechanism=OAUTHBEARER".to_owned(), "there is no token to log in with"),
             ("sasl.client.callback.handler.class=x.Y".to_owned(), "sasl.client.callback.handler.class=x.Y is not"),
-            ("sasl.login.callback.handler.class=x.Y".to_owned(), "sasl.login.callback.handler.class=x.Y is not"),
+            (
+                "sasl.mechanism=PLAIN\nsasl.login.callback.handler.class=x.Y".to_owned(),
+                "sasl.login.callback.handler.class=x.Y is not",
+            ),
             ("sasl.mechanism=PLAIN".to_owned(), "plain.PlainLoginModule required username=\"USER\""),
             (format!("sasl.mechanism=PLAIN\nsasl.jaas.config=x.Y {ACCOUNT};"), "login module x.Y is not supported"),
             (format!("sasl.mechanism=PLAIN\nsasl.jaas.config=x.Y {ACCOUNT}"), "not terminated by semi-colon"),

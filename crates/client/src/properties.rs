@@ -174,12 +174,6 @@ impl Properties {
         self.get(name).filter(|value| !value.is_empty())
     }
 
-    /// The parts of a value between commas.
-    pub(crate) fn list(&self, name: &str) -> Vec<String> {
-        let parts = self.get(name).unwrap_or_default().split(',').map(str::trim);
-        parts.filter(|part| !part.is_empty()).map(str::to_owned).collect()
-    }
-
     /// Refuses properties that name Java classes, which must not be ignored.
     ///
     /// # Errors

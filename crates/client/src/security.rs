@@ -72,9 +72,7 @@ impl Security {
     /// [`ClientError::Disconnected`] if the node cannot be reached, [`ClientError::Handshake`] if the two sides do not agree on TLS.
     pub(crate) async fn connect(&self, host: &str, port: u16) -> Result<Box<dyn ByteStream>, ClientError> {
         let failed = |error: io::Error| ClientError::Disconnected(format!("cannot connect to {host}:{port}: {error}"));
-        let stream = TcpStream::connect((host, port)).await.map_err(failed)?;
-        let peer_address = stream.peer_addr().map_err(failed)?;
-        let stream = Box::new(TcpByteStream::new(stream, peer_address).map_err(failed)?);
+        let stream = open(host, port).await.map_err(failed)?;
         let Some(tls) = &self.tls else { return Ok(stream) };
         let refused = |reason: String| self.refusal(&format!("{host}:{port}"), &reason);
         let mut stream = tls.connect(host, stream).map_err(|error| refused(error.to_string()))?;
@@ -88,6 +86,13 @@ impl Security {
             ))),
         }
     }
+}
+
+/// Opens a connection without any protection.
+pub(crate) async fn open(host: &str, port: u16) -> io::Result<Box<dyn ByteStream>> {
+    let stream = TcpStream::connect((host, port)).await?;
+    let peer_address = stream.peer_addr()?;
+    Ok(Box::new(TcpByteStream::new(stream, peer_address)?))
 }
 
 #[cfg(test)]

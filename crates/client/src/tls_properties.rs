@@ -1,23 +1,12 @@
 //! The `ssl.*` properties of the Java client.
 
-use std::path::{Path, PathBuf};
-
-use dohle_tls::{ClientTls, Store, TlsOptions};
+use dohle_tls::{ClientTls, TlsOptions};
 
 use crate::properties::{Properties, PropertyError};
 
 const HOST_CHECK: &str = "ssl.endpoint.identification.algorithm";
 /// Java classes that replace how keys and certificates are handled.
 const CLASSES: [&str; 2] = ["ssl.engine.factory.class", "security.providers"];
-/// Names a file with the certificates that the system trusts, as for OpenSSL.
-const ROOTS_VARIABLE: &str = "SSL_CERT_FILE";
-/// Where Linux distributions keep the certificates that the system trusts: Debian, Red Hat, SUSE, Alpine.
-const ROOTS: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
 
 /// Prepares TLS connections. Reads the stores.
 ///
@@ -34,54 +23,19 @@ pub(crate) fn has_keys(properties: &Properties) -> bool {
 
 fn options(properties: &Properties) -> Result<TlsOptions, PropertyError> {
     properties.refuse_classes(&CLASSES)?;
-    let text = |name: &str| properties.text(name).map(str::to_owned);
-    let file = |kind: &str| {
-        let path = PathBuf::from(properties.text(&format!("{kind}.location"))?);
-        Some(Store::File { path, password: text(&format!("{kind}.password")) })
-    };
-    let keys = match text("ssl.keystore.certificate.chain") {
-        Some(certificates) => Some(Store::Pem { certificates, key: text("ssl.keystore.key") }),
-        None => file("ssl.keystore"),
-    };
-    let trust = match text("ssl.truststore.certificates") {
-        Some(certificates) => Some(Store::Pem { certificates, key: None }),
-        None => file("ssl.truststore"),
-    };
-    let checks_host_name = match properties.get(HOST_CHECK) {
-        None => true,
-        Some("") => false,
-        Some(https) if https.eq_ignore_ascii_case("https") => true,
-        Some(other) => {
-            let instead = "use https, or nothing if the certificate need not name the host";
-            return Err(PropertyError::not_supported(HOST_CHECK, other, instead));
-        }
-    };
-    Ok(TlsOptions {
-        keys,
-        key_password: text("ssl.key.password"),
-        trust: Some(trust.map_or_else(system_roots, Ok)?),
-        protocols: properties.list("ssl.enabled.protocols"),
-        cipher_suites: properties.list("ssl.cipher.suites"),
-        checks_host_name,
-        ..TlsOptions::default()
-    })
-}
-
-/// The certificates that the system trusts. They take the place of the `cacerts` of a JVM.
-fn system_roots() -> Result<Store, PropertyError> {
-    let named = std::env::var_os(ROOTS_VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from);
-    let path = named.or_else(|| ROOTS.iter().map(Path::new).find(|path| path.exists()).map(Path::to_owned));
-    path.map(|path| Store::File { path, password: None }).ok_or_else(|| {
-        PropertyError::Tls(
-            "this system has no list of trusted certificates: set ssl.truststore.location to a store with the certificate \
-             that has signed those of the brokers"
-                .to_owned(),
-        )
-    })
+    if let Some(other) = properties.text(HOST_CHECK).filter(|name| !name.eq_ignore_ascii_case("https")) {
+        let instead = "use https, or nothing if the certificate need not name the host";
+        return Err(PropertyError::not_supported(HOST_CHECK, other, instead));
+    }
+    TlsOptions::of_client(&|name| properties.get(name)).map_err(PropertyError::Tls)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::path::PathBuf;
+
+    use dohle_tls::Store;
+
     use super::*;
 
     fn read(lines: &str) -> Result<TlsOptions, PropertyError> {

@@ -1,5 +1,6 @@
 //! The settings that secure a listener: its own, or else those of all listeners.
 
+use crate::dynamic_rules::listener_property;
 use crate::listener::SecurityProtocol;
 use crate::references::ReferenceSource;
 use crate::server_config::ServerConfig;
@@ -20,6 +21,15 @@ impl SecurityProtocol {
 
 fn own_name(listener: &str, property: &str) -> String {
     format!("listener.name.{}.{property}", listener.to_ascii_lowercase())
+}
+
+/// Whether a setting hands logins to a Java class that Dohle has no replacement for.
+pub(crate) fn names_foreign_handler(name: &str, class: &str) -> bool {
+    let properties = ["sasl.server.callback.handler.class", "sasl.login.callback.handler.class"];
+    let is_kafkas = class.trim().starts_with("org.apache.kafka.common.security.oauthbearer.");
+    properties.contains(&listener_property(name).map_or(name, |property| property.name))
+        && !is_kafkas
+        && !class.trim().is_empty()
 }
 
 impl ServerConfig {
@@ -60,6 +70,13 @@ impl ServerConfig {
             }
         }
         Ok(self.text_of_listener(listener, property))
+    }
+
+    /// Like [`text_of_listener`](Self::text_of_listener), but `listener.name.NAME.MECHANISM.PROPERTY` comes first.
+    #[must_use]
+    pub fn text_of_mechanism(&self, listener: &str, mechanism: &str, property: &str) -> Option<String> {
+        let own = self.own_text_of_listener(listener, &format!("{}.{property}", mechanism.to_ascii_lowercase()));
+        own.map(str::to_owned).or_else(|| self.text_of_listener(listener, property))
     }
 
     /// The entries of a list for a listener, see [`text_of_listener`](Self::text_of_listener).

@@ -19,6 +19,7 @@ use crate::broker_values::BrokerValues;
 use crate::dynamic_layers::DynamicLayers;
 use crate::dynamic_rules::{is_secret_of_store, listener_property};
 use crate::group_config::built_in_assignor;
+use crate::listener_security::names_foreign_handler;
 use crate::property::{DefaultValue, Property, Scope, Served, properties};
 use crate::references::is_detail;
 use crate::server_config::{REPLICA_SELECTORS, Resolved, ServerConfig, Sources};
@@ -145,6 +146,9 @@ impl<'a> Resolution<'a> {
             } else if warns && !(is_dynamic && is_detail(name)) {
                 let advice = instead_of(name).map(|advice| format!("; {advice}")).unwrap_or_default();
                 self.warnings.push(format!("{}: unknown property {name} is ignored{advice}", setting.origin));
+            }
+            if names_foreign_handler(name, &setting.value) {
+                self.refuse(name, format!("{name} is not supported yet (Java classes cannot be loaded): remove it, or name Kafka's own handler for OAUTHBEARER"));
             }
             if setting.value.contains("${") && warns && !(is_dynamic && is_secret_of_store(name)) {
                 self.warnings

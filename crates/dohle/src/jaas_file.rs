@@ -41,6 +41,7 @@ fn mechanisms(module: &LoginModule) -> &'static [&'static str] {
     match module.kind() {
         "PlainLoginModule" => &["plain"],
         "ScramLoginModule" => &["scram-sha-256", "scram-sha-512"],
+        "OAuthBearerLoginModule" => &["oauthbearer"],
         _ => &[],
     }
 }

@@ -1,5 +1,6 @@
 //! The metadata of a member that joins a group: the coordinator must store, forward, and reload it unchanged. If it is
-//! a valid subscription, the coordinator must recognize its topics.
+//! a valid subscription, the coordinator must recognize its topics. A member with the consumer protocol then joins, with the
+//! same bytes as its regular expression.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -15,8 +16,8 @@ use dohle_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use dohle_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
 use dohle_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use dohle_protocol::messages::{
-    DescribeGroupsRequest, DescribeGroupsResponse, JoinGroupRequest, JoinGroupResponse, OffsetDeleteRequest,
-    SyncGroupRequest,
+    ConsumerGroupHeartbeatRequest, DescribeGroupsRequest, DescribeGroupsResponse, JoinGroupRequest, JoinGroupResponse,
+    OffsetDeleteRequest, SyncGroupRequest,
 };
 use dohle_protocol::records::embedded::ConsumerProtocolSubscription;
 use dohle_protocol::{ErrorCode, Message, Reader, Writer};
@@ -92,6 +93,23 @@ fn reads_as_subscription(metadata: &Bytes) -> bool {
     reader.int16().and_then(|_| ConsumerProtocolSubscription::decode(&mut reader, 0)).is_ok()
 }
 
+/// The group becomes a consumer group if and only if the join succeeds.
+async fn convert(groups: &GroupCoordinator, pattern: &[u8]) {
+    for group_id in [GROUP, "new"] {
+        let request = ConsumerGroupHeartbeatRequest {
+            group_id: group_id.to_owned(),
+            member_id: "modern".to_owned(),
+            rebalance_timeout_ms: 60_000,
+            subscribed_topic_regex: Some(String::from_utf8_lossy(pattern).chars().take(1000).collect()),
+            topic_partitions: Some(Vec::new()),
+            ..Default::default()
+        };
+        let joined = groups.clone().consumer_group_heartbeat(info(1), request, async {}).await;
+        let described = groups.consumer_group_describe(vec![group_id.to_owned()]).await;
+        assert_eq!(joined.error_code == 0, described[0].error_code == 0, "{joined:?}");
+    }
+}
+
 async fn play(metadata: Bytes) {
     let logs = Arc::new(MemoryLogs::default());
     let groups = coordinator(&logs);
@@ -127,6 +145,7 @@ async fn play(metadata: Bytes) {
         let next = coordinator(&logs);
         elect(&next, 2).await;
         assert_eq!(describe(&next).await, described);
+        convert(&next, &metadata).await;
         next.shutdown().await;
     } else {
         assert!(metadata.len() * 2 > BATCH_BYTES_MAX / 2, "rejected with {}", synced.error_code);
@@ -141,7 +160,7 @@ pub fn run(data: &[u8]) {
     runtime.block_on(play(Bytes::copy_from_slice(data)));
 }
 
-/// One subscription per version.
+/// One subscription per version, one that is also an assignment, and a regular expression.
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
     let subscription = ConsumerProtocolSubscription {
@@ -156,5 +175,5 @@ pub fn seeds() -> Vec<Vec<u8>> {
         subscription.encode(&mut writer, version);
         writer.as_slice().to_vec()
     };
-    (0..=3).map(seed).collect()
+    (0..=3).map(seed).chain([vec![0; 10], br"\Qto\E[[:alpha:]\d-]{1,3}|\x{41}".to_vec()]).collect()
 }

@@ -53,11 +53,21 @@ pub struct Exchange {
 /// The server's answer to the token.
 enum Awaited {
     Consent,
+    /// Nothing, or the reason why a bearer token is refused.
+    Verdict,
+    /// An error, after such a reason.
+    Refusal,
     Challenge(ScramClient),
     Signature(ScramClient),
 }
 
 impl Exchange {
+    /// Begins a login with OAUTHBEARER (RFC 7628), whose first message contains the bearer token.
+    #[must_use]
+    pub fn of_bearer(message: Vec<u8>) -> Self {
+        Self { token: message, awaited: Awaited::Verdict }
+    }
+
     /// The content of the next SaslAuthenticate request.
     #[must_use]
     pub fn token(&self) -> Vec<u8> {
@@ -71,6 +81,10 @@ impl Exchange {
     pub fn advance(self, answer: &[u8]) -> Result<Option<Self>, ScramError> {
         match self.awaited {
             Awaited::Consent => Ok(None),
+            Awaited::Verdict if answer.is_empty() => Ok(None),
+            // The server ends the login once the client has acknowledged the reason.
+            Awaited::Verdict => Ok(Some(Self { token: vec![1], awaited: Awaited::Refusal })),
+            Awaited::Refusal => Err(ScramError::InvalidCredentials),
             Awaited::Challenge(mut client) => {
                 Ok(Some(Self { token: client.prove(answer)?, awaited: Awaited::Signature(client) }))
             }

@@ -38,6 +38,12 @@ impl Session {
         &self.principal
     }
 
+    /// Whether the session has an end.
+    #[must_use]
+    pub fn is_limited(&self) -> bool {
+        self.ends_at.is_some()
+    }
+
     /// Whether the session had already ended this long ago.
     #[must_use]
     pub fn had_ended(&self, ago: Duration) -> bool {

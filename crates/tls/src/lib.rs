@@ -13,6 +13,7 @@
 mod acceptor;
 mod certified_keys;
 mod cipher_suites;
+mod client_options;
 mod der;
 mod distinguished_name;
 mod endpoint;

@@ -29,6 +29,7 @@ mod large_records;
 mod limits;
 mod log_directories;
 mod monitoring;
+mod oauth;
 mod own_tools;
 mod packages;
 mod partitioning;
@@ -81,6 +82,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(command_line::trials(&suite));
     trials.extend(own_tools::trials());
     trials.extend(security::trials());
+    trials.extend(oauth::trials());
     trials.extend(security_changes::trials());
     trials.extend(log_directories::trials(&suite));
     trials.extend(adoption::trials(&suite));

@@ -1,13 +1,13 @@
 //! Lets clients in on listeners with SASL: each connection logs in before its first request, and again before its session ends.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_config::{Listener, ServerConfig};
 use dohle_network::{CloseReason, Connection, Outcome, Response};
+use dohle_oauth::Outside;
 use dohle_protocol::header::RequestHeader;
 use dohle_protocol::messages::{
     ApiVersionsRequest, ApiVersionsResponse, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
@@ -15,44 +15,20 @@ use dohle_protocol::messages::{
 };
 use dohle_protocol::{ApiKey, ErrorCode, Message, Reader};
 use dohle_seams::Randomness;
-use dohle_security::jaas::{LoginModule, parse_module};
-use dohle_security::scram::{ScramHash, ScramKeys, ScramServer};
 use dohle_security::{Principal, Session};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
+use crate::door::mechanisms::{Exchange, LoginError, Mechanism, Step, mechanism};
 use crate::door::scram_users::ScramUsers;
 use crate::handlers::encode;
 
-const PLAIN: &str = "PLAIN";
+const UNDECIDED: &str = "the token cannot be validated now";
 /// The first version of SaslHandshake after which tokens have headers.
 const FRAMED_FROM: i16 = 1;
 
 /// How long after its end a session is served while it is being renewed.
 const RENEWAL_MAX: Duration = Duration::from_secs(10);
-
-/// A setting with which nobody could log in.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct LoginError(pub(crate) String);
-
-/// A mechanism that a listener offers.
-#[derive(Clone, Debug)]
-enum Mechanism {
-    /// The users are in the settings.
-    Plain(LoginModule),
-    /// The users are in the metadata. The account with which this node itself logs in counts, too, unless they have one of this name.
-    Scram(ScramHash, Option<(String, ScramKeys)>),
-}
-
-impl Mechanism {
-    fn name(&self) -> &'static str {
-        match self {
-            Self::Plain(_) => PLAIN,
-            Self::Scram(hash, _) => hash.mechanism(),
-        }
-    }
-}
 
 /// What the clients of one listener log in with.
 #[derive(Debug)]
@@ -62,8 +38,8 @@ pub(crate) struct Gate {
     randomness: Arc<dyn Randomness>,
     /// `connection.failed.authentication.delay.ms`
     failure_delay: Duration,
-    /// `connections.max.reauth.ms`
-    session_max: Option<Duration>,
+    /// `connections.max.reauth.ms` of each mechanism.
+    session_max: Vec<Option<Duration>>,
     /// `sasl.server.max.receive.size`
     receive_max: usize,
 }
@@ -87,29 +63,29 @@ enum Stage {
     Proving {
         mechanism: usize,
         is_bare: bool,
-        exchange: Box<ScramServer>,
+        exchange: Box<Exchange>,
     },
     /// Logged in with this mechanism.
     In(usize),
     /// Logged in, and logging in again.
     Renewing {
         mechanism: usize,
-        exchange: Option<Box<ScramServer>>,
+        exchange: Option<Box<Exchange>>,
     },
+}
+
+impl Stage {
+    fn within(mechanism: usize, exchange: Box<Exchange>, is_bare: bool, is_renewal: bool) -> Self {
+        if is_renewal {
+            Self::Renewing { mechanism, exchange: Some(exchange) }
+        } else {
+            Self::Proving { mechanism, is_bare, exchange }
+        }
+    }
 }
 
 /// What the gate remembers about a connection. `None` on a listener without SASL.
 type Progress = Option<(Arc<Gate>, Mutex<Stage>)>;
-
-/// The result of one token.
-enum Step {
-    /// Another one must follow.
-    Challenge(Vec<u8>, Box<ScramServer>),
-    /// The client is this user.
-    Known(String, Vec<u8>),
-    /// Wrong credentials, with the message for the client.
-    Refused(String),
-}
 
 impl Gates {
     /// Reads the login settings of the listeners with SASL.
@@ -120,11 +96,11 @@ impl Gates {
         listeners: &[Listener],
         config: &ServerConfig,
         users: &ScramUsers,
-        randomness: &Arc<dyn Randomness>,
+        outside: &Outside,
     ) -> Result<Self, LoginError> {
         let secured = listeners.iter().filter(|listener| listener.protocol.has_sasl());
         let gates = secured.map(|listener| {
-            let gate = Gate::new(&listener.name, config, users.clone(), Arc::clone(randomness))?;
+            let gate = Gate::new(&listener.name, config, users.clone(), outside)?;
             Ok((listener.name.clone(), Arc::new(gate)))
         });
         Ok(Self(Arc::new(gates.collect::<Result<_, LoginError>>()?)))
@@ -149,6 +125,7 @@ impl Gates {
     /// Handles a frame that belongs to a login, or comes before it. Returns `None` if the request may be served.
     pub(crate) async fn receive(&self, connection: &Connection, frame: &Bytes) -> Option<Outcome> {
         let (gate, stage) = self.progress(connection)?.as_ref()?;
+        gate.judge(stage, frame).await;
         let (outcome, delay) = gate.receive(connection, &mut stage.lock(), frame)?;
         if delay {
             tracing::info!(listener = connection.listener_name(), peer = %connection.peer_address().ip(), "failed authentication");
@@ -163,25 +140,23 @@ fn close(reason: &str) -> Option<(Outcome, bool)> {
 }
 
 impl Gate {
-    fn new(
-        listener: &str,
-        config: &ServerConfig,
-        users: ScramUsers,
-        randomness: Arc<dyn Randomness>,
-    ) -> Result<Self, LoginError> {
+    fn new(listener: &str, config: &ServerConfig, users: ScramUsers, outside: &Outside) -> Result<Self, LoginError> {
         let mechanisms = config.list_of_listener(listener, "sasl.enabled.mechanisms");
-        let mechanisms =
-            mechanisms.iter().map(|name| mechanism(config, listener, name, &users)).collect::<Result<Vec<_>, _>>()?;
-        let milliseconds = |property: &str| {
-            let text = config.text_of_listener(listener, property)?;
-            text.parse().ok().filter(|value| *value > 0).map(Duration::from_millis)
-        };
+        let mechanisms = mechanisms
+            .iter()
+            .map(|name| mechanism(config, listener, name, &users, outside))
+            .collect::<Result<Vec<_>, _>>()?;
+        let milliseconds =
+            |text: Option<String>| text?.parse().ok().filter(|value| *value > 0).map(Duration::from_millis);
+        let session_max =
+            |it: &Mechanism| milliseconds(config.text_of_mechanism(listener, it.name(), "connections.max.reauth.ms"));
         Ok(Self {
+            session_max: mechanisms.iter().map(session_max).collect(),
             mechanisms,
             users,
-            randomness,
-            failure_delay: milliseconds("connection.failed.authentication.delay.ms").unwrap_or_default(),
-            session_max: milliseconds("connections.max.reauth.ms"),
+            randomness: Arc::clone(&outside.environment.randomness),
+            failure_delay: milliseconds(config.text_of_listener(listener, "connection.failed.authentication.delay.ms"))
+                .unwrap_or_default(),
             receive_max: config
                 .text_of_listener(listener, "sasl.server.max.receive.size")
                 .and_then(|text| text.parse().ok())
@@ -200,7 +175,7 @@ impl Gate {
         let is_in = matches!(stage, Stage::In(_) | Stage::Renewing { .. });
         match ApiKey::from_code(header.api_key) {
             Some(ApiKey::SaslHandshake) if !matches!(stage, Stage::Chosen { .. } | Stage::Proving { .. }) => {
-                self.choose(stage, &header, &body)
+                self.choose(connection, stage, &header, &body)
             }
             Some(ApiKey::SaslAuthenticate) if !matches!(stage, Stage::Begun | Stage::Versions) => {
                 self.authenticate(connection, stage, &header, &body)
@@ -231,7 +206,13 @@ impl Gate {
         self.mechanisms.iter().map(|mechanism| mechanism.name().to_owned()).collect()
     }
 
-    fn choose(&self, stage: &mut Stage, header: &RequestHeader, body: &Bytes) -> Option<(Outcome, bool)> {
+    fn choose(
+        &self,
+        connection: &Connection,
+        stage: &mut Stage,
+        header: &RequestHeader,
+        body: &Bytes,
+    ) -> Option<(Outcome, bool)> {
         let version = header.api_version;
         if !(SaslHandshakeRequest::MIN_VERSION..=SaslHandshakeRequest::MAX_VERSION).contains(&version) {
             return close("unsupported version of SaslHandshake");
@@ -246,7 +227,7 @@ impl Gate {
         let chosen = self.mechanisms.iter().position(|mechanism| mechanism.name() == request.mechanism);
         *stage = match (&*stage, chosen) {
             // Without an end of the session there is nothing to renew.
-            (Stage::In(_) | Stage::Renewing { .. }, _) if self.session_max.is_none() => {
+            (Stage::In(_) | Stage::Renewing { .. }, _) if !connection.session().is_limited() => {
                 return Some((Outcome::Now(respond(ErrorCode::IllegalSaslState)), false));
             }
             (Stage::In(first) | Stage::Renewing { mechanism: first, .. }, Some(chosen)) if *first == chosen => {
@@ -270,10 +251,7 @@ impl Gate {
         body: &Bytes,
     ) -> Option<(Outcome, bool)> {
         let version = header.api_version;
-        let known = SaslAuthenticateRequest::MIN_VERSION..=SaslAuthenticateRequest::MAX_VERSION;
-        let decoded =
-            known.contains(&version).then(|| SaslAuthenticateRequest::decode(&mut Reader::new(body), version));
-        let Some(Ok(request)) = decoded else { return close("invalid SaslAuthenticate") };
+        let Some(token) = token_of(header, body) else { return close("invalid SaslAuthenticate") };
         let respond = |response: SaslAuthenticateResponse| {
             encode(ApiKey::SaslAuthenticate, version, header.correlation_id, &response)
         };
@@ -292,26 +270,22 @@ impl Gate {
                 return Some((Outcome::Now(respond(refuse(ErrorCode::IllegalSaslState, message))), false));
             }
         };
-        match self.step(mechanism, exchange, &request.auth_bytes) {
+        match self.step(mechanism, exchange, &token) {
+            Step::Undecided => close(UNDECIDED),
             Step::Challenge(auth_bytes, exchange) => {
-                *stage = if is_renewal {
-                    Stage::Renewing { mechanism, exchange: Some(exchange) }
-                } else {
-                    Stage::Proving { mechanism, is_bare: false, exchange }
-                };
+                *stage = Stage::within(mechanism, exchange, false, is_renewal);
                 let response = SaslAuthenticateResponse { auth_bytes: auth_bytes.into(), ..Default::default() };
                 Some((Outcome::Now(respond(response)), false))
             }
-            Step::Known(user, _) if is_renewal && connection.session().principal().name() != user => {
+            Step::Known { user, .. } if is_renewal && connection.session().principal().name() != user => {
                 let message = "Cannot change principals during re-authentication".to_owned();
                 let response = respond(refuse(ErrorCode::SaslAuthenticationFailed, message));
                 Some((Outcome::Now(response.with_close()), true))
             }
-            Step::Known(user, auth_bytes) => {
+            Step::Known { user, response: auth_bytes, lifetime } => {
                 *stage = Stage::In(mechanism);
-                self.let_in(connection, &user);
-                let session_lifetime_ms =
-                    self.session_max.map_or(0, |max| i64::try_from(max.as_millis()).unwrap_or(i64::MAX));
+                let lifetime = self.let_in(connection, mechanism, &user, lifetime);
+                let session_lifetime_ms = lifetime.map_or(0, |max| i64::try_from(max.as_millis()).unwrap_or(i64::MAX));
                 let response = SaslAuthenticateResponse {
                     error_message: None,
                     auth_bytes: auth_bytes.into(),
@@ -340,13 +314,14 @@ impl Gate {
             Outcome::Now(Response::from_writer(writer))
         };
         match self.step(mechanism, exchange, token) {
+            Step::Undecided => close(UNDECIDED),
             Step::Challenge(bytes, exchange) => {
                 *stage = Stage::Proving { mechanism, is_bare: true, exchange };
                 Some((respond(&bytes), false))
             }
-            Step::Known(user, bytes) => {
+            Step::Known { user, response: bytes, lifetime } => {
                 *stage = Stage::In(mechanism);
-                self.let_in(connection, &user);
+                self.let_in(connection, mechanism, &user, lifetime);
                 Some((respond(&bytes), false))
             }
             Step::Refused(message) => {
@@ -356,96 +331,51 @@ impl Gate {
         }
     }
 
-    fn let_in(&self, connection: &Connection, user: &str) {
+    /// Returns the length of the session, which ends with the credentials at the latest.
+    fn let_in(
+        &self,
+        connection: &Connection,
+        mechanism: usize,
+        user: &str,
+        lifetime: Option<Duration>,
+    ) -> Option<Duration> {
+        let lifetime = lifetime.into_iter().chain(self.session_max[mechanism]).min();
         let principal = Principal::new(Principal::USER, user);
         tracing::debug!(connection = connection.id(), %principal, "authenticated");
-        connection.authenticate(match self.session_max {
+        connection.authenticate(match lifetime {
             Some(max) => Session::until(principal, Instant::now() + max),
             None => Session::of(principal),
         });
+        lifetime
     }
 
-    fn step(&self, mechanism: usize, exchange: Option<Box<ScramServer>>, token: &[u8]) -> Step {
-        let mechanism = &self.mechanisms[mechanism];
-        let invalid = || {
-            Step::Refused(match mechanism {
-                Mechanism::Plain(_) => "Authentication failed: Invalid username or password".to_owned(),
-                Mechanism::Scram(hash, _) => format!(
-                    "Authentication failed during authentication due to invalid credentials with SASL mechanism {}",
-                    hash.mechanism()
-                ),
-            })
+    fn step(&self, mechanism: usize, exchange: Option<Box<Exchange>>, token: &[u8]) -> Step {
+        self.mechanisms[mechanism].step(exchange, token, &self.users, &*self.randomness)
+    }
+
+    /// Validates the bearer token in a frame, if it has one, and leaves the verdict for the next step. Unlike that, this may wait.
+    async fn judge(&self, stage: &Mutex<Stage>, frame: &Bytes) {
+        let (mechanism, is_bare, is_renewal) = match *stage.lock() {
+            Stage::Chosen { mechanism, is_bare } => (mechanism, is_bare, false),
+            Stage::Renewing { mechanism, exchange: None } => (mechanism, false, true),
+            _ => return,
         };
-        let result = match (mechanism, exchange) {
-            (Mechanism::Plain(users), _) => {
-                return plain(users, token).map_or_else(invalid, |user| Step::Known(user, Vec::new()));
-            }
-            (Mechanism::Scram(..), Some(exchange)) => {
-                exchange.finish(token).map(|(user, response)| Step::Known(user, response))
-            }
-            (Mechanism::Scram(hash, own), None) => {
-                let keys_of = |user: &str| {
-                    let own = own.as_ref().filter(|(name, _)| name == user).map(|(_, keys)| keys.clone());
-                    // Made for every user, so that the time reveals nothing either.
-                    let decoy = self.users.decoy(user, *hash);
-                    Some(self.users.find(user, *hash).or(own).unwrap_or(decoy))
-                };
-                ScramServer::begin(*hash, token, &nonce(&*self.randomness), self.users.secret(), keys_of)
-                    .map(|(exchange, challenge)| Step::Challenge(challenge, Box::new(exchange)))
-            }
+        let Mechanism::Bearer(validator) = &self.mechanisms[mechanism] else { return };
+        let framed = || {
+            let mut reader = Reader::new(frame);
+            let header =
+                RequestHeader::decode(&mut reader).ok().filter(|it| it.api_key == ApiKey::SaslAuthenticate.code())?;
+            token_of(&header, &frame.slice(reader.position()..))
         };
-        result.unwrap_or_else(|error| {
-            tracing::debug!(%error, "a login failed");
-            invalid()
-        })
+        let Some(message) = (if is_bare { Some(frame.clone()) } else { framed() }) else { return };
+        let exchange = Box::new(Exchange::Judged(Box::pin(validator.validate(&message)).await));
+        *stage.lock() = Stage::within(mechanism, exchange, is_bare, is_renewal);
     }
 }
 
-/// The user of a PLAIN token, if the password is right: `[acts for] NUL user NUL password`.
-fn plain(users: &LoginModule, token: &[u8]) -> Option<String> {
-    let text = std::str::from_utf8(token).ok()?;
-    let parts: Vec<&str> = text.split('\0').collect();
-    let [acts_for, user, password] = parts[..] else { return None };
-    let is_right = !user.is_empty() && users.permits(user, password) && (acts_for.is_empty() || acts_for == user);
-    is_right.then(|| user.to_owned())
-}
-
-/// A random text for one exchange.
-pub(crate) fn nonce(randomness: &dyn Randomness) -> String {
-    let mut bytes = [0; 18];
-    randomness.fill(&mut bytes);
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
-}
-
-/// The login module of a mechanism on a listener.
-pub(crate) fn login_module(config: &ServerConfig, listener: &str, mechanism: &str) -> Result<LoginModule, LoginError> {
-    let property =
-        format!("listener.name.{}.{}.sasl.jaas.config", listener.to_ascii_lowercase(), mechanism.to_ascii_lowercase());
-    let text = config
-        .jaas_of_listener(listener, mechanism)
-        .ok_or_else(|| LoginError(format!("listener {listener} uses {mechanism}, but {property} is missing")))?;
-    parse_module(text).map_err(|error| LoginError(format!("{property}: {error}")))
-}
-
-fn mechanism(config: &ServerConfig, listener: &str, name: &str, users: &ScramUsers) -> Result<Mechanism, LoginError> {
-    if name == PLAIN {
-        return Ok(Mechanism::Plain(login_module(config, listener, name)?));
-    }
-    let Some(hash) = ScramHash::ALL.into_iter().find(|hash| hash.mechanism() == name) else {
-        return Err(LoginError(format!(
-            "listener {listener}: the SASL mechanism {name} is not supported. Set sasl.enabled.mechanisms to SCRAM-SHA-512, \
-             SCRAM-SHA-256 or PLAIN"
-        )));
-    };
-    // A server needs no account of its own.
-    let own = login_module(config, listener, name).ok();
-    let own = own.as_ref().and_then(LoginModule::login).map(|(user, password)| {
-        let ScramKeys { salt, iterations, .. } = ScramKeys::decoy(hash, users.secret(), user, &[]);
-        (user.to_owned(), hash.keys(&hash.salted_password(password, &salt, iterations), &salt, iterations))
-    });
-    Ok(Mechanism::Scram(hash, own))
+/// The token of a SaslAuthenticate request, unless that is malformed.
+fn token_of(header: &RequestHeader, body: &Bytes) -> Option<Bytes> {
+    let known = SaslAuthenticateRequest::MIN_VERSION..=SaslAuthenticateRequest::MAX_VERSION;
+    let version = Some(header.api_version).filter(|version| known.contains(version))?;
+    Some(SaslAuthenticateRequest::decode(&mut Reader::new(body), version).ok()?.auth_bytes)
 }

@@ -8,6 +8,7 @@ pub(crate) mod authentication;
 pub(crate) mod broker_service;
 pub(crate) mod controller_service;
 pub(crate) mod entrance;
+pub(crate) mod mechanisms;
 pub(crate) mod request_context;
 pub(crate) mod request_errors;
 pub(crate) mod scram_users;

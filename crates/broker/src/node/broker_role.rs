@@ -29,7 +29,8 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::coordination::coordinators::Coordinators;
 use crate::door::access::Guard;
-use crate::door::authentication::{Gates, LoginError};
+use crate::door::authentication::Gates;
+use crate::door::mechanisms::LoginError;
 use crate::fetching::sessions::FetchSessions;
 use crate::large_checks::LargeChecks;
 use crate::node::connection_settings::FollowedLimits;
@@ -170,7 +171,7 @@ impl BrokerRole {
             broker_epoch,
             controller: controller.clone(),
             routes: Routes {
-                dialer,
+                dialer: dialer.clone(),
                 image: Arc::clone(&published_image),
                 listener_name: config.inter_broker_listener_name.clone(),
             },
@@ -239,7 +240,7 @@ impl BrokerRole {
         tasks.spawn_on(failures.clone().watch(publisher_failed), runtime);
         tasks.spawn_on(failures.clone().watch(directories_failed), runtime);
         let users = ScramUsers::new(&controller, &cluster_id, &[]);
-        let gates = Gates::new(&config.listeners, &config, &users, &environment.randomness)?;
+        let gates = Gates::new(&config.listeners, &config, &users, dialer.outside())?;
         let state = Arc::new(BrokerState {
             node_id: config.node_id,
             cluster_id,

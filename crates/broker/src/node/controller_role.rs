@@ -18,9 +18,10 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::door::access::Guard;
-use crate::door::authentication::{Gates, LoginError};
+use crate::door::authentication::Gates;
 use crate::door::controller_service::{ControllerService, ControllerState};
 use crate::door::entrance::Entrance;
+use crate::door::mechanisms::LoginError;
 use crate::door::request_errors::RequestErrors;
 use crate::door::scram_users::ScramUsers;
 use crate::node::connection_settings::between_controllers;
@@ -134,14 +135,14 @@ impl ControllerRole {
             let runtime = environment.control_runtime.clone();
             let controller = quorum.controller();
             let listener_name = config.inter_broker_listener_name.clone();
-            let reachable = ReachableBrokers::new(config.node_id, dialer, listener_name, runtime.clone());
+            let reachable = ReachableBrokers::new(config.node_id, dialer.clone(), listener_name, runtime.clone());
             let reachable = Arc::new(reachable);
             tasks.spawn_on(Arc::clone(&reachable).follow(quorum.subscribe()), &runtime);
             let lost_brokers = LostBrokers::new(reachable, controller.clone(), runtime.clone());
             let checks = Arc::clone(&lost_brokers).check_after_elections(config.node_id, quorum.active_in());
             tasks.spawn_on(checks, &runtime);
             let users = ScramUsers::new(&controller, &cluster_id, quorum.first_accounts());
-            let gates = Gates::new(&config.controller_listeners, &config, &users, &environment.randomness)?;
+            let gates = Gates::new(&config.controller_listeners, &config, &users, dialer.outside())?;
             let state = ControllerState {
                 guard,
                 cluster_id,

@@ -23,12 +23,13 @@ use std::time::Duration;
 
 use dohle_config::ServerConfig;
 use dohle_log::LogDirectory;
+use dohle_oauth::Outside;
 use dohle_quorum::{MetadataFollower, OpenStore};
 use dohle_seams::Environment;
 use tokio::task::JoinSet;
 
 use crate::door::access::Guard;
-use crate::door::authentication::LoginError;
+use crate::door::mechanisms::LoginError;
 use crate::door::request_errors::RequestErrors;
 use crate::metrics::{NodeMonitor, Sources};
 use crate::node::broker_role::{BrokerError, BrokerOptions, BrokerRole};
@@ -129,7 +130,8 @@ impl Node {
 
         let control_runtime = environment.control_runtime.clone();
         let client_id = format!("{}-{}", if config.roles.broker { "broker" } else { "controller" }, config.node_id);
-        let dialer = Dialer::new(Arc::clone(&network) as _, &config, &environment.randomness)?;
+        let dialer =
+            Dialer::new(Outside { network: Arc::clone(&network) as _, environment: environment.clone() }, &config)?;
         let controllers = Arc::new(ControllerConnections::new(
             dialer.clone(),
             config.controller_addresses.clone(),

@@ -7,12 +7,12 @@ use std::io;
 use std::sync::Arc;
 
 use dohle_config::{SecurityProtocol, ServerConfig};
-use dohle_network::{Client, Connect};
-use dohle_seams::Randomness;
+use dohle_network::Client;
+use dohle_oauth::Outside;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
 
-use crate::door::authentication::LoginError;
+use crate::door::mechanisms::LoginError;
 use crate::outbound::login::Login;
 
 /// The kind of listener at the other end.
@@ -36,7 +36,7 @@ impl fmt::Display for Destination {
 /// Connects to other nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Dialer {
-    network: Arc<dyn Connect>,
+    outside: Outside,
     to_brokers: Arc<Way>,
     to_controllers: Arc<Way>,
 }
@@ -51,14 +51,9 @@ struct Way {
 
 impl Way {
     /// `mechanism` is the property with the SASL mechanism.
-    fn new(
-        config: &ServerConfig,
-        listener: &str,
-        mechanism: &str,
-        randomness: &Arc<dyn Randomness>,
-    ) -> Result<Arc<Self>, LoginError> {
+    fn new(config: &ServerConfig, listener: &str, mechanism: &str, outside: &Outside) -> Result<Arc<Self>, LoginError> {
         let protocol = config.protocol_of(listener);
-        let login = protocol.has_sasl().then(|| Login::new(config, listener, mechanism, randomness)).transpose()?;
+        let login = protocol.has_sasl().then(|| Login::new(config, listener, mechanism, outside)).transpose()?;
         Ok(Arc::new(Self { listener: listener.to_owned(), protocol, login }))
     }
 }
@@ -68,16 +63,17 @@ impl Dialer {
     ///
     /// # Errors
     /// If a listener needs an account, and there is none.
-    pub(crate) fn new(
-        network: Arc<dyn Connect>,
-        config: &ServerConfig,
-        randomness: &Arc<dyn Randomness>,
-    ) -> Result<Self, LoginError> {
+    pub(crate) fn new(outside: Outside, config: &ServerConfig) -> Result<Self, LoginError> {
         let controllers = config.controller_listener_names.first().map_or("", String::as_str);
         let brokers = &config.inter_broker_listener_name;
-        let to_brokers = Way::new(config, brokers, "sasl.mechanism.inter.broker.protocol", randomness)?;
-        let to_controllers = Way::new(config, controllers, "sasl.mechanism.controller.protocol", randomness)?;
-        Ok(Self { network, to_brokers, to_controllers })
+        let to_brokers = Way::new(config, brokers, "sasl.mechanism.inter.broker.protocol", &outside)?;
+        let to_controllers = Way::new(config, controllers, "sasl.mechanism.controller.protocol", &outside)?;
+        Ok(Self { outside, to_brokers, to_controllers })
+    }
+
+    /// The way to services that are not nodes.
+    pub(crate) fn outside(&self) -> &Outside {
+        &self.outside
     }
 
     /// Opens a connection for requests, which is served on `runtime`. `client_id` identifies this node in the other one's logs.
@@ -97,9 +93,9 @@ impl Dialer {
             Destination::Controller => &self.to_controllers,
         };
         let connecting = async {
-            let mut stream = self.network.connect(host, port).await?;
+            let mut stream = self.outside.network.connect(host, port).await?;
             if way.protocol.has_tls() {
-                stream = self.network.encrypt(&way.listener, host, stream).await?;
+                stream = self.outside.network.encrypt(&way.listener, host, stream).await?;
             }
             let mut lifetime = None;
             if let Some(login) = &way.login {
@@ -127,7 +123,7 @@ impl Dialer {
     /// # Errors
     /// The network's error, or `TimedOut` at the deadline.
     pub(crate) async fn probe(&self, (host, port): (&str, u16), deadline: Instant) -> io::Result<()> {
-        let connecting = timeout_at(deadline, self.network.connect(host, port)).await;
+        let connecting = timeout_at(deadline, self.outside.network.connect(host, port)).await;
         connecting.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map(drop)
     }
 }

@@ -8,17 +8,17 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use dohle_config::ServerConfig;
 use dohle_network::{ByteStream, Client, Following, WeakClient};
+use dohle_oauth::{Outside, TokenSource};
 use dohle_protocol::header::{RequestHeader, decode_responder};
 use dohle_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, Writer};
-use dohle_seams::Randomness;
-use dohle_security::login::{Account, session_lifetime};
+use dohle_security::login::{Account, Exchange, session_lifetime};
 use dohle_security::scram::ScramHash;
 use tokio::time::{Instant, sleep};
 
-use crate::door::authentication::{LoginError, login_module, nonce};
+use crate::door::mechanisms::{LoginError, login_module, nonce, with_oauth_settings};
 
 /// The largest response to a login.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
@@ -26,8 +26,14 @@ const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 /// The account of this node.
 #[derive(Clone, Debug)]
 pub(crate) struct Login {
-    account: Account,
-    randomness: Arc<dyn Randomness>,
+    proof: Proof,
+    outside: Outside,
+}
+
+#[derive(Clone, Debug)]
+enum Proof {
+    Password(Account),
+    Token(Arc<TokenSource>),
 }
 
 fn invalid(reason: impl Into<String>) -> io::Error {
@@ -43,13 +49,17 @@ impl Login {
         config: &ServerConfig,
         listener: &str,
         property: &str,
-        randomness: &Arc<dyn Randomness>,
+        outside: &Outside,
     ) -> Result<Self, LoginError> {
         let mechanism = config.value(property).text().unwrap_or_default();
+        if mechanism == dohle_oauth::MECHANISM {
+            let source = with_oauth_settings(config, listener, TokenSource::new)?;
+            return Ok(Self { proof: Proof::Token(Arc::new(source)), outside: outside.clone() });
+        }
         let hash = ScramHash::ALL.into_iter().find(|hash| hash.mechanism() == mechanism);
         if hash.is_none() && mechanism != "PLAIN" {
             return Err(LoginError(format!(
-                "{property}={mechanism} is not supported: set it to SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN"
+                "{property}={mechanism} is not supported: set it to SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER"
             )));
         }
         let module = login_module(config, listener, &mechanism)?;
@@ -60,7 +70,7 @@ impl Login {
             ))
         })?;
         let account = Account { hash, user: user.to_owned(), password: password.to_owned() };
-        Ok(Self { account, randomness: Arc::clone(randomness) })
+        Ok(Self { proof: Proof::Password(account), outside: outside.clone() })
     }
 
     /// Logs in. Returns how long the session lasts, if it ends.
@@ -72,18 +82,27 @@ impl Login {
     }
 
     async fn exchange(&self, mut line: Line<'_>) -> io::Result<Option<Duration>> {
-        let mechanism = self.account.mechanism();
+        let (mechanism, mut exchange) = match &self.proof {
+            Proof::Password(account) => {
+                (account.mechanism(), account.begin(&nonce(&*self.outside.environment.randomness)))
+            }
+            Proof::Token(source) => {
+                (dohle_oauth::MECHANISM, Exchange::of_bearer(source.message(&self.outside).await.map_err(invalid)?))
+            }
+        };
         let handshake = SaslHandshakeRequest { mechanism: mechanism.to_owned() };
         let chosen: SaslHandshakeResponse = line.call(ApiKey::SaslHandshake, &handshake).await?;
         if chosen.error_code != ErrorCode::None.code() {
             let (code, offered) = (chosen.error_code, chosen.mechanisms.join(", "));
             return Err(invalid(format!("the node refuses {mechanism} with error {code}; it offers [{offered}]")));
         }
-        let mut exchange = self.account.begin(&nonce(&*self.randomness));
         loop {
             let request = SaslAuthenticateRequest { auth_bytes: exchange.token().into() };
             let response: SaslAuthenticateResponse = line.call(ApiKey::SaslAuthenticate, &request).await?;
             if response.error_code != ErrorCode::None.code() {
+                if let Proof::Token(source) = &self.proof {
+                    source.refused();
+                }
                 return Err(invalid(response.error_message.unwrap_or_else(|| "authentication failed".to_owned())));
             }
             let next = exchange.advance(&response.auth_bytes).map_err(|error| invalid(error.to_string()))?;

@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
+use dohle_protocol::messages::{ApiVersionsRequest, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_seams::Disk;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::simulation::{Client, World, simulate};
 
@@ -114,5 +115,46 @@ fn full_disk_of_the_metadata_ends_the_node() {
         let mut client = world.connect();
         let kept = client.read_all("orders", 0).await.unwrap();
         assert!(kept.len() <= 1, "the rejected record must not be in the log: {kept:?}");
+    });
+}
+
+#[test]
+fn held_heartbeat_delays_neither_the_next_request_nor_the_shutdown() {
+    simulate(1, |mut world: World| async move {
+        const API: ApiKey = ApiKey::ConsumerGroupHeartbeat;
+        let node = world.start().await;
+        let mut client = world.connect();
+        find_coordinator(&mut client, "group").await;
+        let plain = ConsumerGroupHeartbeatRequest {
+            group_id: "group".to_owned(),
+            member_id: "member".to_owned(),
+            member_epoch: 1,
+            ..Default::default()
+        };
+        let join = ConsumerGroupHeartbeatRequest {
+            member_epoch: 0,
+            rebalance_timeout_ms: 1000,
+            subscribed_topic_names: Some(Vec::new()),
+            topic_partitions: Some(Vec::new()),
+            ..plain.clone()
+        };
+        let joined: ConsumerGroupHeartbeatResponse = client.call(API, 1, &join).await.unwrap();
+        assert_eq!((joined.error_code, joined.member_epoch), (0, 1));
+        let hold = async |client: &mut Client| {
+            sleep(Duration::from_secs(5)).await;
+            client.send(API, 1, &plain).await.unwrap();
+            timeout(Duration::from_secs(1), client.read_frame()).await.expect_err("there is no news");
+            Instant::now()
+        };
+        let since = hold(&mut client).await;
+        client.send(ApiKey::ApiVersions, 0, &ApiVersionsRequest::default()).await.unwrap();
+        for _ in 0..2 {
+            client.read_frame().await.unwrap();
+        }
+        assert!(since.elapsed() < Duration::from_millis(100));
+        let since = hold(&mut client).await;
+        node.shutdown().await;
+        client.read_frame().await.unwrap();
+        assert!(since.elapsed() < Duration::from_secs(1));
     });
 }

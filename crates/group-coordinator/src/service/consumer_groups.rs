@@ -19,7 +19,7 @@ use crate::shard::{GroupReply, GroupRequest};
 
 impl GroupCoordinator {
     /// ConsumerGroupHeartbeat, versions 0 and 1. A response without news may be held for most of the heartbeat interval, until
-    /// there are news or `interruption` resolves.
+    /// there is news or `interruption` resolves.
     pub async fn consumer_group_heartbeat(
         self,
         info: RequestInfo,

@@ -68,16 +68,15 @@ pub(super) fn there_and_back() -> Result<()> {
     })?;
 
     storage("adopt")?;
-    let continued = node.with_dohle(|_| {
+    node.with_dohle(|_| {
         heartbeat(&node, "living", "first", 2, 2)?;
         heartbeat(&node, "living", "second", 0, 3)?;
         heartbeat(&node, "living", "first", 2, 3)?;
         heartbeat(&node, "living", "second", 3, 3)
-    });
+    })?;
     storage("release")?;
     node.with_kafka(|_| {
         heartbeat(&node, "stale", "new", 2, 2).context("Apache Kafka cannot load the compacted log")?;
-        continued?;
         heartbeat(&node, "living", "second", 3, 3)
     })?;
     ensure!(released.contains("Removed the records of an earlier group stale"), "{released}");

@@ -1,0 +1,123 @@
+//! The claims that a token must have.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::jwt::Jwt;
+use crate::settings::Settings;
+
+/// Clients count the session in nanoseconds, which overflow with a token that is valid for centuries.
+const LIFETIME_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
+
+/// The holder of a valid token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Bearer {
+    /// The name of the principal.
+    pub user: String,
+    /// The time until the token expires. Never zero.
+    pub lifetime: Duration,
+}
+
+/// Why a client is not let in.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Rejection {
+    /// The token is invalid.
+    Invalid {
+        /// The JSON text for the client.
+        status: String,
+        /// The details, for the log only.
+        reason: String,
+    },
+    /// The keys cannot be fetched, so the token may be valid. The client should try again.
+    Undecided(String),
+}
+
+pub(crate) fn invalid(reason: impl Into<String>) -> Rejection {
+    Rejection::Invalid { status: r#"{"status":"invalid_token"}"#.to_owned(), reason: reason.into() }
+}
+
+fn require(holds: bool, reason: &str) -> Result<(), Rejection> {
+    if holds { Ok(()) } else { Err(invalid(reason)) }
+}
+
+/// The rules of a listener.
+#[derive(Debug)]
+pub(crate) struct ClaimRules {
+    user_claim: String,
+    scope_claim: String,
+    skew_ms: i64,
+    demands: Demands,
+}
+
+/// The rules in which Kafka's two handlers differ.
+#[derive(Debug)]
+enum Demands {
+    Signed { issuer: Option<String>, audiences: Vec<String> },
+    Unsigned { scopes: Vec<String> },
+}
+
+fn list(text: Option<String>, separator: char) -> Vec<String> {
+    text.unwrap_or_default().split(separator).map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned).collect()
+}
+
+impl ClaimRules {
+    pub(crate) fn for_signed(settings: &Settings<'_>) -> Result<Self, String> {
+        let text = |name: &str| settings.text(&format!("sasl.oauthbearer.{name}"));
+        Ok(Self {
+            user_claim: text("sub.claim.name").unwrap_or_else(|| "sub".to_owned()),
+            scope_claim: text("scope.claim.name").unwrap_or_else(|| "scope".to_owned()),
+            skew_ms: 1000 * i64::from(settings.number("sasl.oauthbearer.clock.skew.seconds", 30_u32)?),
+            demands: Demands::Signed {
+                issuer: text("expected.issuer"),
+                audiences: list(text("expected.audience"), ','),
+            },
+        })
+    }
+
+    pub(crate) fn for_unsigned(settings: &Settings<'_>) -> Result<Self, String> {
+        let option = |name: &str| settings.option(&format!("unsecuredValidator{name}"));
+        Ok(Self {
+            user_claim: option("PrincipalClaimName").unwrap_or_else(|| "sub".to_owned()),
+            scope_claim: option("ScopeClaimName").unwrap_or_else(|| "scope".to_owned()),
+            skew_ms: settings.number_option("unsecuredValidatorAllowableClockSkewMs", 0_u32)?.into(),
+            demands: Demands::Unsigned { scopes: list(option("RequiredScope"), ' ') },
+        })
+    }
+
+    pub(crate) fn check(&self, token: &Jwt<'_>, now_ms: i64) -> Result<Bearer, Rejection> {
+        let has = |name: &str| !token.claims[name].is_null();
+        let has_passed = |name| !has(name) || token.time_ms(name).is_some_and(|at| at <= now_ms + self.skew_ms);
+        let left_ms = token.time_ms("exp").ok_or_else(|| invalid("the token has no claim exp"))?.saturating_sub(now_ms);
+        // The tolerance only extends the session of a token that needs it.
+        let left_ms = if left_ms > 0 { left_ms } else { left_ms + self.skew_ms };
+        require(left_ms > 0, "the token has expired")?;
+        require(has_passed("nbf"), "the token is not valid yet")?;
+        match &self.demands {
+            Demands::Signed { issuer, audiences } => {
+                require(token.time_ms("iat").is_some(), "the token has no claim iat")?;
+                let is_of_issuer = issuer.as_ref().is_none_or(|issuer| token.claims["iss"] == *issuer);
+                require(is_of_issuer, "the claim iss differs from sasl.oauthbearer.expected.issuer")?;
+                // A token for another service must not pass, even if no audience is configured.
+                let is_for_us = token.texts("aud").any(|named| audiences.iter().any(|own| own == named));
+                let is_for_all = audiences.is_empty() && !has("aud");
+                require(is_for_us || is_for_all, "the claim aud is not in sasl.oauthbearer.expected.audience")?;
+                require(token.texts(&self.scope_claim).all(|scope| !scope.trim().is_empty()), "a scope is empty")?;
+            }
+            Demands::Unsigned { scopes } => {
+                require(has_passed("iat"), "the token was issued in the future")?;
+                if let Some(missing) = scopes.iter().find(|it| !token.texts(&self.scope_claim).any(|has| has == *it)) {
+                    let scopes = Value::from(format!("[{}]", scopes.join(", ")));
+                    let status = format!(r#"{{"status":"insufficient_scope", "scope":{scopes}}}"#);
+                    return Err(Rejection::Invalid { status, reason: format!("the token lacks the scope {missing}") });
+                }
+            }
+        }
+        let user =
+            token.claims[&self.user_claim].as_str().map(|user| user.trim_ascii()).filter(|user| !user.is_empty());
+        // Other nodes receive the name as a string of the protocol.
+        let user = user.filter(|user| i16::try_from(user.len()).is_ok());
+        let user = user.ok_or_else(|| invalid(format!("the claim {} has no name", self.user_claim)))?;
+        Ok(Bearer { user: user.to_owned(), lifetime: Duration::from_millis(left_ms.unsigned_abs()).min(LIFETIME_MAX) })
+    }
+}

@@ -1,0 +1,28 @@
+//! SASL OAUTHBEARER (KIP-255, KIP-768) with Kafka's settings: a [`Validator`] for listeners, and a [`TokenSource`] for nodes and
+//! tools that log in.
+//!
+//! Keys and tokens are fetched by tasks of their own. A login waits for them only if it cannot do with the previous ones, so a slow
+//! service delays no other connection. No error or log line contains a token or a secret.
+
+mod claims;
+mod endpoint;
+mod http;
+mod jwt;
+mod keys;
+mod refreshed;
+mod sasl;
+mod settings;
+#[cfg(test)]
+mod tests;
+mod token_source;
+mod unsigned;
+mod validator;
+
+pub use claims::{Bearer, Rejection};
+pub use endpoint::Outside;
+pub use settings::Settings;
+pub use token_source::TokenSource;
+pub use validator::Validator;
+
+/// The name of the mechanism.
+pub const MECHANISM: &str = "OAUTHBEARER";

@@ -1,0 +1,118 @@
+//! A value that a task fetches again and again. If an attempt fails, the previous value stays.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Clients that nobody knows yet can ask for a fetch. They must not be able to flood the service.
+const PAUSE_ON_REQUEST: Duration = Duration::from_secs(1);
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+
+/// The pauses after failed attempts, which double.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Backoff {
+    pub(crate) first: Duration,
+    pub(crate) max: Duration,
+}
+
+struct State<T> {
+    value: Option<Arc<T>>,
+    /// The start of the last complete attempt.
+    attempted: Option<Instant>,
+    /// Its error.
+    error: Option<String>,
+}
+
+/// Dropping it ends the task.
+pub(crate) struct Refreshed<T> {
+    state: watch::Receiver<State<T>>,
+    request: Arc<Notify>,
+    _task: JoinSet<()>,
+}
+
+impl<T: Send + Sync + 'static> Refreshed<T> {
+    /// `fetch` returns the value, and the time until the next one is due.
+    pub(crate) fn start<F>(runtime: &Handle, backoff: Backoff, fetch: impl Fn() -> F + Send + 'static) -> Self
+    where
+        F: Future<Output = Result<(T, Duration), String>> + Send,
+    {
+        let (publisher, state) = watch::channel(State { value: None, attempted: None, error: None });
+        let (request, mut task) = (Arc::new(Notify::new()), JoinSet::new());
+        let requested = Arc::clone(&request);
+        let refreshing = async move {
+            let mut pause = Duration::ZERO;
+            loop {
+                let (started, fetching) = (Instant::now(), fetch());
+                let fetched = fetching.await;
+                publisher.send_modify(|state| pause = state.record(started, fetched, pause, backoff));
+                sleep(pause.min(PAUSE_ON_REQUEST)).await;
+                // Both outcomes lead to the next attempt.
+                let _ = timeout(pause.saturating_sub(PAUSE_ON_REQUEST), requested.notified()).await;
+            }
+        };
+        task.spawn_on(refreshing, runtime);
+        Self { state, request, _task: task }
+    }
+
+    /// Asks for an attempt soon.
+    pub(crate) fn request(&self) {
+        self.request.notify_one();
+    }
+
+    /// Returns the value if it is good enough, if necessary after an attempt that starts after this call. `None` if even the value
+    /// of that attempt is not.
+    ///
+    /// # Errors
+    /// That of the attempt.
+    pub(crate) async fn suitable(&self, is_good: impl Fn(&T) -> bool) -> Result<Option<Arc<T>>, String> {
+        let (asked, mut state) = (Instant::now(), self.state.clone());
+        loop {
+            let (value, attempted, error) = {
+                let state = state.borrow_and_update();
+                (state.value.clone(), state.attempted, state.error.clone())
+            };
+            match value.filter(|value| is_good(value)) {
+                Some(value) => return Ok(Some(value)),
+                None if attempted >= Some(asked) => return error.map_or(Ok(None), Err),
+                // The first attempt is about to start, or running.
+                None if attempted.is_none() => {}
+                None => self.request(),
+            }
+            state.changed().await.map_err(|_| "the process is shutting down")?;
+        }
+    }
+}
+
+impl<T> State<T> {
+    /// Returns the next pause.
+    fn record(
+        &mut self,
+        started: Instant,
+        fetched: Result<(T, Duration), String>,
+        pause: Duration,
+        backoff: Backoff,
+    ) -> Duration {
+        self.attempted = Some(started);
+        let former_error = self.error.take();
+        PAUSE_MIN.max(match fetched {
+            Ok((value, due)) => {
+                if former_error.is_some() {
+                    tracing::info!(former_error, "OAuth: the service answers again");
+                }
+                self.value = Some(Arc::new(value));
+                due
+            }
+            Err(error) => {
+                if former_error.as_ref() != Some(&error) {
+                    tracing::warn!(error, "OAuth: a request has failed, and is repeated");
+                }
+                self.error = Some(error);
+                former_error.map_or(backoff.first, |_| pause.saturating_mul(2)).min(backoff.max)
+            }
+        })
+    }
+}

@@ -1,0 +1,76 @@
+//! Reads Kafka's properties and the options of its login module.
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use dohle_security::jaas::LoginModule;
+
+use crate::refreshed::Backoff;
+
+/// The Java package of Kafka's classes for this mechanism.
+pub(crate) const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer.";
+
+/// The settings of a listener or of a client.
+pub struct Settings<'a> {
+    /// Looks up a property by its name without a prefix.
+    pub property: &'a dyn Fn(&str) -> Option<String>,
+    /// The module in `sasl.jaas.config`.
+    pub module: &'a LoginModule,
+}
+
+fn parse<T: FromStr>(name: &str, text: Option<String>, default: T) -> Result<T, String> {
+    text.map_or(Ok(default), |text| text.parse().map_err(|_| format!("{name} has the invalid value {text}")))
+}
+
+fn trimmed(text: &str) -> Option<String> {
+    Some(text.trim().to_owned()).filter(|text| !text.is_empty())
+}
+
+impl Settings<'_> {
+    pub(crate) fn text(&self, name: &str) -> Option<String> {
+        trimmed(&(self.property)(name)?)
+    }
+
+    pub(crate) fn number<T: FromStr>(&self, name: &str, default: T) -> Result<T, String> {
+        parse(name, self.text(name), default)
+    }
+
+    pub(crate) fn milliseconds(&self, name: &str, default: u64) -> Result<Duration, String> {
+        self.number(name, default).map(Duration::from_millis)
+    }
+
+    /// Reads `PREFIX.retry.backoff.ms` and its maximum.
+    pub(crate) fn backoff(&self, prefix: &str) -> Result<Backoff, String> {
+        Ok(Backoff {
+            first: self.milliseconds(&format!("{prefix}.retry.backoff.ms"), 100)?,
+            max: self.milliseconds(&format!("{prefix}.retry.backoff.max.ms"), 10_000)?,
+        })
+    }
+
+    pub(crate) fn option(&self, name: &str) -> Option<String> {
+        trimmed(self.module.options.get(name)?)
+    }
+
+    pub(crate) fn number_option<T: FromStr>(&self, name: &str, default: T) -> Result<T, String> {
+        parse(name, self.option(name), default)
+    }
+
+    /// The options whose names have a prefix, without it.
+    pub(crate) fn options_with(&self, prefix: &str) -> impl Iterator<Item = (&str, &str)> {
+        self.module.options.iter().filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?, value.as_str())))
+    }
+
+    /// Which of Kafka's classes a property names, if it is set.
+    ///
+    /// # Errors
+    /// For any other class.
+    pub(crate) fn class(&self, name: &str, known: &[&'static str]) -> Result<Option<&'static str>, String> {
+        let Some(class) = self.text(name) else { return Ok(None) };
+        // Kafka 3 had some of them in a package of their own.
+        let own = class.strip_prefix(PACKAGE).map(|own| own.trim_start_matches("secured."));
+        match known.iter().find(|known| Some(**known) == own) {
+            Some(known) => Ok(Some(known)),
+            None => Err(format!("{name}={class} is not supported: set it to {PACKAGE}{}", known[0])),
+        }
+    }
+}

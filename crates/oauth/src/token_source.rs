@@ -1,0 +1,168 @@
+//! The client's side of a login: its token, which is renewed before it expires.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use dohle_seams::RandomnessExt as _;
+use serde_json::Value;
+
+use crate::endpoint::{Endpoint, Form, Outside};
+use crate::jwt::Jwt;
+use crate::refreshed::{Backoff, Refreshed};
+use crate::sasl;
+use crate::settings::{PACKAGE, Settings};
+use crate::unsigned::Template;
+
+const HANDLER: &str = "sasl.login.callback.handler.class";
+const SIGNED: &str = "OAuthBearerLoginCallbackHandler";
+const UNSIGNED: &str = "internals.unsecured.OAuthBearerUnsecuredLoginCallbackHandler";
+const URL: &str = "sasl.oauthbearer.token.endpoint.url";
+const RETRIEVERS: [&str; 3] = ["DefaultJwtRetriever", "ClientCredentialsJwtRetriever", "FileJwtRetriever"];
+
+struct Token {
+    text: String,
+    expires_ms: i64,
+}
+
+enum Origin {
+    /// A file has no form.
+    Endpoint(Endpoint, Option<Form>),
+    Unsigned(Template),
+}
+
+/// When a token is renewed (`sasl.login.refresh.*`).
+#[derive(Clone, Copy)]
+struct Schedule {
+    factor: f64,
+    jitter: f64,
+    period_min: Duration,
+    buffer: Duration,
+}
+
+/// The tokens of one client or node.
+pub struct TokenSource {
+    origin: Arc<Origin>,
+    schedule: Schedule,
+    backoff: Backoff,
+    extensions: Vec<(String, String)>,
+    /// Started by the first login.
+    current: OnceLock<Refreshed<Token>>,
+}
+
+impl fmt::Debug for TokenSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TokenSource").finish_non_exhaustive()
+    }
+}
+
+impl TokenSource {
+    /// Reads the settings.
+    ///
+    /// # Errors
+    /// If one is invalid, or they name no way to get a token.
+    pub fn new(settings: &Settings<'_>) -> Result<Self, String> {
+        let extensions = settings.options_with("extension_").chain(settings.options_with("unsecuredLoginExtension_"));
+        let seconds = |name, default: u32| settings.number(name, default).map(|it| Duration::from_secs(it.into()));
+        let schedule = Schedule {
+            factor: settings.number("sasl.login.refresh.window.factor", 0.8)?,
+            jitter: settings.number("sasl.login.refresh.window.jitter", 0.05)?,
+            period_min: seconds("sasl.login.refresh.min.period.seconds", 60)?,
+            buffer: seconds("sasl.login.refresh.buffer.seconds", 300)?,
+        };
+        if !(0.5..=1.0).contains(&schedule.factor) || !(0.0..=0.25).contains(&schedule.jitter) {
+            return Err(
+                "sasl.login.refresh.window.factor must be from 0.5 to 1, and its jitter from 0 to 0.25".to_owned()
+            );
+        }
+        Ok(Self {
+            origin: Arc::new(Origin::new(settings)?),
+            schedule,
+            backoff: settings.backoff("sasl.login")?,
+            extensions: extensions.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+            current: OnceLock::new(),
+        })
+    }
+
+    /// The message with which a login starts. Waits for the service only if there is no valid token. The request continues if the
+    /// future is dropped.
+    ///
+    /// # Errors
+    /// Why there is no token.
+    pub async fn message(&self, outside: &Outside) -> Result<Vec<u8>, String> {
+        let current = self.current.get_or_init(|| {
+            let (origin, schedule, own) = (Arc::clone(&self.origin), self.schedule, outside.clone());
+            Refreshed::start(&outside.environment.control_runtime, self.backoff, move || {
+                next_token(Arc::clone(&origin), schedule, own.clone())
+            })
+        });
+        let token = current.suitable(|token| token.expires_ms > outside.environment.clock.now_ms()).await?;
+        Ok(sasl::encode(&token.ok_or("the new token has expired already")?.text, &self.extensions))
+    }
+
+    /// Asks for a new token soon, because a server has refused this one: its key may have been withdrawn.
+    pub fn refused(&self) {
+        self.current.get().into_iter().for_each(Refreshed::request);
+    }
+}
+
+async fn next_token(origin: Arc<Origin>, schedule: Schedule, outside: Outside) -> Result<(Token, Duration), String> {
+    let clock = &outside.environment.clock;
+    let text = match &*origin {
+        Origin::Unsigned(template) => template.token(clock.now_ms()),
+        Origin::Endpoint(endpoint, form) => {
+            let text = endpoint.fetch(&outside, form.as_ref()).await;
+            let text = text.and_then(|text| if form.is_some() { token_in(&text) } else { Ok(text) });
+            text.map_err(|error| format!("cannot get a token from {endpoint}: {error}"))?
+        }
+    };
+    let expires_ms = Jwt::parse(&text).and_then(|token| token.time_ms("exp"));
+    let expires_ms = expires_ms.ok_or_else(|| format!("the token from {URL} is no JWT with a claim exp"))?;
+    let left_ms = u64::try_from(expires_ms.saturating_sub(clock.now_ms()));
+    let left = Duration::from_millis(left_ms.map_err(|_| format!("the token from {URL} has expired"))?);
+    let chance = outside.environment.randomness.below(1000) as f64 / 1000.0;
+    let mut due = left.mul_f64(schedule.factor + schedule.jitter * chance).min(left);
+    if schedule.period_min + schedule.buffer <= left {
+        due = due.clamp(schedule.period_min, left - schedule.buffer);
+    }
+    Ok((Token { text, expires_ms }, due))
+}
+
+fn token_in(response: &str) -> Result<String, String> {
+    let response: Value = serde_json::from_str(response).map_err(|_| "the response is not JSON")?;
+    let token = response["access_token"].as_str().or(response["id_token"].as_str());
+    Ok(token.ok_or("the response has no access_token")?.trim().to_owned())
+}
+
+impl Origin {
+    fn new(settings: &Settings<'_>) -> Result<Self, String> {
+        if settings.class(HANDLER, &[SIGNED, UNSIGNED])? != Some(SIGNED) {
+            let missing = || format!("there is no token to log in with: set {HANDLER} to {PACKAGE}{SIGNED}, and {URL}");
+            return Template::new(settings)?.map(Self::Unsigned).ok_or_else(missing);
+        }
+        settings.class("sasl.oauthbearer.jwt.retriever.class", &RETRIEVERS)?;
+        let endpoint = Endpoint::new(settings, URL)?;
+        let form = matches!(endpoint, Endpoint::Service(_)).then(|| client_credentials(settings)).transpose()?;
+        Ok(Self::Endpoint(endpoint, form))
+    }
+}
+
+/// The grant `client_credentials` (RFC 6749, section 4.4).
+fn client_credentials(settings: &Settings<'_>) -> Result<Form, String> {
+    let is_encoded =
+        settings.text("sasl.oauthbearer.header.urlencode").is_some_and(|it| it.eq_ignore_ascii_case("true"));
+    let credential = |name: &str, option: &str| {
+        let property = format!("sasl.oauthbearer.client.credentials.client.{name}");
+        let text = settings.text(&property).or_else(|| settings.option(option)).ok_or_else(|| {
+            format!("{property} is missing, and so is {option} in sasl.jaas.config; assertions are not supported")
+        })?;
+        Ok::<_, String>(if is_encoded { form_urlencoded::byte_serialize(text.as_bytes()).collect() } else { text })
+    };
+    let account = format!("{}:{}", credential("id", "clientId")?, credential("secret", "clientSecret")?);
+    let scope = settings.text("sasl.oauthbearer.scope").or_else(|| settings.option("scope"));
+    let mut body = form_urlencoded::Serializer::new(String::new());
+    body.append_pair("grant_type", "client_credentials").extend_pairs(scope.map(|scope| ("scope", scope)));
+    Ok(Form { authorization: format!("Basic {}", STANDARD.encode(account)), body: body.finish() })
+}

@@ -1,0 +1,120 @@
+//! The server's side of a login.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dohle_seams::WallClock;
+use tokio::time::timeout;
+
+use crate::claims::{Bearer, ClaimRules, Rejection, invalid};
+use crate::endpoint::{Endpoint, Outside};
+use crate::jwt::Jwt;
+use crate::keys::{ALGORITHMS, KeySet};
+use crate::refreshed::Refreshed;
+use crate::sasl;
+use crate::settings::{PACKAGE, Settings};
+
+const HANDLER: &str = "sasl.server.callback.handler.class";
+const SIGNED: &str = "OAuthBearerValidatorCallbackHandler";
+const UNSIGNED: &str = "internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
+const KEYS: &str = "sasl.oauthbearer.jwks.endpoint";
+
+/// How long a login waits for keys that are newer than the known ones.
+const KEYS_WAIT_MAX: Duration = Duration::from_secs(5);
+/// How often a file is read, so that a key that is removed from it soon counts no more.
+const FILE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Validates the tokens of one listener.
+pub struct Validator {
+    rules: ClaimRules,
+    /// `None` for unsigned tokens.
+    keys: Option<Refreshed<KeySet>>,
+    clock: Arc<dyn WallClock>,
+}
+
+impl fmt::Debug for Validator {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Validator").field("rules", &self.rules).finish_non_exhaustive()
+    }
+}
+
+impl Validator {
+    /// Starts fetching the keys, without waiting for them.
+    ///
+    /// # Errors
+    /// If a setting is invalid, or if signatures would go unchecked although the handler for unsigned tokens is not named.
+    pub fn start(settings: &Settings<'_>, outside: &Outside) -> Result<Self, String> {
+        let (rules, keys) = match settings.class(HANDLER, &[SIGNED, UNSIGNED])? {
+            Some(UNSIGNED) => {
+                tracing::warn!("a listener accepts unsigned tokens: its clients can log in under any name");
+                (ClaimRules::for_unsigned(settings)?, None)
+            }
+            Some(_) => {
+                settings
+                    .class("sasl.oauthbearer.jwt.validator.class", &["DefaultJwtValidator", "BrokerJwtValidator"])?;
+                (ClaimRules::for_signed(settings)?, Some(follow_keys(settings, outside)?))
+            }
+            None => {
+                return Err(format!(
+                    "{HANDLER} is missing. Set it to {PACKAGE}{SIGNED}, together with {KEYS}.url. To accept unsigned tokens \
+                     in a test, set it to {PACKAGE}{UNSIGNED}"
+                ));
+            }
+        };
+        Ok(Self { rules, keys, clock: Arc::clone(&outside.environment.clock) })
+    }
+
+    /// Checks a client's first message. If no known key has signed its token, waits up to 5 seconds for the current keys.
+    ///
+    /// # Errors
+    /// See [`Rejection`].
+    pub async fn validate(&self, message: &[u8]) -> Result<Bearer, Rejection> {
+        let (token, claimed_user) = sasl::decode(message).ok_or_else(|| invalid("the message is malformed"))?;
+        let token = Jwt::parse(token).ok_or_else(|| invalid("the token is no JWT, or larger than 64 KiB"))?;
+        // A token that is refused anyway must not cause a fetch.
+        self.rules.check(&token, self.clock.now_ms())?;
+        self.check_signature(&token).await?;
+        let bearer = self.rules.check(&token, self.clock.now_ms())?;
+        if !claimed_user.is_empty() && claimed_user != bearer.user {
+            return Err(invalid("the client asks for another name than that in its token"));
+        }
+        Ok(bearer)
+    }
+
+    async fn check_signature(&self, token: &Jwt<'_>) -> Result<(), Rejection> {
+        let Some(keys) = &self.keys else {
+            let is_unsigned = token.algorithm() == "none" && token.signature.is_empty();
+            return if is_unsigned { Ok(()) } else { Err(invalid("the listener has no keys for a signed token")) };
+        };
+        if !ALGORITHMS.contains(&token.algorithm()) {
+            return Err(invalid(format!("the algorithm is none of {}", ALGORITHMS.join(", "))));
+        }
+        if !token.header["crit"].is_null() {
+            return Err(invalid("the token requires extensions"));
+        }
+        match timeout(KEYS_WAIT_MAX, keys.suitable(|keys| keys.has_signed(token))).await {
+            Ok(Ok(Some(_))) => Ok(()),
+            Ok(Ok(None)) => Err(invalid("no key of the issuer has signed the token")),
+            Ok(Err(error)) => Err(Rejection::Undecided(error)),
+            Err(_) => Err(Rejection::Undecided("the service with the keys does not answer".to_owned())),
+        }
+    }
+}
+
+fn follow_keys(settings: &Settings<'_>, outside: &Outside) -> Result<Refreshed<KeySet>, String> {
+    let endpoint = Endpoint::new(settings, &format!("{KEYS}.url"))?;
+    let interval = match endpoint {
+        Endpoint::File(_) => FILE_INTERVAL,
+        Endpoint::Service(_) => settings.milliseconds(&format!("{KEYS}.refresh.ms"), 3_600_000)?,
+    };
+    let shared = Arc::new((endpoint, outside.clone()));
+    Ok(Refreshed::start(&outside.environment.data_runtime, settings.backoff(KEYS)?, move || {
+        let shared = Arc::clone(&shared);
+        async move {
+            let (endpoint, outside) = &*shared;
+            let keys = endpoint.fetch(outside, None).await.and_then(|text| KeySet::parse(&text));
+            Ok((keys.map_err(|error| format!("cannot get the keys from {endpoint}: {error}"))?, interval))
+        }
+    }))
+}
