@@ -38,12 +38,10 @@ deviations:
     places:
       - { api: ApiVersions, field: ApiKeys, dohle: (missing) }
       - { api: ApiVersions, field: SupportedFeatures, dohle: (missing) }
-  - reason: quotas are refused until they are enforced
+  - reason: a quota that is not a number (NaN) is refused, because it would limit nothing
     places:
-      - { api: AlterClientQuotas, field: Entries }
-      - { api: AlterClientQuotas, field: Entries.Entity }
-      - { api: AlterClientQuotas, field: Entries.ErrorCode, dohle: "35" }
-      - { api: AlterClientQuotas, field: Entries.ErrorMessage }
+      - { api: AlterClientQuotas, field: Entries.ErrorCode, case: Value=NaN, kafka: "0", dohle: "42" }
+      - { api: AlterClientQuotas, field: Entries.ErrorMessage, case: Value=NaN }
   - reason: a member of a consumer group that waits for partitions gets a shorter heartbeat interval
     places:
       - { api: ConsumerGroupHeartbeat, field: HeartbeatIntervalMs, kafka: "5000", dohle: "500" }

@@ -538,6 +538,11 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ("Entries.Ops.Value", Value::Float(1000.0)),
                 ("ValidateOnly", Value::Bool(true)),
             ];
+            let keys =
+                ["consumer_byte_rate", "request_percentage", "controller_mutation_rate", "connection_creation_rate"];
+            base.special = keys.map(|key| ("Entries.Ops.Key", text(key))).to_vec();
+            base.special.extend([0.5, 1e19].map(|limit| ("Entries.Ops.Value", Value::Float(limit))));
+            base.special.extend(["client-id", "users"].map(|kind| ("Entries.Entity.EntityType", text(kind))));
             base.fixed = vec!["ValidateOnly"];
         }
         "DescribeUserScramCredentials" => base.fields = vec![("Users.Name", text("nobody"))],

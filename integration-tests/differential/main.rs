@@ -10,6 +10,7 @@ mod compare;
 mod consumer_groups;
 mod corpus;
 mod peer;
+mod quotas;
 mod report;
 mod schema;
 mod sequences;

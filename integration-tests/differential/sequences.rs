@@ -17,6 +17,7 @@ pub(crate) fn sequences() -> Vec<Case> {
         fetch_session(),
         records_deletion(),
         topic_again(),
+        crate::quotas::sequence(),
     ];
     cases.extend((0..=9).map(join_version));
     cases.extend(crate::consumer_groups::sequences());

@@ -6,15 +6,16 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 use dohle_integration_tests::checkout::package_folder;
 
 /// The workspace crates that each crate may depend on. The list is kept minimal: adding an edge is a design decision.
-const ALLOWED: [(&str, &[&str]); 26] = [
+const ALLOWED: [(&str, &[&str]); 27] = [
     ("model", &[]),
     ("seams", &["model"]),
     ("config", &["model"]),
     ("protocol", &["model"]),
     ("security", &["model", "protocol"]),
-    ("metadata", &["model", "protocol", "security"]),
+    ("quotas", &[]),
+    ("metadata", &["model", "protocol", "security", "quotas"]),
     // The controller is pure. The only seam it uses is randomness, which is passed to each decision.
-    ("controller", &["model", "protocol", "config", "metadata", "security", "seams"]),
+    ("controller", &["model", "protocol", "config", "metadata", "security", "quotas", "seams"]),
     ("quorum", &["model", "protocol", "config", "metadata", "security", "controller", "seams"]),
     ("quorum-rocksdb", &["quorum"]),
     ("log", &["model", "protocol", "config", "seams"]),
@@ -23,7 +24,7 @@ const ALLOWED: [(&str, &[&str]); 26] = [
     ("coordinator-runtime", &["protocol", "seams"]),
     ("group-coordinator", &["model", "protocol", "coordinator-runtime", "seams"]),
     ("transaction-coordinator", &["model", "protocol", "coordinator-runtime", "seams"]),
-    ("network", &["protocol", "security", "seams"]),
+    ("network", &["protocol", "security", "quotas", "seams"]),
     ("tls", &["network"]),
     ("oauth", &["network", "seams", "security", "tls"]),
     ("certificates", &["seams"]),
@@ -46,13 +47,14 @@ const ALLOWED: [(&str, &[&str]); 26] = [
 ];
 
 /// Everything except the quorum's store, which `dohle` passes in.
-const BELOW_BROKER: [&str; 15] = [
+const BELOW_BROKER: [&str; 16] = [
     "oauth",
     "model",
     "seams",
     "config",
     "protocol",
     "metadata",
+    "quotas",
     "security",
     "controller",
     "quorum",

@@ -8,6 +8,8 @@ use dohle_protocol::validation::{ValidatedBatch, ValidationError, ValidationRule
 use dohle_seams::{Offload, OffloadExt};
 use tokio::sync::Semaphore;
 
+use crate::door::metering::Meter;
+
 /// Runs these validations.
 #[derive(Debug)]
 pub(crate) struct LargeChecks {
@@ -22,14 +24,15 @@ impl LargeChecks {
         Self { offload, places: Semaphore::new(places) }
     }
 
-    /// Runs [`validate`] as soon as the limit permits.
+    /// Runs [`validate`] as soon as the limit permits. The work counts as request time.
     pub(crate) async fn run(
         &self,
         records: Bytes,
         rules: ValidationRules,
         now_ms: i64,
+        meter: Meter,
     ) -> Result<ValidatedBatch, ValidationError> {
         let _place = self.places.acquire().await.expect("never closed");
-        self.offload.run(move || validate(records, &rules, now_ms)).await
+        self.offload.run(move || meter.time_work(|| validate(records, &rules, now_ms))).await
     }
 }

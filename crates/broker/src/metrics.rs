@@ -8,6 +8,7 @@ mod collection;
 mod controller;
 mod groups;
 mod partitions;
+mod quotas;
 mod recent;
 mod requests;
 mod values;
@@ -181,7 +182,7 @@ metrics! {
         "Open connections by the client's name and version. Clients older than Kafka 2.4 send neither.";
     CONNECTIONS_ACCEPTED = Counter "dohle_connections_accepted_total" [], "Accepted connections.";
     CONNECTIONS_REFUSED = Counter "dohle_connections_refused_total" [],
-        "Connections closed at once, because their address had too many.";
+        "Connections closed unserved, because their address had too many or exceeded its quota.";
     CONNECTIONS_EXPIRED = Gauge "kafka_network_socketserver_expiredconnectionskilledcount" [],
         "Connections closed because they were idle for `connections.max.idle.ms`.";
     NETWORK_IDLE = Gauge "kafka_network_socketserver_networkprocessoravgidle_percent"
@@ -190,6 +191,19 @@ metrics! {
          scrape before it.";
     HANDLERS_IDLE = Gauge "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent" [],
         "The same, because the same threads handle requests.";
+
+    QUOTA_LIMIT = Gauge "dohle_quota_limit" ["resource", "user", "clientId", "ip"],
+        "The limit of a [quota](quotas.md#metrics) that was used in the last 30 to 60 seconds. The next metrics cover that time.";
+    QUOTA_THROTTLE_TIME = Gauge "kafka_server_quota_throttle_time" ["resource", "user", "clientId", "ip"],
+        "The average of the delays that the quota has caused, in milliseconds. 0 if there was none.";
+    QUOTA_BYTE_RATE = Gauge "kafka_server_quota_byte_rate" ["resource", "user", "clientId", "ip"],
+        "Bytes per second that were produced or fetched.";
+    QUOTA_REQUEST_TIME = Gauge "kafka_server_quota_request_time" ["resource", "user", "clientId", "ip"],
+        "Request time, in percent of one thread.";
+    QUOTA_MUTATION_RATE = Gauge "kafka_server_quota_mutation_rate" ["resource", "user", "clientId", "ip"],
+        "Partitions per second that were created or deleted, reported by the active controller.";
+    QUOTA_CONNECTION_RATE = Gauge "dohle_quota_connection_rate" ["resource", "user", "clientId", "ip"],
+        "Connections per second that were accepted.";
 
     PARTITION_UNDER_REPLICATED = Gauge "kafka_cluster_partition_underreplicated" ["topic", "partition"],
         "1 if the partition, led by this broker, has a replica that is not in sync.";

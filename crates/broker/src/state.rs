@@ -15,6 +15,7 @@ use crate::coordination::coordinators::Coordinators;
 use crate::coordination::producer_ids::ProducerIds;
 use crate::coordination::transaction_inquiries::TransactionInquiries;
 use crate::door::access::Guard;
+use crate::door::metering::ClientLedgers;
 use crate::door::request_errors::RequestErrors;
 use crate::fetching::sessions::FetchSessions;
 use crate::large_checks::LargeChecks;
@@ -33,7 +34,7 @@ pub(crate) struct BrokerState {
     pub(crate) config: Arc<ServerConfig>,
     /// The settings including dynamic overrides.
     pub(crate) effective: Arc<ArcSwap<ServerConfig>>,
-    /// Has the key and trust stores.
+    /// Has the key and trust stores, and resolves the names of hosts.
     pub(crate) network: Arc<dyn Listen>,
     /// Decides what clients may do. `None` if everyone may do everything.
     pub(crate) guard: Option<Arc<Guard>>,
@@ -50,6 +51,8 @@ pub(crate) struct BrokerState {
     pub(crate) topic_creation: TopicCreation,
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) large_checks: LargeChecks,
+    /// The use of quotas on this node.
+    pub(crate) ledgers: Arc<ClientLedgers>,
     pub(crate) request_errors: Arc<RequestErrors>,
     pub(crate) suspected: Arc<SuspectedBrokers>,
     /// The offset of the published image. Lets requests wait until their own change is visible.

@@ -7,9 +7,9 @@ use dohle_config::{DynamicConfig, ServerConfig};
 use dohle_metadata::{Image, Replay};
 use dohle_model::BrokerId;
 use dohle_protocol::messages::{
-    AllocateProducerIdsRequest, AllocateProducerIdsResponse, AlterConfigsRequest, AlterConfigsResponse,
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, AlterPartitionRequest,
-    AlterPartitionResponse, AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+    AllocateProducerIdsRequest, AllocateProducerIdsResponse, AlterClientQuotasRequest, AlterClientQuotasResponse,
+    AlterConfigsRequest, AlterConfigsResponse, AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+    AlterPartitionRequest, AlterPartitionResponse, AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
     BrokerRegistrationRequest, BrokerRegistrationResponse, ControllerRegistrationRequest,
     ControllerRegistrationResponse, CreateAclsRequest, CreateAclsResponse, CreatePartitionsRequest,
@@ -19,15 +19,17 @@ use dohle_protocol::messages::{
     UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 use dohle_protocol::records::metadata::{MetadataRecord, UserScramCredentialRecord};
+use dohle_quotas::{Ledger, QuotaKind, QuotaWindow, Usage};
 use dohle_seams::Randomness;
 
 use crate::decision::Requester;
 use crate::decision::{Context, Decision};
+use crate::mutation_quota::MutationQuota;
 use crate::sessions::Sessions;
 use crate::{
     access_changes, alter_partition, assign_replicas, bootstrap, config_changes, controller_registration,
     create_partitions, create_topics, credential_changes, delete_topics, elect_leaders, heartbeat, leadership,
-    partition_reassignments, producer_ids, registration, update_features,
+    partition_reassignments, producer_ids, quota_changes, registration, update_features,
 };
 
 /// Settings that do not change while a node leads.
@@ -63,6 +65,8 @@ pub struct Controller {
     /// The node's configuration, including dynamic overrides from the decided image.
     config: DynamicConfig,
     sessions: Sessions,
+    /// The partitions that clients with a quota have created and deleted.
+    mutations: Ledger,
     committed: Arc<Image>,
     /// The committed image with all later decisions applied.
     decided: Replay,
@@ -79,8 +83,12 @@ impl Controller {
         let sessions = Sessions::begin(&committed, timeout, now);
         let decided = Replay::new(Arc::clone(&committed), committed.metadata_offset() + 1);
         let config = DynamicConfig::new(Arc::clone(&settings.config));
+        let ServerConfig {
+            controller_quota_window_num: samples, controller_quota_window_size_seconds: seconds, ..
+        } = *settings.config;
+        let mutations = Ledger::new(QuotaKind::ControllerMutation, QuotaWindow::new(samples, seconds));
         let mut controller =
-            Self { settings, config, sessions, committed, decided, records: Vec::new(), voters: Vec::new() };
+            Self { settings, config, sessions, mutations, committed, decided, records: Vec::new(), voters: Vec::new() };
         controller.follow_dynamic_settings();
         controller
     }
@@ -127,28 +135,35 @@ impl Controller {
     }
 
     /// Handles CreateTopics, versions 2 to 7. Errors are in the response, per topic.
-    pub fn create_topics(&mut self, request: &CreateTopicsRequest) -> CreateTopicsResponse {
-        let decision =
-            create_topics::create_topics(&context(&self.settings, &self.config, &self.decided, &self.voters), request);
-        self.adopt(decision)
+    pub fn create_topics(
+        &mut self,
+        request: &CreateTopicsRequest,
+        requester: &Requester,
+        now: Duration,
+    ) -> CreateTopicsResponse {
+        self.mutate(requester, now, |context, quota| create_topics::create_topics(context, request, quota))
     }
 
     /// Handles DeleteTopics, by name or id as in version 6, or by `topic_names` as in earlier versions. Errors are
     /// in the response, per topic. Note for callers with older clients: versions before 3 use INVALID_REQUEST
     /// instead of TOPIC_DELETION_DISABLED.
-    pub fn delete_topics(&mut self, request: &DeleteTopicsRequest) -> DeleteTopicsResponse {
-        let decision =
-            delete_topics::delete_topics(&context(&self.settings, &self.config, &self.decided, &self.voters), request);
-        self.adopt(decision)
+    pub fn delete_topics(
+        &mut self,
+        request: &DeleteTopicsRequest,
+        requester: &Requester,
+        now: Duration,
+    ) -> DeleteTopicsResponse {
+        self.mutate(requester, now, |context, quota| delete_topics::delete_topics(context, request, quota))
     }
 
     /// Handles CreatePartitions, versions 0 to 3. Errors are in the response, per topic.
-    pub fn create_partitions(&mut self, request: &CreatePartitionsRequest) -> CreatePartitionsResponse {
-        let decision = create_partitions::create_partitions(
-            &context(&self.settings, &self.config, &self.decided, &self.voters),
-            request,
-        );
-        self.adopt(decision)
+    pub fn create_partitions(
+        &mut self,
+        request: &CreatePartitionsRequest,
+        requester: &Requester,
+        now: Duration,
+    ) -> CreatePartitionsResponse {
+        self.mutate(requester, now, |context, quota| create_partitions::create_partitions(context, request, quota))
     }
 
     /// Handles ElectLeaders, versions 0 to 2. Errors are in the response, per partition.
@@ -244,6 +259,24 @@ impl Controller {
         self.adopt(decision)
     }
 
+    /// Handles AlterClientQuotas, versions 0 and 1. A broker must have resolved the names of hosts. Errors are in the response, per
+    /// entity.
+    pub fn alter_quotas(
+        &mut self,
+        request: &AlterClientQuotasRequest,
+        requester: &Requester,
+    ) -> AlterClientQuotasResponse {
+        let context = context(&self.settings, &self.config, &self.decided, &self.voters);
+        let decision = quota_changes::alter_quotas(&context, request, requester);
+        self.adopt(decision)
+    }
+
+    /// The quotas for creating and deleting partitions that are in use.
+    #[must_use]
+    pub fn mutation_usage(&self, now: Duration) -> Vec<Usage> {
+        self.mutations.usage(now)
+    }
+
     /// Handles ControllerRegistration, version 0.
     pub fn register_controller(&mut self, request: &ControllerRegistrationRequest) -> ControllerRegistrationResponse {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
@@ -322,6 +355,18 @@ impl Controller {
     /// Extends all sessions by `pause`, during which this node could not receive any heartbeats.
     pub fn extend_sessions(&mut self, pause: Duration) {
         self.sessions.extend(pause);
+    }
+
+    /// Decides a request that creates or deletes partitions, within the quota of its client.
+    fn mutate<R>(
+        &mut self,
+        requester: &Requester,
+        now: Duration,
+        decide: impl FnOnce(&Context<'_>, &mut MutationQuota<'_>) -> Decision<R>,
+    ) -> R {
+        let context = context(&self.settings, &self.config, &self.decided, &self.voters);
+        let decision = decide(&context, &mut MutationQuota::new(&mut self.mutations, context.image, requester, now));
+        self.adopt(decision)
     }
 
     /// Like [`Self::adopt`], for a decision that may change this node's configuration. Later

@@ -11,6 +11,7 @@ use dohle_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse
 use dohle_protocol::records::metadata::MetadataRecord;
 
 use crate::decision::{ApiError, Context, Decision, RECORDS_MAX, TOO_MANY_RECORDS};
+use crate::mutation_quota::MutationQuota;
 use crate::new_partition::{NewPartition, check_replicas};
 use crate::replica_placement::{candidates, place};
 
@@ -18,6 +19,7 @@ use crate::replica_placement::{candidates, place};
 pub(crate) fn create_partitions(
     context: &Context<'_>,
     request: &CreatePartitionsRequest,
+    quota: &mut MutationQuota<'_>,
 ) -> Decision<CreatePartitionsResponse> {
     let mut seen = BTreeSet::new();
     let twice: BTreeSet<&str> =
@@ -27,12 +29,13 @@ pub(crate) fn create_partitions(
     let mut records = Vec::new();
     for topic in request.topics.iter().filter(|topic| !twice.contains(topic.name.as_str())) {
         let added = new_partitions(context, topic, RECORDS_MAX - records.len());
+        let added = added.and_then(|added| quota.take(added.len()).map(|()| added));
         results.push(result(&topic.name, added.map(|added| records.extend(added))));
     }
     if request.validate_only {
         records.clear();
     }
-    Decision { records, response: CreatePartitionsResponse { results, ..Default::default() } }
+    Decision { records, response: CreatePartitionsResponse { results, throttle_time_ms: quota.throttle_time_ms() } }
 }
 
 fn result(name: &str, outcome: Result<(), ApiError>) -> CreatePartitionsTopicResult {

@@ -13,6 +13,7 @@ use dohle_protocol::records::metadata::{ConfigRecord, MetadataRecord, PartitionR
 use dohle_seams::RandomnessExt;
 
 use crate::decision::{ApiError, Context, Decision, RECORDS_MAX, TOO_MANY_RECORDS};
+use crate::mutation_quota::MutationQuota;
 use crate::new_partition::{NewPartition, check_replicas};
 use crate::replica_placement::{candidates, place};
 
@@ -27,7 +28,11 @@ const DEFAULT: i32 = -1;
 
 /// Creates all topics of a request that can be created. Each topic has its own result. A request that is
 /// too large creates nothing.
-pub(crate) fn create_topics(context: &Context<'_>, request: &CreateTopicsRequest) -> Decision<CreateTopicsResponse> {
+pub(crate) fn create_topics(
+    context: &Context<'_>,
+    request: &CreateTopicsRequest,
+    quota: &mut MutationQuota<'_>,
+) -> Decision<CreateTopicsResponse> {
     let refuse_all = |message: &str| {
         let error = ApiError::new(ErrorCode::PolicyViolation, message);
         let topics = request.topics.iter().map(|topic| refusal(&topic.name, error.clone())).collect();
@@ -52,7 +57,7 @@ pub(crate) fn create_topics(context: &Context<'_>, request: &CreateTopicsRequest
     let mut records = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in wanted {
-        match NewTopic::decide(context, topic) {
+        match NewTopic::decide(context, topic).and_then(|new| quota.take(new.partitions.len()).map(|()| new)) {
             Ok(new) => {
                 topics.push(new.result(context));
                 new.add_records(&mut records);
@@ -72,7 +77,7 @@ pub(crate) fn create_topics(context: &Context<'_>, request: &CreateTopicsRequest
             tracing::info!(topic = topic.name, topic_id = %topic.topic_id, partitions, "creating a topic");
         }
     }
-    Decision { records, response: CreateTopicsResponse { topics, ..Default::default() } }
+    Decision { records, response: CreateTopicsResponse { topics, throttle_time_ms: quota.throttle_time_ms() } }
 }
 
 fn partitions_asked_for(context: &Context<'_>, topic: &CreatableTopic) -> i64 {

@@ -10,10 +10,15 @@ use dohle_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use dohle_protocol::records::metadata::{MetadataRecord, RemoveTopicRecord};
 
 use crate::decision::{ApiError, Context, Decision, RECORDS_MAX, TOO_MANY_RECORDS};
+use crate::mutation_quota::MutationQuota;
 
 /// Deletes all topics of a request that can be deleted. Each topic has its own result. Supports the format of version 6
 /// as well as the names of earlier versions, and answers both with names and ids.
-pub(crate) fn delete_topics(context: &Context<'_>, request: &DeleteTopicsRequest) -> Decision<DeleteTopicsResponse> {
+pub(crate) fn delete_topics(
+    context: &Context<'_>,
+    request: &DeleteTopicsRequest,
+    quota: &mut MutationQuota<'_>,
+) -> Decision<DeleteTopicsResponse> {
     let by_name = |name: &String| DeleteTopicState { name: Some(name.clone()), topic_id: Uuid::ZERO };
     let wanted: Vec<DeleteTopicState> =
         request.topics.iter().cloned().chain(request.topic_names.iter().map(by_name)).collect();
@@ -41,13 +46,11 @@ pub(crate) fn delete_topics(context: &Context<'_>, request: &DeleteTopicsRequest
         }
         match find(context, &asked_for, state) {
             Ok(Some((name, id))) => {
-                records.push(RemoveTopicRecord { topic_id: id.0 }.into());
-                responses.push(DeletableTopicResult {
-                    name: Some(name),
-                    topic_id: id.0,
-                    error_code: ErrorCode::None.code(),
-                    error_message: None,
-                });
+                let partitions = context.image.topic_by_id(id).map_or(0, |topic| topic.partition_count());
+                let removed =
+                    quota.take(partitions).map(|()| records.push(RemoveTopicRecord { topic_id: id.0 }.into()));
+                let (error_code, error_message) = ApiError::parts(removed.err());
+                responses.push(DeletableTopicResult { name: Some(name), topic_id: id.0, error_code, error_message });
             }
             Ok(None) => {}
             Err((topic_id, error)) => responses.push(DeletableTopicResult {
@@ -64,7 +67,7 @@ pub(crate) fn delete_topics(context: &Context<'_>, request: &DeleteTopicsRequest
     for topic in responses.iter().filter(|topic| topic.error_code == ErrorCode::None.code()) {
         tracing::info!(topic = topic.name, topic_id = %topic.topic_id, "deleting a topic");
     }
-    Decision { records, response: DeleteTopicsResponse { responses, ..Default::default() } }
+    Decision { records, response: DeleteTopicsResponse { responses, throttle_time_ms: quota.throttle_time_ms() } }
 }
 
 /// How many entries of a request specify only a given name, or only a given id.

@@ -49,7 +49,7 @@ pub(crate) fn adopt(
                 )?;
             }
             for kept in &found.without_effect {
-                writeln!(out, "  This release keeps {kept} without enforcing them yet.")?;
+                writeln!(out, "  This release keeps {kept}, which has no effect yet.")?;
             }
             writeln!(out, "  A copy of Apache Kafka's metadata stays in {}.", adoption.kept_in().display())?;
             writeln!(out, "`dohle storage release` gives the log directories back to Apache Kafka.")?;

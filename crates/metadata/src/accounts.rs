@@ -1,6 +1,7 @@
 //! The accounts of users, with which they log in, and what they may use.
 
 use dohle_protocol::records::metadata::DelegationTokenRecord;
+use dohle_quotas::QuotaTable;
 use rpds::RedBlackTreeMapSync;
 
 /// A SCRAM credential: what a server needs to verify a password without knowing it.
@@ -33,6 +34,8 @@ pub struct Accounts {
     pub(crate) credentials: RedBlackTreeMapSync<(String, i8), ScramCredential>,
     /// The limits of each entity, by property.
     pub(crate) quotas: RedBlackTreeMapSync<QuotaEntity, RedBlackTreeMapSync<String, f64>>,
+    /// An index of `quotas`.
+    pub(crate) quota_table: QuotaTable,
     /// By token id.
     pub(crate) tokens: RedBlackTreeMapSync<String, DelegationTokenRecord>,
 }
@@ -52,6 +55,18 @@ impl Accounts {
     /// The quotas of each entity, by property.
     pub fn quotas(&self) -> impl Iterator<Item = (&QuotaEntity, impl Iterator<Item = (&str, f64)>)> {
         self.quotas.iter().map(|(entity, limits)| (entity, limits.iter().map(|(key, value)| (key.as_str(), *value))))
+    }
+
+    /// One limit of an entity, whose parts must be ordered by type.
+    #[must_use]
+    pub fn quota(&self, entity: &QuotaEntity, key: &str) -> Option<f64> {
+        self.quotas.get(entity)?.get(key).copied()
+    }
+
+    /// The quotas as they apply to clients.
+    #[must_use]
+    pub fn quota_table(&self) -> &QuotaTable {
+        &self.quota_table
     }
 
     /// The delegation tokens, ordered by id.

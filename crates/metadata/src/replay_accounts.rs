@@ -59,6 +59,7 @@ impl Replay {
         let mut entity: Vec<_> =
             record.entity.iter().map(|part| (part.entity_type.clone(), part.entity_name.clone())).collect();
         entity.sort_unstable();
+        self.to.accounts.quota_table.set(&entity, &record.key, (!record.remove).then_some(record.value));
         let quotas = &mut self.to.accounts.quotas;
         let mut limits = quotas.get(&entity).cloned().unwrap_or_default();
         if record.remove {

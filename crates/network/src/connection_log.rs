@@ -78,6 +78,13 @@ impl ConnectionLog {
         });
     }
 
+    /// Logs a connection that exceeds the quota of its address.
+    pub(crate) fn throttled(&self, listener: &str, peer: IpAddr) {
+        self.refused.line(|held_back| {
+            tracing::info!(listener, %peer, held_back, "rejected a connection: its address exceeds connection_creation_rate");
+        });
+    }
+
     /// Logs that new connections wait because the maximum number is reached.
     pub(crate) fn waiting(&self, listener: &str) {
         self.waiting.line(|held_back| {

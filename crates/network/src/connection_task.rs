@@ -237,6 +237,10 @@ impl<S: Service> ConnectionTask<S> {
                     Outcome::Now(response) if self.pending.is_empty() => self.answer(response, request, &mut None),
                     Outcome::Now(response) => self.wait_in_line(PendingAnswer::Ready(response), request),
                     Outcome::Later(future) => self.wait_in_line(PendingAnswer::Waiting(future), request),
+                    Outcome::Throttled(future, throttle) => {
+                        self.throttle(throttle);
+                        self.wait_in_line(PendingAnswer::Waiting(future), request);
+                    }
                     Outcome::NoResponse => self.count(request, false, &mut None),
                     Outcome::Close { reason } => self.ending = Some(reason),
                 }
@@ -326,8 +330,7 @@ impl<S: Service> ConnectionTask<S> {
     fn answer(&mut self, mut response: Response, request: Started, now: &mut Option<Instant>) {
         self.count(request, response.is_replication, now);
         if let Some(throttle) = response.throttle {
-            let until = Instant::now() + throttle;
-            self.throttled_until = Some(self.throttled_until.map_or(until, |other| other.max(until)));
+            self.throttle(throttle);
         }
         if let Some(reason) = response.close.take() {
             self.ending = Some(reason);
@@ -335,6 +338,11 @@ impl<S: Service> ConnectionTask<S> {
             self.pending_bytes = 0;
         }
         self.output.push_response(response);
+    }
+
+    fn throttle(&mut self, throttle: Duration) {
+        let until = Instant::now() + throttle;
+        self.throttled_until = Some(self.throttled_until.map_or(until, |other| other.max(until)));
     }
 
     async fn flush(&mut self) -> Result<(), CloseReason> {
@@ -517,6 +525,8 @@ impl<S: Service> ConnectionTask<S> {
         }
         self.throttled_until = None;
         self.throttle_timer = None;
+        // A throttle may be longer than a connection may be idle.
+        self.last_active = Instant::now();
         Poll::Ready(())
     }
 

@@ -17,6 +17,7 @@
 //! [`simulated`] runs under a seed. This crate interprets nothing after the size prefix except the API key and the
 //! version, which decide about overlapping and are counted.
 
+mod address_rates;
 mod byte_stream;
 mod client;
 mod connection;
@@ -44,7 +45,7 @@ pub use client::{Answer, CallError, Client, Connect, WeakClient};
 pub use connection::{ClientSoftware, Connection};
 pub use connection_limits::{ConnectionLimits, ListenerLimits};
 pub use request_times::{RequestKind, RequestStatistics};
-pub use response::{CloseReason, Outcome, Response, ResponseBuilder, ResponsePart};
+pub use response::{CloseReason, LaterResponse, Outcome, Response, ResponseBuilder, ResponsePart};
 pub use server::{ListenerOptions, LiveLimits, NetworkCounters, Server};
 pub use server_monitor::ServerMonitor;
 pub use service::Service;

@@ -10,13 +10,19 @@ use bytes::Bytes;
 use dohle_protocol::Writer;
 use dohle_seams::DiskFile;
 
+/// A response that is not ready yet.
+pub type LaterResponse = Pin<Box<dyn Future<Output = Response> + Send>>;
+
 /// The outcome of stage one of a request.
 pub enum Outcome {
     /// The response is ready.
     Now(Response),
     /// The response is ready when the future resolves. It is polled in the connection's task, and dropped
     /// when the peer disconnects.
-    Later(Pin<Box<dyn Future<Output = Response> + Send>>),
+    Later(LaterResponse),
+    /// Like [`Self::Later`], but the connection takes no frame for this time from now on. Requests that overlap would otherwise
+    /// go on until the response is ready.
+    Throttled(LaterResponse, Duration),
     /// There is no response, and nothing is left to wait for (Produce with acks=0).
     NoResponse,
     /// The connection closes once all earlier requests are answered.
@@ -26,11 +32,38 @@ pub enum Outcome {
     },
 }
 
+impl Outcome {
+    /// Stops reading from the connection for this duration from now on (KIP-219).
+    #[must_use]
+    pub fn with_throttle(self, throttle: Duration) -> Self {
+        let ready = |response| Self::Throttled(Box::pin(std::future::ready(response)), throttle);
+        match self {
+            _ if throttle.is_zero() => self,
+            Self::Close { .. } => self,
+            Self::Now(response) => ready(response),
+            Self::NoResponse => ready(Response::nothing()),
+            Self::Later(later) => Self::Throttled(later, throttle),
+            Self::Throttled(later, other) => Self::Throttled(later, throttle.max(other)),
+        }
+    }
+
+    /// Wraps the response if it is not ready yet.
+    #[must_use]
+    pub fn map_later(self, wrap: impl FnOnce(LaterResponse) -> LaterResponse) -> Self {
+        match self {
+            Self::Later(later) => Self::Later(wrap(later)),
+            Self::Throttled(later, throttle) => Self::Throttled(wrap(later), throttle),
+            Self::Now(_) | Self::NoResponse | Self::Close { .. } => self,
+        }
+    }
+}
+
 impl fmt::Debug for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Now(response) => f.debug_tuple("Now").field(response).finish(),
             Self::Later(_) => f.debug_tuple("Later").finish_non_exhaustive(),
+            Self::Throttled(_, throttle) => f.debug_tuple("Throttled").field(throttle).finish_non_exhaustive(),
             Self::NoResponse => f.write_str("NoResponse"),
             Self::Close { reason } => f.debug_struct("Close").field("reason", reason).finish(),
         }

@@ -9,13 +9,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use dohle_quotas::{AddressQuotas, QuotaWindow};
 use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::Instant;
 use tracing::Instrument;
 
+use crate::address_rates::AddressRates;
 use crate::byte_stream::{Acceptor, ByteStream};
 use crate::connection::{ClientSoftware, Connection, SharedSoftware};
 use crate::connection_control::{ConnectionControl, Traffic};
@@ -33,6 +35,9 @@ use crate::service::Service;
 /// The delay after accepting failed for lack of resources: long enough not to spin, short enough to go unnoticed.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
+/// How many connections beyond their quotas are held at a time. Each takes a file descriptor that no other limit counts.
+const THROTTLED_MAX: usize = 64;
+
 /// One listener of a server.
 #[derive(Debug)]
 pub struct ListenerOptions {
@@ -49,7 +54,7 @@ pub struct NetworkCounters {
     pub connections: u64,
     /// Accepted connections.
     pub accepted: u64,
-    /// Connections closed immediately because their address had too many.
+    /// Connections closed unserved because their address had too many, or opened them too fast.
     pub refused: u64,
     /// Connections closed because they were idle for too long.
     pub expired: u64,
@@ -78,6 +83,9 @@ pub(crate) struct Shared {
     /// Notified when a connection ends or the limits change.
     changed: Notify,
     creation_rate: Mutex<CreationRate>,
+    /// `None` on a server that is never given quotas.
+    pub(crate) address_rates: Mutex<Option<AddressRates>>,
+    throttled: Arc<Semaphore>,
     pub(crate) traffic: Arc<Traffic>,
     accepted: AtomicU64,
     refused: AtomicU64,
@@ -155,6 +163,8 @@ impl Server {
             table: Mutex::default(),
             changed: Notify::new(),
             creation_rate: Mutex::default(),
+            address_rates: Mutex::default(),
+            throttled: Arc::new(Semaphore::new(THROTTLED_MAX)),
             traffic: Arc::default(),
             accepted: AtomicU64::new(0),
             refused: AtomicU64::new(0),
@@ -237,6 +247,13 @@ impl Server {
 pub struct LiveLimits(Weak<Shared>);
 
 impl LiveLimits {
+    /// Replaces the quotas of addresses, and keeps their use so far. The window of the first call stays in effect.
+    pub fn set_address_quotas(&self, quotas: AddressQuotas, window: QuotaWindow) {
+        if let Some(shared) = self.0.upgrade() {
+            shared.address_rates.lock().get_or_insert_with(|| AddressRates::new(window)).quotas = quotas;
+        }
+    }
+
     /// Changes the limits for new connections. Existing connections above a limit stay open. The limits on the memory
     /// for requests and unsent responses cannot be changed.
     pub fn set(&self, limits: ConnectionLimits) {
@@ -349,6 +366,8 @@ impl<S: Service> Accepting<S> {
         loop {
             match poll_fn(|context| acceptor.poll_accept(context)).await {
                 Ok(stream) => {
+                    // First, so that one address cannot use up the rate that all share.
+                    let Some(stream) = self.within_quota(stream) else { continue };
                     self.wait_for_rate().await;
                     self.take(stream).await;
                 }
@@ -376,6 +395,22 @@ impl<S: Service> Accepting<S> {
         let of_listener = table.per_listener.get(&self.name).copied().unwrap_or(0);
         let has_room_itself = limits.of_listener(&self.name).connections_max.is_none_or(|max| of_listener < max);
         table.connections.len() < connections_max && has_room_itself
+    }
+
+    /// Returns the stream unless its address exceeds its quota. It is then closed after a delay, which slows down the next attempt.
+    fn within_quota(&self, stream: Box<dyn ByteStream>) -> Option<Box<dyn ByteStream>> {
+        let (address, is_protected) = (stream.peer_address().ip(), self.is_protected());
+        let admission = self.shared.address_rates.lock().as_mut().map(|rates| rates.admit(address, is_protected));
+        let Some(Err(delay)) = admission else { return Some(stream) };
+        self.shared.refused.fetch_add(1, Ordering::Relaxed);
+        self.shared.log.throttled(&self.name, address);
+        if let Ok(place) = Arc::clone(&self.shared.throttled).try_acquire_owned() {
+            self.runtime.spawn(async move {
+                tokio::time::sleep(delay).await;
+                drop((stream, place));
+            });
+        }
+        None
     }
 
     async fn wait_for_rate(&self) {

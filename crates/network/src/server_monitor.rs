@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use dohle_quotas::Usage;
+
 use crate::connection::ClientSoftware;
 use crate::request_times::{RequestKind, RequestStatistics};
 use crate::server::{NetworkCounters, Shared};
@@ -16,6 +18,12 @@ impl ServerMonitor {
     #[must_use]
     pub fn counters(&self) -> NetworkCounters {
         self.0.upgrade().map(|shared| shared.counters()).unwrap_or_default()
+    }
+
+    /// The quotas of addresses that are in use.
+    #[must_use]
+    pub fn address_usage(&self) -> Vec<Usage> {
+        self.0.upgrade().and_then(|shared| Some(shared.address_rates.lock().as_ref()?.usage())).unwrap_or_default()
     }
 
     /// Counts requests from now on, which costs each of them some nanoseconds.

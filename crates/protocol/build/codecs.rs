@@ -159,6 +159,9 @@ fn structs(
         }
     }
     out.push_str("}\n");
+    if fields.iter().any(|field| field.name == "ThrottleTimeMs") {
+        out.push_str("fn throttle_time_ms_mut(&mut self) -> Option<&mut i32> { Some(&mut self.throttle_time_ms) }\n");
+    }
     if fields.iter().any(has_errors) {
         let _ = writeln!(out, "{visibility}fn visit_errors(&self, visit: &mut dyn FnMut(i16)) {{");
         fields.iter().filter(|field| has_errors(field)).for_each(|field| visit_errors(out, field));

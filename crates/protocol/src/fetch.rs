@@ -57,13 +57,20 @@ impl FetchPartitionHead {
 #[derive(Clone, Copy, Debug)]
 pub struct FetchEncoder {
     version: i16,
+    throttle_time_ms: i32,
 }
 
 impl FetchEncoder {
     /// Creates an encoder for a version from 4 to 18.
     #[must_use]
     pub fn new(version: i16) -> Self {
-        Self { version }
+        Self { version, throttle_time_ms: 0 }
+    }
+
+    /// Tells the client to wait for this many milliseconds.
+    #[must_use]
+    pub fn with_throttle_time_ms(self, throttle_time_ms: i32) -> Self {
+        Self { throttle_time_ms, ..self }
     }
 
     fn flexible(self) -> bool {
@@ -72,7 +79,7 @@ impl FetchEncoder {
 
     /// Writes everything before the first topic.
     pub fn begin(self, writer: &mut Writer, error_code: i16, session_id: i32, topic_count: usize) {
-        writer.int32(0);
+        writer.int32(self.throttle_time_ms);
         if self.version >= 7 {
             writer.int16(error_code);
             writer.int32(session_id);

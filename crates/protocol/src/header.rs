@@ -18,6 +18,8 @@ pub struct ForwardedClient {
     pub address: String,
     /// The name that it has chosen for itself.
     pub client_id: Option<String>,
+    /// Whether its request may be refused with THROTTLING_QUOTA_EXCEEDED. False if an earlier release has forwarded the request.
+    pub knows_quota_errors: bool,
 }
 
 impl ForwardedClient {
@@ -29,6 +31,7 @@ impl ForwardedClient {
             Some(client_id) => field.string(client_id, true),
             None => field.null_string(true),
         }
+        field.int8(self.knows_quota_errors.into());
     }
 
     /// Ignores what later releases may add.
@@ -38,6 +41,7 @@ impl ForwardedClient {
             principal_name: field.string(true)?,
             address: field.string(true)?,
             client_id: field.nullable_string(true)?,
+            knows_quota_errors: field.remaining() > 0 && field.int8()? != 0,
         })
     }
 }
@@ -227,6 +231,7 @@ mod tests {
                 principal_kind: "User".to_owned(),
                 principal_name: "alice".to_owned(),
                 address: "192.0.2.1".to_owned(),
+                knows_quota_errors: true,
                 client_id: None,
             };
             for sender in [Sender::Client, Sender::Node(None), Sender::Node(Some(client))] {

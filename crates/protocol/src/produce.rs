@@ -200,6 +200,7 @@ pub fn encode_response(
     partitions: &[ProducePartition],
     outcomes: &[PartitionOutcome],
     endpoints: &[NodeEndpoint],
+    throttle_time_ms: i32,
 ) {
     let flexible = version >= FLEXIBLE_FROM;
     writer.array_length(topics.len(), flexible);
@@ -220,7 +221,7 @@ pub fn encode_response(
             writer.unsigned_varint(0);
         }
     }
-    writer.int32(0);
+    writer.int32(throttle_time_ms);
     if flexible {
         encode_last_section(writer, if version >= NODE_ENDPOINTS_FROM { endpoints } else { &[] });
     }
@@ -345,7 +346,7 @@ mod tests {
             ];
             let mut writer = Writer::new();
             let endpoints = [NodeEndpoint { node_id: 2, host: "b2".to_owned(), port: 9092, rack: None }];
-            encode_response(&mut writer, version, &view.topics, &view.partitions, &outcomes, &endpoints);
+            encode_response(&mut writer, version, &view.topics, &view.partitions, &outcomes, &endpoints, 0);
             let bytes = writer.into_bytes();
             let mut reader = Reader::new(&bytes);
             let response = ProduceResponse::decode(&mut reader, version).unwrap();

@@ -72,6 +72,11 @@ pub trait Message: Sized {
 
     /// Passes every error code of a response to `visit`, including 0 for success.
     fn visit_errors(&self, _visit: &mut dyn FnMut(i16)) {}
+
+    /// The field in which a response tells its client how many milliseconds to wait, if it has one.
+    fn throttle_time_ms_mut(&mut self) -> Option<&mut i32> {
+        None
+    }
 }
 
 /// Reads primitive types sequentially from a frame. Byte fields are slices of the frame, not copies.

@@ -294,7 +294,7 @@ impl ControllerHandle {
     /// Fences a broker whose process is known to have ended, if it is still registered with `epoch`.
     pub async fn fence_lost_broker(&self, broker: BrokerId, epoch: BrokerEpoch) {
         if let Way::Here { mailbox, .. } = &self.way {
-            let fence = move |controller: &mut Controller| {
+            let fence = move |controller: &mut Controller, _| {
                 if controller
                     .image()
                     .broker(broker)
@@ -312,8 +312,20 @@ impl ControllerHandle {
     pub async fn elect_unclean_leaders(&self) {
         if let Way::Here { mailbox, .. } = &self.way {
             // Sending fails only if the controller has stopped.
-            drop(mailbox.send(Operation::unanswered(Controller::elect_unclean_leaders)).await);
+            drop(mailbox.send(Operation::unanswered(|controller, _| controller.elect_unclean_leaders())).await);
         }
+    }
+
+    /// Reads state of the controller that is not in the metadata, with the controller's time. Waits behind earlier requests. `None` if
+    /// this node is not the active controller.
+    pub async fn inspect<T: Send + 'static>(&self, read: fn(&Controller, Duration) -> T) -> Option<T> {
+        let Way::Here { mailbox, .. } = &self.way else { return None };
+        let (reply, answer) = oneshot::channel();
+        mailbox
+            .send(Operation::unanswered(move |controller, now| drop(reply.send(read(controller, now)))))
+            .await
+            .ok()?;
+        answer.await.ok()
     }
 
     /// Adds or removes a voter of the quorum, for a client or for the node itself.

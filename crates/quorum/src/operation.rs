@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use dohle_controller::{Controller, Requester};
 use dohle_protocol::messages::{
-    AllocateProducerIdsRequest, AllocateProducerIdsResponse, AlterConfigsRequest, AlterConfigsResponse,
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, AlterPartitionRequest,
-    AlterPartitionResponse, AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+    AllocateProducerIdsRequest, AllocateProducerIdsResponse, AlterClientQuotasRequest, AlterClientQuotasResponse,
+    AlterConfigsRequest, AlterConfigsResponse, AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+    AlterPartitionRequest, AlterPartitionResponse, AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
     BrokerRegistrationRequest, BrokerRegistrationResponse, ControllerRegistrationRequest,
     ControllerRegistrationResponse, CreateAclsRequest, CreateAclsResponse, CreatePartitionsRequest,
@@ -76,10 +76,31 @@ macro_rules! decided_by_method {
     )*};
 }
 
+/// Implements [`ControllerRequest`] for requests that count against the mutation quota of their client.
+macro_rules! decided_within_quota {
+    ($($request:ident -> $response:ident: $key:ident, $method:ident;)*) => {$(
+        impl ControllerRequest for $request {
+            type Response = $response;
+            const API_KEY: ApiKey = ApiKey::$key;
+
+            fn patience(&self) -> Patience {
+                Patience::Milliseconds(self.timeout_ms)
+            }
+
+            fn decide(&self, controller: &mut Controller, requester: &Requester, now: Duration) -> $response {
+                controller.$method(self, requester, now)
+            }
+        }
+    )*};
+}
+
+decided_within_quota! {
+    CreateTopicsRequest -> CreateTopicsResponse: CreateTopics, create_topics;
+    DeleteTopicsRequest -> DeleteTopicsResponse: DeleteTopics, delete_topics;
+    CreatePartitionsRequest -> CreatePartitionsResponse: CreatePartitions, create_partitions;
+}
+
 decided_by_method! {
-    CreateTopicsRequest -> CreateTopicsResponse: CreateTopics, create_topics, |request| request.timeout_ms;
-    DeleteTopicsRequest -> DeleteTopicsResponse: DeleteTopics, delete_topics, |request| request.timeout_ms;
-    CreatePartitionsRequest -> CreatePartitionsResponse: CreatePartitions, create_partitions, |request| request.timeout_ms;
     ElectLeadersRequest -> ElectLeadersResponse: ElectLeaders, elect_leaders, |request| request.timeout_ms;
     AlterPartitionReassignmentsRequest -> AlterPartitionReassignmentsResponse:
         AlterPartitionReassignments, alter_partition_reassignments, |request| request.timeout_ms;
@@ -110,6 +131,15 @@ impl ControllerRequest for AlterConfigsRequest {
 
     fn decide(&self, controller: &mut Controller, requester: &Requester, _: Duration) -> Self::Response {
         controller.alter_configs(self, requester)
+    }
+}
+
+impl ControllerRequest for AlterClientQuotasRequest {
+    type Response = AlterClientQuotasResponse;
+    const API_KEY: ApiKey = ApiKey::AlterClientQuotas;
+
+    fn decide(&self, controller: &mut Controller, requester: &Requester, _: Duration) -> Self::Response {
+        controller.alter_quotas(self, requester)
     }
 }
 
@@ -175,7 +205,7 @@ impl Operation {
     }
 
     /// An operation without a response.
-    pub(crate) fn unanswered(decide: impl FnOnce(&mut Controller) + Send + 'static) -> Self {
+    pub(crate) fn unanswered(decide: impl FnOnce(&mut Controller, Duration) + Send + 'static) -> Self {
         Self(Box::new(Unanswered(decide)))
     }
 
@@ -220,9 +250,9 @@ impl<Q: ControllerRequest> Waiting for Asked<Q> {
 
 struct Unanswered<F>(F);
 
-impl<F: FnOnce(&mut Controller) + Send> Waiting for Unanswered<F> {
-    fn decide(self: Box<Self>, controller: &mut Controller, _: Duration) -> Answer {
-        (self.0)(controller);
+impl<F: FnOnce(&mut Controller, Duration) + Send> Waiting for Unanswered<F> {
+    fn decide(self: Box<Self>, controller: &mut Controller, now: Duration) -> Answer {
+        (self.0)(controller, now);
         Box::new(|_| {})
     }
 

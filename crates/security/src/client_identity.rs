@@ -20,6 +20,8 @@ pub struct ClientIdentity {
     pub address: IpAddr,
     /// The name that it has chosen for itself.
     pub client_id: Option<String>,
+    /// Whether its request may be refused with THROTTLING_QUOTA_EXCEEDED. False if an earlier release has forwarded the request.
+    pub knows_quota_errors: bool,
 }
 
 impl From<&ClientIdentity> for ForwardedClient {
@@ -29,6 +31,7 @@ impl From<&ClientIdentity> for ForwardedClient {
             principal_name: client.principal.name().to_owned(),
             address: client.address.to_string(),
             client_id: client.client_id.clone(),
+            knows_quota_errors: client.knows_quota_errors,
         }
     }
 }
@@ -39,7 +42,7 @@ impl TryFrom<ForwardedClient> for ClientIdentity {
     fn try_from(client: ForwardedClient) -> Result<Self, InvalidIdentity> {
         let address = client.address.parse().map_err(|_| InvalidIdentity(client.address))?;
         let principal = Principal::new(&client.principal_kind, &client.principal_name);
-        Ok(Self { principal, address, client_id: client.client_id })
+        Ok(Self { principal, address, client_id: client.client_id, knows_quota_errors: client.knows_quota_errors })
     }
 }
 
@@ -53,7 +56,8 @@ mod tests {
     fn client_is_the_same_after_forwarding() {
         for address in [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()] {
             let principal = Principal::new(Principal::USER, "CN=a:b,O=c");
-            let client = ClientIdentity { principal, address, client_id: Some("console".to_owned()) };
+            let client =
+                ClientIdentity { principal, address, client_id: Some("console".to_owned()), knows_quota_errors: true };
             let forwarded = ForwardedClient::from(&client);
             assert_eq!(ClientIdentity::try_from(forwarded.clone()), Ok(client));
             let elsewhere = ForwardedClient { address: "nowhere".to_owned(), ..forwarded };

@@ -8,6 +8,7 @@ mod group_member;
 mod large_records;
 mod payloads;
 mod producing;
+mod saturating;
 mod seeking;
 mod topics;
 mod transactions;
@@ -34,6 +35,7 @@ fn main() -> Result<()> {
         "consume-automatic" => consuming::automatic(&play),
         "consume-manual" => consuming::manual(&play),
         "consume-own-offsets" => consuming::own_offsets(&play),
+        "saturate" => saturating::play(&play),
         "seek" => seeking::seek(&play),
         "pause" => seeking::pause(&play),
         "group-member" => group_member::play(&play),

@@ -37,14 +37,9 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
     };
     let mut trials: Vec<Trial> =
         tests.into_iter().map(|(name, test)| trial(format!("cluster_tools::{name}"), run(suite, test))).collect();
-    // Apache Kafka supports all of these.
-    let ours: [(&str, Test); 2] = [
-        ("unsupported_features_are_refused", unsupported_features_are_refused),
-        ("quotas_are_refused", quotas_are_refused),
-    ];
-    trials.extend(
-        ours.into_iter().map(|(name, test)| trial_with_brokers(format!("cluster_tools::{name}"), run(suite, test))),
-    );
+    // Apache Kafka supports these features.
+    let ours = run(suite, unsupported_features_are_refused);
+    trials.push(trial_with_brokers("cluster_tools::unsupported_features_are_refused", ours));
     trials
 }
 
@@ -224,20 +219,4 @@ fn users_and_clients_without_settings(suite: &Suite, tools: &KafkaTools, bootstr
     let delete = ["--alter", "--delete-config", "SCRAM-SHA-256", "--entity-type", "users", "--entity-name", &user];
     let message = "ResourceNotFoundException: Attempt to delete a user credential that does not exist";
     refused(tools, bootstrap, "kafka-configs", &delete, message)
-}
-
-fn quotas_are_refused(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
-    let user = suite.name("cluster-refused");
-    let tool = |kind, config| {
-        ["--alter", "--add-config", config, "--entity-type", kind, "--entity-name", &user].map(str::to_owned)
-    };
-    for (kind, config, words) in [
-        ("users", "producer_byte_rate=1024", "Client quotas are not supported by this broker"),
-        ("clients", "request_percentage=50", "Client quotas are not supported by this broker"),
-    ] {
-        let arguments = tool(kind, config);
-        let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-        refused(tools, bootstrap, "kafka-configs", &arguments, words)?;
-    }
-    Ok(())
 }

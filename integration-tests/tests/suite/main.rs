@@ -35,6 +35,7 @@ mod packages;
 mod partitioning;
 mod payloads;
 mod producing;
+mod quotas;
 mod raw_connection;
 mod released_data;
 mod restart;
@@ -76,6 +77,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(hostile_bytes::trials(&suite));
     trials.extend(cold_reads::trials());
     trials.extend(limits::trials(&suite));
+    trials.extend(quotas::trials(&suite));
     trials.extend(scale::trials(&suite));
     trials.extend(failures::trials(&suite));
     trials.extend(failover::trials(&suite));

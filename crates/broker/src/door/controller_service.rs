@@ -14,16 +14,17 @@ use dohle_model::{BrokerEpoch, BrokerId};
 use dohle_network::{Connection, Outcome, Response};
 use dohle_protocol::header::{RequestHeader, Responder, Sender, encode_response_header_of};
 use dohle_protocol::messages::{
-    AddRaftVoterRequest, AllocateProducerIdsRequest, AllocateProducerIdsResponse, AlterConfigsRequest,
-    AlterConfigsResponse, AlterPartitionReassignmentsRequest, AlterPartitionRequest, AlterPartitionResponse,
-    AlterUserScramCredentialsRequest, ApiVersionsRequest, AssignReplicasToDirsRequest, AssignReplicasToDirsResponse,
-    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
-    ConsensusRequest, ConsensusResponse, ControllerRegistrationRequest, ControllerRegistrationResponse,
-    CreateAclsRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest, DeleteTopicsRequest,
-    DescribeAclsRequest, DescribeClusterRequest, DescribeConfigsRequest, DescribeQuorumRequest, ElectLeadersRequest,
-    FollowMetadataRequest, FollowMetadataResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
-    ListPartitionReassignmentsRequest, RemoveRaftVoterRequest, UnregisterBrokerRequest, UpdateFeaturesRequest,
-    UpdateRaftVoterRequest, alter_configs_response, broker_registration_request, incremental_alter_configs_response,
+    AddRaftVoterRequest, AllocateProducerIdsRequest, AllocateProducerIdsResponse, AlterClientQuotasRequest,
+    AlterConfigsRequest, AlterConfigsResponse, AlterPartitionReassignmentsRequest, AlterPartitionRequest,
+    AlterPartitionResponse, AlterUserScramCredentialsRequest, ApiVersionsRequest, AssignReplicasToDirsRequest,
+    AssignReplicasToDirsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest,
+    BrokerRegistrationResponse, ConsensusRequest, ConsensusResponse, ControllerRegistrationRequest,
+    ControllerRegistrationResponse, CreateAclsRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest,
+    DeleteTopicsRequest, DescribeAclsRequest, DescribeClusterRequest, DescribeConfigsRequest, DescribeQuorumRequest,
+    ElectLeadersRequest, FollowMetadataRequest, FollowMetadataResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse, ListPartitionReassignmentsRequest, RemoveRaftVoterRequest,
+    UnregisterBrokerRequest, UpdateFeaturesRequest, UpdateRaftVoterRequest, alter_configs_response,
+    broker_registration_request, incremental_alter_configs_response,
 };
 use dohle_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, VersionRange};
 use dohle_quorum::{ControllerHandle, ControllerRequest, MetadataFeed, QuorumError, ReplicaService, VoterRequest};
@@ -35,6 +36,7 @@ use crate::controller_change::{self, Forwarded, Refusal, as_refusal};
 use crate::door::access::{Access, Guard};
 use crate::door::api::{Api, Completion, Screening};
 use crate::door::entrance::{Offer, Request, malformed_header};
+use crate::door::metering::{ClientLedgers, Meter};
 use crate::door::request_context::client_identity;
 use crate::door::request_errors::RequestErrors;
 use crate::handlers::api_versions;
@@ -53,6 +55,8 @@ pub(crate) struct ControllerState {
     pub(crate) feed: MetadataFeed,
     pub(crate) replica: ReplicaService,
     pub(crate) lost_brokers: Arc<LostBrokers>,
+    /// The use of quotas on this node.
+    pub(crate) ledgers: Arc<ClientLedgers>,
     pub(crate) request_errors: Arc<RequestErrors>,
     pub(crate) loggers: Arc<dyn Loggers>,
     /// The advertised addresses of the listeners.
@@ -110,6 +114,8 @@ struct Call<'a> {
     requester: Requester,
     /// What the requester may do. `None` if it may do everything, such as another node, or if a broker has checked the request.
     access: Option<Access>,
+    /// `None` on the connection of a node, which is never muted: the client's broker passes on the delay in a response.
+    meter: Option<Meter>,
     key: ApiKey,
     version: i16,
     correlation_id: i32,
@@ -154,6 +160,7 @@ served! {
         CreateAclsRequest,
         DeleteAclsRequest,
         AlterUserScramCredentialsRequest,
+        AlterClientQuotasRequest,
         ControllerRegistrationRequest,
     }
     answered {
@@ -181,7 +188,7 @@ impl Offer for ControllerService {
     }
 
     async fn serve(&self, request: Request<'_>, (): &mut ()) -> Result<Outcome, DecodeError> {
-        let Request { connection, header, sender, key, body } = request;
+        let Request { connection, header, sender, key, body, .. } = request;
         let access = self
             .0
             .guard
@@ -192,10 +199,17 @@ impl Offer for ControllerService {
             Ok(requester) => requester,
             Err(error) => return Ok(malformed_header(&error)),
         };
-        let access = access.filter(|_| matches!(requester, Requester::Client { is_forwarded: false, .. }));
+        let is_direct = matches!(requester, Requester::Client { is_forwarded: false, .. });
+        let access = access.filter(|_| is_direct);
+        let meter = is_direct.then(|| self.0.ledgers.meter(&self.0.controller.image(), connection, header));
+        let timing = meter.clone().filter(Meter::is_timed);
         let RequestHeader { api_version: version, correlation_id, .. } = *header;
-        Box::pin(dispatch(Call { state: &self.0, connection, requester, access, key, version, correlation_id, body }))
-            .await
+        let call = Call { state: &self.0, connection, requester, access, meter, key, version, correlation_id, body };
+        let stage_one = Box::pin(dispatch(call));
+        match timing {
+            Some(meter) => meter.time_request(stage_one).await,
+            None => stage_one.await,
+        }
     }
 
     fn end_turn(&self, (): ()) {}
@@ -225,15 +239,21 @@ fn requester(
     })
 }
 
-/// Encodes a response.
-fn encode<R: Message>(key: ApiKey, version: i16, correlation_id: i32, response: &R, responder: &Responder) -> Response {
-    let mut writer = Response::writer();
-    encode_response_header_of(&mut writer, key, version, correlation_id, responder);
-    response.encode(&mut writer, version);
-    Response::from_writer(writer)
-}
-
 impl Call<'_> {
+    /// Returns the function that counts, throttles and encodes the response.
+    fn encoder<R: Message>(&self) -> impl FnOnce(Answered<R>) -> Response + use<R> {
+        let Self { key, version, correlation_id, .. } = *self;
+        let (errors, meter) = (Arc::clone(&self.state.request_errors), self.meter.clone());
+        move |(mut response, responder)| {
+            errors.count_all(key, &response);
+            let delay = meter.map(|meter| meter.throttle(&mut response)).unwrap_or_default();
+            let mut writer = Response::writer();
+            encode_response_header_of(&mut writer, key, version, correlation_id, &responder);
+            response.encode(&mut writer, version);
+            Response::from_writer(writer).with_throttle(delay)
+        }
+    }
+
     /// Decodes the request, and takes out what the requester may not do. The function that comes with it completes the response.
     fn admit<Q: Api>(&self) -> Result<Admission<Q>, DecodeError> {
         // Bytes left over are ignored, as Kafka does.
@@ -245,32 +265,25 @@ impl Call<'_> {
         Ok(match screening {
             Screening::Allowed => Ok((request, Box::new(|_: &mut Q::Response| {}))),
             Screening::Partly(complete) => Ok((request, complete)),
-            Screening::Refused(response) => Err(self.answer_now(&response)),
+            Screening::Refused(response) => Err(self.answer_now(response)),
         })
     }
 
-    fn answer_now<R: Message>(&self, response: &R) -> Outcome {
-        self.state.request_errors.count_all(self.key, response);
-        Outcome::Now(encode(self.key, self.version, self.correlation_id, response, &PLAIN))
+    fn answer_now<R: Message>(&self, response: R) -> Outcome {
+        Outcome::Now(self.encoder()((response, PLAIN)))
     }
 
     /// Answers a request that only the active controller can answer fully, which another controller says.
-    fn answer_as_controller<R: Message>(&self, response: &R) -> Outcome {
+    fn answer_as_controller<R: Message>(&self, response: R) -> Outcome {
         let controller = &self.state.controller;
         let responder =
             if controller.is_active() { PLAIN } else { self.state.inactive(self.connection.listener_name()) };
-        self.state.request_errors.count_all(self.key, response);
-        Outcome::Now(encode(self.key, self.version, self.correlation_id, response, &responder))
+        Outcome::Now(self.encoder()((response, responder)))
     }
 
     /// Answers with what `response` resolves to. It is polled once before the connection's next request is taken.
     async fn answer<R: Message + Send + 'static>(&self, response: BoxFuture<'static, Answered<R>>) -> Outcome {
-        let (key, version, correlation_id) = (self.key, self.version, self.correlation_id);
-        let state = Arc::clone(self.state);
-        let encode = move |(response, responder): Answered<R>| {
-            state.request_errors.count_all(key, &response);
-            encode(key, version, correlation_id, &response, &responder)
-        };
+        let encode = self.encoder();
         let mut response = response;
         match futures_util::poll!(&mut response) {
             std::task::Poll::Ready(response) => Outcome::Now(encode(response)),
@@ -333,7 +346,7 @@ async fn describe_apis(call: Call<'_>) -> Result<Outcome, DecodeError> {
     let is_ours = |key: ApiKey| matches!(key, ApiKey::FollowMetadata | ApiKey::Consensus);
     let apis = SERVED.iter().map(|(key, versions)| (*key, *versions)).filter(|(key, _)| !is_ours(*key));
     let response = api_versions::describe(apis, &image, &call.state.config, call.version);
-    Ok(call.answer_now(&response))
+    Ok(call.answer_now(response))
 }
 
 async fn heartbeat(call: Call<'_>) -> Result<Outcome, DecodeError> {
@@ -342,15 +355,14 @@ async fn heartbeat(call: Call<'_>) -> Result<Outcome, DecodeError> {
         Err(refusal) => return Ok(refusal),
     };
     let (broker, epoch) = (BrokerId(request.broker_id), BrokerEpoch(request.broker_epoch));
-    let answer = call.state.controller.ask_here(request, call.requester).await;
+    let answer = call.state.controller.ask_here(request, call.requester.clone()).await;
     if answer.as_ref().is_ok_and(|answer| answer.error_code == ErrorCode::None.code() && !answer.is_fenced) {
         call.state.lost_brokers.on_heartbeat(call.connection, broker, epoch);
     }
     let responder = call.state.redirection(call.connection.listener_name(), answer.as_ref().err()).unwrap_or(PLAIN);
     let response = answer
         .unwrap_or_else(|error| BrokerHeartbeatResponse { error_code: as_refusal(&error).0, ..Default::default() });
-    call.state.request_errors.count_all(call.key, &response);
-    Ok(Outcome::Now(encode(call.key, call.version, call.correlation_id, &response, &responder)))
+    Ok(Outcome::Now(call.encoder()((response, responder))))
 }
 
 async fn follow_metadata(call: Call<'_>) -> Result<Outcome, DecodeError> {
@@ -359,7 +371,7 @@ async fn follow_metadata(call: Call<'_>) -> Result<Outcome, DecodeError> {
         Err(refusal) => return Ok(refusal),
     };
     if !call.state.controller.is_active() {
-        return Ok(call.answer_as_controller(&FollowMetadataResponse::default()));
+        return Ok(call.answer_as_controller(FollowMetadataResponse::default()));
     }
     let feed = call.state.feed.clone();
     Ok(call.answer(Box::pin(async move { (feed.follow(request).await, PLAIN) })).await)
@@ -371,7 +383,7 @@ async fn exchange(call: Call<'_>) -> Result<Outcome, DecodeError> {
         Err(refusal) => return Ok(refusal),
     };
     if ReplicaService::is_for_leader(&request) && !call.state.controller.is_active() {
-        return Ok(call.answer_as_controller(&ConsensusResponse::default()));
+        return Ok(call.answer_as_controller(ConsensusResponse::default()));
     }
     let replica = call.state.replica.clone();
     let peer = call.connection.peer_address().ip();
@@ -386,7 +398,7 @@ async fn change_voters<Q: VoterRequest + Api>(call: Call<'_>) -> Result<Outcome,
     let controller = call.state.controller.clone();
     if !controller.is_active() {
         return Ok(
-            call.answer_as_controller(&<Q as VoterRequest>::response(ErrorCode::NotLeaderOrFollower.code(), None))
+            call.answer_as_controller(<Q as VoterRequest>::response(ErrorCode::NotLeaderOrFollower.code(), None))
         );
     }
     let client = match call.requester.clone() {
@@ -482,7 +494,12 @@ mod tests {
         let requester = |sender| requester(&connection, &header, sender, true);
 
         assert_eq!(requester(Sender::Node(None)), Ok(Requester::Node));
-        let client = ClientIdentity { principal: Principal::anonymous(), address: address.ip(), client_id };
+        let client = ClientIdentity {
+            principal: Principal::anonymous(),
+            address: address.ip(),
+            client_id,
+            knows_quota_errors: true,
+        };
         assert_eq!(requester(Sender::Client), Ok(Requester::Client { client: client.clone(), is_forwarded: false }));
         let other = ClientIdentity { principal: Principal::new("Team", "a"), ..client };
         let forwarded = ForwardedClient::from(&other);

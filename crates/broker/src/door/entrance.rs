@@ -18,6 +18,8 @@ pub(crate) struct Request<'a> {
     pub(crate) sender: Sender,
     pub(crate) key: ApiKey,
     pub(crate) body: Bytes,
+    /// The size of header and body.
+    pub(crate) size_bytes: usize,
 }
 
 /// What a kind of listener serves.
@@ -80,7 +82,7 @@ impl<O: Offer> Service for Entrance<O> {
             _ => return Outcome::Close { reason: not_served(&header) },
         };
         let body = frame.slice(reader.position()..);
-        let request = Request { connection, header: &header, sender, key, body };
+        let request = Request { connection, header: &header, sender, key, body, size_bytes: frame.len() };
         self.offer.serve(request, turn).await.unwrap_or_else(|error| malformed(&header, key, &error))
     }
 

@@ -1,5 +1,5 @@
-//! Where requests arrive: the entrance that all of them pass, what each kind of listener serves, the context of a request, and the
-//! counts of errors.
+//! Where requests arrive: the entrance that all of them pass, what each kind of listener serves, the context of a request, its quotas,
+//! and the counts of errors.
 
 pub(crate) mod access;
 pub(crate) mod api;
@@ -9,6 +9,7 @@ pub(crate) mod broker_service;
 pub(crate) mod controller_service;
 pub(crate) mod entrance;
 pub(crate) mod mechanisms;
+pub(crate) mod metering;
 pub(crate) mod request_context;
 pub(crate) mod request_errors;
 pub(crate) mod scram_users;

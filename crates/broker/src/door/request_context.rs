@@ -9,13 +9,14 @@ use dohle_metadata::features::GROUP_VERSION;
 use dohle_metadata::{BrokerImage, Image, PartitionImage, TopicImage};
 use dohle_model::{BrokerId, DirectoryId, PartitionIndex, TopicId};
 use dohle_network::Connection;
-use dohle_protocol::ErrorCode;
 use dohle_protocol::header::RequestHeader;
+use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_replication::Partition;
 use dohle_security::ClientIdentity;
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
+use crate::door::metering::Meter;
 use crate::state::BrokerState;
 
 /// The listener that a client is connected to. Kept for responses that are sent later.
@@ -47,10 +48,14 @@ pub(crate) struct RequestContext<'a> {
     pub(crate) broker: &'a Arc<BrokerState>,
     pub(crate) connection: &'a Connection,
     pub(crate) header: &'a RequestHeader,
+    /// The size of header and body.
+    pub(crate) size_bytes: usize,
     /// The metadata at the start of the request.
     pub(crate) image: Arc<Image>,
     /// What the client may do. `None` if it may do everything, because there is no authorizer.
     pub(crate) access: Option<Access>,
+    /// Counts the request against the quotas of its client.
+    pub(crate) meter: Meter,
 }
 
 impl RequestContext<'_> {
@@ -171,5 +176,12 @@ pub(crate) fn client_identity(connection: &Connection, header: &RequestHeader) -
         principal: connection.session().principal().clone(),
         address: connection.peer_address().ip(),
         client_id: header.client_id.clone(),
+        knows_quota_errors: match ApiKey::from_code(header.api_key) {
+            Some(ApiKey::CreateTopics) => header.api_version >= 6,
+            Some(ApiKey::DeleteTopics) => header.api_version >= 5,
+            Some(ApiKey::CreatePartitions) => header.api_version >= 3,
+            // The client of a topic that is created on first use just asks again.
+            _ => true,
+        },
     }
 }

@@ -87,6 +87,16 @@ pub(crate) struct FetchContext {
     kind: Kind,
 }
 
+impl FetchContext {
+    /// The session id for a response without partitions, which leaves an existing session as it is and creates none.
+    pub(crate) fn existing_session_id(&self) -> i32 {
+        match &self.kind {
+            Kind::Sessionless | Kind::Full { .. } => NO_SESSION,
+            Kind::Incremental { session, .. } => session.lock().id,
+        }
+    }
+}
+
 #[derive(Debug)]
 enum Kind {
     Sessionless,

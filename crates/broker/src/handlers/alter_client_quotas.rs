@@ -1,14 +1,17 @@
-//! AlterClientQuotas (API key 49). Every entry is rejected because quotas would not be enforced.
+//! AlterClientQuotas (API key 49): sets and removes quotas (KIP-546). Forwarded to the controller.
 
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
 use dohle_protocol::messages::alter_client_quotas_request;
 use dohle_protocol::messages::alter_client_quotas_response::{EntityData, EntryData};
 use dohle_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 use dohle_protocol::{ApiKey, ErrorCode};
+use dohle_quotas::entity_type::IP;
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
+use crate::door::access::{Access, message};
+use crate::door::api::{Api, Screening};
+use crate::node::address_quotas::addresses_of;
 
 impl Api for AlterClientQuotasRequest {
     type Response = AlterClientQuotasResponse;
@@ -20,32 +23,54 @@ impl Api for AlterClientQuotasRequest {
         }
         Screening::Refused(refuse(
             std::mem::take(&mut self.entries),
-            ErrorCode::ClusterAuthorizationFailed,
+            ErrorCode::ClusterAuthorizationFailed.code(),
             message(ErrorCode::ClusterAuthorizationFailed),
         ))
     }
 }
 
-/// Clients do not retry after this error, and show the message to administrators.
-const REFUSAL: (ErrorCode, &str) =
-    (ErrorCode::UnsupportedVersion, "Client quotas are not supported by this broker: they would not be enforced.");
-
-/// Rejects all entries.
+/// Responds once this broker knows the new quotas. It resolves the names of hosts first, for which the controller must not wait.
 pub(crate) async fn handle(
-    _context: &RequestContext<'_>,
-    request: AlterClientQuotasRequest,
+    context: &RequestContext<'_>,
+    mut request: AlterClientQuotasRequest,
 ) -> Answer<AlterClientQuotasResponse> {
-    let (error, message) = REFUSAL;
-    Answer::Now(refuse(request.entries, error, Some(message.to_owned())))
+    let mut refused = Vec::new();
+    for entry in std::mem::take(&mut request.entries) {
+        match limited_host(&entry) {
+            Some(host) if addresses_of(host, &*context.broker.network).await.is_empty() => {
+                let message = format!("{host} is not a valid IP or resolvable host.");
+                refused.extend(refuse(vec![entry], ErrorCode::InvalidRequest.code(), Some(message)).entries);
+            }
+            _ => request.entries.push(entry),
+        }
+    }
+    forward(context, request).completed(Box::new(|response| response.entries.extend(refused)))
+}
+
+/// The host for which an entry sets a limit. The quota of a host that is gone can still be removed.
+fn limited_host(entry: &alter_client_quotas_request::EntryData) -> Option<&str> {
+    let [part] = &entry.entity[..] else { return None };
+    let sets_limit = part.entity_type == IP && entry.ops.iter().any(|change| !change.remove);
+    part.entity_name.as_deref().filter(|host| sets_limit && !host.is_empty())
+}
+
+impl Forwarded for AlterClientQuotasRequest {
+    fn refusal(&self) -> Refusal<AlterClientQuotasResponse> {
+        let entries = self.entries.clone();
+        Box::new(|error| {
+            let (error_code, message) = as_refusal(error);
+            refuse(entries, error_code, message)
+        })
+    }
 }
 
 fn refuse(
     entries: Vec<alter_client_quotas_request::EntryData>,
-    error: ErrorCode,
+    error_code: i16,
     message: Option<String>,
 ) -> AlterClientQuotasResponse {
     let entries = entries.into_iter().map(|entry| EntryData {
-        error_code: error.code(),
+        error_code,
         error_message: message.clone(),
         entity: entry
             .entity

@@ -1,14 +1,16 @@
-//! DescribeClientQuotas (API key 48): the quotas of users, clients and addresses (KIP-546). Quotas cannot be stored
-//! yet, so none are found. Filters are validated nevertheless.
+//! DescribeClientQuotas (API key 48): the quotas of users, clients and addresses (KIP-546).
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
 use dohle_security::Operation;
 use std::collections::BTreeSet;
 
+use dohle_metadata::QuotaEntity;
 use dohle_protocol::messages::describe_client_quotas_request::ComponentData;
+use dohle_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use dohle_protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
 use dohle_protocol::{ApiKey, ErrorCode};
+use dohle_quotas::entity_type::{CLIENT_ID, IP, USER};
 
 use super::{Answer, RequestContext};
 
@@ -26,21 +28,25 @@ impl Api for DescribeClientQuotasRequest {
     }
 }
 
-const USER: &str = "user";
-const CLIENT_ID: &str = "client-id";
-const IP: &str = "ip";
-
 const MATCH_EXACT: i8 = 0;
 const MATCH_DEFAULT: i8 = 1;
 const MATCH_ANY: i8 = 2;
 
-/// Returns no entries, or the filter's error.
+/// Returns the entities that match the filter, or the filter's error.
 pub(crate) async fn handle(
-    _context: &RequestContext<'_>,
+    context: &RequestContext<'_>,
     request: DescribeClientQuotasRequest,
 ) -> Answer<DescribeClientQuotasResponse> {
     Answer::Now(match check_filter(&request.components) {
-        Ok(()) => DescribeClientQuotasResponse { entries: Some(Vec::new()), ..Default::default() },
+        Ok(()) => {
+            let found = context.image.accounts().quotas().filter(|(entity, _)| matches(&request, entity));
+            let part = |(entity_type, entity_name)| EntityData { entity_type, entity_name };
+            let entries = found.map(|(entity, limits)| EntryData {
+                entity: entity.iter().cloned().map(part).collect(),
+                values: limits.map(|(key, value)| ValueData { key: key.to_owned(), value }).collect(),
+            });
+            DescribeClientQuotasResponse { entries: Some(entries.collect()), ..Default::default() }
+        }
         Err((error, message)) => DescribeClientQuotasResponse {
             error_code: error.code(),
             error_message: Some(message),
@@ -48,6 +54,15 @@ pub(crate) async fn handle(
             ..Default::default()
         },
     })
+}
+
+/// Whether an entity has all components of a valid filter, and with a strict one no others.
+fn matches(filter: &DescribeClientQuotasRequest, entity: &QuotaEntity) -> bool {
+    let has = |wanted: &ComponentData| {
+        let part = entity.iter().find(|(entity_type, _)| *entity_type == wanted.entity_type);
+        part.is_some_and(|(_, name)| wanted.match_type == MATCH_ANY || *name == wanted.r#match)
+    };
+    filter.components.iter().all(has) && (!filter.strict || entity.len() == filter.components.len())
 }
 
 /// Validates the components of a filter in Kafka's order.

@@ -13,6 +13,7 @@ use dohle_network::{Outcome, Response, ResponseBuilder};
 use dohle_protocol::fetch::{FetchEncoder, FetchPartitionHead};
 use dohle_protocol::messages::FetchRequest;
 use dohle_protocol::{ApiKey, DecodeError, ErrorCode, VersionRange};
+use dohle_quotas::throttle_time_ms;
 use dohle_replication::{HostedTopic, Partition};
 use dohle_seams::{OffloadExt, RandomnessExt};
 use dohle_security::Operation;
@@ -20,6 +21,7 @@ use tokio::time::Instant;
 
 use super::{RequestContext, decode, response_writer};
 use crate::door::access::Access;
+use crate::door::metering::Meter;
 use crate::door::request_context::ClientListener;
 use crate::fetching::leader_hints::LeaderHints;
 use crate::fetching::reading::{FetchLimits, Fetching, Follower, Reading};
@@ -42,7 +44,8 @@ const READ_COMMITTED: i8 = 1;
 pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outcome, DecodeError> {
     let request: FetchRequest = decode(context, body)?;
     let broker = context.broker;
-    let answering = Answering {
+    let mut answering = Answering {
+        meter: context.meter.clone(),
         broker: Arc::clone(broker),
         listener: context.listener(),
         version: context.header.api_version,
@@ -60,6 +63,12 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
     if is_denied {
         limits.follower = None;
     }
+    if limits.follower.is_some() {
+        // Replication has throttles of its own.
+        answering.meter = Meter::default();
+    }
+    limits.max_bytes = limits.max_bytes.min(answering.meter.fetch_max_bytes());
+    limits.min_bytes = limits.min_bytes.min(limits.max_bytes);
     let has_room = request.max_bytes >= 0;
     let nearby = if limits.reads_followers { nearby(context, &request.rack_id) } else { Vec::new() };
     let session = session_request(request, answering.version, limits.follower.is_some());
@@ -112,7 +121,7 @@ fn limits(context: &RequestContext<'_>, request: &FetchRequest) -> FetchLimits {
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     FetchLimits {
         deadline: Instant::now() + wait,
-        min_bytes: bytes(request.min_bytes).min(max_bytes),
+        min_bytes: bytes(request.min_bytes),
         max_bytes,
         read_committed: request.isolation_level == READ_COMMITTED,
         files_max: context.broker.replicas.open_files().reader_max(),
@@ -248,17 +257,29 @@ struct Answering {
     listener: ClientListener,
     version: i16,
     correlation_id: i32,
+    meter: Meter,
 }
 
 impl Answering {
     /// Rejects a request that does not match its session.
     fn refuse(&self, error: ErrorCode) -> Response {
         self.broker.request_errors.count(ApiKey::Fetch, error.code());
-        let encoder = FetchEncoder::new(self.version);
+        self.empty(error, 0, Duration::ZERO)
+    }
+
+    /// Returns an encoder that tells the client to wait for `delay`, or longer because of its request time, and that time.
+    fn encoder(&self, delay: Duration) -> (FetchEncoder, Duration) {
+        let delay = delay.max(self.meter.delay_for_time());
+        (FetchEncoder::new(self.version).with_throttle_time_ms(throttle_time_ms(delay)), delay)
+    }
+
+    /// A response without partitions.
+    fn empty(&self, error: ErrorCode, session_id: i32, delay: Duration) -> Response {
+        let (encoder, delay) = self.encoder(delay);
         let mut writer = response_writer(ApiKey::Fetch, self.version, self.correlation_id);
-        encoder.begin(&mut writer, error.code(), 0, 0);
+        encoder.begin(&mut writer, error.code(), session_id, 0);
         encoder.end(&mut writer, &[]);
-        Response::from_writer(writer)
+        Response::from_writer(writer).with_throttle(delay)
     }
 
     /// Rejects an invalid request. As in Kafka, versions that name topics also report the error for each partition.
@@ -266,7 +287,7 @@ impl Answering {
         if self.version >= TOPIC_IDS_FROM {
             return self.refuse(error);
         }
-        let encoder = FetchEncoder::new(self.version);
+        let (encoder, delay) = self.encoder(Duration::ZERO);
         let mut writer = response_writer(ApiKey::Fetch, self.version, self.correlation_id);
         encoder.begin(&mut writer, error.code(), request.session_id, request.topics.len());
         for topic in &request.topics {
@@ -281,10 +302,15 @@ impl Answering {
             encoder.topic_end(&mut writer);
         }
         encoder.end(&mut writer, &[]);
-        Response::from_writer(writer)
+        Response::from_writer(writer).with_throttle(delay)
     }
 
     fn respond(&self, fetching: &mut Fetching) -> Response {
+        let records_bytes = |readings: &[Reading]| readings.iter().map(Reading::size_bytes).sum::<usize>();
+        // Before the session takes note of news that the client would not get.
+        if let Err(delay) = self.meter.admit_fetched(|| records_bytes(&fetching.readings)) {
+            return self.empty(ErrorCode::None, fetching.context.existing_session_id(), delay);
+        }
         fetching.count_throttled();
         fetching.count_traffic();
         let image = self.broker.image.load();
@@ -312,7 +338,7 @@ impl Answering {
 
         let targets: Vec<&FetchTarget> = answer.filter(&fetching.context.targets).collect();
         let mut readings = answer.filter(&fetching.readings);
-        let encoder = FetchEncoder::new(self.version);
+        let (encoder, delay) = self.encoder(Duration::ZERO);
         let mut builder =
             ResponseBuilder::from_writer(response_writer(ApiKey::Fetch, self.version, self.correlation_id));
         let topics = || targets.chunk_by(|a, b| a.topic == b.topic);
@@ -334,7 +360,8 @@ impl Answering {
         // Followers already know the endpoints of other brokers.
         let endpoints = if fetching.limits.follower.is_some() { &[] } else { hints.endpoints() };
         encoder.end(builder.writer(), endpoints);
-        let response = builder.finish();
+        let response = builder.finish().with_throttle(delay);
+        self.meter.count_fetched(|| response.size_bytes().saturating_sub(records_bytes(&fetching.readings)));
         if fetching.limits.follower.is_some() { response.for_replication() } else { response }
     }
 

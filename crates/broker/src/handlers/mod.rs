@@ -304,7 +304,8 @@ async fn dispatch_after_election(
         sleep(FIRST_SIGN_MAX).await;
     }
     broker.suspected.settled(&broker.image, broker.published.clone()).await;
-    let context = RequestContext { image: broker.image.load_full(), access: context.access.clone(), ..*context };
+    let (access, meter) = (context.access.clone(), context.meter.clone());
+    let context = RequestContext { image: broker.image.load_full(), access, meter, ..*context };
     dispatch_message(&context, key, body).await
 }
 
@@ -316,10 +317,11 @@ fn decode<R: Message>(context: &RequestContext<'_>, body: &Bytes) -> Result<R, D
 fn finish<R: Message + Send + 'static>(context: &RequestContext<'_>, key: ApiKey, answer: Answer<R>) -> Outcome {
     let version = context.header.api_version;
     let correlation_id = context.header.correlation_id;
-    let broker = Arc::clone(context.broker);
-    let encode = move |response: R| {
+    let (broker, meter) = (Arc::clone(context.broker), context.meter.clone());
+    let encode = move |mut response: R| {
         broker.request_errors.count_all(key, &response);
-        encode(key, version, correlation_id, &response)
+        let delay = meter.throttle(&mut response);
+        encode(key, version, correlation_id, &response).with_throttle(delay)
     };
     match answer {
         Answer::Now(response) => Outcome::Now(encode(response)),

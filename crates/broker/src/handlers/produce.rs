@@ -17,6 +17,7 @@ use dohle_protocol::produce::{PartitionOutcome, ProducePartition, ProduceTopic, 
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::validation::{ValidatedBatch, ValidationError, ValidationRules, validate_small};
 use dohle_protocol::{ApiKey, DecodeError, ErrorCode, VersionRange};
+use dohle_quotas::throttle_time_ms;
 use dohle_replication::{AppendCompletion, Partition, ProduceError, RequiredAcks, TopicCount};
 use dohle_security::Operation;
 use tokio::time::timeout;
@@ -24,6 +25,7 @@ use tokio::time::timeout;
 use super::{RequestContext, response_writer};
 use crate::coordination::transactional_appends::TransactionalRequest;
 use crate::door::access::Access;
+use crate::door::metering::Meter;
 use crate::door::request_context::ClientListener;
 use crate::fetching::leader_hints::LeaderHints;
 use crate::state::BrokerState;
@@ -47,6 +49,8 @@ const ADMIN_CLIENT: &str = "__admin_client";
 #[derive(Default)]
 pub(crate) struct ProduceTurn {
     touched: Vec<Arc<Partition>>,
+    /// The meter of the last request. The writes count as its request time.
+    meter: Meter,
 }
 
 impl ProduceTurn {
@@ -58,9 +62,7 @@ impl ProduceTurn {
 
     /// Writes the queued batches, with one gathered write per partition.
     pub(crate) fn finish(self) {
-        for partition in self.touched {
-            partition.drain_appends();
-        }
+        self.meter.time_work(|| self.touched.iter().for_each(|partition| partition.drain_appends()));
     }
 }
 
@@ -119,7 +121,7 @@ pub(crate) fn handle<'a>(
                     Err(refused) => Err(refused),
                     Ok((partition, Batch::Checked(batch))) => Ok((partition, batch)),
                     Ok((partition, Batch::Large(records, rules))) => {
-                        match context.broker.large_checks.run(records, rules, now_ms).await {
+                        match context.broker.large_checks.run(records, rules, now_ms, context.meter.clone()).await {
                             Ok(batch) => Ok((partition, batch)),
                             Err(error) => Err(invalid(error, &partition)),
                         }
@@ -180,7 +182,8 @@ async fn admit_transaction(
         return;
     }
     // The coordinator may take a while, and an earlier request of this turn may have opened the transaction.
-    std::mem::take(turn).finish();
+    // Without its meter, because this request is being timed already.
+    ProduceTurn { meter: Meter::default(), ..std::mem::take(turn) }.finish();
     if !request.begin(context.broker, valid_batches(checked)).await {
         return;
     }
@@ -234,7 +237,12 @@ fn queue(
             Ok(partition)
         })
         .collect();
+    turn.meter = context.meter.clone();
+    // As in Kafka, request time does not delay a producer that gets no responses.
+    let for_time = if acks == NO_ACKS { Duration::ZERO } else { context.meter.delay_for_time() };
+    let delay = context.meter.charge_produced(context.size_bytes).max(for_time);
     let answering = Answering {
+        throttle_time_ms: throttle_time_ms(delay),
         broker: Arc::clone(context.broker),
         listener: context.listener(),
         version: context.header.api_version,
@@ -245,11 +253,12 @@ fn queue(
         appends,
     };
     if queued == 0 {
-        return match acks {
+        let outcome = match acks {
             NO_ACKS if answering.appends.is_empty() => Outcome::NoResponse,
             NO_ACKS => Outcome::Close { reason: CloseReason::UnansweredFailure },
             _ => Outcome::Now(answering.respond(&completion)),
         };
+        return outcome.with_throttle(delay);
     }
     Outcome::Later(Box::pin(async move {
         // First polled at the end of the turn that queued the batches. By then, the appends are usually complete.
@@ -267,6 +276,7 @@ fn queue(
         }
         answering.respond(&completion)
     }))
+    .with_throttle(delay)
 }
 
 fn check(
@@ -386,6 +396,7 @@ struct Answering {
     listener: ClientListener,
     version: i16,
     correlation_id: i32,
+    throttle_time_ms: i32,
     acks: i16,
     topics: Vec<ProduceTopic>,
     partitions: Vec<ProducePartition>,
@@ -426,7 +437,15 @@ impl Answering {
             point_at_leaders(&self.topics, &self.partitions, &mut outcomes, &image, &mut hints);
         }
         let mut writer = response_writer(ApiKey::Produce, version, self.correlation_id);
-        encode_response(&mut writer, version, &self.topics, &self.partitions, &outcomes, hints.endpoints());
+        encode_response(
+            &mut writer,
+            version,
+            &self.topics,
+            &self.partitions,
+            &outcomes,
+            hints.endpoints(),
+            self.throttle_time_ms,
+        );
         Response::from_writer(writer)
     }
 }

@@ -5,17 +5,23 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use dohle_controller::Controller;
 use dohle_network::{NetworkCounters, RequestKind, RequestStatistics, ServerMonitor};
 use dohle_quorum::{ControllerHandle, ReplicaStatus};
+use dohle_quotas::Usage;
 use dohle_seams::{Environment, OffloadExt};
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::recent::Recent;
 use super::*;
+use crate::door::metering::ClientLedgers;
 use crate::door::request_errors::RequestErrors;
 use crate::outbound::replica_connections::ReplicaTraffic;
 use crate::state::BrokerState;
+
+/// How long a scrape waits for a controller that is busy or cannot commit.
+const CONTROLLER_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The parts of a node that metrics are read from.
 #[derive(Clone, Debug)]
@@ -28,6 +34,7 @@ pub(crate) struct Sources {
     pub(crate) broker: Option<Weak<BrokerState>>,
     pub(crate) servers: Vec<ServerMonitor>,
     pub(crate) errors: Arc<RequestErrors>,
+    pub(crate) ledgers: Arc<ClientLedgers>,
 }
 
 /// The counters of which metrics show recent changes.
@@ -79,10 +86,14 @@ impl NodeMonitor {
         if let Some(state) = &broker {
             groups::groups(&mut values, state).await;
         }
+        let mut used = self.sources.mutation_usage().await.unwrap_or_default();
         let monitor = self.clone();
         // Reads the state of thousands of partitions.
         let read = move || {
             monitor.read(&mut values, broker.as_deref());
+            used.extend(monitor.sources.ledgers.usage());
+            used.extend(monitor.sources.servers.iter().flat_map(ServerMonitor::address_usage));
+            quotas::quotas(&mut values, &used);
             values.0
         };
         self.sources.environment.offload.run(read).await
@@ -124,6 +135,13 @@ impl NodeMonitor {
 }
 
 impl Sources {
+    async fn mutation_usage(&self) -> Option<Vec<Usage>> {
+        if !self.controller.image().accounts().quota_table().limits_clients() {
+            return None;
+        }
+        timeout(CONTROLLER_WAIT_MAX, self.controller.inspect(Controller::mutation_usage)).await.ok()?
+    }
+
     fn counters(&self) -> Counters {
         let mut requests = BTreeMap::<_, RequestStatistics>::new();
         for (kind, statistics) in self.servers.iter().flat_map(ServerMonitor::requests) {

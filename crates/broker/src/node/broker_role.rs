@@ -18,6 +18,7 @@ use dohle_network::{ConnectionLimits, Server, ServerMonitor};
 use dohle_protocol::messages::BrokerRegistrationRequest;
 use dohle_protocol::messages::broker_registration_request::Feature;
 use dohle_quorum::{ControllerHandle, DeltaSubscription};
+use dohle_quotas::QuotaWindow;
 use dohle_replication::{
     CompactionSettings, FetcherSettings, MaintenanceIntervals, Peers, ReplicaManager, ReplicaManagerOptions,
     StartError, UnopenedDirectory,
@@ -45,8 +46,10 @@ use crate::coordination::transaction_inquiries::TransactionInquiries;
 use crate::coordination::transaction_markers::{self, Outbox};
 use crate::door::broker_service::BrokerService;
 use crate::door::entrance::Entrance;
+use crate::door::metering::ClientLedgers;
 use crate::door::request_errors::RequestErrors;
 use crate::door::scram_users::ScramUsers;
+use crate::node::address_quotas;
 use crate::node::publisher::Publisher;
 use crate::node::removed_directories::{self, RemovedDirectory};
 use crate::node::replica_directories::ReplicaDirectories;
@@ -79,6 +82,8 @@ pub(crate) struct BrokerOptions {
     pub(crate) failures: Failures,
     /// Receives the errors in responses.
     pub(crate) errors: Arc<RequestErrors>,
+    /// The use of quotas on this node.
+    pub(crate) ledgers: Arc<ClientLedgers>,
     pub(crate) guard: Option<Arc<Guard>>,
 }
 
@@ -246,9 +251,9 @@ impl BrokerRole {
             cluster_id,
             config: Arc::clone(&config),
             effective,
-            network,
             guard,
             loggers,
+            network: Arc::clone(&network),
             environment: environment.clone(),
             image: Arc::clone(&published_image),
             replicas: Arc::clone(&replicas),
@@ -264,6 +269,7 @@ impl BrokerRole {
                 usize::try_from(config.max_incremental_fetch_session_cache_slots).unwrap_or(0),
             ),
             large_checks: LargeChecks::new(Arc::clone(&environment.offload)),
+            ledgers: options.ledgers,
             request_errors: options.errors,
             suspected,
             controller,
@@ -272,12 +278,17 @@ impl BrokerRole {
         });
         tasks.spawn_on(transaction_markers::run(Arc::downgrade(&state), outgoing_markers), runtime);
         lifecycle.want_unfenced();
-        unfenced(config.node_id, broker_epoch, &published_image, published).await;
+        unfenced(config.node_id, broker_epoch, &published_image, published.clone()).await;
         let observed = Arc::downgrade(&state);
         let service = Arc::new(Entrance { offer: BrokerService(state), gates });
         let listeners = options.listeners.listen(&environment.data_runtime)?;
         let server = Server::start(listeners, service, options.limits, &environment.data_runtime);
         followed_limits.begin(server.live_limits()).await;
+        let window = QuotaWindow::new(config.quota_window_num, config.quota_window_size_seconds);
+        tasks.spawn_on(
+            address_quotas::follow(published_image, published, network, server.live_limits(), window),
+            runtime,
+        );
         let state = observed;
         Ok(Self { config, replicas, coordinators, broker_epoch, lifecycle, server, addresses, state, failures, tasks })
     }

@@ -22,6 +22,7 @@ use crate::door::authentication::Gates;
 use crate::door::controller_service::{ControllerService, ControllerState};
 use crate::door::entrance::Entrance;
 use crate::door::mechanisms::LoginError;
+use crate::door::metering::ClientLedgers;
 use crate::door::request_errors::RequestErrors;
 use crate::door::scram_users::ScramUsers;
 use crate::node::connection_settings::between_controllers;
@@ -50,6 +51,8 @@ pub(crate) struct ControllerOptions {
     pub(crate) controllers: Arc<dyn ControllerLink>,
     /// Receives the errors in responses.
     pub(crate) errors: Arc<RequestErrors>,
+    /// The use of quotas on this node.
+    pub(crate) ledgers: Arc<ClientLedgers>,
     pub(crate) guard: Option<Arc<Guard>>,
 }
 
@@ -152,6 +155,7 @@ impl ControllerRole {
                 replica: quorum.service(),
                 lost_brokers,
                 controller,
+                ledgers: options.ledgers,
                 request_errors: errors,
                 loggers,
                 endpoints: listeners.registered(""),

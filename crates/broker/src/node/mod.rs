@@ -3,6 +3,7 @@
 //! First the log directories are locked and the sockets bound, because these fail most often. The controller starts
 //! before the broker, because it processes the broker's registration.
 
+pub(crate) mod address_quotas;
 pub(crate) mod broker_role;
 pub(crate) mod connection_settings;
 mod controller_registration;
@@ -30,6 +31,7 @@ use tokio::task::JoinSet;
 
 use crate::door::access::Guard;
 use crate::door::mechanisms::LoginError;
+use crate::door::metering::ClientLedgers;
 use crate::door::request_errors::RequestErrors;
 use crate::metrics::{NodeMonitor, Sources};
 use crate::node::broker_role::{BrokerError, BrokerOptions, BrokerRole};
@@ -125,6 +127,7 @@ impl Node {
         let limits = connection_limits(&config, &*network).await?;
         let failures = Failures::new();
         let errors = Arc::<RequestErrors>::default();
+        let ledgers = Arc::new(ClientLedgers::new(&config));
         let guard = Guard::new(&config, &environment);
         let mut tasks = JoinSet::new();
 
@@ -154,6 +157,7 @@ impl Node {
                 replicas,
                 controllers,
                 errors: Arc::clone(&errors),
+                ledgers: Arc::clone(&ledgers),
                 guard: guard.clone(),
             })
             .await?;
@@ -193,6 +197,7 @@ impl Node {
                 limits,
                 failures: failures.clone(),
                 errors: Arc::clone(&errors),
+                ledgers: Arc::clone(&ledgers),
                 guard: guard.clone(),
             });
             // The broker would wait for metadata that never arrives.
@@ -223,6 +228,7 @@ impl Node {
             broker: broker.as_ref().map(|broker| broker.state.clone()),
             servers: broker.as_ref().map(BrokerRole::server_monitor).into_iter().chain(controller_server).collect(),
             errors,
+            ledgers,
         };
         let monitor = NodeMonitor::new(sources, has_monitoring);
         Ok(Self {

@@ -97,8 +97,7 @@ fn expected_error(api: ApiKey, version: i16) -> ErrorCode {
         ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => ErrorCode::IllegalSaslState,
         ApiKey::ElectLeaders => ErrorCode::ElectionNotNeeded,
         ApiKey::DescribeUserScramCredentials => ErrorCode::ResourceNotFound,
-        ApiKey::AlterClientQuotas
-        | ApiKey::ShareGroupHeartbeat
+        ApiKey::ShareGroupHeartbeat
         | ApiKey::ShareGroupDescribe
         | ApiKey::ShareFetch
         | ApiKey::ShareAcknowledge

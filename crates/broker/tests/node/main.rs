@@ -11,6 +11,7 @@ mod hostile_requests;
 mod partition_admin;
 mod power_loss;
 mod produce_and_fetch;
+mod quotas;
 mod refused_requests;
 mod requests;
 mod simulation;

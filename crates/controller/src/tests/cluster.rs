@@ -137,7 +137,7 @@ impl Cluster {
 
     pub(super) fn create(&mut self, topics: Vec<CreatableTopic>) -> Vec<CreatableTopicResult> {
         let request = CreateTopicsRequest { topics, ..Default::default() };
-        let response = self.controller.create_topics(&request);
+        let response = self.controller.create_topics(&request, &Requester::Node, self.now);
         self.commit();
         response.topics
     }

@@ -294,7 +294,11 @@ fn new_topics_use_dynamic_defaults_immediately() {
     let mut cluster = cluster();
     let shown = |cluster: &mut Cluster, name: &str, property: &str| {
         let topics = vec![with_configs(new_topic(name, 1, 1), &[("segment.bytes", Some("2097152"))])];
-        let response = cluster.controller.create_topics(&CreateTopicsRequest { topics, ..Default::default() });
+        let response = cluster.controller.create_topics(
+            &CreateTopicsRequest { topics, ..Default::default() },
+            &Requester::Node,
+            cluster.now,
+        );
         let configs = response.topics[0].configs.clone().unwrap();
         let config = configs.into_iter().find(|config| config.name == property).unwrap();
         (config.value.unwrap(), config.config_source)
@@ -318,8 +322,12 @@ fn new_topics_use_dynamic_defaults_immediately() {
 #[test]
 fn client_of_a_controller_may_only_uncordon_directories() {
     let mut cluster = cluster();
-    let client =
-        ClientIdentity { principal: Principal::anonymous(), address: Ipv4Addr::LOCALHOST.into(), client_id: None };
+    let client = ClientIdentity {
+        principal: Principal::anonymous(),
+        address: Ipv4Addr::LOCALHOST.into(),
+        client_id: None,
+        knows_quota_errors: true,
+    };
     let [direct, forwarded] =
         [false, true].map(|is_forwarded| Requester::Client { client: client.clone(), is_forwarded });
     let mut set = |value: &str, requester: &Requester| {

@@ -7,6 +7,7 @@ use dohle_protocol::messages::create_partitions_request::{CreatePartitionsAssign
 use dohle_protocol::records::metadata::MetadataRecord;
 
 use super::cluster::{Cluster, new_topic, registration};
+use crate::Requester;
 
 /// Brokers 1 and 2 are live, broker 7 is fenced. Topic `t` has two partitions with one replica each,
 /// topic `r` has one with two.
@@ -29,7 +30,7 @@ fn assigned(name: &str, count: i32, assignments: &[&[i32]]) -> CreatePartitionsT
 
 fn ask(cluster: &mut Cluster, topics: Vec<CreatePartitionsTopic>, validate_only: bool) -> Vec<(String, i16, String)> {
     let request = CreatePartitionsRequest { topics, validate_only, ..Default::default() };
-    let response = cluster.controller.create_partitions(&request);
+    let response = cluster.controller.create_partitions(&request, &Requester::Node, cluster.now);
     cluster.commit();
     let results = response.results.into_iter();
     results.map(|result| (result.name, result.error_code, result.error_message.unwrap_or_default())).collect()
@@ -150,7 +151,7 @@ fn records_continue_the_existing_partitions() {
     cluster.create(vec![new_topic("t", 2, 1)]);
     let id = cluster.committed.topic("t").unwrap().id;
     let request = CreatePartitionsRequest { topics: vec![more("t", 4)], ..Default::default() };
-    cluster.controller.create_partitions(&request);
+    cluster.controller.create_partitions(&request, &Requester::Node, cluster.now);
     let records = cluster.commit();
     let created: Vec<_> = records
         .iter()

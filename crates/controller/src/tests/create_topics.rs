@@ -8,6 +8,7 @@ use dohle_protocol::messages::create_topics_response::CreatableTopicResult;
 use dohle_protocol::records::metadata::MetadataRecord;
 
 use super::cluster::{Cluster, directory, new_topic, registration, with_configs};
+use crate::Requester;
 
 /// Broker 1 is live, brokers 7 and 8 are fenced.
 fn cluster() -> Cluster {
@@ -212,7 +213,7 @@ fn defaults_and_records() {
     }
     let topic = with_configs(new_topic("x", -1, -1), &[("retention.ms", Some("5"))]);
     let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-    let response = cluster.controller.create_topics(&request);
+    let response = cluster.controller.create_topics(&request, &Requester::Node, cluster.now);
     let result = &response.topics[0];
     assert_eq!((result.num_partitions, result.replication_factor, result.error_message.as_deref()), (3, 2, None));
     let records = cluster.commit();
@@ -228,8 +229,11 @@ fn defaults_and_records() {
 fn validate_only_creates_nothing() {
     let mut cluster = cluster();
     let topics = vec![new_topic("x", 3, 1), new_topic("bad name", 1, 1)];
-    let response =
-        cluster.controller.create_topics(&CreateTopicsRequest { topics, validate_only: true, ..Default::default() });
+    let response = cluster.controller.create_topics(
+        &CreateTopicsRequest { topics, validate_only: true, ..Default::default() },
+        &Requester::Node,
+        cluster.now,
+    );
     assert_eq!((response.topics[0].error_code, response.topics[0].num_partitions), (0, 3));
     assert_ne!(response.topics[0].topic_id, Uuid::ZERO);
     assert_ne!(response.topics[1].error_code, 0);
@@ -240,8 +244,8 @@ fn validate_only_creates_nothing() {
 fn decisions_see_earlier_ones_of_the_same_batch() {
     let mut cluster = cluster();
     let request = CreateTopicsRequest { topics: vec![new_topic("x", 1, 1)], ..Default::default() };
-    assert_eq!(cluster.controller.create_topics(&request).topics[0].error_code, 0);
-    let again = cluster.controller.create_topics(&request);
+    assert_eq!(cluster.controller.create_topics(&request, &Requester::Node, cluster.now).topics[0].error_code, 0);
+    let again = cluster.controller.create_topics(&request, &Requester::Node, cluster.now);
     assert_eq!(again.topics[0].error_code, ErrorCode::TopicAlreadyExists.code());
     assert_eq!(cluster.controller.batch_size(), 2);
     assert!(cluster.committed.topic("x").is_none());

@@ -5,6 +5,7 @@ use dohle_protocol::messages::DeleteTopicsRequest;
 use dohle_protocol::messages::delete_topics_request::DeleteTopicState;
 
 use super::cluster::{Cluster, new_topic};
+use crate::Requester;
 
 const UNKNOWN: Uuid = Uuid([9; 16]);
 
@@ -22,7 +23,7 @@ fn delete(cluster: &mut Cluster, topics: &[(Option<&str>, Uuid)]) -> Vec<Answer>
     let topics =
         topics.iter().map(|(name, topic_id)| DeleteTopicState { name: name.map(str::to_owned), topic_id: *topic_id });
     let request = DeleteTopicsRequest { topics: topics.collect(), ..Default::default() };
-    let response = cluster.controller.delete_topics(&request);
+    let response = cluster.controller.delete_topics(&request, &Requester::Node, cluster.now);
     cluster.commit();
     response.responses.into_iter().map(|it| (it.name, it.topic_id, it.error_code, it.error_message)).collect()
 }
@@ -45,7 +46,7 @@ fn topics_are_deleted_by_name_and_by_id() {
     );
     assert_eq!(cluster.committed.topics().map(|topic| topic.name.as_str()).collect::<Vec<_>>(), ["c", "d"]);
     let request = DeleteTopicsRequest { topic_names: vec!["c".to_owned(), "x".to_owned()], ..Default::default() };
-    let response = cluster.controller.delete_topics(&request);
+    let response = cluster.controller.delete_topics(&request, &Requester::Node, cluster.now);
     assert_eq!(response.responses.iter().map(|it| it.error_code).collect::<Vec<_>>(), [0, 3]);
     cluster.commit();
     assert_eq!(cluster.committed.topic_count(), 1);

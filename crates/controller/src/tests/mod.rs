@@ -15,5 +15,6 @@ mod heartbeat;
 mod partition_reassignments;
 mod placement;
 mod properties;
+mod quota_changes;
 mod registration;
 mod update_features;

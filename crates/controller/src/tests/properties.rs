@@ -90,7 +90,11 @@ fn perform(cluster: &mut Cluster, ask: &Ask) {
             let topic = new_topic(NAMES[usize::from(*name)], *partitions, *factor);
             let unclean = [("unclean.leader.election.enable", Some(if *unclean { "true" } else { "false" }))];
             let topics = vec![with_configs(topic, &unclean)];
-            cluster.controller.create_topics(&CreateTopicsRequest { topics, ..Default::default() });
+            cluster.controller.create_topics(
+                &CreateTopicsRequest { topics, ..Default::default() },
+                &Requester::Node,
+                cluster.now,
+            );
         }
         Ask::Delete { name, by_id } => {
             let name = NAMES[usize::from(*name)];
@@ -100,12 +104,20 @@ fn perform(cluster: &mut Cluster, ask: &Ask) {
             } else {
                 DeleteTopicState { name: Some(name.to_owned()), ..Default::default() }
             };
-            cluster.controller.delete_topics(&DeleteTopicsRequest { topics: vec![state], ..Default::default() });
+            cluster.controller.delete_topics(
+                &DeleteTopicsRequest { topics: vec![state], ..Default::default() },
+                &Requester::Node,
+                cluster.now,
+            );
         }
         Ask::AddPartitions { name, count } => {
             let name = NAMES[usize::from(*name)].to_owned();
             let topics = vec![CreatePartitionsTopic { name, count: *count, ..Default::default() }];
-            cluster.controller.create_partitions(&CreatePartitionsRequest { topics, ..Default::default() });
+            cluster.controller.create_partitions(
+                &CreatePartitionsRequest { topics, ..Default::default() },
+                &Requester::Node,
+                cluster.now,
+            );
         }
         Ask::Elect { unclean } => {
             let election_type = i8::from(*unclean);

@@ -78,7 +78,7 @@ pub struct AdoptedMetadata {
     pub partitions: usize,
     /// The features whose levels are lowered: name, present level, new level.
     pub lowered: Vec<(String, i16, i16)>,
-    /// Metadata that is kept, but that this release does not enforce, such as the entities with quotas.
+    /// Metadata that is kept, but that this release does not enforce, such as delegation tokens.
     pub without_effect: Vec<String>,
 }
 
@@ -205,15 +205,9 @@ impl Adoption {
     }
 }
 
-/// Names the quotas and delegation tokens, which have no effect yet.
+/// Names the delegation tokens, which have no effect yet.
 fn without_effect(image: &Image) -> Vec<String> {
-    let part = |(kind, name): &(String, Option<String>)| format!("{kind} {}", name.as_deref().unwrap_or("<default>"));
-    let quotas = image.accounts().quotas().map(|(entity, _)| {
-        let parts: Vec<String> = entity.iter().map(part).collect();
-        format!("the quotas of {}", parts.join(", "))
-    });
-    let tokens = image.accounts().tokens().map(|token| format!("the delegation token {}", token.token_id));
-    quotas.chain(tokens).collect()
+    image.accounts().tokens().map(|token| format!("the delegation token {}", token.token_id)).collect()
 }
 
 fn find(disk: &Arc<dyn Disk>, folder: &Path, replica: ReplicaKey) -> Result<Found, AdoptionError> {

@@ -292,7 +292,7 @@ fn access_rules_and_accounts_are_kept() {
     ]);
     write_folder(&disk, &log);
     let found = plan(&disk).unwrap().found().unwrap();
-    assert_eq!(found.without_effect, ["the quotas of user <default>", "the delegation token t-1"]);
+    assert_eq!(found.without_effect, ["the delegation token t-1"]);
     let image = kafkas_image(&disk).unwrap();
     assert!(image.access_rules().len() == 1 && image.accounts().credential("bob", 1).is_some());
 }

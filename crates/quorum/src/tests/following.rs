@@ -177,6 +177,7 @@ fn only_forwarded_requests_name_a_client() {
         let controller = follower.controller();
         let alice = ClientIdentity {
             principal: Principal::new(Principal::USER, "alice"),
+            knows_quota_errors: true,
             address: Ipv4Addr::LOCALHOST.into(),
             client_id: Some("console".to_owned()),
         };

@@ -27,6 +27,7 @@ func main() {
 		"consume-automatic":   consumeAutomatic,
 		"consume-manual":      consumeManual,
 		"consume-own-offsets": consumeOwnOffsets,
+		"saturate":            saturate,
 		"seek":                seek,
 		"pause":               pause,
 		"group-member":        groupMember,

@@ -25,6 +25,7 @@ public final class Driver {
             case "consume-automatic": Consuming.automatic(play); break;
             case "consume-manual": Consuming.manual(play); break;
             case "consume-own-offsets": Consuming.ownOffsets(play); break;
+            case "saturate": Saturating.play(play); break;
             case "seek": Seeking.seek(play); break;
             case "pause": Seeking.pause(play); break;
             case "group-member": GroupMember.play(play); break;

@@ -43,7 +43,7 @@ pub(super) async fn cluster(call: Call<'_>) -> Result<Outcome, DecodeError> {
             error_message: message,
             ..DescribeClusterResponse::default()
         };
-        return Ok(call.answer_now(&response));
+        return Ok(call.answer_now(response));
     }
     let node_id = call.state.config.node_id.0;
     let listener = call.connection.listener_name();
@@ -80,7 +80,7 @@ pub(super) async fn cluster(call: Call<'_>) -> Result<Outcome, DecodeError> {
         ..DescribeClusterResponse::default()
     };
     complete(&mut response);
-    Ok(call.answer_now(&response))
+    Ok(call.answer_now(response))
 }
 
 pub(super) async fn access_rules(call: Call<'_>) -> Result<Outcome, DecodeError> {
@@ -92,7 +92,7 @@ pub(super) async fn access_rules(call: Call<'_>) -> Result<Outcome, DecodeError>
     match describe_acls::respond(&state.controller.image(), state.guard.is_some(), request) {
         Ok(mut response) => {
             complete(&mut response);
-            Ok(call.answer_now(&response))
+            Ok(call.answer_now(response))
         }
         Err(why) => Ok(Outcome::Close { reason: CloseReason::Malformed(format!("DescribeAcls: {why}")) }),
     }
@@ -107,7 +107,7 @@ pub(super) async fn quorum(call: Call<'_>) -> Result<Outcome, DecodeError> {
     let state = call.state.controller.quorum_state();
     let mut response = describe_quorum::respond(&request, state, &call.state.config, now_ms);
     complete(&mut response);
-    Ok(call.answer_as_controller(&response))
+    Ok(call.answer_as_controller(response))
 }
 
 pub(super) async fn configs(call: Call<'_>) -> Result<Outcome, DecodeError> {
@@ -123,7 +123,7 @@ pub(super) async fn configs(call: Call<'_>) -> Result<Outcome, DecodeError> {
     let mut response =
         describe_configs::respond(&Described { node_id, config: dynamic.effective(), image, loggers }, request);
     complete(&mut response);
-    Ok(call.answer_now(&response))
+    Ok(call.answer_now(response))
 }
 
 pub(super) async fn reassignments(call: Call<'_>) -> Result<Outcome, DecodeError> {
@@ -133,5 +133,5 @@ pub(super) async fn reassignments(call: Call<'_>) -> Result<Outcome, DecodeError
     };
     let mut response = list_partition_reassignments::respond(&call.state.controller.image(), request);
     complete(&mut response);
-    Ok(call.answer_now(&response))
+    Ok(call.answer_now(response))
 }

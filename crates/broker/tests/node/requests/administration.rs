@@ -22,7 +22,7 @@ use dohle_protocol::messages::{
 
 use super::{TOPIC, decode, encode, transactions};
 
-/// A user without quotas and credentials.
+/// A user without credentials.
 const USER: &str = "nobody";
 /// A broker that never existed.
 const UNKNOWN_BROKER: i32 = 99;

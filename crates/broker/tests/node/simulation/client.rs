@@ -6,16 +6,17 @@ use bytes::{Buf, Bytes, BytesMut};
 use dohle_network::simulated::SimulatedStream;
 use dohle_protocol::compression::Compression;
 use dohle_protocol::header::RequestHeader;
+use dohle_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use dohle_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use dohle_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use dohle_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use dohle_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use dohle_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use dohle_protocol::messages::{
-    ApiVersionsRequest, ApiVersionsResponse, CreateTopicsRequest, CreateTopicsResponse, FetchRequest, FetchResponse,
-    FindCoordinatorRequest, FindCoordinatorResponse, InitProducerIdRequest, InitProducerIdResponse, JoinGroupRequest,
-    JoinGroupResponse, ListOffsetsRequest, ListOffsetsResponse, MetadataRequest, MetadataResponse, ProduceRequest,
-    ProduceResponse,
+    AlterClientQuotasRequest, AlterClientQuotasResponse, ApiVersionsRequest, ApiVersionsResponse, CreateTopicsRequest,
+    CreateTopicsResponse, FetchRequest, FetchResponse, FindCoordinatorRequest, FindCoordinatorResponse,
+    InitProducerIdRequest, InitProducerIdResponse, JoinGroupRequest, JoinGroupResponse, ListOffsetsRequest,
+    ListOffsetsResponse, MetadataRequest, MetadataResponse, ProduceRequest, ProduceResponse,
 };
 use dohle_protocol::record_batch::{BatchBuilder, BatchHeader, records};
 use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, Writer};
@@ -39,11 +40,17 @@ const FETCH_BYTES_MAX: i32 = 4 * 1024;
 pub struct Client {
     stream: SimulatedStream,
     correlation_id: i32,
+    id: &'static str,
 }
 
 impl Client {
     pub fn new(stream: SimulatedStream) -> Self {
-        Self { stream, correlation_id: 0 }
+        Self { stream, correlation_id: 0, id: "simulation" }
+    }
+
+    /// Uses another client id.
+    pub fn with_id(self, id: &'static str) -> Self {
+        Self { id, ..self }
     }
 
     /// Sends a request and decodes its complete response.
@@ -83,7 +90,7 @@ impl Client {
             api_key,
             api_version: version,
             correlation_id: self.correlation_id,
-            client_id: Some("simulation".to_owned()),
+            client_id: Some(self.id.to_owned()),
         };
         let mut writer = Writer::new();
         header.encode(&mut writer);
@@ -143,6 +150,16 @@ impl Client {
             ..JoinGroupRequest::default()
         };
         self.call(ApiKey::JoinGroup, JOIN_GROUP_VERSION, &request).await
+    }
+
+    /// Sets or removes a quota. An entity is a type with a name, or `None` for the default.
+    pub async fn set_quota(&mut self, entity: (&str, Option<&str>), key: &str, limit: Option<f64>) -> io::Result<()> {
+        let entity = vec![EntityData { entity_type: entity.0.to_owned(), entity_name: entity.1.map(str::to_owned) }];
+        let ops = vec![OpData { key: key.to_owned(), value: limit.unwrap_or_default(), remove: limit.is_none() }];
+        let request = AlterClientQuotasRequest { entries: vec![EntryData { entity, ops }], validate_only: false };
+        let response: AlterClientQuotasResponse = self.call(ApiKey::AlterClientQuotas, 1, &request).await?;
+        assert_eq!(response.entries[0].error_code, ErrorCode::None.code(), "{response:?}");
+        Ok(())
     }
 
     /// Creates a topic with one replica per partition.

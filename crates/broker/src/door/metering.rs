@@ -1,0 +1,147 @@
+//! Measures requests against the quotas of their clients, across all connections and threads of a node.
+//!
+//! Request time is the time for which a thread runs the code of a request. A request that waits is not polled, and so costs nothing.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dohle_config::ServerConfig;
+use dohle_metadata::Image;
+use dohle_network::{Connection, Outcome};
+use dohle_protocol::header::RequestHeader;
+use dohle_protocol::{ApiKey, DecodeError, Message};
+use dohle_quotas::{Ledger, Quota, QuotaKind, QuotaWindow, Usage, throttle_time_ms};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// The use of the quotas that each node enforces by itself.
+#[derive(Debug)]
+pub(crate) struct ClientLedgers {
+    origin: Instant,
+    produced: Mutex<Ledger>,
+    fetched: Mutex<Ledger>,
+    worked: Mutex<Ledger>,
+}
+
+impl ClientLedgers {
+    pub(crate) fn new(config: &ServerConfig) -> Self {
+        let window = QuotaWindow::new(config.quota_window_num, config.quota_window_size_seconds);
+        let [produced, fetched, worked] = [QuotaKind::Produce, QuotaKind::Fetch, QuotaKind::Request]
+            .map(|kind| Mutex::new(Ledger::new(kind, window)));
+        Self { origin: Instant::now(), produced, fetched, worked }
+    }
+
+    /// The meter for a client's request.
+    pub(crate) fn meter(self: &Arc<Self>, image: &Image, connection: &Connection, header: &RequestHeader) -> Meter {
+        let (table, session) = (image.accounts().quota_table(), connection.session());
+        let quota = |kind| table.of_client(kind, session.principal().name(), header.client_id.as_deref());
+        let bytes = match ApiKey::from_code(header.api_key) {
+            Some(ApiKey::Produce) => quota(QuotaKind::Produce),
+            Some(ApiKey::Fetch) => quota(QuotaKind::Fetch),
+            _ => None,
+        };
+        let time = quota(QuotaKind::Request);
+        Meter((bytes.is_some() || time.is_some()).then(|| Arc::new(Quotas { ledgers: Arc::clone(self), bytes, time })))
+    }
+
+    /// The quotas in use.
+    pub(crate) fn usage(&self) -> Vec<Usage> {
+        [&self.produced, &self.fetched, &self.worked].iter().flat_map(|it| it.lock().usage(self.now())).collect()
+    }
+
+    fn now(&self) -> Duration {
+        self.origin.elapsed()
+    }
+}
+
+/// The quotas of one request.
+struct Quotas {
+    ledgers: Arc<ClientLedgers>,
+    bytes: Option<Quota>,
+    time: Option<Quota>,
+}
+
+/// Counts the use of one request. The default is for a request without quotas: it reads no clock and takes no lock.
+#[derive(Clone, Default)]
+pub(crate) struct Meter(Option<Arc<Quotas>>);
+
+impl Meter {
+    fn bytes(&self) -> Option<(&ClientLedgers, &Quota)> {
+        self.0.as_ref().and_then(|quotas| Some((&*quotas.ledgers, quotas.bytes.as_ref()?)))
+    }
+
+    fn time(&self) -> Option<(&ClientLedgers, &Quota)> {
+        self.0.as_ref().and_then(|quotas| Some((&*quotas.ledgers, quotas.time.as_ref()?)))
+    }
+
+    /// Whether the client has a quota for request time.
+    pub(crate) fn is_timed(&self) -> bool {
+        self.time().is_some()
+    }
+
+    /// Runs `work` as request time.
+    pub(crate) fn time_work<T>(&self, work: impl FnOnce() -> T) -> T {
+        let Some((ledgers, quota)) = self.time() else { return work() };
+        let began = ledgers.now();
+        let result = work();
+        let now = ledgers.now();
+        ledgers.worked.lock().count(quota, now.saturating_sub(began).as_secs_f64() * 100.0, now);
+        result
+    }
+
+    /// Runs both stages of a request as request time.
+    pub(crate) async fn time_request(
+        &self,
+        stage_one: impl Future<Output = Result<Outcome, DecodeError>>,
+    ) -> Result<Outcome, DecodeError> {
+        let mut stage_one = pin!(stage_one);
+        let outcome = poll_fn(|context| self.time_work(|| stage_one.as_mut().poll(context))).await?;
+        let meter = self.clone();
+        Ok(outcome
+            .map_later(|mut later| Box::pin(poll_fn(move |context| meter.time_work(|| later.as_mut().poll(context))))))
+    }
+
+    /// The delay for the request time so far. The work that is still running counts for the client's next response.
+    pub(crate) fn delay_for_time(&self) -> Duration {
+        self.time().map_or(Duration::ZERO, |(ledgers, quota)| ledgers.worked.lock().charge(quota, 0.0, ledgers.now()))
+    }
+
+    /// Writes the delay into a response, unless the controller has put a longer one there. Returns how long to mute the connection.
+    pub(crate) fn throttle(&self, response: &mut impl Message) -> Duration {
+        let delay = self.delay_for_time();
+        let Some(told_ms) = response.throttle_time_ms_mut() else { return delay };
+        *told_ms = throttle_time_ms(delay).max(*told_ms);
+        Duration::from_millis(told_ms.unsigned_abs().into())
+    }
+
+    /// Counts a produce request, and returns the delay for it.
+    pub(crate) fn charge_produced(&self, size_bytes: usize) -> Duration {
+        let Some((ledgers, quota)) = self.bytes() else { return Duration::ZERO };
+        ledgers.produced.lock().charge(quota, size_bytes as f64, ledgers.now())
+    }
+
+    /// The most bytes that the quota lets one fetch have.
+    pub(crate) fn fetch_max_bytes(&self) -> usize {
+        self.bytes().map_or(usize::MAX, |(ledgers, quota)| ledgers.fetched.lock().burst(quota).ceil() as usize)
+    }
+
+    /// Counts the records of a fetch response if the quota has room for them.
+    ///
+    /// # Errors
+    /// The time until it has.
+    pub(crate) fn admit_fetched(&self, size_bytes: impl FnOnce() -> usize) -> Result<(), Duration> {
+        let Some((ledgers, quota)) = self.bytes() else { return Ok(()) };
+        let amount = size_bytes() as f64;
+        ledgers.fetched.lock().admit(quota, amount, ledgers.now())
+    }
+
+    /// Counts the rest of a fetch response, whose size is only known once it is encoded.
+    pub(crate) fn count_fetched(&self, size_bytes: impl FnOnce() -> usize) {
+        if let Some((ledgers, quota)) = self.bytes() {
+            let amount = size_bytes() as f64;
+            ledgers.fetched.lock().count(quota, amount, ledgers.now());
+        }
+    }
+}

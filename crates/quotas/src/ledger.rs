@@ -1,0 +1,252 @@
+//! The use of all quotas of one kind, in bounded memory.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::bucket::Bucket;
+use crate::kind::{QuotaKind, QuotaWindow, Terms};
+use crate::recent_use::RecentUse;
+use crate::table::{Holder, Quota};
+
+/// Room for about 40,000 holders with short names.
+const SIZE_MAX_BYTES: usize = 16 * 1024 * 1024;
+
+/// Clients choose their ids freely, and must not flood the monitoring with them.
+const REPORTED_MAX: usize = 1000;
+
+/// A delay as responses express it.
+#[must_use]
+pub fn throttle_time_ms(delay: Duration) -> i32 {
+    i32::try_from(delay.as_millis()).unwrap_or(i32::MAX)
+}
+
+/// The use of one quota in the last 30 to 60 seconds.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Usage {
+    /// The resource.
+    pub kind: QuotaKind,
+    /// The clients that share the quota.
+    pub holder: Holder,
+    /// The amount per second that they were allowed at their last request.
+    pub limit: f64,
+    /// The amount per second that they have used.
+    pub rate: f64,
+    /// The average of their delays, or zero without any.
+    pub delay: Duration,
+}
+
+#[derive(Debug)]
+struct Account {
+    bucket: Bucket,
+    recent: RecentUse,
+}
+
+/// The use of all quotas of one kind. Amounts are in the unit of the kind, and not negative. Delays are whole milliseconds.
+///
+/// At 16 MiB, the ledger forgets the holders that have used the smallest part of their burst.
+#[derive(Debug)]
+pub struct Ledger {
+    kind: QuotaKind,
+    terms: Terms,
+    accounts: BTreeMap<Holder, Account>,
+    size_bytes: usize,
+}
+
+impl Ledger {
+    /// An empty ledger. It allocates nothing before its first use.
+    #[must_use]
+    pub fn new(kind: QuotaKind, window: QuotaWindow) -> Self {
+        Self { kind, terms: kind.terms(window), accounts: BTreeMap::new(), size_bytes: 0 }
+    }
+
+    /// The amount that a holder may use at once after a rest.
+    #[must_use]
+    pub fn burst(&self, quota: &Quota) -> f64 {
+        quota.limit * self.terms.burst.as_secs_f64()
+    }
+
+    /// Counts an amount whose delay the holder only gets with its next request.
+    pub fn count(&mut self, quota: &Quota, amount: f64, now: Duration) {
+        self.update(quota, now, |bucket, terms| {
+            bucket.fill(amount, terms);
+            (amount, Duration::ZERO)
+        });
+    }
+
+    /// Counts an amount that is used in any case, and returns how long the holder has to wait afterwards.
+    pub fn charge(&mut self, quota: &Quota, amount: f64, now: Duration) -> Duration {
+        self.update(quota, now, |bucket, terms| (amount, bucket.fill(amount, terms)))
+    }
+
+    /// Counts an amount only if the quota has room for it. An amount above the burst needs the whole burst.
+    ///
+    /// # Errors
+    /// How long the holder has to wait. Nothing is counted then.
+    pub fn admit(&mut self, quota: &Quota, amount: f64, now: Duration) -> Result<(), Duration> {
+        let delay = self.update(quota, now, |bucket, terms| match bucket.wait_for(amount, terms) {
+            Duration::ZERO => {
+                bucket.fill(amount, terms);
+                (amount, Duration::ZERO)
+            }
+            delay => (0.0, delay),
+        });
+        if delay.is_zero() { Ok(()) } else { Err(delay) }
+    }
+
+    /// The quotas in use: at most the 1000 that are closest to their limits.
+    #[must_use]
+    pub fn usage(&self, now: Duration) -> Vec<Usage> {
+        let used = self.accounts.iter().filter_map(|(holder, account)| {
+            let mut recent = account.recent;
+            recent.advance(now);
+            let (rate, delay) = (recent.rate(now), recent.delay());
+            (rate > 0.0 || !delay.is_zero()).then_some((rate, account.bucket.limit(), delay, holder))
+        });
+        let mut used: Vec<_> = used.collect();
+        if used.len() > REPORTED_MAX {
+            used.select_nth_unstable_by(REPORTED_MAX, |a, b| (b.0 / b.1).total_cmp(&(a.0 / a.1)));
+        }
+        let (kind, used) = (self.kind, used.into_iter().take(REPORTED_MAX));
+        used.map(|(rate, limit, delay, holder)| Usage { kind, holder: holder.clone(), limit, rate, delay }).collect()
+    }
+
+    /// `change` returns the amount that it has counted, and the delay.
+    fn update(
+        &mut self,
+        quota: &Quota,
+        now: Duration,
+        change: impl FnOnce(&mut Bucket, &Terms) -> (f64, Duration),
+    ) -> Duration {
+        let terms = self.terms;
+        let account = match self.accounts.get_mut(&quota.holder) {
+            Some(account) => account,
+            None => self.open(quota, now),
+        };
+        account.bucket.drain(quota.limit, now);
+        account.recent.advance(now);
+        let (amount, delay) = change(&mut account.bucket, &terms);
+        account.recent.add(amount, delay);
+        delay
+    }
+
+    fn open(&mut self, quota: &Quota, now: Duration) -> &mut Account {
+        if self.size_bytes + size_bytes(&quota.holder) > SIZE_MAX_BYTES {
+            self.forget_lightest(now);
+        }
+        self.size_bytes += size_bytes(&quota.holder);
+        let account = Account { bucket: Bucket::new(quota.limit, now), recent: RecentUse::new(now) };
+        self.accounts.entry(quota.holder.clone()).or_insert(account)
+    }
+
+    /// Frees half of the memory, so that many new holders share the cost of one pass.
+    fn forget_lightest(&mut self, now: Duration) {
+        let mut accounts: Vec<_> = std::mem::take(&mut self.accounts).into_iter().collect();
+        // Numbers that are not negative have the order of their bits.
+        accounts.sort_by_cached_key(|(_, account)| account.bucket.level(now).to_bits());
+        for (holder, account) in accounts {
+            if self.size_bytes > SIZE_MAX_BYTES / 2 {
+                self.size_bytes -= size_bytes(&holder);
+            } else {
+                self.accounts.insert(holder, account);
+            }
+        }
+    }
+}
+
+/// The memory for an account. The nodes of the tree may be half empty.
+fn size_bytes(holder: &Holder) -> usize {
+    let names = match holder {
+        Holder::Clients { user, client_id } => user.iter().chain(client_id).map(String::len).sum(),
+        Holder::Address(_) => 0,
+    };
+    2 * size_of::<(Holder, Account)>() + names
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const START: Duration = Duration::ZERO;
+
+    fn ledger(kind: QuotaKind) -> Ledger {
+        Ledger::new(kind, QuotaWindow::new(11, 1))
+    }
+
+    fn quota(client_id: &str, limit: f64) -> Quota {
+        Quota { holder: Holder::Clients { user: None, client_id: Some(client_id.to_owned()) }, limit }
+    }
+
+    fn seconds(count: u64) -> Duration {
+        Duration::from_secs(count)
+    }
+
+    #[test]
+    fn delay_after_a_burst_is_kafkas() {
+        for (kind, delay) in [(QuotaKind::Produce, 5), (QuotaKind::ControllerMutation, 4), (QuotaKind::Request, 1)] {
+            let (mut ledger, quota) = (ledger(kind), quota("a", 100.0));
+            assert_eq!(ledger.charge(&quota, 1000.0, START), Duration::ZERO);
+            assert_eq!(ledger.charge(&quota, 500.0, START), seconds(delay), "{kind:?}");
+        }
+    }
+
+    #[test]
+    fn rest_saves_no_more_than_one_burst() {
+        let (mut ledger, quota) = (ledger(QuotaKind::Produce), quota("a", 100.0));
+        ledger.count(&quota, 1.0, START);
+        assert_eq!(ledger.charge(&quota, 1100.0, seconds(3600)), seconds(1));
+    }
+
+    #[test]
+    fn refused_amount_is_not_counted_and_passes_after_its_delay() {
+        let (mut ledger, quota) = (ledger(QuotaKind::Fetch), quota("a", 100.0));
+        assert_eq!(ledger.admit(&quota, 600.0, START), Ok(()));
+        assert_eq!(ledger.admit(&quota, 600.0, START), Err(seconds(2)));
+        assert_eq!(ledger.admit(&quota, 600.0, seconds(2)), Ok(()));
+        assert_eq!(ledger.admit(&quota, 3000.0, seconds(2)), Err(seconds(10)), "more than the burst needs all of it");
+        assert_eq!(ledger.admit(&quota, 3000.0, seconds(12)), Ok(()));
+        assert_eq!(ledger.admit(&quota, 3000.0, seconds(12)), Err(seconds(30)));
+    }
+
+    #[test]
+    fn changed_limit_never_prolongs_a_debt() {
+        for (limit, delay) in [(200.0, 5), (1.0, 20)] {
+            let mut ledger = ledger(QuotaKind::Produce);
+            assert_eq!(ledger.charge(&quota("a", 100.0), 3000.0, START), seconds(20));
+            assert_eq!(ledger.charge(&quota("a", limit), 0.0, START), seconds(delay));
+        }
+    }
+
+    #[test]
+    fn debt_of_bytes_ends_after_a_minute() {
+        let (mut ledger, quota) = (ledger(QuotaKind::Produce), quota("a", 1.0));
+        assert_eq!(throttle_time_ms(ledger.charge(&quota, 1e8, START)), i32::MAX);
+        assert_eq!(ledger.charge(&quota, 0.0, seconds(59)), seconds(1));
+    }
+
+    #[test]
+    fn flood_of_client_ids_neither_grows_the_ledger_nor_clears_a_debt() {
+        let (mut ledger, debtor) = (ledger(QuotaKind::Produce), quota("debtor", 100.0));
+        ledger.count(&debtor, 1500.0, START);
+        for number in 0..20_000 {
+            ledger.count(&quota(&(number.to_string() + &"x".repeat(4000)), 100.0), 50.0, START);
+            assert!(ledger.size_bytes <= SIZE_MAX_BYTES);
+        }
+        assert_eq!(ledger.accounts.keys().map(size_bytes).sum::<usize>(), ledger.size_bytes);
+        assert_eq!(ledger.charge(&debtor, 0.0, START), seconds(5));
+        let usage = ledger.usage(START);
+        assert_eq!(usage.len(), REPORTED_MAX);
+        assert!(usage.iter().any(|usage| usage.holder == debtor.holder));
+    }
+
+    #[test]
+    fn usage_covers_the_last_minute() {
+        let (mut ledger, quota) = (ledger(QuotaKind::Produce), quota("a", 100.0));
+        let mut now = START;
+        while now < seconds(100) {
+            now += ledger.charge(&quota, 200.0, now);
+        }
+        let usage = &ledger.usage(now)[0];
+        assert_eq!((usage.rate, usage.limit, usage.delay), (100.0, 100.0, seconds(2)));
+        assert_eq!(ledger.usage(now + seconds(60)), []);
+    }
+}
