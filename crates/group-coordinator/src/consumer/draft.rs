@@ -14,6 +14,7 @@ use super::assignors::Assignor;
 use super::attendance::{Attendance, Duty};
 use super::group::{ConsumerGroup, pattern_of};
 use super::metadata_hash::TopicHashes;
+use super::pace::TARGET_DELAY_MAX;
 use super::partitions::{Partition, Partitions};
 use super::patterns;
 use super::reconciliation::{Course, Holding, JOINING, Progress};
@@ -329,7 +330,7 @@ impl Draft<'_> {
                     // The wall clock counts whole milliseconds.
                     let due = self.now.instant + wait + Duration::from_millis(1);
                     if !former.needs_target() {
-                        attendance.wake_ending_before(due);
+                        attendance.wake_ending_before(due + TARGET_DELAY_MAX);
                     }
                     effects.set_timer(GroupTimer::NextTarget { group_id: Arc::clone(&group_id) }, due);
                 }

@@ -13,6 +13,9 @@ const WAITING_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a join waits for its first partition. Owners whose heartbeats are held need only milliseconds.
 const JOIN_HOLD: Duration = Duration::from_millis(100);
 
+/// The time that a new target may take to reach the held heartbeats of a large group. A hold that ends earlier would just miss it.
+pub(crate) const TARGET_DELAY_MAX: Duration = Duration::from_millis(200);
+
 /// The kinds of heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Occasion {
@@ -80,10 +83,10 @@ impl Pace {
         };
         // Some clients count the interval from the response, and the session must outlast both.
         let mut hold = limit.min(self.settings.session_timeout.saturating_sub(self.settings.heartbeat_interval) / 2);
-        let until_news = self.next_target.filter(|_| !self.awaits_partitions).unwrap_or_default();
+        let until_news = self.next_target.filter(|_| !self.awaits_partitions);
         if self.is_waiting() {
-            hold = hold.min(until_news + WAITING_INTERVAL - MARGIN_MIN);
+            hold = hold.min(until_news.unwrap_or_default() + WAITING_INTERVAL - MARGIN_MIN);
         }
-        (hold > until_news).then_some(hold)
+        (hold > until_news.map_or(Duration::ZERO, |wait| wait + TARGET_DELAY_MAX)).then_some(hold)
     }
 }

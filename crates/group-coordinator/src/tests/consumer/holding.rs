@@ -60,3 +60,14 @@ fn a_heartbeat_on_an_abandoned_connection_does_not_take_the_news() {
     first.beat(&mut machine).unwrap();
     assert_eq!(first.numbers(), [0, 1]);
 }
+
+#[test]
+fn a_hold_that_would_just_miss_the_next_target_ends_early() {
+    let (mut machine, mut first) = group_with_held_heartbeat();
+    machine.advance(Duration::from_millis(3490));
+    Client { topics: vec!["missing".to_owned()], ..Client::new("second") }.beat(&mut machine).unwrap();
+    assert!(!first.take_news(&mut machine), "a new epoch alone is no news");
+    Client::new("third").beat(&mut machine).unwrap();
+    assert!(first.take_news(&mut machine));
+    assert_eq!((held_for(&first, &machine), first.interval_ms), (None, 1000));
+}
