@@ -15,6 +15,9 @@ use tokio::time::sleep;
 
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(500);
+/// How often the image is looked at while no request can be sent. A new cluster refuses rules, users and quotas until all
+/// controllers have registered, and scripts create them as soon as it is ready.
+const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The registration of this process. `endpoints` are its advertised listeners for controllers.
 pub(crate) fn registration(
@@ -63,8 +66,10 @@ pub(crate) async fn register(controller: ControllerHandle, request: ControllerRe
                 ),
                 Err(error) => tracing::debug!(%error, "cannot register this controller yet"),
             }
+            sleep(PAUSE).await;
+        } else {
+            sleep(LOOK_INTERVAL).await;
         }
-        sleep(PAUSE).await;
     }
 }
 
