@@ -11,9 +11,10 @@ use crate::process::{Finished, Running};
 use crate::requirement::Missing;
 use crate::waiting::PATIENCE;
 
-const NAMES_AND_CLASSES: [(&str, &str); 24] = [
+const NAMES_AND_CLASSES: [(&str, &str); 27] = [
     ("kafka-acls", "AclCommand"),
     ("kafka-broker-api-versions", "BrokerApiVersionsCommand"),
+    ("kafka-client-metrics", "ClientMetricsCommand"),
     ("kafka-cluster", "ClusterTool"),
     ("kafka-configs", "ConfigCommand"),
     ("kafka-console-consumer", "consumer.ConsoleConsumer"),
@@ -29,9 +30,11 @@ const NAMES_AND_CLASSES: [(&str, &str); 24] = [
     ("kafka-leader-election", "LeaderElectionCommand"),
     ("kafka-log-dirs", "LogDirsCommand"),
     ("kafka-metadata-quorum", "MetadataQuorumCommand"),
+    ("kafka-metadata-shell", "MetadataShell"),
     ("kafka-producer-perf-test", "ProducerPerformance"),
     ("kafka-reassign-partitions", "reassign.ReassignPartitionsCommand"),
     ("kafka-replica-verification", "ReplicaVerificationTool"),
+    ("kafka-streams-application-reset", "StreamsResetter"),
     ("kafka-topics", "TopicCommand"),
     ("kafka-transactions", "TransactionsCommand"),
     ("kafka-verifiable-consumer", "VerifiableConsumer"),
@@ -53,8 +56,11 @@ pub fn kafka_jars() -> Result<PathBuf> {
 pub fn main_class(name: &str) -> Result<String> {
     let class = NAMES_AND_CLASSES.iter().find(|(known, _)| *known == name).map(|(_, class)| *class);
     let class = class.ok_or_else(|| anyhow::anyhow!("no main class known for {name}"))?;
-    // The only tool in another package.
-    let package = if name == "kafka-configs" { "kafka.admin" } else { "org.apache.kafka.tools" };
+    let package = match name {
+        "kafka-configs" => "kafka.admin",
+        "kafka-metadata-shell" => "org.apache.kafka.shell",
+        _ => "org.apache.kafka.tools",
+    };
     Ok(format!("{package}.{class}"))
 }
 

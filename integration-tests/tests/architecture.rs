@@ -31,7 +31,8 @@ const ALLOWED: [(&str, &[&str]); 27] = [
     ("broker", &BELOW_BROKER),
     // Kafka's tools reach brokers as any client does, with its ways to encrypt and to log in.
     ("client", &["oauth", "config", "model", "protocol", "network", "security", "seams", "tls"]),
-    ("tools", &["client", "model", "protocol", "security"]),
+    // They also replay snapshots of the metadata, and propose replicas as the controller places them.
+    ("tools", &["client", "model", "protocol", "security", "seams", "metadata", "controller"]),
     ("dohle", &BELOW_DOHLE),
     // Feeds hostile bytes to everything that parses bytes.
     (

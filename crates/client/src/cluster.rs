@@ -164,23 +164,104 @@ impl Cluster {
         request: &Q,
     ) -> Result<Q::Response, ClientError> {
         loop {
-            let called = match self.connection(route).await {
-                Ok(connection) => connection.call_at_most(version, request).await,
-                Err(error) => Err(error),
-            };
-            match called {
-                Err(error @ ClientError::Disconnected(_)) => {
-                    self.connections.remove(&route);
-                    let cause = error.message();
-                    if !self.reported.contains(&cause) {
-                        (self.report)(&cause);
-                        self.reported.push(cause);
-                    }
-                    self.wait_after(&error).await?;
-                }
+            match self.call_once(route, version, request).await {
+                Err(error @ ClientError::Disconnected(_)) => self.wait_for_node(&error).await?,
                 other => return other,
             }
         }
+    }
+
+    /// Reports a failed connection, once for each cause, and waits before the next attempt.
+    async fn wait_for_node(&mut self, error: &ClientError) -> Result<(), ClientError> {
+        let cause = error.message();
+        if !self.reported.contains(&cause) {
+            (self.report)(&cause);
+            self.reported.push(cause);
+        }
+        self.wait_after(error).await
+    }
+
+    /// Like [`call`](Self::call), and asks again as long as `check` finds an error that passes.
+    ///
+    /// # Errors
+    /// See [`call`](Self::call), and the other errors of `check`.
+    pub async fn ask<Q: Call>(
+        &mut self,
+        route: Route,
+        request: &Q,
+        check: fn(&Q::Response) -> Result<(), ClientError>,
+    ) -> Result<Q::Response, ClientError> {
+        loop {
+            let response = self.call(route, request).await?;
+            match check(&response) {
+                Err(error) if error.is_transient() => {
+                    // Another controller may be active now.
+                    self.disconnect(route);
+                    self.wait_after(&error).await?;
+                }
+                checked => return checked.map(|()| response),
+            }
+        }
+    }
+
+    /// Like [`ask`](Self::ask) at the coordinator of `key`, in a version not above the given one. Returns its route, too.
+    ///
+    /// # Errors
+    /// See [`ask`](Self::ask).
+    pub async fn ask_coordinator<Q: Call>(
+        &mut self,
+        (kind, key): (CoordinatorKind, &str),
+        version: i16,
+        request: &Q,
+        check: fn(&Q::Response) -> Result<(), ClientError>,
+    ) -> Result<(Route, Q::Response), ClientError> {
+        loop {
+            let route = self.coordinator(kind, key).await?;
+            let called = self.call_once(route, version, request).await;
+            match called.and_then(|response| check(&response).map(|()| (route, response))) {
+                Err(error) if error.is_transient() => self.wait_after(&error).await?,
+                other => return other,
+            }
+        }
+    }
+
+    /// Sends a request once, for callers that look for another node if this one is gone.
+    pub(crate) async fn call_once<Q: Call>(
+        &mut self,
+        route: Route,
+        version: i16,
+        request: &Q,
+    ) -> Result<Q::Response, ClientError> {
+        let called = self.connection(route).await?.call_at_most(version, request).await;
+        called.inspect_err(|_| self.disconnect(route))
+    }
+
+    /// Like [`connection`](Self::connection), and tries again until the operation's time is over.
+    ///
+    /// # Errors
+    /// See [`call`](Self::call).
+    pub async fn reach(&mut self, route: Route) -> Result<&mut Connection, ClientError> {
+        while let Err(error) = self.connection(route).await {
+            if !error.is_transient() {
+                return Err(error);
+            }
+            self.wait_for_node(&error).await?;
+        }
+        self.connection(route).await
+    }
+
+    /// Requires a node to speak at least this version of an API. Earlier versions would drop the field that `feature` needs.
+    ///
+    /// # Errors
+    /// [`ClientError::Unsupported`], and see [`call`](Self::call).
+    pub async fn require<Q: Call>(&mut self, route: Route, version: i16, feature: &str) -> Result<(), ClientError> {
+        if self.reach(route).await?.version_of::<Q>()? >= version {
+            return Ok(());
+        }
+        let api = Q::KEY.name();
+        Err(ClientError::Unsupported(format!(
+            "The node is too old for {feature}, which needs version {version} of {api}"
+        )))
     }
 
     /// The connection for a route, opened if there is none.

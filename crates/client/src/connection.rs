@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use dohle_protocol::header::RequestHeader;
 use dohle_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, VersionRange, Writer};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::calls::Call;
 use crate::errors::ClientError;
@@ -27,7 +27,16 @@ pub(crate) struct ConnectionOptions {
     pub(crate) security: Security,
 }
 
-/// A connection with at most one request under way.
+/// A request whose response is still to be read.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Awaited {
+    key: ApiKey,
+    version: i16,
+    correlation_id: i32,
+    deadline: Instant,
+}
+
+/// A connection to a node.
 #[derive(Debug)]
 pub struct Connection {
     frames: Frames,
@@ -73,11 +82,13 @@ impl Connection {
     }
 
     /// Logs in again if the session is about to end. Nothing else is under way at this time.
-    async fn keep_session(&mut self) -> Result<(), ClientError> {
-        match self.renewal {
-            Some(renewal) if Instant::now() >= renewal => self.log_in().await,
-            _ => Ok(()),
-        }
+    pub(crate) async fn keep_session(&mut self) -> Result<(), ClientError> {
+        if self.must_log_in() { self.log_in().await } else { Ok(()) }
+    }
+
+    /// Whether the session is about to end. The client can log in again only while it awaits no response.
+    pub(crate) fn must_log_in(&self) -> bool {
+        self.renewal.is_some_and(|renewal| Instant::now() >= renewal)
     }
 
     async fn learn_versions(&mut self) -> Result<(), ClientError> {
@@ -87,7 +98,8 @@ impl Connection {
         };
         let mut version = ApiVersionsRequest::MAX_VERSION;
         let mut answer: ApiVersionsResponse = loop {
-            let body = self.exchange(ApiKey::ApiVersions, version, &request).await?;
+            let awaited = self.write(ApiKey::ApiVersions, version, &request).await?;
+            let body = self.read(awaited).await?;
             // A broker that does not know the version answers in version 0.
             let code = Reader::new(&body).int16()?;
             if code != ErrorCode::UnsupportedVersion.code() {
@@ -182,45 +194,50 @@ impl Connection {
         answer
     }
 
-    /// Sends a request that has no response: Produce with `acks=0`.
-    ///
-    /// # Errors
-    /// See [`call`](Self::call).
-    pub async fn tell<Q: Call>(&mut self, request: &Q) -> Result<(), ClientError> {
-        let version = self.version_of::<Q>()?;
-        self.keep_session().await?;
-        let sent = match self.frame(Q::KEY, version, request) {
-            Ok(frame) => self.frames.send(&frame).await,
-            Err(error) => Err(error),
-        };
-        sent.map_err(|error| self.lost(&error))
+    /// Sends a request in a version not above the given one, without waiting for a response.
+    pub(crate) async fn send<Q: Call>(&mut self, version: i16, request: &Q) -> Result<Awaited, ClientError> {
+        let version = self.version_of::<Q>()?.min(version);
+        self.write(Q::KEY, version, request).await
+    }
+
+    /// Reads the response to the oldest request that has none yet. May be cancelled and called again.
+    pub(crate) async fn receive<R: Message>(&mut self, awaited: Awaited) -> Result<R, ClientError> {
+        let body = self.read(awaited).await?;
+        // Trailing bytes are ignored, as in Kafka.
+        Ok(R::decode(&mut Reader::new(&body), awaited.version)?)
     }
 
     async fn call_in<Q: Call>(&mut self, version: i16, request: &Q) -> Result<Q::Response, ClientError> {
-        let body = self.exchange(Q::KEY, version, request).await?;
-        // Trailing bytes are ignored, as in Kafka.
-        Ok(Q::Response::decode(&mut Reader::new(&body), version)?)
+        let awaited = self.write(Q::KEY, version, request).await?;
+        self.receive(awaited).await
     }
 
-    /// Sends a request and returns the body of its response.
-    async fn exchange(&mut self, key: ApiKey, version: i16, request: &impl Message) -> Result<Bytes, ClientError> {
-        let exchanged = timeout(self.options.request_timeout, self.send_and_receive(key, version, request)).await;
-        let lost = |reason: &str| ClientError::Disconnected(format!("{} {reason}", self.address));
-        match exchanged {
-            Ok(Ok(frame)) => {
-                let mut reader = Reader::new(&frame);
-                if reader.int32()? != self.correlation_id {
-                    return Err(lost("answered another request"));
-                }
-                if key != ApiKey::ApiVersions && key.is_flexible(version) {
-                    reader.tagged_fields(|_, _| Ok(false))?;
-                }
-                self.has_answered |= key != ApiKey::ApiVersions;
-                Ok(frame.slice(reader.position()..))
-            }
-            Ok(Err(error)) => Err(self.lost(&error)),
-            Err(_) => Err(lost("did not answer in time")),
+    async fn write(&mut self, key: ApiKey, version: i16, request: &impl Message) -> Result<Awaited, ClientError> {
+        let deadline = Instant::now() + self.options.request_timeout;
+        let frame = self.frame(key, version, request).map_err(|error| self.lost(&error))?;
+        let sent = timeout_at(deadline, self.frames.send(&frame)).await.map_err(|_| self.late())?;
+        sent.map_err(|error| self.lost(&error))?;
+        Ok(Awaited { key, version, correlation_id: self.correlation_id, deadline })
+    }
+
+    /// Returns the body of a response.
+    async fn read(&mut self, awaited: Awaited) -> Result<Bytes, ClientError> {
+        let Awaited { key, version, correlation_id, deadline } = awaited;
+        let received = timeout_at(deadline, self.frames.receive()).await.map_err(|_| self.late())?;
+        let frame = received.map_err(|error| self.lost(&error))?;
+        let mut reader = Reader::new(&frame);
+        if reader.int32()? != correlation_id {
+            return Err(ClientError::Disconnected(format!("{} answered another request", self.address)));
         }
+        if key != ApiKey::ApiVersions && key.is_flexible(version) {
+            reader.skip_tagged_fields()?;
+        }
+        self.has_answered |= key != ApiKey::ApiVersions;
+        Ok(frame.slice(reader.position()..))
+    }
+
+    fn late(&self) -> ClientError {
+        ClientError::Disconnected(format!("{} did not answer in time", self.address))
     }
 
     /// Describes why the connection has ended, with the property to change if that is probably the reason.
@@ -259,11 +276,5 @@ impl Connection {
         let size = i32::try_from(frame.len() - 4).map_err(|_| std::io::Error::other("the request is too large"))?;
         frame[..4].copy_from_slice(&size.to_be_bytes());
         Ok(frame)
-    }
-
-    async fn send_and_receive(&mut self, key: ApiKey, version: i16, request: &impl Message) -> std::io::Result<Bytes> {
-        let frame = self.frame(key, version, request)?;
-        self.frames.send(&frame).await?;
-        self.frames.receive().await
     }
 }

@@ -181,6 +181,8 @@ pub fn exception_name(error: Option<ErrorCode>) -> String {
 fn usual_message(code: i16) -> String {
     let text = match ErrorCode::from_code(code) {
         Some(ErrorCode::GroupIdNotFound) => "The group id does not exist.",
+        Some(ErrorCode::UnsupportedVersion) => "The version of API is not supported.",
+        Some(ErrorCode::InvalidGroupId) => "The group id is invalid.",
         Some(ErrorCode::NonEmptyGroup) => "The group is not empty.",
         Some(ErrorCode::UnknownTopicOrPartition) => "This server does not host this topic-partition.",
         Some(ErrorCode::InvalidTopicException) => "The request attempted to perform an operation on an invalid topic.",
@@ -197,6 +199,11 @@ fn usual_message(code: i16) -> String {
         Some(ErrorCode::OffsetOutOfRange) => {
             "The requested offset is not within the range of offsets maintained by the server."
         }
+        Some(ErrorCode::PolicyViolation) => "Request parameters do not satisfy the configured policy.",
+        Some(ErrorCode::DuplicateVoter) => "The voter is already part of the set of voters.",
+        Some(ErrorCode::VoterNotFound) => "The voter is not part of the set of voters.",
+        Some(ErrorCode::InvalidRegularExpression) => "The regular expression is not valid.",
+        Some(ErrorCode::LogDirNotFound) => "The path is not in log.dirs of the broker; kafka-log-dirs shows those.",
         Some(known) => return known.name().to_owned(),
         None => return format!("error {code}"),
     };

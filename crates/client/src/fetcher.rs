@@ -15,12 +15,12 @@ use tokio::task::JoinSet;
 use crate::cluster::{Cluster, Route};
 use crate::connection::Connection;
 use crate::errors::ClientError;
-use crate::offsets::{end_offsets, no_leader, start_offsets};
+use crate::leaders::no_leader;
+use crate::offsets::{end_offsets, start_offsets};
 use crate::properties::{Properties, PropertyError};
 
 /// Answers that wait to be taken, so that reading goes on while records are being printed.
 const ANSWERS_AHEAD: usize = 4;
-const MAX_WAIT_MS: i32 = 500;
 
 /// A topic and the index of a partition.
 pub type PartitionName = (String, i32);
@@ -84,6 +84,7 @@ enum Answer {
 
 #[derive(Clone, Copy, Debug)]
 struct Limits {
+    max_wait_ms: i32,
     min_bytes: i32,
     max_bytes: i32,
     partition_bytes: i32,
@@ -138,6 +139,7 @@ impl Fetcher {
             }
         };
         let limits = Limits {
+            max_wait_ms: properties.number("fetch.max.wait.ms", 500)?,
             min_bytes: properties.number("fetch.min.bytes", 1)?,
             max_bytes: properties.number("fetch.max.bytes", 52_428_800)?,
             partition_bytes: properties.number("max.partition.fetch.bytes", 1_048_576)?,
@@ -284,7 +286,7 @@ impl Fetcher {
 }
 
 /// The leader and the topic's id of each partition. The leader is negative if there is none.
-pub(crate) async fn leaders(
+async fn leaders(
     cluster: &mut Cluster,
     topics: &[String],
 ) -> Result<BTreeMap<PartitionName, (i32, Uuid)>, ClientError> {
@@ -372,7 +374,7 @@ fn request(partitions: &BTreeMap<PartitionName, (Uuid, i64)>, limits: Limits) ->
     }
     FetchRequest {
         replica_id: -1,
-        max_wait_ms: MAX_WAIT_MS,
+        max_wait_ms: limits.max_wait_ms,
         min_bytes: limits.min_bytes,
         max_bytes: limits.max_bytes,
         isolation_level: i8::from(limits.is_committed_only),

@@ -14,7 +14,7 @@ const READ_BYTES_MAX: usize = 1024 * 1024;
 /// The first bytes of an alert in TLS, with which some servers answer a request without encryption.
 const TLS_ALERT: [u8; 2] = [21, 3];
 
-/// A stream of frames. Of no further use after an error, or after a future that was dropped.
+/// A stream of frames. Of no further use after an error, or after a send that was cancelled.
 #[derive(Debug)]
 pub(crate) struct Frames {
     stream: Box<dyn ByteStream>,

@@ -1,32 +1,23 @@
-//! Membership in a classic consumer group, with the range assignor that all members of Java's default have in common.
+//! Membership in a consumer group of either protocol, and the group's offsets.
+
+mod classic;
+mod consumer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bytes::Bytes;
-use dohle_protocol::messages::join_group_request::JoinGroupRequestProtocol;
-use dohle_protocol::messages::join_group_response::JoinGroupResponseMember;
-use dohle_protocol::messages::leave_group_request::MemberIdentity;
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use dohle_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
-use dohle_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
-use dohle_protocol::messages::{
-    HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, OffsetCommitRequest, OffsetFetchRequest, SyncGroupRequest,
-};
-use dohle_protocol::records::embedded::consumer_protocol_assignment::TopicPartition;
-use dohle_protocol::records::embedded::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
-use dohle_protocol::{ErrorCode, Message, Reader, Writer};
+use dohle_protocol::messages::{OffsetCommitRequest, OffsetFetchRequest};
 
 use crate::cluster::{Cluster, CoordinatorKind};
 use crate::connection::Connection;
 use crate::errors::ClientError;
 use crate::fetcher::{PartitionName, Position};
 use crate::properties::{Properties, PropertyError};
+use consumer::Assignment;
 
-const PROTOCOL_TYPE: &str = "consumer";
-const ASSIGNOR: &str = "range";
-/// The version of subscriptions and assignments: the first one, because nothing of the later ones is used.
-const EMBEDDED_VERSION: i16 = 0;
 /// Before topic ids in place of names.
 const OFFSETS_VERSION_MAX: i16 = 7;
 const COMMIT_VERSION_MAX: i16 = 9;
@@ -39,7 +30,11 @@ pub struct Membership {
     session_timeout: Duration,
     rebalance_timeout: Duration,
     member_id: String,
+    /// The generation of a classic group, or the member epoch.
     generation: i32,
+    heartbeat_interval: Duration,
+    /// `None` in the classic protocol.
+    assignment: Option<Assignment>,
     coordinator: Option<Connection>,
 }
 
@@ -49,8 +44,21 @@ impl Membership {
     /// # Errors
     /// If one is invalid or not supported.
     pub fn new(group: &str, properties: &Properties) -> Result<Self, PropertyError> {
-        if let Some(protocol) = properties.get("group.protocol").filter(|it| !it.eq_ignore_ascii_case("classic")) {
-            return Err(PropertyError::not_supported("group.protocol", protocol, "use classic"));
+        let protocol = properties.get("group.protocol").unwrap_or("classic");
+        let (assignment, foreign): (_, &[&str]) = match protocol.to_ascii_lowercase().as_str() {
+            "classic" => (None, &["group.remote.assignor"]),
+            "consumer" => (
+                Some(Assignment::new(properties)),
+                &["partition.assignment.strategy", "heartbeat.interval.ms", "session.timeout.ms"],
+            ),
+            _ => {
+                let reason = "String must be one of (case insensitive): CLASSIC, CONSUMER";
+                return Err(PropertyError::value("group.protocol", protocol, reason));
+            }
+        };
+        if let Some((name, value)) = foreign.iter().find_map(|name| Some((name, properties.text(name)?))) {
+            let reason = format!("{name} cannot be set when group.protocol={}", protocol.to_ascii_uppercase());
+            return Err(PropertyError::value(name, value, &reason));
         }
         Ok(Self {
             group: group.to_owned(),
@@ -59,6 +67,8 @@ impl Membership {
             rebalance_timeout: properties.milliseconds("max.poll.interval.ms", 300_000)?,
             member_id: String::new(),
             generation: -1,
+            heartbeat_interval: properties.milliseconds("heartbeat.interval.ms", 3000)?,
+            assignment,
             coordinator: None,
         })
     }
@@ -73,13 +83,26 @@ impl Membership {
 
     /// Notes an error of the coordinator. Returns it if trying again is useless.
     async fn recover(&mut self, cluster: &mut Cluster, error: ClientError) -> Result<(), ClientError> {
-        match error.code() {
-            Some(ErrorCode::UnknownMemberId) => self.member_id.clear(),
-            Some(ErrorCode::IllegalGeneration | ErrorCode::RebalanceInProgress) => {}
-            _ if error.is_transient() => self.coordinator = None,
-            _ => return Err(error),
+        if error.is_transient() {
+            self.coordinator = None;
+        } else if !self.is_outdated(&error) {
+            return Err(error);
         }
         cluster.wait_after(&error).await
+    }
+
+    /// Whether an error means that the member must join again. Forgets the state that the group no longer accepts.
+    fn is_outdated(&mut self, error: &ClientError) -> bool {
+        match (error.code(), &mut self.assignment) {
+            (Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch), Some(assignment)) => {
+                assignment.lose();
+                self.generation = 0;
+            }
+            (Some(ErrorCode::UnknownMemberId), None) => self.member_id.clear(),
+            (Some(ErrorCode::IllegalGeneration | ErrorCode::RebalanceInProgress), _) => {}
+            _ => return false,
+        }
+        true
     }
 
     /// Joins the group, or takes part in its next rebalance, and returns the partitions that this member reads.
@@ -93,56 +116,17 @@ impl Membership {
     ) -> Result<BTreeSet<PartitionName>, ClientError> {
         loop {
             cluster.begin("joinGroup");
-            match self.try_join(cluster, topics).await {
+            let joined = if self.assignment.is_some() {
+                self.take_assignment(cluster, topics).await
+            } else {
+                self.classic_join(cluster, topics).await
+            };
+            match joined {
                 Ok(assigned) => return Ok(assigned),
                 Err(error) if error.code() == Some(ErrorCode::MemberIdRequired) => {}
                 Err(error) => self.recover(cluster, error).await?,
             }
         }
-    }
-
-    async fn try_join(
-        &mut self,
-        cluster: &mut Cluster,
-        topics: &[String],
-    ) -> Result<BTreeSet<PartitionName>, ClientError> {
-        let subscription = ConsumerProtocolSubscription { topics: topics.to_vec(), ..Default::default() };
-        let protocol = JoinGroupRequestProtocol { name: ASSIGNOR.to_owned(), metadata: embedded(&subscription) };
-        let milliseconds = |time: Duration| i32::try_from(time.as_millis()).unwrap_or(i32::MAX);
-        let request = JoinGroupRequest {
-            group_id: self.group.clone(),
-            session_timeout_ms: milliseconds(self.session_timeout),
-            rebalance_timeout_ms: milliseconds(self.rebalance_timeout),
-            member_id: self.member_id.clone(),
-            group_instance_id: self.instance.clone(),
-            protocol_type: PROTOCOL_TYPE.to_owned(),
-            protocols: vec![protocol],
-            reason: None,
-        };
-        // The coordinator answers once all members have joined.
-        let patience = self.rebalance_timeout + Duration::from_secs(5);
-        let joined = self.coordinator(cluster).await?.call_within(patience, &request).await?;
-        if joined.error_code == ErrorCode::MemberIdRequired.code() {
-            self.member_id = joined.member_id;
-            return Err(ClientError::refused(joined.error_code, None));
-        }
-        ClientError::check(joined.error_code, None)?;
-        self.member_id = joined.member_id;
-        self.generation = joined.generation_id;
-        let is_leader = joined.leader == self.member_id && !joined.skip_assignment;
-        let assignments = if is_leader { assignments(cluster, &joined.members).await? } else { Vec::new() };
-        let request = SyncGroupRequest {
-            group_id: self.group.clone(),
-            generation_id: self.generation,
-            member_id: self.member_id.clone(),
-            group_instance_id: self.instance.clone(),
-            protocol_type: Some(PROTOCOL_TYPE.to_owned()),
-            protocol_name: joined.protocol_name,
-            assignments,
-        };
-        let synced = self.coordinator(cluster).await?.call_within(patience, &request).await?;
-        ClientError::check(synced.error_code, None)?;
-        assigned(&synced.assignment)
     }
 
     /// Tells the coordinator that this member is alive. Returns whether it must join again.
@@ -151,31 +135,28 @@ impl Membership {
     /// If the group has expelled the member for good.
     pub async fn heartbeat(&mut self, cluster: &mut Cluster) -> Result<bool, ClientError> {
         cluster.begin("heartbeat");
-        let request = HeartbeatRequest {
-            group_id: self.group.clone(),
-            generation_id: self.generation,
-            member_id: self.member_id.clone(),
-            group_instance_id: self.instance.clone(),
+        let beaten = if self.assignment.is_some() {
+            self.report_assignment(cluster).await
+        } else {
+            self.classic_heartbeat(cluster).await.map(|()| false)
         };
-        let answer = match self.coordinator(cluster).await {
-            Ok(connection) => connection.call(&request).await,
-            Err(error) => Err(error),
-        };
-        let error = match answer.and_then(|answer| ClientError::check(answer.error_code, None)) {
-            Ok(()) => return Ok(false),
-            Err(error) => error,
-        };
-        let must_join = matches!(
-            error.code(),
-            Some(ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration | ErrorCode::RebalanceInProgress)
-        );
-        if must_join {
-            if error.code() == Some(ErrorCode::UnknownMemberId) {
-                self.member_id.clear();
-            }
-            return Ok(true);
+        match beaten {
+            Err(error) if self.is_outdated(&error) => Ok(true),
+            Err(error) => self.recover(cluster, error).await.map(|()| false),
+            must_join => must_join,
         }
-        self.recover(cluster, error).await.map(|()| false)
+    }
+
+    /// The time between heartbeats. With `group.protocol=consumer`, the coordinator sets it.
+    #[must_use]
+    pub fn heartbeat_interval(&self) -> Duration {
+        self.heartbeat_interval
+    }
+
+    /// Whether no other member can have read this member's partitions since it last joined, so that its positions still count.
+    #[must_use]
+    pub fn keeps_partitions(&self) -> bool {
+        self.assignment.is_some() && self.generation > 0
     }
 
     /// The committed offsets of partitions. Those without one are missing.
@@ -282,122 +263,18 @@ impl Membership {
         self.coordinator = None;
     }
 
-    /// Leaves the group, so that the others need not wait for the session to end. A static member stays.
+    /// Leaves the group, so that the others need not wait for the session to end. A static member keeps its partitions.
     pub async fn leave(&mut self, cluster: &mut Cluster) {
-        if self.member_id.is_empty() || self.instance.is_some() {
-            return;
-        }
-        let member = MemberIdentity { member_id: self.member_id.clone(), ..Default::default() };
-        let request = LeaveGroupRequest {
-            group_id: self.group.clone(),
-            member_id: self.member_id.clone(),
-            members: vec![member],
-        };
         cluster.begin("leaveGroup");
-        if let Ok(connection) = self.coordinator(cluster).await {
-            // The session ends by itself otherwise.
-            let _ = connection.call(&request).await;
-        }
+        // The session ends by itself otherwise.
+        let _ = if self.assignment.is_some() {
+            self.give_up_assignment(cluster).await
+        } else {
+            self.classic_leave(cluster).await
+        };
     }
 }
 
-/// Encodes a subscription or assignment with its version in front.
-fn embedded(message: &impl Message) -> Bytes {
-    let mut writer = Writer::new();
-    writer.int16(EMBEDDED_VERSION);
-    message.encode(&mut writer, EMBEDDED_VERSION);
-    writer.into_bytes()
-}
-
-/// Decodes a subscription or assignment. Later versions only add fields at the end.
-fn decode<M: Message>(bytes: &Bytes) -> Result<M, ClientError> {
-    let mut reader = Reader::new(bytes);
-    let version = reader.int16()?;
-    Ok(M::decode(&mut reader, version.clamp(M::MIN_VERSION, M::MAX_VERSION))?)
-}
-
-fn assigned(assignment: &Bytes) -> Result<BTreeSet<PartitionName>, ClientError> {
-    if assignment.is_empty() {
-        return Ok(BTreeSet::new());
-    }
-    let assignment: ConsumerProtocolAssignment = decode(assignment)?;
-    let topics = assignment.assigned_partitions.into_iter();
-    Ok(topics.flat_map(|topic| topic.partitions.into_iter().map(move |index| (topic.topic.clone(), index))).collect())
-}
-
-/// Divides the partitions among the members, as the leader of the group.
-async fn assignments(
-    cluster: &mut Cluster,
-    members: &[JoinGroupResponseMember],
-) -> Result<Vec<SyncGroupRequestAssignment>, ClientError> {
-    let mut subscribers: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
-    for member in members {
-        let subscription: ConsumerProtocolSubscription = decode(&member.metadata)?;
-        for topic in subscription.topics {
-            subscribers.entry(topic).or_default().insert(&member.member_id);
-        }
-    }
-    let topics: Vec<String> = subscribers.keys().cloned().collect();
-    let metadata = cluster.metadata(Some(&topics)).await?;
-    let counts: BTreeMap<String, usize> =
-        metadata.topics.into_iter().filter_map(|topic| Some((topic.name?, topic.partitions.len()))).collect();
-    let divided = divide(&subscribers, &counts);
-    let assignment = |member: &JoinGroupResponseMember| {
-        let topics = divided.get(member.member_id.as_str()).into_iter().flatten();
-        let assigned_partitions = topics
-            .map(|(topic, partitions)| TopicPartition { topic: topic.clone(), partitions: partitions.clone() })
-            .collect();
-        let assignment = ConsumerProtocolAssignment { assigned_partitions, user_data: None };
-        SyncGroupRequestAssignment { member_id: member.member_id.clone(), assignment: embedded(&assignment) }
-    };
-    Ok(members.iter().map(assignment).collect())
-}
-
-/// The partitions of each member, by topic.
-type Division<'a> = BTreeMap<&'a str, BTreeMap<String, Vec<i32>>>;
-
-/// Gives each subscriber of a topic a range of its partitions. The first ones get one more if they do not divide evenly.
-fn divide<'a>(subscribers: &BTreeMap<String, BTreeSet<&'a str>>, counts: &BTreeMap<String, usize>) -> Division<'a> {
-    let mut divided = Division::new();
-    for (topic, members) in subscribers {
-        let count = counts.get(topic).copied().unwrap_or(0);
-        let (each, more) = (count / members.len(), count % members.len());
-        let mut next = 0;
-        for (at, member) in members.iter().enumerate() {
-            let end = next + each + usize::from(at < more);
-            let partitions: Vec<i32> = (next..end).filter_map(|index| i32::try_from(index).ok()).collect();
-            if !partitions.is_empty() {
-                divided.entry(*member).or_default().insert(topic.clone(), partitions);
-            }
-            next = end;
-        }
-    }
-    divided
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn partitions_are_divided_into_ranges() {
-        let subscribers = BTreeMap::from([
-            ("a".to_owned(), BTreeSet::from(["m1", "m2"])),
-            ("b".to_owned(), BTreeSet::from(["m2"])),
-            ("missing".to_owned(), BTreeSet::from(["m1"])),
-        ]);
-        let counts = BTreeMap::from([("a".to_owned(), 3), ("b".to_owned(), 1)]);
-        let divided = divide(&subscribers, &counts);
-        assert_eq!(divided["m1"], BTreeMap::from([("a".to_owned(), vec![0, 1])]));
-        assert_eq!(divided["m2"], BTreeMap::from([("a".to_owned(), vec![2]), ("b".to_owned(), vec![0])]));
-    }
-
-    #[test]
-    fn assignment_is_read_again() {
-        let partition = TopicPartition { topic: "t".to_owned(), partitions: vec![0, 2] };
-        let assignment = ConsumerProtocolAssignment { assigned_partitions: vec![partition], user_data: None };
-        let expected = BTreeSet::from([("t".to_owned(), 0), ("t".to_owned(), 2)]);
-        assert_eq!(assigned(&embedded(&assignment)).unwrap(), expected);
-        assert_eq!(assigned(&Bytes::new()).unwrap(), BTreeSet::new());
-    }
+fn milliseconds(time: Duration) -> i32 {
+    i32::try_from(time.as_millis()).unwrap_or(i32::MAX)
 }

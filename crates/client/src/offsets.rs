@@ -6,9 +6,10 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::ListOffsetsRequest;
 use dohle_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 
-use crate::cluster::{Cluster, Route};
+use crate::cluster::Cluster;
 use crate::errors::ClientError;
-use crate::fetcher::{PartitionName, leaders};
+use crate::fetcher::PartitionName;
+use crate::leaders::{Outcomes, ask_leaders, by_topic};
 
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
@@ -54,50 +55,44 @@ async fn list(
     timestamp: i64,
 ) -> Result<Offsets, ClientError> {
     let mut offsets = Offsets::new();
-    let mut missing = partitions.clone();
-    while !missing.is_empty() {
-        let topics: BTreeSet<String> = missing.iter().map(|(topic, _)| topic.clone()).collect();
-        let leaders = leaders(cluster, &topics.into_iter().collect::<Vec<_>>()).await?;
-        let mut by_leader: BTreeMap<i32, BTreeMap<String, Vec<ListOffsetsPartition>>> = BTreeMap::new();
-        for (topic, partition_index) in std::mem::take(&mut missing) {
-            let leader = leaders.get(&(topic.clone(), partition_index)).map(|(leader, _)| *leader);
-            if let Some(leader @ 0..) = leader {
-                let partition = ListOffsetsPartition { partition_index, current_leader_epoch: -1, timestamp };
-                by_leader.entry(leader).or_default().entry(topic).or_default().push(partition);
+    for (partition, outcome) in list_offsets(cluster, partitions, timestamp).await? {
+        match outcome {
+            Ok(offset) => drop(offsets.insert(partition, offset)),
+            Err(error)
+                if matches!(error.code(), Some(ErrorCode::LeaderNotAvailable | ErrorCode::UnknownTopicOrPartition)) => {
             }
-        }
-        let mut transient = None;
-        for (leader, topics) in by_leader {
-            let topics = topics.into_iter().map(|(name, partitions)| ListOffsetsTopic { name, partitions });
-            let request = ListOffsetsRequest {
-                replica_id: -1,
-                isolation_level: 0,
-                topics: topics.collect(),
-                timeout_ms: cluster.remaining_ms(),
-            };
-            let listed = cluster.call(Route::Node(leader), &request).await?;
-            for topic in listed.topics {
-                for partition in topic.partitions {
-                    let name = (topic.name.clone(), partition.partition_index);
-                    match ClientError::check(partition.error_code, None) {
-                        Ok(()) => drop(offsets.insert(name, partition.offset)),
-                        Err(error) if error.is_transient() => {
-                            missing.insert(name);
-                            transient = Some(error);
-                        }
-                        Err(error) => return Err(error),
-                    }
-                }
-            }
-        }
-        if let Some(error) = transient {
-            cluster.wait_after(&error).await?;
+            Err(error) => return Err(error),
         }
     }
     Ok(offsets)
 }
 
-/// The error of a partition that has no leader now.
-pub(crate) fn no_leader() -> ClientError {
-    ClientError::refused(ErrorCode::LeaderNotAvailable.code(), None)
+/// The offset of each partition for a `timestamp` as ListOffsets defines it: milliseconds since 1970, or a negative code. The offset
+/// is -1 if there is no such record.
+///
+/// # Errors
+/// If no broker answers with metadata in time.
+pub async fn list_offsets(
+    cluster: &mut Cluster,
+    partitions: &BTreeSet<PartitionName>,
+    timestamp: i64,
+) -> Result<Outcomes<i64>, ClientError> {
+    let timeout_ms = cluster.remaining_ms();
+    let request = |led: &[PartitionName]| {
+        let partition = |partition_index| ListOffsetsPartition { partition_index, current_leader_epoch: -1, timestamp };
+        let topics = by_topic(led)
+            .map(|(name, indexes)| ListOffsetsTopic { name, partitions: indexes.into_iter().map(partition).collect() });
+        ListOffsetsRequest { replica_id: -1, isolation_level: 0, topics: topics.collect(), timeout_ms }
+    };
+    ask_leaders(cluster, partitions, request, |listed| {
+        let mut outcomes = Outcomes::new();
+        for topic in listed.topics {
+            for it in topic.partitions {
+                let offset = ClientError::check(it.error_code, None).map(|()| it.offset);
+                outcomes.insert((topic.name.clone(), it.partition_index), offset);
+            }
+        }
+        outcomes
+    })
+    .await
 }

@@ -1,23 +1,30 @@
-//! Sends records to one topic, in batches, each once and in order.
+//! Sends records to one topic, in batches. An idempotent producer writes each once and in order.
+//!
+//! Records wait in batches for their partition. `pipeline` keeps several requests under way to each leader. After an error,
+//! `repetition` sends the failed batches one at a time before any later one leaves. Nothing runs in the background: the producer
+//! works while its caller awaits [`Producer::advance`] or [`Producer::flush`].
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+mod key_hash;
+mod pipeline;
+mod repetition;
+mod settings;
+mod transaction;
+
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use dohle_model::Uuid;
 use dohle_protocol::ErrorCode;
-use dohle_protocol::compression::Compression;
 use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
-use dohle_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use dohle_protocol::messages::{InitProducerIdRequest, MetadataRequest, ProduceRequest};
-use dohle_protocol::record_batch::BatchBuilder;
+use dohle_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, MetadataRequest};
+use tokio::time::Instant;
 
-use crate::cluster::{Cluster, Route};
+use crate::cluster::{Cluster, CoordinatorKind, Route};
 use crate::errors::ClientError;
 use crate::properties::{Properties, PropertyError};
-
-/// The size of the largest batch. Every topic accepts it, unless it was configured to take less.
-const BATCH_BYTES_MAX: usize = 900_000;
+use key_hash::murmur2;
+use pipeline::Link;
+use settings::Settings;
 
 /// A record to be sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,73 +43,41 @@ impl NewRecord {
     fn size_bytes(&self) -> usize {
         let of = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
         let headers: usize = self.headers.iter().map(|(name, value)| name.len() + of(value) + 10).sum();
-        of(&self.key) + of(&self.value) + headers + 30
+        of(&self.key) + of(&self.value) + headers + 10
     }
 }
 
-/// Records that the cluster did not accept, and why.
+/// The outcome of the records of one batch.
 #[derive(Debug)]
-pub struct Refused {
+pub struct Delivery {
     /// The records, in order.
     pub records: Vec<NewRecord>,
-    /// The last error.
-    pub error: ClientError,
+    /// The last error, if the cluster did not accept them.
+    pub outcome: Result<(), ClientError>,
+}
+
+/// A producer's id and epoch.
+type Identity = (i64, i16);
+
+#[derive(Debug)]
+struct Batch {
+    partition: i32,
+    records: Vec<NewRecord>,
+    size_bytes: usize,
+    created: Instant,
+    /// The identity and the first sequence number, from the first attempt on. A repetition must have the same.
+    stamp: Option<(Identity, i32)>,
 }
 
 #[derive(Debug, Default)]
 struct Partition {
     leader: i32,
     next_sequence: i32,
-    waiting: Vec<NewRecord>,
-    waiting_bytes: usize,
-}
-
-/// The settings of the Java producer that have an effect.
-#[derive(Clone, Copy, Debug)]
-struct Settings {
-    acks: i16,
-    compression: Compression,
-    batch_bytes: usize,
-    delivery_timeout: Duration,
-    request_timeout: Duration,
-    is_idempotent: bool,
-}
-
-impl Settings {
-    fn of(properties: &Properties) -> Result<Self, PropertyError> {
-        let invalid = |name: &str, value: &str, reason: &str| PropertyError::Value {
-            name: name.to_owned(),
-            value: value.to_owned(),
-            reason: reason.to_owned(),
-        };
-        let acks = match properties.get("acks").unwrap_or("all") {
-            "all" | "-1" => -1,
-            "0" => 0,
-            "1" => 1,
-            other => return Err(invalid("acks", other, "String must be one of: all, -1, 0, 1")),
-        };
-        let compression = match properties.get("compression.type").unwrap_or("none") {
-            "none" => Compression::None,
-            "gzip" => Compression::Gzip,
-            "snappy" => Compression::Snappy,
-            "lz4" => Compression::Lz4,
-            "zstd" => Compression::Zstd,
-            other => {
-                return Err(invalid("compression.type", other, "String must be one of: none, gzip, snappy, lz4, zstd"));
-            }
-        };
-        if let Some(id) = properties.get("transactional.id") {
-            return Err(PropertyError::not_supported("transactional.id", id, "this producer has no transactions"));
-        }
-        Ok(Self {
-            acks,
-            compression,
-            batch_bytes: properties.number("batch.size", 16_384usize)?.clamp(1, BATCH_BYTES_MAX),
-            delivery_timeout: properties.milliseconds("delivery.timeout.ms", 120_000)?,
-            request_timeout: properties.milliseconds("request.timeout.ms", 30_000)?,
-            is_idempotent: acks == -1 && properties.get("enable.idempotence") != Some("false"),
-        })
-    }
+    /// Only the last one takes more records.
+    waiting: VecDeque<Batch>,
+    /// A broker accepts any sequence number from a producer that it does not know, so the second batch must not overtake the first.
+    awaits_first_answer: bool,
+    is_in_transaction: bool,
 }
 
 /// A producer for one topic.
@@ -112,10 +87,18 @@ pub struct Producer {
     topic: String,
     topic_id: Uuid,
     settings: Settings,
-    /// The producer's id and epoch, if it is idempotent.
-    identity: Option<(i64, i16)>,
+    /// `None` unless the producer is idempotent.
+    identity: Option<Identity>,
+    transactional_id: Option<String>,
+    /// The connection to each leader.
+    links: BTreeMap<i32, Link>,
+    /// The size of all records without an outcome.
+    buffered_bytes: usize,
+    /// Batches to be sent again, in the order of their first attempts.
+    failed: VecDeque<(Batch, ClientError)>,
+    delivered: Vec<Delivery>,
     partitions: BTreeMap<i32, Partition>,
-    /// Receives records without a key until its batch is sent.
+    /// Receives records without a key until its batch is full or sent.
     current: i32,
 }
 
@@ -131,6 +114,11 @@ impl Producer {
             topic_id: Uuid::ZERO,
             settings: Settings::of(properties)?,
             identity: None,
+            transactional_id: properties.get("transactional.id").map(str::to_owned),
+            links: BTreeMap::new(),
+            buffered_bytes: 0,
+            failed: VecDeque::new(),
+            delivered: Vec::new(),
             partitions: BTreeMap::new(),
             current: 0,
         })
@@ -183,204 +171,98 @@ impl Producer {
 
     /// Gets an identity, with which brokers recognize repeated batches. Sequences begin anew.
     async fn identify(&mut self) -> Result<(), ClientError> {
-        let request =
-            InitProducerIdRequest { transactional_id: None, transaction_timeout_ms: 60_000, ..Default::default() };
-        loop {
-            let answer = self.cluster.call(Route::Any, &request).await?;
-            match ClientError::check(answer.error_code, None) {
-                Ok(()) => {
-                    self.identity = Some((answer.producer_id, answer.producer_epoch));
-                    self.partitions.values_mut().for_each(|partition| partition.next_sequence = 0);
-                    return Ok(());
-                }
-                Err(error) if error.is_transient() => self.cluster.wait_after(&error).await?,
-                Err(error) => return Err(error),
+        let request = InitProducerIdRequest {
+            transactional_id: self.transactional_id.clone(),
+            transaction_timeout_ms: self.settings.transaction_timeout_ms,
+            ..Default::default()
+        };
+        let check = |answer: &InitProducerIdResponse| ClientError::check(answer.error_code, None);
+        let answer = match &self.transactional_id {
+            Some(id) => {
+                self.cluster.ask_coordinator((CoordinatorKind::Transaction, id), i16::MAX, &request, check).await?.1
             }
-        }
+            None => self.cluster.ask(Route::Any, &request, check).await?,
+        };
+        self.identity = Some((answer.producer_id, answer.producer_epoch));
+        self.partitions.values_mut().for_each(|partition| partition.next_sequence = 0);
+        Ok(())
     }
 
-    /// Adds a record to the batch of its partition. Returns whether a batch is full, so that [`send`](Self::send) should be
-    /// called.
+    /// Adds a record to a batch of its partition. Returns whether a batch has become full, and should be sent.
     ///
     /// # Panics
     /// Before [`connect`](Self::connect) has succeeded.
     pub fn add(&mut self, record: NewRecord) -> bool {
         assert!(!self.partitions.is_empty(), "the producer is connected");
-        let index = match &record.key {
-            Some(key) => {
-                let hash = murmur2(key) & 0x7fff_ffff;
-                let count = u32::try_from(self.partitions.len()).unwrap_or(1);
-                i32::try_from(hash % count).unwrap_or(0)
-            }
-            None => self.current,
-        };
-        let batch_bytes = self.settings.batch_bytes;
-        let partition = self.partitions.entry(index).or_default();
-        partition.waiting_bytes += record.size_bytes();
-        partition.waiting.push(record);
-        partition.waiting_bytes >= batch_bytes
+        let (size_bytes, batch_bytes) = (record.size_bytes(), self.settings.batch_bytes);
+        let index = record.key.as_ref().map_or(self.current, |key| {
+            let count = u32::try_from(self.partitions.len()).unwrap_or(1);
+            i32::try_from((murmur2(key) & 0x7fff_ffff) % count).unwrap_or(0)
+        });
+        self.buffered_bytes += size_bytes;
+        let waiting = &mut self.partitions.entry(index).or_default().waiting;
+        let overflows = waiting.back().is_some_and(|last| last.size_bytes + size_bytes > batch_bytes);
+        let was_open = waiting.back().is_some_and(|last| last.size_bytes < batch_bytes);
+        if overflows || waiting.is_empty() {
+            let created = Instant::now();
+            waiting.push_back(Batch { partition: index, records: Vec::new(), size_bytes: 0, created, stamp: None });
+        }
+        let batch = waiting.back_mut().expect("there is one now");
+        batch.size_bytes += size_bytes;
+        batch.records.push(record);
+        let is_full = overflows && was_open || batch.size_bytes >= batch_bytes;
+        if is_full {
+            self.pass_on(index);
+        }
+        is_full
     }
 
-    /// Whether records wait to be sent.
+    /// Lets the next partition with a leader receive the records without a key, so that all get their share.
+    fn pass_on(&mut self, index: i32) {
+        if index == self.current {
+            let mut later = self.partitions.range(index + 1..).chain(&self.partitions);
+            self.current = later.find(|(_, partition)| partition.leader >= 0).map_or(index, |(next, _)| *next);
+        }
+    }
+
+    /// Whether the records without an outcome take `buffer.memory`. The caller should wait for some before it adds more.
     #[must_use]
-    pub fn has_waiting(&self) -> bool {
-        self.partitions.values().any(|partition| !partition.waiting.is_empty())
+    pub fn is_full(&self) -> bool {
+        self.buffered_bytes >= self.settings.buffer_bytes.max(1)
     }
 
-    /// Sends everything that waits, and waits for the acknowledgements. Returns what was not accepted.
-    pub async fn send(&mut self) -> Vec<Refused> {
-        let mut refused = Vec::new();
-        let indexes: Vec<i32> = self.partitions.keys().copied().collect();
-        for index in indexes {
-            let partition = self.partitions.entry(index).or_default();
-            partition.waiting_bytes = 0;
-            let mut rest = std::mem::take(&mut partition.waiting);
-            while !rest.is_empty() {
-                let mut size = 0;
-                let fitting = rest.iter().take_while(|record| {
-                    size += record.size_bytes();
-                    size <= BATCH_BYTES_MAX
-                });
-                let count = fitting.count().max(1);
-                let later = rest.split_off(count);
-                let batch = std::mem::replace(&mut rest, later);
-                refused.extend(self.send_batch(index, batch).await);
-            }
-        }
-        // The next records without a key go to another partition, so that all get their share.
-        let next = self.partitions.range(self.current + 1..).next().or_else(|| self.partitions.first_key_value());
-        self.current = next.map_or(0, |(index, _)| *index);
-        refused
+    /// Whether all records have their outcome.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.buffered_bytes == 0
     }
 
-    /// Sends a batch until it is acknowledged, the error is final, or `delivery.timeout.ms` is over. A batch that is too large for
-    /// the topic is sent in halves.
-    async fn send_batch(&mut self, index: i32, records: Vec<NewRecord>) -> Vec<Refused> {
-        self.cluster.begin_within("produce", self.settings.delivery_timeout);
-        loop {
-            let error = match self.try_send(index, &records).await {
-                Ok(()) => return Vec::new(),
-                Err(error) => error,
-            };
-            match error.code() {
-                Some(ErrorCode::MessageTooLarge) if records.len() > 1 => {
-                    let mut first = records;
-                    let second = first.split_off(first.len() / 2);
-                    let mut refused = Box::pin(self.send_batch(index, first)).await;
-                    refused.extend(Box::pin(self.send_batch(index, second)).await);
-                    return refused;
-                }
-                // An earlier attempt was successful.
-                Some(ErrorCode::DuplicateSequenceNumber) => {
-                    self.count_sent(index, records.len());
-                    return Vec::new();
-                }
-                // The partition has forgotten this producer, and with it all earlier batches.
-                Some(ErrorCode::UnknownProducerId | ErrorCode::OutOfOrderSequenceNumber) => {
-                    if let Err(error) = self.identify().await {
-                        return vec![Refused { records, error }];
-                    }
-                }
-                _ if !error.is_transient() => return vec![Refused { records, error }],
-                _ => {}
-            }
-            if let Err(error) = self.cluster.wait_after(&error).await {
-                return vec![Refused { records, error }];
-            }
-            // The partition may have another leader. If nobody can say, the next attempt fails as well.
-            let _ = self.find_leaders().await;
+    /// Sends everything that waits, and returns the outcomes of all records.
+    pub async fn flush(&mut self) -> Vec<Delivery> {
+        let mut delivered = Vec::new();
+        while !self.is_idle() {
+            delivered.extend(self.advance(None).await);
         }
+        delivered
     }
 
-    fn count_sent(&mut self, index: i32, count: usize) {
-        let partition = self.partitions.entry(index).or_default();
-        let count = i32::try_from(count).unwrap_or(i32::MAX);
-        partition.next_sequence = partition.next_sequence.wrapping_add(count) & i32::MAX;
+    /// Gives a batch the next sequence numbers of its partition.
+    fn stamp(&mut self, batch: &mut Batch) {
+        let Some(identity) = self.identity else { return };
+        let partition = self.partitions.entry(batch.partition).or_default();
+        batch.stamp = Some((identity, partition.next_sequence));
+        partition.awaits_first_answer = partition.next_sequence == 0;
+        partition.next_sequence = sequence_after(partition.next_sequence, batch.records.len());
     }
 
-    async fn try_send(&mut self, index: i32, records: &[NewRecord]) -> Result<(), ClientError> {
-        let partition = self.partitions.entry(index).or_default();
-        let mut batch = BatchBuilder::new(self.settings.compression);
-        if let Some((id, epoch)) = self.identity {
-            batch = batch.producer(id, epoch, partition.next_sequence);
-        }
-        for record in records {
-            let headers: Vec<_> =
-                record.headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
-            batch.record(record.timestamp_ms, record.key.as_deref(), record.value.as_deref(), &headers);
-        }
-        let leader = partition.leader;
-        if leader < 0 {
-            return Err(ClientError::refused(ErrorCode::LeaderNotAvailable.code(), None));
-        }
-        let data = PartitionProduceData { index, records: Some(batch.build()) };
-        let topic = TopicProduceData { name: self.topic.clone(), topic_id: self.topic_id, partition_data: vec![data] };
-        let request = ProduceRequest {
-            transactional_id: None,
-            acks: self.settings.acks,
-            timeout_ms: i32::try_from(self.settings.request_timeout.as_millis()).unwrap_or(i32::MAX),
-            topic_data: vec![topic],
-        };
-        let connection = self.cluster.connection(Route::Node(leader)).await?;
-        if self.settings.acks == 0 {
-            let sent = connection.tell(&request).await;
-            return sent.inspect_err(|_| self.cluster.disconnect(Route::Node(leader)));
-        }
-        let answer = match connection.call(&request).await {
-            Ok(answer) => answer,
-            Err(error) => {
-                self.cluster.disconnect(Route::Node(leader));
-                return Err(error);
-            }
-        };
-        let acknowledged = answer.responses.into_iter().flat_map(|topic| topic.partition_responses).next();
-        let Some(acknowledged) = acknowledged else {
-            return Err(ClientError::Disconnected("the response lacks the partition".to_owned()));
-        };
-        ClientError::check(acknowledged.error_code, acknowledged.error_message.as_deref())?;
-        self.count_sent(index, records.len());
-        Ok(())
+    fn complete(&mut self, batch: Batch, outcome: Result<(), ClientError>) {
+        self.buffered_bytes -= batch.size_bytes;
+        self.partitions.entry(batch.partition).or_default().awaits_first_answer = false;
+        self.delivered.push(Delivery { records: batch.records, outcome });
     }
 }
 
-/// The hash that Kafka's clients choose partitions with.
-fn murmur2(data: &[u8]) -> u32 {
-    const SEED: u32 = 0x9747_b28c;
-    const M: u32 = 0x5bd1_e995;
-    let mix = |word: u32| {
-        let word = word.wrapping_mul(M);
-        (word ^ (word >> 24)).wrapping_mul(M)
-    };
-    let mut hash = SEED ^ u32::try_from(data.len()).unwrap_or(0);
-    let mut words = data.chunks_exact(4);
-    for word in &mut words {
-        hash = hash.wrapping_mul(M) ^ mix(u32::from_le_bytes([word[0], word[1], word[2], word[3]]));
-    }
-    let rest = words.remainder();
-    if !rest.is_empty() {
-        let tail = rest.iter().rev().fold(0, |tail, byte| (tail << 8) | u32::from(*byte));
-        hash = (hash ^ tail).wrapping_mul(M);
-    }
-    hash = (hash ^ (hash >> 13)).wrapping_mul(M);
-    hash ^ (hash >> 15)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The values come from the tests of the Java client.
-    #[test]
-    fn keys_are_hashed_like_in_java() {
-        for (key, hash) in [
-            ("21", -973_932_308),
-            ("foobar", -790_332_482),
-            ("a-little-bit-long-string", -985_981_536),
-            ("a-little-bit-longer-string", -1_486_304_829),
-            ("lkjh234lh9fiuh90y23oiuhsafujhadof229phr9h19h89h8", -58_897_971),
-            ("abc", 479_470_107),
-        ] {
-            assert_eq!(murmur2(key.as_bytes()).cast_signed(), hash, "{key}");
-        }
-    }
+/// Sequence numbers begin again at 0 after the largest.
+fn sequence_after(first: i32, count: usize) -> i32 {
+    first.wrapping_add(i32::try_from(count).unwrap_or(i32::MAX)) & i32::MAX
 }

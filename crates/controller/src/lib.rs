@@ -29,7 +29,7 @@ mod producer_ids;
 mod quota_changes;
 mod readable_records;
 mod registration;
-mod replica_placement;
+pub mod replica_placement;
 mod sessions;
 mod update_features;
 

@@ -12,10 +12,13 @@ use dohle_seams::{Randomness, RandomnessExt};
 
 /// A broker that can host new replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Candidate {
-    pub(crate) id: BrokerId,
-    pub(crate) rack: Option<String>,
-    pub(crate) fenced: bool,
+pub struct Candidate {
+    /// Its id.
+    pub id: BrokerId,
+    /// Its rack. All brokers without one count as one rack.
+    pub rack: Option<String>,
+    /// Whether it is not alive, and so cannot lead.
+    pub fenced: bool,
 }
 
 /// The brokers that can host new replicas: all registered ones, except those with all log
@@ -36,7 +39,7 @@ pub(crate) fn candidates(image: &Image) -> Vec<Candidate> {
 ///
 /// # Errors
 /// Returns Kafka's error message if the brokers do not permit this.
-pub(crate) fn place(
+pub fn place(
     candidates: &[Candidate],
     partitions: usize,
     replication_factor: usize,

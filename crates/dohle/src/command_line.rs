@@ -30,11 +30,17 @@ pub(crate) enum Command {
     Storage(StorageCommand),
     /// Make the certificates of a cluster and its users, or renew them
     Certificates(CertificatesOptions),
+    /// Print the script with which a shell completes commands and options
+    Completion {
+        /// The shell. For bash, add `source <(dohle completion bash)` to ~/.bashrc
+        shell: dohle_tools::Shell,
+    },
 }
 
 /// Lists Kafka's tools, which have options of their own.
 fn tools() -> String {
-    let tools = dohle_tools::tools().map(|(name, purpose)| format!("  {name:26} {purpose}\n"));
+    let tools = dohle_tools::tools().chain([("kafka-run-class", "Run one of these by the name of its Java class")]);
+    let tools = tools.map(|(name, purpose)| format!("  {name:32} {purpose}\n"));
     format!("Kafka's tools, with their usual options:\n{}", tools.collect::<String>())
 }
 

@@ -34,6 +34,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
+use clap::CommandFactory;
 use clap::error::ErrorKind;
 
 use crate::command_line::{Command, CommandLine};
@@ -43,10 +44,17 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let started = tokio::time::Instant::now();
-    if let Some((tool, arguments)) = tool_of(std::env::args_os()) {
+    let line = match without_run_class(std::env::args_os().collect()) {
+        Ok(line) => line,
+        Err(text) => {
+            let _ = writeln!(std::io::stderr(), "{text}");
+            return ExitCode::FAILURE;
+        }
+    };
+    if let Some((tool, arguments)) = tool_of(line.iter().cloned()) {
         return dohle_tools::run(tool, &arguments);
     }
-    let command_line = match CommandLine::read(&with_own_names(std::env::args_os().collect())) {
+    let command_line = match CommandLine::read(&with_own_names(line)) {
         Ok(command_line) => command_line,
         Err(error) => {
             // Ignore errors such as a closed pipe.
@@ -65,6 +73,10 @@ fn main() -> ExitCode {
             dohle_certificates::run(options, LiveClock.now_ms(), &mut std::io::stdout().lock())
                 .map(|()| ExitCode::SUCCESS)
                 .map_err(anyhow::Error::from)
+        }
+        Command::Completion { shell } => {
+            let script = dohle_tools::completion_script(*shell, CommandLine::command());
+            std::io::stdout().write_all(&script).map(|()| ExitCode::SUCCESS).map_err(anyhow::Error::from)
         }
         Command::Storage(command) => storage_tool::run(command, &mut std::io::stdout().lock()),
     };
@@ -92,11 +104,24 @@ fn tool_of(line: impl Iterator<Item = OsString>) -> Option<(&'static str, Vec<St
     Some((tool, line.map(|argument| argument.to_string_lossy().into_owned()).collect()))
 }
 
+/// The name of one of Kafka's scripts, without its folder and `.sh`.
+fn script_name(path: &OsString) -> &str {
+    let name = Path::new(path).file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    name.strip_suffix(".sh").unwrap_or(name)
+}
+
+/// Replaces `kafka-run-class CLASS` by the name of the tool, in the same places as in [`tool_of`]. The error is for the user.
+fn without_run_class(line: Vec<OsString>) -> Result<Vec<OsString>, String> {
+    match line.iter().take(2).position(|word| script_name(word) == "kafka-run-class") {
+        Some(at) => dohle_tools::command_of_class(&line[at + 1..]),
+        None => Ok(line),
+    }
+}
+
 /// Replaces the names of Kafka's tools that are commands of this binary, in the same places as in [`tool_of`].
 fn with_own_names(mut line: Vec<OsString>) -> Vec<OsString> {
     for at in 0..line.len().min(2) {
-        let name = Path::new(&line[at]).file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let own = match name.strip_suffix(".sh").unwrap_or(name) {
+        let own = match script_name(&line[at]) {
             "kafka-storage" => "storage",
             "kafka-server-start" => "server",
             _ => continue,

@@ -1,11 +1,37 @@
 //! Text as Java writes it.
 
+use std::fmt::Display;
+
+use dohle_client::PartitionName;
+
+const DEFAULT_BUCKETS: usize = 16;
+
 /// Orders items as a `HashMap` of Java returns them, because Kafka's tools print the settings of a topic in that order.
 pub(crate) fn hash_order<T>(items: Vec<T>, name: impl Fn(&T) -> &str) -> Vec<T> {
+    in_buckets(items, DEFAULT_BUCKETS, |item| string_hash(name(item)))
+}
+
+/// The same for a map that was created for just so many items.
+pub(crate) fn tight_hash_order<T>(items: Vec<T>, name: impl Fn(&T) -> &str) -> Vec<T> {
+    in_buckets(items, 1, |item| string_hash(name(item)))
+}
+
+/// The same for a map whose keys are partitions.
+pub(crate) fn partition_order<T>(items: impl IntoIterator<Item = (PartitionName, T)>) -> Vec<(PartitionName, T)> {
+    in_buckets(items.into_iter().collect(), DEFAULT_BUCKETS, |((topic, index), _)| {
+        index.cast_unsigned().wrapping_add(31).wrapping_mul(31).wrapping_add(string_hash(topic))
+    })
+}
+
+fn string_hash(text: &str) -> u32 {
+    text.encode_utf16().fold(0, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()))
+}
+
+fn in_buckets<T>(items: Vec<T>, buckets_min: usize, hash: impl Fn(&T) -> u32) -> Vec<T> {
     // The table grows when it is three quarters full.
-    let buckets = (items.len() * 4).div_ceil(3).next_power_of_two().max(16);
+    let buckets = (items.len() * 4).div_ceil(3).next_power_of_two().max(buckets_min);
     let bucket = |item: &T| {
-        let hash = name(item).encode_utf16().fold(0u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
+        let hash = hash(item);
         (hash ^ (hash >> 16)) as usize & (buckets - 1)
     };
     let mut items = items;
@@ -34,6 +60,31 @@ pub(crate) fn double(value: f64) -> String {
 pub(crate) fn float(value: f32) -> String {
     // The shortest text of a single is not that of the double with the same value.
     value.to_string().parse().map_or_else(|_| value.to_string(), double)
+}
+
+/// A partition: `orders-0`.
+pub(crate) fn partition((topic, index): &PartitionName) -> String {
+    format!("{topic}-{index}")
+}
+
+/// The names of partitions in the order of a `HashSet`.
+pub(crate) fn partition_set(partitions: impl IntoIterator<Item = PartitionName>) -> Vec<String> {
+    partition_order(partitions.into_iter().map(|name| (name, ()))).iter().map(|(name, ())| partition(name)).collect()
+}
+
+/// Items with a separator between them.
+pub(crate) fn joined(items: impl IntoIterator<Item: Display>, separator: &str) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(separator)
+}
+
+/// A list: `[a, b]`.
+pub(crate) fn list(items: impl IntoIterator<Item: Display>) -> String {
+    format!("[{}]", joined(items, ", "))
+}
+
+/// An `Optional` or one of its relatives: `OptionalLong[3]`, `OptionalLong.empty`.
+pub(crate) fn optional(class: &str, value: Option<impl Display>) -> String {
+    value.map_or_else(|| format!("{class}.empty"), |value| format!("{class}[{value}]"))
 }
 
 #[cfg(test)]

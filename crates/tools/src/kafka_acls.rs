@@ -1,6 +1,6 @@
 //! `kafka-acls`: shows, adds and removes access rules.
 
-mod rules;
+pub(crate) mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, Write};
@@ -18,7 +18,7 @@ use rules::{ANY, LITERAL, Pattern, Rule, pattern_kind, principal};
 
 const PURPOSE: &str = "This tool helps to manage acls on kafka.";
 
-const OPTIONS: [Spec; 23] = [
+pub(crate) const OPTIONS: [Spec; 23] = [
     BOOTSTRAP_SERVER,
     BOOTSTRAP_CONTROLLER,
     COMMAND_CONFIG,

@@ -7,12 +7,14 @@ use std::process::ExitCode;
 use dohle_client::{Cluster, Node, Route};
 use dohle_protocol::messages::api_versions_response::ApiVersion;
 
-use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options};
+use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
 use crate::tool::{Ended, Failure, Output, block_on, cluster_of_brokers};
+
+pub(crate) const OPTIONS: [Spec; 2] = [BOOTSTRAP_SERVER, COMMAND_CONFIG];
 
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let purpose = "This tool helps to retrieve broker version information.";
-    let options = Options::parse(purpose, &[BOOTSTRAP_SERVER, COMMAND_CONFIG], arguments)?;
+    let options = Options::parse(purpose, &OPTIONS, arguments)?;
     options.require(&["bootstrap-server"])?;
     let mut cluster = cluster_of_brokers(&options, "kafka-broker-api-versions")?;
     block_on(show(&mut cluster, output.out))?;

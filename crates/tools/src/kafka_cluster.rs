@@ -4,15 +4,16 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
-use dohle_client::{ClientError, Cluster, Endpoint, Properties, Route};
+use dohle_client::{ClientError, Cluster, Endpoint, Route};
 use dohle_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse, UnregisterBrokerRequest};
 
-use crate::tool::{Ended, Failure, Output, block_on, client_properties, prepare};
+use crate::commands::{self, Target};
+use crate::tool::{Ended, Failure, Output, block_on, report_deprecated};
 
 /// The Kafka cluster tool.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-cluster", disable_help_subcommand = true)]
-struct CommandLine {
+pub(crate) struct CommandLine {
     #[command(subcommand)]
     command: Command,
 }
@@ -64,25 +65,19 @@ impl Connection {
             return Err(Failure::text("--config and --command-config cannot be specified together."));
         }
         if self.config.is_some() {
-            writeln!(
-                out,
-                "Option --config has been deprecated and will be removed in a future version. Use --command-config instead."
-            )?;
+            report_deprecated("config", "command-config", out)?;
         }
-        let file = self.command_config.as_ref().or(self.config.as_ref());
-        let mut properties = file.map_or_else(|| Ok(Properties::default()), |file| client_properties(file))?;
-        if let Some(controllers) = &self.bootstrap_controller {
-            properties.set("bootstrap.controllers", controllers);
-        } else if let Some(servers) = &self.bootstrap_server {
-            properties.set("bootstrap.servers", servers);
-        }
-        prepare(&properties, "kafka-cluster")
+        let target = Target {
+            bootstrap_server: self.bootstrap_server.clone(),
+            bootstrap_controller: self.bootstrap_controller.clone(),
+            command_config: self.command_config.clone().or_else(|| self.config.clone()),
+        };
+        target.cluster("kafka-cluster")
     }
 }
 
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
-    let line = std::iter::once("kafka-cluster").chain(arguments.iter().map(String::as_str));
-    match CommandLine::try_parse_from(line)?.command {
+    match commands::parse::<CommandLine>(arguments)?.command {
         Command::ClusterId { connection } => {
             let mut cluster = connection.cluster(output.out)?;
             let described = block_on(describe(&mut cluster, false))?;
@@ -114,7 +109,11 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn describe(cluster: &mut Cluster, include_fenced_brokers: bool) -> Result<DescribeClusterResponse, Failure> {
+/// The id and the nodes of the cluster.
+pub(crate) async fn describe(
+    cluster: &mut Cluster,
+    include_fenced_brokers: bool,
+) -> Result<DescribeClusterResponse, Failure> {
     cluster.begin("listNodes");
     let endpoint_type = if cluster.endpoint() == Endpoint::Controller { 2 } else { 1 };
     let request = DescribeClusterRequest { endpoint_type, include_fenced_brokers, ..Default::default() };

@@ -20,7 +20,7 @@ const PURPOSE: &str = "This tool helps to manipulate and describe entity config 
 /// Kafka's tool sets this limit for each call, whatever the properties say.
 const TIMEOUT_MS: &str = "30000";
 
-const OPTIONS: [Spec; 24] = [
+pub(crate) const OPTIONS: [Spec; 24] = [
     BOOTSTRAP_SERVER,
     BOOTSTRAP_CONTROLLER,
     COMMAND_CONFIG,

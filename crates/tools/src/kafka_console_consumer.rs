@@ -3,34 +3,23 @@
 //! Without `--group`, all partitions are read directly: no group is created, and the first record arrives without waiting for a
 //! rebalance.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use dohle_client::{
-    ClientError, Cluster, Fetcher, Membership, PartitionName, Position, Properties, Received, Route, Start,
-};
-use dohle_protocol::messages::MetadataRequest;
-use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
-use tokio::time::{Instant, sleep, sleep_until};
+use dohle_client::{Properties, Received, Start};
 
+use crate::consumer::{Consumer, Sink, Subscription};
 use crate::formatter::Formatter;
 use crate::java;
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
-use crate::tool::{Ended, Failure, Output, block_on, client_properties, interrupted, log_time, read_properties, warn};
-use crate::topics::{self, TopicFilter};
+use crate::tool::{Ended, Failure, Output, block_on, client_properties, log_time, read_properties};
 
 const PURPOSE: &str = "This tool helps to read data from Kafka topics and outputs it to standard output.";
 const FORMATTER: &str = "org.apache.kafka.tools.consumer.DefaultMessageFormatter";
-/// The interval in which topics are looked up again, to find new partitions.
-const REFRESH: Duration = Duration::from_secs(30);
-/// The longest time for leaving a group. Java's consumer has the same.
-const CLOSE_MAX: Duration = Duration::from_secs(30);
-/// The pause before a topic that does not exist is looked up again.
-const ASK_AGAIN: Duration = Duration::from_millis(500);
 
-const OPTIONS: [Spec; 22] = [
+pub(crate) const OPTIONS: [Spec; 22] = [
     BOOTSTRAP_SERVER,
     COMMAND_CONFIG,
     ("topic", Takes::Value("NAME"), "The topic"),
@@ -83,20 +72,8 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
             },
         },
     };
-    let subscription = match options.value("include")? {
-        Some(text) => Subscription::Matching(TopicFilter::new(text)?),
-        None => Subscription::Topic(options.value("topic")?.unwrap_or_default().to_owned()),
-    };
-    let commits = group.is_some() && properties.get("enable.auto.commit") != Some("false");
-    let consumer = Consumer {
-        cluster: Cluster::new(&properties, "console-consumer", warn)?,
-        fetcher: Fetcher::new(&properties)?,
-        membership: group.map(|group| Membership::new(&group, &properties)).transpose()?,
-        subscription,
-        only: options.number("partition")?.map(|index| (index, start)),
-        heartbeat_interval: properties.milliseconds("heartbeat.interval.ms", 3000)?,
-        commit_interval: commits.then(|| properties.milliseconds("auto.commit.interval.ms", 5000)).transpose()?,
-    };
+    let only = options.number("partition")?.map(|index| (index, start));
+    let consumer = Consumer::new(&properties, "console-consumer", Subscription::of(&options)?, group.as_deref(), only)?;
     let max = options.number::<i64>("max-messages")?.filter(|max| *max >= 0);
     let timeout = options.number::<i64>("timeout-ms")?.and_then(|ms| u64::try_from(ms).ok()).map(Duration::from_millis);
     let mut printing = Printing {
@@ -227,10 +204,6 @@ struct Printing<'a> {
 }
 
 impl Printing<'_> {
-    fn is_done(&self) -> bool {
-        self.max.is_some_and(|max| self.count >= max)
-    }
-
     /// Writes a record. Returns whether anybody still reads the output.
     fn print(&mut self, record: &Received) -> Result<bool, Failure> {
         self.count += 1;
@@ -250,218 +223,34 @@ impl Printing<'_> {
     }
 }
 
-enum Subscription {
-    Topic(String),
-    Matching(TopicFilter),
-}
-
-struct Consumer {
-    cluster: Cluster,
-    fetcher: Fetcher,
-    membership: Option<Membership>,
-    subscription: Subscription,
-    /// The only partition to read, and where to begin.
-    only: Option<(i32, Start)>,
-    heartbeat_interval: Duration,
-    /// `None` if no offsets are committed.
-    commit_interval: Option<Duration>,
-}
-
-impl Consumer {
-    async fn run(mut self, printing: &mut Printing<'_>, timeout: Option<Duration>) -> Ended {
-        let mut interrupted = std::pin::pin!(interrupted());
-        let ended = tokio::select! {
-            ended = self.read(printing, timeout) => ended,
-            code = &mut interrupted => Ok(code),
+impl Sink for Printing<'_> {
+    /// Records that are not written are left for the next member of the group.
+    fn take(&mut self, records: &[Received]) -> (usize, Option<ExitCode>) {
+        let closed = || {
+            let _ = writeln!(std::io::stderr(), "Unable to write to standard out, closing consumer.");
+            ExitCode::SUCCESS
         };
-        // After that, the session of the member expires, and the next one reads the last records again.
-        let _ = tokio::time::timeout(CLOSE_MAX, self.close()).await;
-        ended
-    }
-
-    /// Commits what was read, and leaves the group.
-    async fn close(&mut self) {
-        let Some(membership) = &mut self.membership else { return };
-        membership.disconnect();
-        if self.commit_interval.is_some() {
-            let _ = membership.commit(&mut self.cluster, self.fetcher.positions()).await;
-        }
-        membership.leave(&mut self.cluster).await;
-    }
-
-    async fn read(&mut self, printing: &mut Printing<'_>, timeout: Option<Duration>) -> Ended {
-        let far = Duration::from_secs(365 * 24 * 3600);
-        let patience = timeout.unwrap_or(far);
-        let timed_out = || Failure::text("org.apache.kafka.common.errors.TimeoutException");
-        let started = async {
-            let topics = self.topics().await?;
-            self.assign(&topics).await?;
-            Ok::<_, Failure>(topics)
-        };
-        let mut topics = tokio::time::timeout(patience, started).await.map_err(|_| timed_out())??;
-        let mut last_record = Instant::now();
-        let (mut heartbeat, mut commit, mut refresh) = (Instant::now(), Instant::now(), Instant::now());
-        while !printing.is_done() {
-            let heartbeat_due = heartbeat + if self.membership.is_some() { self.heartbeat_interval } else { far };
-            let commit_due = commit + self.commit_interval.unwrap_or(far);
-            tokio::select! {
-                biased;
-                () = sleep_until(heartbeat_due) => {
-                    heartbeat = Instant::now();
-                    self.keep_membership(&topics).await?;
-                }
-                () = sleep_until(commit_due) => {
-                    commit = Instant::now();
-                    self.commit().await;
-                }
-                () = sleep_until(refresh + REFRESH) => {
-                    refresh = Instant::now();
-                    let now = self.topics().await?;
-                    if now != topics {
-                        topics = now;
-                        self.assign(&topics).await?;
-                    }
-                }
-                received = self.fetcher.next(&mut self.cluster) => {
-                    match self.print(received?, printing) {
-                        Ok(true) => {}
-                        Ok(false) => {
-                            writeln!(std::io::stderr(), "Unable to write to standard out, closing consumer.")?;
-                            return Ok(ExitCode::SUCCESS);
-                        }
-                        Err(failure) => {
-                            printing.failure = Some(failure);
-                            return Ok(ExitCode::FAILURE);
-                        }
-                    }
-                    last_record = Instant::now();
-                }
-                () = sleep_until(last_record + patience) => {
-                    return Err(timed_out());
+        for (at, record) in records.iter().enumerate() {
+            if self.is_done() {
+                return (at, None);
+            }
+            match self.print(record) {
+                Ok(true) => {}
+                Ok(false) => return (at + 1, Some(closed())),
+                Err(failure) => {
+                    self.failure = Some(failure);
+                    return (at + 1, Some(ExitCode::FAILURE));
                 }
             }
         }
-        Ok(ExitCode::SUCCESS)
+        (records.len(), self.out.flush().is_err().then(closed))
     }
 
-    /// Writes records of one partition. Those that are not written are left for the next member of the group.
-    fn print(&mut self, received: Vec<Received>, printing: &mut Printing<'_>) -> Result<bool, Failure> {
-        let position = |record: &Received, after: i64| Position {
-            offset: record.offset + after,
-            leader_epoch: record.leader_epoch,
-        };
-        for record in received {
-            if printing.is_done() {
-                self.fetcher.give_back(&record.partition, position(&record, 0));
-                break;
-            }
-            let printed = printing.print(&record);
-            if !matches!(printed, Ok(true)) {
-                self.fetcher.give_back(&record.partition, position(&record, 1));
-                return printed;
-            }
-        }
-        Ok(printing.out.flush().is_ok())
+    fn is_done(&self) -> bool {
+        self.max.is_some_and(|max| self.count >= max)
     }
 
-    async fn commit(&mut self) {
-        let Some(membership) = &mut self.membership else { return };
-        if let Err(error) = membership.commit(&mut self.cluster, self.fetcher.positions()).await {
-            warn(&format!("Offset commit failed: {error}"));
-        }
-    }
-
-    async fn keep_membership(&mut self, topics: &BTreeMap<String, usize>) -> Result<(), Failure> {
-        let Some(membership) = &mut self.membership else { return Ok(()) };
-        if membership.heartbeat(&mut self.cluster).await? {
-            if self.commit_interval.is_some() {
-                // While the group rebalances, members may still commit.
-                let _ = membership.commit(&mut self.cluster, self.fetcher.positions()).await;
-            }
-            self.assign(topics).await?;
-        }
-        Ok(())
-    }
-
-    /// The topics to read, with their numbers of partitions. Waits until there is one.
-    async fn topics(&mut self) -> Result<BTreeMap<String, usize>, Failure> {
-        let mut is_reported = false;
-        loop {
-            let names = match &self.subscription {
-                Subscription::Topic(name) => vec![name.clone()],
-                Subscription::Matching(filter) => topics::names(&mut self.cluster, Some(filter), true).await?,
-            };
-            let topic = |name: &String| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() };
-            let request = MetadataRequest {
-                topics: Some(names.iter().map(topic).collect()),
-                // Like the Java client: brokers create the topic if they are configured to.
-                allow_auto_topic_creation: matches!(self.subscription, Subscription::Topic(_)),
-                ..Default::default()
-            };
-            self.cluster.begin("metadata");
-            let metadata = self.cluster.call(Route::Any, &request).await?;
-            let mut topics = BTreeMap::new();
-            for topic in metadata.topics {
-                let name = topic.name.unwrap_or_default();
-                match ClientError::check_topic(topic.error_code, &name) {
-                    Ok(()) => drop(topics.insert(name, topic.partitions.len())),
-                    Err(error) if error.is_transient() => {
-                        if !std::mem::replace(&mut is_reported, true) {
-                            warn(&format!("waiting for topic {name}: {error}"));
-                        }
-                    }
-                    Err(error) => return Err(error.into()),
-                }
-            }
-            if !topics.is_empty() {
-                return Ok(topics);
-            }
-            sleep(ASK_AGAIN).await;
-        }
-    }
-
-    /// Finds out which partitions to read and where to begin.
-    async fn assign(&mut self, topics: &BTreeMap<String, usize>) -> Result<(), Failure> {
-        let reset = |partition: &PartitionName, reset: Option<Start>| {
-            reset.ok_or_else(|| {
-                Failure::text(format!(
-                    "org.apache.kafka.clients.consumer.NoOffsetForPartitionException: Undefined offset with no reset policy for \
-                     partitions: [{}-{}]",
-                    partition.0, partition.1
-                ))
-            })
-        };
-        let mut starts = BTreeMap::new();
-        if let Some(membership) = &mut self.membership {
-            let names: Vec<String> = topics.keys().cloned().collect();
-            let assigned = membership.join(&mut self.cluster, &names).await?;
-            let committed = membership.committed(&mut self.cluster, &assigned).await?;
-            for partition in assigned {
-                let start = match committed.get(&partition) {
-                    Some(position) => Start::At(*position),
-                    None => reset(&partition, self.fetcher.reset())?,
-                };
-                starts.insert(partition, start);
-            }
-        } else if let (Some((index, start)), Some(topic)) = (self.only, topics.keys().next()) {
-            let partition = (topic.clone(), index);
-            let start = self.fetcher.positions().get(&partition).map_or(start, |position| Start::At(*position));
-            starts.insert(partition, start);
-        } else {
-            // Partitions that are already being read go on where they are. New ones are read from their start.
-            let before = self.fetcher.positions().clone();
-            for (topic, count) in topics {
-                for index in 0..i32::try_from(*count).unwrap_or(i32::MAX) {
-                    let partition = (topic.clone(), index);
-                    let start = match before.get(&partition) {
-                        Some(position) => Start::At(*position),
-                        None if before.is_empty() => reset(&partition, self.fetcher.reset())?,
-                        None => Start::Earliest,
-                    };
-                    starts.insert(partition, start);
-                }
-            }
-        }
-        Ok(self.fetcher.assign(&mut self.cluster, starts).await?)
+    fn time_out(&mut self) -> Ended {
+        Err(Failure::text("org.apache.kafka.common.errors.TimeoutException"))
     }
 }

@@ -4,7 +4,7 @@ use std::io::{BufRead, IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use dohle_client::{ClientError, NewRecord, Producer, Properties, Refused};
+use dohle_client::{ClientError, Delivery, NewRecord, Producer, Properties};
 use dohle_protocol::ErrorCode;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
@@ -21,7 +21,7 @@ const LINE_READER: &str = "org.apache.kafka.tools.LineMessageReader";
 /// Lines that are read ahead while earlier ones are being sent.
 const LINES_AHEAD: usize = 100_000;
 
-const OPTIONS: [Spec; 23] = [
+pub(crate) const OPTIONS: [Spec; 23] = [
     BOOTSTRAP_SERVER,
     COMMAND_CONFIG,
     ("topic", Takes::Value("NAME"), "The topic"),
@@ -129,6 +129,11 @@ fn producer_properties(options: &Options) -> Result<Properties, Failure> {
         properties.set(name, value);
     }
     properties.set("bootstrap.servers", options.value("bootstrap-server")?.unwrap_or_default());
+    if properties.get("transactional.id").is_some() {
+        return Err(Failure::text("transactional.id is not supported: this tool begins no transactions"));
+    }
+    // Keeps the order of the lines without idempotence, too.
+    properties.set_default("max.in.flight.requests.per.connection", "1");
     if options.has("compression-codec") {
         let codec = options.value("compression-codec")?.filter(|codec| !codec.is_empty());
         properties.set("compression.type", codec.unwrap_or("gzip"));
@@ -234,11 +239,8 @@ impl Sending {
 
     /// Sends what waits.
     async fn send(&mut self) -> Result<(), Failure> {
-        if !self.producer.has_waiting() {
-            return Ok(());
-        }
-        for Refused { records, error } in self.producer.send().await {
-            self.refused(&records, error)?;
+        for Delivery { records, outcome } in self.producer.flush().await {
+            outcome.or_else(|error| self.refused(&records, error))?;
         }
         Ok(())
     }

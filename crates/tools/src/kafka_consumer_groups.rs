@@ -21,7 +21,7 @@ const STATES: [&str; 7] =
 /// Stands for a missing value.
 const NONE: &str = "-";
 
-const OPTIONS: [Spec; 29] = [
+pub(crate) const OPTIONS: [Spec; 29] = [
     BOOTSTRAP_SERVER,
     COMMAND_CONFIG,
     ("list", Takes::Nothing, "List groups"),
@@ -157,10 +157,7 @@ fn check(options: &Options, err: &mut dyn Write) -> Result<(), Failure> {
         if options.has("dry-run") && options.has("execute") {
             return Err(options.usage("Option [reset-offsets] only accepts one of [execute] and [dry-run]"));
         }
-        for target in TARGETS {
-            let others: Vec<&str> = TARGETS.into_iter().filter(|other| *other != target).collect();
-            options.exclude(target, &others)?;
-        }
+        options.exclude_each_other(&TARGETS)?;
     }
     options.exclude("group", &["all-groups", "list"])?;
     options.exclude("topic", &["list", "describe"])

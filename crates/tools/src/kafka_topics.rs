@@ -11,17 +11,17 @@ use dohle_protocol::messages::create_partitions_request::{CreatePartitionsAssign
 use dohle_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
-use dohle_protocol::messages::delete_topics_request::DeleteTopicState;
 use dohle_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
 use dohle_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsTopics;
 use dohle_protocol::messages::list_partition_reassignments_response::OngoingPartitionReassignment;
 use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
 use dohle_protocol::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeTopicPartitionsRequest,
-    ListPartitionReassignmentsRequest, MetadataRequest,
+    CreatePartitionsRequest, CreateTopicsRequest, DescribeTopicPartitionsRequest, ListPartitionReassignmentsRequest,
+    MetadataRequest,
 };
 
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
+use crate::settings;
 use crate::tool::{Ended, Failure, Output, block_on, cluster_of_brokers, log_time};
 use crate::topics::{self, DEFAULT_CONFIG, TopicFilter};
 
@@ -33,7 +33,7 @@ const REPORTS: [&str; 4] =
 /// Partitions in one response to DescribeTopicPartitions.
 const PAGE: i32 = 2000;
 
-const OPTIONS: [Spec; 22] = [
+pub(crate) const OPTIONS: [Spec; 22] = [
     BOOTSTRAP_SERVER,
     COMMAND_CONFIG,
     ("list", Takes::Nothing, "List topics"),
@@ -162,7 +162,7 @@ async fn carry_out(options: &Options, cluster: &mut Cluster, out: &mut dyn Write
     } else if options.has("alter") {
         grow(options, cluster, topics).await
     } else {
-        delete(cluster, topics).await
+        topics::delete(cluster, topics).await
     }
 }
 
@@ -298,20 +298,6 @@ async fn grow(options: &Options, cluster: &mut Cluster, topics: Vec<String>) -> 
     };
     let grown = cluster.call(Route::Any, &request).await?;
     for result in grown.results {
-        ClientError::check(result.error_code, result.error_message.as_deref())?;
-    }
-    Ok(())
-}
-
-async fn delete(cluster: &mut Cluster, topics: Vec<String>) -> Result<(), Failure> {
-    cluster.begin("deleteTopics");
-    let request = DeleteTopicsRequest {
-        topics: topics.iter().map(|name| DeleteTopicState { name: Some(name.clone()), topic_id: Uuid::ZERO }).collect(),
-        topic_names: topics,
-        timeout_ms: cluster.remaining_ms(),
-    };
-    let deleted = cluster.call(Route::Any, &request).await?;
-    for result in deleted.responses {
         ClientError::check(result.error_code, result.error_message.as_deref())?;
     }
     Ok(())
@@ -485,7 +471,7 @@ async fn describe(
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
-    let configs = topics::configs(cluster, &names).await?;
+    let configs = settings::describe(cluster, topics::TOPIC, &names).await?;
     cluster.begin("describeCluster");
     let alive: BTreeSet<i32> = cluster.nodes().await?.iter().map(|node| node.id).collect();
     let reassignments = reassignments(cluster, &topics).await?;

@@ -1,21 +1,49 @@
 //! Kafka's command-line tools without a JVM: the same options, output and exit status as those of Apache Kafka 4.3.
 //!
-//! Each tool is a module with a function `run`. Its options come from `options`, its connections from `dohle-client`. Output
+//! Each tool is a module with a function `run`. Its options come from `options` or `commands`, its connections from `dohle-client`. Output
 //! that scripts read is the same to the blank; only help, which people read, has its own words.
 
+mod commands;
+mod completion;
+mod consumer;
+mod files;
 mod formatter;
 mod groups;
 mod java;
 mod kafka_acls;
 mod kafka_broker_api_versions;
+mod kafka_client_metrics;
 mod kafka_cluster;
 mod kafka_configs;
 mod kafka_console_consumer;
 mod kafka_console_producer;
 mod kafka_consumer_groups;
+mod kafka_consumer_perf_test;
+mod kafka_delete_records;
+mod kafka_dump_log;
+mod kafka_e2e_latency;
+mod kafka_features;
+mod kafka_get_offsets;
+mod kafka_groups;
+mod kafka_leader_election;
+mod kafka_log_dirs;
+mod kafka_metadata_quorum;
+mod kafka_metadata_shell;
+mod kafka_producer_perf_test;
+mod kafka_reassign_partitions;
+mod kafka_replica_verification;
+mod kafka_run_class;
+mod kafka_streams_application_reset;
 mod kafka_topics;
+mod kafka_transactions;
 mod lines;
+mod measurement;
+mod offset_plan;
 mod options;
+mod payloads;
+mod segment_file;
+mod settings;
+mod table;
 mod times;
 mod tool;
 mod topics;
@@ -24,8 +52,12 @@ use std::ffi::OsStr;
 use std::io::{BufWriter, Write};
 use std::process::ExitCode;
 
+use clap::CommandFactory;
 use tool::{Ended, Output, end};
 
+pub use clap_complete::Shell;
+pub use completion::completion_script;
+pub use kafka_run_class::command_of_class;
 pub use tool::KAFKA_VERSION;
 
 type Run = fn(&[String], &mut Output<'_>) -> Ended;
@@ -33,31 +65,195 @@ type Run = fn(&[String], &mut Output<'_>) -> Ended;
 /// A tool: its name, its purpose, and its implementation.
 struct Tool {
     name: &'static str,
+    /// The main class of the original, without its package.
+    class: &'static str,
+    syntax: Syntax,
     purpose: &'static str,
     run: Run,
 }
 
+/// The declaration of a command line.
+enum Syntax {
+    Options(&'static [options::Spec]),
+    Commands(fn() -> clap::Command),
+}
+
 const TOOLS: &[Tool] = &[
-    Tool { name: "kafka-acls", purpose: "Show and change who may do what", run: kafka_acls::run },
+    Tool {
+        name: "kafka-acls",
+        class: "AclCommand",
+        purpose: "Show and change access rules",
+        syntax: Syntax::Options(&kafka_acls::OPTIONS),
+        run: kafka_acls::run,
+    },
     Tool {
         name: "kafka-broker-api-versions",
+        class: "BrokerApiVersionsCommand",
         purpose: "Show which requests each broker understands",
+        syntax: Syntax::Options(&kafka_broker_api_versions::OPTIONS),
         run: kafka_broker_api_versions::run,
     },
-    Tool { name: "kafka-cluster", purpose: "Show the id and the nodes of a cluster", run: kafka_cluster::run },
+    Tool {
+        name: "kafka-client-metrics",
+        class: "ClientMetricsCommand",
+        purpose: "Manage subscriptions to metrics of clients",
+        syntax: Syntax::Options(&kafka_client_metrics::OPTIONS),
+        run: kafka_client_metrics::run,
+    },
+    Tool {
+        name: "kafka-cluster",
+        class: "ClusterTool",
+        purpose: "Show the id and the nodes of a cluster",
+        syntax: Syntax::Commands(kafka_cluster::CommandLine::command),
+        run: kafka_cluster::run,
+    },
     Tool {
         name: "kafka-configs",
+        class: "ConfigCommand",
         purpose: "Show and change settings and quotas while the cluster runs",
+        syntax: Syntax::Options(&kafka_configs::OPTIONS),
         run: kafka_configs::run,
     },
-    Tool { name: "kafka-console-consumer", purpose: "Write records to the terminal", run: kafka_console_consumer::run },
-    Tool { name: "kafka-console-producer", purpose: "Send lines as records", run: kafka_console_producer::run },
+    Tool {
+        name: "kafka-console-consumer",
+        class: "ConsoleConsumer",
+        purpose: "Write records to the terminal",
+        syntax: Syntax::Options(&kafka_console_consumer::OPTIONS),
+        run: kafka_console_consumer::run,
+    },
+    Tool {
+        name: "kafka-console-producer",
+        class: "ConsoleProducer",
+        purpose: "Send lines as records",
+        syntax: Syntax::Options(&kafka_console_producer::OPTIONS),
+        run: kafka_console_producer::run,
+    },
     Tool {
         name: "kafka-consumer-groups",
+        class: "ConsumerGroupCommand",
         purpose: "Show the lag of groups, delete them, and change their offsets",
+        syntax: Syntax::Options(&kafka_consumer_groups::OPTIONS),
         run: kafka_consumer_groups::run,
     },
-    Tool { name: "kafka-topics", purpose: "Create, list, describe, grow and delete topics", run: kafka_topics::run },
+    Tool {
+        name: "kafka-consumer-perf-test",
+        class: "ConsumerPerformance",
+        purpose: "Measure the throughput of a consumer",
+        syntax: Syntax::Options(&kafka_consumer_perf_test::OPTIONS),
+        run: kafka_consumer_perf_test::run,
+    },
+    Tool {
+        name: "kafka-delete-records",
+        class: "DeleteRecordsCommand",
+        purpose: "Delete the records before an offset",
+        syntax: Syntax::Options(&kafka_delete_records::OPTIONS),
+        run: kafka_delete_records::run,
+    },
+    Tool {
+        name: "kafka-dump-log",
+        class: "DumpLogSegments",
+        purpose: "Show log segments, indexes and snapshots",
+        syntax: Syntax::Options(&kafka_dump_log::OPTIONS),
+        run: kafka_dump_log::run,
+    },
+    Tool {
+        name: "kafka-e2e-latency",
+        class: "EndToEndLatency",
+        purpose: "Measure the time from a producer to a consumer",
+        syntax: Syntax::Options(&kafka_e2e_latency::OPTIONS),
+        run: kafka_e2e_latency::run,
+    },
+    Tool {
+        name: "kafka-features",
+        class: "FeatureCommand",
+        purpose: "Show and change feature levels",
+        syntax: Syntax::Commands(kafka_features::CommandLine::command),
+        run: kafka_features::run,
+    },
+    Tool {
+        name: "kafka-get-offsets",
+        class: "GetOffsetShell",
+        purpose: "Show the offsets of partitions",
+        syntax: Syntax::Options(&kafka_get_offsets::OPTIONS),
+        run: kafka_get_offsets::run,
+    },
+    Tool {
+        name: "kafka-groups",
+        class: "GroupsCommand",
+        purpose: "List groups of all types",
+        syntax: Syntax::Options(&kafka_groups::OPTIONS),
+        run: kafka_groups::run,
+    },
+    Tool {
+        name: "kafka-leader-election",
+        class: "LeaderElectionCommand",
+        purpose: "Elect preferred or unclean leaders",
+        syntax: Syntax::Options(&kafka_leader_election::OPTIONS),
+        run: kafka_leader_election::run,
+    },
+    Tool {
+        name: "kafka-log-dirs",
+        class: "LogDirsCommand",
+        purpose: "Show the size of each replica, by log directory",
+        syntax: Syntax::Options(&kafka_log_dirs::OPTIONS),
+        run: kafka_log_dirs::run,
+    },
+    Tool {
+        name: "kafka-metadata-quorum",
+        class: "MetadataQuorumCommand",
+        purpose: "Show, add and remove controllers",
+        syntax: Syntax::Commands(kafka_metadata_quorum::CommandLine::command),
+        run: kafka_metadata_quorum::run,
+    },
+    Tool {
+        name: "kafka-metadata-shell",
+        class: "MetadataShell",
+        purpose: "Browse a snapshot of the metadata",
+        syntax: Syntax::Commands(kafka_metadata_shell::CommandLine::command),
+        run: kafka_metadata_shell::run,
+    },
+    Tool {
+        name: "kafka-producer-perf-test",
+        class: "ProducerPerformance",
+        purpose: "Measure the throughput and latency of a producer",
+        syntax: Syntax::Commands(kafka_producer_perf_test::CommandLine::command),
+        run: kafka_producer_perf_test::run,
+    },
+    Tool {
+        name: "kafka-reassign-partitions",
+        class: "ReassignPartitionsCommand",
+        purpose: "Move replicas between brokers and disks",
+        syntax: Syntax::Options(&kafka_reassign_partitions::OPTIONS),
+        run: kafka_reassign_partitions::run,
+    },
+    Tool {
+        name: "kafka-replica-verification",
+        class: "ReplicaVerificationTool",
+        purpose: "Compare the replicas of partitions",
+        syntax: Syntax::Options(&kafka_replica_verification::OPTIONS),
+        run: kafka_replica_verification::run,
+    },
+    Tool {
+        name: "kafka-streams-application-reset",
+        class: "StreamsResetter",
+        purpose: "Make a Kafka Streams application start over",
+        syntax: Syntax::Options(&kafka_streams_application_reset::OPTIONS),
+        run: kafka_streams_application_reset::run,
+    },
+    Tool {
+        name: "kafka-topics",
+        class: "TopicCommand",
+        purpose: "Create, list, describe, grow and delete topics",
+        syntax: Syntax::Options(&kafka_topics::OPTIONS),
+        run: kafka_topics::run,
+    },
+    Tool {
+        name: "kafka-transactions",
+        class: "TransactionsCommand",
+        purpose: "Show transactions, and end those that hang",
+        syntax: Syntax::Commands(kafka_transactions::CommandLine::command),
+        run: kafka_transactions::run,
+    },
 ];
 
 /// The names of all tools, each with its purpose.

@@ -39,11 +39,32 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    fn none(purpose: &'static str, specs: &[Spec]) -> Self {
+        let mut specs = [specs, &[HELP, VERSION]].concat();
+        specs.sort_by_key(|(name, ..)| *name);
+        Self { purpose, specs, given: Vec::new() }
+    }
+
+    /// Like [`parse`](Self::parse), for tools that show their help after every mistake. They miss `required` before all else.
+    pub(crate) fn parse_or_help(
+        purpose: &'static str,
+        specs: &[Spec],
+        required: Option<&str>,
+        arguments: &[String],
+    ) -> Result<Self, Failure> {
+        let none = Self::none(purpose, specs);
+        let parsed = Self::parse(purpose, specs, arguments);
+        let is_missing = |name: &&str| arguments.is_empty() || parsed.as_ref().is_ok_and(|options| !options.has(name));
+        match (required.filter(is_missing), parsed) {
+            (Some(name), _) => Err(none.usage(&format!("Missing required option(s) [{name}]"))),
+            (None, Err(Failure::Text(mistake))) => Err(none.usage(&mistake)),
+            (None, parsed) => parsed,
+        }
+    }
+
     /// Reads the arguments. Without any, and with `--help`, the result is the help; with `--version`, the version.
     pub(crate) fn parse(purpose: &'static str, specs: &[Spec], arguments: &[String]) -> Result<Self, Failure> {
-        let mut options = Self { purpose, specs: specs.to_vec(), given: Vec::new() };
-        options.specs.extend([HELP, VERSION]);
-        options.specs.sort_by_key(|(name, ..)| *name);
+        let mut options = Self::none(purpose, specs);
         let mut rest = arguments.iter().peekable();
         while let Some(argument) = rest.next() {
             if argument == "--" {
@@ -111,6 +132,42 @@ impl Options {
         let number =
             text.parse().map_err(|_| Failure::text(format!("Cannot parse argument '{text}' of option {name}")));
         number.map(Some)
+    }
+
+    /// The value of an option that may be given once. Empty without it.
+    pub(crate) fn text<'a>(&'a self, name: &'a str) -> Result<&'a str, Failure> {
+        Ok(self.value(name)?.unwrap_or_default())
+    }
+
+    /// The parts between commas in all values of an option.
+    pub(crate) fn list(&self, name: &str) -> Vec<String> {
+        self.values(name)
+            .flat_map(|value| value.split(','))
+            .filter(|part| !part.is_empty())
+            .map(str::to_owned)
+            .collect()
+    }
+
+    /// The ids of brokers between commas.
+    pub(crate) fn broker_ids(&self, name: &str) -> Result<Vec<i32>, Failure> {
+        let wrong = |id| Failure::text(format!("--{name} takes ids of brokers, such as 1,2,3, not \"{id}\""));
+        self.list(name).into_iter().map(|id| id.trim().parse().map_err(|_| wrong(id))).collect()
+    }
+
+    /// The names of the options, in the order of the command line.
+    pub(crate) fn given(&self) -> impl Iterator<Item = &'static str> {
+        self.given.iter().map(|(name, _)| *name)
+    }
+
+    /// The one of these options that was given. `None` if there is none, or several.
+    pub(crate) fn only(&self, names: &[&'static str]) -> Option<&'static str> {
+        let mut given = names.iter().copied().filter(|name| self.has(name));
+        given.next().filter(|_| given.next().is_none())
+    }
+
+    /// Refuses any two of these options together.
+    pub(crate) fn exclude_each_other(&self, names: &[&str]) -> Result<(), Failure> {
+        (0..names.len()).try_for_each(|at| self.exclude(names[at], &names[at + 1..]))
     }
 
     /// Requires options to be given.

@@ -45,9 +45,71 @@ pub(crate) fn duration_ms(text: &str) -> Option<i64> {
     (!days.is_empty() || !time.is_empty()).then_some(total as i64)
 }
 
+/// A pattern of Java's `SimpleDateFormat`, in the notation of `chrono`.
+pub(crate) struct DateFormat(String);
+
+impl DateFormat {
+    /// The error names a part of the pattern that has no counterpart.
+    pub(crate) fn new(pattern: &str) -> Result<Self, String> {
+        let (mut format, mut is_quoted) = (String::new(), false);
+        for run in pattern.chars().collect::<Vec<_>>().chunk_by(|a, b| a == b) {
+            let text = String::from_iter(run);
+            if run[0] == '\'' {
+                // Two stand for the character itself.
+                format += &text[..run.len() / 2];
+                is_quoted ^= run.len() % 2 == 1;
+            } else if is_quoted || !run[0].is_ascii_alphabetic() {
+                format += &text.replace('%', "%%");
+            } else {
+                format +=
+                    date_field(&text).ok_or_else(|| format!("{text} is not supported in the date format {pattern}"))?;
+            }
+        }
+        Ok(Self(format))
+    }
+
+    /// Writes milliseconds since 1970, in UTC.
+    pub(crate) fn format(&self, milliseconds: i64) -> String {
+        DateTime::from_timestamp_millis(milliseconds).unwrap_or_default().format(&self.0).to_string()
+    }
+}
+
+fn date_field(letters: &str) -> Option<&'static str> {
+    Some(match letters {
+        "yyyy" | "y" => "%Y",
+        "yy" => "%y",
+        "MMMM" => "%B",
+        "MMM" => "%b",
+        "MM" => "%m",
+        "M" => "%-m",
+        "dd" => "%d",
+        "d" => "%-d",
+        "EEE" | "E" => "%a",
+        "HH" => "%H",
+        "H" => "%-H",
+        "hh" => "%I",
+        "h" => "%-I",
+        "a" => "%p",
+        "mm" => "%M",
+        "ss" => "%S",
+        "SSS" => "%3f",
+        "Z" => "%z",
+        "z" => "UTC",
+        "X" | "XX" | "XXX" => "Z",
+        _ => return None,
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn date_formats_are_javas() {
+        let format = DateFormat::new("yyyy-MM-dd'T'HH:mm:ss.SSSX h 'o''clock' %").unwrap();
+        assert_eq!(format.format(1_798_761_599_123), "2026-12-31T23:59:59.123Z 11 o'clock %");
+        assert!(DateFormat::new("ww").is_err());
+    }
 
     #[test]
     fn times_are_read() {

@@ -1,12 +1,12 @@
 //! What all tools share: how they end and connect.
 
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
 use dohle_client::{ClientError, Cluster, Properties, PropertyError};
 
 use crate::options::Options;
-use crate::times;
+use crate::{files, times};
 
 /// The version of Kafka that the tools correspond to.
 pub const KAFKA_VERSION: &str = "4.3.1";
@@ -20,6 +20,9 @@ pub(crate) enum Failure {
     /// Help was asked for: it is shown on standard output, and the tool fails all the same.
     #[error("{0}")]
     Help(String),
+    /// Help was asked for, of a tool that succeeds then: it is shown on standard output.
+    #[error("{0}")]
+    Manual(String),
     /// The version was asked for.
     #[error("{KAFKA_VERSION}")]
     Version,
@@ -45,6 +48,14 @@ impl Failure {
         Self::Text(text.into())
     }
 
+    /// The same for a tool whose help is a success.
+    pub(crate) fn with_successful_help(self) -> Self {
+        match self {
+            Self::Help(text) => Self::Manual(text.trim_end().to_owned()),
+            other => other,
+        }
+    }
+
     /// The text without the name of a Java exception.
     pub(crate) fn message(&self) -> String {
         match self {
@@ -59,6 +70,7 @@ impl From<clap::Error> for Failure {
     fn from(error: clap::Error) -> Self {
         match error.kind() {
             clap::error::ErrorKind::DisplayHelp => Self::Help(error.to_string()),
+            clap::error::ErrorKind::DisplayVersion => Self::Version,
             _ => Self::Usage(error.to_string()),
         }
     }
@@ -79,9 +91,11 @@ pub(crate) fn end(ended: Ended, output: &mut Output<'_>) -> ExitCode {
         Ok(code) => return code,
         Err(failure) => failure,
     };
+    // On a terminal, the error follows the output.
+    let _ = output.out.flush();
     // There is nobody left to report an error to.
     let _ = match &failure {
-        Failure::Version => {
+        Failure::Version | Failure::Manual(_) => {
             let _ = writeln!(output.out, "{failure}");
             return ExitCode::SUCCESS;
         }
@@ -98,7 +112,41 @@ pub(crate) fn end(ended: Ended, output: &mut Output<'_>) -> ExitCode {
 
 /// The properties in the file of `--command-config`, if there is one.
 pub(crate) fn command_config(options: &Options) -> Result<Properties, Failure> {
-    options.value("command-config")?.map_or_else(|| Ok(Properties::default()), client_properties)
+    optional_properties(options.value("command-config")?)
+}
+
+/// The properties of a client in a file, if there is one.
+pub(crate) fn optional_properties(path: Option<&str>) -> Result<Properties, Failure> {
+    path.map_or_else(|| Ok(Properties::default()), client_properties)
+}
+
+/// Like [`command_config`], for tools in which the option has a `former` name, too.
+pub(crate) fn renamed_command_config(
+    options: &Options,
+    former: &str,
+    out: &mut dyn Write,
+) -> Result<Properties, Failure> {
+    options.exclude(former, &["command-config"])?;
+    let Some(path) = options.value(former)? else { return command_config(options) };
+    report_deprecated(former, "command-config", out)?;
+    client_properties(path)
+}
+
+/// Names the successor of an option.
+pub(crate) fn report_deprecated(former: &str, new: &str, out: &mut dyn Write) -> std::io::Result<()> {
+    writeln!(out, "Option --{former} has been deprecated and will be removed in a future version. Use --{new} instead.")
+}
+
+/// Ends a tool that reports its errors on standard output, after these words.
+pub(crate) fn end_on_output(done: Result<(), Failure>, words: &str, out: &mut dyn Write) -> Ended {
+    let Err(failure) = done else { return Ok(ExitCode::SUCCESS) };
+    writeln!(out, "{words}{}", failure.message())?;
+    Ok(ExitCode::FAILURE)
+}
+
+/// Whether a person reads standard error. Only then do tools show their progress, so that scripts see Kafka's output alone.
+pub(crate) fn shows_progress() -> bool {
+    std::io::stderr().is_terminal()
 }
 
 /// Reads a file with the properties of a client.
@@ -108,9 +156,7 @@ pub(crate) fn client_properties(path: &str) -> Result<Properties, Failure> {
 
 /// Reads a file of properties.
 pub(crate) fn read_properties(path: &str) -> Result<Properties, Failure> {
-    #[expect(clippy::disallowed_methods, reason = "a tool reads files that its user names")]
-    let bytes = std::fs::read(path).map_err(|error| Failure::File(format!("cannot read {path}: {error}")))?;
-    Properties::from_file(&bytes).map_err(|error| Failure::File(format!("{path}: {error}")))
+    Properties::from_file(&files::bytes(path)?).map_err(|error| Failure::File(format!("{path}: {error}")))
 }
 
 /// Prepares to connect to the brokers of `--bootstrap-server`.

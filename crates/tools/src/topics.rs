@@ -2,19 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dohle_client::{Cluster, Route};
-use dohle_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use dohle_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
-use dohle_protocol::messages::{DescribeConfigsRequest, MetadataResponse};
+use dohle_client::{ClientError, Cluster, PartitionName, Route};
+use dohle_model::Uuid;
+use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::delete_topics_request::DeleteTopicState;
+use dohle_protocol::messages::{DeleteTopicsRequest, MetadataResponse};
 use fancy_regex::Regex;
 
-use crate::java;
 use crate::tool::Failure;
 
 /// The type of topics in DescribeConfigs.
 pub(crate) const TOPIC: i8 = 2;
 /// The source of a value that nobody has set.
 pub(crate) const DEFAULT_CONFIG: i8 = 5;
+
+/// The brokers of each partition. The first one is its preferred leader.
+pub(crate) type Replicas = BTreeMap<PartitionName, Vec<i32>>;
 
 /// Names of topics, as Kafka's tools take them: a regular expression for the whole name, in which commas separate alternatives.
 #[derive(Debug)]
@@ -48,25 +51,33 @@ pub(crate) async fn names(
     Ok(names.into_iter().filter(|name| filter.is_none_or(|filter| filter.matches(name))).collect())
 }
 
-/// The settings of topics, by name.
-pub(crate) async fn configs(
-    cluster: &mut Cluster,
-    topics: &[String],
-) -> Result<BTreeMap<String, Vec<DescribeConfigsResourceResult>>, Failure> {
-    cluster.begin("describeConfigs");
-    let resource = |name: &String| DescribeConfigsResource {
-        resource_type: TOPIC,
-        resource_name: name.clone(),
-        configuration_keys: None,
+/// Deletes topics.
+pub(crate) async fn delete(cluster: &mut Cluster, topics: Vec<String>) -> Result<(), Failure> {
+    cluster.begin("deleteTopics");
+    let request = DeleteTopicsRequest {
+        topics: topics.iter().map(|name| DeleteTopicState { name: Some(name.clone()), topic_id: Uuid::ZERO }).collect(),
+        topic_names: topics,
+        timeout_ms: cluster.remaining_ms(),
     };
-    let request = DescribeConfigsRequest { resources: topics.iter().map(resource).collect(), ..Default::default() };
-    let described = cluster.call(Route::Any, &request).await?;
-    let mut configs = BTreeMap::new();
-    for result in described.results {
-        dohle_client::ClientError::check(result.error_code, result.error_message.as_deref())?;
-        configs.insert(result.resource_name, java::hash_order(result.configs, |config| &config.name));
+    let deleted = cluster.call(Route::Any, &request).await?;
+    for result in deleted.responses {
+        ClientError::check(result.error_code, result.error_message.as_deref())?;
     }
-    Ok(configs)
+    Ok(())
+}
+
+/// The replicas of all partitions of these topics. Topics that do not exist have none.
+pub(crate) async fn replicas(cluster: &mut Cluster, topics: &[String]) -> Result<Replicas, ClientError> {
+    cluster.begin("describeTopics");
+    let mut replicas = Replicas::new();
+    for topic in cluster.metadata(Some(topics)).await?.topics {
+        if topic.error_code != ErrorCode::UnknownTopicOrPartition.code() {
+            ClientError::check(topic.error_code, None)?;
+        }
+        let name = topic.name.unwrap_or_default();
+        replicas.extend(topic.partitions.into_iter().map(|it| ((name.clone(), it.partition_index), it.replica_nodes)));
+    }
+    Ok(replicas)
 }
 
 #[cfg(test)]

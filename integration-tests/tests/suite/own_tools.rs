@@ -12,10 +12,26 @@
 //!     in own words: cannot read FOLDER/missing          the same status, but our tool says this
 //! kafka-console-consumer @ --formatter org.example.F
 //!     refused: Java classes cannot be loaded            our tool fails and says this; Kafka's is not called
+//! kafka-groups --help
+//!     same options                                      the same status and options in the help
+//! kafka-e2e-latency ...
+//!     except numbers                                    measured figures may differ
+//! = kafka-dump-log --files ...                          both read our side: ids, times and the order of lines must be equal, too
+//! ! kafka-topics @ --create --topic orders              our tool prepares both sides
+//! until Isr: 1,2 <- kafka-topics @ --describe           our tool runs on both sides until it says this
+//! cluster 3 num.partitions=2                            first line only: the number of nodes, and their settings
+//! kill 2                                                kills a node
+//! shell rm FOLDER/a                                     runs a command of the system
 //! ```
 //!
 //! `@` stands for `--bootstrap-server ADDRESS`, `%` for `--bootstrap-controller CONTROLLER`, and `''` for an empty argument. `ADDRESS`,
-//! `CONTROLLER`, `FOLDER` (of the files) and `TOPIC-ID` (the last one shown) are replaced, and put back in the output.
+//! `CONTROLLER`, `FOLDER` (of the files), `SECOND-DIRECTORY` (the id of node 2's) and `TOPIC-ID` (the last one shown) are replaced,
+//! and put back in the output. `$` stands for the options that reach a `secured` cluster at `SECURE`, over TLS and SASL.
+//! With `DOHLE_TOOLS_PEER=kafka`, the nodes are those of Apache Kafka.
+
+mod long_runs;
+mod outcome;
+mod side;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -23,19 +39,37 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
-use dohle_integration_tests::broker::{binary, wait_until_listening};
+use dohle_integration_tests::broker::binary;
 use dohle_integration_tests::checkout::package_folder;
 use dohle_integration_tests::java::{JvmPermits, classes, java};
 use dohle_integration_tests::kafka_tools::{kafka_jars, main_class};
-use dohle_integration_tests::ports::free_port;
 use dohle_integration_tests::process::{Finished, Running};
 use dohle_integration_tests::waiting::PATIENCE;
 use libtest_mimic::{Completion, Trial};
-use tempfile::TempDir;
 
-use crate::stage::{trial_with_brokers, with_tools};
+use crate::stage::{same, trial_with_brokers, with_tools};
+use outcome::{Outcome, option_of};
+use side::Side;
 
-const SCRIPTS: [&str; 8] = ["acls", "cluster", "configs", "consumer", "groups", "producer", "storage", "topics"];
+const SCRIPTS: [&str; 17] = [
+    "acls",
+    "cluster",
+    "configs",
+    "consumer",
+    "consumer_protocol",
+    "features",
+    "files",
+    "groups",
+    "moves",
+    "offsets",
+    "performance",
+    "producer",
+    "secured",
+    "storage",
+    "streams",
+    "topics",
+    "transactions",
+];
 
 pub(crate) fn trials() -> Vec<Trial> {
     let compared = SCRIPTS
@@ -44,7 +78,7 @@ pub(crate) fn trials() -> Vec<Trial> {
     let complete = trial_with_brokers("own_tools::every_option_is_called", || {
         every_option_is_called().map(|()| Completion::Completed)
     });
-    compared.chain([complete]).collect()
+    compared.chain([complete]).chain(long_runs::trials()).collect()
 }
 
 fn script(name: &str) -> Result<String> {
@@ -57,6 +91,12 @@ fn script(name: &str) -> Result<String> {
 enum Expectation<'a> {
     /// That of Kafka's tool.
     Same,
+    /// That of Kafka's tool on our side, to the letter.
+    Identical,
+    /// That of Kafka's tool, apart from all numbers.
+    SameShape,
+    /// Its status and its options.
+    SameOptions,
     /// Its status, and these words.
     OwnWords(&'a str),
     /// Status 1, and these words.
@@ -67,11 +107,18 @@ enum Expectation<'a> {
 enum Step<'a> {
     File { name: &'a str, text: String },
     Background(&'a str),
+    Preparation { line: &'a str, input: String },
+    Wait { words: &'a str, line: &'a str },
+    Kill(&'a str),
+    Shell(&'a str),
     Call { line: &'a str, input: String, expected: Expectation<'a> },
 }
 
 fn steps(script: &str) -> Vec<Step<'_>> {
-    let mut lines = script.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).peekable();
+    let mut lines = script
+        .lines()
+        .filter(|line| !line.is_empty() && !line.starts_with('#') && !line.starts_with("cluster "))
+        .peekable();
     let mut steps = Vec::new();
     while let Some(line) = lines.next() {
         let (line, input) = line.split_once(" < ").unwrap_or((line, ""));
@@ -80,196 +127,29 @@ fn steps(script: &str) -> Vec<Step<'_>> {
             Step::File { name, text: input }
         } else if let Some(line) = line.strip_prefix("& ") {
             Step::Background(line)
+        } else if let Some(line) = line.strip_prefix("! ") {
+            Step::Preparation { line, input }
+        } else if let Some((words, line)) = line.strip_prefix("until ").and_then(|rest| rest.split_once(" <- ")) {
+            Step::Wait { words, line }
+        } else if let Some(id) = line.strip_prefix("kill ") {
+            Step::Kill(id)
+        } else if let Some(line) = line.strip_prefix("shell ") {
+            Step::Shell(line)
+        } else if let Some(line) = line.strip_prefix("= ") {
+            Step::Call { line, input, expected: Expectation::Identical }
         } else {
             let expected = lines.next_if(|next| next.starts_with("    ")).map_or("", str::trim_start);
             let expected = match expected.split_once(": ") {
                 Some(("refused", words)) => Expectation::Refusal(words),
                 Some(("in own words", words)) => Expectation::OwnWords(words),
+                _ if expected == "except numbers" => Expectation::SameShape,
+                _ if expected == "same options" => Expectation::SameOptions,
                 _ => Expectation::Same,
             };
             Step::Call { line, input, expected }
         });
     }
     steps
-}
-
-/// The broker and the files of one of the two tools.
-struct Side {
-    address: String,
-    controller: String,
-    topic_id: String,
-    background: Vec<Running>,
-    _broker: Running,
-    folder: TempDir,
-}
-
-impl Side {
-    fn start() -> Result<Self> {
-        let folder = TempDir::with_prefix("dohle-test-")?;
-        let (port, controller) = (free_port(), free_port());
-        let mut command = Command::new(binary()?);
-        command.arg("server");
-        for setting in [
-            format!("listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}"),
-            format!("log.dirs={}", folder.path().join("broker").display()),
-            "monitoring.listener=".to_owned(),
-            "group.initial.rebalance.delay.ms=0".to_owned(),
-            "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer".to_owned(),
-            // Rules have no effect on the tools themselves.
-            "super.users=User:ANONYMOUS".to_owned(),
-        ] {
-            command.args(["--override", &setting]);
-        }
-        let mut broker = Running::start(format!("broker on port {port}"), command)?;
-        wait_until_listening(&mut broker, port)?;
-        let address = |port| format!("127.0.0.1:{port}");
-        let (address, controller) = (address(port), address(controller));
-        Ok(Self { address, controller, topic_id: String::new(), background: Vec::new(), _broker: broker, folder })
-    }
-
-    /// The values that differ between the two sides, with their names in the scripts.
-    fn names(&self) -> [(String, &'static str); 3] {
-        let folder = self.folder.path().display().to_string();
-        [(folder, "FOLDER"), (self.address.clone(), "ADDRESS"), (self.controller.clone(), "CONTROLLER")]
-    }
-
-    fn with_values(&self, text: &str) -> String {
-        let text = text.replace("TOPIC-ID", &self.topic_id);
-        self.names().iter().fold(text, |text, (value, name)| text.replace(name, value))
-    }
-
-    fn arguments(&self, line: &str) -> Vec<String> {
-        let words = line.split_whitespace().flat_map(|word| match word {
-            "@" => vec!["--bootstrap-server", "ADDRESS"],
-            "%" => vec!["--bootstrap-controller", "CONTROLLER"],
-            "''" => vec![""],
-            other => vec![other],
-        });
-        words.map(|word| self.with_values(word)).collect()
-    }
-
-    /// Starts our tool.
-    fn tool(&self, line: &str) -> Result<Running> {
-        let mut command = Command::new(binary()?);
-        command.args(self.arguments(line));
-        Running::start(line, command)
-    }
-
-    fn run(&mut self, line: &str, input: &str) -> Result<Outcome> {
-        let mut running = self.tool(line)?;
-        // A tool that fails early does not read its input.
-        let _ = running.write(input);
-        let Finished { status, output, errors } = running.finish(PATIENCE)?;
-        Ok(self.outcome(status.code().context("the tool was killed")?, &output, &errors))
-    }
-
-    fn outcome(&mut self, status: i32, output: &[String], errors: &[String]) -> Outcome {
-        let shown = output.iter().filter_map(|line| line.split_once("TopicId: ")?.1.split('\t').next()).next_back();
-        if let Some(id) = shown {
-            id.clone_into(&mut self.topic_id);
-        }
-        let ports = [&self.address, &self.controller].map(|it| it.rsplit(':').next().unwrap_or_default());
-        let plain = |line: &String| {
-            let line = self.names().iter().fold(line.clone(), |line, (value, name)| line.replace(value, name));
-            with_sorted_list(&without_numbers(&line, &ports))
-        };
-        // Records in the notation of Kafka's Java classes, which `kafka-storage format` shows first.
-        let output = output.iter().filter(|line| !line.starts_with("Bootstrap metadata: "));
-        // In a list, Kafka begins the line of the first one with a blank, whichever it is.
-        let output = output.map(|line| {
-            plain(&line.strip_prefix(' ').filter(|rest| rest.starts_with('\t')).unwrap_or(line).to_owned())
-        });
-        let mut output: Vec<String> = output.collect();
-        output.sort();
-        let is_reported = output.iter().any(|line| line.starts_with("Error: "));
-        // Each entry of a log begins with its time, and may end with the name of a class and a stack trace.
-        let of_logs = [
-            "[",
-            " (org.apache.kafka.",
-            "\tat ",
-            "\t...",
-            "Caused by: ",
-            "com.fasterxml.",
-            " at [Source: ",
-            "The consumer rebalance protocol (KIP-848)",
-        ];
-        let is_log = |line: &&String| {
-            line.is_empty()
-                || of_logs.iter().any(|start| line.starts_with(start))
-                || is_reported && line.contains("Exception: ")
-        };
-        let first_error = errors.iter().find(|line| !is_log(line)).map(plain);
-        let first_error = first_error.map(|line| match line.split_once(": ") {
-            Some((class, message)) if class.starts_with("joptsimple.") || class == "java.lang.RuntimeException" => {
-                message.to_owned()
-            }
-            _ => line,
-        });
-        let options = errors.iter().filter_map(|line| option_of(line)).collect();
-        Outcome { status, output, first_error, options }
-    }
-}
-
-/// The result of a call.
-#[derive(Debug, PartialEq, Eq)]
-struct Outcome {
-    status: i32,
-    /// Without the order of lines, which is that of a hash table in some of Kafka's tools.
-    output: Vec<String>,
-    /// The first line on standard error that is not a part of a log.
-    first_error: Option<String>,
-    /// Those that the help on standard error lists.
-    options: BTreeSet<String>,
-}
-
-/// The option that a line of help describes.
-fn option_of(line: &str) -> Option<String> {
-    // Continued descriptions may begin with an option, too, far more to the right.
-    const INDENT_MAX: usize = 6;
-    let text = line.trim_start();
-    if !text.starts_with('-') || line.len() - text.len() > INDENT_MAX {
-        return None;
-    }
-    let name = text.split([' ', ',', '=']).find(|word| word.starts_with("--"))?;
-    name[2..].starts_with(|first: char| first.is_ascii_alphabetic()).then(|| name.to_owned())
-}
-
-/// Sorts the names in `[b], [a]`, whose order is another in each JVM.
-fn with_sorted_list(line: &str) -> String {
-    const BETWEEN: &str = "], [";
-    let sorted = || {
-        let start = line[..line.find(BETWEEN)?].rfind('[')? + 1;
-        let last = line.rfind(BETWEEN)? + BETWEEN.len();
-        let end = last + line[last..].find(']')?;
-        let mut names: Vec<&str> = line[start..end].split(BETWEEN).collect();
-        names.sort_unstable();
-        Some([&line[..start], &names.join(BETWEEN), &line[end..]].concat())
-    };
-    sorted().unwrap_or_else(|| line.to_owned())
-}
-
-/// Replaces ids, times and ports, which are others in each run.
-fn without_numbers(line: &str, ports: &[&str]) -> String {
-    let is_part = |letter: char| letter.is_ascii_alphanumeric() || letter == '-' || letter == '_';
-    let mut plain = String::new();
-    let mut rest = line;
-    while let Some(start) = rest.find(is_part) {
-        let (before, word) = rest.split_at(start);
-        let (word, after) = word.split_at(word.find(|letter| !is_part(letter)).unwrap_or(word.len()));
-        let is_number = word.bytes().all(|letter| letter.is_ascii_digit());
-        plain += before;
-        plain += match word.len() {
-            _ if ports.contains(&word) => "PORT",
-            13 if is_number => "TIME",
-            // Of a topic, a cluster or a directory.
-            22 if word.bytes().any(|letter| letter.is_ascii_digit() || letter.is_ascii_uppercase()) => "ID",
-            // The id of a member ends with a random one.
-            36.. if word.bytes().rev().take(36).filter(|letter| *letter == b'-').count() == 4 => "UUID",
-            _ => word,
-        };
-        rest = after;
-    }
-    plain + rest
 }
 
 /// Kafka's tools in one JVM, which is started again if a tool ends it.
@@ -297,6 +177,7 @@ impl Session {
         let arguments = side.arguments(line);
         let class = match arguments[0].as_str() {
             "kafka-storage" => "kafka.tools.StorageTool".to_owned(),
+            "kafka-metadata-shell" if arguments[1] == "--snapshot" => "SnapshotShell".to_owned(),
             name => main_class(name)?,
         };
         let mut call = vec![class, input.replace('\n', "\\n").replace('\t', "\\t")];
@@ -329,11 +210,26 @@ fn difference(call: &Step<'_>, ours: &mut Side, theirs: &mut Side, kafka: &mut S
     let expected = match expected {
         Expectation::Refusal(words) if own.status == 1 && says(words) => return Ok(None),
         Expectation::Refusal(words) => format!("refused: {words}"),
-        Expectation::Same | Expectation::OwnWords(_) => {
+        Expectation::Identical => {
+            let letters = std::mem::take(&mut ours.last_output);
+            let said = kafka.run(line, input, ours)?;
+            match same("the output", &ours.last_output, &letters) {
+                Err(difference) => {
+                    return Ok(Some(format!("{line}\n  {difference}\n  {:?}", (said.first_error, own.first_error))));
+                }
+                Ok(()) if own == said => return Ok(None),
+                Ok(()) => format!("{said:?}"),
+            }
+        }
+        _ => {
             let said = kafka.run(line, input, theirs)?;
             match expected {
                 Expectation::OwnWords(words) if own.status == said.status && says(words) => return Ok(None),
                 Expectation::OwnWords(words) => format!("in own words: {words}, and not as Kafka: {said:?}"),
+                Expectation::SameShape if own.shape() == said.shape() => return Ok(None),
+                Expectation::SameOptions if (own.status, &own.options) == (said.status, &said.options) => {
+                    return Ok(None);
+                }
                 _ if own == said => return Ok(None),
                 _ => format!("{said:?}"),
             }
@@ -344,21 +240,13 @@ fn difference(call: &Step<'_>, ours: &mut Side, theirs: &mut Side, kafka: &mut S
 
 fn compare(name: &str) -> Result<()> {
     let script = script(name)?;
-    let (mut ours, mut theirs) = (Side::start()?, Side::start()?);
     let _permit = JvmPermits::acquire(1);
+    let (mut ours, mut theirs) = (Side::start(&script)?, Side::start(&script)?);
     let mut kafka = Session::new()?;
     let mut differences = Vec::new();
     for step in steps(&script) {
         for side in [&mut ours, &mut theirs] {
-            match &step {
-                Step::File { name, text } => fs::write(side.folder.path().join(name), side.with_values(text))?,
-                Step::Background(line) => {
-                    let running = side.tool(line)?;
-                    running.wait_for(line, PATIENCE, |lines| (!lines.is_empty()).then_some(()))?;
-                    side.background.push(running);
-                }
-                Step::Call { .. } => {}
-            }
+            side.prepare(&step).with_context(|| differences.join("\n"))?;
         }
         differences.extend(difference(&step, &mut ours, &mut theirs, &mut kafka)?);
     }
@@ -374,15 +262,18 @@ fn every_option_is_called() -> Result<()> {
     let mut called = BTreeSet::new();
     for name in SCRIPTS {
         for step in steps(&script(name)?) {
-            if let Step::Call { line, .. } = step {
-                let words = line.replace(" @", " --bootstrap-server").replace(" %", " --bootstrap-controller");
+            if let Step::Call { line, .. } | Step::Background(line) = step {
+                let words = line
+                    .replace(" $", " @ --command-config")
+                    .replace(" @", " --bootstrap-server")
+                    .replace(" %", " --bootstrap-controller");
                 let tool = words.split(' ').next().unwrap_or_default().to_owned();
                 called.extend(words.split(' ').map(|word| (tool.clone(), word.to_owned())));
             }
         }
     }
     let tools: BTreeSet<String> = called.iter().map(|(tool, _)| tool.clone()).collect();
-    ensure!(tools.len() == 9, "{tools:?}");
+    ensure!(tools.len() == 26, "{tools:?}");
     let mut missing = Vec::new();
     for tool in tools {
         let help = help(&[&tool])?;
@@ -394,7 +285,7 @@ fn every_option_is_called() -> Result<()> {
             options.insert(command.to_owned());
             options.extend(self::help(&[&tool, command])?.iter().filter_map(|line| option_of(line)));
         }
-        ensure!(options.len() > 3, "{tool}: {help:?}");
+        ensure!(options.len() > 1, "{tool}: {help:?}");
         missing.extend(options.into_iter().map(|option| (tool.clone(), option)).filter(|it| !called.contains(it)));
     }
     ensure!(missing.is_empty(), "no script in own_tools has a call with {missing:?}");

@@ -82,8 +82,15 @@ fn tarball_runs(tarball: &Path, folder: &Path) -> Result<()> {
     run_to_end(unpack)?;
     let name = tarball.file_name().unwrap_or_default().to_string_lossy().replace(".tar.gz", "");
     let unpacked = folder.join(name);
-    for file in ["config/server.properties", "LICENSE", "THIRD-PARTY-LICENSES.txt", "dohle.service"] {
+    for file in
+        ["config/server.properties", "LICENSE", "THIRD-PARTY-LICENSES.txt", "dohle.service", "bin/kafka-run-class"]
+    {
         ensure!(unpacked.join(file).exists(), "{file} is missing");
+    }
+    for tool in ["kafka-acls", "kafka-reassign-partitions", "kafka-transactions"] {
+        let mut version = Command::new(unpacked.join("bin").join(tool));
+        version.arg("--version");
+        run_to_end(version)?;
     }
     let licences = fs::read_to_string(unpacked.join("THIRD-PARTY-LICENSES.txt"))?;
     for library in ["tokio-", "librocksdb-sys-", "openraft-"] {

@@ -65,7 +65,7 @@ fn unknown() -> String {
 }
 
 /// The name of a kind of resource in Kafka's output.
-pub(super) fn java_name(resource: ResourceKind) -> &'static str {
+pub(crate) fn java_name(resource: ResourceKind) -> &'static str {
     match resource {
         ResourceKind::Topic => "TOPIC",
         ResourceKind::Group => "GROUP",

@@ -8,17 +8,13 @@ use dohle_model::TopicName;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use dohle_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
-use dohle_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use dohle_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest};
+use dohle_protocol::messages::{DescribeConfigsRequest, ListConfigResourcesRequest};
 
 use super::entities::EntityType;
 use super::{Changes, route_of};
 use crate::groups;
 use crate::tool::Failure;
-use crate::topics;
-
-const SET: i8 = 0;
-const DELETE: i8 = 1;
+use crate::{settings, topics};
 
 /// The names of sources, by their number on the wire.
 const SOURCES: [&str; 9] = [
@@ -69,25 +65,10 @@ pub(super) async fn alter(
             return Err(Failure::text(format!("Invalid broker logger(s): {}", unknown.join(","))));
         }
     }
-    let change = |name: &String, config_operation, value: &str| AlterableConfig {
-        name: name.clone(),
-        config_operation,
-        value: Some(value.to_owned()),
-    };
-    let deleted = changes.deleted.iter().map(|name| change(name, DELETE, ""));
-    let set = changes.set.iter().map(|(name, value)| change(name, SET, value));
-    let resource = AlterConfigsResource {
-        resource_type: resource_type(kind),
-        resource_name: name.to_owned(),
-        configs: deleted.chain(set).collect(),
-    };
-    cluster.begin("incrementalAlterConfigs");
-    let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-    let route = route_of(kind, name, cluster);
-    for response in cluster.call(route, &request).await?.responses {
-        ClientError::check(response.error_code, response.error_message.as_deref())?;
-    }
-    Ok(())
+    let deleted = changes.deleted.iter().map(|name| (name.as_str(), None));
+    let set = changes.set.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())));
+    let change = settings::change(resource_type(kind), name, deleted.chain(set));
+    Ok(settings::alter(cluster, route_of(kind, name, cluster), vec![change]).await?)
 }
 
 async fn settings(

@@ -3,166 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
-use bytes::Bytes;
-use dohle_client::{ClientError, Cluster, CoordinatorKind, PartitionName, Route, end_offsets};
-use dohle_protocol::messages::consumer_group_describe_response::Assignment;
-use dohle_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use dohle_protocol::messages::{ConsumerGroupDescribeRequest, DescribeGroupsRequest, OffsetFetchRequest};
-use dohle_protocol::records::embedded::ConsumerProtocolAssignment;
-use dohle_protocol::{ErrorCode, Message, Reader};
+use dohle_client::{Cluster, PartitionName, Route, end_offsets};
 
 use super::{NONE, report};
+use crate::groups::{Committed, Group, Member, committed, group};
 use crate::options::Options;
 use crate::tool::{Failure, Output};
-
-/// The last version of OffsetFetch with names of topics.
-const OFFSETS_VERSION_MAX: i16 = 9;
-
-#[derive(Debug)]
-pub(super) struct Group {
-    pub(super) state: String,
-    assignor: String,
-    epochs: Option<(i32, i32)>,
-    members: Vec<Member>,
-}
-
-#[derive(Debug)]
-struct Member {
-    id: String,
-    instance: String,
-    host: String,
-    client_id: String,
-    epoch: Option<i32>,
-    assigned: BTreeSet<PartitionName>,
-    target: BTreeSet<PartitionName>,
-}
-
-/// A committed offset and the leader epoch of its record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Committed {
-    pub(super) offset: i64,
-    pub(super) leader_epoch: Option<i32>,
-}
-
-/// Describes a group, of either protocol.
-pub(super) async fn group(cluster: &mut Cluster, id: &str) -> Result<(Route, Group), Failure> {
-    cluster.begin("describeConsumerGroups");
-    loop {
-        let route = cluster.coordinator(CoordinatorKind::Group, id).await?;
-        match try_group(cluster, route, id).await {
-            Ok(group) => return Ok((route, group)),
-            Err(error) if error.is_transient() => cluster.wait_after(&error).await?,
-            Err(error) => return Err(error.into()),
-        }
-    }
-}
-
-async fn try_group(cluster: &mut Cluster, route: Route, id: &str) -> Result<Group, ClientError> {
-    let modern = ConsumerGroupDescribeRequest { group_ids: vec![id.to_owned()], ..Default::default() };
-    if let Ok(described) = cluster.call(route, &modern).await
-        && let Some(group) = described.groups.into_iter().next()
-        // The group has the classic protocol, or the broker knows no other.
-        && ![ErrorCode::GroupIdNotFound, ErrorCode::UnsupportedVersion].map(ErrorCode::code).contains(&group.error_code)
-    {
-        ClientError::check(group.error_code, group.error_message.as_deref())?;
-        let partitions = |assignment: Assignment| {
-            let topics = assignment.topic_partitions.into_iter();
-            topics
-                .flat_map(|topic| topic.partitions.into_iter().map(move |it| (topic.topic_name.clone(), it)))
-                .collect()
-        };
-        let members = group.members.into_iter().map(|member| Member {
-            id: member.member_id,
-            instance: member.instance_id.unwrap_or_default(),
-            host: member.client_host,
-            client_id: member.client_id,
-            epoch: Some(member.member_epoch),
-            assigned: partitions(member.assignment),
-            target: partitions(member.target_assignment),
-        });
-        return Ok(Group {
-            state: group.group_state,
-            assignor: group.assignor_name,
-            epochs: Some((group.group_epoch, group.assignment_epoch)),
-            members: members.collect(),
-        });
-    }
-    let request = DescribeGroupsRequest { groups: vec![id.to_owned()], ..Default::default() };
-    let described = cluster.call(route, &request).await?;
-    let Some(group) = described.groups.into_iter().next() else {
-        return Err(ClientError::refused(ErrorCode::GroupIdNotFound.code(), None));
-    };
-    ClientError::check(group.error_code, group.error_message.as_deref())?;
-    // Before version 6, a group that does not exist is dead.
-    if group.group_state == "Dead" {
-        return Err(ClientError::refused(ErrorCode::GroupIdNotFound.code(), Some(&format!("Group {id} not found."))));
-    }
-    let member = |member: dohle_protocol::messages::describe_groups_response::DescribedGroupMember| Member {
-        id: member.member_id,
-        instance: member.group_instance_id.unwrap_or_default(),
-        host: member.client_host,
-        client_id: member.client_id,
-        epoch: None,
-        assigned: classic_assignment(&member.member_assignment),
-        target: BTreeSet::new(),
-    };
-    let members = group.members.into_iter().map(member).collect();
-    Ok(Group { state: group.group_state, assignor: group.protocol_data, epochs: None, members })
-}
-
-/// The partitions in the assignment of a classic member. None if its client writes them in another way.
-fn classic_assignment(assignment: &Bytes) -> BTreeSet<PartitionName> {
-    let mut reader = Reader::new(assignment);
-    let decoded = reader.int16().and_then(|version| {
-        let (min, max) = (ConsumerProtocolAssignment::MIN_VERSION, ConsumerProtocolAssignment::MAX_VERSION);
-        ConsumerProtocolAssignment::decode(&mut reader, version.clamp(min, max))
-    });
-    let topics = decoded.map(|assignment| assignment.assigned_partitions).unwrap_or_default();
-    topics.into_iter().flat_map(|topic| topic.partitions.into_iter().map(move |it| (topic.topic.clone(), it))).collect()
-}
-
-/// All committed offsets of a group.
-pub(super) async fn committed(
-    cluster: &mut Cluster,
-    route: Route,
-    id: &str,
-) -> Result<BTreeMap<PartitionName, Committed>, Failure> {
-    cluster.begin("listConsumerGroupOffsets");
-    let request = OffsetFetchRequest {
-        group_id: id.to_owned(),
-        topics: None,
-        groups: vec![OffsetFetchRequestGroup {
-            group_id: id.to_owned(),
-            member_epoch: -1,
-            topics: None,
-            ..Default::default()
-        }],
-        require_stable: false,
-    };
-    let fetched = cluster.call_at_most(route, OFFSETS_VERSION_MAX, &request).await?;
-    ClientError::check(fetched.error_code, None)?;
-    let mut committed = BTreeMap::new();
-    let mut add = |topic: &str, index, offset, leader_epoch: i32| {
-        if offset >= 0 {
-            let leader_epoch = Some(leader_epoch).filter(|epoch| *epoch >= 0);
-            committed.insert((topic.to_owned(), index), Committed { offset, leader_epoch });
-        }
-    };
-    for topic in &fetched.topics {
-        for it in &topic.partitions {
-            add(&topic.name, it.partition_index, it.committed_offset, it.committed_leader_epoch);
-        }
-    }
-    for group in &fetched.groups {
-        ClientError::check(group.error_code, None)?;
-        for topic in &group.topics {
-            for it in &topic.partitions {
-                add(&topic.name, it.partition_index, it.committed_offset, it.committed_leader_epoch);
-            }
-        }
-    }
-    Ok(committed)
-}
 
 pub(super) async fn describe(
     options: &Options,
@@ -314,15 +160,19 @@ fn write_members(id: &str, group: &Group, is_verbose: bool, out: &mut dyn Write)
     let current_width = width("CURRENT-ASSIGNMENT  ", &|member| assignment(&member.assigned).len());
     let target_width = width("TARGET-ASSIGNMENT   ", &|member| assignment(&member.target).len());
     let has_instances = group.members.iter().any(|member| !member.instance.is_empty());
-    let mut write = |[group, member, instance, host, client_id, count]: [&str; 6], more: [&str; 4]| {
+    let is_mixed = [true, false].iter().all(|kind| group.members.iter().any(|it| it.is_upgraded == Some(*kind)));
+    let mut write = |[group, member, instance, host, client_id, count]: [&str; 6], more: [&str; 5]| {
         write!(out, "{group:group_width$} {member:id_width$} ")?;
         if has_instances {
             write!(out, "{instance:instance_width$} ")?;
         }
         write!(out, "{host:host_width$} {client_id:client_width$} {count:15} ")?;
         if is_verbose {
-            let [epoch, current, target_epoch, target] = more;
+            let [epoch, current, target_epoch, target, upgraded] = more;
             write!(out, "{epoch:15} {current:current_width$} {target_epoch:15} {target:target_width$}")?;
+            if is_mixed {
+                write!(out, " {upgraded}")?;
+            }
         }
         writeln!(out)
     };
@@ -332,15 +182,22 @@ fn write_members(id: &str, group: &Group, is_verbose: bool, out: &mut dyn Write)
     let group_header = format!("{:width$}", header[0], width = group_width + 1);
     write(
         [&group_header, header[1], header[2], header[3], header[4], header[5]],
-        ["CURRENT-EPOCH", "CURRENT-ASSIGNMENT", "TARGET-EPOCH", "TARGET-ASSIGNMENT"],
+        ["CURRENT-EPOCH", "CURRENT-ASSIGNMENT", "TARGET-EPOCH", "TARGET-ASSIGNMENT", "UPGRADED"],
     )?;
     for member in &group.members {
         let number = |number: Option<i32>| number.map_or(NONE.to_owned(), |number| number.to_string());
+        let upgraded = member.is_upgraded.map_or(NONE.to_owned(), |it| it.to_string());
         let count = member.assigned.len().to_string();
         let target_epoch = number(group.epochs.map(|(_, target)| target));
         write(
             [id, &member.id, &member.instance, &member.host, &member.client_id, &count],
-            [&number(member.epoch), &assignment(&member.assigned), &target_epoch, &assignment(&member.target)],
+            [
+                &number(member.epoch),
+                &assignment(&member.assigned),
+                &target_epoch,
+                &assignment(&member.target),
+                &upgraded,
+            ],
         )?;
     }
     Ok(())
@@ -413,6 +270,7 @@ g1              orders          0          3               7               4    
             host: "/127.0.0.1".to_owned(),
             client_id: "c".to_owned(),
             epoch: None,
+            is_upgraded: None,
             assigned: BTreeSet::from([("orders".to_owned(), 0), ("orders".to_owned(), 1), ("b".to_owned(), 2)]),
             target: BTreeSet::new(),
         };

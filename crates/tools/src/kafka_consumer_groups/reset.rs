@@ -3,21 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
-use dohle_client::{ClientError, Cluster, PartitionName, Route, end_offsets, offsets_from, start_offsets};
+use dohle_client::{Cluster, PartitionName, Route, end_offsets, offsets_from, start_offsets};
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::OffsetCommitRequest;
-use dohle_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 
-use super::description::{committed, group};
 use super::{parse_partitions, partitions_of, report};
+use crate::groups::{Offsets, commit, committed, group};
+use crate::offset_plan::{read_plan, require_leaders, start_time};
 use crate::options::Options;
-use crate::times;
-use crate::tool::{Failure, now_ms, warn};
-
-/// The last version of OffsetCommit with names of topics.
-const COMMIT_VERSION_MAX: i16 = 9;
-
-type Offsets = BTreeMap<PartitionName, i64>;
+use crate::tool::{Failure, warn};
 
 pub(super) async fn reset(
     options: &Options,
@@ -45,7 +38,7 @@ pub(super) async fn reset(
             Err(Failure::Client(error)) if error.code() == Some(ErrorCode::GroupIdNotFound) => {
                 cluster.coordinator(dohle_client::CoordinatorKind::Group, &id).await?
             }
-            Err(error) => return Err(error),
+            Err(error) => return Err(Failure::text(format!("java.util.concurrent.ExecutionException: {error}"))),
         };
         let offsets = new_offsets(options, cluster, route, &id, out).await?;
         if options.has("execute") {
@@ -125,14 +118,8 @@ async fn new_offsets(
         return Ok(start_offsets(cluster, &partitions).await?);
     } else if options.has("to-latest") {
         return Ok(end_offsets(cluster, &partitions).await?);
-    } else if let Some(time) = options.value("to-datetime")? {
-        let timestamp_ms =
-            times::date_time(time).map_err(|reason| Failure::text(format!("java.text.ParseException: {reason}")))?;
+    } else if let Some(timestamp_ms) = start_time(options)? {
         return from_time(cluster, partitions, timestamp_ms, out).await;
-    } else if let Some(period) = options.value("by-duration")? {
-        let period_ms =
-            times::duration_ms(period).ok_or_else(|| Failure::text("Text cannot be parsed to a Duration"))?;
-        return from_time(cluster, partitions, now_ms() - period_ms, out).await;
     } else if options.has("to-current") {
         let without: BTreeSet<_> = partitions.iter().filter(|it| !current.contains_key(it)).cloned().collect();
         let mut offsets = end_offsets(cluster, &without).await?;
@@ -182,20 +169,6 @@ async fn from_time(
     Ok(offsets)
 }
 
-/// Refuses partitions whose ends are not known, because no broker leads them.
-fn require_leaders(found: &Offsets, partitions: &BTreeSet<PartitionName>) -> Result<(), Failure> {
-    let missing: Vec<_> = partitions
-        .iter()
-        .filter(|it| !found.contains_key(it))
-        .map(|(topic, index)| format!("{topic}-{index}"))
-        .collect();
-    if missing.is_empty() {
-        return Ok(());
-    }
-    let text = format!("The partitions \"{}\" have no leader", missing.join(","));
-    Err(ClientError::refused(ErrorCode::LeaderNotAvailable.code(), Some(&text)).into())
-}
-
 /// Moves offsets outside of their logs to the nearest end.
 async fn within_logs(cluster: &mut Cluster, wanted: Offsets) -> Result<Offsets, Failure> {
     let partitions: BTreeSet<_> = wanted.keys().cloned().collect();
@@ -218,75 +191,4 @@ async fn within_logs(cluster: &mut Cluster, wanted: Offsets) -> Result<Offsets, 
         offsets.insert(partition, offset.clamp(start, end.max(start)));
     }
     Ok(offsets)
-}
-
-/// Reads lines `group,topic,partition,offset`, or without the group if there is only one.
-fn read_plan(path: &str, only_group: Option<&str>) -> Result<BTreeMap<String, Offsets>, Failure> {
-    #[expect(clippy::disallowed_methods, reason = "a tool reads files that its user names")]
-    let bytes =
-        std::fs::read(path).map_err(|_| Failure::File(format!("java.io.IOException: Unable to read file {path}")))?;
-    parse_plan(&String::from_utf8_lossy(&bytes), only_group)
-        .map_err(|line| Failure::text(format!("{path}, line {line}: expected [group,]topic,partition,offset")))
-}
-
-/// Returns the number of a line that cannot be read as an error.
-fn parse_plan(text: &str, only_group: Option<&str>) -> Result<BTreeMap<String, Offsets>, usize> {
-    let mut plan: BTreeMap<String, Offsets> = BTreeMap::new();
-    for (number, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
-        let fields: Vec<&str> = line.split(',').map(|field| field.trim().trim_matches('"')).collect();
-        let (group, rest) = match (&fields[..], only_group) {
-            ([""], _) => continue,
-            ([group, rest @ ..], _) if rest.len() == 3 => (*group, rest),
-            (rest, Some(group)) if rest.len() == 3 => (group, rest),
-            _ => return Err(number + 1),
-        };
-        let (Ok(index), Ok(offset)) = (rest[1].parse(), rest[2].parse()) else { return Err(number + 1) };
-        plan.entry(group.to_owned()).or_default().insert((rest[0].to_owned(), index), offset);
-    }
-    Ok(plan)
-}
-
-async fn commit(cluster: &mut Cluster, route: Route, id: &str, offsets: &Offsets) -> Result<(), Failure> {
-    let mut topics: BTreeMap<&str, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
-    for ((topic, index), offset) in offsets {
-        topics.entry(topic).or_default().push(OffsetCommitRequestPartition {
-            partition_index: *index,
-            committed_offset: *offset,
-            committed_leader_epoch: -1,
-            committed_metadata: Some(String::new()),
-        });
-    }
-    let topics = topics.into_iter().map(|(name, partitions)| OffsetCommitRequestTopic {
-        name: name.to_owned(),
-        partitions,
-        ..Default::default()
-    });
-    let request = OffsetCommitRequest {
-        group_id: id.to_owned(),
-        generation_id_or_member_epoch: -1,
-        retention_time_ms: -1,
-        topics: topics.collect(),
-        ..Default::default()
-    };
-    cluster.begin("alterConsumerGroupOffsets");
-    let committed = cluster.call_at_most(route, COMMIT_VERSION_MAX, &request).await?;
-    for partition in committed.topics.iter().flat_map(|topic| &topic.partitions) {
-        ClientError::check(partition.error_code, None)?;
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn plans_are_read_as_they_are_exported_and_as_spreadsheets_save_them() {
-        let expected = BTreeMap::from([("g".to_owned(), Offsets::from([(("t".to_owned(), 0), 5)]))]);
-        assert_eq!(parse_plan("t,0,5\n", Some("g")).unwrap(), expected);
-        assert_eq!(parse_plan("g,t,0,5\n\n", None).unwrap(), expected);
-        assert_eq!(parse_plan("\u{feff}\"g\", \"t\",0,5\r\n", None).unwrap(), expected);
-        assert_eq!(parse_plan("t,0,5", None), Err(1));
-        assert_eq!(parse_plan("g,t,0,5\ng,t,x,5", None), Err(2));
-    }
 }

@@ -1,0 +1,128 @@
+//! The consumer protocol of groups (KIP-848): the coordinator assigns partitions, and the member confirms them in its heartbeats.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use dohle_model::Uuid;
+use dohle_protocol::messages::ConsumerGroupHeartbeatRequest;
+use dohle_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use dohle_seams::RandomnessExt;
+use dohle_seams::live::LiveRandomness;
+
+use super::{Membership, milliseconds};
+use crate::cluster::Cluster;
+use crate::errors::ClientError;
+use crate::fetcher::PartitionName;
+use crate::properties::Properties;
+
+/// The epochs with which a member leaves: for good, or as a static one that will return.
+const LEAVE: i32 = -1;
+const LEAVE_FOR_NOW: i32 = -2;
+
+type Partitions = BTreeMap<Uuid, BTreeSet<i32>>;
+
+/// The partitions of a member, and its wishes for them.
+#[derive(Debug, Default)]
+pub(super) struct Assignment {
+    assignor: Option<String>,
+    rack: Option<String>,
+    topics: Vec<String>,
+    /// Those that the member reads.
+    owned: Partitions,
+    /// Those that the coordinator named last.
+    target: Partitions,
+}
+
+impl Assignment {
+    pub(super) fn new(properties: &Properties) -> Self {
+        let text = |name| properties.text(name).map(str::to_owned);
+        Self { assignor: text("group.remote.assignor"), rack: text("client.rack"), ..Self::default() }
+    }
+
+    /// Gives up all partitions, because the group has expelled the member.
+    pub(super) fn lose(&mut self) {
+        self.owned.clear();
+        self.target.clear();
+    }
+}
+
+impl Membership {
+    fn assignment(&mut self) -> &mut Assignment {
+        self.assignment.as_mut().expect("the member has the consumer protocol")
+    }
+
+    /// Subscribes, and confirms the partitions that the coordinator assigns. The caller has stopped reading and has committed.
+    pub(super) async fn take_assignment(
+        &mut self,
+        cluster: &mut Cluster,
+        topics: &[String],
+    ) -> Result<BTreeSet<PartitionName>, ClientError> {
+        if self.member_id.is_empty() {
+            (self.member_id, self.generation) = (LiveRandomness.uuid().to_string(), 0);
+        }
+        self.assignment().topics = topics.to_vec();
+        let known = cluster.metadata(Some(topics)).await?.topics;
+        let names: BTreeMap<Uuid, String> =
+            known.into_iter().filter_map(|topic| Some((topic.topic_id, topic.name?))).collect();
+        loop {
+            self.report_assignment(cluster).await?;
+            let assignment = self.assignment();
+            // A topic that the metadata lacks stays unconfirmed, so the next heartbeat leads here again.
+            let mut readable = assignment.target.clone();
+            readable.retain(|id, _| names.contains_key(id));
+            if readable == assignment.owned {
+                let named =
+                    readable.iter().flat_map(|(id, indexes)| indexes.iter().map(|index| (names[id].clone(), *index)));
+                return Ok(named.collect());
+            }
+            assignment.owned = readable;
+        }
+    }
+
+    /// Sends a heartbeat with all fields, so that a lost one needs no special care. Returns whether the partitions must change.
+    pub(super) async fn report_assignment(&mut self, cluster: &mut Cluster) -> Result<bool, ClientError> {
+        let (identity, rebalance_timeout_ms) =
+            (self.bare_heartbeat(self.generation), milliseconds(self.rebalance_timeout));
+        let assignment = self.assignment();
+        let owned = assignment
+            .owned
+            .iter()
+            .map(|(id, indexes)| TopicPartitions { topic_id: *id, partitions: indexes.iter().copied().collect() });
+        let request = ConsumerGroupHeartbeatRequest {
+            rack_id: assignment.rack.clone(),
+            rebalance_timeout_ms,
+            subscribed_topic_names: Some(assignment.topics.clone()),
+            server_assignor: assignment.assignor.clone(),
+            topic_partitions: Some(owned.collect()),
+            ..identity
+        };
+        let answer = self.coordinator(cluster).await?.call(&request).await?;
+        ClientError::check(answer.error_code, answer.error_message.as_deref())?;
+        self.generation = answer.member_epoch;
+        self.heartbeat_interval = Duration::from_millis(answer.heartbeat_interval_ms.unsigned_abs().into());
+        let assignment = self.assignment();
+        if let Some(assigned) = answer.assignment {
+            let topics = assigned.topic_partitions.into_iter();
+            assignment.target = topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect())).collect();
+        }
+        Ok(assignment.target != assignment.owned)
+    }
+
+    pub(super) async fn give_up_assignment(&mut self, cluster: &mut Cluster) -> Result<(), ClientError> {
+        if self.member_id.is_empty() {
+            return Ok(());
+        }
+        let request = self.bare_heartbeat(if self.instance.is_some() { LEAVE_FOR_NOW } else { LEAVE });
+        self.coordinator(cluster).await?.call(&request).await.map(drop)
+    }
+
+    fn bare_heartbeat(&self, member_epoch: i32) -> ConsumerGroupHeartbeatRequest {
+        ConsumerGroupHeartbeatRequest {
+            group_id: self.group.clone(),
+            member_id: self.member_id.clone(),
+            member_epoch,
+            instance_id: self.instance.clone(),
+            ..Default::default()
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! `kafka-metadata-quorum`: shows the controllers, and changes which of them vote (KIP-853).
+
+mod description;
+mod new_voter;
+
+use std::io::Write;
+use std::process::ExitCode;
+
+use clap::{Parser, Subcommand};
+use dohle_client::{ClientError, Route};
+use dohle_model::Uuid;
+use dohle_protocol::messages::RemoveRaftVoterRequest;
+
+use crate::commands::{self, Target};
+use crate::java;
+use crate::tool::{Ended, Failure, Output, block_on, client_properties};
+
+/// Shows the controllers of a cluster, and changes which of them vote.
+#[derive(Debug, Parser)]
+#[command(name = "kafka-metadata-quorum", disable_help_subcommand = true)]
+pub(crate) struct CommandLine {
+    #[command(flatten)]
+    target: Target,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Show the state of the quorum
+    Describe {
+        /// The leader, the voters and the observers
+        #[arg(long)]
+        status: bool,
+        /// How far each node has copied the metadata
+        #[arg(long)]
+        replication: bool,
+        /// With --replication: ages instead of points in time
+        #[arg(long)]
+        human_readable: bool,
+    },
+    /// Give a running controller a vote; run it on its host, with its configuration file as --command-config
+    AddController {
+        /// Only show the change
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Take the vote from a controller
+    RemoveController {
+        /// Its node.id
+        #[arg(long, short = 'i', allow_negative_numbers = true)]
+        controller_id: i32,
+        /// Its directory id, which `describe --replication` shows
+        #[arg(long, short = 'd')]
+        controller_directory_id: String,
+        /// Only show the change
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
+    let line = commands::parse(arguments).map_err(Failure::with_successful_help)?;
+    block_on(carry_out(line, output.out)).map(|()| ExitCode::SUCCESS)
+}
+
+async fn carry_out(line: CommandLine, out: &mut dyn Write) -> Result<(), Failure> {
+    let cluster = &mut line.target.cluster("kafka-metadata-quorum")?;
+    match line.command {
+        Command::Describe { status, replication, human_readable } => {
+            let mistake = match (status, replication, human_readable) {
+                (true, false, false) => return description::status(cluster, out).await,
+                (false, true, _) => return description::replication(cluster, human_readable, out).await,
+                (true, true, _) => {
+                    "Only one of --status or --replication should be specified with describe sub-command"
+                }
+                (true, false, true) => "The option --human-readable is only supported along with --replication",
+                (false, false, _) => "One of --status or --replication must be specified with describe sub-command",
+            };
+            Err(Failure::text(mistake))
+        }
+        Command::AddController { dry_run } => {
+            let missing =
+                "You must supply the configuration file of the controller you are adding when using add-controller.";
+            let path = line.target.command_config.ok_or_else(|| Failure::text(missing))?;
+            let mut request = new_voter::request(&client_properties(&path)?)?;
+            if !dry_run {
+                cluster.begin("addRaftVoter");
+                request.timeout_ms = cluster.remaining_ms();
+                cluster
+                    .ask(Route::Any, &request, |it| ClientError::check(it.error_code, it.error_message.as_deref()))
+                    .await?;
+            }
+            let endpoints =
+                java::joined(request.listeners.iter().map(|it| endpoint(&it.name, &it.host, it.port)), ", ");
+            let (id, directory) = (request.voter_id, request.voter_directory_id);
+            let done = if dry_run { "DRY RUN of adding" } else { "Added" };
+            Ok(writeln!(out, "{done} controller {id} with directory id {directory} and endpoints: {endpoints}")?)
+        }
+        Command::RemoveController { controller_id: id, controller_directory_id, dry_run } => {
+            if id < 0 {
+                return Err(Failure::text(format!("Invalid negative --controller-id: {id}")));
+            }
+            let wrong = |error| Failure::text(format!("Failed to parse --controller-directory-id: {error}"));
+            let directory: Uuid = controller_directory_id.parse().map_err(wrong)?;
+            if !dry_run {
+                cluster.begin("removeRaftVoter");
+                let request = RemoveRaftVoterRequest { cluster_id: None, voter_id: id, voter_directory_id: directory };
+                cluster
+                    .ask(Route::Any, &request, |it| ClientError::check(it.error_code, it.error_message.as_deref()))
+                    .await?;
+            }
+            let done = if dry_run { "DRY RUN of removing" } else { "Removed" };
+            // Kafka writes two blanks.
+            Ok(writeln!(out, "{done}  KRaft controller {id} with directory id {directory}")?)
+        }
+    }
+}
+
+fn endpoint(name: &str, host: &str, port: u16) -> String {
+    if host.contains(':') { format!("{name}://[{host}]:{port}") } else { format!("{name}://{host}:{port}") }
+}

@@ -1,0 +1,120 @@
+//! The JSON file that says where replicas belong.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dohle_client::{PartitionName, by_topic};
+use serde::{Deserialize, Serialize};
+
+use crate::tool::Failure;
+use crate::topics::Replicas;
+use crate::{files, java};
+
+pub(super) const EXAMPLE: &str =
+    r#"{"partitions": [{"topic": "orders", "partition": 0, "replicas": [1, 2], "log_dirs": ["any", "/disk2"]}]}"#;
+/// Leaves the choice of the directory to the broker.
+const ANY: &str = "any";
+
+/// The id of a broker, and a partition.
+pub(super) type Replica = (i32, PartitionName);
+/// The path of a log directory for each replica.
+pub(super) type Directories = BTreeMap<Replica, String>;
+
+#[derive(Deserialize, Serialize)]
+struct PlanFile {
+    version: Option<i32>,
+    #[serde(default)]
+    partitions: Vec<Entry>,
+}
+
+#[derive(Deserialize, Serialize)]
+struct Entry {
+    topic: String,
+    partition: i32,
+    replicas: Vec<i32>,
+    log_dirs: Option<Vec<String>>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    pub(super) replicas: Replicas,
+    /// Without the replicas that may be in any directory.
+    pub(super) directories: Directories,
+    repeated: BTreeSet<PartitionName>,
+}
+
+impl Plan {
+    pub(super) fn read(path: &str) -> Result<Self, Failure> {
+        let file: PlanFile = files::json(path, EXAMPLE)?;
+        files::check_version(file.version)?;
+        let mut plan = Self::default();
+        for Entry { topic, partition, replicas, log_dirs } in file.partitions {
+            if let Some(paths) = log_dirs.as_ref().filter(|paths| paths.len() != replicas.len()) {
+                let (replicas, paths) = (java::list(replicas), java::list(paths));
+                return Err(Failure::text(format!(
+                    "Size of replicas list {replicas} is different from size of log dirs list {paths} for partition {topic}-{partition}"
+                )));
+            }
+            let name = (topic, partition);
+            let placed = replicas.iter().map(|broker| (*broker, name.clone())).zip(log_dirs.unwrap_or_default());
+            plan.directories.extend(placed.filter(|(_, path)| path != ANY));
+            if plan.replicas.insert(name.clone(), replicas).is_some() {
+                plan.repeated.insert(name);
+            }
+        }
+        Ok(plan)
+    }
+
+    /// Refuses a plan that cannot be executed in any cluster.
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        let twice = self
+            .replicas
+            .iter()
+            .map(|(partition, ids)| (partition, files::repeated(ids)))
+            .filter(|(_, ids)| !ids.is_empty());
+        let twice: Vec<_> = twice
+            .map(|((topic, index), ids)| {
+                format!("{topic}-{index} contains multiple entries for {}", java::joined(ids, ","))
+            })
+            .collect();
+        let mistake = if self.replicas.is_empty() {
+            "Partition reassignment list cannot be empty".to_owned()
+        } else if self.replicas.values().any(Vec::is_empty) {
+            "Partition replica list cannot be empty".to_owned()
+        } else if !self.repeated.is_empty() {
+            let names = java::partition_set(self.repeated.clone()).join(",");
+            format!("Partition reassignment contains duplicate topic partitions: {names}")
+        } else if !twice.is_empty() {
+            format!("Partition replica lists may not contain duplicate entries: {}", twice.join(". "))
+        } else {
+            return Ok(());
+        };
+        Err(Failure::Text(mistake))
+    }
+
+    pub(super) fn topics(&self) -> Vec<String> {
+        by_topic(self.replicas.keys()).map(|(name, _)| name).collect()
+    }
+
+    pub(super) fn brokers(&self) -> BTreeSet<i32> {
+        self.replicas.values().flatten().copied().collect()
+    }
+}
+
+pub(super) fn brokers_of(directories: &Directories) -> BTreeSet<i32> {
+    directories.keys().map(|(broker, _)| *broker).collect()
+}
+
+/// Writes a plan as one line.
+pub(super) fn to_json(replicas: &Replicas, directories: &Directories) -> String {
+    let entries = replicas.iter().map(|(name, brokers)| {
+        let path = |broker: &i32| directories.get(&(*broker, name.clone())).map_or(ANY, String::as_str).to_owned();
+        Entry {
+            topic: name.0.clone(),
+            partition: name.1,
+            replicas: brokers.clone(),
+            log_dirs: Some(brokers.iter().map(path).collect()),
+        }
+    });
+    serde_json::to_string(&PlanFile { version: Some(1), partitions: entries.collect() })
+        .expect("it has only text and numbers")
+}

@@ -1,0 +1,207 @@
+//! `kafka-streams-application-reset`: rewinds the input of a Kafka Streams application, and deletes its internal topics.
+
+mod input_offsets;
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::process::ExitCode;
+
+use dohle_client::{ClientError, Cluster, CoordinatorKind, end_offsets};
+use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::leave_group_request::MemberIdentity;
+use dohle_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
+
+use crate::offset_plan::require_leaders;
+use crate::options::{COMMAND_CONFIG, Options, Spec, Takes};
+use crate::tool::{Ended, Failure, Output, block_on, prepare, renamed_command_config};
+use crate::{groups, java, topics};
+
+const PURPOSE: &str = "Resets a stopped Kafka Streams application: sets the offsets of its input, and deletes its internal topics for \
+                       good.\nTry --dry-run first. Afterwards, delete the application's folder in state.dir on each of its hosts.";
+const TARGETS: [&str; 7] =
+    ["to-offset", "to-datetime", "by-duration", "to-earliest", "to-latest", "from-file", "shift-by"];
+pub(crate) const OPTIONS: [Spec; 16] = [
+    COMMAND_CONFIG,
+    ("bootstrap-server", Takes::Value("HOST:PORT,..."), "Brokers to connect to first [default: localhost:9092]"),
+    ("config-file", Takes::Value("FILE"), "Deprecated name of --command-config"),
+    ("application-id", Takes::Value("ID"), "The application.id; required"),
+    ("input-topics", Takes::Value("NAME,..."), "The topics whose offsets are set"),
+    ("intermediate-topics", Takes::Value("NAME,..."), "Topics that are skipped to their end; deprecated"),
+    ("internal-topics", Takes::Value("NAME,..."), "Delete only these of the internal topics"),
+    ("to-earliest", Takes::Nothing, "Read from the first record [default]"),
+    ("to-latest", Takes::Nothing, "Read only new records"),
+    ("to-offset", Takes::Value("OFFSET"), "Read from this offset"),
+    ("shift-by", Takes::Value("COUNT"), "Skip so many records, or read them again if negative"),
+    ("to-datetime", Takes::Value("TIME"), "Read from this time on: YYYY-MM-DDTHH:mm:SS.sss"),
+    ("by-duration", Takes::Value("PERIOD"), "Read the last period: PnDTnHnMnS"),
+    ("from-file", Takes::Value("FILE"), "Read from the offsets in lines TOPIC,PARTITION,OFFSET"),
+    ("force", Takes::Nothing, "Remove members whose sessions have not expired yet"),
+    ("dry-run", Takes::Nothing, "Show the steps, and change nothing"),
+];
+
+pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
+    let options = Options::parse_or_help(PURPOSE, &OPTIONS, Some("application-id"), arguments)?;
+    options.exclude_each_other(&TARGETS)?;
+    let mut properties = renamed_command_config(&options, "config-file", output.out)?;
+    properties.set("bootstrap.servers", options.value("bootstrap-server")?.unwrap_or("localhost:9092"));
+    let reset = Reset {
+        options: &options,
+        group: options.text("application-id")?,
+        cluster: prepare(&properties, "kafka-streams-application-reset")?,
+        out: output.out,
+    };
+    block_on(reset.run()).map_err(|failure| Failure::text(format!("ERROR: {failure}")))
+}
+
+struct Reset<'a> {
+    options: &'a Options,
+    group: &'a str,
+    cluster: Cluster,
+    out: &'a mut dyn Write,
+}
+
+impl Reset<'_> {
+    async fn run(mut self) -> Ended {
+        let all = topics::names(&mut self.cluster, None, true).await?;
+        // Before the first change, so that a mistake leaves no half of a reset.
+        let (origin, internal) = self.internal_topics(&all)?;
+        self.remove_members().await?;
+        if self.options.has("dry-run") {
+            writeln!(
+                self.out,
+                "----Dry run displays the actions which will be performed when running Streams Reset Tool----"
+            )?;
+        }
+        let status = self.announce_topics(&all)?;
+        self.set_offsets().await?;
+        writeln!(self.out, "Deleting {origin} internal topics {}", java::list(&internal))?;
+        if !self.options.has("dry-run") && !internal.is_empty() {
+            topics::delete(&mut self.cluster, internal).await?;
+        }
+        writeln!(self.out, "Done.")?;
+        Ok(status)
+    }
+
+    /// The topics to delete, after the word for how they were chosen.
+    fn internal_topics(&self, all: &[String]) -> Result<(&'static str, Vec<String>), Failure> {
+        let kept = [self.options.list("input-topics"), self.options.list("intermediate-topics")].concat();
+        let mut inferred = java::hash_order(all.to_vec(), |name| name);
+        inferred.retain(|name| is_internal(name, self.group) && !kept.contains(name));
+        let specified = self.options.list("internal-topics");
+        match specified.iter().find(|name| !inferred.contains(name)) {
+            Some(name) => {
+                Err(Failure::text(format!("--internal-topics: {name} is not one of {}", java::list(inferred))))
+            }
+            None if specified.is_empty() => Ok(("inferred", inferred)),
+            None => Ok(("specified", specified)),
+        }
+    }
+
+    async fn remove_members(&mut self) -> Result<(), Failure> {
+        let group = self.group;
+        let members = match groups::group(&mut self.cluster, group).await {
+            Err(Failure::Client(error)) if error.code() == Some(ErrorCode::GroupIdNotFound) => Vec::new(),
+            described => described?.1.members,
+        };
+        if members.is_empty() {
+            return Ok(());
+        }
+        if !self.options.has("force") {
+            let members = java::list(members.iter().map(|member| format!("{} at {}", member.client_id, member.host)));
+            return Err(Failure::text(format!(
+                "Consumer group '{group}' is still active: {members}. Stop all instances. Then wait until their sessions expire, \
+                 or use --force."
+            )));
+        }
+        writeln!(self.out, "Force deleting all active members in the group: {group}")?;
+        if self.options.has("dry-run") {
+            return Ok(());
+        }
+        let members = members.into_iter().map(|member| MemberIdentity {
+            member_id: member.id,
+            group_instance_id: Some(member.instance).filter(|id| !id.is_empty()),
+            reason: Some("the application is being reset".to_owned()),
+        });
+        let request =
+            LeaveGroupRequest { group_id: group.to_owned(), members: members.collect(), ..Default::default() };
+        let check = |left: &LeaveGroupResponse| {
+            let codes = left.members.iter().map(|member| member.error_code).chain([left.error_code]);
+            // A session may have expired meanwhile.
+            codes
+                .filter(|code| *code != ErrorCode::UnknownMemberId.code())
+                .try_for_each(|code| ClientError::check(code, None))
+        };
+        self.cluster.ask_coordinator((CoordinatorKind::Group, group), i16::MAX, &request, check).await?;
+        Ok(())
+    }
+
+    /// Names the topics whose offsets change. The tool goes on without those that do not exist, and fails in the end.
+    fn announce_topics(&mut self, all: &[String]) -> Ended {
+        let (input, intermediate) = (self.options.list("input-topics"), self.options.list("intermediate-topics"));
+        if self.options.has("intermediate-topics") {
+            writeln!(self.out, "WARN: `--intermediate-topics` is deprecated and will be removed in a future release")?;
+        }
+        if input.is_empty() && intermediate.is_empty() {
+            writeln!(self.out, "No input or intermediate topics specified. Skipping seek.")?;
+        }
+        for (step, names) in [("Reset-offsets for input", &input), ("Seek-to-end for intermediate", &intermediate)] {
+            if !names.is_empty() {
+                writeln!(self.out, "{step} topics {}", java::list(names))?;
+            }
+        }
+        let mut status = ExitCode::SUCCESS;
+        for (kind, label, mut names) in [("input", "Topic: ", input), ("intermediate", "Topic:", intermediate)] {
+            names.retain(|name| !all.contains(name));
+            if !names.is_empty() {
+                writeln!(self.out, "Following {kind} topics are not found, skipping them")?;
+                names.iter().try_for_each(|name| writeln!(self.out, "{label}{name}"))?;
+                status = ExitCode::FAILURE;
+            }
+        }
+        Ok(status)
+    }
+
+    async fn set_offsets(&mut self) -> Result<(), Failure> {
+        let (group, input) = (self.group, self.options.list("input-topics"));
+        let names = [input.clone(), self.options.list("intermediate-topics")].concat();
+        let partitions: BTreeSet<_> = topics::replicas(&mut self.cluster, &names).await?.into_keys().collect();
+        if partitions.is_empty() {
+            return Ok(());
+        }
+        let ends = end_offsets(&mut self.cluster, &partitions).await?;
+        require_leaders(&ends, &partitions)?;
+        let (mut offsets, skipped): (groups::Offsets, _) =
+            ends.into_iter().partition(|((topic, _), _)| input.contains(topic));
+        if !offsets.is_empty() {
+            writeln!(self.out, "Following input topics offsets will be reset to (for consumer group {group})")?;
+            offsets = self.input_offsets(offsets).await?;
+        }
+        for ((topic, index), offset) in java::partition_order(offsets.clone()) {
+            writeln!(self.out, "Topic: {topic} Partition: {index} Offset: {offset}")?;
+        }
+        if !skipped.is_empty() {
+            writeln!(
+                self.out,
+                "Following intermediate topics offsets will be reset to end (for consumer group {group})"
+            )?;
+            skipped.keys().try_for_each(|(topic, _)| writeln!(self.out, "Topic: {topic}"))?;
+        }
+        if !self.options.has("dry-run") {
+            offsets.extend(skipped);
+            let route = self.cluster.coordinator(CoordinatorKind::Group, group).await?;
+            groups::commit(&mut self.cluster, route, group, &offsets).await?;
+        }
+        Ok(writeln!(self.out, "Done.")?)
+    }
+}
+
+/// Whether Kafka Streams gives such a name to a topic of an application.
+fn is_internal(topic: &str, application: &str) -> bool {
+    const ENDS: [&str; 4] =
+        ["-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
+    const JOINS: [&str; 2] = ["-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION", "-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE"];
+    let numbered = topic.strip_suffix("-topic").and_then(|rest| rest.rsplit_once('-'));
+    let is_of_join = numbered
+        .is_some_and(|(name, number)| number.parse::<u64>().is_ok() && JOINS.iter().any(|end| name.ends_with(end)));
+    topic.starts_with(&format!("{application}-")) && (is_of_join || ENDS.iter().any(|end| topic.ends_with(end)))
+}

@@ -1,0 +1,158 @@
+//! Finds and aborts hanging transactions: those that are open in a partition, although their coordinator does not list it.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+
+use clap::Args;
+use dohle_client::{ClientError, Cluster, PartitionName};
+use dohle_protocol::messages::ListTransactionsRequest;
+use dohle_protocol::messages::describe_producers_response::ProducerState;
+
+use super::{Partition, failed_to, requests};
+use crate::table::Table;
+use crate::tool::{Failure, now_ms};
+use crate::{java, topics};
+
+const MINUTE_MS: i64 = 60_000;
+
+#[derive(Debug, Args)]
+pub(super) struct Search {
+    /// Search the replicas of this broker
+    #[arg(long)]
+    broker_id: Option<i32>,
+    /// Search this topic
+    #[arg(long)]
+    topic: Option<String>,
+    /// Only this partition of the topic
+    #[arg(long)]
+    partition: Option<i32>,
+    /// Leave out producers that have written within this time
+    #[arg(long, value_name = "MINUTES", default_value_t = 15)]
+    max_transaction_timeout: i32,
+}
+
+impl Search {
+    pub(super) async fn run(self, cluster: &mut Cluster, out: &mut dyn Write) -> Result<(), Failure> {
+        let partitions = self.partitions(cluster).await?;
+        let mut open =
+            requests::producers(cluster, &partitions, self.broker_id).await.map_err(failed_to("describe producers"))?;
+        let now = now_ms();
+        let before = now - i64::from(self.max_transaction_timeout) * MINUTE_MS;
+        open.retain(|(_, producer)| producer.current_txn_start_offset >= 0 && producer.last_timestamp < before);
+        let producer_ids = open.iter().map(|(_, producer)| producer.producer_id).collect();
+        let coordinated = coordinated(cluster, producer_ids).await.map_err(failed_to("describe transactions"))?;
+        open.retain(|(partition, producer)| !coordinated.contains(&(producer.producer_id, partition.clone())));
+        let mut table = Table::new([
+            "Topic",
+            "Partition",
+            "ProducerId",
+            "ProducerEpoch",
+            "CoordinatorEpoch",
+            "StartOffset",
+            "LastTimestamp",
+            "Duration(min)",
+        ]);
+        for ((topic, index), it) in open {
+            let minutes = now.saturating_sub(it.last_timestamp) / MINUTE_MS;
+            table.add([
+                &topic,
+                &index,
+                &it.producer_id,
+                &it.producer_epoch,
+                &it.coordinator_epoch,
+                &it.current_txn_start_offset,
+                &it.last_timestamp,
+                &minutes,
+            ]);
+        }
+        Ok(table.write(out)?)
+    }
+
+    async fn partitions(&self, cluster: &mut Cluster) -> Result<BTreeSet<PartitionName>, Failure> {
+        let names = match (&self.topic, self.partition) {
+            (None, _) if self.broker_id.is_none() => {
+                return Err(Failure::text(
+                    "The `find-hanging` command requires either --topic or --broker-id to limit the scope of the search",
+                ));
+            }
+            (None, Some(_)) => return Err(Failure::text("The --partition argument requires --topic to be provided")),
+            (None, None) => topics::names(cluster, None, false).await?,
+            (Some(topic), Some(index)) => return Ok(BTreeSet::from([(topic.clone(), index)])),
+            (Some(topic), None) => vec![topic.clone()],
+        };
+        let mut replicas = topics::replicas(cluster, &names).await?;
+        if let Some(topic) = self.topic.as_ref().filter(|_| replicas.is_empty()) {
+            return Err(Failure::text(format!("Topic {topic} does not exist")));
+        }
+        replicas.retain(|_, brokers| self.broker_id.is_none_or(|id| brokers.contains(&id)));
+        Ok(replicas.into_keys().collect())
+    }
+}
+
+/// The partitions in which coordinators will end the transactions of these producers.
+async fn coordinated(
+    cluster: &mut Cluster,
+    producer_ids: BTreeSet<i64>,
+) -> Result<BTreeSet<(i64, PartitionName)>, ClientError> {
+    let mut coordinated = BTreeSet::new();
+    // An empty filter would list all.
+    if producer_ids.is_empty() {
+        return Ok(coordinated);
+    }
+    let request =
+        ListTransactionsRequest { producer_id_filters: producer_ids.into_iter().collect(), ..Default::default() };
+    for (_, listing) in requests::list(cluster, &request).await? {
+        if let Some((_, transaction)) = requests::describe(cluster, &listing.transactional_id).await? {
+            coordinated.extend(requests::partitions_of(&transaction).map(|partition| (listing.producer_id, partition)));
+        }
+    }
+    Ok(coordinated)
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Abort {
+    #[command(flatten)]
+    partition: Partition,
+    /// The first offset of the transaction, which find-hanging shows
+    #[arg(long, required_unless_present = "producer_id")]
+    start_offset: Option<u64>,
+    /// Instead of the offset: the id of the producer
+    #[arg(long)]
+    producer_id: Option<i64>,
+    /// With --producer-id: its epoch
+    #[arg(long)]
+    producer_epoch: Option<i16>,
+    /// With --producer-id: the epoch of its coordinator
+    #[arg(long, allow_negative_numbers = true)]
+    coordinator_epoch: Option<i32>,
+}
+
+impl Abort {
+    pub(super) async fn run(self, cluster: &mut Cluster) -> Result<(), Failure> {
+        let producer = self.producer(cluster).await?;
+        let step = format!("abort transaction of producer {}", producer.producer_id);
+        requests::abort(cluster, &self.partition.name(), &producer).await.map_err(failed_to(step))
+    }
+
+    async fn producer(&self, cluster: &mut Cluster) -> Result<ProducerState, Failure> {
+        let Some(offset) = self.start_offset else {
+            let missing = |option: &str| Failure::text(format!("Missing required argument --{option}"));
+            return Ok(ProducerState {
+                producer_id: self.producer_id.ok_or_else(|| missing("producer-id"))?,
+                producer_epoch: self.producer_epoch.ok_or_else(|| missing("producer-epoch"))?.into(),
+                coordinator_epoch: self.coordinator_epoch.ok_or_else(|| missing("coordinator-epoch"))?,
+                ..Default::default()
+            });
+        };
+        let name = java::partition(&self.partition.name());
+        let producers = requests::producers(cluster, &BTreeSet::from([self.partition.name()]), None).await;
+        let producers = producers.map_err(failed_to(format!("validate producer state for partition {name}")))?;
+        let found =
+            producers.into_iter().map(|(_, it)| it).find(|it| u64::try_from(it.current_txn_start_offset) == Ok(offset));
+        found.ok_or_else(|| {
+            Failure::text(format!(
+                "Could not find any open transactions starting at offset {offset} on partition {name}"
+            ))
+        })
+    }
+}
