@@ -141,7 +141,8 @@ pub(super) async fn describe(entities: &Entities, cluster: &mut Cluster, out: &m
         };
         let whose: Vec<_> =
             [EntityType::Users, EntityType::Clients, EntityType::Ips].into_iter().filter_map(part).collect();
-        let values = entry.values.iter().map(|value| format!("{}={}", value.key, java::double(value.value)));
+        let values = java::tight_hash_order(entry.values, |value| &value.key);
+        let values = values.iter().map(|value| format!("{}={}", value.key, java::double(value.value)));
         let values: Vec<_> = values.collect();
         writeln!(out, "Quota configs for {} are {}", whose.join(", "), values.join(", "))?;
     }
