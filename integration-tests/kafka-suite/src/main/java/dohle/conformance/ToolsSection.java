@@ -45,7 +45,7 @@ final class ToolsSection {
             | --- | :-: | --: | --: |
             """);
         tools.forEach((tool, main) -> {
-            boolean played = tests.contains("\"" + tool + "\"");
+            boolean played = tests.contains("\"" + tool + "\"") || tests.contains("\n" + tool + " ");
             List<Standing.Count> own = standing.classes("tools").entrySet().stream()
                 .filter(entry -> Pattern.compile(OTHER_NAMES.getOrDefault(main, "^" + main + "Test$"))
                     .matcher(entry.getKey()).find())
@@ -57,10 +57,10 @@ final class ToolsSection {
         return text.toString();
     }
 
-    /** The source code of the project's own tests. */
+    /** The source code of the project's own tests, and their lists of calls. */
     private static String tests(Path suite) throws IOException {
-        try (Stream<Path> files = Files.list(suite.resolve("tests/suite"))) {
-            return files.sorted().filter(file -> file.toString().endsWith(".rs")).map(file -> {
+        try (Stream<Path> files = Files.walk(suite.resolve("tests/suite"))) {
+            return files.sorted().filter(file -> file.toString().matches(".*\\.(rs|txt)")).map(file -> {
                 try {
                     return Files.readString(file);
                 } catch (IOException error) {
