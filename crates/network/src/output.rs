@@ -16,6 +16,9 @@ const REGION_READ_BELOW_BYTES: usize = 64 * 1024;
 const REGION_SLICE_BYTES: usize = 1024 * 1024;
 /// The maximum number of bytes read from a file at once, for streams that cannot send from files.
 const REGION_READ_BYTES: usize = 128 * 1024;
+/// A large slice is read from this much earlier, so that it does not begin at a page of memory. TLS copies each record to 5 bytes after
+/// the start of a page, and AMD's processors copy many times slower if the target is just ahead of the source within its page.
+const LEAD_BYTES: usize = 512;
 /// The target size of one gathered write.
 const GATHER_BYTES: usize = 256 * 1024;
 /// Several parts of at most this total size are copied into one: cheaper than passing each to the kernel.
@@ -195,11 +198,14 @@ impl Output {
 }
 
 fn read_region(file: &dyn DiskFile, position: u64, size_bytes: usize) -> Result<Bytes, SendError> {
-    let bytes = file.read_region(position, size_bytes).map_err(|error| SendError::of_region(file, &error))?;
-    if bytes.len() < size_bytes {
+    let lead = if size_bytes >= REGION_READ_BELOW_BYTES && position >= LEAD_BYTES as u64 { LEAD_BYTES } else { 0 };
+    let bytes = file.read_region(position - lead as u64, lead + size_bytes);
+    let mut bytes = Bytes::from(bytes.map_err(|error| SendError::of_region(file, &error))?);
+    if bytes.len() < lead + size_bytes {
         return Err(cut_off(file));
     }
-    Ok(bytes.into())
+    bytes.advance(lead);
+    Ok(bytes)
 }
 
 /// The peer has already received a size that can no longer be honoured.
