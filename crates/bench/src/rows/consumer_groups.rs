@@ -11,7 +11,6 @@ use super::spec::{Goal, LONG_ROUNDS, Sample, Spec, Wanted};
 use crate::frames::responses::check_throttle_then_error;
 use crate::load::consumer_group::{ConsumerGroup, INTERVAL};
 use crate::load::exchange::{Exchange, Repeat};
-use crate::load::meter::Window;
 use crate::server::Role;
 
 const TOPIC: &str = "consumed";
@@ -137,9 +136,10 @@ impl Case for Heartbeats {
         let cpu = context.running.cpu().now()?.saturating_sub(before);
         let repeat =
             |index| Box::new(Repeat::new(group.heartbeat(index), check_throttle_then_error)) as Box<dyn Exchange>;
-        // A broker may hold the first heartbeat of each member for an interval.
-        let window = Window { warm: INTERVAL, ..context.window(1.0) };
-        let busy = context.run_closed(window, 1, &mut (0..BUSY_MEMBERS).map(repeat).collect::<Vec<_>>())?;
+        let mut heartbeats: Vec<_> = (0..BUSY_MEMBERS).map(repeat).collect();
+        // Dohle holds a heartbeat unless it comes early, and one that follows a held one is not early. A second frame ends the hold.
+        context.run_closed(context.window(2.0), 2, &mut heartbeats)?;
+        let busy = context.run_closed(context.window(1.0), 1, &mut heartbeats)?;
         ensure!(paced > 0 && busy.closed.requests > 0, "no heartbeats were answered");
         group.leave()?;
         Ok(Sample::default()
