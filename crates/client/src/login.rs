@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     fn login(lines: &str) -> Result<Login, PropertyError> {
-        Login::new(&Properties::from_file(lines.as_bytes()).unwrap().trimmed())
+        Login::new(&Properties::from_file(lines.as_bytes()).unwrap().resolved())
     }
 
     #[test]

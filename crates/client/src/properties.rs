@@ -109,7 +109,7 @@ impl Properties {
     /// (`config.providers`), and without blanks around them, which nobody sees in a file. [`Self::bootstrap`] reports a reference
     /// that leads nowhere, so no connection uses it.
     #[must_use]
-    pub fn trimmed(mut self) -> Self {
+    pub fn resolved(mut self) -> Self {
         self.unresolved = self.resolve_references().err();
         self.values.values_mut().for_each(|value| *value = value.trim().to_owned());
         self
@@ -248,7 +248,7 @@ mod tests {
         let file = b"\xef\xbb\xbf# comment\r\nclient.id = x \r\nrequest.timeout.ms:5000\r\n";
         let properties = Properties::from_file(file).unwrap();
         assert_eq!(properties.get("client.id"), Some("x "));
-        let properties = properties.trimmed();
+        let properties = properties.resolved();
         assert_eq!(properties.get("client.id"), Some("x"));
         assert_eq!(properties.milliseconds("request.timeout.ms", 1).unwrap(), Duration::from_secs(5));
     }

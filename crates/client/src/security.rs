@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     fn security(lines: &str) -> Result<Security, PropertyError> {
-        Security::new(&Properties::from_file(lines.as_bytes()).unwrap().trimmed())
+        Security::new(&Properties::from_file(lines.as_bytes()).unwrap().resolved())
     }
 
     #[test]

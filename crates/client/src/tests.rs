@@ -112,7 +112,7 @@ async fn listener() -> (TcpListener, u16) {
 }
 
 async fn connect(port: u16, lines: &str) -> Result<Connection, ClientError> {
-    let mut properties = Properties::from_file(lines.as_bytes()).unwrap().trimmed();
+    let mut properties = Properties::from_file(lines.as_bytes()).unwrap().resolved();
     properties.set("bootstrap.servers", &format!("localhost:{port}"));
     Cluster::new(&properties, "test", |_| {}).unwrap().open_address("localhost", port).await
 }

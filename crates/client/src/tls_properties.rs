@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     fn read(lines: &str) -> Result<TlsOptions, PropertyError> {
-        options(&Properties::from_file(lines.as_bytes()).unwrap().trimmed())
+        options(&Properties::from_file(lines.as_bytes()).unwrap().resolved())
     }
 
     #[test]

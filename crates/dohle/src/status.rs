@@ -57,7 +57,7 @@ fn properties(options: &StatusOptions) -> anyhow::Result<Properties> {
     if let Some(path) = &options.command_config {
         #[expect(clippy::disallowed_methods, reason = "a tool reads files that its user names")]
         let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
-        properties = Properties::from_file(&bytes).with_context(|| path.display().to_string())?.trimmed();
+        properties = Properties::from_file(&bytes).with_context(|| path.display().to_string())?.resolved();
     }
     match &options.bootstrap_server {
         Some(servers) => properties.set("bootstrap.servers", servers),

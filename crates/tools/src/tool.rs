@@ -151,7 +151,7 @@ pub(crate) fn shows_progress() -> bool {
 
 /// Reads a file with the properties of a client.
 pub(crate) fn client_properties(path: &str) -> Result<Properties, Failure> {
-    read_properties(path).map(Properties::trimmed)
+    read_properties(path).map(Properties::resolved)
 }
 
 /// Reads a file of properties.
