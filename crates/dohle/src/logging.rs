@@ -22,7 +22,7 @@ const VARIABLE: &str = "DOHLE_LOG";
 const FORMAT_VARIABLE: &str = "DOHLE_LOG_FORMAT";
 
 /// The crates that log. They are loggers from the start; their modules become loggers when they first log something.
-const CRATES: [&str; 13] = [
+const CRATES: [&str; 14] = [
     "dohle",
     "dohle_broker",
     "dohle_controller",
@@ -30,6 +30,7 @@ const CRATES: [&str; 13] = [
     "dohle_group_coordinator",
     "dohle_log",
     "dohle_network",
+    "dohle_oauth",
     "dohle_quorum",
     "dohle_quorum_rocksdb",
     "dohle_replication",
