@@ -46,6 +46,7 @@ async fn register(quorum: &Quorum, incarnation: u8) -> BrokerRegistrationRespons
         features: vec![
             feature("metadata.version", 30, 30),
             feature("eligible.leader.replicas.version", 0, 1),
+            feature("group.version", 0, 1),
             feature("transaction.version", 0, 2),
         ],
         log_dirs: vec![Uuid([7; 16])],
