@@ -13,6 +13,7 @@ mod credentials;
 mod errors;
 mod fetcher;
 mod frames;
+mod jaas_file;
 mod leaders;
 mod login;
 mod membership;

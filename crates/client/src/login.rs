@@ -1,8 +1,10 @@
 //! The account of a client, and how it logs in over a new connection.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_config::ReferenceSource;
 use dohle_oauth::{Settings, TokenSource};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
@@ -10,14 +12,15 @@ use dohle_security::jaas::{LoginModule, parse_module};
 use dohle_security::login::{Account, session_lifetime};
 use dohle_security::scram::{ScramError, ScramHash};
 
-use crate::bearer;
 use crate::connection::Connection;
 use crate::credentials::nonce;
 use crate::errors::ClientError;
 use crate::properties::{Properties, PropertyError};
+use crate::{bearer, jaas_file};
 
 const MECHANISM: &str = "sasl.mechanism";
 const JAAS: &str = "sasl.jaas.config";
+const TOKEN_ENDPOINT: &str = "sasl.oauthbearer.token.endpoint.url";
 /// Java classes that replace how a client logs in.
 const CLASSES: [&str; 2] = ["sasl.client.callback.handler.class", "sasl.login.class"];
 /// Appears in errors instead of a value with a password, as in Java.
@@ -31,16 +34,16 @@ pub(crate) enum Login {
 }
 
 impl Login {
-    /// Reads the `sasl.*` properties.
+    /// Reads the `sasl.*` properties, and the JAAS file of the `machine` if they have no account.
     ///
     /// # Errors
     /// If they name no user, or need something that this release does not support. No error contains a password.
-    pub(crate) fn new(properties: &Properties) -> Result<Self, PropertyError> {
+    pub(crate) fn new(properties: &Properties, machine: &dyn ReferenceSource) -> Result<Self, PropertyError> {
         properties.refuse_classes(&CLASSES)?;
         // Java's default.
         let mechanism = properties.text(MECHANISM).unwrap_or("GSSAPI");
         if mechanism == dohle_oauth::MECHANISM {
-            return Self::with_token(properties);
+            return Self::with_token(properties, machine);
         }
         properties.refuse_classes(&["sasl.login.callback.handler.class"])?;
         let hash = ScramHash::ALL.into_iter().find(|hash| hash.mechanism() == mechanism);
@@ -53,14 +56,13 @@ impl Login {
         }
         let own = if hash.is_some() { "scram.ScramLoginModule" } else { "plain.PlainLoginModule" };
         let line = format!("org.apache.kafka.common.security.{own} required username=\"USER\" password=\"PASSWORD\";");
-        let Some(text) = properties.text(JAAS) else {
+        let Some(module) = login_module(properties, machine)? else {
             return Err(PropertyError::value(
                 JAAS,
                 "null",
                 &format!("there is no account to log in with; write {line}"),
             ));
         };
-        let module = parse_module(text).map_err(|reason| PropertyError::value(JAAS, HIDDEN, &reason))?;
         check(&module, hash)
             .map_err(|reason| PropertyError::value(JAAS, HIDDEN, &format!("{reason}; write {line}")))?;
         let Some((user, password)) = module.login() else {
@@ -69,10 +71,14 @@ impl Login {
         Ok(Self::Password(Account { hash, user: user.to_owned(), password: password.to_owned() }))
     }
 
-    fn with_token(properties: &Properties) -> Result<Self, PropertyError> {
+    fn with_token(properties: &Properties, machine: &dyn ReferenceSource) -> Result<Self, PropertyError> {
         // The module has nothing to add if the properties name the client.
-        let module = parse_module(properties.text(JAAS).unwrap_or("OAuthBearerLoginModule required;"))
-            .map_err(|reason| PropertyError::value(JAAS, HIDDEN, &reason))?;
+        let empty = || LoginModule { class: "OAuthBearerLoginModule".to_owned(), options: BTreeMap::new() };
+        let module = match login_module(properties, machine) {
+            // A file for a broker beside the tool has no section for clients.
+            Err(PropertyError::JaasFile(_)) if properties.text(TOKEN_ENDPOINT).is_some() => empty(),
+            found => found?.unwrap_or_else(empty),
+        };
         let source =
             TokenSource::new(&Settings { property: &|name| properties.get(name).map(str::to_owned), module: &module });
         source
@@ -114,6 +120,14 @@ impl Login {
     }
 }
 
+/// The module in the properties, or else that in the JAAS file.
+fn login_module(properties: &Properties, machine: &dyn ReferenceSource) -> Result<Option<LoginModule>, PropertyError> {
+    match properties.text(JAAS) {
+        Some(text) => parse_module(text).map(Some).map_err(|reason| PropertyError::value(JAAS, HIDDEN, &reason)),
+        None => jaas_file::module(machine).map_err(PropertyError::JaasFile),
+    }
+}
+
 /// Refuses modules that do not contain the account, with the reason.
 fn check(module: &LoginModule, hash: Option<ScramHash>) -> Result<(), String> {
     match (module.kind(), hash) {
@@ -136,8 +150,40 @@ fn untrusted(error: &ScramError) -> ClientError {
 mod tests {
     use super::*;
 
+    /// A machine with or without a JAAS file.
+    struct WithFile(Option<&'static str>);
+
+    impl ReferenceSource for WithFile {
+        fn file(&self, _: &std::path::Path) -> std::io::Result<Vec<u8>> {
+            Ok(self.0.unwrap().into())
+        }
+
+        fn variable(&self, _: &str) -> Option<String> {
+            self.0.map(|_| "-Djava.security.auth.login.config=/jaas.conf -Dsecret=s3".to_owned())
+        }
+    }
+
+    fn login_with(lines: &str, file: Option<&'static str>) -> Result<Login, PropertyError> {
+        Login::new(&Properties::from_file(lines.as_bytes()).unwrap().resolved(), &WithFile(file))
+    }
+
     fn login(lines: &str) -> Result<Login, PropertyError> {
-        Login::new(&Properties::from_file(lines.as_bytes()).unwrap().resolved())
+        login_with(lines, None)
+    }
+
+    #[test]
+    fn jaas_file_has_the_account_unless_the_properties_do() {
+        let account = |lines: &str, file| match login_with(&format!("sasl.mechanism=PLAIN\n{lines}"), Some(file)) {
+            Ok(Login::Password(account)) => format!("{}:{}", account.user, account.password),
+            other => other.unwrap_err().message(),
+        };
+        let file = "KafkaClient { a.PlainLoginModule required username='file' password='${secret}'; };";
+        assert_eq!(account("", file), "file:s3");
+        assert_eq!(account("sasl.jaas.config=a.PlainLoginModule required username=own password=p;", file), "own:p");
+        assert_eq!(
+            account("", "KafkaServer { a.PlainLoginModule required; };"),
+            "/jaas.conf, which KAFKA_OPTS names: Could not find a 'KafkaClient' entry in the JAAS configuration"
+        );
     }
 
     #[test]

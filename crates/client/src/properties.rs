@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use dohle_config::properties_file::{self, Entry};
 use dohle_config::{Providers, ReferenceSource};
 
 use crate::cluster::Endpoint;
@@ -45,6 +46,9 @@ pub enum PropertyError {
         /// What the user can do.
         instead: String,
     },
+    /// The JAAS file cannot be used.
+    #[error("org.apache.kafka.common.KafkaException: {0}")]
+    JaasFile(String),
     /// The settings of TLS, or the stores that they name, cannot be used.
     #[error("org.apache.kafka.common.KafkaException: {0}")]
     Tls(String),
@@ -80,7 +84,7 @@ pub struct Properties {
 }
 
 /// The files and variables of the user.
-struct Machine;
+pub(crate) struct Machine;
 
 impl ReferenceSource for Machine {
     #[expect(clippy::disallowed_methods, reason = "a tool reads files that its user names")]
@@ -99,10 +103,13 @@ impl Properties {
     /// # Errors
     /// [`PropertyError::Syntax`]
     pub fn from_file(bytes: &[u8]) -> Result<Self, PropertyError> {
-        // Editors on Windows put a mark at the start.
-        let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-        let read = java_properties::read(bytes).map_err(|error| PropertyError::Syntax(error.to_string()))?;
-        Ok(Self { values: read.into_iter().collect(), unresolved: None })
+        let entries = properties_file::parse_file(bytes).map_err(PropertyError::Syntax)?;
+        if let Some(Entry { line, .. }) = entries.iter().find(|entry| entry.is_malformed) {
+            return Err(PropertyError::Syntax(format!(
+                "line {line}: Malformed \\uxxxx encoding. Write a backslash twice."
+            )));
+        }
+        Ok(Self { values: entries.into_iter().map(|entry| (entry.key, entry.value)).collect(), unresolved: None })
     }
 
     /// The properties of a client's file as they take effect: with the values that references such as `${file:PATH:KEY}` lead to
@@ -251,5 +258,13 @@ mod tests {
         let properties = properties.resolved();
         assert_eq!(properties.get("client.id"), Some("x"));
         assert_eq!(properties.milliseconds("request.timeout.ms", 1).unwrap(), Duration::from_secs(5));
+    }
+
+    #[test]
+    fn files_from_windows_are_read_or_the_mistake_is_named() {
+        let file: Vec<u8> = "\u{feff}security.protocol=SSL\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(Properties::from_file(&file).unwrap().get("security.protocol"), Some("SSL"));
+        let refused = Properties::from_file(b"a=1\nssl.truststore.location=C:\\users\\me").unwrap_err().to_string();
+        assert!(refused.starts_with("line 2: Malformed"), "{refused}");
     }
 }

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 
 use crate::errors::ClientError;
 use crate::login::Login;
-use crate::properties::{Properties, PropertyError};
+use crate::properties::{Machine, Properties, PropertyError};
 use crate::tls_properties;
 
 const PROTOCOL: &str = "security.protocol";
@@ -42,7 +42,7 @@ impl Security {
             }
         };
         // The account first: mistakes in it are found without reading a store.
-        let login = has_login.then(|| Login::new(properties)).transpose()?;
+        let login = has_login.then(|| Login::new(properties, &Machine)).transpose()?;
         let tls = has_tls.then(|| tls_properties::client(properties)).transpose()?;
         Ok(Self { tls, login, has_keys: tls_properties::has_keys(properties) })
     }

@@ -55,6 +55,19 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Contents, String> {
     Ok(Contents::Unicode(text.replace('\u{feff}', "")))
 }
 
+/// The text of a file that Java reads as UTF-8, such as a JAAS file.
+///
+/// # Errors
+/// The file is neither UTF-8 nor UTF-16. The message says how to save it.
+pub fn unicode_text(bytes: &[u8]) -> Result<String, String> {
+    match decode(bytes)? {
+        Contents::Unicode(text) => Ok(text),
+        Contents::Unidentified(bytes) => {
+            String::from_utf8(bytes).map_err(|_| "the file is not UTF-8: save it as UTF-8".to_owned())
+        }
+    }
+}
+
 const NOT_TEXT: &str = "the file contains zero bytes: it is not a text file, or parts of it have different encodings";
 
 fn utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {

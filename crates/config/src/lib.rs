@@ -40,6 +40,7 @@ pub use describe::{
 pub use dynamic_config::DynamicConfig;
 pub use dynamic_layers::{DynamicLayers, Layer};
 pub use dynamic_validation::validate_dynamic_settings;
+pub use encoding::unicode_text;
 pub use environment::FromEnvironment;
 pub use group_config::{built_in_assignor, group_number, validate_group_configs};
 pub use listener::{Advertised, Listener, SecurityProtocol};

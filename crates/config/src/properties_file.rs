@@ -3,6 +3,8 @@
 //! A file without an identified encoding is Latin-1; `\uXXXX` writes any other character. A line that ends in an odd
 //! number of backslashes continues on the next.
 
+use crate::encoding::{self, Contents};
+
 /// A key and its value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Entry {
@@ -17,6 +19,17 @@ pub struct Entry {
     /// Whether a backslash before a letter or digit disappeared from the value or turned it into a control character,
     /// as in `C:\kafka\temp`.
     pub has_lost_backslash: bool,
+}
+
+/// Reads a file in the encoding that it identifies, or else as Latin-1.
+///
+/// # Errors
+/// The file is not text.
+pub fn parse_file(bytes: &[u8]) -> Result<Vec<Entry>, String> {
+    Ok(match encoding::decode(bytes)? {
+        Contents::Unicode(text) => parse_text(&text),
+        Contents::Unidentified(bytes) => parse_latin_1(&bytes),
+    })
 }
 
 /// Reads a file of Latin-1 bytes in the order of its lines. A key may occur several times.

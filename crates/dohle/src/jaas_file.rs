@@ -3,21 +3,20 @@
 use std::path::Path;
 
 use anyhow::{Context, anyhow};
-use dohle_config::{Origin, Settings};
+use dohle_config::{Origin, Settings, unicode_text};
 use dohle_seams::Disk;
-use dohle_security::jaas::{LoginModule, parse_file};
+use dohle_security::jaas::{JavaOptions, LoginModule, parse_file};
 
-const OPTION: &str = "-Djava.security.auth.login.config=";
 const SECTION: &str = "KafkaServer";
 
 /// Adds the login settings in the file to those of each listener. `options` is the value of `KAFKA_OPTS`.
 pub(crate) fn apply(settings: &mut Settings, disk: &dyn Disk, options: &str) -> anyhow::Result<()> {
-    let named = options.split_whitespace().find_map(|option| option.strip_prefix(OPTION));
-    let Some(path) = named.map(|path| path.trim_matches('"')).filter(|path| !path.is_empty()) else { return Ok(()) };
+    let options = JavaOptions(options);
+    let Some(path) = options.jaas_file() else { return Ok(()) };
     let bytes =
         disk.read_to_end(Path::new(path)).with_context(|| format!("cannot read {path}, which KAFKA_OPTS names"))?;
-    let text = String::from_utf8(bytes).with_context(|| format!("{path} is not UTF-8"))?;
-    let sections = parse_file(&text).map_err(|error| anyhow!("{path}: {error}"))?;
+    let in_file = |error: String| anyhow!("{path}: {error}");
+    let sections = unicode_text(&bytes).and_then(|text| parse_file(&text)).map_err(in_file)?;
     let listeners = settings.get("listeners").map(|setting| setting.value.clone()).unwrap_or_default();
     for listener in
         listeners.split(',').filter_map(|entry| Some(entry.split_once("://")?.0.trim().to_ascii_lowercase()))
@@ -28,6 +27,7 @@ pub(crate) fn apply(settings: &mut Settings, disk: &dyn Disk, options: &str) -> 
             for mechanism in mechanisms(module) {
                 let name = format!("listener.name.{listener}.{mechanism}.sasl.jaas.config");
                 if settings.get(&name).is_none() {
+                    let module = options.expand(module).map_err(in_file)?;
                     settings.set(&name, &module.to_text(), Origin::Option { name: "KAFKA_OPTS" });
                 }
             }
@@ -56,12 +56,12 @@ mod tests {
     fn sections_apply_to_listeners_without_settings_of_their_own() {
         let disk = SimulatedDisk::new(1);
         disk.create_directories(Path::new("/etc")).unwrap();
-        let file = "KafkaServer { a.ScramLoginModule required username=\"all\"; };\n\
+        let file = "\u{feff}KafkaServer { a.ScramLoginModule required username='${x}'; };\r\n\
                     tls.KafkaServer { a.PlainLoginModule required user_x=\"1\"; };";
         disk.replace_file(Path::new("/etc/jaas.conf"), file.as_bytes()).unwrap();
         let text = "listeners=PLAIN://:1,TLS://:2\nlistener.name.plain.scram-sha-512.sasl.jaas.config=own\n";
         let mut settings = Settings::from_properties("s", text.as_bytes()).unwrap();
-        apply(&mut settings, &*disk, "-Xmx1g -Djava.security.auth.login.config=/etc/jaas.conf -Dx=y").unwrap();
+        apply(&mut settings, &*disk, "-Xmx1g -Djava.security.auth.login.config=/etc/jaas.conf -Dx=all").unwrap();
         let value = |name: &str| {
             settings.get(&format!("listener.name.{name}.sasl.jaas.config")).map(|setting| setting.value.as_str())
         };

@@ -1,6 +1,8 @@
 //! Login settings in the form of a JAAS file: modules with options, as in `sasl.jaas.config`.
 
 use std::collections::BTreeMap;
+use std::iter::Peekable;
+use std::str::Chars;
 
 use crate::secrets::are_equal;
 
@@ -30,9 +32,8 @@ impl LoginModule {
     /// The module in the form of `sasl.jaas.config`, with its passwords.
     #[must_use]
     pub fn to_text(&self) -> String {
-        let quote = |value: &str| value.replace('\\', "\\\\").replace('"', "\\\"");
-        let options = self.options.iter().map(|(name, value)| format!(" {name}=\"{}\"", quote(value)));
-        format!("{} required{};", self.class, options.collect::<String>())
+        let options = self.options.iter().map(|(name, value)| format!(" {}={}", as_word(name), quoted(value)));
+        format!("{} required{};", as_word(&self.class), options.collect::<String>())
     }
 
     /// The name and password with which this node or client logs in.
@@ -46,6 +47,67 @@ impl LoginModule {
     pub fn permits(&self, user: &str, password: &str) -> bool {
         let known = self.options.get(&format!("user_{user}"));
         known.is_some_and(|known| are_equal(known.as_bytes(), password.as_bytes()))
+    }
+}
+
+fn quoted(text: &str) -> String {
+    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+}
+
+/// Adds quotes unless the text is a single word without them.
+fn as_word(text: &str) -> String {
+    let is_plain = |letter: char| letter.is_alphanumeric() || matches!(letter, '.' | '_' | '-' | '$');
+    if !text.is_empty() && text.chars().all(is_plain) { text.to_owned() } else { quoted(text) }
+}
+
+/// The options of a JVM, as in `KAFKA_OPTS`. Its system properties name the JAAS file, and may be used in it.
+#[derive(Clone, Copy)]
+pub struct JavaOptions<'a>(pub &'a str);
+
+/// The options may contain passwords.
+impl std::fmt::Debug for JavaOptions<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("JavaOptions").finish_non_exhaustive()
+    }
+}
+
+impl<'a> JavaOptions<'a> {
+    /// The value of `-Dname=value`. As in Java, the last one counts.
+    fn property(self, name: &str) -> Option<&'a str> {
+        let value = |option: &'a str| option.strip_prefix("-D")?.strip_prefix(name)?.strip_prefix('=');
+        // Compose files leave their quotes in the value.
+        self.0.split_whitespace().rev().find_map(|option| value(option.trim_matches(QUOTES)))
+    }
+
+    /// The path of the JAAS file, if the options name one.
+    #[must_use]
+    pub fn jaas_file(self) -> Option<&'a str> {
+        // A second `=` tells Java to read no other file, and there is no other one here.
+        let path = self.property("java.security.auth.login.config")?.trim_start_matches('=').trim_matches(QUOTES);
+        let path = path.strip_prefix("file://").or_else(|| path.strip_prefix("file:")).unwrap_or(path);
+        Some(path).filter(|path| !path.is_empty())
+    }
+
+    /// Replaces `${name}` in the values of a file's module by the system property, as Java does.
+    ///
+    /// # Errors
+    /// If a property is not set: the reference itself must never count as a password.
+    pub fn expand(self, module: &LoginModule) -> Result<LoginModule, String> {
+        let mut expanded = module.clone();
+        for (option, value) in &mut expanded.options {
+            let (mut text, mut rest) = (String::new(), value.as_str());
+            while let Some((before, reference)) = rest.split_once("${")
+                && let Some((name, after)) = reference.split_once('}')
+            {
+                let found = self.property(name).ok_or_else(|| {
+                    format!("the value of {option} refers to a system property that KAFKA_OPTS does not set with -D")
+                })?;
+                text.extend([before, found]);
+                rest = after;
+            }
+            *value = text + rest;
+        }
+        Ok(expanded)
     }
 }
 
@@ -86,6 +148,9 @@ pub fn parse_file(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, Stri
     Ok(sections)
 }
 
+const MARKS: [char; 4] = [';', '=', '{', '}'];
+const QUOTES: [char; 2] = ['"', '\''];
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Token {
     Word(String),
@@ -98,21 +163,10 @@ fn tokens(text: &str) -> Result<Vec<Token>, String> {
     while let Some(next) = rest.next() {
         match next {
             _ if next.is_whitespace() => {}
-            '{' | '}' | ';' | '=' => tokens.push(Token::Mark(next)),
-            '"' => {
-                let mut word = String::new();
-                loop {
-                    match rest.next() {
-                        Some('"') => break,
-                        Some('\\') => word.extend(rest.next()),
-                        Some(other) => word.push(other),
-                        None => return Err("a quote is not closed".to_owned()),
-                    }
-                }
-                tokens.push(Token::Word(word));
-            }
+            _ if MARKS.contains(&next) => tokens.push(Token::Mark(next)),
+            _ if QUOTES.contains(&next) => tokens.push(Token::Word(up_to_quote(&mut rest, next)?)),
             '/' if rest.peek() == Some(&'/') => while rest.next_if(|next| *next != '\n').is_some() {},
-            '/' if rest.peek() == Some(&'*') => {
+            '/' if rest.next_if_eq(&'*').is_some() => {
                 let mut last = ' ';
                 while let Some(next) = rest.next().filter(|next| !(last == '*' && *next == '/')) {
                     last = next;
@@ -120,7 +174,7 @@ fn tokens(text: &str) -> Result<Vec<Token>, String> {
             }
             first => {
                 let mut word = first.to_string();
-                let is_part = |next: &char| !next.is_whitespace() && !matches!(next, '{' | '}' | ';' | '=' | '"');
+                let is_part = |next: &char| !next.is_whitespace() && !MARKS.contains(next) && !QUOTES.contains(next);
                 while let Some(next) = rest.next_if(is_part) {
                     word.push(next);
                 }
@@ -131,7 +185,37 @@ fn tokens(text: &str) -> Result<Vec<Token>, String> {
     Ok(tokens)
 }
 
-fn module(tokens: &mut std::iter::Peekable<std::vec::IntoIter<Token>>) -> Result<LoginModule, String> {
+/// Reads the rest of a quoted text.
+fn up_to_quote(rest: &mut Peekable<Chars<'_>>, quote: char) -> Result<String, String> {
+    let mut text = String::new();
+    loop {
+        match rest.next() {
+            Some(next) if next == quote => return Ok(text),
+            Some('\\') => text.extend(escaped(rest)),
+            Some(other) => text.push(other),
+            None => return Err("a quote is not closed".to_owned()),
+        }
+    }
+}
+
+/// The character after a backslash, by the rules of Java's `StreamTokenizer`: a password must be the same as for a Java client.
+fn escaped(rest: &mut Peekable<Chars<'_>>) -> Option<char> {
+    const OCTAL: u32 = 8;
+    let first = rest.next()?;
+    let Some(mut code) = first.to_digit(OCTAL) else {
+        let controls =
+            [('a', '\x07'), ('b', '\x08'), ('f', '\x0c'), ('n', '\n'), ('r', '\r'), ('t', '\t'), ('v', '\x0b')];
+        return Some(controls.into_iter().find(|(letter, _)| *letter == first).map_or(first, |(_, control)| control));
+    };
+    // The code fits into a byte.
+    for _ in 0..if code < 4 { 2 } else { 1 } {
+        let Some(digit) = rest.next_if(|next| next.is_digit(OCTAL)) else { break };
+        code = code * OCTAL + digit.to_digit(OCTAL)?;
+    }
+    char::from_u32(code)
+}
+
+fn module(tokens: &mut Peekable<std::vec::IntoIter<Token>>) -> Result<LoginModule, String> {
     const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
     let Some(Token::Word(class)) = tokens.next() else {
         return Err("Login module not specified in JAAS config".to_owned());
@@ -165,6 +249,40 @@ mod tests {
         assert_eq!((module.kind(), module.login()), ("PlainLoginModule", Some(("admin", "a \"b\" c;"))));
         assert_eq!(parse_module(&module.to_text()), Ok(module.clone()));
         assert!(module.permits("alice", "x=y") && !module.permits("alice", "x") && !module.permits("bob", "x=y"));
+    }
+
+    /// The expected values are those that Kafka 4.3.1 finds.
+    #[test]
+    fn values_are_read_as_in_java() {
+        for (written, expected) in [
+            ("'a b'", "a b"),
+            (r#"'a"b'"#, "a\"b"),
+            (r#""a'b""#, "a'b"),
+            (r"'a\'b\\'", "a'b\\"),
+            (r"'a\tb\qc'", "a\tbqc"),
+            (r"'\101\0612\477'", "A12'7"),
+            ("/*/ 'a' */ 'b'", "b"),
+        ] {
+            let module = parse_module(&format!("a.B required username='me' password={written};")).unwrap();
+            assert_eq!(module.login(), Some(("me", expected)), "{written}");
+            assert_eq!(parse_module(&module.to_text()), Ok(module));
+        }
+    }
+
+    #[test]
+    fn options_of_the_jvm_name_the_file_and_fill_in_its_references() {
+        for option in ["/a", "=/a", "\"/a\"", "file:/a", "file:///a"] {
+            let options =
+                format!("-Djava.security.auth.login.config=/first -Djava.security.auth.login.config={option}");
+            assert_eq!(JavaOptions(&options).jaas_file(), Some("/a"), "{option}");
+        }
+        assert_eq!(JavaOptions("\"-Djava.security.auth.login.config=/a\"").jaas_file(), Some("/a"));
+        assert_eq!(JavaOptions("-Xmx1g -Djava.security.auth.login.config=").jaas_file(), None);
+
+        let module = parse_module("a.B required username='${user}' password='a${secret}$b${';").unwrap();
+        let expanded = JavaOptions("-Duser=me -Dsecret=s3 -Dsecrets=no").expand(&module).unwrap();
+        assert_eq!(expanded.login(), Some(("me", "as3$b${")));
+        assert!(JavaOptions("-Duser=me").expand(&module).unwrap_err().starts_with("the value of password refers to"));
     }
 
     #[test]
