@@ -9,6 +9,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SigningKey};
 use x509_parser::certificate::X509Certificate;
+use x509_parser::public_key::PublicKey;
 
 use crate::error::TlsError;
 use crate::options::{NameChanges, TlsOptions};
@@ -84,9 +85,14 @@ fn certify(entry: KeyEntry, provider: &CryptoProvider) -> Result<CertifiedKey, S
         let content = trust::parse(certificate).map_err(|_| "a certificate is malformed")?;
         parsed.push((certificate, content));
     }
-    let key = load(&entry.key, parsed.iter().map(|(_, content)| content), provider).map_err(|error| match error {
-        rustls::Error::General(reason) => reason,
-        error => error.to_string(),
+    // The library does not say why it refuses a key.
+    let key = load(&entry.key, parsed.iter().map(|(_, content)| content), provider).map_err(|_| {
+        let found = parsed.first().and_then(|(_, content)| kind_of_key(content));
+        let found = found.map(|kind| format!(" The certificate has {kind}.")).unwrap_or_default();
+        format!(
+            "the private key is damaged, or of a kind that is not supported.{found} Supported are RSA with 2048 to 4096 bits, EC on \
+             the curves P-256 and P-384, and Ed25519"
+        )
     })?;
     let own_key = key.public_key().ok_or("the private key is of an unknown kind")?;
     let own = parsed.iter().find(|(_, content)| content.public_key().raw == own_key.as_ref());
@@ -99,6 +105,17 @@ fn certify(entry: KeyEntry, provider: &CryptoProvider) -> Result<CertifiedKey, S
         last = issuer;
     }
     Ok(CertifiedKey::new(chain, key))
+}
+
+/// Describes the public key in a certificate.
+fn kind_of_key(certificate: &X509Certificate<'_>) -> Option<String> {
+    Some(match certificate.public_key().parsed().ok()? {
+        PublicKey::RSA(key) => format!("an RSA key with {} bits", key.key_size()),
+        // The two coordinates of P-521 are rounded up to whole bytes.
+        PublicKey::EC(point) => format!("an EC key with {} bits", point.key_size().min(521)),
+        PublicKey::DSA(_) => "a DSA key, the default of keytool before Java 14".to_owned(),
+        _ => return None,
+    })
 }
 
 /// Loads a private key. Java leaves out the public half of keys for elliptic curves, which the library requires. So it is taken from the

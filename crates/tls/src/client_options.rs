@@ -59,7 +59,7 @@ impl TlsOptions {
 }
 
 /// The certificates that the system trusts. They take the place of the `cacerts` of a JVM.
-fn system_roots() -> Option<Store> {
+pub(crate) fn system_roots() -> Option<Store> {
     let named = std::env::var_os(ROOTS_VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from);
     let path = named.or_else(|| ROOTS.iter().map(Path::new).find(|path| path.exists()).map(Path::to_owned));
     path.map(|path| Store::File { path, password: None })

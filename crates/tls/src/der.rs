@@ -3,6 +3,7 @@
 pub(crate) const INTEGER: u8 = 2;
 pub(crate) const BIT_STRING: u8 = 3;
 pub(crate) const OCTET_STRING: u8 = 4;
+pub(crate) const OBJECT_ID: u8 = 6;
 pub(crate) const SEQUENCE: u8 = 0x30;
 
 /// Splits off the first element. Returns its content and the rest, or `None` if it has another tag or is cut off.

@@ -14,6 +14,7 @@ use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerCon
 use crate::PrincipalRules;
 use crate::certified_keys::CertifiedKeys;
 use crate::cipher_suites;
+use crate::client_options::system_roots;
 use crate::error::TlsError;
 use crate::options::{ClientAuth, NameChanges, TlsOptions};
 use crate::stream::{TlsStream, reason};
@@ -105,6 +106,7 @@ impl Served {
         let builder = ServerConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(&versions)?;
         let builder = match options.client_auth {
             ClientAuth::None => builder.with_no_client_auth(),
+            ClientAuth::Required if options.trust.is_none() => return Err(TlsError::NoTrust),
             client_auth => {
                 let trust = Trust::load(options.trust.as_ref(), &provider)?;
                 builder.with_client_cert_verifier(Arc::new(Clients { trust, client_auth }))
@@ -188,7 +190,7 @@ pub fn try_handshake(client: &TlsOptions, server: &TlsOptions) -> Result<(), Tls
 fn client_config(options: &TlsOptions) -> Result<Arc<ClientConfig>, TlsError> {
     let provider: Arc<CryptoProvider> = Arc::new(cipher_suites::provider(&options.cipher_suites)?);
     let versions = cipher_suites::versions(&options.protocols)?;
-    let trust = Trust::load(options.trust.as_ref(), &provider)?;
+    let trust = Trust::load(options.trust.clone().or_else(system_roots).as_ref(), &provider)?;
     let servers = Servers { trust, checks_host_name: options.checks_host_name };
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&versions)?

@@ -25,6 +25,12 @@ pub enum TlsError {
     /// A server has no private key.
     #[error("a TLS listener needs a key store")]
     NoKeys,
+    /// A server requires certificates, and trusts none. Java would accept those of every public authority.
+    #[error(
+        "ssl.client.auth=required needs a trust store: set ssl.truststore.location to a file with the certificate that has signed \
+         those of the clients"
+    )]
+    NoTrust,
     /// None of the protocol versions is supported, or one is unknown.
     #[error("unsupported TLS protocol: {0}. Supported are TLSv1.2 and TLSv1.3")]
     Protocol(String),

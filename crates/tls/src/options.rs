@@ -62,8 +62,8 @@ pub struct TlsOptions {
     pub keys: Option<Store>,
     /// The password of the private key, if it has one of its own.
     pub key_password: Option<String>,
-    /// The certificates that are trusted, and whose signatures are. None: the system's roots are not used; a server then accepts no
-    /// client certificates, a client no server.
+    /// The certificates that are trusted, and whose signatures are. None: a server accepts no client certificates, and a client trusts
+    /// the system's roots.
     pub trust: Option<Store>,
     /// Only servers use it.
     pub client_auth: ClientAuth,

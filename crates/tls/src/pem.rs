@@ -7,10 +7,12 @@ use base64::engine::general_purpose::STANDARD;
 use pkcs8::EncryptedPrivateKeyInfoRef;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer};
 
+use crate::pkcs12;
 use crate::stores::KeyEntry;
 
 const BEGIN: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
+const OLD_ENCRYPTION: &str = "the private key is encrypted in an old format; convert it with `openssl pkcs8 -topk8`";
 
 /// One section, for example a certificate. Everything between sections is ignored.
 struct Section<'a> {
@@ -21,9 +23,7 @@ struct Section<'a> {
 impl Section<'_> {
     fn bytes(&self) -> Result<Vec<u8>, String> {
         if self.body.contains("Proc-Type:") {
-            return Err(
-                "the private key is encrypted in an old format; convert it with `openssl pkcs8 -topk8`".to_owned()
-            );
+            return Err(OLD_ENCRYPTION.to_owned());
         }
         let text: String = self.body.split_whitespace().collect();
         STANDARD.decode(text).map_err(|error| format!("malformed {}: {error}", self.label))
@@ -73,11 +73,16 @@ pub(crate) fn keys(key: &str, certificates: &str, password: Option<&str>) -> Res
 
 fn decrypt(bytes: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, String> {
     let password = password.ok_or("the private key is encrypted, but no password is set")?;
+    let failed = |reason: String| format!("cannot decrypt the private key; the password may be wrong: {reason}");
+    if pkcs12::has_encrypted(bytes) {
+        return pkcs12::decrypt_key(bytes, password).map_err(failed);
+    }
     let encrypted =
         EncryptedPrivateKeyInfoRef::try_from(bytes).map_err(|error| format!("malformed private key: {error}"))?;
-    let key = encrypted
-        .decrypt(password)
-        .map_err(|error| format!("cannot decrypt the private key; the password may be wrong: {error}"))?;
+    if encrypted.encryption_algorithm.pbes2().is_none() {
+        return Err(OLD_ENCRYPTION.to_owned());
+    }
+    let key = encrypted.decrypt(password).map_err(|error| failed(error.to_string()))?;
     Ok(PrivatePkcs8KeyDer::from(key.as_bytes().to_vec()).into())
 }
 

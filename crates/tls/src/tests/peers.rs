@@ -58,7 +58,7 @@ async fn a_requested_certificate_may_be_missing_but_not_bad() {
     let requiring = TlsOptions { client_auth: ClientAuth::Required, ..server };
     Meeting::of(&client, &requiring).await.refused_by_server("peer sent no certificates");
     Meeting::of(&foreign, &requiring).await.refused_by_server("invalid peer certificate");
-    let trusting_none = TlsOptions { trust: None, ..requiring };
+    let trusting_none = TlsOptions { trust: None, ..requesting };
     Meeting::of(&foreign, &trusting_none).await.refused_by_server("no certificate of the trust store has signed it");
 }
 
@@ -213,6 +213,8 @@ fn settings_that_cannot_work_are_explained() {
     let (client, server) = root.options();
     let error = |options: &TlsOptions| ServerTls::new(options).unwrap_err().to_string();
     assert!(error(&client).contains("needs a key store"));
+    let requiring = TlsOptions { client_auth: ClientAuth::Required, trust: None, ..server.clone() };
+    assert!(error(&requiring).contains("set ssl.truststore.location"));
     let Some(crate::Store::Pem { key, .. }) = &server.keys else { unreachable!("the store is text") };
     let keys = Some(crate::Store::Pem { certificates: root.pem(), key: key.clone() });
     assert!(error(&TlsOptions { keys, ..server.clone() }).contains("no certificate belongs to the private key"));

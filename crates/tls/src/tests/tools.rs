@@ -113,6 +113,42 @@ async fn certificates_of_version_1_work() {
     assert!(error.contains("password may be wrong"), "{error}");
 }
 
+#[test]
+fn keys_are_decrypted_with_the_schemes_that_java_reads() {
+    let Some(folder) = Folder::with("openssl") else { return };
+    version_1_certificates(&folder);
+    let text = |name: &str| std::fs::read_to_string(folder.path().join(name)).unwrap();
+    for scheme in ["-v1 PBE-SHA1-3DES", "-v2 aes128 -v2prf hmacWithSHA1", "-v2 aes256"] {
+        folder.run(&format!(
+            "openssl pkcs8 -topk8 -in own.key -passin pass:secret {scheme} -passout pass:new -out new.key"
+        ));
+        let open = |password: &str| {
+            let keys = Some(Store::Pem { certificates: text("own.pem"), key: Some(text("new.key")) });
+            ServerTls::new(&TlsOptions { keys, key_password: Some(password.to_owned()), ..TlsOptions::default() })
+        };
+        open("new").expect(scheme);
+        let error = open("wrong").unwrap_err().to_string();
+        assert!(error.contains("password may be wrong"), "{scheme}: {error}");
+    }
+}
+
+#[test]
+fn kind_of_an_unsupported_key_is_named() {
+    let Some(folder) = Folder::with("openssl") else { return };
+    let text = |name: &str| std::fs::read_to_string(folder.path().join(name)).unwrap();
+    folder.run("openssl dsaparam -out dsa.pem 1024");
+    for (kind, words) in [
+        ("rsa:1024", "an RSA key with 1024 bits"),
+        ("ec -pkeyopt ec_paramgen_curve:P-521", "an EC key with 521 bits"),
+        ("dsa:dsa.pem", "a DSA key"),
+    ] {
+        folder.run(&format!("openssl req -new -x509 -newkey {kind} -nodes -keyout own.key -out own.pem -subj /CN=a"));
+        let keys = Some(Store::Pem { certificates: text("own.pem"), key: Some(text("own.key")) });
+        let error = ServerTls::new(&TlsOptions { keys, ..TlsOptions::default() }).unwrap_err().to_string();
+        assert!(error.contains(words), "{error}");
+    }
+}
+
 #[tokio::test]
 async fn openssl_sees_an_orderly_end() {
     let Some(folder) = Folder::with("openssl") else { return };
