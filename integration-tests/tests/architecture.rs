@@ -37,7 +37,19 @@ const ALLOWED: [(&str, &[&str]); 27] = [
     // Feeds hostile bytes to everything that parses bytes.
     (
         "fuzzing",
-        &["model", "protocol", "config", "log", "coordinator-runtime", "group-coordinator", "network", "seams"],
+        &[
+            "model",
+            "protocol",
+            "config",
+            "log",
+            "coordinator-runtime",
+            "group-coordinator",
+            "network",
+            "seams",
+            "oauth",
+            "security",
+            "tls",
+        ],
     ),
     // Replaces an external crate, and is just as independent of ours.
     ("base2histogram", &[]),

@@ -5,9 +5,12 @@
 //! this machine, and reproducible [mutations](mutation) of both.
 #![expect(clippy::missing_panics_doc, reason = "targets panic by design")]
 
+pub mod bearer_tokens;
+pub mod certificates;
 pub mod frames;
 pub mod group_metadata;
 pub mod log_opening;
+pub mod logins;
 pub mod mutation;
 pub mod produce_view;
 pub mod record_batches;
@@ -28,7 +31,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 7] = [
+pub const TARGETS: [Target; 10] = [
     Target { name: "frames", run: frames::run, seeds: frames::seeds, cost: 8 },
     Target { name: "requests", run: requests::run, seeds: requests::seeds, cost: 1 },
     Target { name: "produce_view", run: produce_view::run, seeds: produce_view::seeds, cost: 1 },
@@ -36,4 +39,7 @@ pub const TARGETS: [Target; 7] = [
     Target { name: "record_batches", run: record_batches::run, seeds: record_batches::seeds, cost: 8 },
     Target { name: "group_metadata", run: group_metadata::run, seeds: group_metadata::seeds, cost: 30 },
     Target { name: "log_opening", run: log_opening::run, seeds: log_opening::seeds, cost: 8 },
+    Target { name: "logins", run: logins::run, seeds: logins::seeds, cost: 4 },
+    Target { name: "bearer_tokens", run: bearer_tokens::run, seeds: bearer_tokens::seeds, cost: 20 },
+    Target { name: "certificates", run: certificates::run, seeds: certificates::seeds, cost: 20 },
 ];

@@ -98,4 +98,7 @@ tests! {
     record_batches
     group_metadata
     log_opening
+    logins
+    bearer_tokens
+    certificates
 }
