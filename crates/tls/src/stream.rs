@@ -13,8 +13,8 @@ use std::task::{Context, Poll, Waker, ready};
 
 use bytes::{Buf, BytesMut};
 use dohle_network::{ByteStream, Following};
-use rustls::Connection;
 use rustls::pki_types::CertificateDer;
+use rustls::{Connection, ProtocolVersion};
 
 use crate::{PrincipalRules, distinguished_name, trust};
 
@@ -53,6 +53,9 @@ pub(crate) struct TlsStream {
     is_ended: bool,
     /// The number of bytes at the start of the caller's next write that are already encrypted.
     encrypted_bytes: usize,
+    /// Whether the session tickets of TLS 1.3 wait for the first response. kafka-python closes a connection that becomes readable
+    /// without a request in flight; Java's tickets are merely slow enough to arrive after the request.
+    holds_tickets: bool,
     is_abandoned: bool,
     /// Turns the name in the peer's certificate into that of its principal.
     rules: Option<Arc<PrincipalRules>>,
@@ -110,6 +113,7 @@ impl TlsStream {
             decrypted_bytes: 0,
             is_ended: false,
             encrypted_bytes: 0,
+            holds_tickets: false,
             is_abandoned: false,
             rules: None,
         }
@@ -155,7 +159,9 @@ impl TlsStream {
     /// Sends the protocol's own messages: alerts, and answers to new keys. The next call sends those for which there is no room now. A
     /// broken connection is noticed by reading.
     fn send_own(&mut self, context: &mut Context<'_>) {
-        let _ = self.poll_flush(context, Following::Nothing);
+        if !self.holds_tickets {
+            let _ = self.poll_flush(context, Following::Nothing);
+        }
     }
 
     /// Receives bytes, about as many as are needed to decrypt `wanted_bytes`. Returns their number, 0 at the end.
@@ -229,6 +235,13 @@ impl TlsStream {
             if let Err(error) = self.decrypt() {
                 self.send_own(context);
                 return Poll::Ready(Err(error));
+            }
+            // With TLS 1.3, the client has the last word.
+            let is_complete = !self.connection.is_handshaking();
+            let is_tls13 = self.connection.protocol_version() == Some(ProtocolVersion::TLSv1_3);
+            if is_complete && is_tls13 && matches!(self.connection, Connection::Server(_)) {
+                self.holds_tickets = true;
+                return Poll::Ready(Ok(()));
             }
         }
     }
@@ -329,6 +342,8 @@ impl ByteStream for TlsStream {
                 }
             }
             let decrypted = self.decrypt();
+            // An alert does not wait.
+            self.holds_tickets &= decrypted.is_ok();
             self.send_own(context);
             if let Err(error) = decrypted {
                 self.fail(&error);
@@ -360,6 +375,10 @@ impl ByteStream for TlsStream {
         ready!(self.poll_established(context))?;
         let total: usize = parts.iter().map(|part| part.len()).sum();
         debug_assert!(self.encrypted_bytes <= total, "a pending write is repeated with the same bytes");
+        // The tickets leave in the same write as these bytes.
+        if total > 0 && std::mem::take(&mut self.holds_tickets) {
+            self.encrypted_bytes = self.encrypt(parts, 0)?;
+        }
         let mut written = 0;
         loop {
             let is_last = written + self.encrypted_bytes >= total;
