@@ -1,19 +1,30 @@
 //! Requests that change the cluster's metadata. The active controller processes them, in this process or another one.
 //! Brokers send the response once the change is visible on them.
 
+use std::time::Duration;
+
+use dohle_protocol::{ErrorCode, Message};
 use dohle_quorum::{ControllerHandle, ControllerRequest, Decided, QuorumError, VoterRequest};
 use dohle_security::ClientIdentity;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::door::access;
 use crate::handlers::{Answer, RequestContext};
 use crate::state::BrokerState;
+
+/// How long a request waits for the registrations of controllers, and the pause between its attempts. In a new cluster they may
+/// arrive just after the brokers are ready, which is when scripts create the first rules and users.
+const REGISTRATIONS_WAIT: Duration = Duration::from_secs(3);
+const REGISTRATIONS_PAUSE: Duration = Duration::from_millis(50);
 
 /// Converts the error of a request that the controller did not answer into a response.
 pub(crate) type Refusal<R> = Box<dyn FnOnce(&QuorumError) -> R + Send>;
 
 /// A client request that brokers and controllers forward to the active controller.
 pub(crate) trait Forwarded: ControllerRequest {
+    /// Whether the controller refuses the request with UNSUPPORTED_VERSION until all nodes have registered.
+    const NEEDS_REGISTRATIONS: bool = false;
+
     /// Converts a request of `version` to the form of the newest version.
     fn in_newest_form(self, version: i16) -> Self {
         let _ = version;
@@ -36,9 +47,31 @@ pub(crate) fn forward<Q: Forwarded>(context: &RequestContext<'_>, request: Q) ->
     let request = request.in_newest_form(version);
     Answer::Later(Box::pin(async move {
         let refusal = request.refusal();
-        let response = after_change(&broker, request, client).await.unwrap_or_else(|error| refusal(&error));
-        Q::in_form_of(response, version)
+        let response = match Q::NEEDS_REGISTRATIONS {
+            true => after_registrations(&broker, request, client).await,
+            false => after_change(&broker, request, client).await,
+        };
+        Q::in_form_of(response.unwrap_or_else(|error| refusal(&error)), version)
     }))
+}
+
+/// Like [`after_change`], and repeats the request for a while if it had no effect for want of a registration.
+async fn after_registrations<Q: ControllerRequest>(
+    broker: &BrokerState,
+    request: Q,
+    client: ClientIdentity,
+) -> Result<Q::Response, QuorumError> {
+    let end = Instant::now() + REGISTRATIONS_WAIT;
+    loop {
+        let response = after_change(broker, request.clone(), client.clone()).await?;
+        let mut codes = Vec::new();
+        response.visit_errors(&mut |code| codes.push(code));
+        let has = |code: ErrorCode| codes.contains(&code.code());
+        if !has(ErrorCode::UnsupportedVersion) || has(ErrorCode::None) || Instant::now() >= end {
+            return Ok(response);
+        }
+        sleep(REGISTRATIONS_PAUSE).await;
+    }
 }
 
 /// Waits for the controller's response, and then, for the rest of the request's timeout, until the change is visible to

@@ -39,17 +39,9 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
 }
 
 fn limit(bootstrap: &str, entity: &[&str], limits: &str) -> Result<()> {
-    let alter = || {
-        let mut command = Command::new(binary()?);
-        command
-            .args(["kafka-configs", "--bootstrap-server", bootstrap, "--alter", "--add-config", limits])
-            .args(entity);
-        run_to_end(command)
-    };
-    // A new cluster refuses quotas until all of its controllers have registered.
-    let is_final =
-        |result: &Result<()>| !result.as_ref().is_err_and(|error| format!("{error:#}").contains("has not registered"));
-    wait_for("the registration of the controllers", PATIENCE, || Some(alter()).filter(is_final))?
+    let mut command = Command::new(binary()?);
+    command.args(["kafka-configs", "--bootstrap-server", bootstrap, "--alter", "--add-config", limits]).args(entity);
+    run_to_end(command)
 }
 
 /// Sends ApiVersions in version 1, whose response ends with the throttle time.

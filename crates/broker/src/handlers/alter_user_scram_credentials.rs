@@ -45,6 +45,8 @@ fn refuse(
 }
 
 impl Forwarded for AlterUserScramCredentialsRequest {
+    const NEEDS_REGISTRATIONS: bool = true;
+
     fn refusal(&self) -> Refusal<AlterUserScramCredentialsResponse> {
         let request = self.clone();
         Box::new(move |error| refuse(&request, as_refusal(error)))

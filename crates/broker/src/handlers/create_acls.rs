@@ -51,6 +51,8 @@ fn refuse(count: usize, (error_code, error_message): (i16, Option<String>)) -> C
 }
 
 impl Forwarded for CreateAclsRequest {
+    const NEEDS_REGISTRATIONS: bool = true;
+
     fn refusal(&self) -> Refusal<CreateAclsResponse> {
         let count = self.creations.len();
         Box::new(move |error| refuse(count, as_refusal(error)))
