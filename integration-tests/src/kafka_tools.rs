@@ -49,6 +49,15 @@ pub fn kafka_jars() -> Result<PathBuf> {
     jars("kafka-tools", &package_folder().join("kafka-tools").join("pom.xml"), &[])
 }
 
+/// The same for the broker of an earlier version, such as `3.0.2`.
+///
+/// # Errors
+/// Fetching them fails.
+pub fn earlier_kafka_jars(version: &str) -> Result<PathBuf> {
+    let pom = package_folder().join("kafka-tools/earlier/pom.xml");
+    jars(&format!("kafka-{version}"), &pom, &[format!("kafka.version={version}")])
+}
+
 /// The main class of a tool, given by the name of Kafka's script.
 ///
 /// # Errors

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use dohle_protocol::messages::{DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest, MetadataResponse};
+use dohle_protocol::{ErrorCode, Message};
 use tokio::time::{Instant, sleep};
 
 use crate::calls::Call;
@@ -26,7 +26,7 @@ pub enum Endpoint {
 /// The node that a request is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Route {
-    /// Any broker; with controllers, the active one.
+    /// Any broker, or the controller among them if the request needs it; with controllers, the active one.
     Any,
     /// The node with this id.
     Node(i32),
@@ -163,12 +163,35 @@ impl Cluster {
         version: i16,
         request: &Q,
     ) -> Result<Q::Response, ClientError> {
+        let mut was_redirected = false;
         loop {
             match self.call_once(route, version, request).await {
                 Err(error @ ClientError::Disconnected(_)) => self.wait_for_node(&error).await?,
+                Ok(response) if route == Route::Any && needs_controller(&response) => {
+                    if std::mem::replace(&mut was_redirected, true) {
+                        self.wait_after(&ClientError::refused(ErrorCode::NotController.code(), None)).await?;
+                    }
+                    Box::pin(self.turn_to_controller()).await?;
+                }
                 other => return other,
             }
         }
+    }
+
+    /// Leads [`Route::Any`] to the controller. With ZooKeeper, that is one of the brokers, and the others forward no requests to it.
+    async fn turn_to_controller(&mut self) -> Result<(), ClientError> {
+        if self.endpoint == Endpoint::Controller {
+            self.disconnect(Route::Any);
+            return Ok(());
+        }
+        let controller = self.metadata(Some(&[])).await?.controller_id;
+        match self.open(Route::Node(controller)).await {
+            Ok(connection) => drop(self.connections.insert(Route::Any, connection)),
+            // Another one is about to be elected.
+            Err(ClientError::Disconnected(_)) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
     }
 
     /// Reports a failed connection, once for each cause, and waits before the next attempt.
@@ -434,4 +457,11 @@ impl Cluster {
             self.wait_after(&error).await?;
         }
     }
+}
+
+/// Whether the node has refused a request that only the active controller serves.
+fn needs_controller(response: &impl Message) -> bool {
+    let mut is_refused = false;
+    response.visit_errors(&mut |code| is_refused |= code == ErrorCode::NotController.code());
+    is_refused
 }

@@ -16,6 +16,9 @@ use dohle_protocol::{ErrorCode, Message, Reader};
 
 use crate::tool::Failure;
 
+/// The first version of ListGroups with the types of groups.
+const TYPES_FROM: i16 = 5;
+
 /// All groups in one of these states and of one of these types; empty lists stand for all. Each broker lists those that it
 /// coordinates.
 pub(crate) async fn list(
@@ -27,6 +30,10 @@ pub(crate) async fn list(
     cluster.begin("findAllBrokers");
     let mut groups = BTreeMap::new();
     for node in cluster.nodes().await? {
+        // A broker without the filter ignores it, and has classic groups only.
+        if !types.is_empty() && !types.iter().any(|kind| kind == "Classic") {
+            cluster.require::<ListGroupsRequest>(Route::Node(node.id), TYPES_FROM, "--type").await?;
+        }
         let listed = cluster.ask(Route::Node(node.id), &request, |it| ClientError::check(it.error_code, None)).await?;
         groups.extend(listed.groups.into_iter().map(|group| (group.group_id.clone(), group)));
     }
@@ -72,7 +79,7 @@ pub(crate) struct Committed {
     pub(crate) leader_epoch: Option<i32>,
 }
 
-/// Describes a group, of either protocol.
+/// Describes a group, of either protocol. Before Kafka 4.0, a group that does not exist is `Dead` instead of an error.
 pub(crate) async fn group(cluster: &mut Cluster, id: &str) -> Result<(Route, Group), Failure> {
     cluster.begin("describeConsumerGroups");
     loop {
@@ -122,10 +129,6 @@ async fn try_group(cluster: &mut Cluster, route: Route, id: &str) -> Result<Grou
         return Err(ClientError::refused(ErrorCode::GroupIdNotFound.code(), None));
     };
     ClientError::check(group.error_code, group.error_message.as_deref())?;
-    // Before version 6, a group that does not exist is dead.
-    if group.group_state == "Dead" {
-        return Err(ClientError::refused(ErrorCode::GroupIdNotFound.code(), Some(&format!("Group {id} not found."))));
-    }
     let member = |member: dohle_protocol::messages::describe_groups_response::DescribedGroupMember| Member {
         id: member.member_id,
         instance: member.group_instance_id.unwrap_or_default(),

@@ -115,6 +115,9 @@ pub(crate) async fn describe(
     include_fenced_brokers: bool,
 ) -> Result<DescribeClusterResponse, Failure> {
     cluster.begin("listNodes");
+    if include_fenced_brokers {
+        cluster.require::<DescribeClusterRequest>(Route::Any, 2, "--include-fenced-brokers").await?;
+    }
     let endpoint_type = if cluster.endpoint() == Endpoint::Controller { 2 } else { 1 };
     let request = DescribeClusterRequest { endpoint_type, include_fenced_brokers, ..Default::default() };
     let described = cluster.call(Route::Any, &request).await?;

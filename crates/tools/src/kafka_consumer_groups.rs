@@ -237,8 +237,8 @@ async fn list(options: &Options, cluster: &mut Cluster, out: &mut dyn Write) -> 
     row("GROUP", "TYPE", "STATE")?;
     for group in &groups {
         // Kafka writes types with a capital letter, whatever the broker does.
-        let kind = if group.group_type.eq_ignore_ascii_case("consumer") { "Consumer" } else { "Classic" };
-        row(&group.group_id, kind, &group.group_state)?;
+        let kind = ["Classic", "Consumer"].into_iter().find(|kind| kind.eq_ignore_ascii_case(&group.group_type));
+        row(&group.group_id, kind.unwrap_or("Unknown"), &group.group_state)?;
     }
     Ok(())
 }

@@ -14,10 +14,8 @@ use dohle_protocol::messages::create_topics_request::{
 use dohle_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
 use dohle_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsTopics;
 use dohle_protocol::messages::list_partition_reassignments_response::OngoingPartitionReassignment;
-use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
 use dohle_protocol::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, DescribeTopicPartitionsRequest, ListPartitionReassignmentsRequest,
-    MetadataRequest,
 };
 
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
@@ -332,7 +330,7 @@ async fn partitions(options: &Options, cluster: &mut Cluster, names: &[String]) 
     loop {
         let page = match cluster.call(Route::Any, &request).await {
             // Before Kafka 3.8.
-            Err(ClientError::Unsupported(_)) => return partitions_from_metadata(cluster, names, None).await,
+            Err(ClientError::Unsupported(_)) => return partitions_from_metadata(cluster, names).await,
             page => page?,
         };
         for topic in page.topics {
@@ -359,19 +357,8 @@ async fn partitions(options: &Options, cluster: &mut Cluster, names: &[String]) 
     }
 }
 
-async fn partitions_from_metadata(
-    cluster: &mut Cluster,
-    names: &[String],
-    id: Option<Uuid>,
-) -> Result<Vec<Topic>, Failure> {
-    let by_name = names.iter().map(|name| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() });
-    let by_id = id.into_iter().map(|topic_id| MetadataRequestTopic { topic_id, name: None });
-    let request = MetadataRequest {
-        topics: Some(by_name.chain(by_id).collect()),
-        allow_auto_topic_creation: false,
-        ..Default::default()
-    };
-    let metadata = cluster.call(Route::Any, &request).await?;
+async fn partitions_from_metadata(cluster: &mut Cluster, names: &[String]) -> Result<Vec<Topic>, Failure> {
+    let metadata = cluster.metadata(Some(names)).await?;
     let mut topics = Vec::new();
     for topic in metadata.topics {
         ClientError::check(topic.error_code, None)?;
@@ -403,14 +390,15 @@ async fn describe_by_id(
     let is_shown = |topic: &dohle_protocol::messages::metadata_response::MetadataResponseTopic| {
         topic.topic_id == id && !(topic.is_internal && options.has("exclude-internal"))
     };
-    if !known.topics.iter().any(is_shown) {
+    // Kafka 3.0 finds a topic only by its name.
+    let Some(name) = known.topics.into_iter().find(is_shown).and_then(|topic| topic.name) else {
         return match options.has("if-exists") {
             true => Ok(()),
             false => Err(Failure::text(format!("TopicId '{id}' does not exist as expected"))),
         };
-    }
+    };
     cluster.begin("describeTopicsWithIds");
-    let topics = partitions_from_metadata(cluster, &[], Some(id)).await?;
+    let topics = partitions_from_metadata(cluster, &[name]).await?;
     describe(options, cluster, topics, out).await
 }
 

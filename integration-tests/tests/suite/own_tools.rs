@@ -20,6 +20,7 @@
 //! ! kafka-topics @ --create --topic orders              our tool prepares both sides
 //! until Isr: 1,2 <- kafka-topics @ --describe           our tool runs on both sides until it says this
 //! cluster 3 num.partitions=2                            first line only: the number of nodes, and their settings
+//! peer zookeeper-3.0.2                                  the nodes are of this kind, whatever `DOHLE_TOOLS_PEER` says
 //! kill 2                                                kills a node
 //! shell rm FOLDER/a                                     runs a command of the system
 //! ```
@@ -27,8 +28,10 @@
 //! `@` stands for `--bootstrap-server ADDRESS`, `%` for `--bootstrap-controller CONTROLLER`, and `''` for an empty argument. `ADDRESS`,
 //! `CONTROLLER`, `FOLDER` (of the files), `SECOND-DIRECTORY` (the id of node 2's) and `TOPIC-ID` (the last one shown) are replaced,
 //! and put back in the output. `$` stands for the options that reach a `secured` cluster at `SECURE`, over TLS and SASL.
-//! With `DOHLE_TOOLS_PEER=kafka`, the nodes are those of Apache Kafka.
+//! With `DOHLE_TOOLS_PEER=kafka`, the nodes are those of Apache Kafka; `kafka-3.9.1` and `zookeeper-3.0.2` select an earlier version,
+//! with KRaft or with ZooKeeper.
 
+mod completion;
 mod long_runs;
 mod outcome;
 mod side;
@@ -51,7 +54,7 @@ use crate::stage::{same, trial_with_brokers, with_tools};
 use outcome::{Outcome, option_of};
 use side::Side;
 
-const SCRIPTS: [&str; 17] = [
+const SCRIPTS: [&str; 18] = [
     "acls",
     "cluster",
     "configs",
@@ -60,6 +63,7 @@ const SCRIPTS: [&str; 17] = [
     "features",
     "files",
     "groups",
+    "kafka_3_0",
     "moves",
     "offsets",
     "performance",
@@ -78,7 +82,7 @@ pub(crate) fn trials() -> Vec<Trial> {
     let complete = trial_with_brokers("own_tools::every_option_is_called", || {
         every_option_is_called().map(|()| Completion::Completed)
     });
-    compared.chain([complete]).chain(long_runs::trials()).collect()
+    compared.chain([complete]).chain(long_runs::trials()).chain(completion::trials()).collect()
 }
 
 fn script(name: &str) -> Result<String> {
@@ -117,7 +121,9 @@ enum Step<'a> {
 fn steps(script: &str) -> Vec<Step<'_>> {
     let mut lines = script
         .lines()
-        .filter(|line| !line.is_empty() && !line.starts_with('#') && !line.starts_with("cluster "))
+        .filter(|line| {
+            !line.is_empty() && !line.starts_with('#') && !line.starts_with("cluster ") && !line.starts_with("peer ")
+        })
         .peekable();
     let mut steps = Vec::new();
     while let Some(line) = lines.next() {
@@ -245,6 +251,9 @@ fn compare(name: &str) -> Result<()> {
     let mut kafka = Session::new()?;
     let mut differences = Vec::new();
     for step in steps(&script) {
+        if matches!(step, Step::Call { line, .. } if !ours.can_serve(line)) {
+            continue;
+        }
         for side in [&mut ours, &mut theirs] {
             side.prepare(&step).with_context(|| differences.join("\n"))?;
         }

@@ -107,19 +107,35 @@ async fn settings(
     Ok(settings)
 }
 
-/// The names of resources of a type that have settings. `None` if the broker is too old or does not permit the question.
-async fn with_settings(kind: EntityType, cluster: &mut Cluster) -> Result<Option<BTreeSet<String>>, Failure> {
+/// The names of resources of a type that have settings.
+async fn with_settings(kind: EntityType, cluster: &mut Cluster) -> Result<BTreeSet<String>, ClientError> {
     cluster.begin("listConfigResources");
-    let request = ListConfigResourcesRequest { resource_types: vec![resource_type(kind)] };
-    let listed = match cluster.call(Route::Any, &request).await {
-        Err(ClientError::Unsupported(_)) => return Ok(None),
-        listed => listed?,
-    };
-    if listed.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
-        return Ok(None);
+    // Version 0 ignores the type, and lists subscriptions to metrics.
+    if kind != EntityType::ClientMetrics {
+        cluster.require::<ListConfigResourcesRequest>(Route::Any, 1, "a list of this type").await?;
     }
+    let request = ListConfigResourcesRequest { resource_types: vec![resource_type(kind)] };
+    let listed = cluster.call(Route::Any, &request).await?;
     ClientError::check(listed.error_code, None)?;
-    Ok(Some(listed.config_resources.into_iter().map(|resource| resource.resource_name).collect()))
+    Ok(listed.config_resources.into_iter().map(|resource| resource.resource_name).collect())
+}
+
+/// The groups that have settings. `None` if the broker is too old or does not permit the question.
+async fn groups_with_settings(cluster: &mut Cluster) -> Result<Option<BTreeSet<String>>, ClientError> {
+    match with_settings(EntityType::Groups, cluster).await {
+        Err(ClientError::Unsupported(_)) => Ok(None),
+        Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => Ok(None),
+        listed => listed.map(Some),
+    }
+}
+
+/// Whether an entity is known neither to exist nor to have settings.
+async fn is_missing(kind: EntityType, name: &str, cluster: &mut Cluster) -> Result<bool, Failure> {
+    if names(kind, cluster).await?.iter().any(|known| known == name) {
+        return Ok(false);
+    }
+    // A group without members may have settings.
+    Ok(kind != EntityType::Groups || groups_with_settings(cluster).await?.is_some())
 }
 
 /// The names of all entities of a type. The defaults of all brokers have an empty one.
@@ -134,10 +150,10 @@ async fn names(kind: EntityType, cluster: &mut Cluster) -> Result<Vec<String>, F
         EntityType::Groups => {
             let mut names: BTreeSet<String> =
                 groups::list(cluster, &[], &[]).await?.into_iter().map(|group| group.group_id).collect();
-            names.extend(with_settings(kind, cluster).await?.unwrap_or_default());
+            names.extend(groups_with_settings(cluster).await?.unwrap_or_default());
             names.into_iter().collect()
         }
-        _ => with_settings(kind, cluster).await?.unwrap_or_default().into_iter().collect(),
+        _ => with_settings(kind, cluster).await?.into_iter().collect(),
     })
 }
 
@@ -153,7 +169,7 @@ pub(super) async fn describe(
             if kind == EntityType::Topics && !all {
                 TopicName::from(name).validate().map_err(|error| Failure::text(error.to_string()))?;
             }
-            if !all && !names(kind, cluster).await?.iter().any(|known| known == name) {
+            if !all && is_missing(kind, name, cluster).await? {
                 writeln!(out, "The {} '{name}' doesn't exist and doesn't have dynamic config.", kind.singular())?;
                 return Ok(());
             }

@@ -1,4 +1,4 @@
-//! The tools in cases that are no single call: while a cluster changes, in a script, and in a shell's completion.
+//! The tools in cases that are no single call: while a cluster changes, and in a script.
 
 use std::fs;
 use std::os::unix::fs::{FileExt, PermissionsExt, symlink};
@@ -11,7 +11,7 @@ use dohle_integration_tests::checkout::package_folder;
 use dohle_integration_tests::java::JvmPermits;
 use dohle_integration_tests::kafka_tools::{KafkaTools, kafka_jars, main_class};
 use dohle_integration_tests::observer::Observer;
-use dohle_integration_tests::process::{Running, said};
+use dohle_integration_tests::process::Running;
 use dohle_integration_tests::waiting::PATIENCE;
 use libtest_mimic::{Completion, Trial};
 
@@ -24,7 +24,6 @@ pub(super) fn trials() -> Vec<Trial> {
     };
     vec![
         plain("producer_writes_once_and_in_order_when_its_leader_dies", leader_dies),
-        plain("bash_completes_commands_and_options", completion),
         plain("script_of_an_operator_runs", || runbook(|_, path| Ok(symlink(binary()?, path)?))),
         // Each of its calls starts a JVM.
         plain("script_of_an_operator_runs_with_the_originals", || runbook(install_original)).with_ignored_flag(true),
@@ -79,23 +78,6 @@ fn replica_differs(tools: &KafkaTools) -> Result<()> {
         &findings(tools.start("kafka-replica-verification", &options.split(' ').collect::<Vec<_>>())?)?,
         &ours,
     )
-}
-
-fn completion() -> Result<()> {
-    // Calls the function that the script has registered for the first word, as bash does after a tab.
-    let script = r#"source <("$0" completion bash); COMP_WORDS=($1); COMP_CWORD=$((${#COMP_WORDS[@]} - 1))
-        [[ $(complete -p "${COMP_WORDS[0]}") =~ -F\ ([^ ]+) ]]
-        "${BASH_REMATCH[1]}" "${COMP_WORDS[0]}" "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"; echo "${COMPREPLY[@]}""#;
-    for (typed, expected) in [
-        ("dohle kafka-reas", "kafka-reassign-partitions"),
-        ("dohle kafka-features upgrade --dry", "--dry-run"),
-        ("kafka-log-dirs --desc", "--describe"),
-        ("kafka-metadata-quorum.sh describe --repl", "--replication"),
-    ] {
-        let offered = said("bash", &["-c", script, &binary()?.display().to_string(), typed])?;
-        ensure!(offered.trim() == expected, "{typed}: {offered}");
-    }
-    Ok(())
 }
 
 fn install_original(name: &str, path: &Path) -> Result<()> {

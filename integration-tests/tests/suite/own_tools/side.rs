@@ -18,16 +18,24 @@ pub(super) struct Side {
     pub(super) last_output: Vec<String>,
     background: Vec<Running>,
     cluster: ToolCluster,
+    is_earlier_kafka: bool,
 }
 
 impl Side {
     pub(super) fn start(script: &str) -> Result<Self> {
         let asked = script.lines().next().and_then(|line| line.strip_prefix("cluster "));
         let words: Vec<&str> = asked.unwrap_or("1").split(' ').collect();
-        let server =
-            if std::env::var("DOHLE_TOOLS_PEER").as_deref() == Ok("kafka") { Server::Kafka } else { Server::Dohle };
+        let peer = std::env::var("DOHLE_TOOLS_PEER").unwrap_or_else(|_| "dohle".to_owned());
+        let named = script.lines().find_map(|line| line.strip_prefix("peer "));
+        let server = Server::named(named.unwrap_or(&peer))?;
+        let is_earlier_kafka = matches!(server, Server::EarlierKafka(_) | Server::KafkaWithZooKeeper(_));
         let cluster = ToolCluster::start(server, words[0].parse()?, &words[1..])?;
-        Ok(Self { topic_id: String::new(), last_output: Vec::new(), background: Vec::new(), cluster })
+        Ok(Self { topic_id: String::new(), last_output: Vec::new(), background: Vec::new(), cluster, is_earlier_kafka })
+    }
+
+    /// Whether the nodes have the listener for a call. Earlier ones may have none for controllers, and a tool would wait for it.
+    pub(super) fn can_serve(&self, line: &str) -> bool {
+        !self.is_earlier_kafka || !line.split(' ').any(|word| matches!(word, "%" | "CONTROLLER"))
     }
 
     /// Carries out the steps that are the same on both sides.
