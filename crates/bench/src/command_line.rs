@@ -54,13 +54,13 @@ pub(crate) struct RunOptions {
     #[arg(long = "peer", value_name = "NAME=COMMAND")]
     pub(crate) peers: Vec<Peer>,
     /// Rows to measure, such as 1,4-7, or names of cases.
-    #[arg(long, value_name = "ROWS", default_value = "1-25")]
+    #[arg(long, value_name = "ROWS", default_value = "1-26")]
     pub(crate) rows: Selection,
     /// Number of rounds, instead of each row's own number.
     #[arg(long, value_name = "COUNT")]
     pub(crate) rounds: Option<usize>,
     /// Time limit for the full form in minutes. Rows get fewer rounds if the run would exceed it.
-    #[arg(long, value_name = "MINUTES", default_value_t = 24)]
+    #[arg(long, value_name = "MINUTES", default_value_t = 25)]
     pub(crate) minutes: u64,
     /// Shortens and shrinks all measurements by this factor. A factor below 1 checks that everything works, but its
     /// figures mean little.

@@ -77,10 +77,12 @@ pub(crate) fn run(options: &RunOptions) -> Result<ExitCode> {
         left_out,
     };
     let idle_wait = if options.quick { QUICK_IDLE_WAIT } else { IDLE_WAIT };
+    let tools = std::path::absolute(&options.dohle)?;
     let conditions = Conditions {
         scale: results.scale,
         idle_wait: options.idle_wait.map_or(idle_wait, Duration::from_secs),
         real_client: real_client.as_deref(),
+        tools: &tools,
     };
     let slots = launchers
         .into_iter()

@@ -45,6 +45,8 @@ pub(crate) struct Conditions<'a> {
     pub(crate) idle_wait: std::time::Duration,
     /// The program that drives real clients, if it was built.
     pub(crate) real_client: Option<&'a Path>,
+    /// Dohle's binary, whose tools are clients of every broker.
+    pub(crate) tools: &'a Path,
 }
 
 impl Slot {
@@ -139,6 +141,7 @@ impl Slot {
             round,
             scale: conditions.scale,
             real_client: conditions.real_client,
+            tools: conditions.tools,
         })
     }
 

@@ -43,6 +43,8 @@ pub(crate) struct Context<'a> {
     pub(crate) scale: f64,
     /// The program that drives real clients, if it was built.
     pub(crate) real_client: Option<&'a Path>,
+    /// Dohle's binary, whose tools are clients of every broker.
+    pub(crate) tools: &'a Path,
 }
 
 impl Context<'_> {

@@ -17,6 +17,7 @@ mod recovery;
 mod replication;
 pub(crate) mod spec;
 mod tls;
+mod tools;
 mod transactions;
 pub(crate) mod warming;
 
@@ -74,6 +75,7 @@ pub(crate) fn all() -> Vec<Box<dyn Case>> {
     cases.extend(tls::cases());
     cases.push(Box::new(consumer_groups::Rebalance));
     cases.push(Box::new(consumer_groups::Heartbeats));
+    cases.extend(tools::cases());
     cases
 }
 
@@ -86,7 +88,7 @@ mod tests {
     #[test]
     fn every_row_is_measured() {
         let rows: BTreeSet<u32> = all().iter().map(|case| case.spec().row).collect();
-        assert_eq!(rows, (1..=25).collect());
+        assert_eq!(rows, (1..=26).collect());
     }
 
     #[test]
