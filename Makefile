@@ -41,7 +41,7 @@ TURN ?= $(shell git rev-list --count HEAD)
 MINUTES ?= 10
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build quick run cluster compile-tests test simulate simulate-quorum lint verify fix conformance conformance-slice ledger \
+.PHONY: help setup setup-clients build quick run cluster compile-tests test simulate simulate-quorum lint verify fix conformance conformance-slice ledger \
 	differential failover upgrade endurance bench bench-quick bench-report figures package
 
 help: ## Show this list
@@ -50,6 +50,9 @@ help: ## Show this list
 setup: ## Check what a build requires, install missing packages if possible, and compile RocksDB
 	@scripts/setup
 	$(if $(ROCKSDB),@scripts/rocksdb $(ROCKSDB))
+
+setup-clients: setup
+	@scripts/setup clients
 
 build: setup ## Build the broker
 	scripts/build
@@ -66,10 +69,10 @@ package: build ## Build a Debian package, a tarball and the context of a contain
 cluster: quick ## Start three brokers on localhost:9092, 9192 and 9292, with their data in ./data/cluster
 	@exec scripts/cluster $(QUICK) $(ARGS)
 
-compile-tests: setup
+compile-tests: setup-clients
 	cargo test --release --locked --workspace --no-run
 
-test: build ## Run all tests, with every client family whose toolchain is installed
+test: setup-clients build ## Run all tests, with every client family whose toolchain is installed
 	DOHLE_BIN=$${DOHLE_BIN:-$(DOHLE)} cargo test --release --locked --workspace --no-fail-fast -- $(FILTER)
 
 simulate: setup ## Simulate clusters under random faults (SEEDS=500 runs so many; SEED=17 runs one; PLAN=file a scenario; SECURED=1 lets nodes log in; DOHLE_LOG=info prints logs)
@@ -80,14 +83,16 @@ simulate-quorum: setup ## Simulate controllers under random faults, 80 ms a seed
 	SEED=$(SEED) SEEDS=$(SEEDS) FROM=$(FROM) cargo test --release --locked --package dohle-quorum --lib -- \
 		--ignored --exact tests::chaos::simulate_quorum --nocapture
 
-lint: setup ## Check formatting, lints and documentation
+lint: setup-clients ## Check formatting, lints, types and documentation
 	cargo fmt --all --check
 	cargo clippy --release --locked --workspace --all-targets -- --deny warnings
 	RUSTDOCFLAGS="--deny warnings" cargo doc --release --locked --workspace --no-deps --document-private-items
+	@scripts/setup linters
+	scripts/lint
 
 verify: lint test ## Run lint and test, which every change must pass
 
-fix: setup ## Format the code, and apply automatic fixes of the linter
+fix: setup-clients ## Format the code, and apply automatic fixes of the linter
 	cargo fmt --all
 	cargo clippy --release --workspace --all-targets --fix --allow-dirty --allow-staged
 
@@ -101,17 +106,17 @@ conformance-slice: ## Run a part of Kafka's own tests that are recorded as passi
 ledger: ## Generate docs/compatibility.md
 	scripts/conformance ledger
 
-differential: build ## Compare all answers with those of an Apache Kafka (ARGS="--newest", "--api Fetch", "--verbose", ...)
+differential: setup-clients build ## Compare all answers with those of an Apache Kafka (ARGS="--newest", "--api Fetch", "--verbose", ...)
 	cargo build --release --locked --package dohle-integration-tests --bin differential
 	DOHLE_BIN=$${DOHLE_BIN:-$(DOHLE)} CARGO_MANIFEST_DIR=$(CURDIR)/integration-tests \
 		$(CARGO_TARGET_DIR)/release/differential $(ARGS)
 
-failover: build ## Measure how long partitions are without service when a broker dies (ARGS="--kinds kill --rounds 20", see --help)
+failover: setup-clients build ## Measure how long partitions are without service when a broker dies (ARGS="--kinds kill --rounds 20", see --help)
 	cargo build --release --locked --package dohle-integration-tests --bin failover
 	DOHLE_BIN=$${DOHLE_BIN:-$(DOHLE)} CARGO_MANIFEST_DIR=$(CURDIR)/integration-tests \
 		$(CARGO_TARGET_DIR)/release/failover --out $(CARGO_TARGET_DIR)/failover $(ARGS)
 
-upgrade: build ## Upgrade a cluster node by node from another build (FROM=path-or-commit) under load, and back (ARGS="--rounds 3")
+upgrade: setup-clients build ## Upgrade a cluster node by node from another build (FROM=path-or-commit) under load, and back (ARGS="--rounds 3")
 	cargo build --release --locked --package dohle-integration-tests --bin failover
 	DOHLE_BIN=$${DOHLE_BIN:-$(DOHLE)} CARGO_MANIFEST_DIR=$(CURDIR)/integration-tests \
 		$(CARGO_TARGET_DIR)/release/failover upgrade $(if $(FROM),--from '$(FROM)') --out $(CARGO_TARGET_DIR)/upgrade $(ARGS)
@@ -120,7 +125,7 @@ endurance: build ## Commit 100 million offsets and compact 10 million keys; cont
 	cargo build --release --locked --package dohle-bench
 	$(BENCH) endurance --dohle $(DOHLE) --data $(CARGO_TARGET_DIR)/endurance $(ARGS)
 
-bench: build ## Benchmark Dohle, Apache Kafka and the floor (ARGS="--rows 1-7 --without-kafka", see --help)
+bench: setup-clients build ## Benchmark Dohle, Apache Kafka and the floor (ARGS="--rows 1-7 --without-kafka", see --help)
 	cargo build --release --locked --package dohle-bench --features librdkafka
 	$(BENCH) run --dohle $(DOHLE) --out $(BENCH_OUT) $(ARGS)
 
