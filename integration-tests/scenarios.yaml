@@ -7,14 +7,6 @@
   not_for:
     kafka-python: its consumers occasionally hang on a busy machine, also with Apache Kafka (3.0.12)
 
-- id: secured
-  about: >-
-    Over TLS, a client with a certificate and one with a password send a record and read it in a group. The password is
-    proved with SCRAM if the library can do so by itself.
-  not_for:
-    librdkafka: its build for the tests has no TLS; confluent-kafka is the same library
-    kafka-python: its consumers occasionally hang on a busy machine, also with Apache Kafka (3.0.12)
-
 - id: produce-callbacks
   about: Callbacks report partition and offset for records with and without keys, uncompressed and with every codec.
   leaves_out:

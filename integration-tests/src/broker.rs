@@ -9,6 +9,7 @@ use anyhow::{Context, Result, bail};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use crate::access::{Access, Login, SecuredListener};
 use crate::memory::Memory;
 use crate::ports::{free_port, is_free};
 use crate::process::Running;
@@ -25,6 +26,8 @@ pub struct BrokerOptions {
     pub open_files_max: Option<u32>,
     /// Start the broker like `nohup` does: it ignores SIGHUP.
     pub without_hangup: bool,
+    /// Adds a secured listener with this kind of login, through which [`Broker::access`] leads.
+    pub login: Option<Login>,
 }
 
 impl BrokerOptions {
@@ -52,6 +55,7 @@ impl BrokerOptions {
 pub struct Broker {
     options: BrokerOptions,
     port: u16,
+    secured: Option<SecuredListener>,
     folder: TempDir,
     process: Option<Running>,
 }
@@ -64,8 +68,10 @@ impl Broker {
     pub fn start(options: BrokerOptions) -> Result<Self> {
         let port = if options.without_options { 9092 } else { free_port() };
         let folder = TempDir::with_prefix("dohle-test-").context("create a folder for the broker")?;
-        let mut broker = Self { options, port, folder, process: None };
+        let secured = options.login.map(|login| SecuredListener::new(login, 1)).transpose()?;
+        let mut broker = Self { options, port, secured, folder, process: None };
         broker.start_again()?;
+        broker.secured.iter().try_for_each(|listener| listener.admit_user(&broker.bootstrap()))?;
         Ok(broker)
     }
 
@@ -90,7 +96,9 @@ impl Broker {
         if !self.options.without_options {
             command.args(["--listen", &self.bootstrap()]).arg("--data").arg(self.data());
         }
-        for name_and_value in &self.options.overrides {
+        let open = format!("PLAINTEXT://{}", self.bootstrap());
+        let secured = self.secured.as_ref().map(|listener| listener.settings(0, &open)).transpose()?;
+        for name_and_value in self.options.overrides.iter().chain(secured.iter().flatten()) {
             command.args(["--override", name_and_value]);
         }
         if !is_free(self.port) {
@@ -106,6 +114,12 @@ impl Broker {
     #[must_use]
     pub fn bootstrap(&self) -> String {
         format!("127.0.0.1:{}", self.port)
+    }
+
+    /// The access for drivers: through the secured listener, if there is one.
+    #[must_use]
+    pub fn access(&self) -> Access {
+        self.secured.as_ref().map_or_else(|| Access::open(&self.bootstrap()), SecuredListener::access)
     }
 
     /// Its log directory.

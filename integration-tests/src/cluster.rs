@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 
+use crate::access::Access;
 use crate::broker::{Broker, BrokerOptions};
 use crate::nodes::Nodes;
 
@@ -54,6 +55,12 @@ impl Cluster {
     #[must_use]
     pub fn bootstrap(&self) -> &str {
         &self.bootstrap
+    }
+
+    /// The access for drivers, which is secured if the options of a single broker say so.
+    #[must_use]
+    pub fn access(&self) -> Access {
+        self.broker().map_or_else(|| Access::open(&self.bootstrap), Broker::access)
     }
 
     /// The broker, if a single one was started here.

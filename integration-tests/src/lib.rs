@@ -3,6 +3,7 @@
 //! Nothing here links the broker. It is started as a binary and accessed over sockets, just as users do. The scenarios
 //! are in `tests/suite`, the programs that play them with other clients in `clients`.
 
+pub mod access;
 pub mod broker;
 pub mod cache;
 pub mod checkout;

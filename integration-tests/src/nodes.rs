@@ -7,6 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use tempfile::TempDir;
 
+use crate::access::{Access, Login, SecuredListener};
 use crate::broker::{binary, wait_until_listening};
 use crate::checkout::package_folder;
 use crate::ports::free_port;
@@ -34,6 +35,7 @@ struct Node {
 /// The nodes, each of them broker and controller. Dropping them kills the processes and deletes their data.
 pub struct Nodes {
     nodes: Vec<Node>,
+    secured: Option<SecuredListener>,
     _folder: TempDir,
 }
 
@@ -43,6 +45,15 @@ impl Nodes {
     /// # Errors
     /// A node does not start. The message shows the end of its log.
     pub fn start() -> Result<Self> {
+        Self::start_with(None)
+    }
+
+    /// Same as [`start`](Self::start). With a kind of login, each node has a secured listener, too.
+    ///
+    /// # Errors
+    /// Same as there.
+    pub fn start_with(login: Option<Login>) -> Result<Self> {
+        let secured = login.map(|login| SecuredListener::new(login, 3)).transpose()?;
         let folder = TempDir::with_prefix("dohle-test-").context("create a folder for the brokers")?;
         let (program, controllers) = (binary()?, [free_port(), free_port(), free_port()]);
         let cluster_id = said(&program.display().to_string(), &["storage", "random-uuid"])?;
@@ -60,18 +71,21 @@ impl Nodes {
             let text = text.replace("./data/cluster", &folder.path().display().to_string());
             ensure!(text.contains(&port.to_string()), "{} has another port than expected", file.display());
             let settings = folder.path().join(format!("node-{id}.properties"));
-            fs::write(&settings, text + "\n" + SETTINGS)?;
+            let listeners = text.lines().find_map(|line| line.strip_prefix("listeners=")).context("no listeners")?;
+            let security = secured.as_ref().map(|listener| listener.settings(id - 1, listeners)).transpose()?;
+            fs::write(&settings, format!("{text}\n{SETTINGS}{}\n", security.unwrap_or_default().join("\n")))?;
             let mut format = Command::new(&program);
             format.args(["storage", "format", "--cluster-id", cluster_id.trim(), "--config"]).arg(&settings);
             run_to_end(format)?;
             nodes.push(Node { id, port, monitoring, settings, process: None });
         }
-        let mut nodes = Self { nodes, _folder: folder };
+        let mut nodes = Self { nodes, secured, _folder: folder };
         // All at once: each waits for a majority of the controllers.
         for id in 1..=3 {
             nodes.begin(id)?;
         }
         (1..=3).try_for_each(|id| nodes.wait_until_ready(id))?;
+        nodes.secured.iter().try_for_each(|listener| listener.admit_user(&nodes.bootstrap()))?;
         Ok(nodes)
     }
 
@@ -119,6 +133,12 @@ impl Nodes {
     pub fn bootstrap(&self) -> String {
         let addresses: Vec<String> = (1..=self.nodes.len()).map(|id| self.address(id)).collect();
         addresses.join(",")
+    }
+
+    /// The access for drivers: through the secured listeners, if there are any.
+    #[must_use]
+    pub fn access(&self) -> Access {
+        self.secured.as_ref().map_or_else(|| Access::open(&self.bootstrap()), SecuredListener::access)
     }
 
     /// Kills a node with SIGKILL.

@@ -28,6 +28,9 @@ pub(crate) const STORED_BY_HAND: (&str, &str) = ("enable.auto.offset.store", "fa
 pub(crate) fn settings(play: &Play, more: &[(&str, &str)]) -> ClientConfig {
     let mut settings = ClientConfig::new();
     settings.set("bootstrap.servers", &play.bootstrap);
+    for (name, value) in &play.security {
+        settings.set(name, value);
+    }
     for (name, value) in more {
         settings.set(*name, *value);
     }

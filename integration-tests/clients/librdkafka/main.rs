@@ -9,6 +9,7 @@ mod large_records;
 mod payloads;
 mod producing;
 mod saturating;
+mod security;
 mod seeking;
 mod topics;
 mod transactions;
@@ -53,6 +54,8 @@ struct Play {
     topic: String,
     group: String,
     parameters: BTreeMap<String, String>,
+    /// The settings for TLS and the login, if the driver was given them.
+    security: Vec<(String, String)>,
 }
 
 impl Play {
@@ -66,7 +69,8 @@ impl Play {
             let (name, value) = argument.split_once('=').with_context(|| format!("not NAME=VALUE: {argument}"))?;
             parameters.insert(name.to_owned(), value.to_owned());
         }
-        Ok(Self { scenario, bootstrap, topic, group, parameters })
+        let security = security::settings(&parameters)?;
+        Ok(Self { scenario, bootstrap, topic, group, parameters, security })
     }
 
     fn text(&self, name: &str) -> Result<&str> {

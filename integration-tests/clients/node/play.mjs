@@ -19,6 +19,11 @@ class Play {
     }
   }
 
+  /** The same arguments with another group. */
+  inGroup (group) {
+    return new Play([this.bootstrap, this.topic, group, ...[...this.#parameters].map(pair => pair.join('='))])
+  }
+
   /** The value of a parameter; undefined if it is missing. */
   parameter (name) {
     return this.#parameters.get(name)

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
+use dohle_integration_tests::access::Access;
 use dohle_integration_tests::broker::{Broker, BrokerOptions};
 use dohle_integration_tests::kafka_tools::KafkaTools;
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
@@ -129,6 +130,10 @@ impl<'a> Moving<'a> {
 impl Brokers for Moving<'_> {
     fn bootstrap(&self) -> String {
         self.broker.bootstrap()
+    }
+
+    fn access(&self) -> Access {
+        self.broker.access()
     }
 
     fn replicas(&self) -> i32 {

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, bail, ensure};
+use dohle_integration_tests::access::{Access, Login};
 use dohle_integration_tests::broker::{Broker, BrokerOptions};
 use dohle_integration_tests::events::{Event, Record, acked, received};
-use dohle_integration_tests::families::{Family, Play};
+use dohle_integration_tests::families::Family;
 use dohle_integration_tests::nodes::Nodes;
 use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::process::Running;
@@ -24,12 +25,17 @@ const KILLS_FOR_CONSUMER_PROTOCOL: usize = 3;
 const ACKNOWLEDGED_BETWEEN: usize = 500;
 const GROUP: &str = "readers";
 
-pub(crate) fn produce_through_kills(family: &Family, leaves_out: &BTreeSet<String>, protocol: Protocol) -> Result<()> {
+pub(crate) fn produce_through_kills(
+    family: &Family,
+    leaves_out: &BTreeSet<String>,
+    login: Option<Login>,
+    protocol: Protocol,
+) -> Result<()> {
     for left_out in leaves_out {
         ensure!(left_out == "order", "cannot leave out {left_out}");
     }
     let _permits = family.permits(2);
-    let mut broker = Broker::start(BrokerOptions::with_quick_groups())?;
+    let mut broker = Broker::start(BrokerOptions { login, ..BrokerOptions::with_quick_groups() })?;
     let kills = match protocol {
         Protocol::Consumer => KILLS_FOR_CONSUMER_PROTOCOL,
         Protocol::Classic if family.name() == "librdkafka" => KILLS,
@@ -40,16 +46,19 @@ pub(crate) fn produce_through_kills(family: &Family, leaves_out: &BTreeSet<Strin
 }
 
 /// The same with three brokers, which are killed in turn. The others carry on in the meantime.
-pub(crate) fn produce_through_failovers(family: &Family, protocol: Protocol) -> Result<()> {
+pub(crate) fn produce_through_failovers(family: &Family, login: Option<Login>, protocol: Protocol) -> Result<()> {
     let _permits = family.permits(2);
-    let mut nodes = Nodes::start()?;
+    let mut nodes = Nodes::start_with(login)?;
     play(&mut nodes, family, true, KILLS_FOR_OTHERS, protocol)
         .with_context(|| format!("the logs end with:\n{}", nodes.last_words()))
 }
 
 /// The brokers under load.
 pub(crate) trait Brokers {
+    /// The open listeners, for observers.
     fn bootstrap(&self) -> String;
+    /// The access for drivers.
+    fn access(&self) -> Access;
     /// The number of replicas of each partition.
     fn replicas(&self) -> i32;
     /// Kills a broker. With several, waits until the producers continue without it. Then starts it again.
@@ -59,6 +68,10 @@ pub(crate) trait Brokers {
 impl Brokers for Broker {
     fn bootstrap(&self) -> String {
         Self::bootstrap(self)
+    }
+
+    fn access(&self) -> Access {
+        Self::access(self)
     }
 
     fn replicas(&self) -> i32 {
@@ -74,6 +87,10 @@ impl Brokers for Broker {
 impl Brokers for Nodes {
     fn bootstrap(&self) -> String {
         Self::bootstrap(self)
+    }
+
+    fn access(&self) -> Access {
+        Self::access(self)
     }
 
     fn replicas(&self) -> i32 {
@@ -99,11 +116,10 @@ pub(crate) fn play(
     kills: usize,
     protocol: Protocol,
 ) -> Result<()> {
-    let bootstrap = brokers.bootstrap();
-    let start = |scenario, topic, parameters: &[(&str, String)]| {
-        family.start(&Play { scenario, bootstrap: &bootstrap, topic, group: GROUP, parameters })
-    };
-    let observer = Observer::new(&bootstrap)?;
+    let access = brokers.access();
+    let start =
+        |scenario, topic, parameters: &[(&str, String)]| access.start(family, scenario, (topic, GROUP), parameters);
+    let observer = Observer::new(&brokers.bootstrap())?;
     for topic in ["idempotent", "plain"] {
         observer.create_replicated_topic(topic, 2, brokers.replicas(), &[])?;
     }

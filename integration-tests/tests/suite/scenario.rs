@@ -1,12 +1,13 @@
-//! Runs every scenario of `scenarios.yaml` with every client family, on a single broker and on three.
+//! Runs every scenario of `scenarios.yaml` with every client family, on a single broker, on three, and through secured listeners.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
+use dohle_integration_tests::access::Login;
 use dohle_integration_tests::cluster::{Cluster, external_bootstrap};
 use dohle_integration_tests::events::Event;
-use dohle_integration_tests::families::{Family, Play};
+use dohle_integration_tests::families::Family;
 use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::process::Running;
 use dohle_integration_tests::requirement::skip;
@@ -15,10 +16,10 @@ use dohle_integration_tests::waiting::PATIENCE;
 use libtest_mimic::{Completion, Trial};
 
 use crate::group_protocol::Protocol::{Classic, Consumer};
-use crate::stage::{Suite, explained_by, trial, trial_with_brokers};
+use crate::stage::{LOGINS, Suite, explained_by, trial, trial_with_brokers};
 use crate::{
-    admin, consuming, group_members, group_takeover, kills, large_records, partitioning, payloads, producing, security,
-    seeking, topics, transactions,
+    admin, consuming, group_members, group_takeover, kills, large_records, partitioning, payloads, producing, seeking,
+    topics, transactions,
 };
 
 /// The context of one scenario with one family, on shared brokers.
@@ -37,9 +38,7 @@ pub(crate) struct Scene<'a> {
 impl Scene<'_> {
     /// Starts the family's driver.
     pub(crate) fn start(&self, scenario: &str, parameters: &[(&str, String)]) -> Result<Running> {
-        let bootstrap = self.cluster.bootstrap();
-        let (topic, group) = (self.topic.as_str(), self.group.as_str());
-        self.family.start(&Play { scenario, bootstrap, topic, group, parameters })
+        self.cluster.access().start(self.family, scenario, (&self.topic, &self.group), parameters)
     }
 
     /// Runs the family's driver until it exits, and returns its events.
@@ -53,32 +52,37 @@ impl Scene<'_> {
 /// requested, because they take as long as all others together.
 const ON_THREE_BROKERS: [&str; 2] = ["librdkafka", "java-4.3.1"];
 
-/// The shared brokers that a scenario runs on.
+/// Normal test runs play these scenarios through secured listeners, and all of them with [`ALWAYS_SECURED_FAMILY`]. The other
+/// combinations are ignored unless requested, because they take twice as long as those in plain text.
+const ALWAYS_SECURED_SCENARIOS: [&str; 3] = ["hello", "large-records", "topics"];
+const ALWAYS_SECURED_FAMILY: &str = "librdkafka";
+
+/// The brokers that a scenario runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     OneBroker,
     ThreeBrokers,
+    SecuredBroker(Login),
 }
 
 /// The function that runs a scenario and checks the results.
 #[derive(Clone, Copy)]
 enum Judge {
     OnSharedBroker(fn(&Scene<'_>) -> Result<()>),
-    /// Receives the family and what its driver leaves out.
-    WithBrokerOfItsOwn(fn(&Family, &BTreeSet<String>) -> Result<()>),
+    /// Receives the family, the parts that its driver leaves out, and its login.
+    WithBrokerOfItsOwn(fn(&Family, &BTreeSet<String>, Option<Login>) -> Result<()>),
 }
 
 fn judge(id: &str) -> Result<Judge> {
     Ok(match id {
         "hello" => Judge::OnSharedBroker(producing::hello),
-        "secured" => Judge::WithBrokerOfItsOwn(security::secured),
         "produce-callbacks" => Judge::OnSharedBroker(producing::callbacks),
         "produce-idempotent" => Judge::OnSharedBroker(producing::idempotent),
         "produce-through-kills" => {
-            Judge::WithBrokerOfItsOwn(|family, out| kills::produce_through_kills(family, out, Classic))
+            Judge::WithBrokerOfItsOwn(|family, out, login| kills::produce_through_kills(family, out, login, Classic))
         }
         "produce-through-kills-consumer-protocol" => {
-            Judge::WithBrokerOfItsOwn(|family, out| kills::produce_through_kills(family, out, Consumer))
+            Judge::WithBrokerOfItsOwn(|family, out, login| kills::produce_through_kills(family, out, login, Consumer))
         }
         "in-flight" => Judge::OnSharedBroker(producing::in_flight),
         "partitioning" => Judge::OnSharedBroker(partitioning::partitioning),
@@ -122,15 +126,23 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Result<Vec<Trial>> {
         for scenario in scenarios()? {
             let judge = judge(&scenario.id)?;
             let name = format!("{}::{}", family.name(), scenario.id);
-            // Some scenarios start their own brokers.
-            if matches!(judge, Judge::OnSharedBroker(_)) {
-                let is_extra = !ON_THREE_BROKERS.contains(&family.name());
+            let on = |stage| {
                 let (suite, family, scenario) = (Arc::clone(suite), family.clone(), scenario.clone());
-                let run = move || run(&suite, &family, &scenario, &judge, Stage::ThreeBrokers);
-                trials.push(trial_with_brokers(format!("{name}::three-brokers"), run).with_ignored_flag(is_extra));
+                move || run(&suite, &family, &scenario, &judge, stage)
+            };
+            // Some scenarios start their own brokers.
+            let shares_brokers = matches!(judge, Judge::OnSharedBroker(_));
+            if shares_brokers {
+                let trial = trial_with_brokers(format!("{name}::three-brokers"), on(Stage::ThreeBrokers));
+                trials.push(trial.with_ignored_flag(!ON_THREE_BROKERS.contains(&family.name())));
             }
-            let (suite, family) = (Arc::clone(suite), family.clone());
-            trials.push(trial(name, move || run(&suite, &family, &scenario, &judge, Stage::OneBroker)));
+            let is_always_secured = ALWAYS_SECURED_SCENARIOS.contains(&scenario.id.as_str())
+                || shares_brokers && family.name() == ALWAYS_SECURED_FAMILY;
+            for (login, suffix) in LOGINS {
+                let trial = trial_with_brokers(format!("{name}::{suffix}"), on(Stage::SecuredBroker(login)));
+                trials.push(trial.with_ignored_flag(!is_always_secured));
+            }
+            trials.push(trial(name, on(Stage::OneBroker)));
         }
     }
     Ok(trials)
@@ -150,11 +162,15 @@ fn run(suite: &Suite, family: &Family, scenario: &Scenario, judge: &Judge, stage
         Judge::WithBrokerOfItsOwn(_) if is_external => {
             return Ok(Completion::ignored_with("starts its own brokers"));
         }
-        Judge::WithBrokerOfItsOwn(play) => play(family, &leaves_out)?,
+        Judge::WithBrokerOfItsOwn(play) => match stage {
+            Stage::SecuredBroker(login) => play(family, &leaves_out, Some(login))?,
+            Stage::OneBroker | Stage::ThreeBrokers => play(family, &leaves_out, None)?,
+        },
         Judge::OnSharedBroker(play) => {
             let cluster = match stage {
                 Stage::OneBroker => suite.cluster()?,
                 Stage::ThreeBrokers => suite.three_brokers()?,
+                Stage::SecuredBroker(login) => suite.secured_broker(login)?,
             };
             let observer = Observer::new(cluster.bootstrap())?;
             let topic = suite.name(&format!("{}-{}", scenario.id, family.name()));

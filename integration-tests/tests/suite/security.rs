@@ -1,18 +1,14 @@
 //! Nodes with the settings of a secured Kafka: TLS, SASL and access rules, with Kafka's own tools as clients.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use dohle_integration_tests::broker::{binary, wait_until_listening};
-use dohle_integration_tests::events::Event;
-use dohle_integration_tests::families::{Family, Play};
 use dohle_integration_tests::kafka_tools::KafkaTools;
 use dohle_integration_tests::ports::free_port;
 use dohle_integration_tests::process::{Running, said};
-use dohle_integration_tests::waiting::PATIENCE;
 use libtest_mimic::Trial;
 use tempfile::TempDir;
 
@@ -111,35 +107,6 @@ impl Secured {
         fs::write(&file, text)?;
         Ok(file.display().to_string())
     }
-}
-
-/// A client with a certificate, and one with a password.
-pub(crate) fn secured(family: &Family, _leaves_out: &BTreeSet<String>) -> Result<()> {
-    let (login, tls, controller) = (free_port(), free_port(), free_port());
-    let mut broker = Secured::new()?;
-    let settings = format!(
-        "listeners=CLIENTS://localhost:{login},TLS://localhost:{tls},CONTROLLER://localhost:{controller}\n\
-         listener.security.protocol.map=CLIENTS:SASL_SSL,TLS:SSL,CONTROLLER:SASL_SSL\n\
-         controller.quorum.bootstrap.servers=localhost:{controller}\n\
-         allow.everyone.if.no.acl.found=true\noffsets.topic.replication.factor=1\noffsets.topic.num.partitions=1\n"
-    );
-    broker.start(1, login, &settings)?;
-    let folder = ("tls", broker.path("certificates/carol").display().to_string());
-    let _permit = family.permits(1);
-    for (who, port, parameters) in [
-        ("certificate", tls, vec![folder.clone()]),
-        ("password", login, vec![folder, ("login", "bob:bob-secret".to_owned())]),
-    ] {
-        let (topic, group) = (format!("by-{who}"), format!("by-{who}-group"));
-        let bootstrap = format!("localhost:{port}");
-        let play =
-            Play { scenario: "hello", bootstrap: &bootstrap, topic: &topic, group: &group, parameters: &parameters };
-        let log = || broker.nodes.iter().flat_map(Running::output).collect::<Vec<_>>().join("\n");
-        let ended = family.start(&play)?.succeed(PATIENCE).with_context(|| format!("with a {who}\n{}", log()))?;
-        let events = Event::parse_all(&ended.output)?;
-        ensure!(events.len() == 2, "with a {who}: {events:?}");
-    }
-    Ok(())
 }
 
 fn users_may_do_what_rules_allow(tools: &KafkaTools) -> Result<()> {

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, anyhow};
+use dohle_integration_tests::access::Login;
 use dohle_integration_tests::broker::BrokerOptions;
 use dohle_integration_tests::cluster::{Cluster, external_bootstrap};
 use dohle_integration_tests::families::Family;
@@ -20,12 +21,15 @@ pub(crate) struct Suite {
     run: String,
     one: Mutex<Option<Arc<Cluster>>>,
     three: Mutex<Option<Arc<Cluster>>>,
+    with_scram: Mutex<Option<Arc<Cluster>>>,
+    with_certificates: Mutex<Option<Arc<Cluster>>>,
 }
 
 impl Suite {
     pub(crate) fn new(families: Vec<Family>) -> Self {
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Self { families, run: since_1970.as_millis().to_string(), one: Mutex::default(), three: Mutex::default() }
+        let [one, three, with_scram, with_certificates] = Default::default();
+        Self { families, run: since_1970.as_millis().to_string(), one, three, with_scram, with_certificates }
     }
 
     /// The broker for tests that neither stop it nor depend on its total content.
@@ -44,6 +48,18 @@ impl Suite {
         shared(&self.three, Cluster::start_three)
     }
 
+    /// A broker for the same tests, which drivers reach with this kind of login.
+    ///
+    /// # Errors
+    /// The broker does not start.
+    pub(crate) fn secured_broker(&self, login: Login) -> Result<Arc<Cluster>> {
+        let place = match login {
+            Login::Scram => &self.with_scram,
+            Login::Certificate => &self.with_certificates,
+        };
+        shared(place, || Cluster::start(BrokerOptions { login: Some(login), ..BrokerOptions::with_quick_groups() }))
+    }
+
     /// A name for a topic or group that is unique to this run.
     pub(crate) fn name(&self, about: &str) -> String {
         format!("{about}-{}", self.run)
@@ -51,11 +67,15 @@ impl Suite {
 
     /// Stops the shared brokers.
     pub(crate) fn end(&self) {
-        for cluster in [&self.one, &self.three] {
+        for cluster in [&self.one, &self.three, &self.with_scram, &self.with_certificates] {
             *cluster.lock().unwrap_or_else(PoisonError::into_inner) = None;
         }
     }
 }
+
+/// The kinds of logins, with the ends of the names of their tests.
+pub(crate) const LOGINS: [(Login, &str); 2] =
+    [(Login::Scram, "secured-by-scram"), (Login::Certificate, "secured-by-certificate")];
 
 /// Returns the shared brokers, which the first caller starts.
 fn shared(place: &Mutex<Option<Arc<Cluster>>>, start: impl FnOnce() -> Result<Cluster>) -> Result<Arc<Cluster>> {

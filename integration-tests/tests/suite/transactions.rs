@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
+use dohle_integration_tests::access::{Login, allow};
 use dohle_integration_tests::broker::{Broker, BrokerOptions};
 use dohle_integration_tests::events::Record;
-use dohle_integration_tests::families::{Family, Play};
+use dohle_integration_tests::families::Family;
 use dohle_integration_tests::nodes::Nodes;
 use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
@@ -38,17 +39,21 @@ enum Killed {
     Broker,
 }
 
-pub(crate) fn transactions(family: &Family, leaves_out: &BTreeSet<String>) -> Result<()> {
+pub(crate) fn transactions(family: &Family, leaves_out: &BTreeSet<String>, login: Option<Login>) -> Result<()> {
     ensure!(leaves_out.is_empty(), "cannot leave out {leaves_out:?}");
     let _permits = family.permits(1);
-    let mut broker = Broker::start(BrokerOptions::with_quick_groups())?;
+    let mut broker = Broker::start(BrokerOptions { login, ..BrokerOptions::with_quick_groups() })?;
+    // It sends the version of AddPartitionsToTxn that is meant for brokers, which needs this right in Apache Kafka, too.
+    if login.is_some() && family.name() == "platformatic-kafka" {
+        allow(&broker.bootstrap(), &["--cluster"], &["ClusterAction"])?;
+    }
     play(&mut broker, family).with_context(|| format!("the broker's log ends with:\n{}", broker.last_words()))
 }
 
 /// The same with three brokers, which are killed in turn. The others carry on in the meantime.
-pub(crate) fn transactions_through_failovers(family: &Family) -> Result<()> {
+pub(crate) fn transactions_through_failovers(family: &Family, login: Option<Login>) -> Result<()> {
     let _permits = family.permits(1);
-    let mut nodes = Nodes::start()?;
+    let mut nodes = Nodes::start_with(login)?;
     play(&mut nodes, family).with_context(|| format!("the logs end with:\n{}", nodes.last_words()))
 }
 
@@ -60,10 +65,8 @@ fn play(brokers: &mut dyn Brokers, family: &Family) -> Result<()> {
     }
     let records = ADDED * (INTERRUPTIONS.len() + 1);
     let parameters = [("output", OUTPUT.to_owned()), ("records", records.to_string())];
-    let start = || {
-        let (scenario, bootstrap) = ("transactions", bootstrap.as_str());
-        family.start(&Play { scenario, bootstrap, topic: INPUT, group: GROUP, parameters: &parameters })
-    };
+    let access = brokers.access();
+    let start = || access.start(family, "transactions", (INPUT, GROUP), &parameters);
     let mut input = Vec::with_capacity(records);
     let mut driver = start()?;
     for (number, (killed, event)) in INTERRUPTIONS.into_iter().enumerate() {

@@ -38,11 +38,16 @@ func main() {
 }
 
 func newClient(play *driver.Play, options ...kgo.Opt) (*kgo.Client, error) {
+	return kgo.NewClient(connected(play, options...)...)
+}
+
+// connected adds the broker's address to the options, and TLS and a login if the driver was given them.
+func connected(play *driver.Play, options ...kgo.Opt) []kgo.Opt {
 	if config := play.TLS(); config != nil {
 		options = append(options, kgo.DialTLSConfig(config))
 	}
 	if user, password, given := play.Login(); given {
 		options = append(options, kgo.SASL(scram.Auth{User: user, Pass: password}.AsSha512Mechanism()))
 	}
-	return kgo.NewClient(append(options, kgo.SeedBrokers(play.Bootstrap))...)
+	return append(options, kgo.SeedBrokers(play.Bootstrap))
 }

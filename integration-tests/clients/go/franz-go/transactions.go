@@ -29,8 +29,7 @@ func transactions(play *driver.Play) error {
 // copyRecords continues at the committed offset with a new producer, until all records are committed.
 func copyRecords(play *driver.Play, begun *int) error {
 	end := int64(play.Number("records"))
-	session, err := kgo.NewGroupTransactSession(
-		kgo.SeedBrokers(play.Bootstrap),
+	session, err := kgo.NewGroupTransactSession(connected(play,
 		kgo.TransactionalID(play.Group),
 		kgo.ConsumerGroup(play.Group),
 		// This library only commits offsets in transactions as a group member. A static member that was killed gets its
@@ -40,7 +39,7 @@ func copyRecords(play *driver.Play, begun *int) error {
 		kgo.DefaultProduceTopic(play.Text("output")),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		quickRetries,
-	)
+	)...)
 	if err != nil {
 		return err
 	}

@@ -5,8 +5,6 @@ import (
 	"time"
 
 	"github.com/segmentio/kafka-go"
-	"github.com/segmentio/kafka-go/sasl"
-	"github.com/segmentio/kafka-go/sasl/plain"
 
 	"dohle/clients/driver"
 )
@@ -15,6 +13,7 @@ import (
 func newReader(play *driver.Play, partition int, offset int64) (*kafka.Reader, error) {
 	reader := kafka.NewReader(kafka.ReaderConfig{
 		Brokers: []string{play.Bootstrap}, Topic: play.Topic, Partition: partition, MaxWait: 100 * time.Millisecond,
+		Dialer: newDialer(play),
 	})
 	return reader, reader.SetOffset(offset)
 }
@@ -23,17 +22,8 @@ func newReader(play *driver.Play, partition int, offset int64) (*kafka.Reader, e
 func newMember(play *driver.Play) *kafka.Reader {
 	return kafka.NewReader(kafka.ReaderConfig{
 		Brokers: []string{play.Bootstrap}, Topic: play.Topic, GroupID: play.Group, MaxWait: 100 * time.Millisecond,
-		Dialer: &kafka.Dialer{TLS: play.TLS(), SASLMechanism: login(play), Timeout: 10 * time.Second, DualStack: true},
+		Dialer: newDialer(play),
 	})
-}
-
-// login returns the mechanism for the scenario's login, or nil without one. SCRAM needs another library.
-func login(play *driver.Play) sasl.Mechanism {
-	user, password, given := play.Login()
-	if !given {
-		return nil
-	}
-	return plain.Mechanism{Username: user, Password: password}
 }
 
 // hello sends one record to a topic that does not exist yet, and reads it.
@@ -42,7 +32,7 @@ func hello(play *driver.Play) error {
 		Addr:       kafka.TCP(play.Bootstrap),
 		Topic:      play.Topic,
 		Completion: printAcked,
-		Transport:  &kafka.Transport{TLS: play.TLS(), SASL: login(play)},
+		Transport:  newTransport(play),
 		// Topics are only created for clients that request it.
 		AllowAutoTopicCreation: true,
 	}
@@ -68,6 +58,7 @@ func consumeAutomatic(play *driver.Play) error {
 		driver.Part(part)
 		member := kafka.NewReader(kafka.ReaderConfig{
 			Brokers: []string{play.Bootstrap}, Topic: play.Topic, GroupID: play.Group, MaxWait: 100 * time.Millisecond,
+			Dialer: newDialer(play),
 			// By default each record is committed before the next one is read.
 			CommitInterval: 100 * time.Millisecond,
 		})

@@ -19,6 +19,7 @@ func groupMember(play *driver.Play) error {
 	config := kafka.ConsumerGroupConfig{
 		ID:                play.Group,
 		Brokers:           []string{play.Bootstrap},
+		Dialer:            newDialer(play),
 		Topics:            []string{play.Topic},
 		SessionTimeout:    time.Duration(play.Number("session_ms")) * time.Millisecond,
 		HeartbeatInterval: time.Duration(play.Number("heartbeat_ms")) * time.Millisecond,

@@ -34,11 +34,10 @@ func main() {
 
 // newClient creates a client for individual requests.
 func newClient(play *driver.Play) *kafka.Client {
-	return &kafka.Client{
-		Addr: kafka.TCP(play.Bootstrap),
-		// How long the client may reuse metadata.
-		Transport: &kafka.Transport{MetadataTTL: 100 * time.Millisecond},
-	}
+	transport := newTransport(play)
+	// How long the client may reuse metadata.
+	transport.MetadataTTL = 100 * time.Millisecond
+	return &kafka.Client{Addr: kafka.TCP(play.Bootstrap), Transport: transport}
 }
 
 // named replaces an expected error with Kafka's name for it, because this client only has descriptions.

@@ -15,6 +15,7 @@ import (
 func newWriter(play *driver.Play) *kafka.Writer {
 	return &kafka.Writer{
 		Addr:         kafka.TCP(play.Bootstrap),
+		Transport:    newTransport(play),
 		Topic:        play.Topic,
 		Balancer:     &kafka.Hash{},
 		RequiredAcks: kafka.RequireAll,

@@ -12,7 +12,7 @@ import (
 // consumeOwnOffsets reads from `start`, remembers where it stopped, and continues there with another consumer.
 func consumeOwnOffsets(play *driver.Play) error {
 	start, count := int64(play.Number("start")), play.Number("count")
-	partitions, err := kafka.LookupPartitions(ctx, "tcp", play.Bootstrap, play.Topic)
+	partitions, err := newDialer(play).LookupPartitions(ctx, "tcp", play.Bootstrap, play.Topic)
 	if err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ func seek(play *driver.Play) error {
 	}
 	driver.Part("end")
 	// A reader has no position before it has read a record, but a connection to the leader reports it immediately.
-	connection, err := kafka.DialLeader(ctx, "tcp", play.Bootstrap, play.Topic, 0)
+	connection, err := newDialer(play).DialLeader(ctx, "tcp", play.Bootstrap, play.Topic, 0)
 	if err != nil {
 		return err
 	}

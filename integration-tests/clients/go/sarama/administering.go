@@ -17,7 +17,7 @@ const (
 
 // administer plays all steps that the admin client supports.
 func administer(play *driver.Play) error {
-	client, err := sarama.NewClient(addresses(play), newest())
+	client, err := sarama.NewClient(addresses(play), newest(play))
 	if err != nil {
 		return err
 	}
@@ -135,7 +135,7 @@ func kafkaError(code sarama.KError) error {
 
 // produceSome sends ten records to partition 0.
 func produceSome(play *driver.Play) error {
-	config := newest()
+	config := newest(play)
 	config.Producer.Partitioner = sarama.NewManualPartitioner
 	config.Producer.Return.Successes = true
 	producer, err := sarama.NewSyncProducer(addresses(play), config)
@@ -152,7 +152,7 @@ func produceSome(play *driver.Play) error {
 
 // readAndCommit reads this many records as a group member, commits, and leaves.
 func readAndCommit(play *driver.Play, count int) error {
-	member, err := joinGroup(play, newest())
+	member, err := joinGroup(play, newest(play))
 	if err != nil {
 		return err
 	}

@@ -11,7 +11,7 @@ import (
 
 // hello sends one record to a topic that does not exist yet, and reads it.
 func hello(play *driver.Play) error {
-	config := sarama.NewConfig()
+	config := newConfig(play)
 	// Creating the topic may take a while.
 	config.Metadata.Retry.Max = 120
 	sender, err := newSender(play, config, many)
@@ -20,7 +20,7 @@ func hello(play *driver.Play) error {
 	}
 	sender.send(&sarama.ProducerMessage{Topic: play.Topic, Value: sarama.StringEncoder("Hello, Kafka!")})
 	sender.finish()
-	member, err := joinGroup(play, sarama.NewConfig())
+	member, err := joinGroup(play, newConfig(play))
 	if err != nil {
 		return err
 	}
@@ -32,7 +32,7 @@ func consumeAutomatic(play *driver.Play) error {
 	records := play.Number("records")
 	read := func(part string, count int) error {
 		driver.Part(part)
-		member, err := joinGroup(play, newest())
+		member, err := joinGroup(play, newest(play))
 		if err != nil {
 			return err
 		}
@@ -48,7 +48,7 @@ func consumeAutomatic(play *driver.Play) error {
 // offsets.
 func consumeManual(play *driver.Play) error {
 	records := play.Number("records")
-	config := newest()
+	config := newest(play)
 	config.Consumer.Offsets.AutoCommit.Enable = false
 	admin, err := sarama.NewClusterAdmin(addresses(play), config)
 	if err != nil {
@@ -109,7 +109,7 @@ func printCommitted(admin sarama.ClusterAdmin, play *driver.Play, partitions []i
 // consumeOwnOffsets reads from `start`, remembers where it stopped, and continues there with another consumer.
 func consumeOwnOffsets(play *driver.Play) error {
 	start, count := int64(play.Number("start")), play.Number("count")
-	client, err := sarama.NewClient(addresses(play), newest())
+	client, err := sarama.NewClient(addresses(play), newest(play))
 	if err != nil {
 		return err
 	}
@@ -147,7 +147,7 @@ func consumeOwnOffsets(play *driver.Play) error {
 // seek starts at the beginning, at an offset, at the end, and at a timestamp. This client needs a new consumer for
 // each.
 func seek(play *driver.Play) error {
-	client, err := sarama.NewClient(addresses(play), newest())
+	client, err := sarama.NewClient(addresses(play), newest(play))
 	if err != nil {
 		return err
 	}
@@ -189,7 +189,7 @@ func seek(play *driver.Play) error {
 
 // pause pauses partition 0 until partition 1 has been read.
 func pause(play *driver.Play) error {
-	client, err := sarama.NewClient(addresses(play), newest())
+	client, err := sarama.NewClient(addresses(play), newest(play))
 	if err != nil {
 		return err
 	}
@@ -241,7 +241,7 @@ func pause(play *driver.Play) error {
 
 // readAll reads partition 0 from beginning to end.
 func readAll(play *driver.Play, each func(*sarama.ConsumerMessage)) error {
-	client, err := sarama.NewClient(addresses(play), newest())
+	client, err := sarama.NewClient(addresses(play), newest(play))
 	if err != nil {
 		return err
 	}

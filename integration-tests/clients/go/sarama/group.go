@@ -22,7 +22,6 @@ type member struct {
 // joinGroup joins the group.
 func joinGroup(play *driver.Play, config *sarama.Config) (*member, error) {
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest
-	secure(play, config)
 	group, err := sarama.NewConsumerGroup(addresses(play), play.Group, config)
 	if err != nil {
 		return nil, err
@@ -89,7 +88,7 @@ func (member *member) close() error {
 // groupMember is a group member that runs until standard input ends.
 func groupMember(play *driver.Play) error {
 	told := driver.ToldToEnd()
-	config := newest()
+	config := newest(play)
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest
 	config.Consumer.Offsets.AutoCommit.Interval = 100 * time.Millisecond
 	config.Consumer.Group.Session.Timeout = time.Duration(play.Number("session_ms")) * time.Millisecond

@@ -32,21 +32,10 @@ func main() {
 
 // newest configures the newest protocol versions that this client supports. By default, it uses those of Kafka 2.8 or
 // earlier.
-func newest() *sarama.Config {
-	config := sarama.NewConfig()
+func newest(play *driver.Play) *sarama.Config {
+	config := newConfig(play)
 	config.Version = sarama.MaxVersion
 	return config
 }
 
 func addresses(play *driver.Play) []string { return []string{play.Bootstrap} }
-
-// secure configures TLS and the login, if the scenario needs them. For SCRAM, this client needs another library.
-func secure(play *driver.Play, config *sarama.Config) {
-	config.Net.TLS.Config = play.TLS()
-	config.Net.TLS.Enable = config.Net.TLS.Config != nil
-	if user, password, given := play.Login(); given {
-		config.Net.SASL.Enable = true
-		config.Net.SASL.Mechanism = sarama.SASLTypePlaintext
-		config.Net.SASL.User, config.Net.SASL.Password = user, password
-	}
-}

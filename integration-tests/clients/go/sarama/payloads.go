@@ -11,7 +11,7 @@ import (
 
 // largeRecords sends a record of exactly the size limit, one that is too large, and a small one.
 func largeRecords(play *driver.Play) error {
-	config := newest()
+	config := newest(play)
 	config.Producer.Return.Successes = true
 	// More than the topic's limit.
 	config.Producer.MaxMessageBytes = 10_000_000
@@ -46,7 +46,7 @@ func largeRecords(play *driver.Play) error {
 
 // payloads sends and receives records with all kinds of keys, values and headers.
 func payloads(play *driver.Play) error {
-	config := newest()
+	config := newest(play)
 	config.Producer.Return.Successes = true
 	producer, err := sarama.NewSyncProducer(addresses(play), config)
 	if err != nil {

@@ -22,7 +22,6 @@ type sender struct {
 // newSender creates a sender with a limit on unacknowledged records.
 func newSender(play *driver.Play, config *sarama.Config, unanswered int) (*sender, error) {
 	config.Producer.Return.Successes = true
-	secure(play, config)
 	producer, err := sarama.NewAsyncProducer(addresses(play), config)
 	if err != nil {
 		return nil, err
@@ -78,7 +77,7 @@ func produceCallbacks(play *driver.Play) error {
 	records := play.Number("records")
 	for _, name := range strings.Split(play.Text("codecs"), ",") {
 		driver.Part(name)
-		config := newest()
+		config := newest(play)
 		if err := config.Producer.Compression.UnmarshalText([]byte(name)); err != nil {
 			return err
 		}
@@ -103,8 +102,8 @@ func produceCallbacks(play *driver.Play) error {
 }
 
 // idempotent configures an idempotent producer, which this client limits to one request in flight.
-func idempotent() *sarama.Config {
-	config := newest()
+func idempotent(play *driver.Play) *sarama.Config {
+	config := newest(play)
 	config.Producer.Idempotent = true
 	config.Producer.RequiredAcks = sarama.WaitForAll
 	config.Net.MaxOpenRequests = 1
@@ -112,13 +111,13 @@ func idempotent() *sarama.Config {
 }
 
 // produceIdempotent sends small batches.
-func produceIdempotent(play *driver.Play) error { return sendNumbered(play, idempotent(), 5) }
+func produceIdempotent(play *driver.Play) error { return sendNumbered(play, idempotent(play), 5) }
 
 // inFlight sends each record in its own batch, with up to five in flight. This client can only do so without
 // idempotence.
 func inFlight(play *driver.Play) error {
 	driver.Fact("idempotent", false)
-	config := newest()
+	config := newest(play)
 	config.Producer.RequiredAcks = sarama.WaitForAll
 	config.Net.MaxOpenRequests = 5
 	return sendNumbered(play, config, 1)
@@ -143,7 +142,7 @@ func sendNumbered(play *driver.Play, config *sarama.Config, batch int) error {
 // preserves the order.
 func produceUntilTold(play *driver.Play) error {
 	told := driver.ToldToEnd()
-	config := idempotent()
+	config := idempotent(play)
 	config.Producer.Idempotent = play.Text("idempotent") == "true"
 	config.Producer.Partitioner = sarama.NewManualPartitioner
 	// Effectively no limit.
@@ -166,7 +165,7 @@ func produceUntilTold(play *driver.Play) error {
 
 // partitioning leaves the choice of partitions to the default partitioner.
 func partitioning(play *driver.Play) error {
-	sender, err := newSender(play, newest(), many)
+	sender, err := newSender(play, newest(play), many)
 	if err != nil {
 		return err
 	}

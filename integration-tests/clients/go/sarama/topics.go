@@ -10,7 +10,7 @@ import (
 
 // topics manages a topic with the admin client.
 func topics(play *driver.Play) error {
-	admin, err := sarama.NewClusterAdmin(addresses(play), newest())
+	admin, err := sarama.NewClusterAdmin(addresses(play), newest(play))
 	if err != nil {
 		return err
 	}

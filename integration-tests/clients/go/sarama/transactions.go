@@ -29,7 +29,7 @@ func transactions(play *driver.Play) error {
 // copyRecords continues at the committed offset with a new producer, until all records are committed.
 func copyRecords(play *driver.Play, begun *int) (err error) {
 	end := int64(play.Number("records"))
-	config := idempotent()
+	config := idempotent(play)
 	config.Producer.Transaction.ID = play.Group
 	config.Producer.Partitioner = sarama.NewManualPartitioner
 	config.Producer.Return.Successes = true
@@ -43,7 +43,7 @@ func copyRecords(play *driver.Play, begun *int) (err error) {
 	if err != nil {
 		return fmt.Errorf("committed offset: %w", err)
 	}
-	consumer, err := sarama.NewConsumer(addresses(play), newest())
+	consumer, err := sarama.NewConsumer(addresses(play), newest(play))
 	if err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func copyRecords(play *driver.Play, begun *int) (err error) {
 
 // committedOffset returns the group's committed offset, 0 if there is none.
 func committedOffset(play *driver.Play) (int64, error) {
-	admin, err := sarama.NewClusterAdmin(addresses(play), newest())
+	admin, err := sarama.NewClusterAdmin(addresses(play), newest(play))
 	if err != nil {
 		return 0, err
 	}

@@ -33,7 +33,7 @@ async function copy (play, numbers) {
   // that the last one was killed. After a broker's restart it joins again, and waits until its former session expires.
   const group = `${play.group}-${process.pid}`
   const quickSessions = { sessionTimeout: 1500, rebalanceTimeout: 1500, heartbeatInterval: 300, retry: quickRetries }
-  const reader = new Reader({ ...play, group }, { autoCommit: false }, quickSessions)
+  const reader = new Reader(play.inGroup(group), { autoCommit: false }, quickSessions)
   try {
     await producer.connect()
     // An empty transaction waits for the end of a previous producer's transaction, which decides whether its offsets

@@ -3,12 +3,13 @@
 import { Admin, Consumer, Producer, stringDeserializers, stringSerializers } from '@platformatic/kafka'
 import * as events from '../events.mjs'
 
-const base = play => ({
-  clientId: 'driver',
-  bootstrapBrokers: [play.bootstrap],
+/** The options for TLS and the login, if the driver was given them. */
+export const security = play => ({
   ...play.tls && { tls: play.tls },
   ...play.login && { sasl: { mechanism: 'SCRAM-SHA-512', ...play.login } }
 })
+
+const base = play => ({ clientId: 'driver', bootstrapBrokers: [play.bootstrap], ...security(play) })
 
 /** Retries quickly and without limit. */
 export const quickRetries = { retries: true, retryDelay: 100 }

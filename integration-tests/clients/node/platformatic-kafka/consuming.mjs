@@ -1,6 +1,6 @@
 import { Connection, FindCoordinatorKeyTypes, offsetCommitV9 } from '@platformatic/kafka'
 import * as events from '../events.mjs'
-import { newConsumer, newProducer, report, send, withAdmin } from './clients.mjs'
+import { newConsumer, newProducer, report, security, send, withAdmin } from './clients.mjs'
 
 /** Sends one record to a topic that does not exist yet, and reads it in a group. */
 export async function hello (play) {
@@ -53,7 +53,7 @@ async function commitWithMetadata (play, messages, committedMetadata) {
   }))
   const [{ host, port }] = await withAdmin(play, admin =>
     admin.findCoordinator({ keyType: FindCoordinatorKeyTypes.GROUP, keys: [play.group] }))
-  const connection = new Connection('driver')
+  const connection = new Connection('driver', security(play))
   await connection.connect(host, port)
   await offsetCommitV9.api.async(connection, play.group, -1, '', null, [{ name: play.topic, partitions }])
   await connection.close()

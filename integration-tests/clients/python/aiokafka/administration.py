@@ -6,7 +6,7 @@ from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 from aiokafka.errors import KafkaError
 
 import events
-from clients import consumer, error_name, polled
+from clients import connection, consumer, error_name, polled
 from topics import code_name, create, delete, retention_ms
 from waiting import eventually_awaited
 
@@ -15,7 +15,7 @@ RECORDS = 10
 
 async def admin(play):
     """Prints a fact for each step. The client does not support log directories, or altering and deleting groups."""
-    admin = AIOKafkaAdminClient(bootstrap_servers=play.bootstrap)
+    admin = AIOKafkaAdminClient(**connection(play))
     await admin.start()
     partition = TopicPartition(play.topic, 0)
     await _topic(play, admin)
@@ -40,7 +40,7 @@ async def _topic(play, admin):
 
 
 async def _records(play, admin, partition):
-    async with AIOKafkaProducer(bootstrap_servers=play.bootstrap) as producer:
+    async with AIOKafkaProducer(**connection(play)) as producer:
         for number in range(RECORDS):
             await producer.send_and_wait(play.topic, b"value-%d" % number, partition=0)
     events.fact("produced", "ok")

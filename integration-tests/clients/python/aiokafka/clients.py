@@ -21,8 +21,12 @@ def error_name(error):
     return KAFKA_NAMES.get(name, name)
 
 
-def secured(play):
-    """Returns the settings for TLS, if the scenario needs them."""
+def connection(play):
+    """Returns the settings that every client needs to reach the broker."""
+    return {"bootstrap_servers": play.bootstrap, **_security(play)}
+
+
+def _security(play):
     folder = play.parameters.get("tls")
     if folder is None:
         return {}
@@ -40,7 +44,7 @@ class Sender:
 
     def __init__(self, play, unanswered=sys.maxsize, **settings):
         """Limits the number of unacknowledged records to `unanswered`."""
-        self._producer = AIOKafkaProducer(bootstrap_servers=play.bootstrap, **secured(play), **settings)
+        self._producer = AIOKafkaProducer(**connection(play), **settings)
         self._topic = play.topic
         self._may_send = asyncio.Semaphore(unanswered)
 
@@ -69,7 +73,7 @@ class Sender:
 
 def consumer(play, *topics, **settings):
     """Creates a consumer; `async with` starts and stops it."""
-    return AIOKafkaConsumer(*topics, bootstrap_servers=play.bootstrap, **secured(play), **settings)
+    return AIOKafkaConsumer(*topics, **connection(play), **settings)
 
 
 def print_received(record):

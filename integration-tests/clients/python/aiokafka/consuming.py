@@ -6,7 +6,7 @@ from aiokafka import TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient
 
 import events
-from clients import Sender, consumer, polled, print_received, report
+from clients import Sender, connection, consumer, polled, print_received, report
 
 
 async def hello(play):
@@ -65,7 +65,7 @@ def _print_committed(commit, positions):
 
 async def _print_metadata(play, positions):
     # Consumers only receive the offset.
-    admin = AIOKafkaAdminClient(bootstrap_servers=play.bootstrap)
+    admin = AIOKafkaAdminClient(**connection(play))
     await admin.start()
     committed = await admin.list_consumer_group_offsets(play.group, partitions=list(positions))
     for entry in committed.values():

@@ -7,7 +7,7 @@ from aiokafka.errors import KafkaError
 
 import events
 from arguments import told_to_end
-from clients import Sender, error_name, read_partition
+from clients import Sender, connection, error_name, read_partition
 from payloads import PAYLOADS
 
 
@@ -72,7 +72,7 @@ async def large_records(play):
     """Sends a record of exactly the size limit, one that is too large, and a small one."""
     size = play.number("size")
     acknowledged = 0
-    async with AIOKafkaProducer(bootstrap_servers=play.bootstrap, max_request_size=10_000_000) as producer:
+    async with AIOKafkaProducer(**connection(play), max_request_size=10_000_000) as producer:
         for value in (b"x" * size, b"x" * (size + 1), b"after"):
             start = time.monotonic()
             try:

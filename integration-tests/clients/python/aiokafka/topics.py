@@ -5,13 +5,13 @@ from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 from aiokafka.errors import for_code
 
 import events
-from clients import error_name
+from clients import connection, error_name
 from waiting import eventually_awaited
 
 
 async def topics(play):
     """Creates the topic twice, describes it, and deletes it."""
-    admin = AIOKafkaAdminClient(bootstrap_servers=play.bootstrap)
+    admin = AIOKafkaAdminClient(**connection(play))
     await admin.start()
     topic = NewTopic(play.topic, 3, 1, topic_configs={"retention.ms": "86400000"})
     created = await create(admin, topic)

@@ -6,7 +6,7 @@ from aiokafka import AIOKafkaProducer, TopicPartition
 from aiokafka.errors import KafkaError
 
 import events
-from clients import consumer, polled, print_received
+from clients import connection, consumer, polled, print_received
 
 # One transaction of this many is aborted.
 ABORTED = 4
@@ -34,7 +34,7 @@ class Copier:
     async def copy(self):
         """Copies records from the committed offset on with a new producer, until all are committed."""
         async with (
-            AIOKafkaProducer(bootstrap_servers=self._play.bootstrap, transactional_id=self._play.group) as producer,
+            AIOKafkaProducer(**connection(self._play), transactional_id=self._play.group) as producer,
             consumer(self._play, group_id=self._play.group, enable_auto_commit=False) as reader,
         ):
             # An empty transaction waits for the end of a previous producer's transaction, which decides whether its

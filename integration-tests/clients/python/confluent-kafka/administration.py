@@ -13,7 +13,7 @@ from confluent_kafka.admin import (
 )
 
 import events
-from clients import consumer, polled
+from clients import connection, consumer, polled
 from topics import error_of, retention_ms
 from waiting import PATIENCE, eventually
 
@@ -22,7 +22,7 @@ RECORDS = 10
 
 def admin(play):
     """Prints a fact for each step. The client does not support log directories, or deleting offsets."""
-    admin = AdminClient({"bootstrap.servers": play.bootstrap})
+    admin = AdminClient(connection(play))
     _topic(play, admin)
     _records(play, admin)
     _group(play, admin)
@@ -72,7 +72,7 @@ def _partitions(admin, topic):
 
 def _produce(play):
     """Sends records to partition 0. Returns `ok` if all are acknowledged."""
-    producer = Producer({"bootstrap.servers": play.bootstrap})
+    producer = Producer(connection(play))
     errors = []
     for number in range(RECORDS):
         producer.produce(play.topic, f"value-{number}", partition=0, on_delivery=lambda error, _: errors.append(error))

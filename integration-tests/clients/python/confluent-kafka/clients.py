@@ -30,8 +30,12 @@ def error_name(error):
     return KAFKA_NAMES.get(error.name(), error.name())
 
 
-def secured(play):
-    """Returns the settings for TLS, if the scenario needs them."""
+def connection(play):
+    """Returns the settings that every client needs to reach the broker."""
+    return {"bootstrap.servers": play.bootstrap, **_security(play)}
+
+
+def _security(play):
     folder = play.parameters.get("tls")
     if folder is None:
         return {}
@@ -48,7 +52,7 @@ class Sender:
     """A producer that prints acknowledged records. A failed send ends the program."""
 
     def __init__(self, play, settings):
-        self._producer = Producer({"bootstrap.servers": play.bootstrap, **secured(play), **settings})
+        self._producer = Producer({**connection(play), **settings})
         self._topic = play.topic
 
     def send(self, value, key=None, unanswered=sys.maxsize, **more):
@@ -75,7 +79,7 @@ def consumer(play, settings):
     """Creates a consumer in the scenario's group."""
     # In some scenarios the broker is unavailable on purpose.
     quiet = {"log_level": 0}
-    return Consumer({"bootstrap.servers": play.bootstrap, "group.id": play.group, **secured(play), **quiet, **settings})
+    return Consumer({**connection(play), "group.id": play.group, **quiet, **settings})
 
 
 def loner(play, settings=None):

@@ -4,13 +4,13 @@ from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic, ResourceType
 
 import events
-from clients import error_name
+from clients import connection, error_name
 from waiting import PATIENCE, eventually
 
 
 def topics(play):
     """Creates the topic twice, describes it, and deletes it."""
-    admin = AdminClient({"bootstrap.servers": play.bootstrap})
+    admin = AdminClient(connection(play))
     topic = NewTopic(play.topic, num_partitions=3, replication_factor=1, config={"retention.ms": "86400000"})
     admin.create_topics([topic])[play.topic].result(PATIENCE)
     again = error_of(admin.create_topics([topic])[play.topic])

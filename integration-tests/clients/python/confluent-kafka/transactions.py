@@ -5,7 +5,7 @@ import sys
 from confluent_kafka import KafkaException, Producer, TopicPartition
 
 import events
-from clients import loner, polled, print_received
+from clients import connection, loner, polled, print_received
 from waiting import PATIENCE
 
 # The largest number of records in a transaction.
@@ -40,7 +40,7 @@ class Copier:
     def copy(self):
         """Copies records from the committed offset on with a new producer, until all are committed."""
         settings = {"transactional.id": self._play.group, "log_level": 0, **RECOVERY}
-        producer = Producer({"bootstrap.servers": self._play.bootstrap, **settings})
+        producer = Producer({**connection(self._play), **settings})
         # Ends the transaction of a previous producer, which decides whether its offsets are committed.
         producer.init_transactions(PATIENCE)
         reader = loner(self._play, RECOVERY)

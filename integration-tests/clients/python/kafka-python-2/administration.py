@@ -4,7 +4,7 @@ from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import ConfigResource, ConfigResourceType, NewPartitions, NewTopic
 
 import events
-from clients import consumer, polled
+from clients import connection, consumer, polled
 from topics import error_of, retention_ms
 from waiting import PATIENCE, eventually
 
@@ -13,7 +13,7 @@ RECORDS = 10
 
 def admin(play):
     """Prints a fact for each step."""
-    admin = KafkaAdminClient(bootstrap_servers=play.bootstrap)
+    admin = KafkaAdminClient(**connection(play))
     partition = TopicPartition(play.topic, 0)
     _topic(play, admin)
     _records(play, admin, partition)
@@ -38,13 +38,13 @@ def _topic(play, admin):
 
 
 def _records(play, admin, partition):
-    producer = KafkaProducer(bootstrap_servers=play.bootstrap)
+    producer = KafkaProducer(**connection(play))
     for number in range(RECORDS):
         producer.send(play.topic, b"value-%d" % number, partition=0).get(timeout=PATIENCE)
     producer.close()
     events.fact("produced", "ok")
     events.fact("delete-records", error_of(lambda: admin.delete_records({partition: 4})))
-    reader = KafkaConsumer(bootstrap_servers=play.bootstrap)
+    reader = KafkaConsumer(**connection(play))
     events.fact("earliest", reader.beginning_offsets([partition])[partition])
     reader.close()
 

@@ -5,13 +5,13 @@ from kafka.admin import ConfigResource, ConfigResourceType, NewTopic
 from kafka.errors import KafkaError
 
 import events
-from clients import error_name
+from clients import connection, error_name
 from waiting import eventually
 
 
 def topics(play):
     """Creates the topic twice, describes it, and deletes it."""
-    admin = KafkaAdminClient(bootstrap_servers=play.bootstrap)
+    admin = KafkaAdminClient(**connection(play))
     topic = NewTopic(play.topic, 3, 1, topic_configs={"retention.ms": "86400000"})
     admin.create_topics([topic])
     again = error_of(lambda: admin.create_topics([topic]))

@@ -4,7 +4,7 @@ from kafka import KafkaAdminClient, KafkaProducer, OffsetAndMetadata, TopicParti
 from kafka.admin import ConfigResource, ConfigResourceType, OffsetSpec
 
 import events
-from clients import consumer, polled
+from clients import connection, consumer, polled
 from topics import error_of, retention_ms
 from waiting import PATIENCE, eventually
 
@@ -13,7 +13,7 @@ RECORDS = 10
 
 def admin(play):
     """Prints a fact for each step."""
-    admin = KafkaAdminClient(bootstrap_servers=play.bootstrap)
+    admin = KafkaAdminClient(**connection(play))
     partition = TopicPartition(play.topic, 0)
     _topic(play, admin)
     _records(play, admin, partition)
@@ -36,7 +36,7 @@ def _topic(play, admin):
 
 
 def _records(play, admin, partition):
-    with KafkaProducer(bootstrap_servers=play.bootstrap) as producer:
+    with KafkaProducer(**connection(play)) as producer:
         for number in range(RECORDS):
             producer.send(play.topic, b"value-%d" % number, partition=0).get(timeout=PATIENCE)
     events.fact("produced", "ok")

@@ -21,8 +21,12 @@ def error_name(error):
     return KAFKA_NAMES.get(name, name)
 
 
-def secured(play):
-    """Returns the settings for TLS, if the scenario needs them."""
+def connection(play):
+    """Returns the settings that every client needs to reach the broker."""
+    return {"bootstrap_servers": play.bootstrap, **_security(play)}
+
+
+def _security(play):
     folder = play.parameters.get("tls")
     if folder is None:
         return {}
@@ -39,7 +43,7 @@ class Sender:
     """A producer that prints acknowledged records. A failed send ends the program."""
 
     def __init__(self, play, **settings):
-        self._producer = KafkaProducer(bootstrap_servers=play.bootstrap, **secured(play), **settings)
+        self._producer = KafkaProducer(**connection(play), **settings)
         self._topic = play.topic
         self._unanswered = 0
         self._answered = threading.Condition()
@@ -75,7 +79,7 @@ def _failed(error):
 
 def consumer(play, **settings):
     """Creates a consumer."""
-    return KafkaConsumer(bootstrap_servers=play.bootstrap, **secured(play), **settings)
+    return KafkaConsumer(**connection(play), **settings)
 
 
 def print_received(record):

@@ -7,7 +7,7 @@ from kafka.errors import KafkaError
 
 import events
 from arguments import told_to_end
-from clients import Sender, error_name, read_partition
+from clients import Sender, connection, error_name, read_partition
 from payloads import PAYLOADS
 from version import IDEMPOTENT_IN_FLIGHT
 from waiting import PATIENCE
@@ -99,7 +99,7 @@ def large_records(play):
     acknowledged = 0
     # With idempotence, this library also fails the records after a refused one.
     settings = {"max_request_size": 10_000_000, "enable_idempotence": False}
-    producer = KafkaProducer(bootstrap_servers=play.bootstrap, **settings)
+    producer = KafkaProducer(**connection(play), **settings)
     for value in (b"x" * size, b"x" * (size + 1), b"after"):
         start = time.monotonic()
         try:

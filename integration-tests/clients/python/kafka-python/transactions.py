@@ -9,7 +9,7 @@ from kafka import KafkaProducer, OffsetAndMetadata, TopicPartition
 from kafka.errors import KafkaError, KafkaTimeoutError
 
 import events
-from clients import consumer, polled, print_received
+from clients import connection, consumer, polled, print_received
 
 # One transaction of this many is aborted.
 ABORTED = 4
@@ -48,7 +48,7 @@ class Copier:
     def copy(self):
         """Copies records from the committed offset on with a new producer, until all are committed."""
         producer = KafkaProducer(
-            bootstrap_servers=self._play.bootstrap, transactional_id=self._play.group, max_block_ms=30_000
+            **connection(self._play), transactional_id=self._play.group, max_block_ms=30_000
         )
         reader = consumer(self._play, group_id=self._play.group, enable_auto_commit=False)
         try:
