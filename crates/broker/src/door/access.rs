@@ -150,6 +150,7 @@ impl Access {
     }
 
     /// Like [`topic`](Self::topic), for a topic with a name or an id. An unknown id has no name to decide about, and reveals nothing.
+    /// It passes, so the caller must not find the topic in newer metadata.
     pub(crate) fn topic_or_id(&self, operation: Operation, name: &str, id: Uuid) -> bool {
         if id.is_zero() { self.topic(operation, name) } else { self.topic_id(operation, id) }
     }

@@ -11,7 +11,7 @@ use dohle_model::{BrokerId, DirectoryId, PartitionIndex, TopicId};
 use dohle_network::Connection;
 use dohle_protocol::header::RequestHeader;
 use dohle_protocol::{ApiKey, ErrorCode};
-use dohle_replication::Partition;
+use dohle_replication::{HostedTopic, Partition};
 use dohle_security::ClientIdentity;
 
 use crate::door::access::Access;
@@ -119,9 +119,16 @@ impl RequestContext<'_> {
         }
     }
 
+    /// Finds a hosted topic by its id. A new topic is hosted before it is in the image, where the rules find its name. With an
+    /// authorizer it is unknown until then.
+    pub(crate) fn hosted_by_id(&self, id: TopicId) -> Option<Arc<HostedTopic>> {
+        let is_decided = self.access.is_none() || self.image.topic_by_id(id).is_some();
+        self.broker.replicas.topic_by_id(id).filter(|_| is_decided)
+    }
+
     /// Finds a hosted partition by topic id.
     pub(crate) fn partition_by_id(&self, id: TopicId, index: PartitionIndex) -> Result<Arc<Partition>, ErrorCode> {
-        match self.broker.replicas.topic_by_id(id).and_then(|topic| topic.partition(index).cloned()) {
+        match self.hosted_by_id(id).and_then(|topic| topic.partition(index).cloned()) {
             Some(partition) => Ok(partition),
             None => match self.image.topic_by_id(id) {
                 Some(topic) => Err(self.why_not_hosted(Some(topic), index)),

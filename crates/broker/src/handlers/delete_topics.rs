@@ -26,32 +26,37 @@ impl Api for DeleteTopicsRequest {
             }
             return Screening::Allowed;
         }
-        let error_code = ErrorCode::TopicAuthorizationFailed.code();
-        let refuse = |name: Option<String>, topic_id| DeletableTopicResult {
-            name,
-            topic_id,
-            error_code,
-            error_message: message(ErrorCode::TopicAuthorizationFailed),
-        };
-        // Whoever may see a missing topic learns that it does not exist.
-        let may_delete = |name: &str| {
-            let sees = access.includes(Operation::Describe, ResourceKind::Topic, name);
-            (sees && !access.has_topic(name)) || access.topic(Operation::Delete, name)
-        };
-        let mut denied: Vec<DeletableTopicResult> = self
-            .topic_names
-            .extract_if(.., |name| !may_delete(name))
-            .map(|name| refuse(Some(name), Uuid::ZERO))
-            .collect();
-        self.topics.retain(|topic| {
-            let name = topic.name.as_deref().or_else(|| access.name_of(topic.topic_id));
-            let Some(name) = name.filter(|name| !may_delete(name)) else { return true };
-            let is_shown = topic.name.is_some() || access.includes(Operation::Describe, ResourceKind::Topic, name);
-            denied.push(refuse(is_shown.then(|| name.to_owned()), topic.topic_id));
-            false
-        });
-        Screening::partly(move |response: &mut DeleteTopicsResponse| response.responses.extend(denied))
+        let mut refused = Vec::new();
+        let mut passes = |name: Option<&str>, id| refusal(access, name, id).map(|it| refused.push(it)).is_none();
+        self.topic_names.retain(|name| passes(Some(name), Uuid::ZERO));
+        self.topics.retain(|topic| passes(topic.name.as_deref(), topic.topic_id));
+        Screening::partly(move |response: &mut DeleteTopicsResponse| response.responses.extend(refused))
     }
+}
+
+/// The result for an entry that must not reach the controller. That includes topics that are missing here, unless the client may delete
+/// them: the controller may have created one that this node has not seen yet.
+fn refusal(access: &Access, name: Option<&str>, topic_id: Uuid) -> Option<DeletableTopicResult> {
+    let result = |name: Option<&str>, error: ErrorCode, error_message| DeletableTopicResult {
+        name: name.map(str::to_owned),
+        topic_id,
+        error_code: error.code(),
+        error_message,
+    };
+    let Some(known) = name.or_else(|| access.name_of(topic_id)) else {
+        let text = "This server does not host this topic ID.".to_owned();
+        // The controller refuses an entry with neither name nor id.
+        return (!topic_id.is_zero()).then(|| result(None, ErrorCode::UnknownTopicId, Some(text)));
+    };
+    let may = |operation| access.includes(operation, ResourceKind::Topic, known);
+    if may(Operation::Describe) && !may(Operation::Delete) && !access.has_topic(known) {
+        let text = "This server does not host this topic-partition.".to_owned();
+        // It also refuses one with both.
+        return topic_id.is_zero().then(|| result(name, ErrorCode::UnknownTopicOrPartition, Some(text)));
+    }
+    let error = ErrorCode::TopicAuthorizationFailed;
+    let shown = name.or(may(Operation::Describe).then_some(known));
+    (!access.topic(Operation::Delete, known)).then(|| result(shown, error, message(error)))
 }
 
 /// The first version with the error TOPIC_DELETION_DISABLED.

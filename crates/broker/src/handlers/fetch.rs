@@ -224,7 +224,9 @@ fn find_partitions(
             is_denied = access.is_some_and(|access| !may_read(access, topic));
             let hosted = match topic {
                 FetchTopicKey::Name(name) => replicas.topic(name),
-                FetchTopicKey::Id(id) => replicas.topic_by_id(*id),
+                // A follower may know of the topic before this broker shows it, and needs no right to read.
+                FetchTopicKey::Id(id) if access.is_none() => replicas.topic_by_id(*id),
+                FetchTopicKey::Id(id) => context.hosted_by_id(*id),
             };
             last = Some((topic, hosted));
         }

@@ -1,11 +1,16 @@
 //! A broker with an authorizer.
 
+use std::cell::Cell;
+use std::time::Duration;
+
+use dohle_model::Uuid;
 use dohle_protocol::messages::create_acls_request::AclCreation;
 use dohle_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use dohle_protocol::messages::delete_topics_request::DeleteTopicState;
 use dohle_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use dohle_protocol::messages::{
-    CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, DescribeAclsRequest,
-    DescribeAclsResponse, FetchRequest, FetchResponse,
+    CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, DeleteTopicsRequest,
+    DeleteTopicsResponse, DescribeAclsRequest, DescribeAclsResponse, FetchRequest, FetchResponse,
 };
 use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, Writer};
 use dohle_seams::Disk;
@@ -98,7 +103,7 @@ fn audit_log_has_denials_and_changes() {
             if written.iter().filter(|byte| **byte == b'\n').count() >= 3 {
                 break String::from_utf8(written).unwrap();
             }
-            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+            tokio::time::sleep(Duration::from_millis(1)).await;
         };
         let lines: Vec<&str> = text.lines().map(|line| line.split_once("Z\",").unwrap().1).collect();
         let expected = [
@@ -209,4 +214,44 @@ fn followers_need_no_right_to_read() {
         assert_eq!(fetch(7).await, ErrorCode::NotLeaderOrFollower.code(), "it has no replica");
         node.shutdown().await;
     });
+}
+
+/// Creates the topic `orders` while another connection keeps trying to delete `target`. Both may only create and describe it. Returns
+/// the topic's id, which is the same in every run.
+fn create_during_deletions(target: DeleteTopicState) -> Uuid {
+    const CREATE: i8 = 5;
+    const DESCRIBE: i8 = 8;
+    let created = &Cell::new(Uuid::ZERO);
+    simulate(4, |mut world: World| async move {
+        world.configure(&format!("{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"));
+        let node = world.start().await;
+        let (mut owner, mut intruder) = (world.connect(), world.connect());
+        // Without a rule for the cluster, the client could delete every topic.
+        let cluster = AclCreation { resource_type: 4, resource_pattern_type: 3, ..rule(DESCRIBE, 3, "kafka-cluster") };
+        let creations = vec![rule(CREATE, 3, "orders"), rule(DESCRIBE, 3, "orders"), cluster];
+        let _: CreateAclsResponse = call(&mut owner, ApiKey::CreateAcls, &CreateAclsRequest { creations }).await;
+        let creating = async {
+            owner.create_topic("orders", 1, &[]).await.unwrap();
+            let topics = owner.metadata().await.unwrap().topics;
+            created.set(topics.first().expect("the topic exists").topic_id);
+        };
+        let request = DeleteTopicsRequest { topics: vec![target], timeout_ms: 1000, ..Default::default() };
+        let deleting = async {
+            while created.get().is_zero() {
+                let deleted: DeleteTopicsResponse = call(&mut intruder, ApiKey::DeleteTopics, &request).await;
+                assert_ne!(deleted.responses[0].error_code, 0, "{request:?}");
+                // Lets simulated time pass.
+                tokio::time::sleep(Duration::from_micros(100)).await;
+            }
+        };
+        tokio::join!(creating, deleting);
+        node.shutdown().await;
+    });
+    created.get()
+}
+
+#[test]
+fn topic_that_this_broker_does_not_know_yet_needs_the_right_to_delete_it() {
+    let topic_id = create_during_deletions(DeleteTopicState { name: Some("orders".to_owned()), topic_id: Uuid::ZERO });
+    assert_eq!(create_during_deletions(DeleteTopicState { name: None, topic_id }), topic_id);
 }
