@@ -85,10 +85,6 @@ deviations:
       - { api: DescribeConfigs, field: "Configs[root].Value" }
       - { api: DescribeConfigs, field: "Configs[org.apache.kafka.server.logger.LoggingController]" }
       - { api: DescribeConfigs, field: "Configs[*]", kafka: (missing), case: loggers }
-  - reason: voters are known with their directory ids, and a single voter does not open its listener
-    places:
-      - { api: DescribeQuorum, field: ReplicaDirectoryId }
-      - { api: DescribeQuorum, field: Nodes.Listeners }
 
 # Known deviations only with --denied, where the client may do almost nothing.
 denied:

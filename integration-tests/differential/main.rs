@@ -116,7 +116,8 @@ fn main() -> Result<ExitCode> {
         cases.retain(|case| case.name.contains(part));
     }
     pair.run(&cases, &allowances, &mut report)?;
-    if !arguments.newest && arguments.apis.is_empty() && arguments.case.is_none() {
+    // A denied client does not get far enough for most deviations.
+    if !arguments.denied && !arguments.newest && arguments.apis.is_empty() && arguments.case.is_none() {
         report.unseen(allowances.unseen());
     }
     report.print(arguments.verbose);

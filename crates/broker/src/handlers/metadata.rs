@@ -43,8 +43,7 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: MetadataReques
         // Version 0 has no null: an empty list requests all topics.
         Some(topics) if version == 0 && topics.is_empty() => all_topics(context, authorized),
         Some(topics) => {
-            let is_named = |topic: &MetadataRequestTopic| topic.name.is_some() && topic.topic_id.is_zero();
-            if version < TOPIC_IDS_FROM && !topics.iter().all(is_named) {
+            if has_early_ids(&topics, version) {
                 return Answer::Now(refuse(topics, ErrorCode::InvalidRequest));
             }
             let ids: BTreeSet<_> = topics.iter().map(|topic| topic.topic_id).filter(|id| !id.is_zero()).collect();
@@ -88,6 +87,11 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: MetadataReques
         },
         ..MetadataResponse::default()
     })
+}
+
+/// Whether a version without topic ids asks for a topic other than by its name.
+fn has_early_ids(topics: &[MetadataRequestTopic], version: i16) -> bool {
+    version < TOPIC_IDS_FROM && topics.iter().any(|topic| topic.name.is_none() || !topic.topic_id.is_zero())
 }
 
 /// The response to an invalid request, or one that its version does not support.
@@ -215,6 +219,9 @@ fn describe_partition(
 
 /// Takes out the topics that the client may not see or create, and hides such topics where it asks for all.
 fn screen_topics(request: &mut MetadataRequest, access: &Access, version: i16) -> Screening<MetadataResponse> {
+    if let Some(topics) = request.topics.take_if(|topics| has_early_ids(topics, version)) {
+        return Screening::Refused(refuse(topics, ErrorCode::InvalidRequest));
+    }
     let creates = access.creates_topics() && (version < AUTO_CREATION_CHOICE_FROM || request.allow_auto_topic_creation);
     let creates_any = access.cluster_includes(Operation::Create);
     let is_denied = |name: &str| {

@@ -100,7 +100,9 @@ pub(crate) fn handle<'a>(
     let denied_id = context.access.as_ref().and_then(|access| denied_transactional_id(access, &view));
     let mut rest = view.partitions.iter_mut();
     for topic in &view.topics {
-        let denied = denied_id.or_else(|| context.access.as_ref().and_then(|access| denied_topic(access, topic)));
+        let denied = denied_id.or_else(|| {
+            context.access.as_ref().and_then(|access| denied_topic(access, topic, context.header.api_version))
+        });
         for asked in rest.by_ref().take(topic.partition_count) {
             checks.push(match denied {
                 Some(error) => Err(PartitionOutcome::failed(error.code(), None)),
@@ -142,8 +144,8 @@ pub(crate) fn handle<'a>(
 }
 
 /// The error if the client may not write to a topic. Without a name, the id is unknown, which the client learns.
-fn denied_topic(access: &Access, topic: &ProduceTopic) -> Option<ErrorCode> {
-    let is_allowed = if topic.name().is_empty() {
+fn denied_topic(access: &Access, topic: &ProduceTopic, version: i16) -> Option<ErrorCode> {
+    let is_allowed = if version >= TOPIC_IDS_FROM {
         access.topic_id(Operation::Write, topic.id)
     } else {
         access.topic(Operation::Write, topic.name())
