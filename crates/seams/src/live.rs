@@ -513,8 +513,12 @@ mod tests {
         assert!(file.is_in_memory(0, 0));
         let mut bytes = [0; 1000];
         assert_eq!(file.read_in_memory(&mut bytes, 3 * PROBE_BYTES as u64 - 10).unwrap(), 10);
-        rustix::fs::fadvise(file.region_fd().unwrap(), 0, None, Advice::DontNeed).unwrap();
-        assert_eq!(file.read_in_memory(&mut bytes, 0).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+        // The system may keep the pages, or have them back before the read gives up.
+        let refusal = (0..100).find_map(|_| {
+            rustix::fs::fadvise(file.region_fd().unwrap(), 0, None, Advice::DontNeed).unwrap();
+            file.read_in_memory(&mut bytes, 0).err()
+        });
+        assert_eq!(refusal.map(|error| error.kind()), Some(io::ErrorKind::WouldBlock));
         LiveDisk.remove_directory_all(&directory).unwrap();
     }
 
