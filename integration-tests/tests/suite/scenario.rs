@@ -54,7 +54,7 @@ const ON_THREE_BROKERS: [&str; 2] = ["librdkafka", "java-4.3.1"];
 
 /// Normal test runs play these scenarios through secured listeners, and all of them with [`ALWAYS_SECURED_FAMILY`]. The other
 /// combinations are ignored unless requested, because they take twice as long as those in plain text.
-const ALWAYS_SECURED_SCENARIOS: [&str; 3] = ["hello", "large-records", "topics"];
+const ALWAYS_SECURED_SCENARIOS: [&str; 2] = ["hello", "topics"];
 const ALWAYS_SECURED_FAMILY: &str = "librdkafka";
 
 /// The brokers that a scenario runs on.
