@@ -513,10 +513,13 @@ mod tests {
         assert!(file.is_in_memory(0, 0));
         let mut bytes = [0; 1000];
         assert_eq!(file.read_in_memory(&mut bytes, 3 * PROBE_BYTES as u64 - 10).unwrap(), 10);
-        // The system may keep the pages, or have them back before the read gives up.
-        let refusal = (0..100).find_map(|_| {
+        // A read that must not wait still starts loading, and a virtual disk may deliver a few pages before the read gives up.
+        let mut large = vec![7; 32 << 20];
+        file.write_vectored_at(&[IoSlice::new(&large)], 0).unwrap();
+        file.sync().unwrap();
+        let refusal = (0..10).find_map(|_| {
             rustix::fs::fadvise(file.region_fd().unwrap(), 0, None, Advice::DontNeed).unwrap();
-            file.read_in_memory(&mut bytes, 0).err()
+            file.read_in_memory(&mut large, 0).err()
         });
         assert_eq!(refusal.map(|error| error.kind()), Some(io::ErrorKind::WouldBlock));
         LiveDisk.remove_directory_all(&directory).unwrap();
