@@ -2,6 +2,7 @@
 //! responds.
 
 use std::io::{Read, Write};
+use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -128,27 +129,44 @@ impl Admin {
             self.grow_topic(name, created)?;
         }
         wait_for(&format!("leaders of {name}"), PATIENCE, ASK_EVERY, || {
-            Ok(self.try_end_offsets(name, partitions)?.ok())
+            Ok(self.try_end_offsets(name, 0..partitions)?.ok())
         })?;
         Ok(())
     }
 
-    /// Creates a topic with one partition on these brokers. The first one becomes its leader.
+    /// Creates a topic with these brokers for each partition. The first of them becomes its leader, for which this does
+    /// not wait.
     ///
     /// # Errors
-    /// If the broker refuses, or the partition does not become available.
-    pub(crate) fn create_replicated_topic(&mut self, name: &str, replicas: &[i32]) -> Result<()> {
-        let assignment = CreatableReplicaAssignment { partition_index: 0, broker_ids: replicas.to_vec() };
-        let topic = CreatableTopic {
+    /// If the broker refuses.
+    pub(crate) fn create_replicated_topic(&mut self, name: &str, replicas: &[[u16; 3]]) -> Result<()> {
+        let assignment = |(partition_index, replicas): (i32, &[u16; 3])| CreatableReplicaAssignment {
+            partition_index,
+            broker_ids: replicas.map(i32::from).to_vec(),
+        };
+        self.create(CreatableTopic {
             name: name.to_owned(),
             num_partitions: -1,
             replication_factor: -1,
-            assignments: vec![assignment],
+            assignments: (0..).zip(replicas).map(assignment).collect(),
             ..Default::default()
-        };
-        self.create(topic)?;
-        wait_for(&format!("leader of {name}"), PATIENCE, ASK_EVERY, || Ok(self.try_end_offsets(name, 1)?.ok()))?;
-        Ok(())
+        })
+    }
+
+    /// Returns the end offset of a partition, if this broker leads it.
+    ///
+    /// # Errors
+    /// If the broker does not respond.
+    pub(crate) fn end_offset(&mut self, topic: &str, partition: i32) -> Result<Option<i64>> {
+        Ok(self.try_end_offsets(topic, partition..partition + 1)?.ok().and_then(|offsets| offsets.first().copied()))
+    }
+
+    /// Waits until this broker leads a partition, and returns its end offset.
+    ///
+    /// # Errors
+    /// If the broker does not become the leader in time.
+    pub(crate) fn await_end_offset(&mut self, topic: &str, partition: i32) -> Result<i64> {
+        wait_for(&format!("leader of {topic}"), PATIENCE, ASK_EVERY, || self.end_offset(topic, partition))
     }
 
     fn create(&mut self, topic: CreatableTopic) -> Result<()> {
@@ -172,19 +190,19 @@ impl Admin {
         Ok(self.metadata(Vec::new())?.brokers.len())
     }
 
-    /// The number of in-sync replicas of a topic's first partition.
+    /// The number of in-sync replicas of a topic's first partition. It is 0 until this broker knows the topic.
     ///
     /// # Errors
-    /// If the broker does not respond, or does not know the topic.
+    /// If the broker does not respond.
     pub(crate) fn isr_size(&mut self, topic: &str) -> Result<usize> {
         let topic = MetadataRequestTopic { name: Some(topic.to_owned()), ..Default::default() };
         let metadata = self.metadata(vec![topic])?;
         let partition = metadata.topics.first().and_then(|topic| topic.partitions.first());
-        Ok(partition.context("the topic has no partition")?.isr_nodes.len())
+        Ok(partition.map_or(0, |partition| partition.isr_nodes.len()))
     }
 
     fn metadata(&mut self, topics: Vec<MetadataRequestTopic>) -> Result<MetadataResponse> {
-        let request = MetadataRequest { topics: Some(topics), ..Default::default() };
+        let request = MetadataRequest { topics: Some(topics), allow_auto_topic_creation: false, ..Default::default() };
         self.call(ApiKey::Metadata, versions::METADATA, &request)
     }
 
@@ -243,27 +261,27 @@ impl Admin {
     /// # Errors
     /// If a partition does not respond, or responds with an error.
     pub(crate) fn end_offsets(&mut self, topic: &str, partitions: i32) -> Result<Vec<i64>> {
-        self.try_end_offsets(topic, partitions)?.map_err(|error_code| {
+        self.try_end_offsets(topic, 0..partitions)?.map_err(|error_code| {
             let name = ErrorCode::from_code(error_code).map_or("unknown", ErrorCode::name);
             anyhow::anyhow!("end offsets of {topic}: error {error_code} ({name})")
         })
     }
 
     /// Like [`end_offsets`](Self::end_offsets), but returns a partition's error code as the inner error.
-    fn try_end_offsets(&mut self, topic: &str, partitions: i32) -> Result<Result<Vec<i64>, i16>> {
+    fn try_end_offsets(&mut self, topic: &str, partitions: Range<i32>) -> Result<Result<Vec<i64>, i16>> {
         let partition =
             |partition_index| ListOffsetsPartition { partition_index, current_leader_epoch: -1, timestamp: LATEST };
         let topics =
-            vec![ListOffsetsTopic { name: topic.to_owned(), partitions: (0..partitions).map(partition).collect() }];
+            vec![ListOffsetsTopic { name: topic.to_owned(), partitions: partitions.clone().map(partition).collect() }];
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
         let response: ListOffsetsResponse = self.call(ApiKey::ListOffsets, versions::LIST_OFFSETS, &request)?;
         let topic = response.topics.first().context("no result for the topic")?;
-        let mut offsets = vec![-1; usize::try_from(partitions)?];
+        let mut offsets = vec![-1; partitions.len()];
         for partition in &topic.partitions {
             if partition.error_code != 0 {
                 return Ok(Err(partition.error_code));
             }
-            let index = usize::try_from(partition.partition_index)?;
+            let index = usize::try_from(partition.partition_index - partitions.start)?;
             *offsets.get_mut(index).context("a partition that was not requested")? = partition.offset;
         }
         ensure!(offsets.iter().all(|offset| *offset >= 0), "no result for some partitions");

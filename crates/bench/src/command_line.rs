@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
+use crate::parts::Part;
 use crate::selection::Selection;
 use crate::server::peer::Peer;
 
@@ -54,13 +55,17 @@ pub(crate) struct RunOptions {
     #[arg(long = "peer", value_name = "NAME=COMMAND")]
     pub(crate) peers: Vec<Peer>,
     /// Rows to measure, such as 1,4-7, or names of cases.
-    #[arg(long, value_name = "ROWS", default_value = "1-26")]
-    pub(crate) rows: Selection,
-    /// Number of rounds, instead of each row's own number.
+    #[arg(long, value_name = "ROWS")]
+    pub(crate) rows: Option<Selection>,
+    /// Parts to measure, in addition to --rows; without either, all are measured. Their cases replace those in the
+    /// results that --out holds, if these are of the same machine, servers and scale.
+    #[arg(long = "part", value_name = "PARTS", value_delimiter = ',')]
+    pub(crate) parts: Vec<Part>,
+    /// Exact number of rounds, instead of as many as each row needs.
     #[arg(long, value_name = "COUNT")]
     pub(crate) rounds: Option<usize>,
-    /// Time limit for the full form in minutes. Rows get fewer rounds if the run would exceed it.
-    #[arg(long, value_name = "MINUTES", default_value_t = 25)]
+    /// Time limit for the full form in minutes. Rows get only their minimum of rounds if the run would exceed it.
+    #[arg(long, value_name = "MINUTES", default_value_t = 39)]
     pub(crate) minutes: u64,
     /// Shortens and shrinks all measurements by this factor. A factor below 1 checks that everything works, but its
     /// figures mean little.
@@ -113,6 +118,9 @@ pub(crate) struct ReportOptions {
     /// Folder in which to write benchmarks.md and the subfolder benchmarks with its charts.
     #[arg(long, value_name = "FOLDER", default_value = "docs")]
     pub(crate) docs: PathBuf,
+    /// A file in which to write the summary, between the lines `<!-- benchmark: begin -->` and `<!-- benchmark: end -->`.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) readme: Option<PathBuf>,
 }
 
 /// Options of `floor`.

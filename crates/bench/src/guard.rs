@@ -1,7 +1,8 @@
 //! The limits of the short form: ratios to the floor that a change must not exceed.
 
 use crate::results::{CaseResult, Results};
-use crate::verdict::Judged;
+use crate::server::Role;
+use crate::statistics::ratios;
 
 /// Returns a message for each case that exceeds its limit or was not measured.
 pub(crate) fn crossed(results: &Results) -> Vec<String> {
@@ -13,7 +14,9 @@ pub(crate) fn crossed_by(results: &Results, case: &CaseResult) -> Option<String>
     let guard = case.spec.guard.as_ref()?;
     let metric = case.spec.metric(&guard.metric)?;
     let name = &case.spec.name;
-    match Judged::new(results, case).over_floor(metric) {
+    let (ours, floor) = (results.server(Role::Ours)?, results.server(Role::Floor)?);
+    // Ratios within a round are the least affected by other load, which comes and goes on the machines of CI.
+    match ratios(case.values(metric, ours).zip(case.values(metric, floor))) {
         None => Some(format!("{name}: {} was not measured", metric.label)),
         Some(summary) if summary.median > guard.ratio_max => Some(format!(
             "{name}: {} is {:.2} times that of the floor, the limit is {}",

@@ -21,11 +21,7 @@ impl Progress {
 
     /// Shows the next step.
     pub(crate) fn show(&self, step: &str) {
-        let line = format!(
-            "[{:3.0} %, {} left] {step}",
-            self.share() * 100.0,
-            shown(left(self.began.elapsed(), self.done, self.estimated))
-        );
+        let line = format!("[{:3.0} %, {} left] {step}", self.share() * 100.0, shown(self.left()));
         // Progress messages are optional, so errors are ignored.
         let _ = if self.in_place {
             write!(std::io::stderr(), "\r\x1b[K{line}")
@@ -39,14 +35,14 @@ impl Progress {
         self.done += estimated;
     }
 
-    /// Removes skipped steps from the estimate, given their estimated duration in seconds.
-    pub(crate) fn leave_out(&mut self, estimated: f64) {
-        self.estimated -= estimated;
+    /// Adds a step that was not planned to the estimate, given its estimated duration in seconds.
+    pub(crate) fn add(&mut self, estimated: f64) {
+        self.estimated += estimated;
     }
 
-    /// The expected duration of the whole run.
-    pub(crate) fn expected(&self) -> Duration {
-        self.began.elapsed() + left(self.began.elapsed(), self.done, self.estimated)
+    /// The expected duration of the planned steps that are left.
+    pub(crate) fn left(&self) -> Duration {
+        left(self.began.elapsed(), self.done, self.estimated)
     }
 
     /// Prints a permanent message.

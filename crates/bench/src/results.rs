@@ -7,11 +7,13 @@ use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 
 use crate::machine::facts::Facts;
-use crate::rows::spec::{Sample, Spec};
+use crate::rows::spec::{Metric, Sample, Spec};
 use crate::server::Role;
+use crate::statistics::Summary;
+use crate::steadiness::WarmUp;
 
 /// Increased when older programs can no longer read the file.
-pub(crate) const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 2;
 
 /// The results of a run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -56,9 +58,34 @@ pub(crate) struct CaseResult {
     pub(crate) rounds: Vec<Round>,
     /// Servers that failed, with the reason.
     pub(crate) failures: BTreeMap<String, String>,
+    /// How servers were warmed for the case, by their names.
+    #[serde(default)]
+    pub(crate) warm_ups: BTreeMap<String, WarmUp>,
     /// If the case was measured in a run of its own: when and at which commit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) measured: Option<String>,
+}
+
+impl CaseResult {
+    /// Creates the results of a case that has not begun.
+    pub(crate) fn new(spec: Spec) -> Self {
+        Self { spec, rounds: Vec::new(), failures: BTreeMap::new(), warm_ups: BTreeMap::new(), measured: None }
+    }
+
+    /// The number of rounds that a server has completed.
+    pub(crate) fn rounds_of(&self, server: &str) -> usize {
+        self.rounds.iter().filter(|round| round.samples.contains_key(server)).count()
+    }
+
+    /// The value of a server in each round.
+    pub(crate) fn values(&self, metric: &Metric, server: &str) -> impl Iterator<Item = Option<&f64>> {
+        self.rounds.iter().map(move |round| round.samples.get(server)?.metrics.get(&*metric.name))
+    }
+
+    /// Summarizes the values of a server.
+    pub(crate) fn figures(&self, metric: &Metric, server: &str) -> Option<Summary> {
+        Summary::of(self.values(metric, server).flatten().copied())
+    }
 }
 
 /// The results of a round, in which each server is measured once.
@@ -85,6 +112,16 @@ impl Results {
         self.servers.iter().find(|server| server.role == role).map(|server| server.name.as_str())
     }
 
+    /// Finds a case by its name.
+    pub(crate) fn case(&self, name: &str) -> Option<&CaseResult> {
+        self.cases.iter().find(|case| case.spec.name == name)
+    }
+
+    /// When the run began, and at which commit.
+    pub(crate) fn when(&self) -> String {
+        format!("{} UTC, commit {}", self.machine.began, self.machine.commit.as_deref().unwrap_or("unknown"))
+    }
+
     /// Adds the cases of a later run, or replaces them.
     ///
     /// # Errors
@@ -94,13 +131,12 @@ impl Results {
         let names = |results: &Self| results.servers.iter().map(|server| server.name.clone()).collect::<Vec<_>>();
         ensure!(machine(self) == machine(&later), "the rows were measured on another machine: {:?}", later.machine);
         ensure!(names(self) == names(&later), "the rows were measured with other servers");
-        ensure!(later.finished && !later.quick && later.scale >= 1.0, "the run was not finished at full length");
-        let Facts { began, commit, .. } = later.machine;
-        let measured = format!("{began} UTC, commit {}", commit.as_deref().unwrap_or("unknown"));
+        ensure!(!later.quick && later.scale == self.scale, "the rows were measured at another scale");
+        let measured = later.when();
         for case in later.cases {
             self.cases.retain(|earlier| earlier.spec.name != case.spec.name);
             self.left_out.retain(|left_out| left_out.row != case.spec.row);
-            self.cases.push(CaseResult { measured: Some(measured.clone()), ..case });
+            self.cases.push(CaseResult { measured: case.measured.or_else(|| Some(measured.clone())), ..case });
         }
         self.cases.sort_by_key(|case| case.spec.row);
         Ok(())
@@ -120,11 +156,11 @@ impl Results {
     /// Reads a file written by [`save`](Self::save).
     ///
     /// # Errors
-    /// If the file does not exist or has a different format.
+    /// If the file does not exist or has a newer format.
     pub(crate) fn load(path: &Path) -> Result<Self> {
         let text = std::fs::read(path).with_context(|| format!("read {}", path.display()))?;
         let results: Self = serde_json::from_slice(&text).with_context(|| format!("{}", path.display()))?;
-        ensure!(results.format == FORMAT, "{} has format {}", path.display(), results.format);
+        ensure!(results.format <= FORMAT, "{} has format {}", path.display(), results.format);
         Ok(results)
     }
 }
@@ -144,7 +180,7 @@ pub(crate) mod tests {
         later.machine.cpus = 64;
         assert!(all.add(later).is_err());
     }
-    use crate::rows::spec::{Better, Goal, Metric, Wanted};
+    use crate::rows::spec::{Better, Goal, Wanted};
 
     /// Creates results for one case with a single lower-is-better metric, with a round for each `(floor, ours, kafka)`.
     pub(crate) fn results(rounds: &[(f64, f64, f64)]) -> Results {
@@ -169,12 +205,7 @@ pub(crate) mod tests {
             scale: 1.0,
             seconds: 1.0,
             finished: true,
-            cases: vec![CaseResult {
-                spec,
-                rounds: rounds.iter().map(round).collect(),
-                failures: BTreeMap::new(),
-                measured: None,
-            }],
+            cases: vec![CaseResult { rounds: rounds.iter().map(round).collect(), ..CaseResult::new(spec) }],
             left_out: Vec::new(),
         }
     }
@@ -184,10 +215,11 @@ pub(crate) mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("results.json");
         let mut results = results(&[(1.0, 1.5, 9.0)]);
+        results.cases[0].rounds[0].samples.insert("peer".to_owned(), Sample::default().with("cpu", f64::NAN));
         results.save(&path).unwrap();
         let read = Results::load(&path).unwrap();
         assert_eq!(serde_json::to_value(&read).unwrap(), serde_json::to_value(&results).unwrap());
-        results.format = 2;
+        results.format = FORMAT + 1;
         results.save(&path).unwrap();
         assert!(Results::load(&path).is_err());
     }

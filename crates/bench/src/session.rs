@@ -1,23 +1,28 @@
 //! The servers of a run. They are started when first needed, restarted for cases that require fresh servers, and
 //! removed at the end.
 
+use std::cell::Cell;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 
+use crate::clients::Clients;
 use crate::machine::idle::wait_until_idle;
 use crate::rows::context::Context;
 use crate::rows::spec::Spec;
 use crate::rows::warming::warm;
-use crate::server::{Launcher, Running};
+use crate::server::cluster::Cluster;
+use crate::server::{Launcher, Role, Running};
 use crate::socket::Target;
 use crate::tls::TlsListener;
 
-/// Warm-up time in seconds for servers that need it.
-pub(crate) const WARMING_SECONDS: f64 = 25.0;
-/// Warm-up time before cases that need fresh servers. These cases depend less on hot code.
-pub(crate) const SHORT_WARMING_SECONDS: f64 = 9.0;
+/// Seconds of mixed load for a new server that needs warming.
+const WARMING_SECONDS: f64 = 18.0;
+/// The same before cases that need fresh servers. These cases depend less on the code for records.
+const SHORT_WARMING_SECONDS: f64 = 5.0;
+/// The same for a cluster, whose three JVMs compile on the same cores.
+const CLUSTER_WARMING_SECONDS: f64 = 36.0;
 /// One port for the server, one for its controller, two for a server started by a case, four for a cluster, and one for TLS.
 const PORTS_PER_SERVER: u16 = 9;
 
@@ -34,6 +39,12 @@ pub(crate) struct Slot {
     /// The listener for the load.
     target: Target,
     running: Option<Running>,
+    cluster: Option<Cluster>,
+    /// Whether the server has had its mixed load, and whether the cluster has.
+    is_warm: bool,
+    is_cluster_warm: bool,
+    /// The number of contexts that were handed out.
+    contexts: Cell<usize>,
 }
 
 /// The conditions shared by all measurements of a run.
@@ -43,10 +54,8 @@ pub(crate) struct Conditions<'a> {
     pub(crate) scale: f64,
     /// Maximum time to wait for an idle machine.
     pub(crate) idle_wait: std::time::Duration,
-    /// The program that drives real clients, if it was built.
-    pub(crate) real_client: Option<&'a Path>,
-    /// Dohle's binary, whose tools are clients of every broker.
-    pub(crate) tools: &'a Path,
+    /// The client programs.
+    pub(crate) clients: &'a Clients,
 }
 
 impl Slot {
@@ -75,17 +84,38 @@ impl Slot {
             tls_address: address(port + 8),
             target: address(port).into(),
             running: None,
+            cluster: None,
+            is_warm: false,
+            is_cluster_warm: false,
+            contexts: Cell::new(0),
         })
     }
 
-    /// Starts the server on an empty folder, unless it is running with TLS or without, as the case needs it.
-    /// Returns whether it was started.
+    /// Whether the server takes part in a case.
+    pub(crate) fn takes_part(&self, spec: &Spec) -> bool {
+        match self.launcher.role() {
+            Role::Floor => spec.floor,
+            // The command of another broker starts a single server with a single listener.
+            Role::Peer => !spec.cluster && !spec.tls,
+            Role::Ours | Role::Kafka => true,
+        }
+    }
+
+    /// Starts what the case needs on an empty folder, unless it is running: a cluster, or a server with or without TLS.
     ///
     /// # Errors
-    /// If the server cannot be started.
-    pub(crate) fn ensure_running(&mut self, spec: &Spec) -> Result<bool> {
+    /// If a server cannot be started.
+    pub(crate) fn ensure_running(&mut self, spec: &Spec) -> Result<()> {
+        // The floor server stands in for the leader alone.
+        if spec.cluster && self.launcher.role() != Role::Floor {
+            if self.cluster.is_none() {
+                self.cluster =
+                    Some(Cluster::start(self.launcher.as_ref(), &self.cluster_folder(), self.cluster_address)?);
+            }
+            return Ok(());
+        }
         if self.running.is_some() && self.target.tls.is_some() == spec.tls {
-            return Ok(false);
+            return Ok(());
         }
         self.discard()?;
         std::fs::create_dir_all(&self.folder)?;
@@ -100,48 +130,65 @@ impl Slot {
         };
         running.await_ready()?;
         self.running = Some(running);
-        Ok(true)
+        Ok(())
     }
 
-    /// Kills the server and removes its data.
+    /// Kills all servers and removes their data.
     ///
     /// # Errors
     /// If the system refuses.
     pub(crate) fn discard(&mut self) -> Result<()> {
+        self.is_warm = false;
         if let Some(running) = self.running.take() {
             running.kill()?;
         }
-        if self.folder.exists() {
-            std::fs::remove_dir_all(&self.folder)?;
-        }
-        Ok(())
+        remove(&self.folder)?;
+        self.discard_cluster()
     }
 
-    /// Warms up the server for the given number of seconds.
+    /// Kills the cluster and removes its data.
+    ///
+    /// # Errors
+    /// If the system refuses.
+    pub(crate) fn discard_cluster(&mut self) -> Result<()> {
+        self.is_cluster_warm = false;
+        self.cluster = None;
+        remove(&self.cluster_folder())
+    }
+
+    fn cluster_folder(&self) -> PathBuf {
+        self.work.join("cluster")
+    }
+
+    /// Applies a mixed load to the server or cluster of a case, unless it has had that.
     ///
     /// # Errors
     /// If the server fails, or a signal has been received.
-    pub(crate) fn warm(&self, conditions: Conditions<'_>, seconds: f64) -> Result<()> {
-        warm(&self.context(0, conditions)?, seconds)
+    pub(crate) fn warm(&mut self, spec: &Spec, conditions: Conditions<'_>) -> Result<()> {
+        let is_warm = if self.cluster.is_some() { &mut self.is_cluster_warm } else { &mut self.is_warm };
+        if std::mem::replace(is_warm, true) {
+            return Ok(());
+        }
+        warm(&self.context(conditions)?, mixed_load_seconds(spec))
     }
 
     /// Returns the environment for measuring a case.
     ///
     /// # Errors
     /// If the server is not running.
-    pub(crate) fn context<'a>(&'a self, round: usize, conditions: Conditions<'a>) -> Result<Context<'a>> {
+    pub(crate) fn context<'a>(&'a self, conditions: Conditions<'a>) -> Result<Context<'a>> {
+        let running = self.cluster.as_ref().map(Cluster::controller).or(self.running.as_ref());
         Ok(Context {
             launcher: self.launcher.as_ref(),
-            running: self.running.as_ref().context("the server is not running")?,
+            running: running.context("the server is not running")?,
             target: &self.target,
             folder: &self.folder,
             work: &self.work,
             own_address: self.own_address,
-            cluster_address: self.cluster_address,
-            round,
+            cluster: self.cluster.as_ref(),
+            round: self.contexts.replace(self.contexts.get() + 1),
             scale: conditions.scale,
-            real_client: conditions.real_client,
-            tools: conditions.tools,
+            clients: conditions.clients,
         })
     }
 
@@ -155,6 +202,25 @@ impl Slot {
 
     /// The end of the server's output, if it is running.
     pub(crate) fn last_words(&self) -> String {
-        self.running.as_ref().map_or_else(String::new, Running::last_words)
+        let running = self.cluster.as_ref().map(Cluster::controller).or(self.running.as_ref());
+        running.map_or_else(String::new, Running::last_words)
     }
+}
+
+/// The seconds of mixed load for a server that was started for this case.
+pub(crate) fn mixed_load_seconds(spec: &Spec) -> f64 {
+    if spec.cluster {
+        CLUSTER_WARMING_SECONDS
+    } else if spec.fresh {
+        SHORT_WARMING_SECONDS
+    } else {
+        WARMING_SECONDS
+    }
+}
+
+fn remove(folder: &Path) -> Result<()> {
+    if folder.exists() {
+        std::fs::remove_dir_all(folder).with_context(|| format!("remove {}", folder.display()))?;
+    }
+    Ok(())
 }

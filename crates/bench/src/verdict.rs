@@ -1,17 +1,47 @@
-//! Compares servers within the same round and checks whether goals are met.
+//! Compares servers and checks whether goals are met. A ratio is that of the two medians as they are shown, and an
+//! unstable figure supports no claim.
 
 use crate::results::{CaseResult, Results};
-use crate::rows::spec::{Better, Goal, Metric, Sample, Wanted};
+use crate::rows::spec::{Better, Goal, Metric, Wanted};
 use crate::server::Role;
-use crate::statistics::{Summary, ratios};
+use crate::statistics::{ENOUGH_ROUNDS, Summary, rounded};
+
+/// A ratio, or a figure that a goal limits.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Finding {
+    /// The value, rounded as it is shown.
+    pub(crate) value: f64,
+    /// The lowest value that the spread of the figures allows.
+    pub(crate) low: f64,
+    /// The highest such value.
+    pub(crate) high: f64,
+    /// Whether the figures are stable and have enough rounds. Otherwise the value must not be claimed.
+    pub(crate) is_stable: bool,
+}
+
+impl Finding {
+    /// The value, if it may be claimed.
+    pub(crate) fn claim(self) -> Option<f64> {
+        self.is_stable.then_some(self.value)
+    }
+}
 
 /// The verdict on a goal.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Verdict {
-    /// The median meets the goal.
-    Met(Summary),
-    /// The median misses the goal.
-    Missed(Summary),
+    /// This value meets the goal.
+    Met(f64),
+    /// Even the floor is not as much better than Kafka as wanted, and Dohle is close enough to it.
+    MetAtFloor {
+        /// How many times better Dohle is than Kafka.
+        times_kafka: f64,
+        /// Dohle's cost relative to the floor, with the same batches.
+        over_floor: f64,
+    },
+    /// This value misses the goal.
+    Missed(f64),
+    /// A required figure is unstable.
+    Unstable,
     /// A required figure was not measured.
     NotMeasured,
 }
@@ -29,74 +59,83 @@ impl<'a> Judged<'a> {
         Self { results, case }
     }
 
-    /// Summarizes the figures of a server.
-    pub(crate) fn figures(&self, metric: &Metric, server: &str) -> Option<Summary> {
-        Summary::of(self.values(metric, server).flatten().copied())
-    }
-
     /// How many times better Dohle is than another server.
-    pub(crate) fn times_better(&self, metric: &Metric, than: &str) -> Option<Summary> {
+    pub(crate) fn times_better(&self, metric: &Metric, than: &str) -> Option<Finding> {
         self.worse_over_better(metric, than, self.results.server(Role::Ours)?)
     }
 
+    /// How many times better Dohle is than Kafka.
+    pub(crate) fn times_kafka(&self, metric: &Metric) -> Option<Finding> {
+        self.times_better(metric, self.results.server(Role::Kafka)?)
+    }
+
     /// Dohle's cost relative to the floor.
-    pub(crate) fn over_floor(&self, metric: &Metric) -> Option<Summary> {
+    pub(crate) fn over_floor(&self, metric: &Metric) -> Option<Finding> {
         self.worse_over_better(metric, self.results.server(Role::Ours)?, self.results.server(Role::Floor)?)
     }
 
     /// Returns the verdict on a goal of the case.
     pub(crate) fn verdict(&self, goal: &Goal) -> Verdict {
         let Some(metric) = self.case.spec.metric(&goal.metric) else { return Verdict::NotMeasured };
-        let (summary, met): (_, fn(f64, f64) -> bool) = match goal.wanted {
-            Wanted::TimesKafka(_) => {
-                let kafka = self.results.server(Role::Kafka);
-                (kafka.and_then(|kafka| self.times_better(metric, kafka)), |found, wanted| found >= wanted)
-            }
-            Wanted::WithinFloor(_) => (self.over_floor(metric), |found, wanted| found <= wanted),
-            Wanted::AtMost(_) => (self.ours(metric), |found, wanted| found <= wanted),
-            Wanted::AtLeast(_) => (self.ours(metric), |found, wanted| found >= wanted),
+        let finding = match goal.wanted {
+            Wanted::TimesKafka(_) | Wanted::TimesKafkaOrFloor(..) => self.times_kafka(metric),
+            Wanted::WithinFloor(_) => self.over_floor(metric),
+            Wanted::AtMost(_) | Wanted::AtLeast(_) => self.ours(metric),
         };
-        match summary {
-            None => Verdict::NotMeasured,
-            Some(summary) if met(summary.median, goal.wanted.limit()) => Verdict::Met(summary),
-            Some(summary) => Verdict::Missed(summary),
+        let Some(finding) = finding else { return Verdict::NotMeasured };
+        let Some(value) = finding.claim() else { return Verdict::Unstable };
+        let is_met = match goal.wanted {
+            Wanted::TimesKafka(least) | Wanted::TimesKafkaOrFloor(least, _) | Wanted::AtLeast(least) => value >= least,
+            Wanted::WithinFloor(most) | Wanted::AtMost(most) => value <= most,
+        };
+        if is_met {
+            Verdict::Met(value)
+        } else if let Wanted::TimesKafkaOrFloor(times, within) = goal.wanted
+            && let Some((floor_times_kafka, over_floor)) = self.with_same_batches()
+            && floor_times_kafka < times
+            && over_floor <= within
+        {
+            Verdict::MetAtFloor { times_kafka: value, over_floor }
+        } else {
+            Verdict::Missed(value)
         }
+    }
+
+    /// In the case with the same batches, if it is stable: how many times better the floor is than Kafka, and Dohle's
+    /// cost relative to the floor.
+    pub(crate) fn with_same_batches(&self) -> Option<(f64, f64)> {
+        let raw = Self::new(self.results, self.results.case(self.case.spec.same_batches.as_ref()?)?);
+        let metric = raw.case.spec.metrics.first()?;
+        let (kafka, floor) = (self.results.server(Role::Kafka)?, self.results.server(Role::Floor)?);
+        Some((raw.worse_over_better(metric, kafka, floor)?.claim()?, raw.over_floor(metric)?.claim()?))
     }
 
     /// Estimates how many times better Dohle is than Kafka, based on the recorded ratio of Kafka to the floor.
     pub(crate) fn recorded_times_kafka(&self) -> Option<f64> {
         let recorded = self.case.spec.recorded_kafka_over_floor?;
-        let over_floor = self.over_floor(self.case.spec.metrics.first()?)?;
-        Some(recorded / over_floor.median)
+        Some(recorded / self.over_floor(self.case.spec.metrics.first()?)?.claim()?)
     }
 
-    fn ours(&self, metric: &Metric) -> Option<Summary> {
-        self.figures(metric, self.results.server(Role::Ours)?)
+    fn ours(&self, metric: &Metric) -> Option<Finding> {
+        let ours = self.case.figures(metric, self.results.server(Role::Ours)?)?;
+        Some(Finding { value: rounded(ours.median), low: ours.low, high: ours.high, is_stable: self.is_stable(ours) })
     }
 
-    /// Returns `one / other` if lower is better, and `other / one` otherwise.
-    fn worse_over_better(&self, metric: &Metric, one: &str, other: &str) -> Option<Summary> {
-        let pairs = self.values(metric, one).zip(self.values(metric, other));
-        match metric.better {
-            Better::Lower => ratios(pairs),
-            Better::Higher => ratios(pairs.map(|(one, other)| (other, one))),
-        }
-    }
-
-    fn values(&self, metric: &Metric, server: &str) -> impl Iterator<Item = Option<&'a f64>> {
-        self.case.rounds.iter().map(move |round| {
-            let sample: Option<&Sample> = round.samples.get(server);
-            sample.and_then(|sample| sample.metrics.get(&*metric.name))
+    /// Returns `one / other` if lower is better, and `other / one` otherwise. Figures that are not positive have no ratio.
+    fn worse_over_better(&self, metric: &Metric, one: &str, other: &str) -> Option<Finding> {
+        let (one, other) = (self.case.figures(metric, one)?, self.case.figures(metric, other)?);
+        let (above, below) = if metric.better == Better::Lower { (one, other) } else { (other, one) };
+        let (numerator, denominator) = (rounded(above.median), rounded(below.median));
+        (numerator > 0.0 && denominator > 0.0).then(|| Finding {
+            value: rounded(numerator / denominator),
+            low: above.low / below.high,
+            high: above.high / below.low,
+            is_stable: self.is_stable(one) && self.is_stable(other),
         })
     }
-}
 
-impl Wanted {
-    /// The number in the target.
-    pub(crate) fn limit(self) -> f64 {
-        match self {
-            Self::TimesKafka(limit) | Self::WithinFloor(limit) | Self::AtMost(limit) | Self::AtLeast(limit) => limit,
-        }
+    fn is_stable(&self, figures: Summary) -> bool {
+        !figures.is_unstable() && (!self.case.spec.headline || figures.count >= ENOUGH_ROUNDS)
     }
 }
 
@@ -105,28 +144,59 @@ mod tests {
     use super::*;
     use crate::results::tests::results;
 
-    #[test]
-    fn verdicts_use_the_median_of_ratios_within_rounds() {
-        // The machine is three times slower in the second round.
-        let results = results(&[(1.0, 1.2, 6.6), (3.0, 3.6, 19.8), (1.0, 1.2, 6.6)]);
+    fn verdicts(results: &Results) -> Vec<Verdict> {
         let case = &results.cases[0];
-        let judged = Judged::new(&results, case);
-        let metric = &case.spec.metrics[0];
-        assert!((judged.times_better(metric, "kafka").unwrap().median - 5.5).abs() < 1e-9);
-        assert!((judged.over_floor(metric).unwrap().median - 1.2).abs() < 1e-9);
-        assert!(!judged.over_floor(metric).unwrap().is_unstable());
-        assert!(matches!(judged.verdict(&case.spec.goals[0]), Verdict::Met(_)));
-        assert!(matches!(judged.verdict(&case.spec.goals[1]), Verdict::Met(_)));
+        case.spec.goals.iter().map(|goal| Judged::new(results, case).verdict(goal)).collect()
+    }
+
+    #[test]
+    fn ratio_is_that_of_the_shown_figures() {
+        // Dohle is better in two of the three rounds, but its median is worse.
+        let results = results(&[(1.0, 100.0, 101.0), (1.0, 110.0, 100.0), (1.0, 111.0, 112.0)]);
+        let case = &results.cases[0];
+        let finding = Judged::new(&results, case).times_kafka(&case.spec.metrics[0]).unwrap();
+        assert_eq!(finding.claim(), Some(0.918), "101 / 110");
+    }
+
+    #[test]
+    fn verdict_agrees_with_the_shown_ratio() {
+        assert_eq!(verdicts(&results(&[(1.0, 1.3004, 7.8)])), [Verdict::Met(6.0), Verdict::Met(1.3)]);
+    }
+
+    #[test]
+    fn unstable_figure_meets_no_goal() {
+        let results = results(&[(1.0, 1.0, 10.0), (1.0, 1.0, 20.0)]);
+        assert_eq!(verdicts(&results), [Verdict::Unstable, Verdict::Met(1.0)]);
+    }
+
+    #[test]
+    fn headline_case_claims_nothing_with_fewer_than_five_rounds() {
+        for (rounds, expected) in [(4, Verdict::Unstable), (5, Verdict::Met(10.0))] {
+            let mut results = results(&vec![(1.0, 1.0, 10.0); rounds]);
+            results.cases[0].spec.headline = true;
+            assert_eq!(verdicts(&results)[0], expected);
+        }
+    }
+
+    #[test]
+    fn floor_replaces_a_goal_only_if_it_misses_that_itself() {
+        let verdict = |raw| {
+            let mut all = results(&[(1.0, 1.0, 2.0)]);
+            all.cases[0].spec.goals[0].wanted = Wanted::TimesKafkaOrFloor(3.0, 1.1);
+            all.cases[0].spec.same_batches = Some("raw".into());
+            all.cases.extend(results(&[raw]).cases);
+            all.cases[1].spec.name = "raw".into();
+            verdicts(&all)[0]
+        };
+        assert_eq!(verdict((1.0, 1.05, 2.5)), Verdict::MetAtFloor { times_kafka: 2.0, over_floor: 1.05 });
+        assert_eq!(verdict((1.0, 1.2, 2.5)), Verdict::Missed(2.0), "Dohle is too far from the floor");
+        assert_eq!(verdict((1.0, 1.05, 3.5)), Verdict::Missed(2.0), "the floor reaches the goal");
     }
 
     #[test]
     fn goals_are_missed_or_not_measured() {
         let mut results = results(&[(1.0, 2.0, 6.0)]);
-        let verdicts = |results: &Results| {
-            let case = &results.cases[0];
-            case.spec.goals.iter().map(|goal| Judged::new(results, case).verdict(goal)).collect::<Vec<_>>()
-        };
-        assert!(verdicts(&results).iter().all(|verdict| matches!(verdict, Verdict::Missed(_))));
+        assert_eq!(verdicts(&results), [Verdict::Missed(3.0), Verdict::Missed(2.0)]);
         results.servers.pop();
         assert_eq!(verdicts(&results)[0], Verdict::NotMeasured);
         results.cases[0].spec.recorded_kafka_over_floor = Some(6.0);
@@ -137,9 +207,6 @@ mod tests {
     fn higher_rates_are_better() {
         let mut results = results(&[(100.0, 80.0, 20.0)]);
         results.cases[0].spec.metrics[0].better = Better::Higher;
-        let case = &results.cases[0];
-        let judged = Judged::new(&results, case);
-        assert!((judged.times_better(&case.spec.metrics[0], "kafka").unwrap().median - 4.0).abs() < 1e-9);
-        assert!((judged.over_floor(&case.spec.metrics[0]).unwrap().median - 1.25).abs() < 1e-9);
+        assert_eq!(verdicts(&results), [Verdict::Missed(4.0), Verdict::Met(1.25)]);
     }
 }

@@ -247,10 +247,8 @@ impl Member {
 
 /// Whether to retry after the error.
 fn may_pass(error: ErrorCode) -> bool {
-    matches!(
-        error,
-        ErrorCode::RebalanceInProgress | ErrorCode::CoordinatorNotAvailable | ErrorCode::CoordinatorLoadInProgress
-    )
+    // A broker names itself as the coordinator before it has begun to load the group's partition.
+    error == ErrorCode::RebalanceInProgress || crate::admin::may_pass(error.code())
 }
 
 /// The heartbeat request of a member.

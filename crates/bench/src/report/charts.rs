@@ -6,10 +6,10 @@ use super::bars::{Bar, bars};
 use super::lines::{Line, Ticks, lines};
 use crate::latencies::CurvePoint;
 use crate::results::{CaseResult, Results};
-use crate::rows::spec::{Better, Metric, Wanted};
+use crate::rows::spec::{Metric, Wanted};
 use crate::server::Role;
 use crate::statistics::Summary;
-use crate::verdict::Judged;
+use crate::verdict::{Finding, Judged};
 
 /// The file name and title of a chart.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,21 +39,22 @@ impl Chart {
 pub(super) fn charts(results: &Results) -> Vec<Chart> {
     let mut charts = Vec::new();
     for server in results.servers.iter().filter(|server| matches!(server.role, Role::Kafka | Role::Peer)) {
-        let title = format!("Improvement over {} (higher is better)", server.name);
+        let title = format!("How many times better Dohle is than {}, in the metric beside each bar", server.name);
         let found = bars_of(
             results,
             |judged, metric| judged.times_better(metric, &server.name),
             |wanted| match wanted {
-                Wanted::TimesKafka(goal) if server.role == Role::Kafka => Some(goal),
+                Wanted::TimesKafka(goal) | Wanted::TimesKafkaOrFloor(goal, _) if server.role == Role::Kafka => {
+                    Some(goal)
+                }
                 _ => None,
             },
-            Better::Higher,
         );
         if !found.is_empty() {
             charts.push(Chart::new(format!("vs-{}.svg", server.name), &title, bars(&title, &found)));
         }
     }
-    let title = "Cost relative to the floor (lower is better)";
+    let title = "Dohle's cost relative to the floor, in the metric beside each bar (lower is better)";
     let found = bars_of(
         results,
         |judged, metric| judged.over_floor(metric),
@@ -61,7 +62,6 @@ pub(super) fn charts(results: &Results) -> Vec<Chart> {
             Wanted::WithinFloor(goal) => Some(goal),
             _ => None,
         },
-        Better::Lower,
     );
     if !found.is_empty() {
         charts.push(Chart::new("vs-floor.svg".to_owned(), title, bars(title, &found)));
@@ -71,27 +71,28 @@ pub(super) fn charts(results: &Results) -> Vec<Chart> {
     charts
 }
 
-/// Creates a bar for the first metric of each case.
+/// Creates a bar for each goal that `limit` accepts, and for the main metric of a case without such a goal.
 fn bars_of(
     results: &Results,
-    ratio: impl Fn(&Judged<'_>, &Metric) -> Option<Summary>,
-    goal: impl Fn(Wanted) -> Option<f64>,
-    better: Better,
+    ratio: impl Fn(&Judged<'_>, &Metric) -> Option<Finding>,
+    limit: impl Fn(Wanted) -> Option<f64>,
 ) -> Vec<Bar> {
-    let bar = |case: &CaseResult| {
-        let metric = case.spec.metrics.first()?;
-        let ratio = ratio(&Judged::new(results, case), metric)?;
-        let goals = case.spec.goals.iter().filter(|goal| goal.metric == metric.name);
-        let goal = goals.filter_map(|wanted| goal(wanted.wanted)).next();
-        let limit = goal.unwrap_or(1.0);
-        let good = match better {
-            Better::Higher => ratio.median >= limit,
-            // Without a goal, any cost counts as good: a broker is expected to cost more than the floor.
-            Better::Lower => ratio.median <= limit || goal.is_none(),
-        };
-        Some(Bar { label: case.spec.name.to_string(), ratio, goal, good })
-    };
-    results.cases.iter().filter_map(bar).collect()
+    let mut bars = Vec::new();
+    for case in &results.cases {
+        let (spec, judged) = (&case.spec, Judged::new(results, case));
+        let goals = spec
+            .goals
+            .iter()
+            .filter_map(|goal| Some((spec.metric(&goal.metric)?, Some((limit(goal.wanted)?, judged.verdict(goal))))));
+        let mut shown: Vec<_> = goals.collect();
+        if shown.is_empty() {
+            shown.extend(spec.metrics.first().map(|metric| (metric, None)));
+        }
+        bars.extend(shown.into_iter().filter_map(|(metric, goal)| {
+            Some(Bar { label: format!("{}: {}", spec.name, metric.label), ratio: ratio(&judged, metric)?, goal })
+        }));
+    }
+    bars
 }
 
 /// Draws the latency distribution of a case: for each server, the median over all rounds.
@@ -140,14 +141,13 @@ fn curves(results: &Results, case: &CaseResult) -> Vec<Chart> {
             by_name.entry(name).or_default().push((number.max(1.0), metric));
         }
     }
-    let judged = Judged::new(results, case);
     let mut charts = Vec::new();
     for (name, points) in by_name {
         let mut drawn = Vec::new();
         for (index, server) in results.servers.iter().enumerate() {
             let mut placed: Vec<(f64, f64)> = points
                 .iter()
-                .filter_map(|(number, metric)| Some((*number, judged.figures(metric, &server.name)?.median)))
+                .filter_map(|(number, metric)| Some((*number, case.figures(metric, &server.name)?.median)))
                 .collect();
             placed.sort_by(|one, other| one.0.total_cmp(&other.0));
             if !placed.is_empty() {
@@ -207,6 +207,27 @@ mod tests {
         let sample = results.cases[0].rounds[0].samples.get_mut("dohle").unwrap();
         *sample = Sample::default().with("cpu", 2.0).with("cpu@10", 3.0);
         assert_eq!(names(&results), ["vs-kafka.svg", "vs-floor.svg", "case-growth.svg"]);
+    }
+
+    const GREEN: &str = "#1a7f5a";
+
+    #[test]
+    fn only_a_met_goal_is_green() {
+        let chart = |results: &Results| charts(results).remove(0).svg;
+        assert!(chart(&results(&[(1.0, 1.0, 6.0)])).contains(GREEN));
+        assert!(!chart(&results(&[(1.0, 1.0, 4.0)])).contains(GREEN), "better than Kafka, but not five times");
+        let unstable = chart(&results(&[(1.0, 1.0, 10.0), (1.0, 1.0, 20.0)]));
+        assert!(!unstable.contains(GREEN) && unstable.contains(">unstable<") && !unstable.contains("15.0x"));
+        let mut without_goal = results(&[(1.0, 1.0, 6.0)]);
+        without_goal.cases[0].spec.goals.clear();
+        assert!(!chart(&without_goal).contains(GREEN));
+    }
+
+    #[test]
+    fn bars_name_their_metric() {
+        for chart in charts(&results(&[(1.0, 1.0, 6.0)])) {
+            assert!(chart.svg.contains(">case: CPU<"), "{}", chart.named.file);
+        }
     }
 
     #[test]

@@ -1,47 +1,66 @@
 //! Formats figures for people.
 
 use crate::rows::spec::{Goal, Spec, Wanted};
-use crate::statistics::Summary;
-use crate::verdict::Verdict;
+use crate::statistics::{Summary, decimals, rounded};
+use crate::verdict::{Finding, Verdict};
 
-/// Formats a number with three significant digits, with up to three decimal places.
+/// Brokers are on a par if they differ by less than this factor. At a fixed rate, they differ only by chance.
+const PAR: f64 = 1.02;
+
+/// Formats a number with three significant digits, or more if it has no decimal places.
 pub(super) fn number(value: f64) -> String {
-    let size = value.abs();
-    if size == 0.0 {
-        "0".to_owned()
-    } else if size >= 100.0 {
-        format!("{value:.0}")
-    } else if size >= 10.0 {
-        format!("{value:.1}")
-    } else if size >= 1.0 {
-        format!("{value:.2}")
-    } else {
-        format!("{value:.3}")
-    }
+    let value = rounded(value);
+    format!("{value:.*}", usize::from(decimals(value)))
 }
 
-/// Formats a median, with a `~` if the quartiles are far apart, or a dash if there is none.
+/// Formats a median, with a `~` if it is unstable, or a dash if there is none.
 pub(super) fn median(summary: Option<Summary>) -> String {
     let Some(summary) = summary else { return "-".to_owned() };
     format!("{}{}", number(summary.median), if summary.is_unstable() { "~" } else { "" })
 }
 
-/// Formats a ratio with its quartiles.
-pub(super) fn ratio(summary: Option<Summary>) -> String {
-    with_quartiles(summary, "x")
+/// Formats a median with its spread.
+pub(super) fn with_spread(summary: Option<Summary>) -> String {
+    match summary {
+        Some(Summary { low, high, count: 2.., .. }) => {
+            format!("{} ({} to {})", median(summary), number(low), number(high))
+        }
+        _ => median(summary),
+    }
 }
 
-fn with_quartiles(summary: Option<Summary>, unit: &str) -> String {
-    match summary {
+/// Formats a ratio, if it may be claimed.
+pub(super) fn ratio(finding: Option<Finding>) -> String {
+    match finding.map(Finding::claim) {
         None => "-".to_owned(),
-        Some(summary) if summary.count == 1 => format!("{}{unit}", number(summary.median)),
-        Some(summary) => format!(
-            "{}{unit} ({} to {}){}",
-            number(summary.median),
-            number(summary.lower_quartile),
-            number(summary.upper_quartile),
-            if summary.is_unstable() { " ~" } else { "" }
-        ),
+        Some(None) => "unstable".to_owned(),
+        Some(Some(value)) => format!("{}x", number(value)),
+    }
+}
+
+/// Whether Dohle's improvement over another broker means that the other one is ahead.
+pub(super) fn is_behind(times_better: Finding) -> bool {
+    times_better.value < 1.0 / PAR
+}
+
+/// Puts Dohle's improvement over another broker into words.
+pub(super) fn comparison(times_better: Option<Finding>) -> String {
+    match times_better {
+        None => "not compared".to_owned(),
+        Some(finding) if !finding.is_stable => "unstable: no claim".to_owned(),
+        Some(finding) if is_behind(finding) => format!("{}x worse", number(1.0 / finding.value)),
+        Some(finding) if finding.value > PAR => format!("{}x better", number(finding.value)),
+        Some(_) => "on a par".to_owned(),
+    }
+}
+
+/// Formats the numbers of rounds of several servers or cases.
+pub(super) fn rounds(counts: impl IntoIterator<Item = usize>) -> String {
+    let counts: Vec<usize> = counts.into_iter().collect();
+    match (counts.iter().min().unwrap_or(&0), counts.iter().max().unwrap_or(&0)) {
+        (1, 1) => "1 round".to_owned(),
+        (least, most) if least == most => format!("{most} rounds"),
+        (least, most) => format!("{least} to {most} rounds"),
     }
 }
 
@@ -57,6 +76,7 @@ pub(super) fn goal(spec: &Spec, goal: &Goal) -> String {
     let unit = unit(spec, goal).unwrap_or_default();
     match goal.wanted {
         Wanted::TimesKafka(times) => format!("{times}x better than Kafka"),
+        Wanted::TimesKafkaOrFloor(times, within) => format!("{times}x better than Kafka, or else {within}x the floor"),
         Wanted::WithinFloor(times) => format!("within {times}x of the floor"),
         Wanted::AtMost(limit) => format!("at most {limit}{unit}"),
         Wanted::AtLeast(limit) => format!("at least {limit}{unit}"),
@@ -65,10 +85,15 @@ pub(super) fn goal(spec: &Spec, goal: &Goal) -> String {
 
 /// Describes a verdict and the result that it is based on.
 pub(super) fn verdict(spec: &Spec, goal: &Goal, verdict: Verdict) -> (&'static str, String) {
-    let found = |summary| with_quartiles(Some(summary), unit(spec, goal).as_deref().unwrap_or("x"));
+    let found = |value| format!("{}{}", number(value), unit(spec, goal).as_deref().unwrap_or("x"));
     match verdict {
-        Verdict::Met(summary) => ("met", found(summary)),
-        Verdict::Missed(summary) => ("missed", found(summary)),
+        Verdict::Met(value) => ("met", found(value)),
+        Verdict::MetAtFloor { times_kafka, over_floor } => {
+            let raw = spec.same_batches.as_deref().unwrap_or_default();
+            ("met at the floor", format!("{}; {} the floor in {raw}", found(times_kafka), found(over_floor)))
+        }
+        Verdict::Missed(value) => ("missed", found(value)),
+        Verdict::Unstable => ("unstable", "-".to_owned()),
         Verdict::NotMeasured => ("not measured", "-".to_owned()),
     }
 }
@@ -79,8 +104,15 @@ mod tests {
 
     #[test]
     fn numbers_have_three_digits() {
-        let cases =
-            [(0.0, "0"), (0.0123, "0.012"), (1.234, "1.23"), (12.34, "12.3"), (1234.5, "1234"), (-2.0, "-2.00")];
+        let cases = [
+            (0.0, "0"),
+            (0.01234, "0.0123"),
+            (9.996, "10.0"),
+            (1.234, "1.23"),
+            (12.34, "12.3"),
+            (1234.5, "1235"),
+            (-2.0, "-2.00"),
+        ];
         for (value, expected) in cases {
             assert_eq!(number(value), expected);
         }
@@ -90,7 +122,8 @@ mod tests {
     fn unstable_figures_are_marked() {
         assert_eq!(median(Summary::of([1.0, 1.0, 1.0])), "1.00");
         assert_eq!(median(Summary::of([1.0, 2.0, 3.0])), "2.00~");
-        assert_eq!(ratio(Summary::of([1.0, 2.0, 3.0])), "2.00x (1.50 to 2.50) ~");
+        assert_eq!(with_spread(Summary::of([1.0, 2.0, 3.0])), "2.00~ (1.00 to 3.00)");
+        assert_eq!(ratio(Some(Finding { value: 2.0, low: 1.0, high: 3.0, is_stable: false })), "unstable");
         assert_eq!(ratio(None), "-");
     }
 }

@@ -5,6 +5,8 @@ mod charts;
 mod document;
 mod figures;
 mod lines;
+mod shortfalls;
+mod summary;
 mod svg;
 mod table;
 
@@ -14,7 +16,8 @@ use std::path::Path;
 use anyhow::{Context, Result};
 
 use crate::command_line::ReportOptions;
-use crate::results::Results;
+use crate::parts::Part;
+use crate::results::{LeftOut, Results};
 use crate::rows::all;
 use crate::rows::spec::Spec;
 
@@ -27,7 +30,7 @@ pub(crate) fn show(results: &Results, out: &Path) -> Result<()> {
     std::io::stdout().write_all(table::table(results).as_bytes()).context("print the table")
 }
 
-/// Writes the page and its charts.
+/// Writes the page, its charts and the README's summary.
 ///
 /// # Errors
 /// If the results cannot be read, or the files cannot be written.
@@ -35,6 +38,10 @@ pub(crate) fn write(options: &ReportOptions) -> Result<()> {
     let mut results = Results::load(&options.results)?;
     for later in &options.add {
         results.add(Results::load(later)?).with_context(|| later.display().to_string())?;
+    }
+    note_missing_cases(&mut results);
+    if let Some(path) = &options.readme {
+        update_readme(path, &results).with_context(|| format!("update {}", path.display()))?;
     }
     let folder = options.docs.join("benchmarks");
     if folder.exists() {
@@ -46,6 +53,21 @@ pub(crate) fn write(options: &ReportOptions) -> Result<()> {
     std::fs::write(&page, document::document(&results, &charts)).with_context(|| format!("write {}", page.display()))
 }
 
+/// Results may come from some parts only, or from a run that was interrupted. The page must say what they lack.
+fn note_missing_cases(results: &mut Results) {
+    let explained: Vec<u32> = results.left_out.iter().map(|left_out| left_out.row).collect();
+    for spec in all().iter().map(|case| case.spec()) {
+        if results.case(&spec.name).is_none() && !explained.contains(&spec.row) {
+            results.left_out.push(LeftOut { row: spec.row, reason: format!("{} was not run", spec.name) });
+        }
+    }
+}
+
+fn update_readme(path: &Path, results: &Results) -> Result<()> {
+    let updated = summary::into_readme(&std::fs::read_to_string(path)?, results)?;
+    Ok(std::fs::write(path, updated)?)
+}
+
 /// Prints the list of rows.
 ///
 /// # Errors
@@ -53,7 +75,8 @@ pub(crate) fn write(options: &ReportOptions) -> Result<()> {
 pub(crate) fn list_rows() -> Result<()> {
     let line = |spec: Spec| {
         let quick = if spec.guard.is_some() { " [quick]" } else { "" };
-        format!("{:2} {}: {}{quick}\n", spec.row, spec.name, spec.about)
+        let part = Part::all_rows().find(|(_, row)| *row == spec.row).map(|(part, _)| part.name()).unwrap_or_default();
+        format!("{:2} {}: {} [part {part}]{quick}\n", spec.row, spec.name, spec.about)
     };
     let text: String = all().iter().map(|case| line(case.spec())).collect();
     std::io::stdout().write_all(text.as_bytes()).context("print the rows")

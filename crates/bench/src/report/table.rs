@@ -10,12 +10,12 @@ use crate::verdict::{Judged, Verdict};
 pub(super) fn table(results: &Results) -> String {
     let mut lines = vec![header(results)];
     for case in &results.cases {
-        for metric in shown(case) {
+        for metric in case.spec.decisive_metrics() {
             lines.push(line(results, case, metric));
         }
     }
     let mut text = aligned(&lines);
-    text += "~ unstable: the quartiles are more than a fifth of the median apart\n\n";
+    text += "~ unstable: the spread is more than a fifth of the median\n\n";
     text += &aligned(&goals(results));
     for left_out in &results.left_out {
         text += &format!("not measured: row {}, {}\n", left_out.row, left_out.reason);
@@ -31,20 +31,12 @@ pub(super) fn table(results: &Results) -> String {
     text
 }
 
-/// The first metric of a case, and those with a goal or guard.
-fn shown(case: &CaseResult) -> impl Iterator<Item = &Metric> {
-    let spec = &case.spec;
-    spec.metrics.iter().enumerate().filter_map(move |(index, metric)| {
-        let wanted = spec.goals.iter().map(|goal| &goal.metric).chain(spec.guard.iter().map(|guard| &guard.metric));
-        (index == 0 || wanted.into_iter().any(|name| *name == metric.name)).then_some(metric)
-    })
-}
-
 fn header(results: &Results) -> Vec<String> {
     let mut cells = vec!["row".to_owned(), "case".to_owned(), "metric".to_owned()];
     cells.extend(results.servers.iter().map(|server| server.name.clone()));
     cells.push("vs floor".to_owned());
     cells.extend(others(results).map(|name| format!("vs {name}")));
+    cells.push("rounds".to_owned());
     cells
 }
 
@@ -52,9 +44,10 @@ fn line(results: &Results, case: &CaseResult, metric: &Metric) -> Vec<String> {
     let judged = Judged::new(results, case);
     let unit = if metric.unit.is_empty() { String::new() } else { format!(", {}", metric.unit) };
     let mut cells = vec![case.spec.row.to_string(), case.spec.name.to_string(), format!("{}{unit}", metric.label)];
-    cells.extend(results.servers.iter().map(|server| figures::median(judged.figures(metric, &server.name))));
+    cells.extend(results.servers.iter().map(|server| figures::median(case.figures(metric, &server.name))));
     cells.push(figures::ratio(judged.over_floor(metric)));
     cells.extend(others(results).map(|name| figures::ratio(judged.times_better(metric, name))));
+    cells.push(case.rounds.len().to_string());
     cells
 }
 
@@ -116,8 +109,8 @@ mod tests {
         results.cases[0].failures.insert("kafka".to_owned(), "it ended".to_owned());
         let text = table(&results);
         let lines: Vec<&str> = text.lines().collect();
-        assert_eq!(lines[0], "row  case  metric   floor  dohle  kafka  vs floor  vs kafka");
-        assert_eq!(lines[1], "1    case  CPU, us  1.00   2.00   12.0   2.00x     6.00x");
+        assert_eq!(lines[0], "row  case  metric   floor  dohle  kafka  vs floor  vs kafka  rounds");
+        assert_eq!(lines[1], "1    case  CPU, us  1.00   2.00   12.0   2.00x     6.00x     1");
         assert!(text.contains("goal 1  case  CPU: 5x better than Kafka      met     6.00x\n"));
         assert!(text.contains("goal 1  case  CPU: within 1.3x of the floor  missed  2.00x\n"));
         assert!(text.contains("not measured: row 8, three brokers\n"));

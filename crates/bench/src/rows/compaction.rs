@@ -42,7 +42,7 @@ impl Case for Compaction {
             goals: vec![Goal { metric: MB_PER_CPU.into(), wanted: Wanted::TimesKafka(2.0) }],
             floor: false,
             rounds: LONG_ROUNDS,
-            seconds: 15.0,
+            seconds: 10.0,
             ..Spec::new(
                 22,
                 "compaction",

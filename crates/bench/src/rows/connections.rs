@@ -7,7 +7,7 @@ use anyhow::Result;
 use super::Case;
 use super::context::Context;
 use super::metrics::{lower, memory, percentiles, with_percentiles};
-use super::spec::{Goal, LONG_ROUNDS, Sample, Spec, Wanted};
+use super::spec::{Goal, Sample, Spec, Wanted};
 use crate::admin::Admin;
 use crate::frames::batches::Shape;
 use crate::frames::requests;
@@ -41,8 +41,7 @@ impl Case for Connections {
             goals: vec![goal(CPU, 5.0), goal("resident_mb", 10.0)],
             floor: false,
             fresh: true,
-            rounds: LONG_ROUNDS,
-            seconds: 8.0,
+            seconds: 5.5,
             ..Spec::new(16, "connections-5k", about, metrics)
         }
     }

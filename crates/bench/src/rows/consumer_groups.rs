@@ -72,7 +72,9 @@ impl Case for Rebalance {
             floor: false,
             fresh: true,
             rounds: LONG_ROUNDS,
-            seconds: 30.0,
+            seconds: 40.0,
+            // Each round begins with the joins of a thousand members, which warm the code that the newcomers use.
+            warming_seconds: 0.0,
             ..Spec::new(24, "consumer-rebalance", about, metrics)
         }
     }
@@ -115,17 +117,13 @@ impl Case for Heartbeats {
             goals: vec![goal(BUSY_CPU), goal(PACED_CPU)],
             fresh: true,
             rounds: LONG_ROUNDS,
-            seconds: 28.0,
+            seconds: 20.0,
             ..Spec::new(25, "consumer-heartbeats", about, metrics)
         }
     }
 
     fn prepare(&self, context: &Context<'_>) -> Result<Sample> {
-        let sample = create_topic(context, members(context))?;
-        if context.launcher.wants_warming() {
-            self.measure(context)?;
-        }
-        Ok(sample)
+        create_topic(context, members(context))
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {

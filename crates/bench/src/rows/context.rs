@@ -6,10 +6,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 
+use crate::admin::Admin;
+use crate::clients::Clients;
 use crate::load::drive::{Closed, Ending, Outcome, Plan, Scheduled};
 use crate::load::exchange::Exchange;
 use crate::load::meter::Window;
 use crate::machine::memory;
+use crate::server::cluster::Cluster;
 use crate::server::{Launcher, Running};
 use crate::socket::Target;
 
@@ -19,13 +22,13 @@ const PRIMING_BYTES: u64 = 1_600_000_000;
 const WARM: Duration = Duration::from_millis(200);
 /// Keeps up the load after the window, so that the last scheduled requests are handled under the same conditions as the
 /// first.
-const COOL: Duration = Duration::from_secs(1);
+const COOL: Duration = Duration::from_millis(500);
 
 /// The environment for measuring one server in one round.
 pub(crate) struct Context<'a> {
     /// Starts further servers of this kind, for cases that need their own.
     pub(crate) launcher: &'a dyn Launcher,
-    /// The server that the cases share.
+    /// The server that the cases share. In a cluster, this is node 1.
     pub(crate) running: &'a Running,
     /// Its listener for the load: the one with TLS if the case asks for it.
     pub(crate) target: &'a Target,
@@ -35,16 +38,14 @@ pub(crate) struct Context<'a> {
     pub(crate) work: &'a Path,
     /// The address for servers started by a case.
     pub(crate) own_address: SocketAddr,
-    /// The address for the controller of a cluster started by a case. Its brokers use the next ports.
-    pub(crate) cluster_address: SocketAddr,
-    /// Number of the round, starting at 0.
+    /// The cluster that the cases share, if the case asks for one.
+    pub(crate) cluster: Option<&'a Cluster>,
+    /// A number for names of topics and groups. No other round or warming pass on this server has it.
     pub(crate) round: usize,
     /// 1 for full length. A smaller scale makes everything shorter and smaller.
     pub(crate) scale: f64,
-    /// The program that drives real clients, if it was built.
-    pub(crate) real_client: Option<&'a Path>,
-    /// Dohle's binary, whose tools are clients of every broker.
-    pub(crate) tools: &'a Path,
+    /// The client programs.
+    pub(crate) clients: &'a Clients,
 }
 
 impl Context<'_> {
@@ -74,6 +75,49 @@ impl Context<'_> {
     /// If the disk fails.
     pub(crate) fn prime(&self) -> Result<()> {
         memory::prime(self.work, self.count(PRIMING_BYTES, 1 << 20))
+    }
+
+    /// Primes memory for `bytes` of new data, and half as much again for headers and for the buffers of the client.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub(crate) fn prime_for(&self, bytes: u64) -> Result<()> {
+        memory::prime(self.work, (bytes * 3 / 2).min(PRIMING_BYTES))
+    }
+
+    /// The shared cluster.
+    ///
+    /// # Errors
+    /// If the case has not asked for one.
+    pub(crate) fn cluster(&self) -> Result<&Cluster> {
+        self.cluster.context("the case has no cluster")
+    }
+
+    /// Connects to the leader of a partition. In a cluster, the topic must have the replicas [`Cluster::SPREAD`].
+    ///
+    /// # Errors
+    /// If the broker does not listen.
+    pub(crate) fn leader(&self, partition: i32) -> Result<Admin> {
+        let Some(cluster) = self.cluster else { return self.running.admin() };
+        let replicas = Cluster::SPREAD.get(usize::try_from(partition)?).context("no such partition")?;
+        Admin::connect(cluster.address(replicas[0]))
+    }
+
+    /// The CPU time that the shared server, or all nodes of the cluster, have used.
+    ///
+    /// # Errors
+    /// If a broker has ended.
+    pub(crate) fn cpu_of_all(&self) -> Result<Duration> {
+        let clocks = self.cluster.map_or_else(|| vec![self.running.cpu()], Cluster::cpu);
+        clocks.iter().map(|clock| clock.now()).sum()
+    }
+
+    /// The resident memory of the shared server, or of all nodes of the cluster.
+    ///
+    /// # Errors
+    /// If a broker has ended.
+    pub(crate) fn resident_bytes_of_all(&self) -> Result<f64> {
+        self.cluster.map_or_else(|| self.running.resident_bytes(), Cluster::resident_bytes)
     }
 
     /// Whether this is Kafka or another peer. These are measured with smaller sizes in some cases.

@@ -105,8 +105,9 @@ impl Case for Hot {
         context.with_topic(self.name, 1, &[], |topic| {
             // Write the data just before reading it, on primed memory: the guest reclaims pages that are untouched for
             // half a minute.
-            context.prime()?;
-            let end_offset = fill(context, topic, &stored_batch(), context.count(HOT_BYTES, 4 << 20))?;
+            let bytes = context.count(HOT_BYTES, 4 << 20);
+            context.prime_for(bytes)?;
+            let end_offset = fill(context, topic, &stored_batch(), bytes)?;
             let window = Window { bytes_max: u64::MAX, ..context.window(1.0) };
             let outcome = context.run_closed(window, 1, &mut self.consumers(topic, end_offset))?;
             throughput_sample(context, &outcome)
@@ -134,7 +135,7 @@ impl Case for Cold {
             goals: vec![Goal { metric: UNHURT.into(), wanted: Wanted::AtMost(1.5) }],
             floor: false,
             rounds: LONG_ROUNDS,
-            seconds: 14.0,
+            seconds: 9.0,
             ..Spec::new(13, "fetch-cold", about, metrics)
         }
     }
@@ -205,7 +206,7 @@ impl Case for FanOut {
         let goal = |wanted| Goal { metric: CPU_PER_DELIVERED.into(), wanted };
         Spec {
             goals: vec![goal(Wanted::TimesKafka(3.0)), goal(Wanted::WithinFloor(1.4))],
-            seconds: 5.0,
+            seconds: 3.8,
             ..Spec::new(
                 14,
                 "fanout",
@@ -228,8 +229,9 @@ impl Case for FanOut {
                 .collect();
             let per_second = BYTES_PER_SECOND / batch.bytes.len() as f64;
             let scheduled = Scheduled { per_second, exchanges: vec![&mut producer] };
-            context.prime()?;
-            let outcome = context.plan(context.scheduled_window(2.0), closed, Some(scheduled)).run()?;
+            let window = context.scheduled_window(2.0);
+            context.prime_for((BYTES_PER_SECOND * (window.warm + window.length).as_secs_f64()) as u64)?;
+            let outcome = context.plan(window, closed, Some(scheduled)).run()?;
             let (delivered, produced) = (outcome.closed.moved.bytes, outcome.scheduled.moved.bytes);
             ensure!(
                 delivered >= produced * CONSUMERS / 2,

@@ -43,7 +43,7 @@ impl Case for Flush {
             // Group commit must exceed the rate of individual syncs.
             goals.push(Goal { metric: OVER_RAW.into(), wanted: Wanted::AtLeast(1.0) });
         }
-        Spec { goals, seconds: 2.6, ..Spec::new(9, name, about, metrics) }
+        Spec { goals, seconds: 2.0, ..Spec::new(9, name, about, metrics) }
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {

@@ -11,13 +11,14 @@ use super::spec::{Goal, Guard, Sample, Spec, Wanted};
 use crate::frames::batches::Shape;
 use crate::frames::requests;
 use crate::interrupt::pause;
+use crate::statistics::ENOUGH_ROUNDS;
 
 const START: &str = "start_ms";
 const MEMORY: &str = "idle_mb";
 const TOPIC: &str = "start";
 /// Seconds to wait after a start until its background work is done.
 const SETTLE: f64 = 1.0;
-const IDLE: f64 = 3.0;
+const IDLE: f64 = 1.5;
 
 /// The row.
 pub(super) struct StartStop;
@@ -35,7 +36,11 @@ impl Case for StartStop {
         let goal = |metric: &'static str, times| Goal { metric: metric.into(), wanted: Wanted::TimesKafka(times) };
         Spec {
             goals: vec![goal(START, 20.0), goal(MEMORY, 10.0)],
-            seconds: 7.0,
+            headline: true,
+            rounds: ENOUGH_ROUNDS,
+            seconds: 6.0,
+            // A start is cold by nature.
+            warming_seconds: 0.0,
             // The floor server uses next to no memory, and a broker needs more. This catches only a different order of
             // magnitude.
             guard: Some(Guard { metric: MEMORY.into(), ratio_max: 20.0 }),

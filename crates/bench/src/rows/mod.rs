@@ -4,9 +4,11 @@ mod compaction;
 mod connections;
 mod consumer_groups;
 pub(crate) mod context;
+mod failover;
 mod fetch;
 mod flush;
 mod groups;
+mod java_client;
 mod latency;
 mod lifecycle;
 mod metrics;
@@ -20,6 +22,7 @@ mod tls;
 mod tools;
 mod transactions;
 pub(crate) mod warming;
+mod workload;
 
 use anyhow::Result;
 
@@ -61,6 +64,7 @@ pub(crate) fn all() -> Vec<Box<dyn Case>> {
     let mut cases: Vec<Box<dyn Case>> = Vec::new();
     cases.extend(produce::cases());
     cases.push(Box::new(replication::Replication));
+    cases.push(Box::new(replication::CatchUp));
     cases.extend(flush::cases());
     cases.extend(latency::cases());
     cases.extend(fetch::cases());
@@ -76,6 +80,9 @@ pub(crate) fn all() -> Vec<Box<dyn Case>> {
     cases.push(Box::new(consumer_groups::Rebalance));
     cases.push(Box::new(consumer_groups::Heartbeats));
     cases.extend(tools::cases());
+    cases.extend(java_client::cases());
+    cases.push(Box::new(failover::Failover));
+    cases.sort_by_key(|case| case.spec().row);
     cases
 }
 
@@ -88,7 +95,7 @@ mod tests {
     #[test]
     fn every_row_is_measured() {
         let rows: BTreeSet<u32> = all().iter().map(|case| case.spec().row).collect();
-        assert_eq!(rows, (1..=26).collect());
+        assert_eq!(rows, (1..=30).collect());
     }
 
     #[test]
@@ -105,7 +112,17 @@ mod tests {
                 assert!(metrics.contains(metric), "{}: {metric}", spec.name);
             }
             assert!(spec.guard.is_none() || spec.floor, "{}: a guard needs the floor", spec.name);
+            let guarded = spec.guard.as_ref().and_then(|guard| spec.metric(&guard.metric));
+            assert!(guarded.is_none_or(|metric| metric.better == spec::Better::Lower), "a guard limits a cost");
             assert!(spec.rounds > 0 && spec.seconds > 0.0);
+        }
+    }
+
+    #[test]
+    fn cases_with_the_same_batches_exist_and_have_a_floor() {
+        let specs: Vec<Spec> = all().iter().map(|case| case.spec()).collect();
+        for name in specs.iter().filter_map(|spec| spec.same_batches.as_ref()) {
+            assert!(specs.iter().any(|spec| spec.name == *name && spec.floor), "{name}");
         }
     }
 

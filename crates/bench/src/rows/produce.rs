@@ -63,6 +63,9 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
     small.goals = goals(CPU_PER_MILLION, 5.0);
     small.recorded_kafka_over_floor = Some(4.5);
 
+    let about = "batches of 1 MB (9000 x 100 B), 4 connections x 5 in flight, 4 partitions";
+    let small_in_large = spec(3, "produce-100B-large", about, throughput(cpu_per_million()));
+
     let mut large = spec(4, "produce-large", "batches of 1 MiB (1000 x 1 KiB), 4 connections x 5 in flight", {
         throughput(cpu_per_gb())
     });
@@ -79,6 +82,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         ProduceCase { spec: tiny, batch: || Shape::plain(1, 100).build(), layout: FOUR },
         ProduceCase { spec: default, batch: || Shape::plain(16, 1024).build(), layout: ONE },
         ProduceCase { spec: small, batch: || Shape::plain(150, 100).build(), layout: FOUR },
+        ProduceCase { spec: small_in_large, batch: || Shape::plain(9000, 100).build(), layout: FOUR },
         ProduceCase { spec: large, batch: || Shape::plain(1000, 1024).build(), layout: FOUR },
         ProduceCase { spec: hundred_kb, batch: || Shape::plain(1, 100_000).build(), layout: FOUR },
     ];
@@ -111,7 +115,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
 }
 
 fn spec(row: u32, name: &'static str, about: &'static str, metrics: Vec<super::spec::Metric>) -> Spec {
-    Spec { seconds: 3.2, ..Spec::new(row, name, about, metrics) }
+    Spec { seconds: 2.5, ..Spec::new(row, name, about, metrics) }
 }
 
 fn goals(metric: &'static str, times_kafka: f64) -> Vec<Goal> {

@@ -1,112 +1,110 @@
-//! Row 20: librdkafka as a real client, driven by a separate program.
+//! Rows 20 and 29: librdkafka as a real client, on one node and on three.
 
-use std::process::{Command, Stdio};
-
-use anyhow::{Context as _, Result, ensure};
-use serde::Deserialize;
+use anyhow::{Result, ensure};
 
 use super::Case;
 use super::context::Context;
-use super::metrics::{higher, lower};
-use super::spec::{Goal, LONG_ROUNDS, Sample, Spec, Wanted};
+use super::spec::{Sample, Spec};
+use super::workload::{Nodes, P99_MS, RECORDS_PER_SECOND, Workload};
+use crate::clients::Client;
 
-const CPU: &str = "cpu_s_per_million_records";
-const RECORDS: u64 = 1_000_000;
-
-/// The task for librdkafka.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Task {
-    Produce,
-    Consume,
-}
-
-/// A case with a real client.
+/// A case with librdkafka.
 struct RealClient {
-    name: &'static str,
-    about: &'static str,
-    task: Task,
-    value_bytes: u64,
-    times_kafka: f64,
+    workload: Workload,
+    compression: &'static str,
 }
 
 /// The cases.
 pub(super) fn cases() -> Vec<Box<dyn Case>> {
-    vec![
-        Box::new(RealClient {
-            name: "librdkafka-1KiB",
-            about: "librdkafka produces 1 M records of 1 KiB, acks=1, linger 5 ms, 4 partitions",
-            task: Task::Produce,
-            value_bytes: 1024,
-            times_kafka: 3.0,
-        }),
-        Box::new(RealClient {
+    let mut cases: Vec<Box<dyn Case>> = Vec::new();
+    for nodes in [Nodes::One, Nodes::Three] {
+        let small = Workload {
             name: "librdkafka-100B",
-            about: "librdkafka produces 1 M records of 100 B, acks=1, linger 5 ms, 4 partitions",
-            task: Task::Produce,
+            about: "librdkafka produces records of 100 B in batches of up to 1 MB, acks=all",
+            nodes,
+            records: 2_000_000,
             value_bytes: 100,
-            times_kafka: 8.0,
-        }),
-        Box::new(RealClient {
+            stored_bytes: 110,
+            consumes: false,
+            times_kafka: 3.0,
+            same_batches: Some("produce-100B-large"),
+        };
+        let consume = Workload {
             name: "librdkafka-consume",
-            about: "librdkafka consumes 1 M records of 100 B that it has just produced",
-            task: Task::Consume,
-            value_bytes: 100,
-            times_kafka: 5.0,
-        }),
-    ]
-}
-
-/// The output of the program.
-#[derive(Debug, Deserialize)]
-struct Report {
-    seconds: f64,
-    records: u64,
+            about: "librdkafka consumes records of 100 B from the page cache",
+            consumes: true,
+            same_batches: Some("fetch-hot"),
+            ..small
+        };
+        let large = Workload {
+            name: "librdkafka-1KiB",
+            about: "librdkafka produces records of 1 KiB in batches of 1 MB, acks=all",
+            // Three copies of more records would not fit into the memory that is primed.
+            records: if nodes == Nodes::One { 1_000_000 } else { 350_000 },
+            value_bytes: 1024,
+            stored_bytes: 1034,
+            same_batches: Some("produce-large"),
+            ..small
+        };
+        let lz4 = Workload {
+            name: "librdkafka-lz4",
+            about: "librdkafka produces very compressible records of 1 KiB with LZ4, 1 MB in a batch before \
+                    compression, acks=all",
+            records: 1_000_000,
+            stored_bytes: 50,
+            times_kafka: 2.0,
+            same_batches: None,
+            ..large
+        };
+        for (workload, compression) in [(small, "none"), (large, "none"), (lz4, "lz4"), (consume, "none")] {
+            cases.push(Box::new(RealClient { workload, compression }));
+        }
+    }
+    cases
 }
 
 impl RealClient {
-    fn run(&self, context: &Context<'_>, topic: &str, task: &str, records: u64) -> Result<Report> {
-        let program = context.real_client.context("dohle-bench-librdkafka has not been built (feature librdkafka)")?;
-        let mut command = Command::new(program);
-        command.args([task, &context.running.address().to_string(), topic]);
-        command.args([records.to_string(), self.value_bytes.to_string()]);
-        let output = command.stderr(Stdio::inherit()).output().context("start dohle-bench-librdkafka")?;
-        ensure!(output.status.success(), "librdkafka: {}", output.status);
-        let report: Report =
-            serde_json::from_slice(&output.stdout).context("read the report of dohle-bench-librdkafka")?;
+    fn run(&self, context: &Context<'_>, task: &str, topic: &str) -> Result<Sample> {
+        let (records, value_bytes) = (self.workload.count(context), self.workload.value_bytes);
+        let (bootstrap, partitions) = (context.running.address(), self.workload.partitions());
+        let line = format!("{task} {bootstrap} {topic} {records} {value_bytes} --partitions {partitions}");
+        let report = context.clients.librdkafka()?.call(&line)?;
         ensure!(report.records == records, "{} of {records} records", report.records);
-        Ok(report)
+        let sample = Sample::default().with(RECORDS_PER_SECOND, records as f64 / report.seconds);
+        Ok(report.p99_ms.into_iter().fold(sample, |sample, p99| sample.with(P99_MS, p99)))
+    }
+
+    fn produce(&self, context: &Context<'_>, topic: &str) -> Result<Sample> {
+        self.run(context, &format!("produce --compression {}", self.compression), topic)
     }
 }
 
 impl Case for RealClient {
     fn spec(&self) -> Spec {
-        let metrics =
-            vec![lower(CPU, "broker CPU per million records", "s"), higher("records_per_s", "records", "1/s")];
-        Spec {
-            goals: vec![Goal { metric: CPU.into(), wanted: Wanted::TimesKafka(self.times_kafka) }],
-            floor: false,
-            rounds: LONG_ROUNDS,
-            seconds: 4.5,
-            ..Spec::new(20, self.name, self.about, metrics)
+        let (row, seconds) = if self.workload.nodes == Nodes::One { (20, 2.6) } else { (29, 3.4) };
+        Spec { client: Some(Client::Librdkafka), ..self.workload.spec(row, seconds) }
+    }
+
+    fn prepare(&self, context: &Context<'_>) -> Result<Sample> {
+        if self.workload.consumes {
+            self.workload.create_topic(context, self.workload.name)?;
+            self.produce(context, self.workload.name)?;
         }
+        Ok(Sample::default())
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
-        context.with_topic(self.name, 4, &[], |topic| {
-            context.prime()?;
-            let records = context.count(RECORDS, 1000);
-            let mut before = context.running.cpu().now()?;
-            let mut report = self.run(context, topic, "produce", records)?;
-            if self.task == Task::Consume {
-                before = context.running.cpu().now()?;
-                report = self.run(context, topic, "consume", records)?;
-            }
-            let used = context.running.cpu().now()?.saturating_sub(before).as_secs_f64();
-            let written: i64 = context.running.admin()?.end_offsets(topic, 4)?.iter().sum();
-            ensure!(u64::try_from(written)? == records, "only {written} of {records} records are in the log");
-            Ok(Sample::default()
-                .with(CPU, used * 1e6 / records as f64)
-                .with("records_per_s", records as f64 / report.seconds))
-        })
+        if self.workload.consumes {
+            self.workload.measure(context, || self.run(context, "consume", self.workload.name))
+        } else {
+            self.workload.measure_producer(context, |topic| self.produce(context, topic))
+        }
+    }
+
+    fn clean(&self, context: &Context<'_>) -> Result<()> {
+        if self.workload.consumes {
+            context.running.admin()?.delete_topic(self.workload.name)?;
+        }
+        Ok(())
     }
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::Case;
 use super::context::Context;
 use super::metrics::lower;
-use super::spec::{Goal, Sample, Spec, Wanted};
+use super::spec::{Goal, LONG_ROUNDS, Sample, Spec, Wanted};
 use crate::admin::Admin;
 use crate::frames::batches::{Batch, Shape};
 use crate::frames::requests::{self, FetchLimits};
@@ -43,7 +43,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
             partitions: 4,
             bytes: BYTES,
             batch: || Shape::plain(250, 1024).build(),
-            seconds: 25.0,
+            seconds: 20.0,
         }),
         Box::new(Recovery {
             name: "recovery-2000p",
@@ -51,7 +51,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
             partitions: 2000,
             bytes: 2_000_000,
             batch: || Shape::plain(1, 1024).build(),
-            seconds: 25.0,
+            seconds: 20.0,
         }),
     ]
 }
@@ -65,7 +65,9 @@ impl Case for Recovery {
         Spec {
             goals: vec![Goal { metric: RESTART.into(), wanted: Wanted::TimesKafka(10.0) }],
             floor: false,
-            rounds: 1,
+            rounds: LONG_ROUNDS,
+            // A start is cold by nature.
+            warming_seconds: 0.0,
             seconds: self.seconds,
             ..Spec::new(19, self.name, self.about, metrics)
         }

@@ -3,17 +3,16 @@
 //! On the floor server, two consumers read everything that is produced: this is the least that a leader does.
 
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 
 use super::Case;
 use super::context::Context;
 use super::metrics::{P99, higher, lower, with_percentiles};
-use super::spec::{Goal, LONG_ROUNDS, Sample, Spec, Wanted};
+use super::spec::{Goal, Sample, Spec, Wanted};
 use crate::frames::batches::Shape;
 use crate::frames::requests::{self, FetchLimits};
-use crate::interrupt::wait_for;
 use crate::load::drive::{Closed, Ending, Outcome, Plan, Scheduled};
 use crate::load::exchange::{AtEnd, Consume, Exchange, Produce};
 use crate::load::meter::Window;
@@ -31,14 +30,10 @@ const IN_FLIGHT: usize = 5;
 const COPIES: u64 = 3;
 /// The size of the records that a returning follower lacks.
 const MISSED_BYTES: u64 = 400_000_000;
-const CATCH_UP_LIMIT: Duration = Duration::from_secs(300);
-/// The least and the greatest number of windows of load, of five seconds each, before a measurement.
-const WARMING_WINDOWS: std::ops::Range<u32> = 12..24;
-const ASK_EVERY: Duration = Duration::from_millis(2);
 /// Kafka's limits for replica fetches.
 const FOLLOWING: FetchLimits = FetchLimits { max_bytes: 1 << 20, max_wait_ms: 500 };
 
-/// The row.
+/// Cost and latency of replicated writes.
 pub(super) struct Replication;
 
 impl Case for Replication {
@@ -50,7 +45,6 @@ impl Case for Replication {
             lower("p50_us", "p50 at 1000 requests/s", "us"),
             lower(P99, "p99 at 1000 requests/s", "us"),
             lower("p999_us", "p99.9 at 1000 requests/s", "us"),
-            lower(CATCH_UP, "time until a restarted follower is in sync, per GB that it lacks", "s"),
         ];
         let goal = |metric: &'static str, wanted| Goal { metric: metric.into(), wanted };
         Spec {
@@ -59,14 +53,13 @@ impl Case for Replication {
                 goal(LEADER_CPU, Wanted::WithinFloor(1.4)),
                 goal(P99, Wanted::TimesKafka(2.0)),
             ],
-            rounds: LONG_ROUNDS,
-            seconds: 25.0,
+            seconds: 5.5,
             cluster: true,
             ..Spec::new(
                 8,
                 "produce-acks-all",
                 "three brokers and replicas, acks=all: batches of 16 x 1 KiB on 4 connections x 5 in flight; then single \
-                 records of 1 KiB at a fixed rate; then a follower that was away",
+                 records of 1 KiB at a fixed rate",
                 metrics,
             )
         }
@@ -80,62 +73,62 @@ impl Case for Replication {
                 Ok(Sample::default().with(LEADER_CPU, outcome.cpu_seconds / gigabytes(&outcome)))
             });
         }
-        let folder = context.work.join("cluster");
-        if folder.exists() {
-            std::fs::remove_dir_all(&folder)?;
-        }
-        let mut cluster = Cluster::start(context.launcher, &folder, context.cluster_address)?;
-        let sample = self.measure_cluster(context, &mut cluster, &folder);
-        let sample = match (sample, cluster.running(1)) {
-            (Err(error), Ok(leader)) => Err(leader.explained(&error)),
-            (sample, _) => sample,
-        };
-        drop(cluster);
-        std::fs::remove_dir_all(&folder)?;
-        sample
+        with_load(context, |load| {
+            let sample = load.cost()?;
+            let outcome = load.on_schedule()?;
+            let mut sample = with_percentiles(sample, &outcome.scheduled.latencies);
+            sample.latencies = outcome.scheduled.latencies.curve();
+            Ok(sample)
+        })
     }
 }
 
-impl Replication {
-    fn measure_cluster(
-        &self,
-        context: &Context<'_>,
-        cluster: &mut Cluster,
-        folder: &std::path::Path,
-    ) -> Result<Sample> {
-        let mut admin = cluster.running(1)?.admin()?;
-        admin.create_replicated_topic(TOPIC, &[1, 2, 3])?;
-        let servers = cluster.all().map(|server| server.cpu()).collect();
-        let load = Load { context, address: cluster.running(1)?.address(), servers, topic: TOPIC };
-        if context.launcher.wants_warming() {
-            load.warm()?;
+/// A follower that was away. It is a case of its own, because the restart undoes the warming of that broker.
+pub(super) struct CatchUp;
+
+impl Case for CatchUp {
+    fn spec(&self) -> Spec {
+        let metrics = vec![lower(CATCH_UP, "time until a restarted follower is in sync, per GB that it lacks", "s")];
+        let about = "three brokers and replicas: a follower is stopped, misses 400 MB, and is started again";
+        Spec {
+            floor: false,
+            rounds: 1,
+            seconds: 12.0,
+            warming_seconds: 0.0,
+            cluster: true,
+            ..Spec::new(8, "follower-catch-up", about, metrics)
         }
-        context.prime()?;
-        let outcome = load.produce(false)?;
-        let per_gigabyte = |cpu_seconds: f64| cpu_seconds / gigabytes(&outcome);
-        let leader = outcome.cpu_seconds_of_each.first().context("the leader's CPU time")?;
-        let sample = Sample::default()
-            .with(ALL_CPU, per_gigabyte(outcome.cpu_seconds))
-            .with(LEADER_CPU, per_gigabyte(*leader))
-            .with("gb_per_s", gigabytes(&outcome) / outcome.seconds);
-
-        let outcome = load.on_schedule()?;
-        let mut sample = with_percentiles(sample, &outcome.scheduled.latencies);
-        sample.latencies = outcome.scheduled.latencies.curve();
-
-        let follower = Cluster::SIZE;
-        cluster.stop(follower)?;
-        let missed = context.count(MISSED_BYTES, 1 << 20);
-        let (address, servers) = (cluster.running(1)?.address(), vec![cluster.running(1)?.cpu()]);
-        let outcome = Load { context, address, servers, topic: TOPIC }.produce_bytes(missed)?;
-        cluster.restart(context.launcher, folder, context.cluster_address, follower)?;
-        let began = std::time::Instant::now();
-        wait_for("the follower to be in sync", CATCH_UP_LIMIT, ASK_EVERY, || {
-            Ok((admin.isr_size(TOPIC)? == usize::from(Cluster::SIZE)).then_some(()))
-        })?;
-        let gigabytes = outcome.closed.moved_in_all.bytes as f64 / 1e9;
-        Ok(sample.with(CATCH_UP, began.elapsed().as_secs_f64() / gigabytes))
     }
+
+    fn measure(&self, context: &Context<'_>) -> Result<Sample> {
+        with_load(context, |load| Ok(Sample::default().with(CATCH_UP, catch_up(context, load.topic)?)))
+    }
+}
+
+/// Calls `measure` with the load for a new topic that node 1 leads.
+fn with_load(context: &Context<'_>, measure: impl FnOnce(&Load<'_>) -> Result<Sample>) -> Result<Sample> {
+    let cluster = context.cluster()?;
+    let topic = format!("{TOPIC}-{}", context.round);
+    cluster.create_topic(&topic, &Cluster::SPREAD[..1])?;
+    // The acknowledgement shows that the followers have begun to fetch.
+    context.running.admin()?.produce(&requests::produce(&topic, [0], &Shape::plain(1, 100).build().bytes, ACKS_ALL))?;
+    let sample = measure(&Load { context, address: cluster.address(1), servers: cluster.cpu(), topic: &topic })?;
+    context.running.admin()?.delete_topic(&topic)?;
+    Ok(sample)
+}
+
+/// Returns the seconds that a restarted follower takes to be in sync, per GB that it lacks.
+fn catch_up(context: &Context<'_>, topic: &str) -> Result<f64> {
+    let (cluster, follower) = (context.cluster()?, Cluster::SIZE);
+    cluster.stop(follower)?;
+    let load = Load { context, address: cluster.address(1), servers: cluster.cpu(), topic };
+    let outcome = load.produce_bytes(context.count(MISSED_BYTES, 1 << 20))?;
+    cluster.restart(context.launcher, follower)?;
+    let began = Instant::now();
+    cluster.await_in_sync(topic)?;
+    let took = began.elapsed().as_secs_f64();
+    cluster.await_ready()?;
+    Ok(took / (outcome.closed.moved_in_all.bytes as f64 / 1e9))
 }
 
 fn gigabytes(outcome: &Outcome) -> f64 {
@@ -193,26 +186,18 @@ impl Load<'_> {
         let mut producers: Vec<_> = (0..CONNECTIONS).map(|_| Produce::new(vec![frame.clone()], &single, 1)).collect();
         let exchanges = producers.iter_mut().map(|producer| producer as &mut dyn Exchange).collect();
         let scheduled = Scheduled { per_second: 1000.0, exchanges };
-        self.plan(self.context.scheduled_window(4.0), Vec::new(), Some(scheduled)).run()
+        self.plan(self.context.scheduled_window(3.0), Vec::new(), Some(scheduled)).run()
     }
 
-    /// Applies the load of the measurements until its throughput no longer grows: three new Java processes on few
-    /// cores are busy with compilation for more than a minute.
-    fn warm(&self) -> Result<()> {
-        let (mut best, mut windows_without_gain) = (0.0, 0);
-        for window in 1..=WARMING_WINDOWS.end {
-            let outcome = self.closed(self.context.window(5.0), false)?;
-            let rate = gigabytes(&outcome) / outcome.seconds;
-            if rate > best * 1.1 {
-                (best, windows_without_gain) = (rate, 0);
-            } else {
-                windows_without_gain += 1;
-            }
-            if window >= WARMING_WINDOWS.start && windows_without_gain >= 3 {
-                break;
-            }
-        }
-        self.on_schedule()?;
-        Ok(())
+    /// Measures CPU time and throughput at full speed.
+    fn cost(&self) -> Result<Sample> {
+        self.context.prime()?;
+        let outcome = self.produce(false)?;
+        let per_gigabyte = |cpu_seconds: f64| cpu_seconds / gigabytes(&outcome);
+        let leader = outcome.cpu_seconds_of_each.first().context("the leader's CPU time")?;
+        Ok(Sample::default()
+            .with(ALL_CPU, per_gigabyte(outcome.cpu_seconds))
+            .with(LEADER_CPU, per_gigabyte(*leader))
+            .with("gb_per_s", gigabytes(&outcome) / outcome.seconds))
     }
 }

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::clients::Client;
+use crate::headlines::HEADLINES;
 use crate::latencies::CurvePoint;
 
 /// A text that is either a literal or read from a results file.
@@ -30,11 +32,23 @@ pub(crate) struct Spec {
     pub(crate) goals: Vec<Goal>,
     /// Whether the floor server supports the case.
     pub(crate) floor: bool,
-    /// Maximum number of rounds in the full form.
+    /// Number of rounds in the full form, if the figures are stable and time is not short.
     pub(crate) rounds: usize,
     /// Approximate time for one server in one round at full length, in seconds.
     pub(crate) seconds: f64,
-    /// Whether the case starts several brokers that form a cluster.
+    /// Warming for this case ends after this many seconds, even if the cost is not steady. 0 means no warming.
+    #[serde(default)]
+    pub(crate) warming_seconds: f64,
+    /// Whether the case is one of those that the README draws on. These make no claim with fewer than five rounds.
+    #[serde(default)]
+    pub(crate) headline: bool,
+    /// The client that the case needs.
+    #[serde(default)]
+    pub(crate) client: Option<Client>,
+    /// The case that sends the same batches without a client library, and to the floor server, too.
+    #[serde(default)]
+    pub(crate) same_batches: Option<Text>,
+    /// Whether the case needs three brokers that form a cluster.
     #[serde(default)]
     pub(crate) cluster: bool,
     /// Whether the load goes to a listener with TLS.
@@ -61,12 +75,27 @@ impl Spec {
             floor: true,
             rounds: ROUNDS,
             seconds: 3.0,
+            warming_seconds: 12.0,
+            headline: false,
+            client: None,
+            same_batches: None,
             cluster: false,
             tls: false,
             fresh: false,
             guard: None,
             recorded_kafka_over_floor: None,
         }
+    }
+
+    /// The main metric, and those with a goal, a guard or a line in the README.
+    pub(crate) fn decisive_metrics(&self) -> impl Iterator<Item = &Metric> {
+        self.metrics.iter().enumerate().filter_map(|(index, metric)| {
+            let is_decisive = index == 0
+                || self.goals.iter().any(|goal| goal.metric == metric.name)
+                || self.guard.iter().any(|guard| guard.metric == metric.name)
+                || HEADLINES.iter().any(|line| line.case == self.name && line.metric == metric.name);
+            is_decisive.then_some(metric)
+        })
     }
 
     /// Finds a metric by name.
@@ -111,9 +140,12 @@ pub(crate) struct Goal {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Wanted {
-    /// At least this many times better than Kafka in the same round.
+    /// At least this many times better than Kafka.
     TimesKafka(f64),
-    /// At most this many times the floor's value in the same round. For a rate, at least the floor's value divided by
+    /// At least the first number of times better than Kafka. If even the floor is not that in the case with the same
+    /// batches, then within the second number of times the floor there.
+    TimesKafkaOrFloor(f64, f64),
+    /// At most this many times the floor's value. For a rate, at least the floor's value divided by
     /// this number.
     WithinFloor(f64),
     /// At most this value, in the unit of the metric.
@@ -142,9 +174,11 @@ pub(crate) struct Sample {
 }
 
 impl Sample {
-    /// Adds a value.
+    /// Adds a value, unless it is not finite: JSON has no such numbers, so the results could not be read again.
     pub(crate) fn with(mut self, metric: &str, value: f64) -> Self {
-        self.metrics.insert(metric.to_owned(), value);
+        if value.is_finite() {
+            self.metrics.insert(metric.to_owned(), value);
+        }
         self
     }
 

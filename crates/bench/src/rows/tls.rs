@@ -16,8 +16,6 @@ const ROW: u32 = 23;
 const REPEATED: [&str; 3] = ["produce-default", "produce-large", "fetch-hot"];
 const CLIENTS: u64 = 4;
 const HANDSHAKES_OF_EACH: u64 = 400;
-/// A JVM has compiled its handshakes after this many measurements.
-const WARMING_ROUNDS: usize = 6;
 const CPU_PER_HANDSHAKE: &str = "cpu_us_per_handshake";
 const HANDSHAKES: &str = "handshakes_per_s";
 
@@ -60,14 +58,13 @@ impl Case for Handshakes {
         ];
         let about = "4 clients connect, make a full handshake (TLS 1.3, X25519, ECDSA P-256), send ApiVersions and close; the floor \
                      starts a thread for each connection";
-        Spec { goals: goals(CPU_PER_HANDSHAKE), tls: true, ..Spec::new(ROW, "tls-handshakes", about, metrics) }
-    }
-
-    fn prepare(&self, context: &Context<'_>) -> Result<Sample> {
-        if context.launcher.wants_warming() {
-            (0..WARMING_ROUNDS).try_for_each(|_| self.measure(context).map(drop))?;
+        Spec {
+            goals: goals(CPU_PER_HANDSHAKE),
+            tls: true,
+            seconds: 1.8,
+            warming_seconds: 20.0,
+            ..Spec::new(ROW, "tls-handshakes", about, metrics)
         }
-        Ok(Sample::default())
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {

@@ -9,7 +9,8 @@ use anyhow::{Context as _, Result, ensure};
 use super::Case;
 use super::context::Context;
 use super::metrics::{higher, lower};
-use super::spec::{Goal, LONG_ROUNDS, Metric, Sample, Spec, Wanted};
+use super::spec::{Goal, Metric, Sample, Spec, Wanted};
+use crate::clients::output::{column, number_before};
 use crate::interrupt;
 use crate::statistics::Summary;
 
@@ -48,7 +49,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
 }
 
 fn spec(name: &'static str, about: &'static str, metrics: Vec<Metric>) -> Spec {
-    Spec { floor: false, rounds: LONG_ROUNDS, ..Spec::new(ROW, name, about, metrics) }
+    Spec { floor: false, ..Spec::new(ROW, name, about, metrics) }
 }
 
 /// Runs a tool against the shared server, and returns the lines of its output. `line` has words without blanks.
@@ -59,23 +60,10 @@ fn call(context: &Context<'_>, line: &str) -> Result<Vec<String>> {
     // This one takes the option after its command, the others before.
     let at = if words[0] == "kafka-cluster" { 2 } else { 1 };
     words.splice(at..at, ["--bootstrap-server", &address]);
-    let output = Command::new(context.tools).args(words).stdin(Stdio::null()).output();
+    let output = Command::new(&context.clients.dohle).args(words).stdin(Stdio::null()).output();
     let output = output.with_context(|| format!("start {line}"))?;
     ensure!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect())
-}
-
-/// The number before `unit` in the last line that has this unit.
-fn number_before(lines: &[String], unit: &str) -> Result<f64> {
-    let number = lines.iter().rev().find_map(|line| line.split_once(unit)?.0.rsplit(' ').next()?.parse().ok());
-    number.with_context(|| format!("no number before {unit:?} in {lines:?}"))
-}
-
-/// A column of a header and one line of values, separated by commas.
-fn column(lines: &[String], name: &str) -> Result<f64> {
-    let [header, values] = lines else { anyhow::bail!("no header with one line of values: {lines:?}") };
-    let value = header.split(", ").zip(values.split(", ")).find(|(column, _)| *column == name);
-    value.and_then(|(_, value)| value.parse().ok()).with_context(|| format!("no number for {name} in {lines:?}"))
 }
 
 /// `kafka-producer-perf-test`, then `kafka-consumer-perf-test`.
@@ -91,7 +79,7 @@ impl Case for Throughput {
         ];
         let about = "`dohle kafka-producer-perf-test --num-records 2000000 --record-size 100 --throughput -1` on 4 partitions, then \
                      `dohle kafka-consumer-perf-test`";
-        Spec { seconds: 5.0, ..spec("tools-throughput", about, metrics) }
+        Spec { seconds: 3.0, ..spec("tools-throughput", about, metrics) }
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
@@ -123,7 +111,8 @@ struct Latency;
 impl Case for Latency {
     fn spec(&self) -> Spec {
         let about = "`dohle kafka-e2e-latency --num-records 4000 --producer-acks all --record-size 100`";
-        spec("tools-latency", about, vec![lower(LATENCY, "mean time from producer to consumer", "us")])
+        let metrics = vec![lower(LATENCY, "mean time from producer to consumer", "us")];
+        Spec { seconds: 1.5, ..spec("tools-latency", about, metrics) }
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
@@ -170,28 +159,4 @@ impl Case for Calls {
 
 fn median(values: Vec<f64>) -> Result<f64> {
     Summary::of(values).map(|summary| summary.median).context("there are no values")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn lines(text: &str) -> Vec<String> {
-        text.lines().map(str::to_owned).collect()
-    }
-
-    #[test]
-    fn figures_are_found_in_the_output_of_the_tools() {
-        let produced =
-            lines("9 records sent, 1.5 records/sec (0.1 MB/sec)\n20 records sent, 2.500000 records/sec (0.2 MB/sec)");
-        assert_eq!(number_before(&produced, " records/sec").ok(), Some(2.5));
-        let latency = lines("0\t1.500000\nAvg latency: 0.1250 ms\nPercentiles: 50th = 0, 99th = 0, 99.9th = 1");
-        assert_eq!(number_before(&latency, " ms").ok(), Some(0.125));
-        number_before(&latency, " records/sec").unwrap_err();
-
-        let consumed = lines("start.time, nMsg.sec, fetch.nMsg.sec\n2026-01-01 00:00:00:000, 1.5000, 2.5000");
-        assert_eq!(column(&consumed, "fetch.nMsg.sec").ok(), Some(2.5));
-        column(&consumed, "MB.sec").unwrap_err();
-        column(&[&consumed[..], &lines("WARNING: Exiting before consuming")].concat(), "nMsg.sec").unwrap_err();
-    }
 }

@@ -11,7 +11,7 @@ use dohle_protocol::{ApiKey, ErrorCode};
 use super::Case;
 use super::context::Context;
 use super::metrics::{higher, lower};
-use super::spec::{Goal, LONG_ROUNDS, Sample, Spec, Wanted};
+use super::spec::{Goal, Sample, Spec, Wanted};
 use crate::admin::decode_response;
 use crate::frames::batches::{Producer, Shape};
 use crate::frames::requests::frame;
@@ -62,8 +62,7 @@ impl Case for Transactions {
         Spec {
             goals: vec![goal(CPU, 3.0), goal(COMMIT_P99, 2.0)],
             floor: false,
-            rounds: LONG_ROUNDS,
-            seconds: 6.0,
+            seconds: 3.2,
             ..Spec::new(21, self.name, self.about, metrics)
         }
     }
@@ -83,7 +82,7 @@ impl Case for Transactions {
                 .iter_mut()
                 .map(|exchange| Closed { exchange, in_flight: 1, ending: Ending::Drained })
                 .collect();
-            let outcome = context.plan(context.window(4.0), loops, None).run()?;
+            let outcome = context.plan(context.window(2.5), loops, None).run()?;
             let transactions = outcome.closed.moved.records as f64 / (self.shape.records * self.batches) as f64;
             ensure!(transactions > 0.0, "no transaction was committed within {} s", outcome.seconds);
             let mut commits = Latencies::default();

@@ -1,4 +1,4 @@
-//! Warms up a server with the load shapes of the rows before anything is measured. A JVM needs this for half a minute.
+//! Warms up a new server with a mixed load. This compiles most of its code sooner than the passes of a case would.
 
 use std::time::Duration;
 
@@ -8,9 +8,10 @@ use dohle_protocol::compression::Compression;
 use super::context::Context;
 use crate::frames::batches::{Batch, Shape, compressed_to};
 use crate::frames::requests::{self, FetchLimits};
-use crate::load::drive::{Closed, Ending, Scheduled};
+use crate::load::drive::{Closed, Ending, Plan, Scheduled};
 use crate::load::exchange::{AtEnd, Consume, Exchange, Produce};
 use crate::load::meter::Window;
+use crate::server::cluster::Cluster;
 
 const TOPIC: &str = "warming";
 const PARTITIONS: i32 = 100;
@@ -19,11 +20,14 @@ const STRETCHES: f64 = 9.0;
 /// The fetches read the data written by the fifth shape.
 const READ_SHAPE: usize = 4;
 
-/// Applies load to the shared server for about this many seconds.
+/// Applies load to the shared server or cluster for about this many seconds.
 ///
 /// # Errors
 /// If the broker fails, or a signal has been received.
 pub(crate) fn warm(context: &Context<'_>, seconds: f64) -> Result<()> {
+    if let Some(cluster) = context.cluster {
+        return warm_cluster(context, cluster, seconds);
+    }
     let length = context.seconds(seconds / STRETCHES);
     let window = Window { warm: Duration::ZERO, length, cool: Duration::ZERO, bytes_max: 2_000_000_000 };
     let shapes: [(Batch, i32); 6] = [
@@ -48,6 +52,24 @@ pub(crate) fn warm(context: &Context<'_>, seconds: f64) -> Result<()> {
         })?;
     }
     Ok(())
+}
+
+/// Lets each node lead in turn. The requests are small, because a JVM compiles what it has called often.
+fn warm_cluster(context: &Context<'_>, cluster: &Cluster, seconds: f64) -> Result<()> {
+    const ACKS_ALL: i16 = -1;
+    const TURNS: usize = 9;
+    let length = context.seconds(seconds / TURNS as f64);
+    let window = Window { warm: Duration::ZERO, length, cool: Duration::ZERO, bytes_max: u64::MAX };
+    let batch = Shape::plain(4, 1024).build();
+    cluster.create_topic(TOPIC, &Cluster::SPREAD)?;
+    for (partition, replicas) in (0..).zip(Cluster::SPREAD).cycle().take(TURNS) {
+        let frame = requests::produce(TOPIC, [partition], &batch.bytes, ACKS_ALL);
+        let mut producers: Vec<_> = (0..4).map(|_| Produce::new(vec![frame.clone()], &batch, 1)).collect();
+        let closed = producers.iter_mut().map(|exchange| Closed { exchange, in_flight: 5, ending: Ending::Drained });
+        let target = cluster.address(replicas[0]).into();
+        Plan { target, cpu: cluster.cpu(), window, closed: closed.collect(), scheduled: None }.run()?;
+    }
+    context.running.admin()?.delete_topic(TOPIC)
 }
 
 fn fetch(context: &Context<'_>, topic: &str, batch: &Batch, window: Window) -> Result<()> {

@@ -1,18 +1,23 @@
 //! Three servers of one kind that form a cluster. The first one is also the controller.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::iter::once;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 
 use super::{COMMON_SETTINGS, Launcher, Running};
+use crate::admin::Admin;
 use crate::interrupt::wait_for;
+use crate::machine::process::CpuClock;
 use crate::tls::TlsListener;
 
 /// An arbitrary cluster id.
 const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
-const START_LIMIT: Duration = Duration::from_secs(120);
+const LIMIT: Duration = Duration::from_secs(120);
 const ASK_EVERY: Duration = Duration::from_millis(5);
 
 /// A node of a cluster.
@@ -53,13 +58,19 @@ impl<'a> Node<'a> {
 
 /// A running cluster. Its servers are killed when it is dropped.
 pub(crate) struct Cluster {
-    /// The servers, ordered by node id from 1 on. `None` for stopped ones.
-    nodes: Vec<Option<Running>>,
+    /// Node 1, which is never stopped.
+    controller: Running,
+    /// The other nodes by their ids, without the stopped ones.
+    brokers: RefCell<BTreeMap<u16, Running>>,
+    folder: PathBuf,
+    first: SocketAddr,
 }
 
 impl Cluster {
     /// The number of nodes.
     pub(crate) const SIZE: u16 = 3;
+    /// The replicas of three partitions, of which each node leads one.
+    pub(crate) const SPREAD: [[u16; 3]; 3] = [[1, 2, 3], [2, 3, 1], [3, 1, 2]];
 
     /// Starts a cluster with its data in `folder`. Its ports are `first` for the controller and the following ones for
     /// the brokers.
@@ -67,69 +78,126 @@ impl Cluster {
     /// # Errors
     /// If a server does not start.
     pub(crate) fn start(launcher: &dyn Launcher, folder: &Path, first: SocketAddr) -> Result<Self> {
-        let mut nodes = Vec::new();
+        let mut brokers = BTreeMap::new();
         for id in 1..=Self::SIZE {
             let folder = folder.join(format!("node-{id}"));
             std::fs::create_dir_all(&folder)?;
             let node = node(launcher, &folder, first, id);
             launcher.format_node(&node).with_context(|| format!("prepare node {id}"))?;
-            nodes.push(Some(launcher.start_node(&node)?));
+            brokers.insert(id, launcher.start_node(&node)?);
         }
-        let mut cluster = Self { nodes };
-        for id in 1..=Self::SIZE {
-            cluster.running_mut(id)?.await_ready()?;
+        for running in brokers.values_mut() {
+            running.await_ready()?;
         }
-        let leader = cluster.running(1)?;
-        wait_for("registration of all brokers", START_LIMIT, ASK_EVERY, || {
-            let brokers = leader.admin()?.broker_count()?;
-            Ok((brokers == usize::from(Self::SIZE)).then_some(()))
+        let controller = brokers.remove(&1).context("node 1 is not running")?;
+        wait_for("registration of all brokers", LIMIT, ASK_EVERY, || {
+            Ok((controller.admin()?.broker_count()? == usize::from(Self::SIZE)).then_some(()))
         })?;
-        Ok(cluster)
+        Ok(Self { controller, brokers: RefCell::new(brokers), folder: folder.to_owned(), first })
     }
 
-    /// The server with this node id.
+    /// Node 1.
+    pub(crate) fn controller(&self) -> &Running {
+        &self.controller
+    }
+
+    /// The address of a node for clients.
+    pub(crate) fn address(&self, id: u16) -> SocketAddr {
+        address(self.first, id)
+    }
+
+    /// The CPU clocks of the running nodes, ordered by their ids.
+    pub(crate) fn cpu(&self) -> Vec<CpuClock> {
+        once(&self.controller).chain(self.brokers.borrow().values()).map(Running::cpu).collect()
+    }
+
+    /// The resident memory of all running nodes.
     ///
     /// # Errors
-    /// If it was stopped.
-    pub(crate) fn running(&self, id: u16) -> Result<&Running> {
-        let node = self.nodes.get(usize::from(id) - 1).and_then(Option::as_ref);
-        node.with_context(|| format!("node {id} is not running"))
+    /// If one has ended.
+    pub(crate) fn resident_bytes(&self) -> Result<f64> {
+        once(&self.controller).chain(self.brokers.borrow().values()).map(Running::resident_bytes).sum()
     }
 
-    fn running_mut(&mut self, id: u16) -> Result<&mut Running> {
-        let node = self.nodes.get_mut(usize::from(id) - 1).and_then(Option::as_mut);
-        node.with_context(|| format!("node {id} is not running"))
+    /// Creates a topic with these replicas for each partition, and waits until the first of each leads.
+    ///
+    /// # Errors
+    /// If the controller refuses, or a partition does not become available.
+    pub(crate) fn create_topic(&self, topic: &str, replicas: &[[u16; 3]]) -> Result<()> {
+        self.controller.admin()?.create_replicated_topic(topic, replicas)?;
+        for (partition, replicas) in (0..).zip(replicas) {
+            Admin::connect(self.address(replicas[0]))?.await_end_offset(topic, partition)?;
+        }
+        Ok(())
     }
 
-    /// All running servers.
-    pub(crate) fn all(&self) -> impl Iterator<Item = &Running> {
-        self.nodes.iter().flatten()
+    /// Waits until all replicas of a topic's first partition are in sync.
+    ///
+    /// # Errors
+    /// If they are not in time.
+    pub(crate) fn await_in_sync(&self, topic: &str) -> Result<()> {
+        let mut admin = self.controller.admin()?;
+        wait_for("all replicas to be in sync", LIMIT, ASK_EVERY, || {
+            Ok((admin.isr_size(topic)? == usize::from(Self::SIZE)).then_some(()))
+        })
+    }
+
+    /// Returns the end offset of a topic's first partition from the one of these nodes that leads it.
+    ///
+    /// # Errors
+    /// If none does in time.
+    pub(crate) fn end_offset(&self, topic: &str, candidates: &[u16]) -> Result<i64> {
+        wait_for(&format!("leader of {topic}"), LIMIT, ASK_EVERY, || {
+            let ask = |id: &u16| Admin::connect(self.address(*id)).and_then(|mut admin| admin.end_offset(topic, 0));
+            candidates.iter().find_map(|id| ask(id).transpose()).transpose()
+        })
     }
 
     /// Shuts a node down cleanly.
     ///
     /// # Errors
-    /// If it does not end in time.
-    pub(crate) fn stop(&mut self, id: u16) -> Result<()> {
-        if let Some(running) = self.nodes[usize::from(id) - 1].take() {
-            running.stop()?;
-        }
-        Ok(())
+    /// If it is the controller, is not running, or does not end in time.
+    pub(crate) fn stop(&self, id: u16) -> Result<()> {
+        self.take(id)?.stop().map(drop)
+    }
+
+    /// Kills a node like `kill -9`.
+    ///
+    /// # Errors
+    /// If it is the controller, or is not running.
+    pub(crate) fn kill(&self, id: u16) -> Result<()> {
+        self.take(id)?.kill()
     }
 
     /// Starts a stopped node again. Does not wait until it is ready.
     ///
     /// # Errors
     /// If the program cannot be started.
-    pub(crate) fn restart(&mut self, launcher: &dyn Launcher, folder: &Path, first: SocketAddr, id: u16) -> Result<()> {
-        let folder = folder.join(format!("node-{id}"));
-        self.nodes[usize::from(id) - 1] = Some(launcher.start_node(&node(launcher, &folder, first, id))?);
+    pub(crate) fn restart(&self, launcher: &dyn Launcher, id: u16) -> Result<()> {
+        let folder = self.folder.join(format!("node-{id}"));
+        self.brokers.borrow_mut().insert(id, launcher.start_node(&node(launcher, &folder, self.first, id))?);
         Ok(())
+    }
+
+    /// Waits until all started nodes respond.
+    ///
+    /// # Errors
+    /// If one ends or does not respond in time.
+    pub(crate) fn await_ready(&self) -> Result<()> {
+        self.brokers.borrow_mut().values_mut().try_for_each(|running| running.await_ready().map(drop))
+    }
+
+    fn take(&self, id: u16) -> Result<Running> {
+        self.brokers.borrow_mut().remove(&id).with_context(|| format!("node {id} cannot be stopped"))
     }
 }
 
+fn address(first: SocketAddr, id: u16) -> SocketAddr {
+    SocketAddr::new(first.ip(), first.port() + id)
+}
+
 fn node<'a>(launcher: &dyn Launcher, folder: &'a Path, first: SocketAddr, id: u16) -> Node<'a> {
-    let address = SocketAddr::new(first.ip(), first.port() + id);
+    let address = address(first, id);
     let (roles, controller) =
         if id == 1 { ("broker,controller", format!(",CONTROLLER://{first}")) } else { ("broker", String::new()) };
     let common = COMMON_SETTINGS.map(|(name, value)| format!("{name}={value}\n")).concat();

@@ -29,7 +29,7 @@ const STOCK_JVM: [&str; 8] = [
 ];
 
 /// Starts Apache Kafka.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Kafka {
     jars: PathBuf,
 }
@@ -50,7 +50,8 @@ impl Kafka {
         Ok(Self { jars })
     }
 
-    fn java(&self) -> Command {
+    /// A command that starts Java with Kafka's jars.
+    pub(crate) fn java(&self) -> Command {
         let mut command = Command::new("java");
         command.arg("-cp").arg(self.jars.join("*"));
         command
@@ -141,7 +142,7 @@ fn fetched_jars() -> Result<PathBuf> {
         }
     };
     let parent = cache.join("dohle").join("bench");
-    let folder = parent.join(format!("kafka-{VERSION}"));
+    let folder = parent.join(format!("kafka-{VERSION}-with-tools"));
     if folder.is_dir() {
         return Ok(folder);
     }

@@ -1,0 +1,58 @@
+//! Kafka's own tools. All calls share one JVM, whichever broker they address, so that no measurement contains the start
+//! of the client or the compilation of its code.
+
+use std::cell::RefCell;
+use std::time::Instant;
+
+use anyhow::Result;
+
+use super::process::{LIMIT, Process};
+use crate::server::kafka::Kafka;
+
+const SOURCE: &str = include_str!("../../kafka/RunTools.java");
+/// The heap that kafka-producer-perf-test.sh sets. The locale fixes the format of the numbers in the output.
+const JVM: [&str; 4] = ["-Xmx512M", "-XX:+UseG1GC", "-Duser.language=en", "-Duser.country=US"];
+const END_OF_OUTPUT: &str = ".";
+
+/// Runs Kafka's tools.
+#[derive(Debug)]
+pub(crate) struct JavaTools {
+    kafka: Kafka,
+    folder: tempfile::TempDir,
+    jvm: RefCell<Option<Process>>,
+}
+
+impl JavaTools {
+    /// Prepares to run the tools among the jars of `kafka`. The JVM starts with the first call.
+    ///
+    /// # Errors
+    /// If no temporary folder can be created.
+    pub(crate) fn new(kafka: Kafka) -> Result<Self> {
+        Ok(Self { kafka, folder: tempfile::tempdir()?, jvm: RefCell::new(None) })
+    }
+
+    /// Runs a main class of `org.apache.kafka.tools`, and returns its output. Blanks separate the words of `line`.
+    ///
+    /// # Errors
+    /// If the tool fails or does not end in time. The next call then starts a new JVM.
+    pub(crate) fn call(&self, line: &str) -> Result<Vec<String>> {
+        let mut jvm = self.jvm.take().map_or_else(|| self.start(), Ok)?;
+        jvm.write_line(&format!("org.apache.kafka.tools.{line}"))?;
+        let deadline = Instant::now() + LIMIT;
+        let mut lines = Vec::new();
+        loop {
+            match jvm.read_line(deadline)? {
+                line if line == END_OF_OUTPUT => break,
+                line => lines.push(line),
+            }
+        }
+        self.jvm.replace(Some(jvm));
+        Ok(lines)
+    }
+
+    fn start(&self) -> Result<Process> {
+        let source = self.folder.path().join("RunTools.java");
+        std::fs::write(&source, SOURCE)?;
+        Process::start("the JVM of Kafka's tools", self.kafka.java().args(JVM).arg(source))
+    }
+}

@@ -1,0 +1,244 @@
+//! Measures cases round by round, with the servers taking turns. A failure costs a server its round, and a second one
+//! the case, but never the run.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+
+use crate::interrupt;
+use crate::progress::Progress;
+use crate::results::{CaseResult, Round};
+use crate::rounds::{Need, need, required};
+use crate::rows::Case;
+use crate::rows::spec::{Sample, Spec};
+use crate::session::{Conditions, Slot, mixed_load_seconds};
+use crate::steadiness::WarmUp;
+
+const FAILURES_MAX: usize = 2;
+/// Approximate time to start a JVM.
+const START_SECONDS: f64 = 6.0;
+/// A round that is merely wanted must leave this share of the remaining time for cases that turn out unstable.
+const RESERVE: f64 = 0.3;
+
+/// The servers of a run, and its time.
+pub(crate) struct Measuring<'a> {
+    slots: Vec<Slot>,
+    conditions: Conditions<'a>,
+    progress: Progress,
+    /// The number of rounds, if it does not depend on the case.
+    rounds: Option<usize>,
+    /// Time limit for the whole run.
+    time_max: Duration,
+}
+
+/// A server that takes part in the current case.
+struct Entrant {
+    slot: usize,
+    name: String,
+    /// The figures of its preparation. `None` if it has yet to be prepared, as it has after a failure.
+    prepared: Option<Sample>,
+    failures: usize,
+}
+
+impl Entrant {
+    fn is_in(&self) -> bool {
+        self.failures < FAILURES_MAX
+    }
+}
+
+impl<'a> Measuring<'a> {
+    /// Begins a run.
+    pub(crate) fn new(slots: Vec<Slot>, conditions: Conditions<'a>, rounds: Option<usize>, time_max: Duration) -> Self {
+        Self { slots, conditions, progress: Progress::new(0.0), rounds, time_max }
+    }
+
+    /// The progress of the run.
+    pub(crate) fn progress(&self) -> &Progress {
+        &self.progress
+    }
+
+    /// Measures the cases, and calls `done` with the results of each and the duration of the run so far.
+    ///
+    /// # Errors
+    /// If a signal has been received, or `done` fails.
+    pub(crate) fn measure(
+        &mut self,
+        cases: &[Box<dyn Case>],
+        mut done: impl FnMut(CaseResult, Duration) -> Result<()>,
+    ) -> Result<()> {
+        let specs: Vec<Spec> = cases.iter().map(|case| case.spec()).collect();
+        let preparations: Vec<f64> =
+            specs.iter().enumerate().map(|(index, spec)| self.preparation_seconds(spec, &specs[..index])).collect();
+        let rounds = specs.iter().map(|spec| self.round_seconds(spec) * self.planned_rounds(spec) as f64);
+        self.progress.add(preparations.iter().copied().chain(rounds).sum());
+        for (case, preparation) in cases.iter().zip(preparations) {
+            let result = self.measure_case(case.as_ref(), preparation)?;
+            done(result, self.progress.elapsed())?;
+        }
+        Ok(())
+    }
+
+    /// Ends the run. The servers are killed as they are dropped.
+    pub(crate) fn finish(self) -> Progress {
+        self.progress.finish();
+        self.progress
+    }
+
+    fn planned_rounds(&self, spec: &Spec) -> usize {
+        self.rounds.unwrap_or_else(|| required(spec))
+    }
+
+    fn round_seconds(&self, spec: &Spec) -> f64 {
+        spec.seconds * self.conditions.scale * self.slots.iter().filter(|slot| slot.takes_part(spec)).count() as f64
+    }
+
+    /// Estimates the time to start and warm the servers for a case that follows the `earlier` ones.
+    fn preparation_seconds(&self, spec: &Spec, earlier: &[Spec]) -> f64 {
+        let is_new = spec.fresh || !earlier.iter().any(|other| (other.cluster, other.tls) == (spec.cluster, spec.tls));
+        let start = if is_new { START_SECONDS + mixed_load_seconds(spec) } else { 0.0 };
+        // Headline cases are usually steady after about half their time, and the others after two or three passes.
+        let passes =
+            if spec.headline { spec.warming_seconds / 2.0 } else { spec.warming_seconds.min(2.5 * spec.seconds) };
+        let warmed = self.slots.iter().filter(|slot| slot.launcher.wants_warming()).count();
+        (start + passes) * self.conditions.scale * warmed as f64
+    }
+
+    fn measure_case(&mut self, case: &dyn Case, preparation_seconds: f64) -> Result<CaseResult> {
+        let mut result = CaseResult::new(case.spec());
+        let mut entrants = Vec::new();
+        for (index, slot) in self.slots.iter_mut().enumerate() {
+            let discarded = match &result.spec {
+                spec if spec.fresh => slot.discard(),
+                spec if spec.cluster => Ok(()),
+                _ => slot.discard_cluster(),
+            };
+            if let Err(error) = discarded {
+                self.progress.note(&format!("{error:#}"));
+            }
+            if slot.takes_part(&result.spec) {
+                let name = slot.launcher.name().to_owned();
+                entrants.push(Entrant { slot: index, name, prepared: None, failures: 0 });
+            }
+        }
+        self.prepare_all(case, &mut entrants, &mut result)?;
+        self.progress.advance(preparation_seconds);
+        let round_seconds = self.round_seconds(&result.spec);
+        while self.goes_on(&result, &entrants) {
+            let round = result.rounds.len();
+            if round >= self.planned_rounds(&result.spec) {
+                self.progress.add(round_seconds);
+            }
+            self.prepare_all(case, &mut entrants, &mut result)?;
+            result.rounds.push(Round::default());
+            for turn in 0..entrants.len() {
+                // Each round starts with a different server.
+                let index = (round + turn) % entrants.len();
+                let entrant = &mut entrants[index];
+                let outcome = self.take_turn(case, entrant, &mut result);
+                self.note_failure(outcome, entrant, &mut result)?;
+            }
+            self.progress.advance(round_seconds);
+        }
+        for (server, warm_up) in &mut result.warm_ups {
+            warm_up.review(&result.spec, result.rounds.iter().filter_map(|round| round.samples.get(server)));
+        }
+        for entrant in entrants.iter_mut().filter(|entrant| entrant.prepared.is_some()) {
+            let outcome = self.slots[entrant.slot].context(self.conditions).and_then(|context| case.clean(&context));
+            self.note_failure(outcome, entrant, &mut result)?;
+        }
+        Ok(result)
+    }
+
+    /// Whether the case gets another round.
+    fn goes_on(&self, result: &CaseResult, entrants: &[Entrant]) -> bool {
+        if let Some(rounds) = self.rounds {
+            return result.rounds.len() < rounds;
+        }
+        let servers: Vec<&str> =
+            entrants.iter().filter(|entrant| entrant.is_in()).map(|entrant| &*entrant.name).collect();
+        let seconds = self.round_seconds(&result.spec);
+        match need(result, &servers) {
+            Need::Required => true,
+            Need::Unstable => self.has_time(seconds, 0.0),
+            // What the README says is worth more than a further round of a later case.
+            Need::Wanted if result.spec.headline => self.has_time(seconds, 0.0),
+            Need::Wanted => self.has_time(seconds, RESERVE),
+            Need::None => false,
+        }
+    }
+
+    /// Whether these seconds fit into the time limit, besides the planned steps and a share of them in reserve.
+    fn has_time(&self, seconds: f64, reserve: f64) -> bool {
+        let planned = self.progress.left().mul_f64(1.0 + reserve);
+        self.progress.elapsed() + planned + Duration::from_secs_f64(seconds) <= self.time_max
+    }
+
+    fn prepare_all(&mut self, case: &dyn Case, entrants: &mut [Entrant], result: &mut CaseResult) -> Result<()> {
+        for entrant in entrants {
+            while entrant.prepared.is_none() && entrant.is_in() {
+                let outcome = self.prepare(case, entrant, result);
+                self.note_failure(outcome, entrant, result)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn prepare(&mut self, case: &dyn Case, entrant: &mut Entrant, result: &mut CaseResult) -> Result<()> {
+        let (spec, slot) = (&result.spec, &mut self.slots[entrant.slot]);
+        self.progress.show(&format!("row {} {}, preparing {}", spec.row, spec.name, entrant.name));
+        slot.ensure_running(spec)?;
+        let is_warmed = slot.launcher.wants_warming() && spec.warming_seconds > 0.0;
+        if is_warmed {
+            slot.warm(spec, self.conditions)?;
+        }
+        let prepared = case.prepare(&slot.context(self.conditions)?)?;
+        if is_warmed {
+            result.warm_ups.insert(entrant.name.clone(), self.warm(case, spec, entrant)?);
+        }
+        entrant.prepared = Some(prepared);
+        Ok(())
+    }
+
+    /// Repeats the case until its cost is steady, or its time for warming is over.
+    fn warm(&self, case: &dyn Case, spec: &Spec, entrant: &Entrant) -> Result<WarmUp> {
+        let (mut warm_up, began) = (WarmUp::default(), Instant::now());
+        while !warm_up.steady && warm_up.seconds < spec.warming_seconds * self.conditions.scale {
+            self.progress.show(&format!("row {} {}, warming {}", spec.row, spec.name, entrant.name));
+            Slot::await_idle(self.conditions)?;
+            warm_up.record(spec, &case.measure(&self.slots[entrant.slot].context(self.conditions)?)?);
+            warm_up.seconds = began.elapsed().as_secs_f64();
+        }
+        Ok(warm_up)
+    }
+
+    /// Measures a server in the latest round, if it is prepared.
+    fn take_turn(&self, case: &dyn Case, entrant: &Entrant, result: &mut CaseResult) -> Result<()> {
+        let (spec, number) = (&result.spec, result.rounds.len());
+        let (Some(prepared), Some(round)) = (&entrant.prepared, result.rounds.last_mut()) else { return Ok(()) };
+        self.progress.show(&format!("row {} {}, round {number}: {}", spec.row, spec.name, entrant.name));
+        let idle = Slot::await_idle(self.conditions)?;
+        let mut sample = case.measure(&self.slots[entrant.slot].context(self.conditions)?)?;
+        sample.merge(prepared);
+        round.idle_before.insert(entrant.name.clone(), idle);
+        round.samples.insert(entrant.name.clone(), sample);
+        Ok(())
+    }
+
+    /// If a step has failed, records that and discards the server, whose state is unknown.
+    fn note_failure(&mut self, outcome: Result<()>, entrant: &mut Entrant, result: &mut CaseResult) -> Result<()> {
+        let Err(error) = outcome else { return Ok(()) };
+        interrupt::check()?;
+        let slot = &mut self.slots[entrant.slot];
+        self.progress.note(&format!("{} failed in {}: {error:#}", entrant.name, result.spec.name));
+        self.progress.note(&slot.last_words());
+        // The first line is the reason. The server's own output is not part of the results.
+        let reason = format!("{error:#}").lines().next().unwrap_or_default().to_owned();
+        result.failures.insert(entrant.name.clone(), reason);
+        entrant.failures += 1;
+        entrant.prepared = None;
+        if let Err(error) = slot.discard() {
+            self.progress.note(&format!("{error:#}"));
+        }
+        Ok(())
+    }
+}

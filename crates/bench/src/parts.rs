@@ -1,0 +1,68 @@
+//! The parts of the benchmark, each of which can be run alone.
+
+use clap::ValueEnum;
+
+/// A part. They run in this order: the README's rows come first, and neighbors share their warm servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub(crate) enum Part {
+    /// Kafka's Java tools and librdkafka, on one node.
+    Clients,
+    /// Start, idling and shutdown.
+    Start,
+    /// The same clients and raw requests, on three nodes.
+    Cluster,
+    /// A leader is killed.
+    Failover,
+    /// Raw produce requests.
+    Produce,
+    /// Latency, and raw fetch requests.
+    Fetch,
+    /// Restart after kill -9.
+    Recovery,
+    /// Transactions, compaction, Dohle's tools and TLS.
+    Features,
+    /// Many partitions, connections, groups and members.
+    Scale,
+}
+
+impl Part {
+    /// The rows of the part, in the order in which they run.
+    pub(crate) fn rows(self) -> &'static [u32] {
+        match self {
+            Self::Clients => &[27, 20],
+            Self::Start => &[18],
+            // Row 8 restarts a broker, which is cold afterwards.
+            Self::Cluster => &[28, 29, 8],
+            Self::Failover => &[30],
+            Self::Produce => &[1, 2, 3, 4, 5, 6, 7, 9],
+            Self::Fetch => &[10, 11, 12, 13, 14],
+            Self::Recovery => &[19],
+            Self::Features => &[21, 26, 22, 23],
+            Self::Scale => &[15, 16, 17, 24, 25],
+        }
+    }
+
+    /// The name on the command line.
+    pub(crate) fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+
+    /// All rows with their parts, in the order in which they run.
+    pub(crate) fn all_rows() -> impl Iterator<Item = (Self, u32)> {
+        Self::value_variants().iter().flat_map(|part| part.rows().iter().map(|row| (*part, *row)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rows::all;
+
+    #[test]
+    fn every_row_is_in_exactly_one_part() {
+        for case in all() {
+            let row = case.spec().row;
+            assert_eq!(Part::all_rows().filter(|(_, other)| *other == row).count(), 1, "row {row}");
+        }
+    }
+}

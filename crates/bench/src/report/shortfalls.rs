@@ -1,0 +1,67 @@
+//! What speaks against Dohle, or against the measurement.
+
+use super::figures::{self, number};
+use crate::results::{CaseResult, Results};
+use crate::server::Role;
+use crate::verdict::{Judged, Verdict};
+
+/// A line for each case and other broker that is ahead in some metric, whether that has a goal or not. Unstable figures
+/// are named too, because to drop them would favor Dohle.
+pub(super) fn behind(results: &Results) -> Vec<String> {
+    let mut lines = Vec::new();
+    for case in &results.cases {
+        for server in results.servers.iter().filter(|server| matches!(server.role, Role::Kafka | Role::Peer)) {
+            let metrics = case.spec.metrics.iter().filter_map(|metric| {
+                let times = Judged::new(results, case).times_better(metric, &server.name);
+                let claim = times.filter(|times| figures::is_behind(*times))?.claim();
+                let by = claim.map_or_else(|| "unstable".to_owned(), |times| format!("{}x", number(1.0 / times)));
+                Some(format!("{} ({by})", metric.label))
+            });
+            let metrics: Vec<String> = metrics.collect();
+            if !metrics.is_empty() {
+                lines.push(format!("{}: {} is ahead in {}.", title(case), server.name, metrics.join("; ")));
+            }
+        }
+    }
+    lines
+}
+
+/// A line for each missed goal.
+pub(super) fn missed(results: &Results) -> Vec<String> {
+    let mut lines = Vec::new();
+    for case in &results.cases {
+        let (spec, judged) = (&case.spec, Judged::new(results, case));
+        for goal in &spec.goals {
+            let verdict @ Verdict::Missed(_) = judged.verdict(goal) else { continue };
+            let label = spec.metric(&goal.metric).map_or("", |metric| &metric.label);
+            let (found, wanted) = (figures::verdict(spec, goal, verdict).1, figures::goal(spec, goal));
+            let raw = spec.same_batches.as_ref().zip(judged.with_same_batches()).map(|(name, (floor, ours))| {
+                format!(
+                    " In {name}, the floor reaches {}x, and Dohle costs {}x the floor.",
+                    number(floor),
+                    number(ours)
+                )
+            });
+            lines.push(format!("{}, {label}: {found}; the goal is {wanted}.{}", title(case), raw.unwrap_or_default()));
+        }
+    }
+    lines
+}
+
+/// A line for each failure, each broker that did not become steady, and each case that was not measured.
+pub(super) fn doubts(results: &Results) -> Vec<String> {
+    let mut lines = Vec::new();
+    for case in &results.cases {
+        let failed = |(server, failure)| format!("{}: {server} failed: {failure}", title(case));
+        lines.extend(case.failures.iter().map(failed));
+        for (server, _) in case.warm_ups.iter().filter(|(_, warm_up)| !warm_up.steady) {
+            lines.push(format!("{}: warming ended before the cost of {server} was seen to be steady.", title(case)));
+        }
+    }
+    lines.extend(results.left_out.iter().map(|left_out| format!("Row {}: {}.", left_out.row, left_out.reason)));
+    lines
+}
+
+fn title(case: &CaseResult) -> String {
+    format!("Row {}, {}", case.spec.row, case.spec.name)
+}

@@ -1,0 +1,134 @@
+//! The short answer to how Dohle compares with Kafka: a table of the headlines, and how it was measured.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+
+use anyhow::{Context, Result};
+
+use super::figures::{self, number};
+use crate::headlines::{HEADLINES, Headline};
+use crate::results::{CaseResult, Results};
+use crate::server::Role;
+use crate::server::kafka::VERSION;
+use crate::verdict::Judged;
+
+const BEGIN: &str = "<!-- benchmark: begin -->";
+const END: &str = "<!-- benchmark: end -->";
+
+/// The table and the sentences below it.
+pub(super) fn summary(results: &Results) -> String {
+    let mut text = format!("| | Dohle | Apache Kafka {VERSION} | Dohle is |\n| --- | --: | --: | --: |\n");
+    for line in HEADLINES {
+        let cells = cells(results, line).unwrap_or_else(|| "- | - | not measured".to_owned());
+        let _ = writeln!(text, "| {} | {cells} |", line.label);
+    }
+    text + "\n" + &conditions(results)
+}
+
+/// Replaces what stands between the markers of a README.
+///
+/// # Errors
+/// If a marker is missing.
+pub(super) fn into_readme(readme: &str, results: &Results) -> Result<String> {
+    let (before, rest) = readme.split_once(BEGIN).with_context(|| format!("there is no line {BEGIN}"))?;
+    let (_, after) = rest.split_once(END).with_context(|| format!("there is no line {END} after {BEGIN}"))?;
+    Ok(format!("{before}{BEGIN}\n\n{}\n{END}{after}", summary(results)))
+}
+
+fn cells(results: &Results, line: Headline) -> Option<String> {
+    let case = results.case(line.case)?;
+    let metric = case.spec.metric(line.metric)?;
+    let figure = |role| match results.server(role).and_then(|server| case.figures(metric, server)) {
+        None => "-".to_owned(),
+        Some(found) if found.is_unstable() => {
+            format!("{} to {} {}", number(found.low), number(found.high), metric.unit)
+        }
+        Some(found) => format!("{} {}", number(found.median), metric.unit),
+    };
+    let comparison = figures::comparison(Judged::new(results, case).times_kafka(metric));
+    Some(format!("{} | {} | {comparison}", figure(Role::Ours), figure(Role::Kafka)))
+}
+
+fn conditions(results: &Results) -> String {
+    let cases: Vec<&CaseResult> = HEADLINES.iter().filter_map(|line| results.case(line.case)).collect();
+    let brokers = || [Role::Ours, Role::Kafka].into_iter().filter_map(|role| results.server(role));
+    let counts = cases.iter().flat_map(|case| brokers().map(|server| case.rounds_of(server)));
+    let machine = &results.machine;
+    let mut text = format!(
+        "Medians of {}, with the brokers taking turns and the client on the same {} cores ({}, Linux {}).\n\
+         CPU is the time that the brokers use for a million records; producers use `acks=all`. Kafka's memory includes the\n\
+         1 GB heap that its start script sets.",
+        figures::rounds(counts),
+        machine.cpus,
+        machine.processor,
+        machine.kernel.split('-').next().unwrap_or_default(),
+    );
+    let warm_ups = || cases.iter().flat_map(|case| case.warm_ups.values().map(move |warm_up| (case, warm_up)));
+    let unsteady: BTreeSet<&str> =
+        warm_ups().filter(|(_, warm_up)| !warm_up.steady).map(|(case, _)| &*case.spec.name).collect();
+    if !unsteady.is_empty() {
+        let _ = write!(
+            text,
+            " Kafka was warmed for each load, but was not yet steady in {}.",
+            Vec::from_iter(unsteady).join(", ")
+        );
+    } else if warm_ups().next().is_some() {
+        text += " Kafka was warmed for each load until its cost was steady.";
+    }
+    if cases.iter().map(|case| &case.measured).collect::<BTreeSet<_>>().len() > 1 {
+        text += "\nThe lines come from several runs; the two figures of a line are always from the same.";
+    }
+    if results.scale < 1.0 {
+        text += "\n**This was not a full run, so its figures mean little.**";
+    }
+    text + "\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::results::tests::results;
+    use crate::steadiness::WarmUp;
+
+    /// Results for the last line, in which Kafka always takes 9.
+    fn failover(ours: [f64; 5]) -> Results {
+        let mut results = results(&ours.map(|ours| (1.0, ours, 9.0)));
+        let case = &mut results.cases[0];
+        case.spec.name = "failover".into();
+        case.spec.metrics[0].name = "pause_s".into();
+        for sample in case.rounds.iter_mut().flat_map(|round| round.samples.values_mut()) {
+            *sample = sample.clone().with("pause_s", sample.metrics["cpu"]);
+        }
+        results
+    }
+
+    #[test]
+    fn line_shows_a_win_a_loss_or_no_claim() {
+        for (ours, expected) in [
+            ([3.0; 5], "| 3.00 us | 9.00 us | 3.00x better |"),
+            ([18.0; 5], "| 18.0 us | 9.00 us | 2.00x worse |"),
+            ([9.0; 5], "| 9.00 us | 9.00 us | on a par |"),
+            ([1.0, 2.0, 3.0, 4.0, 5.0], "| 2.00 to 4.00 us | 9.00 us | unstable: no claim |"),
+        ] {
+            let text = summary(&failover(ours));
+            assert!(text.contains(expected) && text.contains("Medians of 5 rounds"), "{text}");
+            assert!(text.contains("CPU | - | - | not measured |"), "{text}");
+        }
+    }
+
+    #[test]
+    fn kafka_that_was_not_steady_is_named() {
+        let mut results = failover([3.0; 5]);
+        results.cases[0].warm_ups.insert("kafka".to_owned(), WarmUp::default());
+        assert!(summary(&results).contains("not yet steady in failover"));
+    }
+
+    #[test]
+    fn only_the_text_between_the_markers_is_replaced() {
+        let results = failover([3.0; 5]);
+        let once = into_readme(&format!("a\n{BEGIN}\nstale\n{END}\nb\n"), &results).unwrap();
+        assert!(once.starts_with("a\n") && once.ends_with("\nb\n") && !once.contains("stale"));
+        assert_eq!(into_readme(&once, &results).unwrap(), once);
+        assert!(into_readme(&format!("{END}\n{BEGIN}\n"), &results).is_err());
+    }
+}

@@ -1,0 +1,82 @@
+//! Decides whether a case gets another round.
+
+use crate::headlines::HEADLINES;
+use crate::results::CaseResult;
+use crate::rows::spec::Spec;
+use crate::statistics::ENOUGH_ROUNDS;
+
+/// The limit for cases with a line in the README. Two more rounds outweigh a disturbance that has spoiled two of five.
+const HEADLINE_ROUNDS_MAX: usize = 7;
+
+/// How much a case needs another round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// It has not had its minimum, which no time limit takes away.
+    Required,
+    /// Its figures are unstable.
+    Unstable,
+    /// It has had fewer rounds than its definition asks for.
+    Wanted,
+    /// It has had enough.
+    None,
+}
+
+/// The number of rounds that a case gets even if time is short.
+pub(crate) fn required(spec: &Spec) -> usize {
+    if spec.headline { ENOUGH_ROUNDS } else { spec.rounds.saturating_sub(1).max(1) }
+}
+
+/// How much a case needs another round of `servers`. A round in which one of them failed does not count.
+pub(crate) fn need(case: &CaseResult, servers: &[&str]) -> Need {
+    let spec = &case.spec;
+    let Some(done) = servers.iter().map(|server| case.rounds_of(server)).min() else { return Need::None };
+    let is_unstable = spec.decisive_metrics().any(|metric| {
+        servers.iter().filter_map(|server| case.figures(metric, server)).any(|figures| figures.is_unstable())
+    });
+    let most = if HEADLINES.iter().any(|line| line.case == spec.name) { HEADLINE_ROUNDS_MAX } else { ENOUGH_ROUNDS };
+    if done < required(spec) {
+        Need::Required
+    } else if is_unstable && done < ENOUGH_ROUNDS {
+        Need::Unstable
+    } else if done < spec.rounds || is_unstable && done < most {
+        Need::Wanted
+    } else {
+        Need::None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::results::tests::results;
+
+    const BOTH: [&str; 2] = ["dohle", "kafka"];
+
+    fn case(kafka: &[f64]) -> CaseResult {
+        results(&kafka.iter().map(|kafka| (1.0, 1.0, *kafka)).collect::<Vec<_>>()).cases.remove(0)
+    }
+
+    #[test]
+    fn stable_case_gets_its_own_number_of_rounds() {
+        let needs = [1, 2, 3].map(|rounds| need(&case(&vec![5.0; rounds]), &BOTH));
+        assert_eq!(needs, [Need::Required, Need::Wanted, Need::None]);
+    }
+
+    #[test]
+    fn unstable_case_gets_five_rounds() {
+        let kafka = [5.0, 9.0, 5.0, 9.0, 7.0];
+        let needs = [2, 4, 5].map(|rounds| need(&case(&kafka[..rounds]), &BOTH));
+        assert_eq!(needs, [Need::Unstable, Need::Unstable, Need::None]);
+    }
+
+    #[test]
+    fn headline_case_requires_five_rounds_of_every_server() {
+        let mut case = case(&[5.0; 5]);
+        case.spec.headline = true;
+        assert_eq!(need(&case, &BOTH), Need::None);
+        case.rounds[2].samples.remove("kafka");
+        assert_eq!(need(&case, &BOTH), Need::Required, "the round in which Kafka failed is made up for");
+        assert_eq!(need(&case, &["dohle"]), Need::None);
+        assert_eq!(need(&case, &[]), Need::None, "no server is left");
+    }
+}
