@@ -14,15 +14,21 @@ export ROCKSDB_LIB_DIR := $(ROCKSDB)
 export ROCKSDB_STATIC := 1
 endif
 
-DOHLE := $(CARGO_TARGET_DIR)/dist/dohle
-# Our crates are not optimised in it, so it is ready sooner. Both open the same data.
-QUICK := $(CARGO_TARGET_DIR)/release/dohle
+# The broker that `make run` starts and that tests use.
+DOHLE := $(CARGO_TARGET_DIR)/release/dohle
+# The broker of the packages, which takes longer to build because it is optimised across crates.
+DIST := $(CARGO_TARGET_DIR)/dist/dohle
+# Options of cargo for tests and the programs that come with them.
+FOR_TESTS := --release --config .cargo/tests.toml --locked
 BENCH := $(CARGO_TARGET_DIR)/release/dohle-bench
 BENCH_OUT := $(CARGO_TARGET_DIR)/bench
 # Arguments for the broker: make run ARGS="--listen 0.0.0.0:9092"
 ARGS ?=
 # `make test` runs only tests whose name contains this.
 FILTER ?=
+# The client families of `make test`: names with commas, or `all`. Without it, librdkafka and the newest Java client play, or
+# all families in CI and with a FILTER.
+FAMILIES ?=
 # Options of `make simulate` and `make simulate-quorum`: the number of seeds and the first of them, or the only one. For
 # `make upgrade`, FROM is the earlier build: the path of a binary, or a commit.
 SEEDS ?= 100
@@ -41,7 +47,7 @@ TURN ?= $(shell git rev-list --count HEAD)
 MINUTES ?= 10
 
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-clients build quick run cluster compile-tests test simulate simulate-quorum lint verify fix conformance conformance-slice ledger \
+.PHONY: help setup setup-clients build quick run cluster compile-tests test test-checked simulate simulate-quorum lint verify fix conformance conformance-slice ledger \
 	differential failover upgrade endurance bench bench-quick bench-report figures package
 
 help: ## Show this list
@@ -54,33 +60,37 @@ setup: ## Check what a build requires, install missing packages if possible, and
 setup-clients: setup
 	@scripts/setup clients
 
-build: setup ## Build the broker
+build: setup ## Build the broker as packages contain it, with link-time optimisation
 	scripts/build
 
-quick: setup
+quick: setup ## Build the broker of `make run` without starting it
 	cargo build --release --locked --bin dohle
 
 run: quick ## Start a broker on localhost:9092 with its data in ./data
-	exec $(QUICK) server $(ARGS)
+	exec $(DOHLE) server $(ARGS)
 
 package: build ## Build a Debian package, a tarball and the context of a container image
-	@scripts/package $(DOHLE) $(CARGO_TARGET_DIR)/package
+	@scripts/package $(DIST) $(CARGO_TARGET_DIR)/package
 
 cluster: quick ## Start three brokers on localhost:9092, 9192 and 9292, with their data in ./data/cluster
-	@exec scripts/cluster $(QUICK) $(ARGS)
+	@exec scripts/cluster $(DOHLE) $(ARGS)
 
 compile-tests: setup-clients
-	cargo test --release --locked --workspace --no-run
+	scripts/test --no-run
 
-test: setup-clients build ## Run all tests, with every client family whose toolchain is installed
-	DOHLE_BIN=$${DOHLE_BIN:-$(DOHLE)} cargo test --release --locked --workspace --no-fail-fast -- $(FILTER)
+test: setup-clients quick ## Run the tests, with librdkafka and the newest Java client (FAMILIES=all adds the other clients; FILTER=name)
+	DOHLE_BIN=$${DOHLE_BIN:-$(DOHLE)} $(if $(FAMILIES),DOHLE_FAMILIES='$(FAMILIES)') scripts/test $(FILTER)
+
+test-checked: setup-clients ## Run the tests with a broker and tools that check for overflows and debug assertions (FILTER, FAMILIES)
+	CARGO_BUILD_BUILD_DIR=$(CARGO_TARGET_DIR) cargo build $(FOR_TESTS) --bin dohle --target-dir $(CARGO_TARGET_DIR)/checked
+	DOHLE_BIN=$(CARGO_TARGET_DIR)/checked/release/dohle $(if $(FAMILIES),DOHLE_FAMILIES='$(FAMILIES)') scripts/test $(FILTER)
 
 simulate: setup ## Simulate clusters under random faults (SEEDS=500 runs so many; SEED=17 runs one; PLAN=file a scenario; SECURED=1 lets nodes log in; DOHLE_LOG=info prints logs)
 	PLAN=$(abspath $(PLAN)) SEED=$(SEED) SEEDS=$(SEEDS) FROM=$(FROM) cargo test --profile simulation --locked --package dohle-broker --test cluster -- \
 		--ignored --exact chaos::simulate --nocapture
 
 simulate-quorum: setup ## Simulate controllers under random faults, 80 ms a seed (SEEDS, SEED)
-	SEED=$(SEED) SEEDS=$(SEEDS) FROM=$(FROM) cargo test --release --locked --package dohle-quorum --lib -- \
+	SEED=$(SEED) SEEDS=$(SEEDS) FROM=$(FROM) cargo test $(FOR_TESTS) --package dohle-quorum --lib -- \
 		--ignored --exact tests::chaos::simulate_quorum --nocapture
 
 lint: setup-clients ## Check formatting, lints, types and documentation
@@ -96,45 +106,45 @@ fix: setup-clients ## Format the code, and apply automatic fixes of the linter
 	cargo fmt --all
 	cargo clippy --release --workspace --all-targets --fix --allow-dirty --allow-staged
 
-conformance: ## Run Kafka's own tests (filters: MODULE, CLASS, METHOD; PEER=kafka tests an Apache Kafka)
+conformance: $(if $(DOHLE_BIN)$(filter kafka,$(PEER)),,quick) ## Run Kafka's own tests (filters: MODULE, CLASS, METHOD; PEER=kafka tests an Apache Kafka)
 	DOHLE_BIN=$${DOHLE_BIN:-$(DOHLE)} scripts/conformance run $(if $(PEER),--peer $(PEER)) $(if $(MODULE),--module $(MODULE)) \
 		$(if $(CLASS),--class '$(CLASS)') $(if $(METHOD),--method '$(METHOD)') $(ARGS)
 
-conformance-slice: ## Run a part of Kafka's own tests that are recorded as passing (MINUTES, TURN)
+conformance-slice: $(if $(DOHLE_BIN),,quick) ## Run a part of Kafka's own tests that are recorded as passing (MINUTES, TURN)
 	DOHLE_BIN=$${DOHLE_BIN:-$(DOHLE)} scripts/conformance slice --turn $(TURN) --minutes $(MINUTES)
 
 ledger: ## Generate docs/compatibility.md
 	scripts/conformance ledger
 
-differential: setup-clients build ## Compare all answers with those of an Apache Kafka (ARGS="--newest", "--api Fetch", "--verbose", ...)
-	cargo build --release --locked --package dohle-integration-tests --bin differential
+differential: setup-clients quick ## Compare all answers with those of an Apache Kafka (ARGS="--newest", "--api Fetch", "--verbose", ...)
+	cargo build $(FOR_TESTS) --bin differential
 	DOHLE_BIN=$${DOHLE_BIN:-$(DOHLE)} CARGO_MANIFEST_DIR=$(CURDIR)/integration-tests \
 		$(CARGO_TARGET_DIR)/release/differential $(ARGS)
 
-failover: setup-clients build ## Measure how long partitions are without service when a broker dies (ARGS="--kinds kill --rounds 20", see --help)
-	cargo build --release --locked --package dohle-integration-tests --bin failover
+failover: setup-clients quick ## Measure how long partitions are without service when a broker dies (ARGS="--kinds kill --rounds 20", see --help)
+	cargo build $(FOR_TESTS) --bin failover
 	DOHLE_BIN=$${DOHLE_BIN:-$(DOHLE)} CARGO_MANIFEST_DIR=$(CURDIR)/integration-tests \
 		$(CARGO_TARGET_DIR)/release/failover --out $(CARGO_TARGET_DIR)/failover $(ARGS)
 
-upgrade: setup-clients build ## Upgrade a cluster node by node from another build (FROM=path-or-commit) under load, and back (ARGS="--rounds 3")
-	cargo build --release --locked --package dohle-integration-tests --bin failover
+upgrade: setup-clients quick ## Upgrade a cluster node by node from another build (FROM=path-or-commit) under load, and back (ARGS="--rounds 3")
+	cargo build $(FOR_TESTS) --bin failover
 	DOHLE_BIN=$${DOHLE_BIN:-$(DOHLE)} CARGO_MANIFEST_DIR=$(CURDIR)/integration-tests \
 		$(CARGO_TARGET_DIR)/release/failover upgrade $(if $(FROM),--from '$(FROM)') --out $(CARGO_TARGET_DIR)/upgrade $(ARGS)
 
-endurance: build ## Commit 100 million offsets and compact 10 million keys; continues an interrupted run (ARGS="--keys ...")
-	cargo build --release --locked --package dohle-bench
+endurance: quick ## Commit 100 million offsets and compact 10 million keys; continues an interrupted run (ARGS="--keys ...")
+	cargo build --release --locked --bin dohle-bench
 	$(BENCH) endurance --dohle $(DOHLE) --data $(CARGO_TARGET_DIR)/endurance $(ARGS)
 
-bench: setup-clients build ## Benchmark Dohle, Apache Kafka and the floor (ARGS="--rows 1-7 --without-kafka", see --help)
-	cargo build --release --locked --package dohle-bench --features librdkafka
-	$(BENCH) run --dohle $(DOHLE) --out $(BENCH_OUT) $(ARGS)
+bench: setup-clients build ## Benchmark Dohle, Apache Kafka and the floor (ARGS="--part clients" or "--rows 1-7 --without-kafka", see --help)
+	cargo build --release --locked --bin dohle-bench --bin dohle-bench-librdkafka --features dohle-bench/librdkafka
+	$(BENCH) run --dohle $(DIST) --out $(BENCH_OUT) $(ARGS)
 
-bench-quick: build ## Check the ratios to the floor with six rows, in two minutes
-	cargo build --release --locked --package dohle-bench
+bench-quick: quick ## Check the ratios to the floor with six rows, in two minutes
+	cargo build --release --locked --bin dohle-bench
 	$(BENCH) run --dohle $(DOHLE) --out $(BENCH_OUT)-quick --quick $(ARGS)
 
-bench-report: ## Generate docs/benchmarks.md and its charts from the last `make bench` (ARGS="--add FILE" adds rows of another run)
-	$(BENCH) report --results $(BENCH_OUT)/results.json --docs docs $(ARGS)
+bench-report: ## Generate docs/benchmarks.md, its charts and the table of the README from the last `make bench` (ARGS="--add FILE" adds rows of another run)
+	$(BENCH) report --results $(BENCH_OUT)/results.json --docs docs --readme README.md $(ARGS)
 
-figures: build ## Measure startup time, and memory and CPU when idle (PEER="command" adds another broker)
+figures: quick ## Measure startup time, and memory and CPU when idle (PEER="command" adds another broker)
 	scripts/figures --dohle $(DOHLE) $(if $(PEER),--peer "$(PEER)")

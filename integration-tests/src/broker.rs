@@ -230,7 +230,7 @@ pub fn wait_until_listening(broker: &mut Running, port: u16) -> Result<()> {
     Ok(())
 }
 
-/// The binary under test: `DOHLE_BIN`, or the one that `make build` puts into the target folder of the running program.
+/// The binary under test: `DOHLE_BIN`, or the one that `make quick` puts into the target folder of the running program.
 ///
 /// # Errors
 /// The binary does not exist.
@@ -240,7 +240,7 @@ pub fn binary() -> Result<PathBuf> {
         None => {
             let running = std::env::current_exe().context("find the path of the running program")?;
             // Test binaries are one folder deeper than other programs.
-            let built = running.ancestors().skip(2).take(2).map(|target| target.join("dist").join("dohle"));
+            let built = running.ancestors().skip(2).take(2).map(|target| target.join("release").join("dohle"));
             built
                 .clone()
                 .find(|path| path.is_file())
@@ -249,7 +249,7 @@ pub fn binary() -> Result<PathBuf> {
         }
     };
     if !path.is_file() {
-        bail!("no broker at {}: build it first (`make build`), or set DOHLE_BIN", path.display());
+        bail!("no broker at {}: build it first (`make quick`), or set DOHLE_BIN", path.display());
     }
     Ok(path)
 }

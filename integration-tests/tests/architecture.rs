@@ -6,7 +6,7 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 use dohle_integration_tests::checkout::package_folder;
 
 /// The workspace crates that each crate may depend on. The list is kept minimal: adding an edge is a design decision.
-const ALLOWED: [(&str, &[&str]); 27] = [
+const ALLOWED: [(&str, &[&str]); 28] = [
     ("model", &[]),
     ("seams", &["model"]),
     ("config", &["model"]),
@@ -51,8 +51,9 @@ const ALLOWED: [(&str, &[&str]); 27] = [
             "tls",
         ],
     ),
-    // Replaces an external crate, and is just as independent of ours.
+    // These replace external crates, and are just as independent of ours.
     ("base2histogram", &[]),
+    ("display-more", &[]),
     // Accesses brokers over sockets only; encodes requests with our own codecs.
     ("bench", &["protocol"]),
     // Runs the broker as a program only.

@@ -117,12 +117,14 @@ pub fn compress_from(
         Compression::Snappy => compress_snappy(plain, &mut out)?,
         Compression::Lz4 => {
             // Java's consumers support only independent blocks.
-            let info = lz4_flex::frame::FrameInfo::new()
-                .block_size(lz4_flex::frame::BlockSize::Max64KB)
-                .block_mode(lz4_flex::frame::BlockMode::Independent);
-            let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(info, &mut out);
+            let mut encoder = lz4::EncoderBuilder::new()
+                .block_size(lz4::BlockSize::Max64KB)
+                .block_mode(lz4::BlockMode::Independent)
+                .block_checksum(lz4::liblz4::BlockChecksum::NoBlockChecksum)
+                .checksum(lz4::ContentChecksum::NoChecksum)
+                .build(&mut out)?;
             io::copy(plain, &mut encoder)?;
-            encoder.finish().map_err(io::Error::other)?;
+            encoder.finish().1?;
         }
         Compression::Zstd => compress_zstd(plain, level, &mut out)?,
     }

@@ -93,8 +93,9 @@ impl<'a> Lz4Reader<'a> {
             if self.buffer.len() < size_max {
                 self.buffer.resize(size_max, 0);
             }
-            self.filled = lz4_flex::block::decompress_into(block, &mut self.buffer)
-                .map_err(|error| damaged(&error.to_string()))?;
+            let room = i32::try_from(size_max).expect("a block has at most 4 MiB");
+            self.filled = lz4::block::decompress_to_buffer(block, Some(room), &mut self.buffer)
+                .map_err(|_| damaged("an LZ4 block is damaged, or its content exceeds the frame's block size"))?;
         }
         // Java takes the end of the input for that of the frame after a block without content.
         self.has_ended = self.block().is_empty() && self.rest.is_empty();

@@ -14,6 +14,7 @@ use dohle_model::DirectoryId;
 use dohle_protocol::records::metadata::UserScramCredentialRecord;
 use dohle_seams::{Environment, Offload, OffloadExt, RandomnessExt};
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::{Config, SnapshotPolicy};
@@ -142,7 +143,13 @@ impl Quorum {
     ///
     /// # Errors
     /// If the replica cannot continue from the data on disk; see [`QuorumError`].
-    pub async fn start(options: QuorumOptions) -> Result<Self, QuorumError> {
+    // An `async fn` is compiled in the crate that awaits it. Boxed, openraft is compiled here, once and with less optimisation.
+    #[inline(never)]
+    pub fn start(options: QuorumOptions) -> BoxFuture<'static, Result<Self, QuorumError>> {
+        Box::pin(Self::start_on_control_runtime(options))
+    }
+
+    async fn start_on_control_runtime(options: QuorumOptions) -> Result<Self, QuorumError> {
         let seed = options.environment.randomness.below(u64::MAX);
         let path = options.metadata_directory.clone();
         let runtime = options.environment.control_runtime.clone();

@@ -19,6 +19,7 @@ mod dump_log;
 mod example;
 mod failover;
 mod failures;
+mod family_selection;
 mod full_disks;
 mod group_members;
 mod group_protocol;
@@ -99,6 +100,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(dashboards::trials());
     trials.extend(packages::trials());
     trials.extend(released_data::trials()?);
+    let trials = family_selection::apply(trials, &suite.families, &arguments)?;
     let conclusion = libtest_mimic::run(&arguments, trials);
     suite.end();
     Ok(conclusion.exit_code())

@@ -10,6 +10,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use dohle_integration_tests::broker::{binary, wait_until_listening};
+use dohle_integration_tests::checkout::package_folder;
 use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::ports::free_port;
 use dohle_integration_tests::process::Running;
@@ -49,7 +50,7 @@ struct Partition {
 
 pub(crate) fn trials() -> Result<Vec<Trial>> {
     let mut trials = Vec::new();
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("released");
+    let folder = package_folder().join("released");
     for state in fs::read_dir(&folder).with_context(|| format!("read {}", folder.display()))? {
         let state = state?.path();
         let commit = state.file_name().unwrap_or_default().to_string_lossy().into_owned();

@@ -27,6 +27,7 @@ use dohle_log::LogDirectory;
 use dohle_oauth::Outside;
 use dohle_quorum::{MetadataFollower, OpenStore};
 use dohle_seams::Environment;
+use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 
 use crate::door::access::Guard;
@@ -114,7 +115,13 @@ impl Node {
     ///
     /// # Errors
     /// Returns a [`NodeError`].
-    pub async fn start(options: NodeOptions) -> Result<Self, NodeError> {
+    // An `async fn` is compiled in the crate that awaits it. Boxed, the request path is compiled here, with full optimisation.
+    #[inline(never)]
+    pub fn start(options: NodeOptions) -> BoxFuture<'static, Result<Self, NodeError>> {
+        Box::pin(Self::start_roles(options))
+    }
+
+    async fn start_roles(options: NodeOptions) -> Result<Self, NodeError> {
         let NodeOptions { environment, config, cluster_id, network, loggers, open_store } = options;
         let (directories, listeners, controller_listeners) = futures_util::future::join3(
             open_directories(&environment, &config, &cluster_id),
