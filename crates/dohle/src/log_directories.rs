@@ -14,10 +14,12 @@ use dohle_config::ServerConfig;
 use dohle_log::{LogDirectory, LogDirectoryError, MetaProperties, is_partition_folder};
 use dohle_model::DirectoryId;
 use dohle_quorum::{METADATA_FOLDER, NewCluster, QuorumError, has_metadata_log};
-use dohle_seams::{Disk, Randomness, RandomnessExt};
+use dohle_seams::{DirectoryEntry, Disk, Randomness, RandomnessExt};
 
 /// Names in an otherwise empty folder: left by an interrupted start or by `rm -rf FOLDER/*`, or created by the file system.
 const UNUSED_NAMES: [&str; 5] = [".lock", ".kafka_cleanshutdown", ".spare-space", "meta.properties.tmp", "lost+found"];
+/// The folders in `./data` in which `make cluster` and the other files in `config/` keep the data of their nodes.
+const FOLDERS_OF_OTHER_NODES: [&str; 3] = ["cluster", "broker", "controller"];
 
 /// Returns all log directories of a node without duplicates, sorted by name.
 pub(crate) fn paths(config: &ServerConfig) -> Vec<PathBuf> {
@@ -163,8 +165,12 @@ fn founds_alone(disk: &Arc<dyn Disk>, config: &ServerConfig) -> anyhow::Result<b
 /// Whether a folder may be formatted automatically: it does not exist, or it is empty and the only one. An empty folder
 /// among several may be the mount point of a missing disk.
 fn is_unused(disk: &dyn Disk, path: &Path, is_only: bool) -> anyhow::Result<bool> {
+    let is_harmless = |entry: &DirectoryEntry| {
+        let name = entry.name.as_str();
+        UNUSED_NAMES.contains(&name) || entry.is_directory && FOLDERS_OF_OTHER_NODES.contains(&name)
+    };
     match disk.list(path) {
-        Ok(entries) => Ok(is_only && entries.iter().all(|entry| UNUSED_NAMES.contains(&entry.name.as_str()))),
+        Ok(entries) => Ok(is_only && entries.iter().all(is_harmless)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(true),
         Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
     }

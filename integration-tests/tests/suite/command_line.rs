@@ -225,7 +225,7 @@ pub(crate) fn one_line(what: &str, said: &Finished, words: &[&str]) -> Result<()
 }
 
 /// Starts a server without a configuration file, on a free port.
-fn quick_server(folder: &Path) -> Result<(Running, u16)> {
+pub(crate) fn quick_server(folder: &Path) -> Result<(Running, u16)> {
     let port = free_port();
     let mut command = Command::new(binary()?);
     command.args(["server", "--listen", &format!("127.0.0.1:{port}"), "--data"]).arg(folder);

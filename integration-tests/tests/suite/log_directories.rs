@@ -7,24 +7,28 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use dohle_integration_tests::broker::{Broker, BrokerOptions, binary, wait_until_listening};
+use dohle_integration_tests::checkout::package_folder;
 use dohle_integration_tests::observer::Observer;
-use dohle_integration_tests::process::Running;
+use dohle_integration_tests::process::{Running, run_to_end};
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
 use libtest_mimic::{Completion, Trial};
 use rustix::fs::{FlockOperation, fcntl_lock};
+use tempfile::TempDir;
 
-use crate::command_line::{CLUSTER, Settings, dohle, one_line, start_in};
+use crate::command_line::{CLUSTER, Settings, dohle, one_line, quick_server, start_in};
+use crate::packages::use_broker;
 use crate::stage::{Suite, trial_with_brokers};
 
 type Test = fn() -> Result<()>;
 
 pub(crate) fn trials(_: &Arc<Suite>) -> Vec<Trial> {
-    let tests: [(&str, Test); 5] = [
+    let tests: [(&str, Test); 6] = [
         ("folder_of_apache_kafka_is_refused_and_unchanged", refuses_kafkas_folder),
         ("lock_of_another_kind_excludes_the_server", excludes_java),
         ("missing_disk_is_refused_and_a_new_one_can_be_formatted", refuses_a_missing_disk),
         ("damaged_files_cost_no_records", starts_with_damaged_files),
         ("server_killed_while_it_creates_topics_starts_again", survives_kills_during_creation),
+        ("single_node_and_sample_cluster_share_the_data_folder", shares_the_folder_with_the_sample_cluster),
     ];
     let trial = |(name, test): (&str, Test)| {
         trial_with_brokers(format!("log_directories::{name}"), move || test().map(|()| Completion::Completed))
@@ -222,5 +226,29 @@ fn survives_kills_during_creation() -> Result<()> {
         broker.start_again()?;
         broker.wait_for_log(&["ready"])?;
     }
+    Ok(())
+}
+
+/// `make cluster` and `make run` follow each other in one checkout, in either order.
+fn shares_the_folder_with_the_sample_cluster() -> Result<()> {
+    let format = |checkout: &Path, node: u8| {
+        let file = package_folder().join(format!("../config/cluster/node-{node}.properties"));
+        let mut format = Command::new(binary()?);
+        format.args(["storage", "format", "--cluster-id", CLUSTER, "--config"]).arg(file).current_dir(checkout);
+        run_to_end(format)
+    };
+    let checkout = TempDir::with_prefix("dohle-test-")?;
+    let data = checkout.path().join("data");
+    format(checkout.path(), 1)?;
+    let before = tree(&data.join("cluster"))?;
+    let (mut server, port) = quick_server(&data)?;
+    use_broker(&mut server, port)?;
+    ensure!(tree(&data.join("cluster"))? == before, "the single node has changed the data of the cluster");
+
+    format(checkout.path(), 2)?;
+    let (mut server, port) = quick_server(&data)?;
+    wait_until_listening(&mut server, port)?;
+    let records = Observer::new(&format!("localhost:{port}"))?.records("orders")?;
+    ensure!(records.len() == 3, "the single node has {} of its 3 records", records.len());
     Ok(())
 }
