@@ -2,6 +2,7 @@
 
 use std::any::{Any, TypeId};
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicI16, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use dohle_security::Session;
@@ -31,6 +32,8 @@ pub struct Connection {
     client_software: SharedSoftware,
     /// Counts the frames that had to wait behind others. Created by the first request that wants to know.
     waiting_frames: OnceLock<watch::Sender<u64>>,
+    /// Negative before the first request.
+    previous_api_key: AtomicI16,
     /// One value of each type. There are few.
     kept: Mutex<Vec<(TypeId, Box<dyn Any + Send>)>>,
 }
@@ -51,6 +54,7 @@ impl Connection {
             memory: OnceLock::new(),
             client_software: Arc::default(),
             waiting_frames: OnceLock::new(),
+            previous_api_key: AtomicI16::new(-1),
             kept: Mutex::default(),
         }
     }
@@ -98,6 +102,17 @@ impl Connection {
         if let Some(waiting) = self.waiting_frames.get() {
             waiting.send_modify(|count| *count += 1);
         }
+    }
+
+    /// The API key of the request before the one that is in its first stage. `None` for the first request.
+    #[must_use]
+    pub fn previous_api_key(&self) -> Option<i16> {
+        Some(self.previous_api_key.load(Ordering::Relaxed)).filter(|key| *key >= 0)
+    }
+
+    /// Reports that the first stage of a request has ended.
+    pub(crate) fn request_started(&self, api_key: Option<i16>) {
+        self.previous_api_key.store(api_key.unwrap_or(-1), Ordering::Relaxed);
     }
 
     /// Keeps a value until the connection has ended, whatever ends it. A service that must know of the end keeps a value

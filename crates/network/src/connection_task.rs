@@ -244,7 +244,8 @@ impl<S: Service> ConnectionTask<S> {
                     Outcome::NoResponse => self.count(request, false, &mut None),
                     Outcome::Close { reason } => self.ending = Some(reason),
                 }
-                if cost >= TURN_BYTES || self.output.size_bytes() >= TURN_RESPONSE_BYTES {
+                self.connection.request_started(head.api_key);
+                if cost >= self.input.turn_bytes() || self.output.size_bytes() >= TURN_RESPONSE_BYTES {
                     break;
                 }
                 match self.may_take_in_turn() {

@@ -13,8 +13,13 @@ use bytes::{Buf, Bytes, BytesMut};
 use crate::byte_stream::ByteStream;
 use crate::request_memory::RequestMemory;
 
-/// The maximum number of bytes read, or taken as frames, before the connection yields to others.
+/// The number of bytes read, or taken as frames, after which the connection yields to others.
 pub(crate) const TURN_BYTES: usize = 256 * 1024;
+/// A turn may be longer if it then holds this many requests, which is how many a producer has in flight. Their batches for one
+/// partition share a write, which costs more than the bytes do if each request has small batches for many partitions.
+const TURN_FRAMES: usize = 5;
+/// The limit for such a turn.
+const LONG_TURN_BYTES: usize = 1024 * 1024;
 /// Size of the first buffer. Most connections never fill it.
 const BUFFER_BYTES: usize = 64 * 1024;
 /// Memory for a frame up to this size is allocated at once. For a larger frame, the peer must have sent a quarter of
@@ -49,6 +54,8 @@ pub(crate) struct FrameBuffer {
     allocated: usize,
     /// The number of bytes to read at a time. Grows once the peer fills the first buffer.
     block_bytes: usize,
+    /// The size of the frame that was taken last. The next one is probably like it.
+    last_frame_bytes: usize,
     frame_max_bytes: usize,
     /// Applies until the client is known.
     restricted_max_bytes: usize,
@@ -63,6 +70,7 @@ impl FrameBuffer {
             filled: BytesMut::new(),
             allocated: 0,
             block_bytes: BUFFER_BYTES,
+            last_frame_bytes: 0,
             frame_max_bytes,
             restricted_max_bytes: usize::MAX,
             memory,
@@ -102,8 +110,21 @@ impl FrameBuffer {
 
     /// Takes the frame found by [`Self::head`].
     pub(crate) fn take(&mut self, head: FrameHead) -> Bytes {
+        self.last_frame_bytes = PREFIX_BYTES + head.size_bytes;
+        if self.block_bytes > BUFFER_BYTES {
+            self.block_bytes = self.turn_bytes();
+        }
         self.filled.advance(PREFIX_BYTES);
         self.filled.split_to(head.size_bytes).freeze()
+    }
+
+    /// The number of bytes after which a turn takes no further frame.
+    pub(crate) fn turn_bytes(&self) -> usize {
+        // A larger frame is read up to its end only, so that the beginning of the next one need not be moved.
+        if self.last_frame_bytes > TURN_BYTES {
+            return TURN_BYTES;
+        }
+        (self.last_frame_bytes * TURN_FRAMES).clamp(TURN_BYTES, LONG_TURN_BYTES)
     }
 
     /// Reads the bytes that have arrived, up to about [`TURN_BYTES`] or the end of the first frame. Returns the number
@@ -127,7 +148,7 @@ impl FrameBuffer {
                     if count < room || received >= TURN_BYTES {
                         return Poll::Ready(Ok(received));
                     }
-                    self.block_bytes = TURN_BYTES;
+                    self.block_bytes = self.turn_bytes();
                 }
                 // Bytes that arrived before an error or the end are served first. The next read
                 // will report either again.
@@ -163,7 +184,9 @@ impl FrameBuffer {
             }
         }
         if self.filled.capacity() == 0 || self.allocated <= PAUSED_BYTES {
-            let beginning = std::mem::replace(&mut self.filled, borrow(target));
+            // A buffer that has to grow for a large frame would copy its first block.
+            let expected = if self.last_frame_bytes > TURN_BYTES { FRAME_AT_ONCE_BYTES } else { 0 };
+            let beginning = std::mem::replace(&mut self.filled, borrow(target.max(expected)));
             self.filled.extend_from_slice(&beginning);
         } else {
             self.filled.reserve(target - held);
@@ -293,6 +316,34 @@ mod tests {
         assert_eq!(buffer(&(-1_i32).to_be_bytes()).head(), Err(InvalidFrameSize(-1)));
         assert_eq!(buffer(&101_i32.to_be_bytes()).head(), Err(InvalidFrameSize(101)));
         assert_eq!(buffer(&100_i32.to_be_bytes()).head(), Ok(None));
+    }
+
+    /// A buffer from which a frame of this size, with its prefix, was just taken.
+    fn after_frame(size_bytes: usize) -> FrameBuffer {
+        let mut buffer = FrameBuffer::new(1, usize::MAX, None);
+        buffer.filled.extend_from_slice(&i32::try_from(size_bytes - PREFIX_BYTES).unwrap().to_be_bytes());
+        buffer.filled.resize(size_bytes, 0);
+        let head = buffer.head().unwrap().unwrap();
+        buffer.take(head);
+        buffer.release_unused();
+        buffer
+    }
+
+    #[test]
+    fn turn_is_long_enough_for_the_requests_that_a_producer_has_in_flight() {
+        let turns = [100, 100_000, 250_000, 300_000].map(|size_bytes| after_frame(size_bytes).turn_bytes());
+        assert_eq!(turns, [TURN_BYTES, 500_000, LONG_TURN_BYTES, TURN_BYTES]);
+    }
+
+    #[test]
+    fn second_large_frame_is_not_moved_while_it_arrives() {
+        let mut context = Context::from_waker(std::task::Waker::noop());
+        let mut buffer = after_frame(900_000);
+        assert!(buffer.poll_room(&mut context).is_ready());
+        buffer.filled.extend_from_slice(&1_000_000_i32.to_be_bytes());
+        let memory = buffer.filled.as_ptr();
+        assert_eq!(buffer.poll_room(&mut context), Poll::Ready(1_000_000));
+        assert_eq!(buffer.filled.as_ptr(), memory);
     }
 
     #[test]
