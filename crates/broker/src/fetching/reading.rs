@@ -4,6 +4,7 @@
 //! request waits for `min_bytes` unless the client must react to something.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dohle_log::{LogSlice, ReadError, Waiting};
 use dohle_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
@@ -44,6 +45,8 @@ pub(crate) struct Follower {
     pub(crate) epoch: Option<BrokerEpoch>,
     /// Whether this registration is active according to the metadata, so that the broker may join the ISR.
     pub(crate) is_eligible: bool,
+    /// How long a new high watermark waits for records to travel with.
+    pub(crate) high_watermark_delay: Duration,
 }
 
 /// The result of reading a partition.
@@ -53,13 +56,16 @@ pub(crate) struct Reading {
     pub(crate) records: Option<LogSlice>,
     /// Whether the response must be sent without waiting.
     is_urgent: bool,
+    /// Whether the follower does not know this high watermark yet.
+    has_new_high_watermark: bool,
     /// Whether the partition has not been read yet because that requires waiting for the disk.
     is_unread: bool,
 }
 
 impl Reading {
     fn failed(index: i32, error: ErrorCode, is_urgent: bool) -> Self {
-        Self { head: FetchPartitionHead::failed(index, error.code()), records: None, is_urgent, is_unread: false }
+        let head = FetchPartitionHead::failed(index, error.code());
+        Self { head, records: None, is_urgent, has_new_high_watermark: false, is_unread: false }
     }
 
     fn unread(index: i32) -> Self {
@@ -285,6 +291,13 @@ impl Fetching {
             bytes_left = bytes_left.saturating_sub(size_bytes);
             files_left = files_left.saturating_sub(usize::from(size_bytes > 0));
         }
+        // A follower should soon have the current high watermark, in case it becomes the leader.
+        if let Some(follower) = self.limits.follower
+            && self.readable_bytes < self.limits.min_bytes
+            && self.readings.iter().any(|reading| reading.has_new_high_watermark)
+        {
+            self.limits.deadline = self.limits.deadline.min(Instant::now() + follower.high_watermark_delay);
+        }
     }
 
     fn read_partition(
@@ -324,8 +337,8 @@ impl Fetching {
                 ..FetchPartitionHead::failed(target.partition, ErrorCode::None.code())
             },
             records: None,
-            // A follower should have the current high watermark in case it becomes the leader.
-            is_urgent: self.limits.follower.is_some() && position.high_watermark < high_watermark.0,
+            is_urgent: false,
+            has_new_high_watermark: position.high_watermark < high_watermark.0,
             is_unread: false,
         };
         let offset = Offset(position.offset);
@@ -351,7 +364,7 @@ impl Fetching {
         }
         if self.is_throttled(partition) {
             // The high watermark alone is no reason to respond: a follower that lags would ask again at once, without end.
-            reading.is_urgent = false;
+            reading.has_new_high_watermark = false;
             return Ok(reading);
         }
         // The client usually has all records already.
@@ -423,7 +436,7 @@ impl Fetching {
 
     /// Updates the position of the requesting follower, if any, which the leader derives from the requested offsets.
     pub(crate) fn note_follower(&self, replicas: &ReplicaManager) {
-        let Some(Follower { id, epoch, is_eligible }) = self.limits.follower else { return };
+        let Some(Follower { id, epoch, is_eligible, .. }) = self.limits.follower else { return };
         for ((target, partition), reading) in self.context.targets.iter().zip(&self.partitions).zip(&self.readings) {
             if let Some(partition) = partition
                 && !reading.found().is_irregular

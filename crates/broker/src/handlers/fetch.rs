@@ -37,6 +37,10 @@ const REPLICA_STATE_FROM: i16 = 15;
 const LEADER_HINTS_FROM: i16 = 16;
 /// Clients that use earlier versions do not know KAFKA_STORAGE_ERROR and would give up.
 const STORAGE_ERROR_FROM: i16 = 6;
+/// How long a follower's fetch waits for records once the high watermark has moved. A response for the high watermark alone
+/// would double the requests of followers under steady traffic. Kafka lets it wait for all of `replica.fetch.wait.max.ms`.
+const HIGH_WATERMARK_DELAY: Duration = Duration::from_millis(25);
+
 const READ_UNCOMMITTED: i8 = 0;
 const READ_COMMITTED: i8 = 1;
 
@@ -144,7 +148,10 @@ fn nearby(context: &RequestContext<'_>, rack: &str) -> Vec<BrokerId> {
 fn follower(context: &RequestContext<'_>, request: &FetchRequest, id: BrokerId) -> Follower {
     let epoch = Some(BrokerEpoch(request.replica_state.replica_epoch)).filter(|epoch| epoch.0 >= 0);
     let is_current = |broker: &BrokerImage| broker.is_active() && epoch.is_none_or(|epoch| epoch == broker.epoch);
-    Follower { id, epoch, is_eligible: context.image.broker(id).is_some_and(is_current) }
+    // Consumers that read from a follower see new records only once it knows the high watermark.
+    let serves_consumers = context.broker.config.selects_replicas_by_rack();
+    let high_watermark_delay = if serves_consumers { Duration::ZERO } else { HIGH_WATERMARK_DELAY };
+    Follower { id, epoch, is_eligible: context.image.broker(id).is_some_and(is_current), high_watermark_delay }
 }
 
 /// Extracts the part of a request that concerns its session.

@@ -9,7 +9,7 @@ use dohle_protocol::ApiKey;
 use dohle_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use dohle_protocol::messages::fetch_response::PartitionData;
 use dohle_protocol::messages::{FetchRequest, FetchResponse};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::world::{Cluster, connect};
 
@@ -65,4 +65,30 @@ fn consumers_are_directed_to_the_replica_in_their_rack() {
             assert!(!answer.records.unwrap_or_default().is_empty(), "{rack}");
         }
     });
+}
+
+/// The time from an acknowledgement until both followers serve the record.
+fn time_until_followers_serve(settings: &str) -> Duration {
+    let mut cluster = Cluster::with_settings(7, 3, settings);
+    cluster.start(&[1, 2, 3]);
+    let network = Arc::clone(&cluster.network);
+    cluster.run(async move {
+        let mut client = connect(&network, 1).await.unwrap();
+        client.create_replicated_topic(TOPIC, 1, 3, &[]).await.unwrap();
+        let leader = u8::try_from(client.metadata().await.unwrap().topics[0].partitions[0].leader_id).unwrap();
+        let mut client = connect(&network, leader).await.unwrap();
+        client.produce(TOPIC, 0, &["a".to_owned()]).await.unwrap().unwrap();
+        let acknowledged = Instant::now();
+        for node in (1..=3).filter(|node| *node != leader) {
+            while fetch(&network, node, "").await.unwrap().records.unwrap_or_default().is_empty() {}
+        }
+        acknowledged.elapsed()
+    })
+}
+
+#[test]
+fn high_watermark_waits_briefly_for_records_unless_consumers_read_from_followers() {
+    let (by_rack, plain) = (time_until_followers_serve(BY_RACK), time_until_followers_serve(""));
+    assert!(by_rack < Duration::from_millis(20), "{by_rack:?}");
+    assert!((Duration::from_millis(20)..Duration::from_millis(60)).contains(&plain), "{plain:?}");
 }
