@@ -292,15 +292,17 @@ fn has_peers(context: &RequestContext<'_>) -> bool {
 
 /// Waits for the controller's decision about brokers that seem to be gone, so that the response does not name them.
 ///
-/// When a process dies, the system closes its connections one after the other. A client may thus notice the death and
-/// ask for other leaders some microseconds before this broker notices it. So every such request is delayed a little.
+/// When a process dies, the system closes its connections one after the other, so a client may notice the death before this
+/// broker does. Such a client interrupts its Produce or Fetch requests to ask for other leaders, and only that request waits for a
+/// first sign. Clients that bootstrap, admin clients and tools are answered at once, and so is a client that asks again.
 async fn dispatch_after_election(
     context: &RequestContext<'_>,
     key: ApiKey,
     body: &Bytes,
 ) -> Result<Outcome, DecodeError> {
     let broker = context.broker;
-    if broker.suspected.is_empty() {
+    let previous = context.connection.previous_api_key().and_then(ApiKey::from_code);
+    if broker.suspected.is_empty() && matches!(previous, Some(ApiKey::Produce | ApiKey::Fetch)) {
         sleep(FIRST_SIGN_MAX).await;
     }
     broker.suspected.settled(&broker.image, broker.published.clone()).await;

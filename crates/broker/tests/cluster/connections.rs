@@ -6,7 +6,7 @@ use std::time::Duration;
 use dohle_protocol::messages::create_topics_request::CreatableTopic;
 use dohle_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use dohle_protocol::{ApiKey, ErrorCode};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::replication::{TOPIC, leaders};
 use crate::world::{Cluster, connect};
@@ -78,4 +78,32 @@ fn request_is_sent_again_if_the_controller_dies_before_it_answers() {
         assert!(is_there, "after the death of node {dead}: error {error}");
         cluster.start(&[dead]);
     }
+}
+
+#[test]
+fn only_a_request_that_interrupts_records_waits_for_signs_of_a_death() {
+    const WAIT: Duration = Duration::from_millis(5);
+    let mut cluster = Cluster::new(3, 3);
+    cluster.start(&CONTROLLERS);
+    let network = Arc::clone(&cluster.network);
+    cluster.run(async move {
+        let mut client = connect(&network, 1).await.unwrap();
+        client.create_replicated_topic(TOPIC, 1, 3, &[]).await.unwrap();
+        // The network has random delays, so the quickest of each kind counts.
+        let [mut interrupting, mut repeated, mut coordinator] = [Duration::MAX; 3];
+        for _ in 0..20 {
+            // It does not matter whether this broker leads.
+            let _ = client.produce(TOPIC, 0, &["value".to_owned()]).await.unwrap();
+            for quickest in [&mut interrupting, &mut repeated] {
+                let asked = Instant::now();
+                client.metadata().await.unwrap();
+                *quickest = asked.elapsed().min(*quickest);
+            }
+            let asked = Instant::now();
+            let _ = client.find_coordinator("group").await.unwrap();
+            coordinator = asked.elapsed().min(coordinator);
+        }
+        assert!(interrupting >= WAIT, "{interrupting:?}");
+        assert!(repeated < WAIT && coordinator < WAIT, "{repeated:?}, {coordinator:?}");
+    });
 }
