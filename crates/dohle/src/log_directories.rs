@@ -18,8 +18,8 @@ use dohle_seams::{DirectoryEntry, Disk, Randomness, RandomnessExt};
 
 /// Names in an otherwise empty folder: left by an interrupted start or by `rm -rf FOLDER/*`, or created by the file system.
 const UNUSED_NAMES: [&str; 5] = [".lock", ".kafka_cleanshutdown", ".spare-space", "meta.properties.tmp", "lost+found"];
-/// The folders in `./data` in which `make cluster` and the other files in `config/` keep the data of their nodes.
-const FOLDERS_OF_OTHER_NODES: [&str; 3] = ["cluster", "broker", "controller"];
+/// The folder in `./data` in which `make cluster` keeps its nodes, and the file by which it is recognised.
+const SAMPLE_CLUSTER: (&str, &str) = ("cluster", "cluster-id");
 
 /// Returns all log directories of a node without duplicates, sorted by name.
 pub(crate) fn paths(config: &ServerConfig) -> Vec<PathBuf> {
@@ -166,8 +166,9 @@ fn founds_alone(disk: &Arc<dyn Disk>, config: &ServerConfig) -> anyhow::Result<b
 /// among several may be the mount point of a missing disk.
 fn is_unused(disk: &dyn Disk, path: &Path, is_only: bool) -> anyhow::Result<bool> {
     let is_harmless = |entry: &DirectoryEntry| {
-        let name = entry.name.as_str();
-        UNUSED_NAMES.contains(&name) || entry.is_directory && FOLDERS_OF_OTHER_NODES.contains(&name)
+        let (folder, file) = SAMPLE_CLUSTER;
+        UNUSED_NAMES.contains(&entry.name.as_str())
+            || entry.name == folder && matches!(disk.facts(&path.join(folder).join(file)), Ok(Some(_)))
     };
     match disk.list(path) {
         Ok(entries) => Ok(is_only && entries.iter().all(is_harmless)),

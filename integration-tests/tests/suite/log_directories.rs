@@ -240,6 +240,8 @@ fn shares_the_folder_with_the_sample_cluster() -> Result<()> {
     let checkout = TempDir::with_prefix("dohle-test-")?;
     let data = checkout.path().join("data");
     format(checkout.path(), 1)?;
+    one_line("a folder above other nodes", &start_in(&data)?, &["data"])?;
+    write(&data.join("cluster/cluster-id"), CLUSTER)?;
     let before = tree(&data.join("cluster"))?;
     let (mut server, port) = quick_server(&data)?;
     use_broker(&mut server, port)?;
