@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use rdkafka::client::ClientContext;
 use rdkafka::config::ClientConfig;
 use rdkafka::error::KafkaError;
-use rdkafka::message::DeliveryResult;
+use rdkafka::message::{DeliveryResult, Message};
 use rdkafka::producer::{BaseRecord, Producer, ProducerContext, ThreadedProducer};
 use serde_json::{Value, json};
 
@@ -18,7 +18,10 @@ const INTERVAL: Duration = Duration::from_millis(5);
 /// The producer has settled after this many acknowledgements.
 const SETTLED: u64 = 200;
 
-/// Passes on the time of each acknowledgement.
+/// Each broker leads one. The pause is that of the first.
+const PARTITIONS: i32 = 3;
+
+/// Passes on the time of each acknowledgement of the first partition, and every error.
 struct Acknowledgements(Sender<Result<Instant, KafkaError>>);
 
 impl ClientContext for Acknowledgements {}
@@ -27,6 +30,9 @@ impl ProducerContext for Acknowledgements {
     type DeliveryOpaque = ();
 
     fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
+        if result.as_ref().is_ok_and(|record| record.partition() != 0) {
+            return;
+        }
         // Nobody listens any more if the measurement has failed.
         let _ = self.0.send(result.as_ref().map(|_| Instant::now()).map_err(|(error, _)| error.clone()));
     }
@@ -52,8 +58,10 @@ pub(crate) fn longest_pause(bootstrap: &str, topic: &str) -> Result<Value> {
         if input.is_finished() {
             last_needed.get_or_insert(sent + 1);
         }
-        let record = BaseRecord::<(), [u8]>::to(topic).partition(0).payload(&[b'x'; 100]);
-        producer.send(record).map_err(|(error, _)| error).context("produce")?;
+        for partition in 0..PARTITIONS {
+            let record = BaseRecord::<(), [u8]>::to(topic).partition(partition).payload(&[b'x'; 100]);
+            producer.send(record).map_err(|(error, _)| error).context("produce")?;
+        }
         sent += 1;
         std::thread::sleep(INTERVAL);
         for time in acknowledgements.try_iter() {

@@ -65,7 +65,7 @@ pub(crate) struct RunOptions {
     #[arg(long, value_name = "COUNT")]
     pub(crate) rounds: Option<usize>,
     /// Time limit for the full form in minutes. Rows get only their minimum of rounds if the run would exceed it.
-    #[arg(long, value_name = "MINUTES", default_value_t = 39)]
+    #[arg(long, value_name = "MINUTES", default_value_t = 52)]
     pub(crate) minutes: u64,
     /// Shortens and shrinks all measurements by this factor. A factor below 1 checks that everything works, but its
     /// figures mean little.

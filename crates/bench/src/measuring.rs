@@ -12,7 +12,7 @@ use crate::rounds::{Need, need, required};
 use crate::rows::Case;
 use crate::rows::spec::{Sample, Spec};
 use crate::session::{Conditions, Slot, mixed_load_seconds};
-use crate::steadiness::WarmUp;
+use crate::steadiness::{WarmUp, passes_min};
 
 const FAILURES_MAX: usize = 2;
 /// Approximate time to start a JVM.
@@ -202,7 +202,11 @@ impl<'a> Measuring<'a> {
     /// Repeats the case until its cost is steady, or its time for warming is over.
     fn warm(&self, case: &dyn Case, spec: &Spec, entrant: &Entrant) -> Result<WarmUp> {
         let (mut warm_up, began) = (WarmUp::default(), Instant::now());
-        while !warm_up.steady && warm_up.seconds < spec.warming_seconds * self.conditions.scale {
+        for pass in 0.. {
+            let is_late = warm_up.seconds >= spec.warming_seconds * self.conditions.scale;
+            if warm_up.steady || is_late && pass >= passes_min(spec) {
+                break;
+            }
             self.progress.show(&format!("row {} {}, warming {}", spec.row, spec.name, entrant.name));
             Slot::await_idle(self.conditions)?;
             warm_up.record(spec, &case.measure(&self.slots[entrant.slot].context(self.conditions)?)?);

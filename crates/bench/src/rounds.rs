@@ -21,9 +21,9 @@ pub(crate) enum Need {
     None,
 }
 
-/// The number of rounds that a case gets even if time is short.
+/// The number of rounds that a case gets even if time is short. A single one would not show whether it is stable.
 pub(crate) fn required(spec: &Spec) -> usize {
-    if spec.headline { ENOUGH_ROUNDS } else { spec.rounds.saturating_sub(1).max(1) }
+    if spec.headline { ENOUGH_ROUNDS } else { spec.rounds.saturating_sub(1).max(2) }
 }
 
 /// How much a case needs another round of `servers`. A round in which one of them failed does not count.

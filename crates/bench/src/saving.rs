@@ -39,6 +39,12 @@ impl Saved {
     pub(crate) fn continuing(folder: &Path, run: &Results) -> Result<Self> {
         let Self { path, .. } = Self::new(folder)?;
         let earlier = Results::load(&path).ok().filter(|earlier| earlier.clone().add(run.clone()).is_ok());
+        if earlier.is_none() && path.exists() {
+            // The next trial would replace the previous results, which may have taken an hour.
+            let mut names = (1..).map(|number| folder.join(format!("results.replaced-{number}.json")));
+            let kept = names.find(|name| !name.exists()).context("no free name")?;
+            std::fs::copy(&path, kept).with_context(|| format!("copy {}", path.display()))?;
+        }
         Ok(Self { path, earlier })
     }
 
@@ -75,6 +81,16 @@ mod tests {
         let (all, _) = after(&results(&[(1.0, 2.0, 3.0); 4]));
         let found = |name| all.case(name).map(|case| (case.rounds.len(), case.measured.is_some()));
         assert_eq!((found("case"), found("other")), (Some((4, true)), Some((1, false))));
+    }
+
+    #[test]
+    fn results_that_a_trial_replaces_outlast_further_trials() {
+        let folder = tempfile::tempdir().unwrap();
+        for scale in [1.0, 0.1, 0.2] {
+            let run = Results { scale, ..results(&[(1.0, 2.0, 3.0)]) };
+            Saved::continuing(folder.path(), &run).unwrap().save(&run).unwrap();
+        }
+        assert_eq!(Results::load(&folder.path().join("results.replaced-1.json")).unwrap().scale, 1.0);
     }
 
     #[test]

@@ -10,6 +10,14 @@ const GAIN: f64 = 0.05;
 /// If the rounds cost this much less than every pass, the warming ended on a plateau, not at the bottom.
 const LATER_GAIN: f64 = 0.1;
 
+/// A pass that costs this much more than the cheapest one was disturbed, and does not show that the cost is steady.
+const DISTURBED: f64 = 0.3;
+
+/// The fewest passes that can show a steady cost.
+pub(crate) fn passes_min(spec: &Spec) -> usize {
+    if spec.headline { 3 } else { 2 }
+}
+
 /// The passes of a case with which a server was warmed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct WarmUp {
@@ -25,10 +33,11 @@ impl WarmUp {
     /// Adds a pass. The cost is steady after a pass without a gain, or after two in a row for a headline case.
     pub(crate) fn record(&mut self, spec: &Spec, sample: &Sample) {
         self.costs.extend(cost(spec, sample));
-        let needed = if spec.headline { 2 } else { 1 };
+        let needed = passes_min(spec) - 1;
         let (earlier, latest) = self.costs.split_at(self.costs.len().saturating_sub(needed));
         let cheapest = earlier.iter().copied().fold(f64::INFINITY, f64::min);
-        self.steady = !earlier.is_empty() && latest.iter().all(|cost| *cost >= cheapest * (1.0 - GAIN));
+        let level = cheapest * (1.0 - GAIN)..=cheapest * (1.0 + DISTURBED);
+        self.steady = !earlier.is_empty() && latest.iter().all(|cost| level.contains(cost));
     }
 
     /// Takes back that the cost was steady if the measured rounds show otherwise.
@@ -67,6 +76,7 @@ mod tests {
         assert!(!is_steady(&spec(), &[10.0]), "one pass shows no trend");
         assert!(!is_steady(&spec(), &[10.0, 8.0, 7.0]));
         assert!(is_steady(&spec(), &[10.0, 8.0, 7.8]));
+        assert!(!is_steady(&spec(), &[10.0, 8.0, 16.0]), "a disturbed pass shows nothing");
     }
 
     #[test]

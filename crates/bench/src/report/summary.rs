@@ -46,7 +46,12 @@ fn cells(results: &Results, line: Headline) -> Option<String> {
         Some(found) => format!("{} {}", number(found.median), metric.unit),
     };
     let comparison = figures::comparison(Judged::new(results, case).times_kafka(metric));
-    Some(format!("{} | {} | {comparison}", figure(Role::Ours), figure(Role::Kafka)))
+    let mark = if is_warm(case) { "" } else { " †" };
+    Some(format!("{} | {}{mark} | {comparison}", figure(Role::Ours), figure(Role::Kafka)))
+}
+
+fn is_warm(case: &CaseResult) -> bool {
+    case.warm_ups.values().all(|warm_up| warm_up.steady)
 }
 
 fn conditions(results: &Results) -> String {
@@ -63,16 +68,9 @@ fn conditions(results: &Results) -> String {
         machine.processor,
         machine.kernel.split('-').next().unwrap_or_default(),
     );
-    let warm_ups = || cases.iter().flat_map(|case| case.warm_ups.values().map(move |warm_up| (case, warm_up)));
-    let unsteady: BTreeSet<&str> =
-        warm_ups().filter(|(_, warm_up)| !warm_up.steady).map(|(case, _)| &*case.spec.name).collect();
-    if !unsteady.is_empty() {
-        let _ = write!(
-            text,
-            " Kafka was warmed for each load, but was not yet steady in {}.",
-            Vec::from_iter(unsteady).join(", ")
-        );
-    } else if warm_ups().next().is_some() {
+    if !cases.iter().all(|case| is_warm(case)) {
+        text += " Kafka was warmed for each load; † marks those in which its cost was not yet steady.";
+    } else if cases.iter().any(|case| !case.warm_ups.is_empty()) {
         text += " Kafka was warmed for each load until its cost was steady.";
     }
     if cases.iter().map(|case| &case.measured).collect::<BTreeSet<_>>().len() > 1 {
@@ -120,7 +118,10 @@ mod tests {
     fn kafka_that_was_not_steady_is_named() {
         let mut results = failover([3.0; 5]);
         results.cases[0].warm_ups.insert("kafka".to_owned(), WarmUp::default());
-        assert!(summary(&results).contains("not yet steady in failover"));
+        let text = summary(&results);
+        assert!(
+            text.lines().any(|line| line.contains("kill -9") && line.contains("†")) && text.contains("not yet steady")
+        );
     }
 
     #[test]

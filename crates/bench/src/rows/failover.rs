@@ -20,8 +20,9 @@ pub(super) struct Failover;
 
 impl Case for Failover {
     fn spec(&self) -> Spec {
-        let about = "librdkafka sends 200 records a second with acks=all and idempotence to a partition with 3 \
-                     replicas, whose leader gets kill -9; the controller is on another node. Kafka waits for its \
+        let about = "librdkafka sends 200 records a second with acks=all and idempotence to each of 3 partitions \
+                     with 3 replicas; the leader of one gets kill -9, and the controller is on another node. (With no \
+                     connection to another broker, librdkafka itself takes one or two seconds to look for one.) Kafka waits for its \
                      default broker.session.timeout.ms of 9 s, as Dohle does if a machine fails without closing its \
                      connections";
         Spec {
@@ -40,7 +41,7 @@ impl Case for Failover {
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
         let cluster = context.cluster()?;
         let topic = format!("failover-{}", context.round);
-        cluster.create_topic(&topic, &[REPLICAS])?;
+        cluster.create_topic(&topic, &[REPLICAS, [3, 1, LEADER], [1, LEADER, 3]])?;
         cluster.await_in_sync(&topic)?;
         let bootstrap: Vec<String> = (1..=Cluster::SIZE).map(|id| cluster.address(id).to_string()).collect();
         let report = context.clients.librdkafka()?.pause(&bootstrap.join(","), &topic, || cluster.kill(LEADER))?;

@@ -40,7 +40,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
             name: "java-5k",
             about: "Kafka's `ProducerPerformance` sends 5000 records of 1 KiB a second, acks=all; it reports whole \
                     milliseconds, which include its linger.ms of 5",
-            records: if nodes == Nodes::One { 17_500 } else { 12_500 },
+            records: if nodes == Nodes::One { 30_000 } else { 20_000 },
             same_batches: None,
             ..full
         };
@@ -98,7 +98,7 @@ impl JavaClient {
 
 impl Case for JavaClient {
     fn spec(&self) -> Spec {
-        let (row, seconds) = if self.workload.nodes == Nodes::One { (27, 3.0) } else { (28, 4.0) };
+        let (row, seconds) = if self.workload.nodes == Nodes::One { (27, 4.5) } else { (28, 5.0) };
         let spec = self.workload.spec(row, seconds);
         // The first load of a real client reaches much code that Kafka has not compiled yet, and three JVMs share the
         // cores for that.

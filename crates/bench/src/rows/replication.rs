@@ -92,7 +92,7 @@ impl Case for CatchUp {
         let about = "three brokers and replicas: a follower is stopped, misses 400 MB, and is started again";
         Spec {
             floor: false,
-            rounds: 1,
+            rounds: 2,
             seconds: 12.0,
             warming_seconds: 0.0,
             cluster: true,
