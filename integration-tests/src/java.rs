@@ -11,8 +11,8 @@ use crate::process::run_to_end;
 use crate::requirement::{Missing, program};
 use crate::sources::{sources, texts};
 
-/// Each JVM needs a core and a quarter of a gigabyte.
-const JVMS_AT_ONCE: usize = 2;
+/// Each JVM needs a quarter of a gigabyte, and a core while it starts. Members of groups then mostly wait.
+const JVMS_AT_ONCE: usize = 4;
 
 static FREE_JVMS: Mutex<usize> = Mutex::new(JVMS_AT_ONCE);
 static FREED: Condvar = Condvar::new();
@@ -21,7 +21,7 @@ static FREED: Condvar = Condvar::new();
 pub struct JvmPermits(usize);
 
 impl JvmPermits {
-    /// Waits until `count` more JVMs may run. `count` is capped at two.
+    /// Waits until `count` more JVMs may run. `count` is capped at the number that may run at once.
     #[must_use]
     pub fn acquire(count: usize) -> Self {
         let count = count.min(JVMS_AT_ONCE);

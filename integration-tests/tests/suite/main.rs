@@ -62,7 +62,7 @@ use libtest_mimic::{Arguments, Trial};
 use crate::stage::Suite;
 
 /// Default number of concurrent tests. Tests with a JVM wait for a permit, while others use the time.
-const TESTS_AT_ONCE: usize = 4;
+const TESTS_AT_ONCE: usize = 6;
 
 fn main() -> anyhow::Result<ExitCode> {
     let mut arguments = Arguments::from_args();
