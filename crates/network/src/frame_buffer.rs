@@ -127,7 +127,7 @@ impl FrameBuffer {
         (self.last_frame_bytes * TURN_FRAMES).clamp(TURN_BYTES, LONG_TURN_BYTES)
     }
 
-    /// Reads the bytes that have arrived, up to about [`TURN_BYTES`] or the end of the first frame. Returns the number
+    /// Reads the bytes that have arrived, up to about one turn or the end of the first frame. Returns the number
     /// of bytes read, 0 at the end of the stream. The first frame must be neither complete nor invalid.
     pub(crate) fn poll_fill(
         &mut self,
