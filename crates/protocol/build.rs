@@ -226,6 +226,12 @@ fn messages(lines: &[Vec<String>], samples: &mut Samples) -> String {
         let _ = writeln!(out, "/// Structs of `{}` (API key {key}).\npub mod {module} {{\n{HEAD}", message.name);
         out.push_str(&code(message));
         out.push_str("}\n");
+        if let Some(api) = message.name.strip_suffix("Request") {
+            let _ = writeln!(
+                out,
+                "impl crate::Request for {api}Request {{\nconst KEY: crate::ApiKey = crate::ApiKey::{api};\ntype Response = {api}Response;\n}}"
+            );
+        }
         samples.add(&format!("crate::messages::{module}"), message);
     }
     out

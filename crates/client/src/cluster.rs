@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use dohle_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use dohle_protocol::messages::{DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest, MetadataResponse};
-use dohle_protocol::{ErrorCode, Message};
+use dohle_protocol::{ErrorCode, Message, Request};
 use tokio::time::{Instant, sleep};
 
-use crate::calls::Call;
 use crate::connection::{Connection, ConnectionOptions};
 use crate::errors::ClientError;
 use crate::properties::{Properties, PropertyError};
@@ -149,7 +148,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Any but [`ClientError::Refused`] and [`ClientError::Disconnected`].
-    pub async fn call<Q: Call>(&mut self, route: Route, request: &Q) -> Result<Q::Response, ClientError> {
+    pub async fn call<Q: Request>(&mut self, route: Route, request: &Q) -> Result<Q::Response, ClientError> {
         self.call_at_most(route, i16::MAX, request).await
     }
 
@@ -157,7 +156,7 @@ impl Cluster {
     ///
     /// # Errors
     /// See [`call`](Self::call).
-    pub async fn call_at_most<Q: Call>(
+    pub async fn call_at_most<Q: Request>(
         &mut self,
         route: Route,
         version: i16,
@@ -208,7 +207,7 @@ impl Cluster {
     ///
     /// # Errors
     /// See [`call`](Self::call), and the other errors of `check`.
-    pub async fn ask<Q: Call>(
+    pub async fn ask<Q: Request>(
         &mut self,
         route: Route,
         request: &Q,
@@ -231,7 +230,7 @@ impl Cluster {
     ///
     /// # Errors
     /// See [`ask`](Self::ask).
-    pub async fn ask_coordinator<Q: Call>(
+    pub async fn ask_coordinator<Q: Request>(
         &mut self,
         (kind, key): (CoordinatorKind, &str),
         version: i16,
@@ -249,7 +248,7 @@ impl Cluster {
     }
 
     /// Sends a request once, for callers that look for another node if this one is gone.
-    pub(crate) async fn call_once<Q: Call>(
+    pub(crate) async fn call_once<Q: Request>(
         &mut self,
         route: Route,
         version: i16,
@@ -277,7 +276,7 @@ impl Cluster {
     ///
     /// # Errors
     /// [`ClientError::Unsupported`], and see [`call`](Self::call).
-    pub async fn require<Q: Call>(&mut self, route: Route, version: i16, feature: &str) -> Result<(), ClientError> {
+    pub async fn require<Q: Request>(&mut self, route: Route, version: i16, feature: &str) -> Result<(), ClientError> {
         if self.reach(route).await?.version_of::<Q>()? >= version {
             return Ok(());
         }

@@ -7,10 +7,9 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use dohle_protocol::header::RequestHeader;
 use dohle_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
-use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, VersionRange, Writer};
+use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, Request, VersionRange, Writer};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::calls::Call;
 use crate::errors::ClientError;
 use crate::frames::Frames;
 use crate::security::Security;
@@ -139,7 +138,7 @@ impl Connection {
     ///
     /// # Errors
     /// [`ClientError::Unsupported`] if there is none.
-    pub fn version_of<Q: Call>(&self) -> Result<i16, ClientError> {
+    pub fn version_of<Q: Request>(&self) -> Result<i16, ClientError> {
         let unsupported = |reason: String| ClientError::Unsupported(reason);
         let Some(theirs) = self.by_key.get(&Q::KEY.code()) else {
             return Err(unsupported(format!("The node does not support {}", Q::KEY.name())));
@@ -163,12 +162,12 @@ impl Connection {
     /// # Errors
     /// Any but [`ClientError::TimedOut`]; [`ClientError::Refused`] only if the client must log in again, and cannot. After [`ClientError::Disconnected`], the connection is of
     /// no further use, and the request may have been carried out.
-    pub async fn call<Q: Call>(&mut self, request: &Q) -> Result<Q::Response, ClientError> {
+    pub async fn call<Q: Request>(&mut self, request: &Q) -> Result<Q::Response, ClientError> {
         self.call_at_most(i16::MAX, request).await
     }
 
     /// Like [`call`](Self::call), for the requests of a login.
-    pub(crate) async fn call_directly<Q: Call>(&mut self, request: &Q) -> Result<Q::Response, ClientError> {
+    pub(crate) async fn call_directly<Q: Request>(&mut self, request: &Q) -> Result<Q::Response, ClientError> {
         let version = self.version_of::<Q>()?;
         self.call_in(version, request).await
     }
@@ -177,7 +176,7 @@ impl Connection {
     ///
     /// # Errors
     /// See [`call`](Self::call).
-    pub async fn call_at_most<Q: Call>(&mut self, version: i16, request: &Q) -> Result<Q::Response, ClientError> {
+    pub async fn call_at_most<Q: Request>(&mut self, version: i16, request: &Q) -> Result<Q::Response, ClientError> {
         let version = self.version_of::<Q>()?.min(version);
         self.keep_session().await?;
         self.call_in(version, request).await
@@ -187,7 +186,11 @@ impl Connection {
     ///
     /// # Errors
     /// See [`call`](Self::call).
-    pub async fn call_within<Q: Call>(&mut self, patience: Duration, request: &Q) -> Result<Q::Response, ClientError> {
+    pub async fn call_within<Q: Request>(
+        &mut self,
+        patience: Duration,
+        request: &Q,
+    ) -> Result<Q::Response, ClientError> {
         let usual = std::mem::replace(&mut self.options.request_timeout, patience);
         let answer = self.call(request).await;
         self.options.request_timeout = usual;
@@ -195,7 +198,7 @@ impl Connection {
     }
 
     /// Sends a request in a version not above the given one, without waiting for a response.
-    pub(crate) async fn send<Q: Call>(&mut self, version: i16, request: &Q) -> Result<Awaited, ClientError> {
+    pub(crate) async fn send<Q: Request>(&mut self, version: i16, request: &Q) -> Result<Awaited, ClientError> {
         let version = self.version_of::<Q>()?.min(version);
         self.write(Q::KEY, version, request).await
     }
@@ -207,7 +210,7 @@ impl Connection {
         Ok(R::decode(&mut Reader::new(&body), awaited.version)?)
     }
 
-    async fn call_in<Q: Call>(&mut self, version: i16, request: &Q) -> Result<Q::Response, ClientError> {
+    async fn call_in<Q: Request>(&mut self, version: i16, request: &Q) -> Result<Q::Response, ClientError> {
         let awaited = self.write(Q::KEY, version, request).await?;
         self.receive(awaited).await
     }

@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dohle_protocol::ErrorCode;
+use dohle_protocol::{ErrorCode, Request};
 
-use crate::calls::Call;
 use crate::cluster::{Cluster, Route};
 use crate::errors::ClientError;
 use crate::fetcher::PartitionName;
@@ -28,7 +27,7 @@ pub fn by_topic<'a>(
 ///
 /// # Errors
 /// If no broker answers with metadata in time.
-pub async fn ask_leaders<Q: Call, T>(
+pub async fn ask_leaders<Q: Request, T>(
     cluster: &mut Cluster,
     partitions: &BTreeSet<PartitionName>,
     request: impl Fn(&[PartitionName]) -> Q,

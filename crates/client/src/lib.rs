@@ -6,7 +6,6 @@
 //! Java client does.
 
 mod bearer;
-mod calls;
 mod cluster;
 mod connection;
 mod credentials;
@@ -25,7 +24,6 @@ mod security;
 mod tests;
 mod tls_properties;
 
-pub use calls::Call;
 pub use cluster::{Cluster, CoordinatorKind, Endpoint, Node, Route};
 pub use connection::Connection;
 pub use credentials::new_credential;

@@ -11,7 +11,7 @@ use dohle_metadata::Image;
 use dohle_model::{BrokerEpoch, BrokerId, ProducerId};
 use dohle_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use dohle_protocol::messages::{AllocateProducerIdsRequest, DescribeQuorumRequest, DescribeQuorumResponse};
-use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, Writer};
+use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, Request, Writer};
 use dohle_security::ClientIdentity;
 use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
@@ -76,29 +76,27 @@ pub struct Decided<R> {
 }
 
 /// Sends a node's own message through a link and decodes the response, both in the newest version.
-pub(crate) async fn send<Q: Message, R: Message>(
+pub(crate) async fn send<Q: Request>(
     link: &dyn ControllerLink,
-    api_key: ApiKey,
     request: &Q,
     deadline: Instant,
-) -> Result<R, QuorumError> {
-    send_for(None, link, api_key, request, deadline).await.map(|decided| decided.response)
+) -> Result<Q::Response, QuorumError> {
+    send_for(None, link, request, deadline).await.map(|decided| decided.response)
 }
 
 /// Like [`send`], but on behalf of a client, if there is one.
-async fn send_for<Q: Message, R: Message>(
+async fn send_for<Q: Request>(
     client: Option<ClientIdentity>,
     link: &dyn ControllerLink,
-    api_key: ApiKey,
     request: &Q,
     deadline: Instant,
-) -> Result<Decided<R>, QuorumError> {
+) -> Result<Decided<Q::Response>, QuorumError> {
     let mut writer = Writer::new();
     request.encode(&mut writer, Q::MAX_VERSION);
-    let call = ControllerCall { api_key, version: Q::MAX_VERSION, body: writer.into_bytes(), client };
+    let call = ControllerCall { api_key: Q::KEY, version: Q::MAX_VERSION, body: writer.into_bytes(), client };
     let ControllerAnswer { body, metadata_offset } = link.send(call, deadline).await?;
     let malformed = |error| QuorumError::Unreachable(format!("malformed response from the controller: {error}"));
-    let response = R::decode(&mut Reader::new(&body), Q::MAX_VERSION).map_err(malformed)?;
+    let response = Q::Response::decode(&mut Reader::new(&body), Q::MAX_VERSION).map_err(malformed)?;
     Ok(Decided { response, metadata_offset })
 }
 
@@ -212,7 +210,7 @@ impl ControllerHandle {
                         Requester::Client { client, .. } => Some(client),
                         Requester::ThisProcess | Requester::Node => None,
                     };
-                    return send_for(client, &**link, Q::API_KEY, &request, deadline).await;
+                    return send_for(client, &**link, &request, deadline).await;
                 }
                 (Way::Here { mailbox, .. }, None) => {
                     decide_here(mailbox, request.clone(), requester.clone(), deadline).await
@@ -265,8 +263,7 @@ impl ControllerHandle {
                 let topic = TopicData { topic_name: CLUSTER_METADATA.to_owned(), partitions };
                 let request = DescribeQuorumRequest { topics: vec![topic] };
                 let deadline = Instant::now() + self.request_timeout;
-                let response: DescribeQuorumResponse =
-                    send(&**link, ApiKey::DescribeQuorum, &request, deadline).await?;
+                let response: DescribeQuorumResponse = send(&**link, &request, deadline).await?;
                 let partition = response.topics.first().and_then(|topic| topic.partitions.first());
                 let partition = partition.filter(|partition| partition.error_code == ErrorCode::None.code());
                 let partition = partition.ok_or(QuorumError::NotController { leader: None })?;
@@ -279,15 +276,14 @@ impl ControllerHandle {
     ///
     /// # Errors
     /// See [`ControllerLink::send`].
-    pub async fn relay<Q: Message, R: Message>(
+    pub async fn relay<Q: Request>(
         &self,
-        api_key: ApiKey,
         request: &Q,
         client: ClientIdentity,
-    ) -> Option<Result<R, QuorumError>> {
+    ) -> Option<Result<Q::Response, QuorumError>> {
         let link = self.link()?;
         let deadline = Instant::now() + self.request_timeout;
-        let answer = send_for(Some(client), &**link, api_key, request, deadline).await;
+        let answer = send_for(Some(client), &**link, request, deadline).await;
         Some(answer.map(|decided| decided.response))
     }
 
@@ -341,7 +337,7 @@ impl ControllerHandle {
             (Way::Here { changes, .. }, None) => Ok(changes.respond(request).await),
             (_, Some(link)) | (Way::There(link), None) => {
                 let deadline = Instant::now() + request.time_max().max(self.request_timeout);
-                let answer = send_for(client, &**link, Q::API_KEY, request, deadline).await;
+                let answer = send_for(client, &**link, request, deadline).await;
                 answer.map(|decided| decided.response)
             }
         }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use dohle_config::ServerConfig;
 use dohle_metadata::{Delta, Image, Replay};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{FollowMetadataRequest, FollowMetadataResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_seams::{Environment, RandomnessExt};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -154,7 +154,7 @@ impl Following {
             decided_at_ms: if is_known { self.last.decided_at_ms } else { -1 },
         };
         let deadline = Instant::now() + WAIT_MAX + ANSWER_MAX;
-        let answer: FollowMetadataResponse = send(&*self.link, ApiKey::FollowMetadata, &request, deadline).await?;
+        let answer: FollowMetadataResponse = send(&*self.link, &request, deadline).await?;
         match ErrorCode::from_code(answer.error_code) {
             Some(ErrorCode::None | METADATA_LOST) => Ok(answer),
             error => {

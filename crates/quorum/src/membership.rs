@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::update_raft_voter_request::{KRaftVersionFeature, Listener};
 use dohle_protocol::messages::{
     AddRaftVoterRequest, ConsensusRequest, ConsensusResponse, RemoveRaftVoterRequest, UpdateRaftVoterRequest,
     UpdateRaftVoterResponse,
 };
-use dohle_protocol::{ApiKey, ErrorCode};
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
@@ -127,7 +127,7 @@ impl Membership {
             ..ConsensusRequest::default()
         };
         let deadline = Instant::now() + REQUEST_MAX;
-        match send::<_, ConsensusResponse>(&*self.link, ApiKey::Consensus, &request, deadline).await {
+        match send(&*self.link, &request, deadline).await {
             Ok(ConsensusResponse { error_message: Some(reason), .. }) => {
                 tracing::warn!(reason, "the active controller does not accept this one as an observer");
                 sleep(REQUEST_MAX).await;
@@ -216,6 +216,6 @@ impl Membership {
     }
 
     async fn ask<Q: VoterRequest>(&self, request: Q) -> Result<Q::Response, QuorumError> {
-        send(&*self.link, Q::API_KEY, &request, Instant::now() + REQUEST_MAX).await
+        send(&*self.link, &request, Instant::now() + REQUEST_MAX).await
     }
 }

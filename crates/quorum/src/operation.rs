@@ -7,19 +7,14 @@
 use std::time::Duration;
 
 use dohle_controller::{Controller, Requester};
+use dohle_protocol::Request;
 use dohle_protocol::messages::{
-    AllocateProducerIdsRequest, AllocateProducerIdsResponse, AlterClientQuotasRequest, AlterClientQuotasResponse,
-    AlterConfigsRequest, AlterConfigsResponse, AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
-    AlterPartitionRequest, AlterPartitionResponse, AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
-    AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
-    BrokerRegistrationRequest, BrokerRegistrationResponse, ControllerRegistrationRequest,
-    ControllerRegistrationResponse, CreateAclsRequest, CreateAclsResponse, CreatePartitionsRequest,
-    CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse, DeleteAclsRequest, DeleteAclsResponse,
-    DeleteTopicsRequest, DeleteTopicsResponse, ElectLeadersRequest, ElectLeadersResponse,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, UnregisterBrokerRequest, UnregisterBrokerResponse,
-    UpdateFeaturesRequest, UpdateFeaturesResponse,
+    AllocateProducerIdsRequest, AlterClientQuotasRequest, AlterConfigsRequest, AlterPartitionReassignmentsRequest,
+    AlterPartitionRequest, AlterUserScramCredentialsRequest, AssignReplicasToDirsRequest, BrokerHeartbeatRequest,
+    BrokerRegistrationRequest, ControllerRegistrationRequest, CreateAclsRequest, CreatePartitionsRequest,
+    CreateTopicsRequest, DeleteAclsRequest, DeleteTopicsRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest,
+    UnregisterBrokerRequest, UpdateFeaturesRequest,
 };
-use dohle_protocol::{ApiKey, Message};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -37,13 +32,7 @@ pub enum Patience {
 }
 
 /// A request that the controller handles.
-pub trait ControllerRequest: Message + Clone + Send + Sync + 'static {
-    /// The response. It includes the errors that Kafka's protocol can express.
-    type Response: Message + Send + 'static;
-
-    /// The API through which other processes send the request, in its newest version.
-    const API_KEY: ApiKey;
-
+pub trait ControllerRequest: Request + Clone {
     /// Whether the request is handled even after its deadline. A late heartbeat still shows that its broker is alive,
     /// but a topic must not appear after its client has given up.
     const IS_DECIDED_LATE: bool = false;
@@ -59,17 +48,14 @@ pub trait ControllerRequest: Message + Clone + Send + Sync + 'static {
 
 /// Implements [`ControllerRequest`] for requests that a method of the controller handles.
 macro_rules! decided_by_method {
-    ($($request:ident -> $response:ident: $key:ident, $method:ident $(, $patience:expr)?;)*) => {$(
+    ($($request:ident => $method:ident $(, $patience:expr)?;)*) => {$(
         impl ControllerRequest for $request {
-            type Response = $response;
-            const API_KEY: ApiKey = ApiKey::$key;
-
             $(fn patience(&self) -> Patience {
                 let timeout: fn(&Self) -> i32 = $patience;
                 Patience::Milliseconds(timeout(self))
             })?
 
-            fn decide(&self, controller: &mut Controller, _: &Requester, _: Duration) -> $response {
+            fn decide(&self, controller: &mut Controller, _: &Requester, _: Duration) -> Self::Response {
                 controller.$method(self)
             }
         }
@@ -78,16 +64,13 @@ macro_rules! decided_by_method {
 
 /// Implements [`ControllerRequest`] for requests that count against the mutation quota of their client.
 macro_rules! decided_within_quota {
-    ($($request:ident -> $response:ident: $key:ident, $method:ident;)*) => {$(
+    ($($request:ident => $method:ident;)*) => {$(
         impl ControllerRequest for $request {
-            type Response = $response;
-            const API_KEY: ApiKey = ApiKey::$key;
-
             fn patience(&self) -> Patience {
                 Patience::Milliseconds(self.timeout_ms)
             }
 
-            fn decide(&self, controller: &mut Controller, requester: &Requester, now: Duration) -> $response {
+            fn decide(&self, controller: &mut Controller, requester: &Requester, now: Duration) -> Self::Response {
                 controller.$method(self, requester, now)
             }
         }
@@ -95,57 +78,45 @@ macro_rules! decided_within_quota {
 }
 
 decided_within_quota! {
-    CreateTopicsRequest -> CreateTopicsResponse: CreateTopics, create_topics;
-    DeleteTopicsRequest -> DeleteTopicsResponse: DeleteTopics, delete_topics;
-    CreatePartitionsRequest -> CreatePartitionsResponse: CreatePartitions, create_partitions;
+    CreateTopicsRequest => create_topics;
+    DeleteTopicsRequest => delete_topics;
+    CreatePartitionsRequest => create_partitions;
 }
 
 decided_by_method! {
-    ElectLeadersRequest -> ElectLeadersResponse: ElectLeaders, elect_leaders, |request| request.timeout_ms;
-    AlterPartitionReassignmentsRequest -> AlterPartitionReassignmentsResponse:
-        AlterPartitionReassignments, alter_partition_reassignments, |request| request.timeout_ms;
-    CreateAclsRequest -> CreateAclsResponse: CreateAcls, create_acls;
-    DeleteAclsRequest -> DeleteAclsResponse: DeleteAcls, delete_acls;
-    AlterUserScramCredentialsRequest -> AlterUserScramCredentialsResponse: AlterUserScramCredentials, alter_credentials;
-    ControllerRegistrationRequest -> ControllerRegistrationResponse: ControllerRegistration, register_controller;
+    ElectLeadersRequest => elect_leaders, |request| request.timeout_ms;
+    AlterPartitionReassignmentsRequest => alter_partition_reassignments, |request| request.timeout_ms;
+    CreateAclsRequest => create_acls;
+    DeleteAclsRequest => delete_acls;
+    AlterUserScramCredentialsRequest => alter_credentials;
+    ControllerRegistrationRequest => register_controller;
     // As in Kafka, the timeout in the request is ignored.
-    UpdateFeaturesRequest -> UpdateFeaturesResponse: UpdateFeatures, update_features;
-    UnregisterBrokerRequest -> UnregisterBrokerResponse: UnregisterBroker, unregister_broker;
-    AllocateProducerIdsRequest -> AllocateProducerIdsResponse: AllocateProducerIds, allocate_producer_ids;
-    AlterPartitionRequest -> AlterPartitionResponse: AlterPartition, alter_partition;
-    AssignReplicasToDirsRequest -> AssignReplicasToDirsResponse: AssignReplicasToDirs, assign_replicas_to_dirs;
+    UpdateFeaturesRequest => update_features;
+    UnregisterBrokerRequest => unregister_broker;
+    AllocateProducerIdsRequest => allocate_producer_ids;
+    AlterPartitionRequest => alter_partition;
+    AssignReplicasToDirsRequest => assign_replicas_to_dirs;
 }
 
 impl ControllerRequest for IncrementalAlterConfigsRequest {
-    type Response = IncrementalAlterConfigsResponse;
-    const API_KEY: ApiKey = ApiKey::IncrementalAlterConfigs;
-
     fn decide(&self, controller: &mut Controller, requester: &Requester, _: Duration) -> Self::Response {
         controller.incremental_alter_configs(self, requester)
     }
 }
 
 impl ControllerRequest for AlterConfigsRequest {
-    type Response = AlterConfigsResponse;
-    const API_KEY: ApiKey = ApiKey::AlterConfigs;
-
     fn decide(&self, controller: &mut Controller, requester: &Requester, _: Duration) -> Self::Response {
         controller.alter_configs(self, requester)
     }
 }
 
 impl ControllerRequest for AlterClientQuotasRequest {
-    type Response = AlterClientQuotasResponse;
-    const API_KEY: ApiKey = ApiKey::AlterClientQuotas;
-
     fn decide(&self, controller: &mut Controller, requester: &Requester, _: Duration) -> Self::Response {
         controller.alter_quotas(self, requester)
     }
 }
 
 impl ControllerRequest for BrokerRegistrationRequest {
-    type Response = BrokerRegistrationResponse;
-    const API_KEY: ApiKey = ApiKey::BrokerRegistration;
     const IS_DECIDED_LATE: bool = true;
 
     /// A broker that starts has no other sign that the controller's machine is gone. It registers again under the same epoch.
@@ -159,8 +130,6 @@ impl ControllerRequest for BrokerRegistrationRequest {
 }
 
 impl ControllerRequest for BrokerHeartbeatRequest {
-    type Response = BrokerHeartbeatResponse;
-    const API_KEY: ApiKey = ApiKey::BrokerHeartbeat;
     const IS_DECIDED_LATE: bool = true;
 
     fn patience(&self) -> Patience {

@@ -10,7 +10,7 @@ use dohle_protocol::messages::{
     AddRaftVoterRequest, AddRaftVoterResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse, UpdateRaftVoterRequest,
     UpdateRaftVoterResponse,
 };
-use dohle_protocol::{ApiKey, ErrorCode, Message};
+use dohle_protocol::{ErrorCode, Request};
 use dohle_seams::{Randomness, RandomnessExt};
 use futures_util::future::BoxFuture;
 use openraft::ChangeMembers;
@@ -33,13 +33,7 @@ pub type VoterRefusal = (ErrorCode, String);
 type Refusal = VoterRefusal;
 
 /// A request that changes the voters, which the active controller carries out.
-pub trait VoterRequest: Message + Send + Sync + 'static {
-    /// The response, which only says whether the change was made.
-    type Response: Message + Send + 'static;
-
-    /// The API of the request.
-    const API_KEY: ApiKey;
-
+pub trait VoterRequest: Request {
     /// How long the change may take.
     fn time_max(&self) -> Duration;
 
@@ -54,9 +48,6 @@ pub trait VoterRequest: Message + Send + Sync + 'static {
 }
 
 impl VoterRequest for AddRaftVoterRequest {
-    type Response = AddRaftVoterResponse;
-    const API_KEY: ApiKey = ApiKey::AddRaftVoter;
-
     fn time_max(&self) -> Duration {
         Duration::from_millis(u64::try_from(self.timeout_ms).unwrap_or(0))
     }
@@ -71,9 +62,6 @@ impl VoterRequest for AddRaftVoterRequest {
 }
 
 impl VoterRequest for RemoveRaftVoterRequest {
-    type Response = RemoveRaftVoterResponse;
-    const API_KEY: ApiKey = ApiKey::RemoveRaftVoter;
-
     fn time_max(&self) -> Duration {
         CHANGE_MAX
     }
@@ -88,9 +76,6 @@ impl VoterRequest for RemoveRaftVoterRequest {
 }
 
 impl VoterRequest for UpdateRaftVoterRequest {
-    type Response = UpdateRaftVoterResponse;
-    const API_KEY: ApiKey = ApiKey::UpdateRaftVoter;
-
     fn time_max(&self) -> Duration {
         CHANGE_MAX
     }

@@ -1,17 +1,11 @@
 //! What each API declares: its versions, and what its clients need to be allowed. Both kinds of listeners use these declarations.
 
-use dohle_protocol::{ApiKey, Message, VersionRange};
+use dohle_protocol::{Request, VersionRange};
 
 use crate::door::access::Access;
 
 /// The request of an API.
-pub(crate) trait Api: Message + Send + 'static {
-    /// The response.
-    type Response: Message + Send + 'static;
-
-    /// The API key.
-    const KEY: ApiKey;
-
+pub(crate) trait Api: Request {
     /// The versions that are served: all that Kafka 4.3 has, unless the API says otherwise.
     const VERSIONS: VersionRange = VersionRange::new(Self::MIN_VERSION, Self::MAX_VERSION);
 

@@ -26,8 +26,8 @@ use dohle_protocol::messages::{
     UnregisterBrokerRequest, UpdateFeaturesRequest, UpdateRaftVoterRequest, alter_configs_response,
     broker_registration_request, incremental_alter_configs_response,
 };
-use dohle_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, VersionRange};
-use dohle_quorum::{ControllerHandle, ControllerRequest, MetadataFeed, QuorumError, ReplicaService, VoterRequest};
+use dohle_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, Request as _, VersionRange};
+use dohle_quorum::{ControllerHandle, MetadataFeed, QuorumError, ReplicaService, VoterRequest};
 use dohle_seams::Environment;
 use dohle_security::{InvalidIdentity, Operation};
 use futures_util::future::BoxFuture;
@@ -105,7 +105,7 @@ type Answered<R> = (R, Responder);
 const PLAIN: Responder = Responder::Competent { metadata_offset: None };
 
 /// A request of which something is allowed and the function that completes its response, or the answer to one that is denied.
-type Admission<Q> = Result<(Q, Completion<<Q as Api>::Response>), Outcome>;
+type Admission<Q> = Result<(Q, Completion<<Q as dohle_protocol::Request>::Response>), Outcome>;
 
 /// One request, before its body is decoded.
 struct Call<'a> {
@@ -292,10 +292,7 @@ impl Call<'_> {
     }
 }
 
-async fn decide<Q>(call: Call<'_>) -> Result<Outcome, DecodeError>
-where
-    Q: Forwarded + Api<Response = <Q as ControllerRequest>::Response>,
-{
+async fn decide<Q: Forwarded + Api>(call: Call<'_>) -> Result<Outcome, DecodeError> {
     match call.admit::<Q>()? {
         Ok((request, complete)) => decide_request(call, request, complete).await,
         Err(refusal) => Ok(refusal),
@@ -397,9 +394,7 @@ async fn change_voters<Q: VoterRequest + Api>(call: Call<'_>) -> Result<Outcome,
     };
     let controller = call.state.controller.clone();
     if !controller.is_active() {
-        return Ok(
-            call.answer_as_controller(<Q as VoterRequest>::response(ErrorCode::NotLeaderOrFollower.code(), None))
-        );
+        return Ok(call.answer_as_controller(Q::response(ErrorCode::NotLeaderOrFollower.code(), None)));
     }
     let client = match call.requester.clone() {
         Requester::Client { client, .. } => Some(client),

@@ -2,8 +2,8 @@
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::Operation;
 use dohle_transaction_coordinator::{Partitions, ProducerEpoch};
 
@@ -12,9 +12,6 @@ use super::{Answer, RequestContext};
 use crate::coordination::internal_topics::CONSUMER_OFFSETS;
 
 impl Api for AddOffsetsToTxnRequest {
-    type Response = AddOffsetsToTxnResponse;
-    const KEY: ApiKey = ApiKey::AddOffsetsToTxn;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<AddOffsetsToTxnResponse> {
         let error = if !access.transactional_id(Operation::Write, &self.transactional_id) {
             ErrorCode::TransactionalIdAuthorizationFailed

@@ -4,12 +4,12 @@
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
 use dohle_model::{PartitionIndex, TopicName};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::add_partitions_to_txn_request::{AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction};
 use dohle_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
 use dohle_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::Operation;
 use dohle_transaction_coordinator::{Partitions, ProducerEpoch};
 use futures_util::future::join_all;
@@ -17,9 +17,6 @@ use futures_util::future::join_all;
 use super::{Answer, RequestContext};
 
 impl Api for AddPartitionsToTxnRequest {
-    type Response = AddPartitionsToTxnResponse;
-    const KEY: ApiKey = ApiKey::AddPartitionsToTxn;
-
     fn screen(&mut self, access: &Access, version: i16) -> Screening<AddPartitionsToTxnResponse> {
         if version >= SEVERAL_FROM {
             return Screening::all_or_nothing(access.cluster(Operation::ClusterAction), || {

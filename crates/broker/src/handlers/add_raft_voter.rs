@@ -2,7 +2,6 @@
 
 use crate::door::access::{Access, message};
 use crate::door::api::{Api, Screening};
-use dohle_protocol::ApiKey;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use dohle_security::Operation;
@@ -11,9 +10,6 @@ use super::{Answer, RequestContext};
 use crate::controller_change::change_voters;
 
 impl Api for AddRaftVoterRequest {
-    type Response = AddRaftVoterResponse;
-    const KEY: ApiKey = ApiKey::AddRaftVoter;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<AddRaftVoterResponse> {
         Screening::all_or_nothing(access.cluster(Operation::Alter), || AddRaftVoterResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed.code(),

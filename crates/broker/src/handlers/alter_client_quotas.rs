@@ -1,9 +1,9 @@
 //! AlterClientQuotas (API key 49): sets and removes quotas (KIP-546). Forwarded to the controller.
 
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::alter_client_quotas_request;
 use dohle_protocol::messages::alter_client_quotas_response::{EntityData, EntryData};
 use dohle_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_quotas::entity_type::IP;
 use dohle_security::Operation;
 
@@ -14,9 +14,6 @@ use crate::door::api::{Api, Screening};
 use crate::node::address_quotas::addresses_of;
 
 impl Api for AlterClientQuotasRequest {
-    type Response = AlterClientQuotasResponse;
-    const KEY: ApiKey = ApiKey::AlterClientQuotas;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<AlterClientQuotasResponse> {
         if access.cluster(Operation::AlterConfigs) {
             return Screening::Allowed;

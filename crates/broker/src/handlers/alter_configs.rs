@@ -5,7 +5,6 @@ use crate::door::api::{Api, Screening};
 use std::sync::Arc;
 
 use dohle_metadata::config_resource_type::{BROKER, CLIENT_METRICS, GROUP, TOPIC};
-use dohle_protocol::ApiKey;
 use dohle_protocol::messages::alter_configs_request::AlterConfigsResource;
 use dohle_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use dohle_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
@@ -18,9 +17,6 @@ use crate::config_requests::{
 use crate::controller_change::{after_change, as_refusal};
 
 impl Api for AlterConfigsRequest {
-    type Response = AlterConfigsResponse;
-    const KEY: ApiKey = ApiKey::AlterConfigs;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<AlterConfigsResponse> {
         let mut refused = Vec::new();
         self.resources.retain(|resource| {

@@ -3,7 +3,6 @@
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
-use dohle_protocol::ApiKey;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -16,9 +15,6 @@ use super::{Answer, RequestContext};
 use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
 
 impl Api for AlterPartitionReassignmentsRequest {
-    type Response = AlterPartitionReassignmentsResponse;
-    const KEY: ApiKey = ApiKey::AlterPartitionReassignments;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<AlterPartitionReassignmentsResponse> {
         Screening::all_or_nothing(access.cluster(Operation::Alter), || {
             self.refusal()(&QuorumError::Refused(ErrorCode::ClusterAuthorizationFailed))

@@ -9,19 +9,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dohle_model::{PartitionIndex, TopicPartition};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
 use dohle_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_replication::{HostedDirectory, Partition};
 
 use super::{Answer, RequestContext};
 
 impl Api for AlterReplicaLogDirsRequest {
-    type Response = AlterReplicaLogDirsResponse;
-    const KEY: ApiKey = ApiKey::AlterReplicaLogDirs;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<AlterReplicaLogDirsResponse> {
         if access.cluster(Operation::Alter) {
             return Screening::Allowed;

@@ -2,16 +2,13 @@
 
 use crate::door::access::{Access, message};
 use crate::door::api::{Api, Screening};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext, UNSUPPORTED_VERSION};
 
 impl Api for AlterShareGroupOffsetsRequest {
-    type Response = AlterShareGroupOffsetsResponse;
-    const KEY: ApiKey = ApiKey::AlterShareGroupOffsets;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<AlterShareGroupOffsetsResponse> {
         Screening::all_or_nothing(access.group(Operation::Read, &self.group_id), || AlterShareGroupOffsetsResponse {
             error_code: ErrorCode::GroupAuthorizationFailed.code(),

@@ -6,16 +6,13 @@ use crate::door::api::{Api, Screening};
 use dohle_security::Operation;
 use std::collections::BTreeSet;
 
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use dohle_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 
 use super::{Answer, RequestContext};
 
 impl Api for AlterUserScramCredentialsRequest {
-    type Response = AlterUserScramCredentialsResponse;
-    const KEY: ApiKey = ApiKey::AlterUserScramCredentials;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<AlterUserScramCredentialsResponse> {
         let error = ErrorCode::ClusterAuthorizationFailed;
         Screening::all_or_nothing(access.cluster(Operation::Alter), || refuse(self, (error.code(), message(error))))

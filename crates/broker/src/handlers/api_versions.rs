@@ -11,9 +11,6 @@ use dohle_protocol::{ApiKey, ErrorCode, VersionRange};
 use super::{Answer, RequestContext, advertised_apis, with_unstable};
 
 impl Api for ApiVersionsRequest {
-    type Response = ApiVersionsResponse;
-    const KEY: ApiKey = ApiKey::ApiVersions;
-
     fn screen(&mut self, _: &Access, _: i16) -> Screening<ApiVersionsResponse> {
         Screening::Allowed
     }

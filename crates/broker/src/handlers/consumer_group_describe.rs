@@ -4,18 +4,15 @@ use std::collections::BTreeSet;
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use dohle_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::{Operation, ResourceKind};
 
 use super::authorized_operations::GROUP_OPERATIONS;
 use super::{Answer, RequestContext};
 
 impl Api for ConsumerGroupDescribeRequest {
-    type Response = ConsumerGroupDescribeResponse;
-    const KEY: ApiKey = ApiKey::ConsumerGroupDescribe;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ConsumerGroupDescribeResponse> {
         let denied: Vec<String> = self.group_ids.extract_if(.., |id| !access.group(Operation::Describe, id)).collect();
         let access = access.clone();

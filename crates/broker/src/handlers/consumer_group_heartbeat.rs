@@ -2,16 +2,13 @@
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 
 impl Api for ConsumerGroupHeartbeatRequest {
-    type Response = ConsumerGroupHeartbeatResponse;
-    const KEY: ApiKey = ApiKey::ConsumerGroupHeartbeat;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ConsumerGroupHeartbeatResponse> {
         if !access.group(Operation::Read, &self.group_id) {
             return Screening::Refused(refusal(ErrorCode::GroupAuthorizationFailed));

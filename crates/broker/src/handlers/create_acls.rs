@@ -2,10 +2,10 @@
 
 use crate::door::access::{Access, message};
 use crate::door::api::{Api, Screening};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::create_acls_request::AclCreation;
 use dohle_protocol::messages::create_acls_response::AclCreationResult;
 use dohle_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::Operation;
 
 use super::describe_acls::UNKNOWN;
@@ -13,9 +13,6 @@ use super::{Answer, RequestContext};
 use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
 
 impl Api for CreateAclsRequest {
-    type Response = CreateAclsResponse;
-    const KEY: ApiKey = ApiKey::CreateAcls;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<CreateAclsResponse> {
         let count = self.creations.len();
         Screening::all_or_nothing(access.cluster(Operation::Alter), || CreateAclsResponse {

@@ -3,7 +3,6 @@
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
-use dohle_protocol::ApiKey;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use dohle_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
@@ -13,9 +12,6 @@ use super::{Answer, RequestContext};
 use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
 
 impl Api for CreatePartitionsRequest {
-    type Response = CreatePartitionsResponse;
-    const KEY: ApiKey = ApiKey::CreatePartitions;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<CreatePartitionsResponse> {
         let denied: Vec<_> = self.topics.extract_if(.., |topic| !access.topic(Operation::Alter, &topic.name)).collect();
         Screening::partly(move |response: &mut CreatePartitionsResponse| {

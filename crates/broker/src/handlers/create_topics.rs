@@ -2,7 +2,6 @@
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
-use dohle_protocol::ApiKey;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::create_topics_request::CreatableTopic;
 use dohle_protocol::messages::create_topics_response::CreatableTopicResult;
@@ -14,9 +13,6 @@ use super::{Answer, RequestContext};
 use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
 
 impl Api for CreateTopicsRequest {
-    type Response = CreateTopicsResponse;
-    const KEY: ApiKey = ApiKey::CreateTopics;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<CreateTopicsResponse> {
         let mut seen = BTreeSet::new();
         let names = self.topics.iter().map(|topic| topic.name.as_str());

@@ -2,10 +2,10 @@
 
 use crate::door::access::{Access, message};
 use crate::door::api::{Api, Screening};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use dohle_protocol::messages::delete_acls_response::DeleteAclsFilterResult;
 use dohle_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::Operation;
 
 use super::describe_acls::UNKNOWN;
@@ -13,9 +13,6 @@ use super::{Answer, RequestContext};
 use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
 
 impl Api for DeleteAclsRequest {
-    type Response = DeleteAclsResponse;
-    const KEY: ApiKey = ApiKey::DeleteAcls;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DeleteAclsResponse> {
         let count = self.filters.len();
         Screening::all_or_nothing(access.cluster(Operation::Alter), || DeleteAclsResponse {

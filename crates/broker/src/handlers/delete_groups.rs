@@ -2,7 +2,6 @@
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
-use dohle_protocol::ApiKey;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::delete_groups_response::DeletableGroupResult;
 use dohle_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
@@ -11,9 +10,6 @@ use dohle_security::Operation;
 use super::{Answer, RequestContext};
 
 impl Api for DeleteGroupsRequest {
-    type Response = DeleteGroupsResponse;
-    const KEY: ApiKey = ApiKey::DeleteGroups;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DeleteGroupsResponse> {
         let denied: Vec<String> = self.groups_names.extract_if(.., |id| !access.group(Operation::Delete, id)).collect();
         Screening::partly(move |response: &mut DeleteGroupsResponse| {

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_model::{Offset, PartitionIndex, TopicName};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use dohle_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_replication::Partition;
 use tokio::time::Instant;
 
@@ -18,9 +18,6 @@ use super::{Answer, RequestContext};
 use crate::deleting_records::{Deleted, delete_records};
 
 impl Api for DeleteRecordsRequest {
-    type Response = DeleteRecordsResponse;
-    const KEY: ApiKey = ApiKey::DeleteRecords;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DeleteRecordsResponse> {
         let denied: Vec<_> =
             self.topics.extract_if(.., |topic| !access.topic(Operation::Delete, &topic.name)).collect();

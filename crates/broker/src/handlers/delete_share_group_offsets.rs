@@ -2,16 +2,13 @@
 
 use crate::door::access::{Access, message};
 use crate::door::api::{Api, Screening};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext, UNSUPPORTED_VERSION};
 
 impl Api for DeleteShareGroupOffsetsRequest {
-    type Response = DeleteShareGroupOffsetsResponse;
-    const KEY: ApiKey = ApiKey::DeleteShareGroupOffsets;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DeleteShareGroupOffsetsResponse> {
         Screening::all_or_nothing(access.group(Operation::Delete, &self.group_id), || DeleteShareGroupOffsetsResponse {
             error_code: ErrorCode::GroupAuthorizationFailed.code(),

@@ -4,19 +4,16 @@
 use crate::door::access::{Access, message};
 use crate::door::api::{Api, Screening};
 use dohle_model::Uuid;
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::delete_topics_request::DeleteTopicState;
 use dohle_protocol::messages::delete_topics_response::DeletableTopicResult;
 use dohle_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::{Operation, ResourceKind};
 
 use super::{Answer, RequestContext};
 use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
 
 impl Api for DeleteTopicsRequest {
-    type Response = DeleteTopicsResponse;
-    const KEY: ApiKey = ApiKey::DeleteTopics;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DeleteTopicsResponse> {
         if access.cluster_includes(Operation::Delete) {
             let record = |name: &str| access.record(true, Operation::Delete, ResourceKind::Topic, name);

@@ -3,8 +3,8 @@
 use crate::door::access::{Access, message};
 use crate::door::api::{Api, Screening};
 use dohle_metadata::Image;
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
@@ -12,9 +12,6 @@ use dohle_protocol::messages::describe_acls_response::{AclDescription, DescribeA
 use dohle_security::{AccessFilter, AccessRule};
 
 impl Api for DescribeAclsRequest {
-    type Response = DescribeAclsResponse;
-    const KEY: ApiKey = ApiKey::DescribeAcls;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeAclsResponse> {
         Screening::all_or_nothing(access.cluster(Operation::Describe), || DescribeAclsResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed.code(),

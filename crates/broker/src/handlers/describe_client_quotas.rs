@@ -6,18 +6,15 @@ use dohle_security::Operation;
 use std::collections::BTreeSet;
 
 use dohle_metadata::QuotaEntity;
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_client_quotas_request::ComponentData;
 use dohle_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use dohle_protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_quotas::entity_type::{CLIENT_ID, IP, USER};
 
 use super::{Answer, RequestContext};
 
 impl Api for DescribeClientQuotasRequest {
-    type Response = DescribeClientQuotasResponse;
-    const KEY: ApiKey = ApiKey::DescribeClientQuotas;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeClientQuotasResponse> {
         Screening::all_or_nothing(access.cluster(Operation::DescribeConfigs), || DescribeClientQuotasResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed.code(),

@@ -2,18 +2,15 @@
 
 use crate::door::access::{Access, message};
 use crate::door::api::{Api, Screening};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use dohle_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::Operation;
 
 use super::authorized_operations::{CLUSTER_OPERATIONS, cluster_operations};
 use super::{Answer, RequestContext};
 
 impl Api for DescribeClusterRequest {
-    type Response = DescribeClusterResponse;
-    const KEY: ApiKey = ApiKey::DescribeCluster;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeClusterResponse> {
         if self.endpoint_type == ENDPOINT_CONTROLLERS && !access.cluster(Operation::Alter) {
             return Screening::Refused(DescribeClusterResponse {

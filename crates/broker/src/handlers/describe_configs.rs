@@ -10,21 +10,18 @@ use dohle_config::{
 use dohle_metadata::Image;
 use dohle_metadata::config_resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use dohle_model::{BrokerId, TopicName};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use dohle_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use dohle_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::Operation;
 
 use super::{Answer, INVALID_REQUEST, RequestContext};
 use crate::node::loggers::{LogLevel, Loggers};
 
 impl Api for DescribeConfigsRequest {
-    type Response = DescribeConfigsResponse;
-    const KEY: ApiKey = ApiKey::DescribeConfigs;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeConfigsResponse> {
         let error_of = |resource: &DescribeConfigsResource| match resource.resource_type {
             TOPIC if !access.topic(Operation::DescribeConfigs, &resource.resource_name) => {

@@ -2,7 +2,6 @@
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
-use dohle_protocol::ApiKey;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_groups_response::DescribedGroup;
 use dohle_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
@@ -12,9 +11,6 @@ use super::authorized_operations::GROUP_OPERATIONS;
 use super::{Answer, RequestContext};
 
 impl Api for DescribeGroupsRequest {
-    type Response = DescribeGroupsResponse;
-    const KEY: ApiKey = ApiKey::DescribeGroups;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeGroupsResponse> {
         let denied: Vec<String> = self.groups.extract_if(.., |id| !access.group(Operation::Describe, id)).collect();
         let access = access.clone();

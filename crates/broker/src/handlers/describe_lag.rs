@@ -5,16 +5,12 @@ use crate::door::api::{Api, Screening};
 use dohle_security::Operation;
 use std::sync::Arc;
 
-use dohle_protocol::ApiKey;
 use dohle_protocol::messages::{DescribeLagRequest, DescribeLagResponse};
 
 use super::{Answer, RequestContext};
 use crate::coordination::lag;
 
 impl Api for DescribeLagRequest {
-    type Response = DescribeLagResponse;
-    const KEY: ApiKey = ApiKey::DescribeLag;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeLagResponse> {
         Screening::all_or_nothing(access.cluster(Operation::ClusterAction), DescribeLagResponse::default)
     }

@@ -9,19 +9,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 use dohle_model::PartitionIndex;
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use dohle_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_replication::{DirectoryContent, DirectoryDescription, ReplicaDescription};
 
 use super::{Answer, RequestContext};
 
 impl Api for DescribeLogDirsRequest {
-    type Response = DescribeLogDirsResponse;
-    const KEY: ApiKey = ApiKey::DescribeLogDirs;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeLogDirsResponse> {
         Screening::all_or_nothing(access.cluster(Operation::Describe), || DescribeLogDirsResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed.code(),

@@ -7,20 +7,17 @@ use std::sync::Arc;
 
 use dohle_log::ProducerState;
 use dohle_model::{PartitionIndex, TopicName};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_producers_request::TopicRequest;
 use dohle_protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState as DescribedProducer, TopicResponse,
 };
 use dohle_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_replication::{Partition, run_for_topics};
 
 use super::{Answer, RequestContext};
 
 impl Api for DescribeProducersRequest {
-    type Response = DescribeProducersResponse;
-    const KEY: ApiKey = ApiKey::DescribeProducers;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeProducersResponse> {
         let denied: Vec<_> = self.topics.extract_if(.., |topic| !access.topic(Operation::Read, &topic.name)).collect();
         Screening::partly(move |response: &mut DescribeProducersResponse| {

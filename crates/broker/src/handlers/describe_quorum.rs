@@ -7,18 +7,15 @@ use std::sync::Arc;
 
 use dohle_config::ServerConfig;
 use dohle_model::Uuid;
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_quorum_request;
 use dohle_protocol::messages::describe_quorum_response::{Listener, Node, PartitionData, ReplicaState, TopicData};
 use dohle_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_quorum::{CLUSTER_METADATA, QuorumError, QuorumState};
 
 use super::{Answer, RequestContext};
 
 impl Api for DescribeQuorumRequest {
-    type Response = DescribeQuorumResponse;
-    const KEY: ApiKey = ApiKey::DescribeQuorum;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeQuorumResponse> {
         Screening::all_or_nothing(access.cluster(Operation::Describe), || DescribeQuorumResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed.code(),
@@ -40,7 +37,7 @@ pub(crate) async fn handle(
     let (controller, config) = (broker.controller.clone(), Arc::clone(&broker.config));
     let (clock, client) = (Arc::clone(&broker.environment.clock), context.client());
     Answer::Later(Box::pin(async move {
-        match controller.relay(ApiKey::DescribeQuorum, &request, client).await {
+        match controller.relay(&request, client).await {
             None => respond(&request, controller.quorum_state(), &config, clock.now_ms()),
             Some(Ok(response)) => response,
             Some(Err(error)) => {

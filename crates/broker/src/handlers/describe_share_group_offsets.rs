@@ -2,17 +2,14 @@
 
 use crate::door::access::{Access, message};
 use crate::door::api::{Api, Screening};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponseGroup;
 use dohle_protocol::messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 
 impl Api for DescribeShareGroupOffsetsRequest {
-    type Response = DescribeShareGroupOffsetsResponse;
-    const KEY: ApiKey = ApiKey::DescribeShareGroupOffsets;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeShareGroupOffsetsResponse> {
         let denied: Vec<_> =
             self.groups.extract_if(.., |group| !access.group(Operation::Describe, &group.group_id)).collect();

@@ -7,20 +7,17 @@ use std::collections::BTreeSet;
 
 use dohle_metadata::PartitionImage;
 use dohle_model::{BrokerId, PartitionIndex, TopicName, Uuid};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_topic_partitions_request::TopicRequest;
 use dohle_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
 use dohle_protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 
 use super::authorized_operations::TOPIC_OPERATIONS;
 use super::{Answer, RequestContext};
 
 impl Api for DescribeTopicPartitionsRequest {
-    type Response = DescribeTopicPartitionsResponse;
-    const KEY: ApiKey = ApiKey::DescribeTopicPartitions;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeTopicPartitionsResponse> {
         screen_topics(self, access)
     }

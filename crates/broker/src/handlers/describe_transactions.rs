@@ -2,7 +2,6 @@
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
-use dohle_protocol::ApiKey;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_transactions_response::TransactionState;
 use dohle_protocol::messages::{DescribeTransactionsRequest, DescribeTransactionsResponse};
@@ -11,9 +10,6 @@ use dohle_security::Operation;
 use super::{Answer, RequestContext};
 
 impl Api for DescribeTransactionsRequest {
-    type Response = DescribeTransactionsResponse;
-    const KEY: ApiKey = ApiKey::DescribeTransactions;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeTransactionsResponse> {
         let is_denied = |id: &mut String| !access.transactional_id(Operation::Describe, id);
         let denied: Vec<String> = self.transactional_ids.extract_if(.., is_denied).collect();

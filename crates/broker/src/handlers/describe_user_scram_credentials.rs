@@ -6,19 +6,16 @@ use dohle_security::Operation;
 use dohle_security::scram::ScramHash;
 use std::collections::BTreeMap;
 
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_user_scram_credentials_request::UserName;
 use dohle_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
 };
 use dohle_protocol::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 
 use super::{Answer, RequestContext};
 
 impl Api for DescribeUserScramCredentialsRequest {
-    type Response = DescribeUserScramCredentialsResponse;
-    const KEY: ApiKey = ApiKey::DescribeUserScramCredentials;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeUserScramCredentialsResponse> {
         let error_code = ErrorCode::ClusterAuthorizationFailed.code();
         // As in Kafka, the results do not name the users.

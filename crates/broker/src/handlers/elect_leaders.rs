@@ -2,7 +2,6 @@
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
-use dohle_protocol::ApiKey;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use dohle_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
@@ -13,9 +12,6 @@ use super::{Answer, RequestContext};
 use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
 
 impl Api for ElectLeadersRequest {
-    type Response = ElectLeadersResponse;
-    const KEY: ApiKey = ApiKey::ElectLeaders;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ElectLeadersResponse> {
         Screening::all_or_nothing(access.cluster(Operation::Alter), || {
             self.refusal()(&QuorumError::Refused(ErrorCode::ClusterAuthorizationFailed))

@@ -2,7 +2,6 @@
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
-use dohle_protocol::ApiKey;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{EndTxnRequest, EndTxnResponse};
 use dohle_security::Operation;
@@ -11,9 +10,6 @@ use super::add_partitions_to_txn::for_version;
 use super::{Answer, RequestContext};
 
 impl Api for EndTxnRequest {
-    type Response = EndTxnResponse;
-    const KEY: ApiKey = ApiKey::EndTxn;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<EndTxnResponse> {
         Screening::all_or_nothing(access.transactional_id(Operation::Write, &self.transactional_id), || {
             EndTxnResponse { error_code: ErrorCode::TransactionalIdAuthorizationFailed.code(), ..Default::default() }

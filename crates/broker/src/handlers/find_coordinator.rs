@@ -2,18 +2,15 @@
 
 use crate::door::access::{Access, message};
 use crate::door::api::{Api, Screening};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::find_coordinator_response::Coordinator;
 use dohle_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::Operation;
 
 use super::{Answer, INVALID_REQUEST, RequestContext};
 use crate::coordination::internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 
 impl Api for FindCoordinatorRequest {
-    type Response = FindCoordinatorResponse;
-    const KEY: ApiKey = ApiKey::FindCoordinator;
-
     fn screen(&mut self, access: &Access, version: i16) -> Screening<FindCoordinatorResponse> {
         let (key_type, error) = (self.key_type, denial(self.key_type));
         let may_find = |key: &str| match key_type {

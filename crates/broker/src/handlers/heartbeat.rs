@@ -2,7 +2,6 @@
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
-use dohle_protocol::ApiKey;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 use dohle_security::Operation;
@@ -10,9 +9,6 @@ use dohle_security::Operation;
 use super::{Answer, RequestContext};
 
 impl Api for HeartbeatRequest {
-    type Response = HeartbeatResponse;
-    const KEY: ApiKey = ApiKey::Heartbeat;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<HeartbeatResponse> {
         Screening::all_or_nothing(access.group(Operation::Read, &self.group_id), || HeartbeatResponse {
             error_code: ErrorCode::GroupAuthorizationFailed.code(),

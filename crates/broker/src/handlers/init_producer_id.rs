@@ -3,14 +3,12 @@
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
 use dohle_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
-use dohle_protocol::{ApiKey, ErrorCode, Message, VersionRange};
+use dohle_protocol::{ErrorCode, Message, VersionRange};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 
 impl Api for InitProducerIdRequest {
-    type Response = InitProducerIdResponse;
-    const KEY: ApiKey = ApiKey::InitProducerId;
     const VERSIONS: VersionRange = VersionRange::new(Self::MIN_VERSION, UNSTABLE_VERSION - 1);
 
     fn screen(&mut self, access: &Access, _: i16) -> Screening<InitProducerIdResponse> {

@@ -2,7 +2,6 @@
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
-use dohle_protocol::ApiKey;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 use dohle_security::Operation;
@@ -13,9 +12,6 @@ use super::{Answer, RequestContext};
 const NULL_PROTOCOL_FROM: i16 = 7;
 
 impl Api for JoinGroupRequest {
-    type Response = JoinGroupResponse;
-    const KEY: ApiKey = ApiKey::JoinGroup;
-
     fn screen(&mut self, access: &Access, version: i16) -> Screening<JoinGroupResponse> {
         let protocol_name = (version < NULL_PROTOCOL_FROM).then(String::new);
         Screening::all_or_nothing(access.group(Operation::Read, &self.group_id), || JoinGroupResponse {

@@ -2,7 +2,6 @@
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
-use dohle_protocol::ApiKey;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 use dohle_security::Operation;
@@ -10,9 +9,6 @@ use dohle_security::Operation;
 use super::{Answer, RequestContext};
 
 impl Api for LeaveGroupRequest {
-    type Response = LeaveGroupResponse;
-    const KEY: ApiKey = ApiKey::LeaveGroup;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<LeaveGroupResponse> {
         Screening::all_or_nothing(access.group(Operation::Read, &self.group_id), || LeaveGroupResponse {
             error_code: ErrorCode::GroupAuthorizationFailed.code(),

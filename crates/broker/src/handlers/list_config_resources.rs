@@ -5,17 +5,14 @@ use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
 use dohle_metadata::ConfigResource;
 use dohle_metadata::config_resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::list_config_resources_response;
 use dohle_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 
 impl Api for ListConfigResourcesRequest {
-    type Response = ListConfigResourcesResponse;
-    const KEY: ApiKey = ApiKey::ListConfigResources;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ListConfigResourcesResponse> {
         Screening::all_or_nothing(access.cluster(Operation::DescribeConfigs), || ListConfigResourcesResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed.code(),

@@ -2,16 +2,12 @@
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
-use dohle_protocol::ApiKey;
 use dohle_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 use dohle_security::{Operation, ResourceKind};
 
 use super::{Answer, RequestContext};
 
 impl Api for ListGroupsRequest {
-    type Response = ListGroupsResponse;
-    const KEY: ApiKey = ApiKey::ListGroups;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ListGroupsResponse> {
         if access.cluster_includes(Operation::Describe) {
             return Screening::Allowed;

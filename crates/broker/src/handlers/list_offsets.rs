@@ -7,18 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dohle_model::{LeaderEpoch, Offset, PartitionIndex};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use dohle_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use dohle_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_replication::{Partition, run_for_topics};
 
 use super::{Answer, RequestContext};
 
 impl Api for ListOffsetsRequest {
-    type Response = ListOffsetsResponse;
-    const KEY: ApiKey = ApiKey::ListOffsets;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ListOffsetsResponse> {
         let denied: Vec<_> =
             self.topics.extract_if(.., |topic| !access.topic(Operation::Describe, &topic.name)).collect();

@@ -4,7 +4,6 @@ use crate::door::access::{Access, message};
 use crate::door::api::{Api, Screening};
 use dohle_metadata::{Image, PartitionImage, TopicImage};
 use dohle_model::{BrokerId, PartitionIndex};
-use dohle_protocol::ApiKey;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
@@ -15,9 +14,6 @@ use dohle_security::Operation;
 use super::{Answer, RequestContext};
 
 impl Api for ListPartitionReassignmentsRequest {
-    type Response = ListPartitionReassignmentsResponse;
-    const KEY: ApiKey = ApiKey::ListPartitionReassignments;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ListPartitionReassignmentsResponse> {
         Screening::all_or_nothing(access.cluster(Operation::Describe), || ListPartitionReassignmentsResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed.code(),

@@ -2,16 +2,12 @@
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
-use dohle_protocol::ApiKey;
 use dohle_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use dohle_security::{Operation, ResourceKind};
 
 use super::{Answer, RequestContext};
 
 impl Api for ListTransactionsRequest {
-    type Response = ListTransactionsResponse;
-    const KEY: ApiKey = ApiKey::ListTransactions;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ListTransactionsResponse> {
         let access = access.clone();
         Screening::partly(move |response: &mut ListTransactionsResponse| {

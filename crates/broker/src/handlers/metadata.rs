@@ -7,20 +7,17 @@ use std::collections::BTreeSet;
 
 use dohle_metadata::{PartitionImage, TopicImage};
 use dohle_model::{BrokerId, PartitionIndex, TopicId, TopicName, Uuid};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
 use dohle_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use dohle_protocol::messages::{MetadataRequest, MetadataResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 
 use super::authorized_operations::{CLUSTER_OPERATIONS, TOPIC_OPERATIONS, cluster_operations};
 use super::{Answer, RequestContext};
 
 impl Api for MetadataRequest {
-    type Response = MetadataResponse;
-    const KEY: ApiKey = ApiKey::Metadata;
-
     fn screen(&mut self, access: &Access, version: i16) -> Screening<MetadataResponse> {
         screen_topics(self, access, version)
     }

@@ -95,7 +95,7 @@ use dohle_protocol::messages::{
     StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest, SyncGroupRequest, TxnOffsetCommitRequest,
     UnregisterBrokerRequest, UpdateFeaturesRequest, WriteTxnMarkersRequest,
 };
-use dohle_protocol::{ApiKey, DecodeError, Message, Reader, VersionRange, Writer};
+use dohle_protocol::{ApiKey, DecodeError, Message, Reader, Request as _, VersionRange, Writer};
 use futures_util::future::BoxFuture;
 use tokio::time::sleep;
 

@@ -2,7 +2,6 @@
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
-use dohle_protocol::ApiKey;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
 use dohle_protocol::messages::offset_commit_response::OffsetCommitResponsePartition;
@@ -13,9 +12,6 @@ use dohle_security::Operation;
 use super::{Answer, RequestContext};
 
 impl Api for OffsetCommitRequest {
-    type Response = OffsetCommitResponse;
-    const KEY: ApiKey = ApiKey::OffsetCommit;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<OffsetCommitResponse> {
         let denied_all = !access.group(Operation::Read, &self.group_id);
         let is_denied = |topic: &mut OffsetCommitRequestTopic| {

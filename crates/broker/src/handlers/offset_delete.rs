@@ -6,17 +6,14 @@ use dohle_security::Operation;
 use std::collections::BTreeMap;
 
 use dohle_model::PartitionIndex;
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::offset_delete_request::OffsetDeleteRequestTopic;
 use dohle_protocol::messages::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
 use dohle_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 
 use super::{Answer, RequestContext};
 
 impl Api for OffsetDeleteRequest {
-    type Response = OffsetDeleteResponse;
-    const KEY: ApiKey = ApiKey::OffsetDelete;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<OffsetDeleteResponse> {
         if !access.group(Operation::Delete, &self.group_id) {
             let error_code = ErrorCode::GroupAuthorizationFailed.code();

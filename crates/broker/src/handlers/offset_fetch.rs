@@ -3,7 +3,6 @@
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
 use dohle_model::Uuid;
-use dohle_protocol::ApiKey;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::offset_fetch_request::{OffsetFetchRequestTopic, OffsetFetchRequestTopics};
 use dohle_protocol::messages::offset_fetch_response::{
@@ -17,9 +16,6 @@ use std::collections::BTreeMap;
 use super::{Answer, RequestContext};
 
 impl Api for OffsetFetchRequest {
-    type Response = OffsetFetchResponse;
-    const KEY: ApiKey = ApiKey::OffsetFetch;
-
     fn screen(&mut self, access: &Access, version: i16) -> Screening<OffsetFetchResponse> {
         screen_groups(self, access, version)
     }

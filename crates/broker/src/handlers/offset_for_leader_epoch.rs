@@ -4,18 +4,15 @@
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
 use dohle_model::{LeaderEpoch, PartitionIndex};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
 use dohle_protocol::messages::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
 use dohle_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 
 impl Api for OffsetForLeaderEpochRequest {
-    type Response = OffsetForLeaderEpochResponse;
-    const KEY: ApiKey = ApiKey::OffsetForLeaderEpoch;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<OffsetForLeaderEpochResponse> {
         if access.cluster_includes(Operation::ClusterAction) {
             return Screening::Allowed;

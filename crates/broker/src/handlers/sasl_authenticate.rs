@@ -2,15 +2,12 @@
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 
 use super::{Answer, RequestContext};
 
 impl Api for SaslAuthenticateRequest {
-    type Response = SaslAuthenticateResponse;
-    const KEY: ApiKey = ApiKey::SaslAuthenticate;
-
     fn screen(&mut self, _: &Access, _: i16) -> Screening<SaslAuthenticateResponse> {
         Screening::Allowed
     }

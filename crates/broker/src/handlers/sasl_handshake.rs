@@ -3,15 +3,12 @@
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 
 use super::{Answer, RequestContext};
 
 impl Api for SaslHandshakeRequest {
-    type Response = SaslHandshakeResponse;
-    const KEY: ApiKey = ApiKey::SaslHandshake;
-
     fn screen(&mut self, _: &Access, _: i16) -> Screening<SaslHandshakeResponse> {
         Screening::Allowed
     }

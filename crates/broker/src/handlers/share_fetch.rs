@@ -2,16 +2,13 @@
 
 use crate::door::access::{Access, message};
 use crate::door::api::{Api, Screening};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 
 impl Api for ShareFetchRequest {
-    type Response = ShareFetchResponse;
-    const KEY: ApiKey = ApiKey::ShareFetch;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ShareFetchResponse> {
         Screening::all_or_nothing(access.group(Operation::Read, self.group_id.as_deref().unwrap_or_default()), || {
             ShareFetchResponse {

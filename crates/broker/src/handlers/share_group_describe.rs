@@ -2,17 +2,14 @@
 
 use crate::door::access::{Access, message};
 use crate::door::api::{Api, Screening};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::share_group_describe_response::DescribedGroup;
 use dohle_protocol::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 
 impl Api for ShareGroupDescribeRequest {
-    type Response = ShareGroupDescribeResponse;
-    const KEY: ApiKey = ApiKey::ShareGroupDescribe;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ShareGroupDescribeResponse> {
         let denied: Vec<String> = self.group_ids.extract_if(.., |id| !access.group(Operation::Describe, id)).collect();
         Screening::partly(move |response: &mut ShareGroupDescribeResponse| {

@@ -2,16 +2,13 @@
 
 use crate::door::access::{Access, message};
 use crate::door::api::{Api, Screening};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 
 impl Api for ShareGroupHeartbeatRequest {
-    type Response = ShareGroupHeartbeatResponse;
-    const KEY: ApiKey = ApiKey::ShareGroupHeartbeat;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ShareGroupHeartbeatResponse> {
         Screening::all_or_nothing(access.group(Operation::Read, &self.group_id), || ShareGroupHeartbeatResponse {
             error_code: ErrorCode::GroupAuthorizationFailed.code(),

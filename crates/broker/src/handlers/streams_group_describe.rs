@@ -2,17 +2,14 @@
 
 use crate::door::access::{Access, message};
 use crate::door::api::{Api, Screening};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::streams_group_describe_response::DescribedGroup;
 use dohle_protocol::messages::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 
 impl Api for StreamsGroupDescribeRequest {
-    type Response = StreamsGroupDescribeResponse;
-    const KEY: ApiKey = ApiKey::StreamsGroupDescribe;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<StreamsGroupDescribeResponse> {
         let denied: Vec<String> = self.group_ids.extract_if(.., |id| !access.group(Operation::Describe, id)).collect();
         Screening::partly(move |response: &mut StreamsGroupDescribeResponse| {

@@ -2,16 +2,13 @@
 
 use crate::door::access::{Access, message};
 use crate::door::api::{Api, Screening};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 
 impl Api for StreamsGroupHeartbeatRequest {
-    type Response = StreamsGroupHeartbeatResponse;
-    const KEY: ApiKey = ApiKey::StreamsGroupHeartbeat;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<StreamsGroupHeartbeatResponse> {
         Screening::all_or_nothing(access.group(Operation::Read, &self.group_id), || StreamsGroupHeartbeatResponse {
             error_code: ErrorCode::GroupAuthorizationFailed.code(),

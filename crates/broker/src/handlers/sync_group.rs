@@ -2,7 +2,6 @@
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
-use dohle_protocol::ApiKey;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 use dohle_security::Operation;
@@ -10,9 +9,6 @@ use dohle_security::Operation;
 use super::{Answer, RequestContext};
 
 impl Api for SyncGroupRequest {
-    type Response = SyncGroupResponse;
-    const KEY: ApiKey = ApiKey::SyncGroup;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<SyncGroupResponse> {
         Screening::all_or_nothing(access.group(Operation::Read, &self.group_id), || SyncGroupResponse {
             error_code: ErrorCode::GroupAuthorizationFailed.code(),

@@ -3,6 +3,7 @@
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
 use dohle_model::{PartitionIndex, TopicPartition};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestTopic;
 use dohle_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
@@ -10,7 +11,6 @@ use dohle_protocol::messages::txn_offset_commit_response::{
 use dohle_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 use dohle_protocol::record_batch::{BatchBuilder, BatchHeader};
 use dohle_protocol::transactions::TransactionCheck;
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::Operation;
 use dohle_transaction_coordinator::ProducerEpoch;
 
@@ -19,9 +19,6 @@ use crate::coordination::internal_topics::CONSUMER_OFFSETS;
 use crate::coordination::transaction_inquiries::{self, ClientKind};
 
 impl Api for TxnOffsetCommitRequest {
-    type Response = TxnOffsetCommitResponse;
-    const KEY: ApiKey = ApiKey::TxnOffsetCommit;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<TxnOffsetCommitResponse> {
         let error = if !access.transactional_id(Operation::Write, &self.transactional_id) {
             Some(ErrorCode::TransactionalIdAuthorizationFailed)

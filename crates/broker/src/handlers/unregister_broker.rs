@@ -2,7 +2,6 @@
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
-use dohle_protocol::ApiKey;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use dohle_quorum::QuorumError;
@@ -12,9 +11,6 @@ use super::{Answer, RequestContext};
 use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
 
 impl Api for UnregisterBrokerRequest {
-    type Response = UnregisterBrokerResponse;
-    const KEY: ApiKey = ApiKey::UnregisterBroker;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<UnregisterBrokerResponse> {
         Screening::all_or_nothing(access.cluster(Operation::Alter), || {
             self.refusal()(&QuorumError::Refused(ErrorCode::ClusterAuthorizationFailed))

@@ -3,7 +3,6 @@
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
-use dohle_protocol::ApiKey;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use dohle_quorum::QuorumError;
@@ -13,9 +12,6 @@ use super::{Answer, RequestContext};
 use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
 
 impl Api for UpdateFeaturesRequest {
-    type Response = UpdateFeaturesResponse;
-    const KEY: ApiKey = ApiKey::UpdateFeatures;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<UpdateFeaturesResponse> {
         Screening::all_or_nothing(access.cluster(Operation::Alter), || {
             self.refusal()(&QuorumError::Refused(ErrorCode::ClusterAuthorizationFailed))

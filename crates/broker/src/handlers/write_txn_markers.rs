@@ -9,7 +9,6 @@ use dohle_security::Operation;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dohle_protocol::ApiKey;
 use dohle_protocol::messages::write_txn_markers_response::{WritableTxnMarkerResult, WritableTxnMarkerTopicResult};
 use dohle_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
@@ -17,9 +16,6 @@ use super::{Answer, RequestContext};
 use crate::coordination::transaction_markers;
 
 impl Api for WriteTxnMarkersRequest {
-    type Response = WriteTxnMarkersResponse;
-    const KEY: ApiKey = ApiKey::WriteTxnMarkers;
-
     fn screen(&mut self, access: &Access, _: i16) -> Screening<WriteTxnMarkersResponse> {
         if access.cluster_includes(Operation::Alter) || access.cluster(Operation::ClusterAction) {
             return Screening::Allowed;

@@ -1,5 +1,6 @@
 //! The requests that only nodes of the cluster may send to a controller.
 
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, AlterPartitionRequest, AlterPartitionResponse,
     AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
@@ -7,18 +8,14 @@ use dohle_protocol::messages::{
     ControllerRegistrationRequest, ControllerRegistrationResponse, FollowMetadataRequest, FollowMetadataResponse,
     UpdateRaftVoterRequest, UpdateRaftVoterResponse,
 };
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::Operation;
 
 use crate::door::access::Access;
 use crate::door::api::{Api, Screening};
 
 macro_rules! between_nodes {
-    ($($request:ident -> $response:ident: $key:ident;)*) => {$(
+    ($($request:ident -> $response:ident;)*) => {$(
         impl Api for $request {
-            type Response = $response;
-            const KEY: ApiKey = ApiKey::$key;
-
             fn screen(&mut self, access: &Access, _: i16) -> Screening<$response> {
                 Screening::all_or_nothing(access.cluster(Operation::ClusterAction), || $response {
                     error_code: ErrorCode::ClusterAuthorizationFailed.code(),
@@ -30,13 +27,13 @@ macro_rules! between_nodes {
 }
 
 between_nodes! {
-    AllocateProducerIdsRequest -> AllocateProducerIdsResponse: AllocateProducerIds;
-    AlterPartitionRequest -> AlterPartitionResponse: AlterPartition;
-    AssignReplicasToDirsRequest -> AssignReplicasToDirsResponse: AssignReplicasToDirs;
-    BrokerHeartbeatRequest -> BrokerHeartbeatResponse: BrokerHeartbeat;
-    BrokerRegistrationRequest -> BrokerRegistrationResponse: BrokerRegistration;
-    ConsensusRequest -> ConsensusResponse: Consensus;
-    ControllerRegistrationRequest -> ControllerRegistrationResponse: ControllerRegistration;
-    FollowMetadataRequest -> FollowMetadataResponse: FollowMetadata;
-    UpdateRaftVoterRequest -> UpdateRaftVoterResponse: UpdateRaftVoter;
+    AllocateProducerIdsRequest -> AllocateProducerIdsResponse;
+    AlterPartitionRequest -> AlterPartitionResponse;
+    AssignReplicasToDirsRequest -> AssignReplicasToDirsResponse;
+    BrokerHeartbeatRequest -> BrokerHeartbeatResponse;
+    BrokerRegistrationRequest -> BrokerRegistrationResponse;
+    ConsensusRequest -> ConsensusResponse;
+    ControllerRegistrationRequest -> ControllerRegistrationResponse;
+    FollowMetadataRequest -> FollowMetadataResponse;
+    UpdateRaftVoterRequest -> UpdateRaftVoterResponse;
 }
