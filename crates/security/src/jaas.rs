@@ -73,7 +73,8 @@ impl std::fmt::Debug for JavaOptions<'_> {
 
 impl<'a> JavaOptions<'a> {
     /// The value of `-Dname=value`. As in Java, the last one counts.
-    fn property(self, name: &str) -> Option<&'a str> {
+    #[must_use]
+    pub fn property(self, name: &str) -> Option<&'a str> {
         let value = |option: &'a str| option.strip_prefix("-D")?.strip_prefix(name)?.strip_prefix('=');
         // Compose files leave their quotes in the value.
         self.0.split_whitespace().rev().find_map(|option| value(option.trim_matches(QUOTES)))
