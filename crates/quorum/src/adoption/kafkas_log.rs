@@ -8,10 +8,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dohle_metadata::config_resource_type::TOPIC;
 use dohle_metadata::{Image, Replay, ReplayError, features};
 use dohle_protocol::record_batch::{self, BatchHeader};
 use dohle_protocol::records::control::{KRaftVersionRecord, SnapshotFooterRecord, SnapshotHeaderRecord, VotersRecord};
-use dohle_protocol::records::metadata::{FeatureLevelRecord, MetadataRecord};
+use dohle_protocol::records::metadata::{ConfigRecord, FeatureLevelRecord, MetadataRecord};
 use dohle_protocol::{DecodeError, Message, Reader};
 use dohle_seams::Disk;
 
@@ -72,13 +73,32 @@ fn file(disk: &Arc<dyn Disk>, folder: &Path, name: &str) -> SnapshotFile {
 struct Contents {
     replay: Replay,
     lowered: BTreeMap<String, i16>,
+    /// The settings of topics that do not exist, by name. Apache Kafka's checkpoints can keep those of a deleted topic, and it
+    /// applies them to the next topic of this name. The rest is dropped.
+    left_over: BTreeMap<String, Vec<ConfigRecord>>,
 }
 
 impl Contents {
     fn apply(&mut self, record: MetadataRecord) -> Result<(), ReplayError> {
-        let MetadataRecord::FeatureLevel(FeatureLevelRecord { name, feature_level }) = record else {
-            return self.replay.apply(&record);
-        };
+        match record {
+            MetadataRecord::FeatureLevel(level) => self.set_feature_level(level),
+            MetadataRecord::Config(config)
+                if config.resource_type == TOPIC && self.replay.image().topic(&config.resource_name).is_none() =>
+            {
+                self.left_over.entry(config.resource_name.clone()).or_default().push(config);
+                Ok(())
+            }
+            MetadataRecord::Topic(ref topic) => {
+                self.replay.apply(&record)?;
+                let inherited = self.left_over.remove(&topic.name).unwrap_or_default();
+                inherited.into_iter().try_for_each(|config| self.replay.apply(&config.into()))
+            }
+            other => self.replay.apply(&other),
+        }
+    }
+
+    fn set_feature_level(&mut self, record: FeatureLevelRecord) -> Result<(), ReplayError> {
+        let FeatureLevelRecord { name, feature_level } = record;
         let supported = features::highest_supported(&name, feature_level);
         // Another metadata.version may give the same records another meaning.
         let supported = supported.filter(|level| *level == feature_level || name != features::METADATA_VERSION);
@@ -110,7 +130,7 @@ impl Default for Reading {
     fn default() -> Self {
         let replay = Replay::new(Arc::default(), -1);
         Self {
-            contents: Contents { replay, lowered: BTreeMap::new() },
+            contents: Contents { replay, lowered: BTreeMap::new(), left_over: BTreeMap::new() },
             before_transaction: None,
             end: 0,
             epoch: 0,
@@ -226,7 +246,7 @@ impl Reading {
     }
 
     fn finish(self, folder: &Path) -> Result<KafkasMetadata, AdoptionError> {
-        let Contents { replay, lowered } = self.contents;
+        let Contents { replay, lowered, .. } = self.contents;
         let Some(last) = self.end.checked_sub(1) else {
             return Err(AdoptionError::damaged(folder, "there are no records"));
         };

@@ -261,6 +261,26 @@ fn checkpoint_and_log_after_it_are_read() {
     assert!(error.contains("the records from offset 0 to 11 are missing"), "{error}");
 }
 
+#[test]
+fn settings_of_deleted_topics_in_a_checkpoint_count_only_for_a_new_topic_of_the_name() {
+    let disk = SimulatedDisk::new(2);
+    let mut log = Log::default();
+    log.push([feature("metadata.version", 30)]);
+    log.push(topic("again", 1).into_iter().filter(|record| !matches!(record, MetadataRecord::Config(_))));
+    write_folder(&disk, &log);
+    let setting = |name| topic(name, 9).pop().unwrap();
+    let frames = [feature("metadata.version", 30), setting("gone"), setting("again")].map(|record| {
+        let mut frame = Writer::new();
+        record.encode_frame(&mut frame);
+        frame.into_bytes()
+    });
+    snapshot::write_for_kafka(&*disk, &Machine::folder(), &log_id(3, 0), 1, &KafkasQuorum::default(), &frames).unwrap();
+    let records = kafkas_image(&disk).unwrap().to_records();
+    let settings: Vec<_> = records.into_iter().filter(|record| matches!(record, MetadataRecord::Config(_))).collect();
+    assert_eq!(settings, [setting("again")]);
+    adopt(&disk).unwrap();
+}
+
 fn snapshot_name(end: u64) -> PathBuf {
     format!("{end:020}-0000000003.checkpoint").into()
 }
