@@ -17,6 +17,10 @@ use super::{Answer, RequestContext};
 
 impl Api for ListOffsetsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ListOffsetsResponse> {
+        // A follower asks where the log begins or ends. It may fetch all of it, so it needs no right to describe the topic.
+        if self.replica_id >= 0 && access.cluster_includes(Operation::ClusterAction) {
+            return Screening::Allowed;
+        }
         let denied: Vec<_> =
             self.topics.extract_if(.., |topic| !access.topic(Operation::Describe, &topic.name)).collect();
         Screening::partly(move |response: &mut ListOffsetsResponse| {
