@@ -8,6 +8,8 @@ use dohle_seams::Disk;
 use dohle_security::jaas::{JavaOptions, LoginModule, parse_file};
 
 const SECTION: &str = "KafkaServer";
+/// Kafka's default of `listeners`. `listener.security.protocol.map` can give it a login, whatever its name.
+const DEFAULT_LISTENERS: &str = "PLAINTEXT://:9092";
 
 /// Adds the login settings in the file to those of each listener. `options` is the value of `KAFKA_OPTS`.
 pub(crate) fn apply(settings: &mut Settings, disk: &dyn Disk, options: &str) -> anyhow::Result<()> {
@@ -17,10 +19,7 @@ pub(crate) fn apply(settings: &mut Settings, disk: &dyn Disk, options: &str) -> 
         disk.read_to_end(Path::new(path)).with_context(|| format!("cannot read {path}, which KAFKA_OPTS names"))?;
     let in_file = |error: String| anyhow!("{path}: {error}");
     let sections = unicode_text(&bytes).and_then(|text| parse_file(&text)).map_err(in_file)?;
-    let listeners = settings.get("listeners").map(|setting| setting.value.clone()).unwrap_or_default();
-    for listener in
-        listeners.split(',').filter_map(|entry| Some(entry.split_once("://")?.0.trim().to_ascii_lowercase()))
-    {
+    for listener in listeners(settings) {
         let own = sections.iter().find(|(name, _)| name.eq_ignore_ascii_case(&format!("{listener}.{SECTION}")));
         let modules = own.map(|(_, modules)| modules).or_else(|| sections.get(SECTION));
         for module in modules.into_iter().flatten() {
@@ -34,6 +33,15 @@ pub(crate) fn apply(settings: &mut Settings, disk: &dyn Disk, options: &str) -> 
         }
     }
     Ok(())
+}
+
+/// The names of the listeners that this node opens or logs in at, in lower case. A broker does not open that of the controllers.
+fn listeners(settings: &Settings) -> Vec<String> {
+    let value = |name: &str| settings.get(name).map(|setting| setting.value.as_str());
+    let own = value("listeners").unwrap_or(DEFAULT_LISTENERS).split(',');
+    let own = own.filter_map(|entry| Some(entry.split_once("://")?.0));
+    let of_controllers = value("controller.listener.names").and_then(|names| names.split(',').next());
+    own.chain(of_controllers).map(|name| name.trim().to_ascii_lowercase()).collect()
 }
 
 /// The SASL mechanisms that a module serves, as in the names of properties.
@@ -71,5 +79,25 @@ mod tests {
         assert_eq!(value("tls.scram-sha-256"), None);
         assert!(apply(&mut settings, &*disk, "-Djava.security.auth.login.config=/none").is_err());
         apply(&mut settings, &*disk, "-Xmx1g").unwrap();
+    }
+
+    #[test]
+    fn broker_gets_accounts_for_the_controllers_and_for_the_default_listener() {
+        let disk = SimulatedDisk::new(1);
+        disk.create_directories(Path::new("/etc")).unwrap();
+        let file = "KafkaServer { a.PlainLoginModule required username=\"common\"; };\n\
+                    quorum.KafkaServer { a.PlainLoginModule required username=\"own\"; };";
+        disk.replace_file(Path::new("/etc/jaas.conf"), file.as_bytes()).unwrap();
+        for (names, listener, user) in [
+            ("CONTROLLER", "controller", "common"),
+            ("QUORUM, OLD", "quorum", "own"),
+            ("QUORUM", "plaintext", "common"),
+        ] {
+            let text = format!("process.roles=broker\ncontroller.listener.names={names}\n");
+            let mut settings = Settings::from_properties("s", text.as_bytes()).unwrap();
+            apply(&mut settings, &*disk, "-Djava.security.auth.login.config=/etc/jaas.conf").unwrap();
+            let found = settings.get(&format!("listener.name.{listener}.plain.sasl.jaas.config")).unwrap();
+            assert_eq!(found.value, format!("a.PlainLoginModule required username=\"{user}\";"));
+        }
     }
 }
