@@ -11,7 +11,9 @@ use dohle_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, Del
 use dohle_protocol::messages::{CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse};
 use dohle_protocol::records::metadata::{AccessControlEntryRecord, MetadataRecord, RemoveAccessControlEntryRecord};
 use dohle_seams::RandomnessExt;
-use dohle_security::{AccessFilter, AccessRule, CLUSTER_NAME, Operation, PatternKind, Permission, ResourceKind};
+use dohle_security::{
+    AccessFilter, AccessRule, CLUSTER_NAME, Operation, PatternKind, Permission, ResourceKind, is_network,
+};
 
 use crate::decision::{ApiError, Context, Decision, RECORDS_MAX, TOO_MANY_RECORDS};
 use crate::readable_records;
@@ -59,8 +61,11 @@ pub(crate) fn create_acls(context: &Context<'_>, request: &CreateAclsRequest) ->
         Ok(())
     };
     let results = request.creations.iter().map(|creation| {
-        let (error_code, error_message) = ApiError::parts(create(creation).err());
-        AclCreationResult { error_code, error_message }
+        // Unlike in most responses, Kafka's message for a success is empty, not null.
+        create(creation).map_or_else(
+            |error| AclCreationResult { error_code: error.code.code(), error_message: error.message },
+            |()| AclCreationResult::default(),
+        )
     });
     let response = CreateAclsResponse { results: results.collect(), ..Default::default() };
     readable_records::announce(context, &records);
@@ -103,6 +108,14 @@ fn rule(creation: &AclCreation) -> Result<AccessRule, ApiError> {
              principal name)"
         )));
     }
+    // Both as in Kafka 4.4. Earlier releases store such a rule, which then allows and denies nothing.
+    if host.is_empty() {
+        return Err(invalid("Host pattern cannot be null or empty".to_owned()));
+    }
+    if is_network(host) {
+        let message = "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.";
+        return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
+    }
     Ok(rule)
 }
 
@@ -116,7 +129,7 @@ pub(crate) fn delete_acls(context: &Context<'_>, request: &DeleteAclsRequest) ->
         let selected: Vec<(Uuid, &AccessRule)> = rules.iter().filter(|(_, rule)| filter.matches(rule)).collect();
         let matching_acls = selected.iter().map(|(_, rule)| described(rule)).collect();
         removed.extend(selected);
-        results.push(DeleteAclsFilterResult { matching_acls, ..Default::default() });
+        results.push(DeleteAclsFilterResult { error_code: ErrorCode::None.code(), error_message: None, matching_acls });
     }
     if removed.len() > RECORDS_MAX {
         let message = format!("Cannot remove more than {RECORDS_MAX} acls in a single delete operation.");
@@ -159,6 +172,7 @@ fn described(rule: &AccessRule) -> DeleteAclsMatchingAcl {
         host: rule.host.clone(),
         operation: rule.operation.code(),
         permission_type: rule.permission.code(),
-        ..Default::default()
+        error_code: ErrorCode::None.code(),
+        error_message: None,
     }
 }

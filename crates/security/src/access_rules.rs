@@ -1,16 +1,22 @@
 //! The access rules (ACLs) of a cluster, found by the resources that they concern.
 
-use std::net::IpAddr;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use dohle_model::Uuid;
-use rpds::RedBlackTreeMapSync;
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
-use crate::{Operation, PatternKind, Permission, Principal, ResourceKind};
+use crate::resource_rules::{Host, ResourceRules, change};
+use crate::{Operation, PatternKind, Permission, ResourceKind};
 
 /// The name, principal or host that stands for all.
 pub(crate) const ANY: &str = "*";
+
+/// Whether the host of a rule stands for a network, such as `10.0.0.0/8`. As in Kafka, the slash alone decides.
+#[must_use]
+pub fn is_network(host: &str) -> bool {
+    host.contains('/')
+}
 
 /// One access rule. Equal rules have the same effect.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -31,36 +37,15 @@ pub struct AccessRule {
     pub permission: Permission,
 }
 
-impl AccessRule {
-    /// Whether the rule concerns a client.
-    pub(crate) fn concerns(&self, principal: &Principal, host: IpAddr) -> bool {
-        self.is_for(principal) && self.is_from(host)
-    }
-
-    fn is_for(&self, principal: &Principal) -> bool {
-        let Some((kind, name)) = self.principal.split_once(':') else { return false };
-        let is_all_users = kind == Principal::USER && name == ANY;
-        is_all_users || (kind == principal.kind() && name == principal.name())
-    }
-
-    /// Java writes IPv6 addresses in full, other tools do not.
-    fn is_from(&self, host: IpAddr) -> bool {
-        self.host == ANY || self.host.parse::<IpAddr>().is_ok_and(|named| named.to_canonical() == host.to_canonical())
-    }
-}
-
-/// The rules with the same name.
-type Rules = Arc<Vec<Arc<AccessRule>>>;
-
 /// The rules for one kind of resource, by their names.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct ByName {
-    literal: RedBlackTreeMapSync<String, Rules>,
-    prefixed: RedBlackTreeMapSync<String, Rules>,
+    literal: RedBlackTreeMapSync<String, ResourceRules>,
+    prefixed: RedBlackTreeMapSync<String, ResourceRules>,
 }
 
 impl ByName {
-    fn of(&mut self, pattern: PatternKind) -> &mut RedBlackTreeMapSync<String, Rules> {
+    fn of(&mut self, pattern: PatternKind) -> &mut RedBlackTreeMapSync<String, ResourceRules> {
         match pattern {
             PatternKind::Literal => &mut self.literal,
             PatternKind::Prefixed => &mut self.prefixed,
@@ -73,6 +58,8 @@ impl ByName {
 pub struct AccessRules {
     by_id: RedBlackTreeMapSync<Uuid, Arc<AccessRule>>,
     by_resource: RedBlackTreeMapSync<ResourceKind, ByName>,
+    /// The ids of the rules whose host matches no client.
+    without_address: RedBlackTreeSetSync<Uuid>,
 }
 
 impl AccessRules {
@@ -82,12 +69,10 @@ impl AccessRules {
             return false;
         }
         let rule = Arc::new(rule);
-        let mut names = self.by_resource.get(&rule.resource).cloned().unwrap_or_default();
-        let same_name = names.of(rule.pattern);
-        let mut rules = same_name.get(&rule.name).cloned().unwrap_or_default();
-        Arc::make_mut(&mut rules).push(Arc::clone(&rule));
-        same_name.insert_mut(rule.name.clone(), rules);
-        self.by_resource.insert_mut(rule.resource, names);
+        self.change_rules_like(&rule, |rules| rules.insert(&rule));
+        if matches!(Host::of(&rule), Host::Other(_)) {
+            self.without_address.insert_mut(id);
+        }
         self.by_id.insert_mut(id, rule);
         true
     }
@@ -96,24 +81,20 @@ impl AccessRules {
     pub fn remove(&mut self, id: Uuid) -> Option<Arc<AccessRule>> {
         let rule = Arc::clone(self.by_id.get(&id)?);
         self.by_id.remove_mut(&id);
-        let mut names = self.by_resource.get(&rule.resource).cloned().unwrap_or_default();
-        let same_name = names.of(rule.pattern);
-        let mut rules = same_name.get(&rule.name).cloned().unwrap_or_default();
-        let others = Arc::make_mut(&mut rules);
-        if let Some(place) = others.iter().position(|other| Arc::ptr_eq(other, &rule)) {
-            others.remove(place);
-        }
-        if others.is_empty() {
-            same_name.remove_mut(&rule.name);
-        } else {
-            same_name.insert_mut(rule.name.clone(), rules);
-        }
-        if names == ByName::default() {
-            self.by_resource.remove_mut(&rule.resource);
-        } else {
-            self.by_resource.insert_mut(rule.resource, names);
-        }
+        self.without_address.remove_mut(&id);
+        self.change_rules_like(&rule, |rules| rules.remove(&rule));
         Some(rule)
+    }
+
+    /// Changes the rules that have the resource pattern of `rule`.
+    fn change_rules_like(&mut self, rule: &AccessRule, edit: impl FnOnce(&mut ResourceRules)) {
+        change(&mut self.by_resource, &rule.resource, |names| change(names.of(rule.pattern), &rule.name, edit));
+    }
+
+    /// The rules that have no effect because their host is neither an address nor `*`, except those that `earlier` has, too.
+    pub fn without_address_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a AccessRule> {
+        let new = self.without_address.iter().filter(|id| !earlier.without_address.contains(*id));
+        new.filter_map(|id| self.by_id.get(id)).map(|rule| &**rule)
     }
 
     /// All rules with their ids.
@@ -141,15 +122,14 @@ impl AccessRules {
                 PatternKind::Literal => names.literal.get(&rule.name),
                 PatternKind::Prefixed => names.prefixed.get(&rule.name),
             };
-            same_name.is_some_and(|rules| rules.iter().any(|other| **other == *rule))
+            same_name.is_some_and(|rules| rules.contains(rule))
         })
     }
 
     /// The rules for all resources of a kind, whatever their names.
-    pub(crate) fn of_kind(&self, resource: ResourceKind) -> impl Iterator<Item = &AccessRule> {
+    pub(crate) fn of_kind(&self, resource: ResourceKind) -> impl Iterator<Item = &ResourceRules> {
         let names = self.by_resource.get(&resource);
-        let rules = names.into_iter().flat_map(|names| names.literal.values().chain(names.prefixed.values()));
-        rules.flat_map(|rules| rules.iter().map(|rule| &**rule))
+        names.into_iter().flat_map(|names| names.literal.values().chain(names.prefixed.values()))
     }
 
     /// The rules that match the name of a resource, whoever they are for.
@@ -157,29 +137,29 @@ impl AccessRules {
         &'a self,
         resource: ResourceKind,
         name: &'a str,
-    ) -> impl Iterator<Item = &'a AccessRule> {
+    ) -> impl Iterator<Item = &'a ResourceRules> {
         let names = self.by_resource.get(&resource);
         let any = (name != ANY).then_some(ANY);
         let literal = names
             .into_iter()
             .flat_map(move |names| [Some(name), any].into_iter().flatten().filter_map(|name| names.literal.get(name)));
         let prefixed = names.into_iter().flat_map(move |names| Prefixes { names: &names.prefixed, rest: Some(name) });
-        literal.chain(prefixed).flat_map(|rules| rules.iter().map(|rule| &**rule))
+        literal.chain(prefixed)
     }
 }
 
 /// Finds the entries whose key is the beginning of a name, the longest first. Each step leaves out all keys that differ from the name
 /// at the same place, so that many rules for other names cost nothing.
 struct Prefixes<'a> {
-    names: &'a RedBlackTreeMapSync<String, Rules>,
+    names: &'a RedBlackTreeMapSync<String, ResourceRules>,
     /// The longest beginning of the name that may still be a key.
     rest: Option<&'a str>,
 }
 
 impl<'a> Iterator for Prefixes<'a> {
-    type Item = &'a Rules;
+    type Item = &'a ResourceRules;
 
-    fn next(&mut self) -> Option<&'a Rules> {
+    fn next(&mut self) -> Option<&'a ResourceRules> {
         while let Some(rest) = self.rest {
             let (key, rules) = self.names.range::<str, _>((Bound::Unbounded, Bound::Included(rest))).next_back()?;
             let common = common_prefix(rest, key);
@@ -200,7 +180,18 @@ fn common_prefix<'a>(a: &'a str, b: &str) -> &'a str {
 
 #[cfg(test)]
 mod tests {
+    use std::net::{IpAddr, Ipv4Addr};
+
     use super::*;
+    use crate::Principal;
+
+    const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
+    /// The rules that a decision about alice and a topic reads.
+    fn read<'a>(rules: &'a AccessRules, topic: &'a str) -> impl Iterator<Item = &'a AccessRule> {
+        let alice = Principal::new(Principal::USER, "alice");
+        rules.matching(ResourceKind::Topic, topic).flat_map(move |rules| rules.of_client((&alice, HERE)))
+    }
 
     fn rule(pattern: PatternKind, name: &str) -> AccessRule {
         AccessRule {
@@ -237,10 +228,7 @@ mod tests {
             (Prefixed, "orders-"),
             (Prefixed, "a"),
         ]);
-        let found = |name| {
-            let found = rules.matching(ResourceKind::Topic, name);
-            found.map(|rule| format!("{}:{}", rule.pattern, rule.name)).collect::<Vec<_>>()
-        };
+        let found = |name| read(&rules, name).map(|rule| format!("{}:{}", rule.pattern, rule.name)).collect::<Vec<_>>();
         let expected = ["LITERAL:orders", "LITERAL:*", "PREFIXED:orders", "PREFIXED:ord", "PREFIXED:o"];
         assert_eq!(found("orders"), expected);
         assert_eq!(found("zebra"), ["LITERAL:*"]);
@@ -263,7 +251,7 @@ mod tests {
             let chosen: Vec<_> = chosen.iter().map(|name| (PatternKind::Prefixed, name.as_str())).collect();
             let rules = rules(&chosen[..chosen.len().min(250)]);
             for name in &names {
-                let mut found: Vec<_> = rules.matching(ResourceKind::Topic, name).map(|rule| &rule.name).collect();
+                let mut found: Vec<_> = read(&rules, name).map(|rule| &rule.name).collect();
                 let mut expected: Vec<_> =
                     rules.iter().filter(|(_, rule)| name.starts_with(&rule.name)).map(|(_, rule)| &rule.name).collect();
                 found.sort_unstable();
@@ -278,9 +266,43 @@ mod tests {
         let mut rules = rules(&[(PatternKind::Literal, "a"), (PatternKind::Literal, "a")]);
         assert!(!rules.insert(Uuid([0; 16]), rule(PatternKind::Literal, "b")), "the id is taken");
         assert!(rules.remove(Uuid([0; 16])).is_some() && rules.remove(Uuid([0; 16])).is_none());
-        assert_eq!((rules.len(), rules.matching(ResourceKind::Topic, "a").count()), (1, 1));
+        assert_eq!((rules.len(), read(&rules, "a").count()), (1, 1));
         assert!(rules.contains(&rule(PatternKind::Literal, "a")) && !rules.contains(&rule(PatternKind::Prefixed, "a")));
         rules.remove(Uuid([1; 16]));
         assert_eq!(rules, AccessRules::default());
+    }
+
+    #[test]
+    fn decision_reads_no_rules_of_other_clients() {
+        let own = rule(PatternKind::Prefixed, "telemetry-");
+        let of_device = |number| AccessRule { principal: format!("User:device-{number}"), ..own.clone() };
+        let of_host = |number| AccessRule { host: format!("10.0.0.{number}"), ..own.clone() };
+        let for_all = AccessRule { principal: "User:*".to_owned(), host: "127.0.0.1".to_owned(), ..own.clone() };
+        let mut rules = AccessRules::default();
+        let all = (0..100).map(of_device).chain((0..100).map(of_host)).chain([own.clone(), for_all.clone()]);
+        for (number, rule) in all.enumerate() {
+            assert!(rules.insert(Uuid([number as u8; 16]), rule));
+        }
+        assert_eq!(read(&rules, "telemetry-1").collect::<Vec<_>>(), [&own, &for_all]);
+        assert!(rules.contains(&of_device(99)) && rules.contains(&of_host(99)));
+        assert!(!rules.contains(&of_device(100)) && !rules.contains(&of_host(100)));
+    }
+
+    #[test]
+    fn rules_whose_host_is_no_address_are_named_once() {
+        let from = |host: &str| AccessRule { host: host.to_owned(), ..rule(PatternKind::Literal, "a") };
+        let named = |now: &AccessRules, earlier: &AccessRules| -> Vec<String> {
+            now.without_address_since(earlier).map(|rule| rule.host.clone()).collect()
+        };
+        let mut first = AccessRules::default();
+        for (number, host) in ["*", "127.0.0.0/8", "::1", ""].into_iter().enumerate() {
+            first.insert(Uuid([number as u8; 16]), from(host));
+        }
+        assert_eq!(named(&first, &AccessRules::default()), ["127.0.0.0/8", ""]);
+        let mut second = first.clone();
+        second.insert(Uuid([9; 16]), from("localhost"));
+        second.remove(Uuid([1; 16]));
+        assert_eq!(named(&second, &first), ["localhost"]);
+        assert_eq!(named(&second, &AccessRules::default()), ["", "localhost"]);
     }
 }

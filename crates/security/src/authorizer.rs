@@ -49,11 +49,8 @@ impl Authorizer {
             return Verdict { is_allowed: true, grounds: Grounds::SuperUser };
         }
         let (mut allowing, mut is_mentioned) = (None, false);
-        for rule in rules.matching(resource, name) {
-            is_mentioned = true;
-            if !rule.concerns(principal, host) {
-                continue;
-            }
+        let matching = rules.matching(resource, name).inspect(|_| is_mentioned = true);
+        for rule in matching.flat_map(|rules| rules.of_client((principal, host))) {
             match rule.permission {
                 Permission::Deny if denies(rule, operation) => {
                     return Verdict { is_allowed: false, grounds: Grounds::Rule(rule) };
@@ -82,11 +79,10 @@ impl Authorizer {
         if self.decide(rules, client, operation, (resource, NOBODYS)).is_allowed {
             return true;
         }
-        let concerned = |rule: &&AccessRule| {
-            rule.concerns(client.0, client.1) && (rule.operation == operation || rule.operation == Operation::All)
-        };
+        let of_client = rules.of_kind(resource).flat_map(|rules| rules.of_client(client));
+        let concerned = |rule: &&AccessRule| rule.operation == operation || rule.operation == Operation::All;
         let (denying, allowing): (Vec<_>, Vec<_>) =
-            rules.of_kind(resource).filter(concerned).partition(|rule| rule.permission == Permission::Deny);
+            of_client.filter(concerned).partition(|rule| rule.permission == Permission::Deny);
         let is_any = |rule: &&AccessRule| rule.pattern == PatternKind::Literal && rule.name == ANY;
         if denying.iter().any(is_any) {
             return false;

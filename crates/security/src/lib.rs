@@ -9,6 +9,7 @@ mod client_identity;
 pub mod jaas;
 pub mod login;
 mod principal;
+mod resource_rules;
 pub mod scram;
 mod scram_decoy;
 mod secrets;
@@ -16,7 +17,7 @@ mod session;
 
 pub use access_filter::AccessFilter;
 pub use access_kinds::{CLUSTER_NAME, Operation, PatternKind, Permission, ResourceKind};
-pub use access_rules::{AccessRule, AccessRules};
+pub use access_rules::{AccessRule, AccessRules, is_network};
 pub use authorizer::{Authorizer, Grounds, Verdict};
 pub use client_identity::{ClientIdentity, InvalidIdentity};
 pub use principal::Principal;

@@ -8,6 +8,7 @@ pub(crate) mod authentication;
 pub(crate) mod broker_service;
 pub(crate) mod controller_service;
 pub(crate) mod entrance;
+pub(crate) mod ineffective_acls;
 pub(crate) mod mechanisms;
 pub(crate) mod metering;
 pub(crate) mod request_context;

@@ -78,5 +78,5 @@ pub(crate) fn respond(
             })
             .collect(),
     });
-    Ok(DescribeAclsResponse { error_message: None, resources: resources.collect(), ..Default::default() })
+    Ok(DescribeAclsResponse { resources: resources.collect(), ..Default::default() })
 }

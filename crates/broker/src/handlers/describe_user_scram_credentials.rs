@@ -55,7 +55,7 @@ pub(crate) async fn handle(
             let message = format!("Attempt to describe a user credential that does not exist: {user}");
             (ErrorCode::ResourceNotFound, Some(message))
         } else {
-            (ErrorCode::None, None)
+            (ErrorCode::None, Some(String::new()))
         };
         DescribeUserScramCredentialsResult {
             user,

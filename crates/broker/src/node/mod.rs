@@ -31,6 +31,7 @@ use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 
 use crate::door::access::Guard;
+use crate::door::ineffective_acls::warn_of_ineffective_acls;
 use crate::door::mechanisms::LoginError;
 use crate::door::metering::ClientLedgers;
 use crate::door::request_errors::RequestErrors;
@@ -183,6 +184,13 @@ impl Node {
             Metadata::Controller(role) => (role.quorum.controller(), role.quorum.subscribe(), role.own_host.clone()),
             Metadata::Followed(follower) => (follower.controller(), follower.subscribe(), String::new()),
         };
+        if guard.is_some() {
+            let acls = match &metadata {
+                Metadata::Controller(role) => role.quorum.subscribe(),
+                Metadata::Followed(follower) => follower.subscribe(),
+            };
+            tasks.spawn_on(warn_of_ineffective_acls(acls), &environment.control_runtime);
+        }
         let has_monitoring = config.monitoring_listener().is_some();
         let (observed_environment, observed_controller) = (environment.clone(), controller.clone());
         let mut addresses = Vec::new();

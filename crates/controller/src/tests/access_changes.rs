@@ -46,6 +46,9 @@ fn rules_are_added_once_and_removed_by_filter() {
     let response = cluster.controller.delete_acls(&request);
     let matched = response.filter_results.iter().map(|result| (result.error_code, result.matching_acls.len()));
     assert_eq!(matched.collect::<Vec<_>>(), [(0, 1), (0, 0), (0, 2)]);
+    for result in &response.filter_results {
+        assert!(result.error_message.is_none() && result.matching_acls.iter().all(|acl| acl.error_message.is_none()));
+    }
     assert_eq!(cluster.commit().len(), 2, "each rule is removed once");
     assert!(cluster.committed.access_rules().is_empty());
 }
@@ -72,6 +75,18 @@ fn invalid_rules_are_rejected_one_by_one() {
     ] {
         assert_eq!(create(&mut cluster, &[wrong, creation("a")]), [invalid(message), SUCCESS]);
     }
+    assert_eq!(cluster.commit().len(), 1);
+}
+
+/// The errors are those of Kafka 4.4.0 with the `metadata.version` of 4.3.
+#[test]
+fn rules_for_networks_and_for_no_host_are_refused() {
+    let mut cluster = Cluster::of(&[1]);
+    let from = |host: &str| AclCreation { host: host.to_owned(), ..creation("a") };
+    let network = (35, "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.".to_owned());
+    let empty = (42, "Host pattern cannot be null or empty".to_owned());
+    let results = create(&mut cluster, &["127.0.0.0/8", "2001:db8::/32", "", "127.0.0.1"].map(from));
+    assert_eq!(results, [network.clone(), network, empty, SUCCESS]);
     assert_eq!(cluster.commit().len(), 1);
 }
 
