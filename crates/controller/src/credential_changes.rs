@@ -77,6 +77,10 @@ fn upsert(upsertion: &ScramCredentialUpsertion) -> Result<MetadataRecord, ApiErr
     if upsertion.iterations > ITERATIONS_MAX {
         return unacceptable("Too many iterations");
     }
+    // Everyone could prove to know it.
+    if upsertion.salted_password.is_empty() {
+        return unacceptable("Password must not be empty");
+    }
     let keys = hash.keys(&upsertion.salted_password, &upsertion.salt, iterations);
     Ok(UserScramCredentialRecord {
         name: upsertion.name.clone(),

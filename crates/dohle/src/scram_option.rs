@@ -39,6 +39,7 @@ pub(crate) fn parse(text: &str, randomness: &dyn Randomness) -> anyhow::Result<U
     );
     let (salt, salted) = match (password, salted, salt) {
         (Some(password), None, salt) => {
+            ensure!(!password.is_empty(), "--add-scram: the password must not be empty");
             let salt = salt.unwrap_or_else(|| {
                 let mut salt = vec![0; SALT_BYTES];
                 randomness.fill(&mut salt);
@@ -51,6 +52,7 @@ pub(crate) fn parse(text: &str, randomness: &dyn Randomness) -> anyhow::Result<U
         (None, Some(_), None) => bail!("--add-scram: you must supply 'salt' with 'saltedpassword'"),
         _ => bail!("--add-scram: you must supply one of 'password' or 'saltedpassword'"),
     };
+    ensure!(!salted.is_empty(), "--add-scram: the salted password must not be empty");
     let keys = hash.keys(&salted, &salt, iterations);
     Ok(UserScramCredentialRecord {
         name,
@@ -85,6 +87,8 @@ mod tests {
             ("PLAIN=[name=a,password=b]", "neither SCRAM-SHA-256"),
             ("SCRAM-SHA-256=name=a,password=b", "square brackets"),
             ("SCRAM-SHA-256=[password=b]", "supply 'name'"),
+            ("SCRAM-SHA-256=[name=a,password=]", "must not be empty"),
+            ("SCRAM-SHA-256=[name=a,salt=c2FsdA==,saltedpassword=]", "must not be empty"),
             ("SCRAM-SHA-256=[name=a]", "one of 'password'"),
             ("SCRAM-SHA-256=[name=a,password=b,iterations=7]", "from 4096"),
             ("SCRAM-SHA-256=[name=a,pass=b]", "no attribute pass"),

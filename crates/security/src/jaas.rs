@@ -42,11 +42,18 @@ impl LoginModule {
         Some((self.options.get("username")?, self.options.get("password")?))
     }
 
-    /// Whether a user has this password according to the module, in an entry such as `user_alice="secret"`.
+    /// Whether a user has this password according to the module, in an entry such as `user_alice="secret"`. An empty password
+    /// never counts (RFC 4616): it is what a template leaves if a secret is not set.
     #[must_use]
     pub fn permits(&self, user: &str, password: &str) -> bool {
         let known = self.options.get(&format!("user_{user}"));
-        known.is_some_and(|known| are_equal(known.as_bytes(), password.as_bytes()))
+        known.is_some_and(|known| !known.is_empty() && are_equal(known.as_bytes(), password.as_bytes()))
+    }
+
+    /// The users who cannot log in because their entry has an empty password.
+    pub fn users_without_password(&self) -> impl Iterator<Item = &str> {
+        let empty = self.options.iter().filter(|(_, password)| password.is_empty());
+        empty.filter_map(|(option, _)| option.strip_prefix("user_"))
     }
 }
 

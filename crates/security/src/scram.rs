@@ -190,6 +190,12 @@ impl ScramServer {
         Ok((Self { hash, user, is_known, keys, nonce, signed }, response.into_bytes()))
     }
 
+    /// The user that the client has named, and the keys against which its proof will be checked.
+    #[must_use]
+    pub fn claim(&self) -> (&str, &ScramKeys) {
+        (&self.user, &self.keys)
+    }
+
     /// Reads the client's proof. Returns the name of the user and the response.
     ///
     /// # Errors

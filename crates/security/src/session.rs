@@ -1,7 +1,5 @@
 //! The session of a connection.
 
-use std::time::Duration;
-
 use tokio::time::Instant;
 
 use crate::Principal;
@@ -44,12 +42,6 @@ impl Session {
         self.ends_at.is_some()
     }
 
-    /// Whether the session had already ended this long ago.
-    #[must_use]
-    pub fn had_ended(&self, ago: Duration) -> bool {
-        self.ends_at.is_some_and(|end| end + ago <= Instant::now())
-    }
-
     /// Whether the session has ended, so that requests may not be served any more.
     #[must_use]
     pub fn has_ended(&self) -> bool {
@@ -59,6 +51,8 @@ impl Session {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]

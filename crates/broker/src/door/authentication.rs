@@ -27,9 +27,6 @@ const UNDECIDED: &str = "the token cannot be validated now";
 /// The first version of SaslHandshake after which tokens have headers.
 const FRAMED_FROM: i16 = 1;
 
-/// How long after its end a session is served while it is being renewed.
-const RENEWAL_MAX: Duration = Duration::from_secs(10);
-
 /// What the clients of one listener log in with.
 #[derive(Debug)]
 pub(crate) struct Gate {
@@ -180,9 +177,9 @@ impl Gate {
             Some(ApiKey::SaslAuthenticate) if !matches!(stage, Stage::Begun | Stage::Versions) => {
                 self.authenticate(connection, stage, &header, &body)
             }
-            // A renewal takes some requests, between which other ones may arrive.
-            _ if matches!(stage, Stage::Renewing { .. }) && !connection.session().had_ended(RENEWAL_MAX) => None,
+            // A renewal that has only begun proves nothing, and so does not prolong the session.
             _ if is_in && connection.session().has_ended() => close("the session has ended"),
+            // Also between the steps of a renewal, where nodes of earlier releases send other requests.
             _ if is_in => None,
             Some(ApiKey::ApiVersions) if matches!(stage, Stage::Begun) => {
                 // Clients ask again if the version is unknown.
@@ -287,7 +284,6 @@ impl Gate {
                 let lifetime = self.let_in(connection, mechanism, &user, lifetime);
                 let session_lifetime_ms = lifetime.map_or(0, |max| i64::try_from(max.as_millis()).unwrap_or(i64::MAX));
                 let response = SaslAuthenticateResponse {
-                    error_message: None,
                     auth_bytes: auth_bytes.into(),
                     session_lifetime_ms,
                     ..Default::default()

@@ -7,7 +7,7 @@ use dohle_config::ServerConfig;
 use dohle_oauth::{Bearer, Outside, Rejection, Settings, Validator};
 use dohle_seams::Randomness;
 use dohle_security::jaas::{LoginModule, parse_module};
-use dohle_security::scram::{ScramHash, ScramKeys, ScramServer};
+use dohle_security::scram::{ScramError, ScramHash, ScramKeys, ScramServer};
 
 use crate::door::scram_users::ScramUsers;
 
@@ -45,7 +45,8 @@ pub struct LoginError(pub(crate) String);
 pub(super) enum Mechanism {
     /// The users are in the settings.
     Plain(LoginModule),
-    /// The users are in the metadata. The account with which this node itself logs in counts, too, unless they have one of this name.
+    /// The users are in the metadata. The account with which this node itself logs in counts, too, unless they have one of this name,
+    /// with whichever mechanism.
     Scram(ScramHash, Option<(String, ScramKeys)>),
     /// An issuer of tokens vouches for the users.
     Bearer(Validator),
@@ -58,6 +59,14 @@ impl Mechanism {
             Self::Bearer(_) => dohle_oauth::MECHANISM,
             Self::Scram(hash, _) => hash.mechanism(),
         }
+    }
+
+    /// The keys with which a user may log in now.
+    fn scram_keys(&self, user: &str, users: &ScramUsers) -> Option<ScramKeys> {
+        let Self::Scram(hash, own) = self else { return None };
+        let is_unknown = || ScramHash::ALL.into_iter().all(|hash| users.find(user, hash).is_none());
+        let own = own.as_ref().filter(|(name, _)| name == user && is_unknown());
+        users.find(user, *hash).or_else(|| own.map(|(_, keys)| keys.clone()))
     }
 
     pub(super) fn step(
@@ -73,18 +82,24 @@ impl Mechanism {
             (_, Some(Exchange::Rejected(status))) => return Step::Refused(status),
             (Self::Bearer(_), None) => return Step::Undecided,
             (Self::Plain(users), None) => {
-                let invalid = || Step::Refused("Authentication failed: Invalid username or password".to_owned());
-                return plain(users, token).map_or_else(invalid, |user| known(user, Vec::new()));
+                let refused = |why| Step::Refused(format!("Authentication failed: {why}"));
+                return plain(users, token).map_or_else(refused, |user| known(user, Vec::new()));
             }
             (_, Some(Exchange::Scram(exchange))) => {
-                exchange.finish(token).map(|(user, response)| known(user, response))
+                // The client decides when it sends its proof. The password may have been replaced or removed since the challenge.
+                let (user, keys) = exchange.claim();
+                let is_current = self.scram_keys(user, users).as_ref() == Some(keys);
+                let proven = exchange.finish(token).and_then(|proven| match is_current {
+                    true => Ok(proven),
+                    false => Err(ScramError::InvalidCredentials),
+                });
+                proven.map(|(user, response)| known(user, response))
             }
-            (Self::Scram(hash, own), None) => {
+            (Self::Scram(hash, _), None) => {
                 let keys_of = |user: &str| {
-                    let own = own.as_ref().filter(|(name, _)| name == user).map(|(_, keys)| keys.clone());
                     // Made for every user, so that the time reveals nothing either.
                     let decoy = users.decoy(user, *hash);
-                    Some(users.find(user, *hash).or(own).unwrap_or(decoy))
+                    Some(self.scram_keys(user, users).unwrap_or(decoy))
                 };
                 ScramServer::begin(*hash, token, &nonce(randomness), users.secret(), keys_of)
                     .map(|(exchange, challenge)| Step::Challenge(challenge, Box::new(Exchange::Scram(exchange))))
@@ -114,13 +129,19 @@ fn after_verdict(verdict: Result<Bearer, Rejection>) -> Step {
     }
 }
 
-/// The user of a PLAIN token, if the password is right: `[acts for] NUL user NUL password`.
-fn plain(users: &LoginModule, token: &[u8]) -> Option<String> {
-    let text = std::str::from_utf8(token).ok()?;
-    let parts: Vec<&str> = text.split('\0').collect();
-    let [acts_for, user, password] = parts[..] else { return None };
-    let is_right = !user.is_empty() && users.permits(user, password) && (acts_for.is_empty() || acts_for == user);
-    is_right.then(|| user.to_owned())
+/// The user of a PLAIN token, `[acts for] NUL user NUL password`, or Kafka's reason for refusing it.
+fn plain(users: &LoginModule, token: &[u8]) -> Result<String, &'static str> {
+    const INVALID: &str = "Invalid username or password";
+    let text = std::str::from_utf8(token).map_err(|_| INVALID)?;
+    match text.split('\0').collect::<Vec<_>>()[..] {
+        [_, "", _] => Err("username not specified"),
+        [_, _, ""] => Err("password not specified"),
+        [acts_for, user, password] if users.permits(user, password) => match acts_for.is_empty() || acts_for == user {
+            true => Ok(user.to_owned()),
+            false => Err("Client requested an authorization id that is different from username"),
+        },
+        _ => Err(INVALID),
+    }
 }
 
 /// A random text for one exchange.
@@ -167,7 +188,9 @@ pub(super) fn mechanism(
         return with_oauth_settings(config, listener, |it| Validator::start(it, outside)).map(Mechanism::Bearer);
     }
     if name == PLAIN {
-        return Ok(Mechanism::Plain(login_module(config, listener, name)?));
+        let module = login_module(config, listener, name)?;
+        module.users_without_password().for_each(|user| warn_of_empty_password(listener, name, user));
+        return Ok(Mechanism::Plain(module));
     }
     let Some(hash) = ScramHash::ALL.into_iter().find(|hash| hash.mechanism() == name) else {
         return Err(LoginError(format!(
@@ -177,9 +200,22 @@ pub(super) fn mechanism(
     };
     // A server needs no account of its own.
     let own = login_module(config, listener, name).ok();
-    let own = own.as_ref().and_then(LoginModule::login).map(|(user, password)| {
+    let mut own = own.as_ref().and_then(LoginModule::login);
+    if let Some((user, _)) = own.take_if(|(_, password)| password.is_empty()) {
+        warn_of_empty_password(listener, name, user);
+    }
+    let own = own.map(|(user, password)| {
         let ScramKeys { salt, iterations, .. } = ScramKeys::decoy(hash, users.secret(), user, &[]);
         (user.to_owned(), hash.keys(&hash.salted_password(password, &salt, iterations), &salt, iterations))
     });
     Ok(Mechanism::Scram(hash, own))
+}
+
+fn warn_of_empty_password(listener: &str, mechanism: &str, user: &str) {
+    tracing::warn!(
+        listener,
+        mechanism,
+        user,
+        "the login settings have an empty password, with which nobody can log in"
+    );
 }

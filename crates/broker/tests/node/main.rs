@@ -8,6 +8,7 @@ mod cluster_administration;
 mod dynamic_settings;
 mod every_api;
 mod hostile_requests;
+mod logins;
 mod partition_admin;
 mod power_loss;
 mod produce_and_fetch;

@@ -25,6 +25,7 @@ fn check(
                 name: (*name).to_owned(),
                 mechanism: *mechanism,
                 iterations: *iterations,
+                salted_password: b"salted".as_slice().into(),
                 ..Default::default()
             })
             .collect(),
@@ -82,4 +83,15 @@ fn credentials_are_added_and_removed() {
     let left: Vec<_> =
         cluster.committed.accounts().credentials().map(|(user, mechanism, _)| (user, mechanism)).collect();
     assert_eq!(left, [("y", 1), ("y", 2)]);
+}
+
+#[test]
+fn empty_salted_password_is_refused() {
+    let mut cluster = Cluster::of(&[1]);
+    let upsertion =
+        ScramCredentialUpsertion { name: "alice".to_owned(), mechanism: 2, iterations: 4096, ..Default::default() };
+    let request = AlterUserScramCredentialsRequest { upsertions: vec![upsertion], ..Default::default() };
+    let response = cluster.controller.alter_credentials(&request);
+    assert_eq!(response.results[0].error_code, ErrorCode::UnacceptableCredential.code());
+    assert_eq!(cluster.commit(), []);
 }
