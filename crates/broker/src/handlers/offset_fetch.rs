@@ -11,7 +11,6 @@ use dohle_protocol::messages::offset_fetch_response::{
 };
 use dohle_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use dohle_security::{Operation, ResourceKind};
-use std::collections::BTreeMap;
 
 use super::{Answer, RequestContext};
 
@@ -40,18 +39,19 @@ fn screen_groups(request: &mut OffsetFetchRequest, access: &Access, version: i16
     }
     let denied_groups: Vec<_> =
         request.groups.extract_if(.., |group| !access.group(Operation::Describe, &group.group_id)).collect();
-    let mut denied_topics = BTreeMap::new();
+    // By position, in which the coordinator answers: a group may appear twice, once for all topics and once for some.
+    let mut denied_topics = Vec::with_capacity(request.groups.len());
     for group in &mut request.groups {
         let is_denied = |topic: &mut OffsetFetchRequestTopics| {
             !access.topic_or_id(Operation::Describe, &topic.name, topic.topic_id)
         };
         let denied: Option<Vec<_>> = group.topics.as_mut().map(|topics| topics.extract_if(.., is_denied).collect());
-        denied_topics.insert(group.group_id.clone(), denied);
+        denied_topics.push(denied);
     }
     let access = access.clone();
     Screening::partly(move |response: &mut OffsetFetchResponse| {
-        for group in &mut response.groups {
-            match denied_topics.remove(&group.group_id).flatten() {
+        for (group, denied) in response.groups.iter_mut().zip(denied_topics) {
+            match denied {
                 None => group.topics.retain(|topic| is_shown(&access, &topic.name, topic.topic_id)),
                 Some(denied) => group.topics.extend(denied.into_iter().map(|topic| {
                     OffsetFetchResponseTopics {

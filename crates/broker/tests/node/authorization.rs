@@ -19,9 +19,9 @@ use crate::every_api::{ADVERTISED, PRODUCE_SERVED_FROM, prepare};
 use crate::requests::{TOPIC, errors, request};
 use crate::simulation::{Client, World, simulate};
 
-const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n";
+pub(crate) const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n";
 
-const DENIALS: [ErrorCode; 4] = [
+pub(crate) const DENIALS: [ErrorCode; 4] = [
     ErrorCode::TopicAuthorizationFailed,
     ErrorCode::GroupAuthorizationFailed,
     ErrorCode::ClusterAuthorizationFailed,

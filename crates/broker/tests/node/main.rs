@@ -14,6 +14,7 @@ mod power_loss;
 mod produce_and_fetch;
 mod quotas;
 mod refused_requests;
+mod repeated_names;
 mod requests;
 mod simulation;
 mod start_and_stop;
