@@ -1,14 +1,17 @@
 //! Requests that change the cluster's metadata. The active controller processes them, in this process or another one.
 //! Brokers send the response once the change is visible on them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_controller::{Controller, Requester};
 use dohle_protocol::{ErrorCode, Message};
-use dohle_quorum::{ControllerHandle, ControllerRequest, Decided, QuorumError, VoterRequest};
+use dohle_quorum::{ControllerHandle, ControllerRequest, Decide, Decided, QuorumError, VoterRequest};
 use dohle_security::ClientIdentity;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::door::access;
+use crate::door::access::{self, Access, Guard};
+use crate::door::api::{Api, Screening};
 use crate::handlers::{Answer, RequestContext};
 use crate::state::BrokerState;
 
@@ -21,9 +24,11 @@ const REGISTRATIONS_PAUSE: Duration = Duration::from_millis(50);
 pub(crate) type Refusal<R> = Box<dyn FnOnce(&QuorumError) -> R + Send>;
 
 /// A client request that brokers and controllers forward to the active controller.
-pub(crate) trait Forwarded: ControllerRequest {
+pub(crate) trait Forwarded: ControllerRequest + Api {
     /// Whether the controller refuses the request with UNSUPPORTED_VERSION until all nodes have registered.
-    const NEEDS_REGISTRATIONS: bool = false;
+    fn needs_registrations(&self) -> bool {
+        false
+    }
 
     /// Converts a request of `version` to the form of the newest version.
     fn in_newest_form(self, version: i16) -> Self {
@@ -41,13 +46,46 @@ pub(crate) trait Forwarded: ControllerRequest {
     }
 }
 
+/// Has the controller decide what the client may do of a request, by the ACLs that result from all its earlier decisions. So a right
+/// whose removal has been answered is gone, whichever broker the client asks.
+pub(crate) fn if_authorized<Q: Forwarded>(guard: Option<Arc<Guard>>) -> impl Decide<Q> {
+    move |request: &Q, controller: &mut Controller, requester: &Requester, now: Duration| {
+        let (Some(guard), Requester::Client { client, .. }) = (guard, requester) else {
+            return request.decide(controller, requester, now);
+        };
+        let access = Access::at_controller(guard, Arc::new(controller.image().clone()), client, Q::KEY);
+        let mut allowed = request.clone();
+        match allowed.screen(&access, Q::MAX_VERSION) {
+            Screening::Allowed => allowed.decide(controller, requester, now),
+            Screening::Refused(response) => response,
+            Screening::Partly(complete) => {
+                let mut response = allowed.decide(controller, requester, now);
+                complete(&mut response);
+                response
+            }
+        }
+    }
+}
+
+/// Checks a request about the quorum, which is allowed or denied as a whole, for the case that the active controller is in this process:
+/// its ACLs may be newer than those that the broker has published. Returns the response if the request is denied.
+pub(crate) fn denial_by_own_controller<Q: Api>(context: &RequestContext<'_>, request: &mut Q) -> Option<Q::Response> {
+    let controller = &context.broker.controller;
+    let guard = context.broker.guard.clone().filter(|_| controller.link().is_none())?;
+    let access = Access::at_controller(guard, controller.image(), &context.client(), Q::KEY);
+    match request.screen(&access, context.header.api_version) {
+        Screening::Refused(response) => Some(response),
+        Screening::Allowed | Screening::Partly(_) => None,
+    }
+}
+
 /// Forwards a request to the controller, and responds once the change is visible to requests on this broker.
 pub(crate) fn forward<Q: Forwarded>(context: &RequestContext<'_>, request: Q) -> Answer<Q::Response> {
     let (broker, version, client) = (context.broker.clone(), context.header.api_version, context.client());
     let request = request.in_newest_form(version);
     Answer::Later(Box::pin(async move {
         let refusal = request.refusal();
-        let response = match Q::NEEDS_REGISTRATIONS {
+        let response = match request.needs_registrations() {
             true => after_registrations(&broker, request, client).await,
             false => after_change(&broker, request, client).await,
         };
@@ -56,7 +94,7 @@ pub(crate) fn forward<Q: Forwarded>(context: &RequestContext<'_>, request: Q) ->
 }
 
 /// Like [`after_change`], and repeats the request for a while if it had no effect for want of a registration.
-async fn after_registrations<Q: ControllerRequest>(
+async fn after_registrations<Q: Forwarded>(
     broker: &BrokerState,
     request: Q,
     client: ClientIdentity,
@@ -79,13 +117,14 @@ async fn after_registrations<Q: ControllerRequest>(
 ///
 /// # Errors
 /// Returns the controller's error. The controller enforces the timeout, too.
-pub(crate) async fn after_change<Q: ControllerRequest>(
+pub(crate) async fn after_change<Q: Forwarded>(
     broker: &BrokerState,
     request: Q,
     client: ClientIdentity,
 ) -> Result<Q::Response, QuorumError> {
     let deadline = Instant::now() + broker.controller.time_for(&request);
-    let Decided { response, metadata_offset } = broker.controller.forward(request, client).await?;
+    let decide = if_authorized(broker.guard.clone());
+    let Decided { response, metadata_offset } = broker.controller.forward(request, client, decide).await?;
     let visible = async {
         let committed = match metadata_offset {
             Some(offset) => Ok(offset),
@@ -100,6 +139,18 @@ pub(crate) async fn after_change<Q: ControllerRequest>(
         tracing::warn!("a metadata change did not reach this broker within the timeout of its request");
     }
     Ok(response)
+}
+
+/// Forwards a client's change of the voters to the active controller.
+pub(crate) fn forward_voter_change<Q: VoterRequest + Api>(
+    context: &RequestContext<'_>,
+    mut request: Q,
+) -> Answer<Q::Response> {
+    if let Some(denial) = denial_by_own_controller(context, &mut request) {
+        return Answer::Now(denial);
+    }
+    let (controller, client) = (context.broker.controller.clone(), Some(context.client()));
+    Answer::Later(Box::pin(async move { change_voters(&controller, request, client).await }))
 }
 
 /// Has the active controller change the voters of the metadata quorum.

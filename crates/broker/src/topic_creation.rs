@@ -13,7 +13,9 @@ use dohle_quorum::ControllerHandle;
 use dohle_security::ClientIdentity;
 use parking_lot::Mutex;
 
+use crate::controller_change::if_authorized;
 use crate::coordination::internal_topics;
+use crate::door::access::Guard;
 
 /// Maximum number of topics being created at a time. Clients that exceed it have to ask again, as they do for any topic
 /// that does not exist yet.
@@ -24,6 +26,7 @@ const UNDER_WAY_MAX: usize = 10_000;
 pub(crate) struct TopicCreation {
     config: Arc<ServerConfig>,
     controller: ControllerHandle,
+    guard: Option<Arc<Guard>>,
     runtime: tokio::runtime::Handle,
     under_way: UnderWay,
     refusals: Refusals,
@@ -77,9 +80,10 @@ impl TopicCreation {
     pub(crate) fn new(
         config: Arc<ServerConfig>,
         controller: ControllerHandle,
+        guard: Option<Arc<Guard>>,
         runtime: tokio::runtime::Handle,
     ) -> Self {
-        Self { config, controller, runtime, under_way: UnderWay::default(), refusals: Refusals::default() }
+        Self { config, controller, guard, runtime, under_way: UnderWay::default(), refusals: Refusals::default() }
     }
 
     /// Starts creating the topics requested by a client, all in one request to the controller. As in Kafka, the numbers of
@@ -108,13 +112,13 @@ impl TopicCreation {
         if topics.is_empty() {
             return;
         }
-        let controller = self.controller.clone();
+        let (controller, decide) = (self.controller.clone(), if_authorized(self.guard.clone()));
         let (under_way, refusals) = (self.under_way.clone(), self.refusals.clone());
         self.runtime.spawn(async move {
             let names: Vec<TopicName> = topics.iter().map(|topic| topic.name.as_str().into()).collect();
             let request = CreateTopicsRequest { topics, timeout_ms: 30_000, ..CreateTopicsRequest::default() };
             let answer = match client {
-                Some(client) => controller.forward(request, client).await.map(|decided| decided.response),
+                Some(client) => controller.forward(request, client, decide).await.map(|decided| decided.response),
                 None => controller.ask(request).await,
             };
             match answer {

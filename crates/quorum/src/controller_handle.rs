@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::error::QuorumError;
-use crate::operation::{ControllerRequest, Operation, Patience};
+use crate::operation::{ControllerRequest, Decide, Operation, Patience};
 use crate::quorum_state::{Metrics, QuorumState, ReplicaStatus};
 use crate::replica::Endpoints;
 use crate::subscription::Publications;
@@ -165,10 +165,11 @@ impl ControllerHandle {
     /// in time, [`QuorumError::Unreachable`] if the controller's process cannot be reached, and
     /// [`QuorumError::Stopped`] once the quorum has stopped.
     pub async fn ask<Q: ControllerRequest>(&self, request: Q) -> Result<Q::Response, QuorumError> {
-        self.ask_active(request, Requester::ThisProcess).await.map(|decided| decided.response)
+        self.ask_active(request, Requester::ThisProcess, Q::decide).await.map(|decided| decided.response)
     }
 
-    /// Forwards the request of a client of this broker, which has checked it, to the controller.
+    /// Forwards the request of a client of this broker, which has checked it, to the controller. `decide` is used only if
+    /// that is in this process.
     ///
     /// # Errors
     /// See [`ask`](Self::ask).
@@ -176,8 +177,9 @@ impl ControllerHandle {
         &self,
         request: Q,
         client: ClientIdentity,
+        decide: impl Decide<Q>,
     ) -> Result<Decided<Q::Response>, QuorumError> {
-        self.ask_active(request, Requester::Client { client, is_forwarded: true }).await
+        self.ask_active(request, Requester::Client { client, is_forwarded: true }, decide).await
     }
 
     /// Has this process decide a request that was sent to its controller, which may be another node's or a client's.
@@ -189,9 +191,22 @@ impl ControllerHandle {
         request: Q,
         requester: Requester,
     ) -> Result<Q::Response, QuorumError> {
+        self.decide_here(request, requester, Q::decide).await
+    }
+
+    /// Like [`ask_here`](Self::ask_here), with another function than the request's own.
+    ///
+    /// # Errors
+    /// See [`ask`](Self::ask).
+    pub async fn decide_here<Q: ControllerRequest>(
+        &self,
+        request: Q,
+        requester: Requester,
+        decide: impl Decide<Q>,
+    ) -> Result<Q::Response, QuorumError> {
         let deadline = Instant::now() + self.time_for(&request);
         match &self.way {
-            Way::Here { mailbox, .. } => decide_here(mailbox, request, requester, deadline).await,
+            Way::Here { mailbox, .. } => submit(mailbox, request, requester, decide, deadline).await,
             Way::There(_) => Err(QuorumError::NotController { leader: None }),
         }
     }
@@ -201,6 +216,7 @@ impl ControllerHandle {
         &self,
         request: Q,
         requester: Requester,
+        decide: impl Decide<Q>,
     ) -> Result<Decided<Q::Response>, QuorumError> {
         let deadline = Instant::now() + self.time_for(&request);
         loop {
@@ -213,7 +229,7 @@ impl ControllerHandle {
                     return send_for(client, &**link, &request, deadline).await;
                 }
                 (Way::Here { mailbox, .. }, None) => {
-                    decide_here(mailbox, request.clone(), requester.clone(), deadline).await
+                    submit(mailbox, request.clone(), requester.clone(), decide.clone(), deadline).await
                 }
             };
             // This replica has just been elected or replaced. Another process would look for the active controller, too.
@@ -414,14 +430,15 @@ impl ControllerHandle {
 }
 
 /// Passes a request to the controller in this process.
-async fn decide_here<Q: ControllerRequest>(
+async fn submit<Q: ControllerRequest>(
     mailbox: &mpsc::Sender<Operation>,
     request: Q,
     requester: Requester,
+    decide: impl Decide<Q>,
     deadline: Instant,
 ) -> Result<Q::Response, QuorumError> {
     let (reply, answer) = oneshot::channel();
-    let operation = Operation::new(request, requester, deadline, reply);
+    let operation = Operation::new(request, requester, decide, deadline, reply);
     let asked = async {
         mailbox.send(operation).await.map_err(|_| QuorumError::Stopped)?;
         answer.await.map_err(|_| QuorumError::Stopped)?

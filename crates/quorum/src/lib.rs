@@ -59,7 +59,7 @@ pub use folder::{METADATA_FOLDER, has_metadata_log};
 pub use follower::MetadataFollower;
 pub use network::{Lane, NoOtherNodes, ReplicaLink};
 pub use new_cluster::NewCluster;
-pub use operation::{ControllerRequest, Patience};
+pub use operation::{ControllerRequest, Decide, Patience};
 pub use quorum::{Quorum, QuorumOptions};
 pub use quorum_state::{Progress, QuorumState, ReplicaState, ReplicaStatus};
 pub use replica::{Endpoint, Endpoints, ReplicaKey};

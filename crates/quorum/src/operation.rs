@@ -46,6 +46,18 @@ pub trait ControllerRequest: Request + Clone {
     fn decide(&self, controller: &mut Controller, requester: &Requester, now: Duration) -> Self::Response;
 }
 
+/// The function with which the controller's task handles a request: [`ControllerRequest::decide`], or one that calls it after checks
+/// that need the controller's current metadata. It must not block.
+pub trait Decide<Q: ControllerRequest>:
+    FnOnce(&Q, &mut Controller, &Requester, Duration) -> Q::Response + Clone + Send + Sync + 'static
+{
+}
+
+impl<Q: ControllerRequest, F> Decide<Q> for F where
+    F: FnOnce(&Q, &mut Controller, &Requester, Duration) -> Q::Response + Clone + Send + Sync + 'static
+{
+}
+
 /// Implements [`ControllerRequest`] for requests that a method of the controller handles.
 macro_rules! decided_by_method {
     ($($request:ident => $method:ident $(, $patience:expr)?;)*) => {$(
@@ -167,10 +179,11 @@ impl Operation {
     pub(crate) fn new<Q: ControllerRequest>(
         request: Q,
         requester: Requester,
+        decide: impl Decide<Q>,
         deadline: Instant,
         reply: oneshot::Sender<Result<Q::Response, QuorumError>>,
     ) -> Self {
-        Self(Box::new(Asked { request, requester, deadline, reply }))
+        Self(Box::new(Asked { request, requester, decide, deadline, reply }))
     }
 
     /// An operation without a response.
@@ -194,21 +207,22 @@ trait Waiting: Send {
     fn refuse(self: Box<Self>, failure: Failure);
 }
 
-struct Asked<Q: ControllerRequest> {
+struct Asked<Q: ControllerRequest, D> {
     request: Q,
     requester: Requester,
+    decide: D,
     deadline: Instant,
     reply: oneshot::Sender<Result<Q::Response, QuorumError>>,
 }
 
 // Responses are dropped if the caller has stopped waiting.
-impl<Q: ControllerRequest> Waiting for Asked<Q> {
+impl<Q: ControllerRequest, D: Decide<Q>> Waiting for Asked<Q, D> {
     fn decide(self: Box<Self>, controller: &mut Controller, now: Duration) -> Answer {
-        let Self { request, requester, deadline, reply } = *self;
+        let Self { request, requester, decide, deadline, reply } = *self;
         if !Q::IS_DECIDED_LATE && deadline <= Instant::now() {
             return Box::new(move |_| drop(reply.send(Err(QuorumError::TimedOut))));
         }
-        let response = request.decide(controller, &requester, now);
+        let response = decide(&request, controller, &requester, now);
         Box::new(move |committed| drop(reply.send(committed.map(|()| response).map_err(QuorumError::from))))
     }
 

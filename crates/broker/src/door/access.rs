@@ -1,5 +1,5 @@
-//! Asks the authorizer what the client of a request may do. The node that the client is connected to decides, also about requests that
-//! it forwards.
+//! Asks the authorizer what the client of a request may do. The node that the client is connected to decides first. A request for the
+//! controller is checked there again, because the ACLs of a broker may be out of date.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use dohle_model::{TopicId, Uuid};
 use dohle_network::Connection;
 use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_seams::Environment;
-use dohle_security::{Authorizer, CLUSTER_NAME, Grounds, Operation, Principal, ResourceKind, Verdict};
+use dohle_security::{Authorizer, CLUSTER_NAME, ClientIdentity, Grounds, Operation, Principal, ResourceKind, Verdict};
 
 use crate::door::audit_log::{AuditLog, Decision};
 
@@ -50,6 +50,8 @@ pub(crate) struct Access {
     host: IpAddr,
     api: ApiKey,
     creates_topics: bool,
+    /// Whether the request has passed a check before, which has noted in the audit log what it allowed.
+    is_second_check: bool,
 }
 
 impl Access {
@@ -62,7 +64,21 @@ impl Access {
         creates_topics: bool,
     ) -> Self {
         let principal = connection.session().principal().clone();
-        Self { guard, image, principal, host: connection.peer_address().ip(), api, creates_topics }
+        Self {
+            guard,
+            image,
+            principal,
+            host: connection.peer_address().ip(),
+            api,
+            creates_topics,
+            is_second_check: false,
+        }
+    }
+
+    /// What a client may do according to the controller, after the node that it is connected to has allowed its request.
+    pub(crate) fn at_controller(guard: Arc<Guard>, image: Arc<Image>, client: &ClientIdentity, api: ApiKey) -> Self {
+        let (principal, host) = (client.principal.clone(), client.address);
+        Self { guard, image, principal, host, api, creates_topics: false, is_second_check: true }
     }
 
     /// The topics that the client may see under the rules of the moment, for a request that waits for a long time.
@@ -107,7 +123,9 @@ impl Access {
 
     /// Adds a decision to the audit log, unless it only allows to look or to use.
     pub(crate) fn record(&self, allowed: bool, operation: Operation, resource: ResourceKind, name: &str) {
-        if let Some(log) = self.guard.audit_log.as_ref().filter(|_| !allowed || CHANGES.contains(&operation)) {
+        if let Some(log) = &self.guard.audit_log
+            && (!allowed || (CHANGES.contains(&operation) && !self.is_second_check))
+        {
             log.note(&Decision {
                 allowed,
                 principal: self.principal.to_string(),

@@ -32,7 +32,7 @@ use dohle_seams::Environment;
 use dohle_security::{InvalidIdentity, Operation};
 use futures_util::future::BoxFuture;
 
-use crate::controller_change::{self, Forwarded, Refusal, as_refusal};
+use crate::controller_change::{self, Forwarded, Refusal, as_refusal, if_authorized};
 use crate::door::access::{Access, Guard};
 use crate::door::api::{Api, Completion, Screening};
 use crate::door::entrance::{Offer, Request, malformed_header};
@@ -112,7 +112,7 @@ struct Call<'a> {
     state: &'a Arc<ControllerState>,
     connection: &'a Connection,
     requester: Requester,
-    /// What the requester may do. `None` if it may do everything, such as another node, or if a broker has checked the request.
+    /// What the requester may do. `None` if it may do everything, such as another node.
     access: Option<Access>,
     /// `None` on the connection of a node, which is never muted: the client's broker passes on the delay in a response.
     meter: Option<Meter>,
@@ -200,7 +200,13 @@ impl Offer for ControllerService {
             Err(error) => return Ok(malformed_header(&error)),
         };
         let is_direct = matches!(requester, Requester::Client { is_forwarded: false, .. });
-        let access = access.filter(|_| is_direct);
+        let access = match &requester {
+            Requester::Client { is_forwarded: false, .. } => access,
+            Requester::Client { client, is_forwarded: true } => {
+                self.0.guard.clone().map(|guard| Access::at_controller(guard, self.0.controller.image(), client, key))
+            }
+            Requester::Node | Requester::ThisProcess => None,
+        };
         let meter = is_direct.then(|| self.0.ledgers.meter(&self.0.controller.image(), connection, header));
         let timing = meter.clone().filter(Meter::is_timed);
         let RequestHeader { api_version: version, correlation_id, .. } = *header;
@@ -265,8 +271,14 @@ impl Call<'_> {
         Ok(match screening {
             Screening::Allowed => Ok((request, Box::new(|_: &mut Q::Response| {}))),
             Screening::Partly(complete) => Ok((request, complete)),
+            // The ACLs of another controller than the active one may be out of date, too.
+            Screening::Refused(response) if self.is_forwarded() => Err(self.answer_as_controller(response)),
             Screening::Refused(response) => Err(self.answer_now(response)),
         })
+    }
+
+    fn is_forwarded(&self) -> bool {
+        matches!(self.requester, Requester::Client { is_forwarded: true, .. })
     }
 
     fn answer_now<R: Message>(&self, response: R) -> Outcome {
@@ -292,7 +304,11 @@ impl Call<'_> {
     }
 }
 
-async fn decide<Q: Forwarded + Api>(call: Call<'_>) -> Result<Outcome, DecodeError> {
+async fn decide<Q: Forwarded>(mut call: Call<'_>) -> Result<Outcome, DecodeError> {
+    // Every client is checked as part of the decision. Before that, only those are kept away that no broker has checked.
+    if call.is_forwarded() {
+        call.access = None;
+    }
     match call.admit::<Q>()? {
         Ok((request, complete)) => decide_request(call, request, complete).await,
         Err(refusal) => Ok(refusal),
@@ -309,11 +325,11 @@ async fn decide_request<Q: Forwarded>(
     let refusal = request.refusal();
     let (state, requester) = (Arc::clone(call.state), call.requester.clone());
     let listener = call.connection.listener_name().to_owned();
+    // The client's broker waits until it has the change itself.
+    let awaits_change = call.is_forwarded();
     let response = async move {
         let controller = &state.controller;
-        // The client's broker waits until it has the change itself.
-        let awaits_change = matches!(requester, Requester::Client { is_forwarded: true, .. });
-        let answer = controller.ask_here(request, requester).await;
+        let answer = controller.decide_here(request, requester, if_authorized(state.guard.clone())).await;
         let metadata_offset = awaits_change.then(|| controller.image().metadata_offset());
         let responder =
             state.redirection(&listener, answer.as_ref().err()).unwrap_or(Responder::Competent { metadata_offset });

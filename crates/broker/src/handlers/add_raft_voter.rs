@@ -7,7 +7,7 @@ use dohle_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
-use crate::controller_change::change_voters;
+use crate::controller_change::forward_voter_change;
 
 impl Api for AddRaftVoterRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<AddRaftVoterResponse> {
@@ -21,6 +21,5 @@ impl Api for AddRaftVoterRequest {
 
 /// Responds when the active controller has made the change.
 pub(crate) async fn handle(context: &RequestContext<'_>, request: AddRaftVoterRequest) -> Answer<AddRaftVoterResponse> {
-    let (controller, client) = (context.broker.controller.clone(), Some(context.client()));
-    Answer::Later(Box::pin(async move { change_voters(&controller, request, client).await }))
+    forward_voter_change(context, request)
 }

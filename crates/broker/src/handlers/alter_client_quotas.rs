@@ -52,7 +52,9 @@ fn limited_host(entry: &alter_client_quotas_request::EntryData) -> Option<&str> 
 }
 
 impl Forwarded for AlterClientQuotasRequest {
-    const NEEDS_REGISTRATIONS: bool = true;
+    fn needs_registrations(&self) -> bool {
+        true
+    }
 
     fn refusal(&self) -> Refusal<AlterClientQuotasResponse> {
         let entries = self.entries.clone();

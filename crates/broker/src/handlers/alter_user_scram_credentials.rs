@@ -42,7 +42,9 @@ fn refuse(
 }
 
 impl Forwarded for AlterUserScramCredentialsRequest {
-    const NEEDS_REGISTRATIONS: bool = true;
+    fn needs_registrations(&self) -> bool {
+        true
+    }
 
     fn refusal(&self) -> Refusal<AlterUserScramCredentialsResponse> {
         let request = self.clone();

@@ -6,7 +6,7 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::create_acls_request::AclCreation;
 use dohle_protocol::messages::create_acls_response::AclCreationResult;
 use dohle_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
-use dohle_security::Operation;
+use dohle_security::{Operation, is_network};
 
 use super::describe_acls::UNKNOWN;
 use super::{Answer, RequestContext};
@@ -48,7 +48,10 @@ fn refuse(count: usize, (error_code, error_message): (i16, Option<String>)) -> C
 }
 
 impl Forwarded for CreateAclsRequest {
-    const NEEDS_REGISTRATIONS: bool = true;
+    /// The ACL for a network gets the same error, for good.
+    fn needs_registrations(&self) -> bool {
+        !self.creations.iter().all(|creation| is_network(&creation.host))
+    }
 
     fn refusal(&self) -> Refusal<CreateAclsResponse> {
         let count = self.creations.len();

@@ -14,6 +14,7 @@ use dohle_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use dohle_quorum::{CLUSTER_METADATA, QuorumError, QuorumState};
 
 use super::{Answer, RequestContext};
+use crate::controller_change::denial_by_own_controller;
 
 impl Api for DescribeQuorumRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeQuorumResponse> {
@@ -31,8 +32,11 @@ const PARTITION: i32 = 0;
 /// Responds from this node's replica, or has the active controller respond if that is another process.
 pub(crate) async fn handle(
     context: &RequestContext<'_>,
-    request: DescribeQuorumRequest,
+    mut request: DescribeQuorumRequest,
 ) -> Answer<DescribeQuorumResponse> {
+    if let Some(denial) = denial_by_own_controller(context, &mut request) {
+        return Answer::Now(denial);
+    }
     let broker = context.broker;
     let (controller, config) = (broker.controller.clone(), Arc::clone(&broker.config));
     let (clock, client) = (Arc::clone(&broker.environment.clock), context.client());

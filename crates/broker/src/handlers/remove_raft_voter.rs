@@ -7,7 +7,7 @@ use dohle_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
-use crate::controller_change::change_voters;
+use crate::controller_change::forward_voter_change;
 
 impl Api for RemoveRaftVoterRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<RemoveRaftVoterResponse> {
@@ -24,6 +24,5 @@ pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: RemoveRaftVoterRequest,
 ) -> Answer<RemoveRaftVoterResponse> {
-    let (controller, client) = (context.broker.controller.clone(), Some(context.client()));
-    Answer::Later(Box::pin(async move { change_voters(&controller, request, client).await }))
+    forward_voter_change(context, request)
 }

@@ -251,7 +251,7 @@ impl BrokerRole {
             cluster_id,
             config: Arc::clone(&config),
             effective,
-            guard,
+            guard: guard.clone(),
             loggers,
             network: Arc::clone(&network),
             environment: environment.clone(),
@@ -263,6 +263,7 @@ impl BrokerRole {
             topic_creation: TopicCreation::new(
                 Arc::clone(&config),
                 controller.clone(),
+                guard,
                 environment.control_runtime.clone(),
             ),
             fetch_sessions: FetchSessions::new(

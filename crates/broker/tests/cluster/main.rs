@@ -3,6 +3,7 @@
 
 mod bad_days;
 mod blocking;
+mod changing_acls;
 mod chaos;
 #[path = "../node/simulation/client.rs"]
 #[allow(dead_code, unreachable_pub, reason = "shared with the tests of a single node, which use other parts of it")]

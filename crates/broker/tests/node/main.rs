@@ -7,6 +7,7 @@ mod authorization;
 mod cluster_administration;
 mod dynamic_settings;
 mod every_api;
+mod forwarded_requests;
 mod hostile_requests;
 mod logins;
 mod partition_admin;

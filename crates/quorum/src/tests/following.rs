@@ -182,7 +182,7 @@ fn only_forwarded_requests_name_a_client() {
             client_id: Some("console".to_owned()),
         };
         let request = CreateTopicsRequest { timeout_ms: 1000, ..CreateTopicsRequest::default() };
-        controller.forward(request.clone(), alice.clone()).await.unwrap();
+        controller.forward(request.clone(), alice.clone(), crate::ControllerRequest::decide).await.unwrap();
         assert_eq!(*cluster.link.last_client.lock(), Some(alice));
         controller.ask(request).await.unwrap();
         assert_eq!(*cluster.link.last_client.lock(), None);
