@@ -6,7 +6,8 @@
 //! # One turn of a shard
 //! The shard decides all inputs waiting in its mailbox, one after another. The records of all these decisions form one
 //! batch, which is appended to the log; then the records are applied. While an append is in progress, further inputs
-//! collect in the mailbox. Batches therefore grow under load, and idle shards respond immediately.
+//! collect in the mailbox. Batches therefore grow under load, and idle shards respond immediately. A timer is decided after the
+//! requests that were sent before it was due, and before all others.
 //!
 //! # Why there is no rollback
 //! State derived from records changes only in [`Coordinator::apply`], after the records have been written to the log. A

@@ -10,6 +10,7 @@ use futures_util::future::{BoxFuture, join_all};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use crate::shard::{EndedTransaction, Mail, NewCoordinator, ShardOptions, ShardStatus, run};
 use crate::{Coordinator, CoordinatorError, LedPartition, PartitionLogs};
@@ -214,7 +215,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
 
     fn ask(&self, partition: i32, request: C::Request) -> Result<Asked<C::Reply>, CoordinatorError> {
         let (reply, answer) = oneshot::channel();
-        self.send(partition, Mail::Request(request, reply), answer)
+        self.send(partition, Mail::Request(request, Instant::now(), reply), answer)
     }
 
     /// Writes the marker that ends a transaction in a partition, and applies the outcome to the state. Resolves when the

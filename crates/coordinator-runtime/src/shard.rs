@@ -45,7 +45,8 @@ pub struct EndedTransaction {
 
 /// A message on its way to the owner.
 pub(crate) enum Mail<C: Coordinator> {
-    Request(C::Request, ReplySender<C::Reply>),
+    /// With the time at which it was sent.
+    Request(C::Request, Instant, ReplySender<C::Reply>),
     EndTransaction(EndedTransaction, ReplySender<()>),
 }
 
@@ -287,9 +288,7 @@ impl<C: Coordinator> Shard<C> {
                     // An append may have taken long. A member whose heartbeat arrived in the meantime is alive.
                     self.decide_waiting(mailbox, &mut inbox).await;
                     let now = Instant::now();
-                    while let Some(timer) = self.timers.pop_expired(now) {
-                        self.decide(Input::Timer(timer), None).await;
-                    }
+                    self.decide_timers(now).await;
                     self.fail_overdue(now);
                 }
                 Wake::Committed(Ok(())) => watermark = None,
@@ -323,10 +322,19 @@ impl<C: Coordinator> Shard<C> {
         }
     }
 
+    /// Decides the timers that were due at `until`.
+    async fn decide_timers(&mut self, until: Instant) {
+        while let Some(timer) = self.timers.pop_expired(until) {
+            self.decide(Input::Timer(timer), None).await;
+        }
+    }
+
     async fn decide_requests(&mut self, inbox: &mut Vec<Mail<C>>) {
         for mail in inbox.drain(..) {
             match mail {
-                Mail::Request(request, reply) => {
+                Mail::Request(request, sent_at, reply) => {
+                    // Requests and timers take effect in the order of their times, however late the shard gets to them.
+                    self.decide_timers(sent_at).await;
                     let ticket = Ticket(self.next_ticket);
                     self.next_ticket += 1;
                     self.decide(Input::Request(ticket, request), Some((ticket, reply))).await;
@@ -463,6 +471,8 @@ impl<C: Coordinator> Shard<C> {
         let may_be_too_large =
             BatchHeader::SIZE_BYTES + largest > size_max && self.options.logs.codec() == Compression::None;
         if may_be_too_large && (may_be_split || self.encoded.batch_size_bytes() > size_max) {
+            let (topic, partition) = (&self.options.topic, self.options.led.partition);
+            tracing::warn!(%topic, partition, size_max, "refused coordinator records that exceed max.message.bytes");
             return Err(CoordinatorError::RecordsTooLarge);
         }
         if !may_be_split && self.turn.batch.size_bytes() + largest > size_max {
@@ -485,6 +495,9 @@ impl<C: Coordinator> Shard<C> {
     /// append fails, the waiting callers receive the error.
     async fn append_turn(&mut self) -> Result<(), CoordinatorError> {
         self.send_immediate();
+        if self.turn.records.is_empty() && self.turn.waiting.is_empty() && self.turn.transaction.is_none() {
+            return Ok(());
+        }
         let next = Turn::new(self.options.logs.codec(), None);
         let turn = std::mem::replace(&mut self.turn, next);
         if !turn.records.is_empty() {

@@ -333,6 +333,23 @@ async fn requests_that_arrive_during_a_long_append_are_decided_before_timers() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn timers_that_were_due_before_a_request_arrived_are_decided_before_it() {
+    let fixture = Fixture::started().await;
+    let parked = fixture.spawn(Request::Park(Duration::from_secs(10)));
+    settle().await;
+    fixture.logs.set_open(false);
+    let add = fixture.spawn(Request::Add(1));
+    tokio::time::sleep(Duration::from_secs(11)).await;
+    let postponed = fixture.spawn(Request::Postpone(Duration::from_secs(30)));
+    settle().await;
+    fixture.logs.set_open(true);
+    add.await.unwrap().unwrap();
+    postponed.await.unwrap().unwrap();
+    settle().await;
+    assert!(parked.is_finished(), "the request came too late to set its timer again");
+}
+
+#[tokio::test(start_paused = true)]
 async fn requests_fail_at_the_commit_timeout_but_their_records_stay() {
     let fixture = Fixture::started().await;
     fixture.logs.set_commits_at_once(false);
