@@ -496,6 +496,19 @@ impl<S: Service> ConnectionTask<S> {
             // Nothing is being read, so the delay is not the peer's fault.
             self.unfinished_since = None;
         }
+        let is_only_muted = self.throttled_until.is_some() && self.pending.is_empty();
+        if is_only_muted && self.input.held_bytes() == 0 {
+            match self.input.poll_first_byte(self.stream.as_mut(), context) {
+                Poll::Ready(Ok(0)) => return Poll::Ready(Err(CloseReason::PeerClosed)),
+                Poll::Ready(Ok(received)) => {
+                    self.last_active = Instant::now();
+                    self.control.received(received, self.last_active);
+                }
+                Poll::Ready(Err(error)) => return Poll::Ready(Err(failed(&error))),
+                // The client waits for the end of its delay, as it should.
+                Poll::Pending => self.last_active = Instant::now(),
+            }
+        }
         let is_read = reads && self.ending.is_none();
         if !is_read && !self.pending.is_empty() && self.stream.poll_reset(context).is_ready() {
             // While only a throttle is pending, this is not checked: a peer that needs no responses (acks=0) may have closed the
@@ -503,13 +516,14 @@ impl<S: Service> ConnectionTask<S> {
             return Poll::Ready(Err(CloseReason::PeerClosed));
         }
         self.spent = 0;
-        // A connection that awaits a response or is throttled is not idle. One whose peer reads nothing is.
-        if !self.pending.is_empty() || self.throttled_until.is_some() {
+        // A connection that awaits a response is not idle. A muted one with unread requests is, as in Kafka: they hide whether the
+        // client has gone.
+        if !self.pending.is_empty() {
             self.last_active = Instant::now();
         }
         let reason = match self.input.held_bytes() {
-            0 => CloseReason::Idle,
-            received_bytes => CloseReason::IdleInRequest { received_bytes },
+            received_bytes if received_bytes > 0 && !is_only_muted => CloseReason::IdleInRequest { received_bytes },
+            _ => CloseReason::Idle,
         };
         self.poll_idle(context).map(|()| Err(reason))
     }

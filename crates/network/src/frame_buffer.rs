@@ -163,6 +163,21 @@ impl FrameBuffer {
         }
     }
 
+    /// Reads a single byte into the empty buffer, and reserves no memory for its frame. That tells a further request from the end of
+    /// the stream, for which it returns 0.
+    pub(crate) fn poll_first_byte(
+        &mut self,
+        stream: &mut dyn ByteStream,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<usize>> {
+        debug_assert!(self.filled.is_empty());
+        ready!(stream.poll_readable(context))?;
+        let mut beginning = BytesMut::with_capacity(PAUSED_BYTES);
+        let count = ready!(stream.poll_read(context, &mut beginning, 1))?;
+        (self.filled, self.allocated) = (beginning, PAUSED_BYTES);
+        Poll::Ready(Ok(count))
+    }
+
     /// Ensures free capacity for the rest of the first frame, or for one block. Returns how many bytes may be read. The
     /// actual capacity may be larger, depending on earlier use of the buffer. The amount read must not depend on that,
     /// or simulations would not be reproducible.

@@ -38,9 +38,14 @@ impl Bucket {
         *self = Self { limit, level: self.level(now) * (self.limit / limit).min(1.0), at: self.at.max(now) };
     }
 
-    /// The time until `amount` fits. An amount above the burst fits into an empty bucket, or it would wait forever.
-    pub(crate) fn wait_for(&self, amount: f64, terms: &Terms) -> Duration {
-        delay(self.level + (amount / self.limit).min(terms.burst.as_secs_f64()), terms)
+    /// The room that `amount` needs. An amount above the burst fits into an empty bucket, or it would wait forever.
+    pub(crate) fn room_for(&self, amount: f64, terms: &Terms) -> f64 {
+        amount.min(self.limit * terms.burst.as_secs_f64())
+    }
+
+    /// The time until there is `room`, if whatever fits in the meantime is used at once.
+    pub(crate) fn wait_for(&self, room: f64, terms: &Terms) -> Duration {
+        delay(self.level + room / self.limit, terms)
     }
 
     /// Adds `amount`, and returns the time until the use is within the burst again.

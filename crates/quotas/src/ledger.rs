@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::bucket::Bucket;
 use crate::kind::{QuotaKind, QuotaWindow, Terms};
+use crate::queue::Queue;
 use crate::recent_use::RecentUse;
 use crate::table::{Holder, Quota};
 
@@ -38,6 +39,7 @@ pub struct Usage {
 #[derive(Debug)]
 struct Account {
     bucket: Bucket,
+    queue: Queue,
     recent: RecentUse,
 }
 
@@ -59,15 +61,17 @@ impl Ledger {
         Self { kind, terms: kind.terms(window), accounts: BTreeMap::new(), size_bytes: 0 }
     }
 
-    /// The amount that a holder may use at once after a rest.
+    /// The amount that a connection may ask for at once: the burst, shared with the connections that wait for the quota. So all of
+    /// them have their turns within the time of one burst.
     #[must_use]
-    pub fn burst(&self, quota: &Quota) -> f64 {
-        quota.limit * self.terms.burst.as_secs_f64()
+    pub fn share(&self, quota: &Quota, connection: u64, now: Duration) -> f64 {
+        let others = self.accounts.get(&quota.holder).map_or(0, |account| account.queue.others(connection, now));
+        quota.limit * self.terms.burst.as_secs_f64() / (others + 1) as f64
     }
 
     /// Counts an amount whose delay the holder only gets with its next request.
     pub fn count(&mut self, quota: &Quota, amount: f64, now: Duration) {
-        self.update(quota, now, |bucket, terms| {
+        self.update(quota, now, |Account { bucket, .. }, terms| {
             bucket.fill(amount, terms);
             (amount, Duration::ZERO)
         });
@@ -75,7 +79,7 @@ impl Ledger {
 
     /// Counts an amount that is used in any case, and returns how long the holder has to wait afterwards.
     pub fn charge(&mut self, quota: &Quota, amount: f64, now: Duration) -> Duration {
-        self.update(quota, now, |bucket, terms| (amount, bucket.fill(amount, terms)))
+        self.update(quota, now, |Account { bucket, .. }, terms| (amount, bucket.fill(amount, terms)))
     }
 
     /// Counts an amount only if the quota has room for it. An amount above the burst needs the whole burst.
@@ -83,12 +87,45 @@ impl Ledger {
     /// # Errors
     /// How long the holder has to wait. Nothing is counted then.
     pub fn admit(&mut self, quota: &Quota, amount: f64, now: Duration) -> Result<(), Duration> {
-        let delay = self.update(quota, now, |bucket, terms| match bucket.wait_for(amount, terms) {
-            Duration::ZERO => {
-                bucket.fill(amount, terms);
-                (amount, Duration::ZERO)
+        let delay = self.update(quota, now, |Account { bucket, .. }, terms| {
+            match bucket.wait_for(bucket.room_for(amount, terms), terms) {
+                Duration::ZERO => {
+                    bucket.fill(amount, terms);
+                    (amount, Duration::ZERO)
+                }
+                delay => (0.0, delay),
             }
-            delay => (0.0, delay),
+        });
+        if delay.is_zero() { Ok(()) } else { Err(delay) }
+    }
+
+    /// Like [`Self::admit`], but leaves room for the connections that were refused earlier, so that none of them waits forever.
+    ///
+    /// # Errors
+    /// When the connection should ask again. Nothing is counted then.
+    pub fn admit_in_turn(
+        &mut self,
+        quota: &Quota,
+        connection: u64,
+        amount: f64,
+        now: Duration,
+    ) -> Result<(), Duration> {
+        let delay = self.update(quota, now, |Account { bucket, queue, .. }, terms| {
+            queue.forget_absent(now);
+            let before = if amount > 0.0 { queue.amount_before(connection, now) } else { 0.0 };
+            let room = bucket.room_for(amount, terms);
+            // Others have taken the room of a late connection, and would do so each time. They pay for it with a debt.
+            let needed = if before == 0.0 && queue.is_late(connection, now) { 0.0 } else { before + room };
+            let wait = bucket.wait_for(needed, terms);
+            if wait.is_zero() {
+                queue.leave(connection);
+                bucket.fill(amount, terms);
+                return (amount, wait);
+            }
+            // Those before it may never return, and a client that is muted for too long gives up its connection.
+            let delay = wait.min(bucket.wait_for(room, terms).max(terms.burst));
+            queue.wait(connection, room, now + delay);
+            (0.0, delay)
         });
         if delay.is_zero() { Ok(()) } else { Err(delay) }
     }
@@ -115,7 +152,7 @@ impl Ledger {
         &mut self,
         quota: &Quota,
         now: Duration,
-        change: impl FnOnce(&mut Bucket, &Terms) -> (f64, Duration),
+        change: impl FnOnce(&mut Account, &Terms) -> (f64, Duration),
     ) -> Duration {
         let terms = self.terms;
         let account = match self.accounts.get_mut(&quota.holder) {
@@ -124,8 +161,14 @@ impl Ledger {
         };
         account.bucket.drain(quota.limit, now);
         account.recent.advance(now);
-        let (amount, delay) = change(&mut account.bucket, &terms);
+        let queue_bytes = account.queue.size_bytes();
+        let (amount, delay) = change(account, &terms);
         account.recent.add(amount, delay);
+        let growth_bytes = account.queue.size_bytes() - queue_bytes;
+        self.size_bytes += growth_bytes;
+        if self.size_bytes > SIZE_MAX_BYTES {
+            self.forget_lightest(now);
+        }
         delay
     }
 
@@ -134,7 +177,8 @@ impl Ledger {
             self.forget_lightest(now);
         }
         self.size_bytes += size_bytes(&quota.holder);
-        let account = Account { bucket: Bucket::new(quota.limit, now), recent: RecentUse::new(now) };
+        let account =
+            Account { bucket: Bucket::new(quota.limit, now), queue: Queue::default(), recent: RecentUse::new(now) };
         self.accounts.entry(quota.holder.clone()).or_insert(account)
     }
 
@@ -145,7 +189,7 @@ impl Ledger {
         accounts.sort_by_cached_key(|(_, account)| account.bucket.level(now).to_bits());
         for (holder, account) in accounts {
             if self.size_bytes > SIZE_MAX_BYTES / 2 {
-                self.size_bytes -= size_bytes(&holder);
+                self.size_bytes -= size_bytes(&holder) + account.queue.size_bytes();
             } else {
                 self.accounts.insert(holder, account);
             }
@@ -205,6 +249,51 @@ mod tests {
         assert_eq!(ledger.admit(&quota, 3000.0, seconds(2)), Err(seconds(10)), "more than the burst needs all of it");
         assert_eq!(ledger.admit(&quota, 3000.0, seconds(12)), Ok(()));
         assert_eq!(ledger.admit(&quota, 3000.0, seconds(12)), Err(seconds(30)));
+    }
+
+    /// The amounts that connections get in ten minutes under a limit of 100. Each asks for its share of a size, but at least for one
+    /// batch, and returns some milliseconds after its delay.
+    fn served(consumers: &[(f64, f64, u64)]) -> Vec<f64> {
+        let (mut ledger, quota) = (ledger(QuotaKind::Fetch), quota("a", 100.0));
+        let (mut next, mut served) = (vec![START; consumers.len()], vec![0.0; consumers.len()]);
+        while let Some((now, index)) = next.iter().copied().zip(0..).min().filter(|(now, _)| *now < seconds(600)) {
+            let (size, batch, pause_ms) = consumers[index];
+            let amount = size.min(ledger.share(&quota, index as u64, now)).max(batch);
+            let delay = ledger.admit_in_turn(&quota, index as u64, amount, now).err();
+            served[index] += if delay.is_none() { amount } else { 0.0 };
+            next[index] = now + delay.unwrap_or_default() + Duration::from_millis(pause_ms);
+        }
+        served
+    }
+
+    #[test]
+    fn connections_share_a_quota_whatever_their_sizes_and_pauses() {
+        const SMALL: (f64, f64, u64) = (100.0, 10.0, 1);
+        let many = [(5000.0, 10.0, 5); 50];
+        let mixes: [&[_]; 5] = [
+            &[SMALL, (5000.0, 10.0, 20)],
+            &[SMALL, SMALL, (5000.0, 1500.0, 20)],
+            &[SMALL, (5000.0, 10.0, 4000)],
+            &[SMALL, (5000.0, 10.0, 4000), (5000.0, 10.0, 7000), (5000.0, 900.0, 3)],
+            &many,
+        ];
+        for consumers in mixes {
+            let served = served(consumers);
+            let total: f64 = served.iter().sum();
+            assert!((58_000.0..=62_500.0).contains(&total), "the limit is kept and used: {served:?}");
+            assert!(served.iter().all(|it| *it > total / served.len() as f64 / 10.0), "{served:?}");
+        }
+    }
+
+    #[test]
+    fn connection_that_never_returns_holds_up_others_only_for_its_delay() {
+        let (mut ledger, quota) = (ledger(QuotaKind::Fetch), quota("a", 100.0));
+        assert_eq!(ledger.admit_in_turn(&quota, 1, 300.0, START), Ok(()));
+        assert_eq!(ledger.admit_in_turn(&quota, 2, 1000.0, START), Err(seconds(3)));
+        assert_eq!(ledger.admit_in_turn(&quota, 3, 0.0, START), Ok(()), "a response without records takes no room");
+        assert_eq!(ledger.admit_in_turn(&quota, 1, 100.0, START), Err(seconds(4)));
+        assert_eq!(ledger.admit_in_turn(&quota, 1, 100.0, seconds(4)), Ok(()));
+        assert_eq!(ledger.share(&quota, 1, seconds(4)), 1000.0);
     }
 
     #[test]

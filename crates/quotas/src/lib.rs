@@ -4,6 +4,7 @@
 mod bucket;
 mod kind;
 mod ledger;
+mod queue;
 mod recent_use;
 mod table;
 

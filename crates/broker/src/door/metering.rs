@@ -43,7 +43,11 @@ impl ClientLedgers {
             _ => None,
         };
         let time = quota(QuotaKind::Request);
-        Meter((bytes.is_some() || time.is_some()).then(|| Arc::new(Quotas { ledgers: Arc::clone(self), bytes, time })))
+        let is_limited = bytes.is_some() || time.is_some();
+        Meter(
+            is_limited
+                .then(|| Arc::new(Quotas { ledgers: Arc::clone(self), connection: connection.id(), bytes, time })),
+        )
     }
 
     /// The quotas in use.
@@ -59,6 +63,7 @@ impl ClientLedgers {
 /// The quotas of one request.
 struct Quotas {
     ledgers: Arc<ClientLedgers>,
+    connection: u64,
     bytes: Option<Quota>,
     time: Option<Quota>,
 }
@@ -124,17 +129,18 @@ impl Meter {
 
     /// The most bytes that the quota lets one fetch have.
     pub(crate) fn fetch_max_bytes(&self) -> usize {
-        self.bytes().map_or(usize::MAX, |(ledgers, quota)| ledgers.fetched.lock().burst(quota).ceil() as usize)
+        let Some(Quotas { ledgers, connection, bytes: Some(quota), .. }) = self.0.as_deref() else { return usize::MAX };
+        ledgers.fetched.lock().share(quota, *connection, ledgers.now()).ceil() as usize
     }
 
-    /// Counts the records of a fetch response if the quota has room for them.
+    /// Counts the records of a fetch response if the quota has room for them, and for the fetches that were refused earlier.
     ///
     /// # Errors
-    /// The time until it has.
+    /// When the client should fetch again.
     pub(crate) fn admit_fetched(&self, size_bytes: impl FnOnce() -> usize) -> Result<(), Duration> {
-        let Some((ledgers, quota)) = self.bytes() else { return Ok(()) };
+        let Some(Quotas { ledgers, connection, bytes: Some(quota), .. }) = self.0.as_deref() else { return Ok(()) };
         let amount = size_bytes() as f64;
-        ledgers.fetched.lock().admit(quota, amount, ledgers.now())
+        ledgers.fetched.lock().admit_in_turn(quota, *connection, amount, ledgers.now())
     }
 
     /// Counts the rest of a fetch response, whose size is only known once it is encoded.

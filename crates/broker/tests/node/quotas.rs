@@ -52,8 +52,16 @@ fn seconds(milliseconds: i32) -> i32 {
 }
 
 /// Fetches from offset 0. Returns the response and the size of its records.
-async fn fetch(client: &mut Client, (session_id, session_epoch): (i32, i32)) -> (FetchResponse, usize) {
-    let partitions = vec![FetchPartition { partition_max_bytes: i32::MAX, ..Default::default() }];
+async fn fetch(client: &mut Client, session: (i32, i32)) -> (FetchResponse, usize) {
+    fetch_up_to(client, session, i32::MAX).await
+}
+
+async fn fetch_up_to(
+    client: &mut Client,
+    (session_id, session_epoch): (i32, i32),
+    max_bytes: i32,
+) -> (FetchResponse, usize) {
+    let partitions = vec![FetchPartition { partition_max_bytes: max_bytes, ..Default::default() }];
     let topics = vec![FetchTopic { topic: TOPIC.to_owned(), partitions, ..Default::default() }];
     let request =
         FetchRequest { session_id, session_epoch, topics, min_bytes: 1, max_wait_ms: 5000, ..Default::default() };
@@ -81,7 +89,7 @@ async fn metric(node: &Node, definition: &Definition) -> (String, f64) {
 #[test]
 fn producer_is_answered_at_once_and_then_muted() {
     simulate(1, |mut world| async move {
-        world.configure("connections.max.idle.ms=3000");
+        world.configure("connections.max.idle.ms=6000");
         let (_node, mut client) = start(&mut world, EACH_CLIENT, "producer_byte_rate", LIMIT).await;
         let began = Instant::now();
         assert_eq!(produce(&mut client, 150_000).await, 5);
@@ -159,7 +167,29 @@ fn throttled_fetch_is_empty_and_keeps_its_session() {
             assert_eq!((empty.responses.len(), empty.session_id, seconds(empty.throttle_time_ms)), (0, session.0, 10));
         }
         assert_eq!(muted(&mut client).await, 10);
-        assert_eq!(fetch(&mut client, (first.session_id, 2)).await.1, size_bytes);
+        let (_, size_bytes) = fetch(&mut client, (first.session_id, 2)).await;
+        assert!((49_000..=50_000).contains(&size_bytes), "half is left for the other connection: {size_bytes}");
+    });
+}
+
+#[test]
+fn consumer_with_large_fetches_gets_its_turn_beside_one_with_small_fetches() {
+    simulate(7, |mut world| async move {
+        let (_node, mut client) = start(&mut world, USER, "consumer_byte_rate", LIMIT).await;
+        for _ in 0..20 {
+            produce(&mut client, 9_900).await;
+        }
+        let began = Instant::now();
+        let consume = async |(after_s, max_bytes)| {
+            sleep(Duration::from_secs(after_s)).await;
+            let (mut client, mut total) = (world.connect(), 0);
+            while began.elapsed().as_secs() < 100 {
+                total += fetch_up_to(&mut client, (0, -1), max_bytes).await.1;
+            }
+            total
+        };
+        let totals = join_all([(0, 20_000), (3, i32::MAX)].map(consume)).await;
+        assert!(totals.iter().all(|total| *total > 200_000), "{totals:?}");
     });
 }
 

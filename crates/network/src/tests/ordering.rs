@@ -174,6 +174,26 @@ async fn requests_without_response_are_served_after_a_throttled_client_disconnec
 }
 
 #[tokio::test(start_paused = true)]
+async fn muted_connection_ends_with_its_client_or_at_the_idle_limit_if_requests_hide_that() {
+    let simulation = Simulation::start(9);
+    let mut clients = Vec::new();
+    for _ in 0..3 {
+        let mut client = simulation.network.connect(CLIENTS).unwrap();
+        client.write_all(&request(GATHERED, "throttle a 86400000")).await.unwrap();
+        assert_eq!(text(&mut client).await.unwrap(), "a");
+        clients.push(client);
+    }
+    clients[1].write_all(&request(GATHERED, "now b")).await.unwrap();
+    clients.truncate(1);
+    for (seconds, connections) in [(1, 2), (598, 2), (2, 1), (85_800, 1)] {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        assert_eq!(simulation.server.counters().connections, connections, "{seconds}");
+    }
+    clients[0].write_all(&request(GATHERED, "now c")).await.unwrap();
+    assert_eq!(text(&mut clients[0]).await.unwrap(), "c", "a client that waits for the end of its delay is not idle");
+}
+
+#[tokio::test(start_paused = true)]
 async fn half_closed_connection_gets_all_responses() {
     let simulation = Simulation::start(10);
     // Once with nothing behind the pending request, and once with a frame that has to wait, so that nothing is read.
