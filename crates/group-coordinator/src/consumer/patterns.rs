@@ -1,9 +1,20 @@
-//! Regular expressions in subscriptions. Clients write them in RE2's syntax, which differs from that of `regex` in some details.
+//! Regular expressions in subscriptions. Clients write them in RE2's syntax, as Kafka's RE2/J reads it, which differs from that of
+//! `regex` in many details. The names of topics are ASCII, so classes are cut down to that: with all of Unicode, a repetition would
+//! soon exceed the limit.
 
 use dohle_protocol::ErrorCode;
 use regex::{Regex, RegexBuilder};
 
 use super::refusal::Refusal;
+
+/// RE2's limit for the count of a repetition.
+const COUNT_MAX: u32 = 1000;
+const POSIX_CLASSES: [&str; 14] = [
+    "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct", "space", "upper", "word",
+    "xdigit",
+];
+const INVALID_ESCAPE: &str = "invalid escape sequence";
+const INVALID_RANGE: &str = "invalid character class range";
 
 /// The limit for a compiled expression. It bounds the time for which one client can occupy the coordinator.
 const COMPILED_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -13,10 +24,9 @@ const COMPILED_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// # Errors
 /// `INVALID_REGULAR_EXPRESSION`.
 pub(crate) fn compile(pattern: &str) -> Result<Regex, Refusal> {
-    let build = |text: &str| RegexBuilder::new(text).octal(true).size_limit(COMPILED_BYTES_MAX).build();
     let compiled = translate(pattern).map_err(str::to_owned).and_then(|translated| {
-        // Within the brackets, `a)(b` would be valid.
-        build(&translated).and_then(|_| build(&format!(r"\A(?:{translated})\z"))).map_err(|error| cause_of(&error))
+        let whole = format!(r"\A(?:{translated})\z");
+        RegexBuilder::new(&whole).size_limit(COMPILED_BYTES_MAX).build().map_err(|error| cause_of(&error))
     });
     compiled.map_err(|cause| {
         let message = format!("SubscribedTopicRegex `{pattern}` is not a valid regular expression: {cause}.");
@@ -24,11 +34,11 @@ pub(crate) fn compile(pattern: &str) -> Result<Regex, Refusal> {
     })
 }
 
-/// The most common mistakes have the words that Kafka's users know.
+/// Mistakes have the words that Kafka's users know.
 fn cause_of(error: &regex::Error) -> String {
     let regex::Error::Syntax(report) = error else { return "expression too large".to_owned() };
     let cause = match report.rsplit("error: ").next().unwrap_or(report) {
-        "unclosed group" => "missing closing )",
+        "Unicode property value not found" => INVALID_RANGE,
         "repetition operator missing expression" => "missing argument to repetition operator",
         other => other,
     };
@@ -37,20 +47,43 @@ fn cause_of(error: &regex::Error) -> String {
 
 fn translate(pattern: &str) -> Result<String, &'static str> {
     let (mut rest, mut out) = (pattern, String::new());
-    while let Some(next) = take(&mut rest) {
+    let (mut depth, mut names) = (0_usize, Vec::new());
+    loop {
+        out.push_str(repetition(&mut rest)?);
+        let Some(next) = take(&mut rest) else {
+            return if depth == 0 { Ok(out) } else { Err("missing closing )") };
+        };
         match next {
-            '\\' if rest.starts_with('Q') => {
-                let (quoted, after) = rest[1..].split_once(r"\E").unwrap_or((&rest[1..], ""));
+            '\\' if skip(&mut rest, "Q") => {
+                let (quoted, after) = rest.split_once(r"\E").unwrap_or((rest, ""));
                 out.push_str(&regex::escape(quoted));
                 rest = after;
             }
-            '\\' => drop(escape(&mut rest, &mut out)?),
-            '[' => class(&mut rest, &mut out)?,
-            '{' if !is_repetition(rest) => out.push_str(r"\{"),
+            '\\' if rest.starts_with(['A', 'z', 'b', 'B']) => out.extend(['\\'].into_iter().chain(take(&mut rest))),
+            '\\' => match escaped_class(&mut rest)? {
+                Some(class) => out.push_str(&format!("[{class}&&[:ascii:]]")),
+                None => out.push_str(&literal(escaped_character(&mut rest)?)),
+            },
+            '[' => out.push_str(&format!("[{}&&[:ascii:]]", class(&mut rest)?)),
+            '.' => out.push_str("[[:ascii:]]"),
+            '(' => {
+                let opening = group(&mut rest, &mut names)?;
+                if opening.ends_with(':') {
+                    depth += 1;
+                } else {
+                    // An operator after flags repeats what precedes them.
+                    out.push_str(repetition(&mut rest)?);
+                }
+                out.push_str(opening);
+            }
+            ')' => {
+                depth = depth.checked_sub(1).ok_or("unexpected )")?;
+                out.push(next);
+            }
+            '{' => out.push_str(r"\{"),
             other => out.push(other),
         }
     }
-    Ok(out)
 }
 
 fn take(rest: &mut &str) -> Option<char> {
@@ -59,69 +92,176 @@ fn take(rest: &mut &str) -> Option<char> {
     Some(next)
 }
 
-/// Whether the text after an opening brace is a count. Any other brace is a literal.
-fn is_repetition(rest: &str) -> bool {
-    let is_digit = |next: char| next.is_ascii_digit();
-    let after = rest.trim_start_matches(is_digit);
-    after.len() < rest.len() && after.strip_prefix(',').unwrap_or(after).trim_start_matches(is_digit).starts_with('}')
+fn skip(rest: &mut &str, prefix: &str) -> bool {
+    rest.strip_prefix(prefix).map(|after| *rest = after).is_some()
 }
 
-/// Translates the text after a backslash. Returns whether it stands for a single character.
-fn escape(rest: &mut &str, out: &mut String) -> Result<bool, &'static str> {
-    const INVALID: &str = "invalid escape sequence";
-    let letter = take(rest).ok_or("trailing backslash at end of expression")?;
-    match letter {
-        // These are ASCII in RE2. With all of Unicode, a repetition would soon exceed the limit.
-        'd' => out.push_str("[[:digit:]]"),
-        'D' => out.push_str("[[:^digit:]]"),
-        'w' => out.push_str("[[:word:]]"),
-        'W' => out.push_str("[[:^word:]]"),
-        '<' | '>' => out.push(letter),
-        // A back reference must not pass for an octal number.
-        '1'..='9' if !rest.starts_with(|next: char| next.is_digit(8)) => return Err(INVALID),
-        'p' | 'P' | 'x' if rest.starts_with('{') => {
-            let (name, after) = rest.split_once('}').ok_or(INVALID)?;
-            out.push_str(&format!("\\{letter}{name}}}"));
-            *rest = after;
-        }
-        _ => out.extend(['\\', letter]),
+/// Takes the text up to `end`, and that, too.
+fn take_until<'a>(rest: &mut &'a str, end: &str) -> Option<&'a str> {
+    let (taken, after) = rest.split_once(end)?;
+    *rest = after;
+    Some(taken)
+}
+
+fn literal(character: char) -> String {
+    format!(r"\x{{{:x}}}", u32::from(character))
+}
+
+/// Takes a repetition operator, if one follows. Whether it is greedy does not matter to a match of the whole name.
+fn repetition<'a>(rest: &mut &'a str) -> Result<&'a str, &'static str> {
+    let (operator, after) = rest.split_at(operator_length(rest)?);
+    *rest = after;
+    skip(rest, "?");
+    // Java's possessive operators, such as `*+`, would mean something else here.
+    if operator_length(rest)? == 0 { Ok(operator) } else { Err("invalid nested repetition operator") }
+}
+
+/// The length of the repetition operator at the start of a text, or 0. A brace without a count is a literal.
+fn operator_length(text: &str) -> Result<usize, &'static str> {
+    let Some(inner) = text.strip_prefix('{') else { return Ok(usize::from(text.starts_with(['*', '+', '?']))) };
+    let after = inner.trim_start_matches(|next: char| next.is_ascii_digit() || next == ',');
+    let counts = &inner[..inner.len() - after.len()];
+    let count = |digits: &str| {
+        let is_number = digits == "0" || !(digits.is_empty() || digits.starts_with('0') || digits.contains(','));
+        is_number.then(|| digits.parse().unwrap_or(u32::MAX))
+    };
+    let (least, most) = counts.split_once(',').unwrap_or((counts, ""));
+    match count(least).zip(count(if most.is_empty() { least } else { most })).filter(|_| after.starts_with('}')) {
+        Some((least, most)) if least <= most && most <= COUNT_MAX => Ok(counts.len() + "{}".len()),
+        Some(_) => Err("invalid repeat count"),
+        None => Ok(0),
     }
-    Ok(!"dDwWsSpP".contains(letter))
+}
+
+/// Translates the text after an opening parenthesis. The result ends with a colon if it opens a group. Of the flags, only `i` matters
+/// to the name of a topic.
+fn group<'a>(rest: &mut &'a str, names: &mut Vec<&'a str>) -> Result<&'static str, &'static str> {
+    const UNSUPPORTED: &str = "invalid or unsupported Perl syntax";
+    if skip(rest, "?P<") || skip(rest, "?<") {
+        let is_valid = |name: &&str| !name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_');
+        let name = take_until(rest, ">").filter(is_valid).ok_or("invalid named capture")?;
+        if names.contains(&name) {
+            return Err("duplicate capture group name");
+        }
+        names.push(name);
+        return Ok("(?:");
+    }
+    if !skip(rest, "?") {
+        return Ok("(?:");
+    }
+    let (flags, after) = rest.split_at(rest.find(|next| !"imsU-".contains(next)).unwrap_or(rest.len()));
+    *rest = after;
+    let (set, cleared) = flags.split_once('-').map_or((flags, None), |(set, cleared)| (set, Some(cleared)));
+    if cleared.is_some_and(|cleared| cleared.is_empty() || cleared.contains('-')) {
+        return Err(UNSUPPORTED);
+    }
+    match (take(rest), set.contains('i'), cleared.is_some_and(|cleared| cleared.contains('i'))) {
+        (Some(':'), _, true) => Ok("(?-i:"),
+        (Some(':'), true, _) => Ok("(?i:"),
+        (Some(':'), ..) => Ok("(?:"),
+        (Some(')'), _, true) => Ok("(?-i)"),
+        (Some(')'), true, _) => Ok("(?i)"),
+        (Some(')'), ..) => Ok(""),
+        _ => Err(UNSUPPORTED),
+    }
+}
+
+/// Translates the text after a backslash if it names a class. The result is valid within brackets.
+fn escaped_class(rest: &mut &str) -> Result<Option<String>, &'static str> {
+    let Some(letter) = rest.chars().next().filter(|letter| "dDsSwWpP".contains(*letter)) else { return Ok(None) };
+    take(rest);
+    let mut is_negated = letter.is_ascii_uppercase();
+    let class = match letter.to_ascii_lowercase() {
+        'd' => "[:digit:]".to_owned(),
+        's' => r"\t\n\f\r ".to_owned(),
+        'w' => "[:word:]".to_owned(),
+        _ => {
+            let braced = skip(rest, "{").then(|| take_until(rest, "}").map(str::to_owned));
+            let name = braced.unwrap_or_else(|| take(rest).map(String::from)).ok_or(INVALID_RANGE)?;
+            is_negated ^= name.starts_with('^');
+            unicode_class(name.strip_prefix('^').unwrap_or(&name))?
+        }
+    };
+    Ok(Some(format!("[{}{class}]", if is_negated { "^" } else { "" })))
+}
+
+/// RE2 knows general categories by their short names, and scripts. `regex` would also take other properties, in any spelling.
+fn unicode_class(name: &str) -> Result<String, &'static str> {
+    match name.as_bytes() {
+        b"Any" => Ok(r"\p{Any}".to_owned()),
+        // `regex` has no surrogates.
+        b"Cs" => Ok(r"\P{Any}".to_owned()),
+        [kind] | [kind, b'a'..=b'z'] if b"CLMNPSZ".contains(kind) => Ok(format!(r"\p{{gc={name}}}")),
+        [b'A'..=b'Z', rest @ ..]
+            if !name.starts_with("Is") && rest.iter().all(|it| it.is_ascii_alphabetic() || *it == b'_') =>
+        {
+            Ok(format!(r"\p{{sc={name}}}"))
+        }
+        _ => Err(INVALID_RANGE),
+    }
+}
+
+/// The character that the text after a backslash stands for.
+fn escaped_character(rest: &mut &str) -> Result<char, &'static str> {
+    let is_octal = |text: &str| text.starts_with(|next: char| next.is_digit(8));
+    let (digits, radix) = match take(rest).ok_or("trailing backslash at end of expression")? {
+        // A back reference must not pass for an octal number.
+        first @ '0'..='7' if first == '0' || is_octal(rest) => {
+            let further = std::iter::from_fn(|| is_octal(rest).then(|| take(rest)).flatten()).take(2);
+            (std::iter::once(first).chain(further).collect(), 8)
+        }
+        'x' if skip(rest, "{") => (take_until(rest, "}").ok_or(INVALID_ESCAPE)?.to_owned(), 16),
+        'x' => ([take(rest), take(rest)].into_iter().collect::<Option<String>>().ok_or(INVALID_ESCAPE)?, 16),
+        'a' => return Ok('\x07'),
+        'f' => return Ok('\x0c'),
+        'n' => return Ok('\n'),
+        'r' => return Ok('\r'),
+        't' => return Ok('\t'),
+        'v' => return Ok('\x0b'),
+        other if other.is_ascii_alphanumeric() => return Err(INVALID_ESCAPE),
+        other => return Ok(other),
+    };
+    let code =
+        u32::from_str_radix(&digits, radix).ok().filter(|code| !digits.starts_with('+') && *code <= char::MAX.into());
+    // The first character after the surrogates stands in for them.
+    code.map(|code| char::from_u32(code).unwrap_or('\u{e000}')).ok_or(INVALID_ESCAPE)
 }
 
 /// Translates the text after an opening bracket. RE2 has neither nested classes nor operations on sets.
-fn class(rest: &mut &str, out: &mut String) -> Result<(), &'static str> {
-    out.push('[');
-    if rest.starts_with('^') {
-        out.extend(take(rest));
-    }
+fn class(rest: &mut &str) -> Result<String, &'static str> {
+    let mut out = String::from(if skip(rest, "^") { "[^" } else { "[" });
     loop {
-        if class_item(rest, out)? && rest.starts_with('-') && !rest.starts_with("-]") {
-            out.extend(take(rest));
-            class_item(rest, out)?;
+        if let Some(name) = rest.strip_prefix("[:").and_then(|mut after| take_until(&mut after, ":]")) {
+            if !POSIX_CLASSES.contains(&name.strip_prefix('^').unwrap_or(name)) {
+                return Err(INVALID_RANGE);
+            }
+            let (whole, after) = rest.split_at(name.len() + "[::]".len());
+            out.push_str(whole);
+            *rest = after;
+        } else if let Some(mut after) = rest.strip_prefix('\\')
+            && let Some(class) = escaped_class(&mut after)?
+        {
+            out.push_str(&class);
+            *rest = after;
+        } else {
+            let first = class_character(rest)?;
+            let last = if !rest.starts_with("-]") && skip(rest, "-") { class_character(rest)? } else { first };
+            if last < first {
+                return Err(INVALID_RANGE);
+            }
+            out.push_str(&format!("{}-{}", literal(first), literal(last)));
         }
-        if rest.starts_with(']') {
-            out.extend(take(rest));
-            return Ok(());
+        if skip(rest, "]") {
+            return Ok(out + "]");
         }
     }
 }
 
-/// Returns whether the item is a single character, which may start a range.
-fn class_item(rest: &mut &str, out: &mut String) -> Result<bool, &'static str> {
-    let is_of_name = |next: char| next.is_ascii_lowercase() || next == '^';
-    if let Some(after) = rest.strip_prefix("[:").and_then(|name| name.trim_start_matches(is_of_name).strip_prefix(":]"))
-    {
-        out.push_str(&rest[..rest.len() - after.len()]);
-        *rest = after;
-        return Ok(false);
-    }
+fn class_character(rest: &mut &str) -> Result<char, &'static str> {
     match take(rest).ok_or("missing closing ]")? {
-        '\\' => return escape(rest, out),
-        special @ ('[' | ']' | '&' | '~' | '-' | '^') => out.extend(['\\', special]),
-        other => out.push(other),
+        '\\' => escaped_character(rest),
+        other => Ok(other),
     }
-    Ok(true)
 }
 
 #[cfg(test)]
@@ -145,6 +285,15 @@ mod tests {
             (r"(?i)EU\d{2}", "eu12", "eu1"),
             (r"\p{Lu}[^\d]", "Ab", "A1"),
             ("a{,2}|b", "b", "aa"),
+            ("a{01}|b", "b", "a"),
+            ("a(?i)+b", "aaB", "Ab"),
+            (r"\pL{1,50}", "Orders", "orders1"),
+            (r"[\pL\pN._-]{1,249}\S{0,1000}.{0,1000}", "a-1", ""),
+            (r"\p{^Lu}\P{^Lu}", "aB", "Ab"),
+            (r"\p{Latin}\p{Any}[^\p{Cs}]", "a1_", "1a_"),
+            (r"(?P<1st>a)(?<second>b)+?", "abb", "a"),
+            (r"(?ii)a(?si-i:b)(?)", "Ab", "AB"),
+            (r"\141\x62\x{63}\_\-", "abc_-", "abc"),
         ] {
             let compiled = compile(pattern).unwrap();
             assert!(compiled.is_match(matching) && !compiled.is_match(other), "{pattern}");
@@ -152,9 +301,26 @@ mod tests {
     }
 
     #[test]
-    fn invalid_and_huge_expressions_are_refused() {
-        for pattern in ["[", "(a", "a)(b", "*", r"a\", r"(a)\1", "(?=a)", "[z-a]", "((a{999}){999}){999}"] {
-            assert_eq!(compile(pattern).unwrap_err().code, ErrorCode::InvalidRegularExpression, "{pattern}");
+    fn invalid_and_huge_expressions_are_refused_with_their_cause() {
+        let causes: [(&str, &[&str]); 11] = [
+            ("missing closing ]", &["[", "[]", "[a-"]),
+            ("missing closing )", &["(a", "(?i:a"]),
+            ("unexpected )", &["a)(b"]),
+            ("missing argument to repetition operator", &["*", "a|+"]),
+            ("invalid nested repetition operator", &[".*+", "a{2}{3}"]),
+            ("invalid repeat count", &["a{1001}", "a{2,1}"]),
+            ("trailing backslash at end of expression", &[r"a\"]),
+            (INVALID_ESCAPE, &[r"(a)\1", r"\u0041", r"a\Z", r"[\b]", r"[a-\d]"]),
+            (INVALID_RANGE, &["[z-a]", "[[:letter:]]", r"\p{Alpha}", r"\p{lu}", r"\p{IsLatin}"]),
+            ("invalid or unsupported Perl syntax", &["(?=a)", "(?x)a", "(?-u)a", "(?i-)a"]),
+            ("expression too large", &["((a{999}){999}){999}"]),
+        ];
+        for (cause, patterns) in causes {
+            for pattern in patterns {
+                let Refusal { code, message } = compile(pattern).unwrap_err();
+                assert_eq!(code, ErrorCode::InvalidRegularExpression);
+                assert!(message.as_ref().unwrap().ends_with(&format!(": {cause}.")), "{message:?}");
+            }
         }
     }
 }
