@@ -42,9 +42,6 @@ deviations:
     places:
       - { api: AlterClientQuotas, field: Entries.ErrorCode, case: Value=NaN, kafka: "0", dohle: "42" }
       - { api: AlterClientQuotas, field: Entries.ErrorMessage, case: Value=NaN }
-  - reason: a member of a consumer group that waits for partitions gets a shorter heartbeat interval
-    places:
-      - { api: ConsumerGroupHeartbeat, field: HeartbeatIntervalMs, kafka: "5000", dohle: "500" }
   - reason: share groups are refused with a final error, so that clients do not retry forever
     places:
       - { api: FindCoordinator, field: ErrorCode, dohle: "35" }

@@ -381,7 +381,7 @@ impl ServerConfig {
     #[must_use]
     pub fn holds_heartbeats(&self) -> bool {
         let text = self.static_values().get("group.consumer.heartbeat.hold.enable");
-        text.is_none_or(|text| text.trim().eq_ignore_ascii_case("true"))
+        text.is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
     }
 
     /// The `HOST:PORT` that serves metrics and health (`monitoring.listener`). `None` if it is empty.

@@ -18,6 +18,18 @@ pub struct KnownTopic {
     pub partition_count: i32,
 }
 
+/// A change of the metadata that matters to consumer groups. They read their settings again after any, so the default stands for a
+/// change of settings alone.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MetadataChange {
+    /// The topics that were created or deleted, or that have other partitions or replicas.
+    pub topics: Vec<TopicName>,
+    /// Whether a broker has another rack.
+    pub racks: bool,
+    /// Whether ACLs were created or deleted.
+    pub acls: bool,
+}
+
 /// Looks up topics and settings. Implemented by the broker, which reports changes with
 /// [`GroupCoordinator::on_metadata_changed`](crate::GroupCoordinator::on_metadata_changed).
 pub trait ClusterView: Send + Sync + 'static {

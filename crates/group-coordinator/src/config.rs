@@ -53,7 +53,8 @@ pub struct GroupCoordinatorConfig {
     pub assignors: Vec<Assignor>,
     /// `group.consumer.migration.policy`.
     pub migration: MigrationPolicy,
-    /// Whether responses to heartbeats wait for news (`group.consumer.heartbeat.hold.enable`).
+    /// Whether responses to heartbeats wait for news, and waiting members get short intervals
+    /// (`group.consumer.heartbeat.hold.enable`).
     pub holds_heartbeats: bool,
     /// How long a new member may wait in a join phase before it is considered dead. Fixed at 5 minutes; not a property.
     pub new_member_join_timeout: Duration,
@@ -84,7 +85,7 @@ impl Default for GroupCoordinatorConfig {
             consumer_group_size_max: i32::MAX as usize,
             assignors: vec![Assignor::Uniform, Assignor::Range],
             migration: MigrationPolicy { upgrades: true, downgrades: true },
-            holds_heartbeats: true,
+            holds_heartbeats: false,
             new_member_join_timeout: Duration::from_secs(5 * 60),
             offset_metadata_length_max: 4096,
             offsets_retention: Duration::from_secs(7 * 24 * 60 * 60),

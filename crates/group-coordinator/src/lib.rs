@@ -29,7 +29,7 @@ mod summary;
 #[cfg(test)]
 mod tests;
 
-pub use cluster_view::{ClusterView, FixedCluster, KnownTopic, TopicFilter};
+pub use cluster_view::{ClusterView, FixedCluster, KnownTopic, MetadataChange, TopicFilter};
 pub use config::{GroupCoordinatorConfig, GroupSettings, MigrationPolicy};
 pub use consumer::assignors::Assignor;
 pub use leftovers::{Leftovers, RawRecord};

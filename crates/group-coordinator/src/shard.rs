@@ -23,7 +23,7 @@ use crate::classic::group::ClassicGroup;
 use crate::classic::join::{Join, join_error};
 use crate::classic::member::Member;
 use crate::classic::sync::{Sync, sync_error};
-use crate::cluster_view::ClusterView;
+use crate::cluster_view::{ClusterView, MetadataChange};
 use crate::config::GroupCoordinatorConfig;
 use crate::consumer::attendance::Attendance;
 use crate::consumer::group::ConsumerGroup;
@@ -58,7 +58,7 @@ pub(crate) enum GroupRequest {
     TopicsDeleted(Arc<[(TopicName, Uuid)]>),
     ConsumerHeartbeat(Box<Heartbeat>),
     DescribeConsumerGroup(String),
-    MetadataChanged,
+    MetadataChanged(Arc<MetadataChange>),
 }
 
 /// The replies of a shard.
@@ -293,7 +293,7 @@ impl GroupShard {
             }
             GroupCompletion::MetadataFollowed { group_id } => {
                 if let (Err(_), Some(attendance)) = (result, self.attendances.get_mut(&group_id)) {
-                    attendance.settings = None;
+                    attendance.metadata = None;
                 }
             }
             GroupCompletion::StaticMemberReplaced { group_id, former, new_id } => {
@@ -329,8 +329,8 @@ impl GroupShard {
             GroupRequest::DescribeConsumerGroup(id) => {
                 GroupReply::DescribeConsumerGroup(self.describe_consumer_group(id))
             }
-            GroupRequest::MetadataChanged => {
-                self.metadata_changed();
+            GroupRequest::MetadataChanged(change) => {
+                self.metadata_changed(&change);
                 GroupReply::MetadataChanged
             }
             // These wait for the other members.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dohle_config::{ServerConfig, group_number};
-use dohle_group_coordinator::{ClusterView, GroupSettings, KnownTopic};
+use dohle_group_coordinator::{ClusterView, GroupSettings, KnownTopic, MetadataChange};
 use dohle_metadata::{Delta, Image, TopicImage};
 use dohle_model::{BrokerId, TopicId};
 
@@ -46,13 +46,17 @@ impl ClusterView for PublishedCluster {
     }
 }
 
-/// Whether a change matters to consumer groups. The frequent ones, of leaders and in-sync replicas, do not.
-pub(crate) fn concerns_groups(Delta { from, to, touched, .. }: &Delta) -> bool {
-    touched.access_rules()
-        || touched.group_configs().next().is_some()
-        || touched.broker_configs().next().is_some()
-        || touched.brokers().any(|id| rack(from, id) != rack(to, id))
-        || touched.topics().any(|id| !replicas(from, id).eq(replicas(to, id)))
+/// The part of a change that matters to consumer groups, if any. The frequent ones, of leaders and in-sync replicas, do not.
+pub(crate) fn change_for_groups(Delta { from, to, touched, .. }: &Delta) -> Option<MetadataChange> {
+    let ids = touched.topics().filter(|id| !replicas(from, *id).eq(replicas(to, *id)));
+    let topics = ids.filter_map(|id| to.topic_by_id(id).or_else(|| from.topic_by_id(id)));
+    let change = MetadataChange {
+        topics: topics.map(|topic| topic.name.clone()).collect(),
+        racks: touched.brokers().any(|id| rack(from, id) != rack(to, id)),
+        acls: touched.access_rules(),
+    };
+    let has_other_settings = touched.group_configs().next().is_some() || touched.broker_configs().next().is_some();
+    (has_other_settings || change != MetadataChange::default()).then_some(change)
 }
 
 fn rack(image: &Image, broker: BrokerId) -> Option<&String> {

@@ -13,7 +13,7 @@ use dohle_replication::{CompactionSettings, ReplicaManager};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::coordination::cluster_view::concerns_groups;
+use crate::coordination::cluster_view::change_for_groups;
 use crate::coordination::coordinators::{Coordinators, deleted_topics};
 use crate::node::connection_settings::FollowedLimits;
 use crate::node::dynamic_settings::{DynamicSettings, warn_of_no_effect};
@@ -76,8 +76,8 @@ impl Publisher {
         }
         self.replica_directories.check(delta.touched.topics());
         self.coordinators.follow_leadership(self.node_id, delta);
-        if concerns_groups(delta) {
-            self.runtime.spawn(self.coordinators.groups.on_metadata_changed());
+        if let Some(change) = change_for_groups(delta) {
+            self.runtime.spawn(self.coordinators.groups.on_metadata_changed(change));
         }
         self.published.send_replace(delta.to.metadata_offset());
         self.lifecycle.metadata_published(delta.to.metadata_offset());

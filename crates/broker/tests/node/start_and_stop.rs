@@ -122,6 +122,7 @@ fn full_disk_of_the_metadata_ends_the_node() {
 fn held_heartbeat_delays_neither_the_next_request_nor_the_shutdown() {
     simulate(1, |mut world: World| async move {
         const API: ApiKey = ApiKey::ConsumerGroupHeartbeat;
+        world.configure("group.consumer.heartbeat.hold.enable=true");
         let node = world.start().await;
         let mut client = world.connect();
         find_coordinator(&mut client, "group").await;

@@ -12,8 +12,8 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::group::ConsumerGroup;
+use super::metadata::FollowedMetadata;
 use super::partitions::Partition;
-use crate::config::GroupSettings;
 use crate::shard::{GroupEffects, GroupTimer};
 
 /// Something that a member has to do within its rebalance timeout.
@@ -44,6 +44,10 @@ pub(crate) struct Presence {
     pub(crate) latest: Option<(Arrival, Duration)>,
     /// Whether the member has reported exactly the partitions that are assigned to it.
     pub(crate) has_acknowledged: bool,
+    /// When a response last had the member's assignment.
+    assignment_sent_at: Option<Instant>,
+    /// The member's epoch, if it had nothing to do at this [`Attendance::revision`].
+    pub(crate) settled: Option<(i32, u64)>,
     /// Until when the latest heartbeat is held, and the signal to decide it again.
     pub(crate) hold: Option<(Instant, oneshot::Sender<()>)>,
 }
@@ -59,6 +63,17 @@ impl Presence {
         }
     }
 
+    /// Whether a response has to contain the assignment, because the member `needs` it or may have missed it. librdkafka goes on
+    /// with plain heartbeats after one has timed out, so only an acknowledgement shows that a response has arrived. A heartbeat
+    /// that follows that response within half of the `interval` is no sign of a loss.
+    pub(crate) fn sends_assignment(&mut self, needs: bool, interval: Duration, now: Instant) -> bool {
+        let is_missed = !self.has_acknowledged && self.assignment_sent_at.is_none_or(|at| now - at >= interval / 2);
+        if needs || is_missed {
+            self.assignment_sent_at = Some(now);
+        }
+        needs || is_missed
+    }
+
     /// Has the held heartbeat decided again. Returns whether one was still waiting.
     pub(crate) fn wake(&mut self) -> bool {
         self.hold.take().is_some_and(|(_, news)| news.send(()).is_ok())
@@ -69,8 +84,10 @@ impl Presence {
 #[derive(Debug, Default)]
 pub(crate) struct Attendance {
     pub(crate) members: BTreeMap<Arc<str>, Presence>,
-    /// The group's settings. `None` until the group has been compared with the current metadata.
-    pub(crate) settings: Option<GroupSettings>,
+    /// The metadata that the group has taken up. `None` until it has been compared with all of it.
+    pub(crate) metadata: Option<FollowedMetadata>,
+    /// Counts the decisions that may have changed the group or its settings.
+    pub(crate) revision: u64,
     /// The partitions for which held heartbeats wait.
     awaited: BTreeMap<Partition, Arc<str>>,
 }
@@ -84,6 +101,8 @@ impl Attendance {
             timer_at: None,
             latest: None,
             has_acknowledged: false,
+            assignment_sent_at: None,
+            settled: None,
             hold: None,
         })
     }

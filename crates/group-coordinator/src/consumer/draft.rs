@@ -8,17 +8,17 @@ use std::time::Duration;
 use dohle_coordinator_runtime::Now;
 use dohle_model::{TopicId, Uuid};
 use dohle_protocol::ErrorCode;
-use regex::Regex;
 
 use super::assignors::Assignor;
 use super::attendance::{Attendance, Duty};
 use super::group::{ConsumerGroup, pattern_of};
+use super::metadata::MetadataCheck;
 use super::metadata_hash::TopicHashes;
 use super::pace::TARGET_DELAY_MAX;
 use super::partitions::{Partition, Partitions};
 use super::patterns;
 use super::reconciliation::{Course, Holding, JOINING, Progress};
-use super::records::{ConsumerRecord, GroupEpoch, Matches, Member, TargetEpoch, sorted};
+use super::records::{ConsumerRecord, GroupEpoch, Member, TargetEpoch};
 use super::refusal::Refusal;
 use crate::classic::member::milliseconds;
 use crate::cluster_view::{ClusterView, TopicFilter};
@@ -42,24 +42,18 @@ pub(super) struct Draft<'a> {
     /// The topics that the sender may see.
     pub(super) visible: TopicFilter,
     pub(super) attendances: &'a mut BTreeMap<Arc<str>, Attendance>,
-    hashes: &'a mut TopicHashes,
-    metadata: MetadataCheck,
+    pub(super) hashes: &'a mut TopicHashes,
+    pub(super) metadata: MetadataCheck,
+    /// Whether an expression has matched a topic that the sender may not see.
+    pub(super) has_hidden_matches: bool,
     has_other_subscription: bool,
-}
-
-/// Whether the group reflects the current metadata.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum MetadataCheck {
-    Needless,
-    Due,
-    Done,
 }
 
 impl GroupShard {
     /// Starts a decision. If the id has no consumer group, the draft has a new one.
     pub(super) fn draft(&mut self, group_id: &str, now: Now) -> Draft<'_> {
         let former = self.groups.get(group_id);
-        let known = self.attendances.get(group_id).and_then(|attendance| attendance.settings);
+        let known = self.attendances.get(group_id).and_then(|it| it.metadata.as_ref()?.current_settings());
         Draft {
             group: match former {
                 Some(Group::Consumer(group)) => Cow::Borrowed(group),
@@ -76,16 +70,8 @@ impl GroupShard {
             attendances: &mut self.attendances,
             hashes: &mut self.topic_hashes,
             metadata: if known.is_some() { MetadataCheck::Needless } else { MetadataCheck::Due },
+            has_hidden_matches: false,
             has_other_subscription: false,
-        }
-    }
-
-    /// Has every group compared with the metadata at its next heartbeat.
-    pub(crate) fn metadata_changed(&mut self) {
-        self.topic_hashes = TopicHashes::default();
-        for attendance in self.attendances.values_mut() {
-            attendance.settings = None;
-            attendance.wake_any();
         }
     }
 }
@@ -128,7 +114,7 @@ impl Draft<'_> {
             match pattern_of(&member).filter(|pattern| !self.group.matches.contains_key(*pattern)) {
                 // As in Kafka, a new expression without matches starts no epoch.
                 Some(new) => {
-                    is_other |= self.resolve(new, &patterns::compile(new)?);
+                    is_other |= self.match_topics(new, &patterns::compile(new)?, None);
                     is_other |= self.group.subscription(&former) != self.group.subscription(&member);
                 }
                 None => is_other = true,
@@ -182,43 +168,6 @@ impl Draft<'_> {
     fn drop_unused_pattern(&mut self, former: &Member) {
         if let Some(unused) = pattern_of(former).filter(|pattern| self.group.patterns.of(pattern) == 0) {
             self.write(ConsumerRecord::Pattern(unused.into(), None));
-        }
-    }
-
-    /// Matches an expression against the topics that the sender may see. Returns whether that changes any subscription.
-    fn resolve(&mut self, pattern: &str, compiled: &Regex) -> bool {
-        let topics = sorted(self.cluster.topic_names(&|name| compiled.is_match(name) && self.visible.includes(name)));
-        let known = self.group.matches.get(pattern);
-        let is_other = known.map_or(&[][..], |known| &known.topics) != topics;
-        if is_other || known.is_none() {
-            // With the lowest version of the metadata, a Kafka that takes the group over matches the expression again.
-            let matches = Matches { topics, version: 0, timestamp: self.now.wall_ms };
-            self.write(ConsumerRecord::Pattern(pattern.into(), Some(Arc::new(matches))));
-        }
-        is_other
-    }
-
-    pub(super) fn metadata_hash(&mut self) -> i64 {
-        self.hashes.of_all(self.group.topics.names(), self.cluster)
-    }
-
-    /// Takes up the changes of the metadata since the last call for this group.
-    pub(super) fn follow_metadata(&mut self) {
-        if self.metadata != MetadataCheck::Due {
-            return;
-        }
-        self.metadata = MetadataCheck::Done;
-        let mut is_other = false;
-        for pattern in self.group.patterns.names().map(str::to_owned).collect::<Vec<_>>() {
-            match patterns::compile(&pattern) {
-                Ok(compiled) => is_other |= self.resolve(&pattern, &compiled),
-                Err(Refusal { message: error, .. }) => {
-                    tracing::warn!(group_id = %self.group.id, error, "a stored subscription does not follow new topics");
-                }
-            }
-        }
-        if is_other || self.metadata_hash() != self.group.epoch.metadata_hash {
-            self.cause.get_or_insert("subscribed topics changed");
         }
     }
 
@@ -320,10 +269,9 @@ impl Draft<'_> {
             return;
         }
         let (next_target, group_id) = (self.next_target(), Arc::clone(&self.group.id));
+        self.note_followed_metadata();
         if let Some(attendance) = self.attendances.get_mut(&group_id) {
-            if self.metadata == MetadataCheck::Done {
-                attendance.settings = Some(self.settings);
-            }
+            attendance.revision += 1;
             if let Some(Group::Consumer(former)) = self.former {
                 announce(attendance, former, &self.group, &self.records);
                 if let Some(wait) = next_target {
@@ -334,19 +282,25 @@ impl Draft<'_> {
                     }
                     effects.set_timer(GroupTimer::NextTarget { group_id: Arc::clone(&group_id) }, due);
                 }
-                // The target of a large group exceeds a batch.
-                if former.assignment_epoch() != self.group.assignment_epoch() {
-                    effects.allow_split();
-                }
             }
         }
         if !self.records.is_empty() {
             if self.metadata == MetadataCheck::Done {
                 effects.when_committed(GroupCompletion::MetadataFollowed { group_id });
             }
+            // With many members or topics, the records exceed a batch. The next heartbeat completes what is written in part.
+            if !self.converts_members() {
+                effects.allow_split();
+            }
             effects.records.append(&mut self.records);
             effects.apply_before_next_input();
         }
+    }
+
+    /// Whether members move into a group of the other type. A part of that would lose some of them, with the partitions that they read.
+    fn converts_members(&self) -> bool {
+        matches!(self.former, Some(Group::Classic(classic)) if !classic.members.is_empty())
+            || matches!(self.records.last(), Some(GroupRecord::Downgrade(_)))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dohle_coordinator_runtime::{Now, Ticket};
 use dohle_protocol::ErrorCode;
@@ -73,12 +74,14 @@ impl GroupShard {
     pub(crate) fn consumer_heartbeat(
         &mut self,
         ticket: Ticket,
-        heartbeat: Box<Heartbeat>,
+        mut heartbeat: Box<Heartbeat>,
         now: Now,
         effects: &mut GroupEffects,
     ) {
         let epoch = heartbeat.request.member_epoch;
-        let decided = if epoch < JOINING {
+        let decided = if let Some(response) = self.extend_session(&mut heartbeat.request, now) {
+            Ok(HeartbeatReply { response, hold: None })
+        } else if epoch < JOINING {
             self.depart(heartbeat.request, now, effects).map(|response| HeartbeatReply { response, hold: None })
         } else {
             self.attend(ticket, heartbeat, now, effects)
@@ -91,6 +94,31 @@ impl GroupShard {
         } else {
             effects.reply(ticket, GroupReply::ConsumerHeartbeat(decided));
         }
+    }
+
+    /// Answers the most frequent heartbeat without looking at the group: a plain one of a member that had nothing to do at its previous
+    /// heartbeat, if nothing has changed since.
+    fn extend_session(
+        &mut self,
+        request: &mut ConsumerGroupHeartbeatRequest,
+        now: Now,
+    ) -> Option<ConsumerGroupHeartbeatResponse> {
+        if has_details(request) || request.topic_partitions.is_some() || request.instance_id.is_some() {
+            return None;
+        }
+        let attendance = self.attendances.get_mut(request.group_id.as_str())?;
+        let settings = attendance.metadata.as_ref()?.current_settings()?;
+        let presence = attendance.members.get_mut(request.member_id.as_str())?;
+        if presence.settled != Some((request.member_epoch, attendance.revision)) {
+            return None;
+        }
+        presence.session_end = now.instant + settings.session_timeout;
+        Some(ConsumerGroupHeartbeatResponse {
+            member_id: Some(std::mem::take(&mut request.member_id)),
+            member_epoch: request.member_epoch,
+            heartbeat_interval_ms: interval_ms(settings.heartbeat_interval),
+            ..Default::default()
+        })
     }
 
     fn depart(
@@ -150,8 +178,7 @@ impl Draft<'_> {
             .map(|topics| topics.iter().flat_map(|topic| of_topic(topic.topic_id, &topic.partitions)).collect());
         let has_timeout = request.rebalance_timeout_ms != UNCHANGED_TIMEOUT;
         let has_subscription = request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
-        let has_details =
-            has_timeout || has_subscription || request.rack_id.is_some() || request.server_assignor.is_some();
+        let has_details = has_details(request);
         let id = match request.member_epoch {
             JOINING => self.admit(request)?,
             _ => self.recognize(heartbeat, reported.as_ref())?,
@@ -257,6 +284,7 @@ impl Draft<'_> {
         let (group, sent_epoch) = (&*self.group, heartbeat.request.member_epoch);
         let holding = group.holding(id);
         let attendance = self.attendances.entry(Arc::clone(&group.id)).or_default();
+        let revision = attendance.revision;
         let presence = attendance.of(id, now);
         let arrival = heartbeat.resumes.map_or(Arrival { ticket, at: now }, |(arrival, _)| arrival);
 
@@ -288,11 +316,16 @@ impl Draft<'_> {
         };
         presence.latest = Some((arrival, pace.interval()));
         presence.hold = None;
+        let is_settled =
+            presence.has_acknowledged && next_target.is_none() && holding.has_reached(group.assignment_epoch());
+        presence.settled = (is_settled && !pace.holds_heartbeats).then_some((holding.epoch, revision));
+        let needs_assignment = outcome.is_complete || outcome.has_other_assignment;
+        let sends_assignment = presence.sends_assignment(needs_assignment, pace.interval(), now);
         let response = ConsumerGroupHeartbeatResponse {
             member_id: Some(heartbeat.request.member_id.clone()),
             member_epoch: holding.epoch,
-            heartbeat_interval_ms: i32::try_from(pace.interval().as_millis()).unwrap_or(i32::MAX),
-            assignment: (outcome.is_complete || outcome.has_other_assignment).then(|| assignment_of(holding)),
+            heartbeat_interval_ms: interval_ms(pace.interval()),
+            assignment: sends_assignment.then(|| assignment_of(holding)),
             ..Default::default()
         };
         // A member needs its epoch to fetch offsets, unless it has no partitions yet.
@@ -310,6 +343,19 @@ impl Draft<'_> {
         heartbeat.resumes = Some((arrival, until));
         HeartbeatReply { response, hold: Some(Hold { until, news, resumption: heartbeat }) }
     }
+}
+
+/// Whether a request has any field that describes its member.
+fn has_details(request: &ConsumerGroupHeartbeatRequest) -> bool {
+    request.rebalance_timeout_ms != UNCHANGED_TIMEOUT
+        || request.subscribed_topic_names.is_some()
+        || request.subscribed_topic_regex.is_some()
+        || request.rack_id.is_some()
+        || request.server_assignor.is_some()
+}
+
+fn interval_ms(interval: Duration) -> i32 {
+    i32::try_from(interval.as_millis()).unwrap_or(i32::MAX)
 }
 
 fn assignment_of(holding: &Holding) -> Assignment {

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use dohle_model::TopicName;
 use twox_hash::XxHash3_64;
 
-use crate::cluster_view::{ClusterView, KnownTopic};
+use crate::cluster_view::{ClusterView, KnownTopic, MetadataChange};
 
-/// The hashes of the topics that groups have used since the metadata last changed.
+/// The hashes of the topics that groups have used since these topics, or any racks, last changed.
 #[derive(Debug, Default)]
 pub(crate) struct TopicHashes(BTreeMap<TopicName, u64>);
 
@@ -17,6 +17,15 @@ impl TopicHashes {
     pub(crate) fn of_all<'a>(&mut self, names: impl Iterator<Item = &'a str>, cluster: &dyn ClusterView) -> i64 {
         let hashes: Vec<u8> = names.filter_map(|name| self.of(name, cluster)).flat_map(u64::to_le_bytes).collect();
         if hashes.is_empty() { 0 } else { XxHash3_64::oneshot(&hashes).cast_signed() }
+    }
+
+    pub(crate) fn forget(&mut self, change: &MetadataChange) {
+        if change.racks {
+            self.0.clear();
+        }
+        for name in &change.topics {
+            self.0.remove(name);
+        }
     }
 
     fn of(&mut self, name: &str, cluster: &dyn ClusterView) -> Option<u64> {

@@ -15,6 +15,7 @@ mod draft;
 mod embedded;
 pub(crate) mod group;
 pub(crate) mod heartbeat;
+mod metadata;
 pub(crate) mod metadata_hash;
 mod migration;
 mod offsets;

@@ -1,5 +1,5 @@
-//! When a heartbeat is answered, and when its member sends the next one. `docs/decisions/held-heartbeats.md` has the behaviour of
-//! clients from which these rules follow.
+//! When a heartbeat is answered, and when its member sends the next one: at once and after the configured interval, as in Kafka,
+//! unless heartbeats are held. `docs/decisions/held-heartbeats.md` has the behaviour of clients from which the rules for that follow.
 
 use std::time::Duration;
 
@@ -60,13 +60,12 @@ impl Pace {
     /// The interval for the response. Never longer than the configured one.
     pub(crate) fn interval(&self) -> Duration {
         let configured = self.settings.heartbeat_interval;
-        if !self.is_waiting() || self.joins_classic_members() {
+        if !self.holds_heartbeats || !self.is_waiting() || self.joins_classic_members() {
             return configured;
         }
         configured.min(match self.next_target {
             Some(wait) if self.occasion != Occasion::Recovery && !self.awaits_partitions => wait.max(MARGIN_MIN),
-            _ if self.holds_heartbeats => WAITING_INTERVAL,
-            _ => MARGIN_MIN,
+            _ => WAITING_INTERVAL,
         })
     }
 

@@ -1,6 +1,7 @@
 //! The APIs of consumer groups (KIP-848).
 
 use std::pin::pin;
+use std::sync::Arc;
 
 use dohle_coordinator_runtime::CoordinatorError;
 use dohle_protocol::ErrorCode;
@@ -11,6 +12,7 @@ use futures_util::future::join_all;
 use tokio::time::sleep_until;
 
 use super::{GroupCoordinator, RequestInfo};
+use crate::cluster_view::MetadataChange;
 use crate::consumer::assignors::Assignor;
 use crate::consumer::heartbeat::{Heartbeat, HeartbeatReply, Hold, UNCHANGED_TIMEOUT};
 use crate::consumer::reconciliation::{ABSENT, JOINING};
@@ -18,8 +20,8 @@ use crate::consumer::refusal::Refusal;
 use crate::shard::{GroupReply, GroupRequest};
 
 impl GroupCoordinator {
-    /// ConsumerGroupHeartbeat, versions 0 and 1. A response without news may be held for most of the heartbeat interval, until
-    /// there is news or `interruption` resolves.
+    /// ConsumerGroupHeartbeat, versions 0 and 1. If heartbeats are held, a response without news may wait for most of the heartbeat
+    /// interval, until there is news or `interruption` resolves.
     pub async fn consumer_group_heartbeat(
         self,
         info: RequestInfo,
@@ -78,9 +80,9 @@ impl GroupCoordinator {
 
     /// Reports that topics, racks, access rules or the settings of groups have changed. The future only has to be polled for
     /// shards whose mailboxes are full; all others have the report when this returns.
-    pub fn on_metadata_changed(&self) -> impl Future<Output = ()> + Send + use<> {
-        let runtime = &self.0.runtime;
-        let report = |partition| runtime.request(partition, GroupRequest::MetadataChanged);
+    pub fn on_metadata_changed(&self, change: MetadataChange) -> impl Future<Output = ()> + Send + use<> {
+        let (runtime, change) = (&self.0.runtime, Arc::new(change));
+        let report = |partition| runtime.request(partition, GroupRequest::MetadataChanged(Arc::clone(&change)));
         let reports: Vec<_> = runtime.partitions().into_iter().map(report).collect();
         // A shard that is loading or gone has nothing that could be outdated.
         async move { drop(join_all(reports).await) }
@@ -88,7 +90,14 @@ impl GroupCoordinator {
 }
 
 fn flatten<T>(reply: Result<Result<T, Refusal>, CoordinatorError>) -> Result<T, Refusal> {
-    reply.unwrap_or_else(|error| Err(error.error_code().into()))
+    reply.unwrap_or_else(|error| match error {
+        // Its error code says nothing.
+        CoordinatorError::RecordsTooLarge => Err(Refusal::new(
+            error.error_code(),
+            "The records of the group exceed max.message.bytes of __consumer_offsets.",
+        )),
+        _ => Err(error.error_code().into()),
+    })
 }
 
 /// The checks that do not depend on the group, in Kafka's order and with its messages.

@@ -47,6 +47,7 @@ fn run(seed: u64) {
     let random = SeededRandomness::new(seed);
     let below = |bound: usize| usize::try_from(random.below(bound as u64)).unwrap();
     let (mut machine, first) = group_of_one();
+    machine.hold_heartbeats(seed.is_multiple_of(2));
     let mut clients = vec![first];
     clients.extend(["a", "b"].map(|id| Client { instance_id: Some(id.to_owned()), ..Client::new(id) }));
     clients
@@ -59,7 +60,8 @@ fn run(seed: u64) {
         match below(24) {
             0 | 1 => {
                 let _lost = machine.send(client.heartbeat());
-                (client.is_known, client.hold) = (false, None);
+                // Some clients do not notice the loss, and go on with heartbeats that ask for nothing.
+                (client.is_known, client.hold) = (client.is_known && below(2) == 0, None);
             }
             2 => {
                 let _ = client.leave(&mut machine, if client.instance_id.is_some() { -2 } else { -1 });

@@ -8,6 +8,8 @@ fn held_for(client: &Client, machine: &Machine) -> Option<u128> {
 
 fn group_with_held_heartbeat() -> (Machine, Client) {
     let (mut machine, mut first) = group_of_one();
+    machine.hold_heartbeats(true);
+    first.beat(&mut machine).unwrap();
     assert_eq!(held_for(&first, &machine), None, "an early heartbeat is answered at once");
     machine.advance(5 * SECOND);
     first.beat(&mut machine).unwrap();
@@ -39,15 +41,25 @@ fn new_partitions_are_news_and_other_topics_are_not() {
 }
 
 #[test]
-fn waiting_members_get_short_intervals() {
-    let (mut machine, _) = group_of_one();
-    Arc::make_mut(&mut machine.shard.config).holds_heartbeats = false;
-    let (mut second, mut third) = (Client::new("second"), Client::new("third"));
-    second.beat(&mut machine).unwrap();
-    machine.advance(Duration::from_millis(300));
-    third.beat(&mut machine).unwrap();
-    assert!(second.hold.is_none());
-    assert_eq!((second.interval_ms, third.interval_ms), (250, 700), "for partitions, and for the next target");
+fn waiting_members_get_short_intervals_only_if_heartbeats_are_held() {
+    for (holds, intervals) in [(true, (500, 700)), (false, (5000, 5000))] {
+        let (mut machine, _) = group_of_one();
+        machine.hold_heartbeats(holds);
+        let (mut second, mut third) = (Client::new("second"), Client::new("third"));
+        second.beat(&mut machine).unwrap();
+        machine.advance(Duration::from_millis(300));
+        third.beat(&mut machine).unwrap();
+        assert_eq!(second.hold.is_some(), holds);
+        assert_eq!((second.interval_ms, third.interval_ms), intervals, "for partitions, and for the next target");
+    }
+}
+
+#[test]
+fn heartbeats_are_not_held_by_default() {
+    let (mut machine, mut first) = group_of_one();
+    machine.advance(5 * SECOND);
+    first.beat(&mut machine).unwrap();
+    assert_eq!((held_for(&first, &machine), first.interval_ms), (None, 5000));
 }
 
 #[test]

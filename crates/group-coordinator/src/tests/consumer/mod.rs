@@ -3,6 +3,8 @@
 mod histories;
 mod holding;
 mod leftovers;
+mod lost_responses;
+mod metadata;
 mod rules;
 
 use std::net::Ipv4Addr;
@@ -20,7 +22,7 @@ use crate::consumer::heartbeat::{Heartbeat, HeartbeatReply, Hold};
 use crate::consumer::partitions::{Partitions, by_topic, of_topic};
 use crate::group::consumer_group;
 use crate::shard::{GroupReply, GroupRequest};
-use crate::{FixedCluster, KnownTopic, TopicFilter};
+use crate::{ClusterView, FixedCluster, KnownTopic, MetadataChange, TopicFilter};
 
 const SECOND: Duration = Duration::from_secs(1);
 const OTHER_ID: Uuid = Uuid([8; 16]);
@@ -39,8 +41,20 @@ impl Machine {
             id: TopicId(id),
             partition_count,
         };
-        self.shard.cluster = Arc::new(FixedCluster(topics.iter().map(known).collect()));
-        self.request(GroupRequest::MetadataChanged);
+        let cluster = FixedCluster(topics.iter().map(known).collect());
+        let former = &self.shard.cluster;
+        let names = former.topic_names(&|_| true).into_iter().chain(cluster.topic_names(&|_| true));
+        let topics = names.filter(|name| former.topic(name) != cluster.topic(name)).map(Into::into).collect();
+        self.shard.cluster = Arc::new(cluster);
+        self.report(MetadataChange { topics, ..MetadataChange::default() });
+    }
+
+    fn report(&mut self, change: MetadataChange) {
+        self.request(GroupRequest::MetadataChanged(Arc::new(change)));
+    }
+
+    fn hold_heartbeats(&mut self, holds: bool) {
+        Arc::make_mut(&mut self.shard.config).holds_heartbeats = holds;
     }
 
     fn consumers(&self) -> &ConsumerGroup {
@@ -108,6 +122,13 @@ impl Client {
         }
         let (client_id, client_address) = ("client".to_owned(), Ipv4Addr::LOCALHOST.into());
         Box::new(Heartbeat { request, client_id, client_address, visible: self.visible.clone(), resumes: None })
+    }
+
+    /// Does not report the member's partitions.
+    fn plain_heartbeat(&self) -> Box<Heartbeat> {
+        let mut heartbeat = self.heartbeat();
+        heartbeat.request.topic_partitions = None;
+        heartbeat
     }
 
     fn receive(&mut self, reply: Result<HeartbeatReply, ErrorCode>) -> Result<(), ErrorCode> {

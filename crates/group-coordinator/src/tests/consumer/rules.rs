@@ -45,6 +45,36 @@ fn a_member_that_keeps_revoked_partitions_is_removed_after_its_rebalance_timeout
 }
 
 #[test]
+fn plain_heartbeats_keep_a_member_alive_and_bring_it_every_change() {
+    let (mut machine, mut first) = group_of_one();
+    let mut beat = |machine: &mut Machine| {
+        machine.advance(5 * SECOND);
+        first.receive(machine.send(first.plain_heartbeat())).unwrap();
+        let found = (first.epoch, first.held.len(), first.interval_ms);
+        first.beat(machine).unwrap();
+        first.beat(machine).unwrap();
+        found
+    };
+    assert_eq!(beat(&mut machine), (2, 4, 5000));
+    machine.set_topics(&[("topic", TOPIC_ID, 6)]);
+    assert_eq!(beat(&mut machine), (3, 6, 5000));
+    let mut second = Client::new("second");
+    second.beat(&mut machine).unwrap();
+    assert_eq!(beat(&mut machine), (3, 3, 5000));
+    second.leave(&mut machine, -1).unwrap();
+    assert_eq!(beat(&mut machine), (5, 6, 5000));
+
+    for _ in 0..20 {
+        machine.advance(5 * SECOND);
+        machine.send(first.plain_heartbeat()).unwrap();
+    }
+    let stale = Client { epoch: 1, is_known: true, ..Client::new("first") };
+    assert_eq!(machine.send(stale.plain_heartbeat()).err(), Some(ErrorCode::FencedMemberEpoch));
+    machine.advance(45 * SECOND);
+    assert_eq!(machine.send(first.plain_heartbeat()).err(), Some(ErrorCode::UnknownMemberId));
+}
+
+#[test]
 fn an_expiry_is_repeated_until_the_log_takes_it_and_leaves_nothing_behind() {
     let (mut machine, _) = group_of_one();
     machine.append_result = Err(CoordinatorError::NotAvailable);
