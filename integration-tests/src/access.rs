@@ -1,19 +1,23 @@
 //! How drivers reach the brokers: in plain text, or through secured listeners as a user with limited rights.
 
-use std::fs;
 use std::process::Command;
 
-use anyhow::{Context, Result};
-use tempfile::TempDir;
+use anyhow::Result;
 
 use crate::broker::binary;
+use crate::certificates::Certificates;
 use crate::families::{Family, Play};
-use crate::ports::free_port;
+use crate::nodes::{Builder, Listener, Nodes, Purpose};
 use crate::process::{Running, run_to_end};
 
 /// The user of all drivers, by certificate or by password.
 const USER: &str = "carol";
 const PASSWORD: &str = "carol-secret";
+
+const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+super.users=User:ANONYMOUS";
+const SCRAM: &str = "sasl.enabled.mechanisms=SCRAM-SHA-512
+listener.name.secured.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;";
 
 /// The rights that the scenarios need according to Kafka's documentation, as options of `kafka-acls`. All else is denied.
 const RIGHTS: [(&[&str], &[&str]); 4] = [
@@ -62,81 +66,32 @@ impl Access {
     }
 }
 
-/// A secured listener on each broker, beside the open one that nodes and observers use as super users.
-pub struct SecuredListener {
-    login: Login,
-    /// The port of each broker.
-    ports: Vec<u16>,
-    certificates: TempDir,
-}
+/// Starts nodes, and returns them with the access for drivers. With a kind of login, each broker gets a secured listener for the
+/// drivers, beside the open one that nodes and observers use as super users.
+///
+/// # Errors
+/// A node does not start, or the cluster refuses the user or its ACLs.
+pub fn start_with_access(builder: Builder, login: Option<Login>) -> Result<(Nodes, Access)> {
+    let Some(login) = login else {
+        let nodes = builder.start()?;
+        let access = Access::open(&nodes.bootstrap());
+        return Ok((nodes, access));
+    };
+    let certificates = Certificates::make(builder.folder(), &[], USER)?;
+    let (protocol, sasl) = if login == Login::Scram { ("SASL_SSL", SCRAM) } else { ("SSL", "") };
+    let secured = || Listener { host: "localhost".to_owned(), ..Listener::new("SECURED", protocol, Purpose::Clients) };
+    let builder = builder.each(|node| node.listeners.extend(node.is_broker().then(secured)));
+    let nodes = builder.settings(&certificates.node_settings()?).settings(AUTHORIZER).settings(sasl).start()?;
 
-impl SecuredListener {
-    /// Makes the certificates for this number of brokers.
-    ///
-    /// # Errors
-    /// `dohle certificates` fails.
-    pub fn new(login: Login, brokers: usize) -> Result<Self> {
-        let certificates = TempDir::with_prefix("dohle-test-").context("create a folder for certificates")?;
-        let out = certificates.path().display().to_string();
-        dohle(&["certificates", "--out", &out, "--node", "localhost,127.0.0.1", "--user", USER])?;
-        Ok(Self { login, ports: (0..brokers).map(|_| free_port()).collect(), certificates })
+    let (open, mut parameters) = (nodes.bootstrap(), vec![("tls", certificates.path(USER))]);
+    if login == Login::Scram {
+        let password = format!("SCRAM-SHA-512=[password={PASSWORD}]");
+        dohle(&["kafka-configs", "--bootstrap-server", &open, "--alter", "--user", USER, "--add-config", &password])?;
+        parameters.push(("login", format!("{USER}:{PASSWORD}")));
     }
-
-    /// The properties of broker `index`, from 0, as `name=value`. `listeners` are its other ones, PLAINTEXT and CONTROLLER.
-    ///
-    /// # Errors
-    /// The settings that came with the certificates cannot be read.
-    pub fn settings(&self, index: usize, listeners: &str) -> Result<Vec<String>> {
-        let file = self.certificates.path().join("localhost/tls.properties");
-        let text = fs::read_to_string(&file).with_context(|| format!("read {}", file.display()))?;
-        let mut settings: Vec<String> = text.lines().filter(|line| line.starts_with("ssl.")).map(Into::into).collect();
-        let protocol = match self.login {
-            Login::Scram => "SASL_SSL",
-            Login::Certificate => "SSL",
-        };
-        settings.extend([
-            format!("listeners={listeners},SECURED://localhost:{}", self.ports[index]),
-            format!("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SECURED:{protocol}"),
-            "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer".to_owned(),
-            "super.users=User:ANONYMOUS".to_owned(),
-        ]);
-        if self.login == Login::Scram {
-            let module = "org.apache.kafka.common.security.scram.ScramLoginModule";
-            settings.push("sasl.enabled.mechanisms=SCRAM-SHA-512".to_owned());
-            settings.push(format!("listener.name.secured.scram-sha-512.sasl.jaas.config={module} required;"));
-        }
-        Ok(settings)
-    }
-
-    /// Creates the user and its rules, through the open listener at `bootstrap`.
-    ///
-    /// # Errors
-    /// The cluster refuses.
-    pub fn admit_user(&self, bootstrap: &str) -> Result<()> {
-        if self.login == Login::Scram {
-            let password = format!("SCRAM-SHA-512=[password={PASSWORD}]");
-            dohle(&[
-                "kafka-configs",
-                "--bootstrap-server",
-                bootstrap,
-                "--alter",
-                "--user",
-                USER,
-                "--add-config",
-                &password,
-            ])?;
-        }
-        RIGHTS.into_iter().try_for_each(|(resource, operations)| allow(bootstrap, resource, operations))
-    }
-
-    /// The user's access, through all brokers.
-    #[must_use]
-    pub fn access(&self) -> Access {
-        let addresses: Vec<String> = self.ports.iter().map(|port| format!("localhost:{port}")).collect();
-        let mut parameters = vec![("tls", self.certificates.path().join(USER).display().to_string())];
-        parameters.extend((self.login == Login::Scram).then(|| ("login", format!("{USER}:{PASSWORD}"))));
-        Access { bootstrap: addresses.join(","), parameters }
-    }
+    RIGHTS.into_iter().try_for_each(|(resource, operations)| allow(&open, resource, operations))?;
+    let addresses: Vec<_> = nodes.iter().flat_map(|node| node.listener("SECURED")).map(Listener::address).collect();
+    Ok((nodes, Access { bootstrap: addresses.join(","), parameters }))
 }
 
 /// Allows the user of the drivers these operations, through the open listener at `bootstrap`. `resource` has options of `kafka-acls`.

@@ -6,7 +6,7 @@ use anyhow::Result;
 
 use crate::access::Access;
 use crate::broker::{Broker, BrokerOptions};
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, sample_cluster};
 
 /// The existing broker given by the environment, if any, such as another implementation to compare with.
 #[must_use]
@@ -45,9 +45,9 @@ impl Cluster {
     /// # Errors
     /// A broker does not start.
     pub fn start_three() -> Result<Self> {
-        let nodes = Nodes::start()?;
+        let nodes = sample_cluster()?.start()?;
         // Clients find the other brokers themselves.
-        let bootstrap = nodes.address(3);
+        let bootstrap = nodes[3].address();
         Ok(Self { brokers: Brokers::Three(nodes), bootstrap })
     }
 
@@ -81,7 +81,7 @@ impl Cluster {
     /// The broker's log directory, if a single one was started here.
     #[must_use]
     pub fn data(&self) -> Option<PathBuf> {
-        self.broker().map(Broker::data)
+        self.broker().map(|broker| broker.data())
     }
 
     /// The end of the brokers' logs, if they were started here.

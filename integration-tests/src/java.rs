@@ -14,6 +14,15 @@ use crate::sources::{sources, texts};
 /// Each JVM needs a quarter of a gigabyte, and a core while it starts. Members of groups then mostly wait.
 const JVMS_AT_ONCE: usize = 4;
 
+/// Options that suit programs running for a few seconds.
+pub const JVM_OPTIONS: [&str; 5] = [
+    "-Xmx256m",
+    "-XX:+UseSerialGC",
+    "-XX:TieredStopAtLevel=1",
+    "-Xshare:auto",
+    "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+];
+
 static FREE_JVMS: Mutex<usize> = Mutex::new(JVMS_AT_ONCE);
 static FREED: Condvar = Condvar::new();
 
@@ -84,12 +93,11 @@ pub fn classes(name: &str, folders: &[PathBuf], jars: &Path) -> Result<PathBuf> 
     })
 }
 
-/// The `java` command with a class path, and options that suit programs running for a few seconds.
+/// The `java` command with a class path and [`JVM_OPTIONS`].
 #[must_use]
 pub fn java(class_path: &[PathBuf]) -> Command {
     let mut command = Command::new("java");
-    command.args(["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto"]);
-    command.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
+    command.args(JVM_OPTIONS);
     let paths: Vec<String> = class_path.iter().map(|path| path.display().to_string()).collect();
     command.args(["-cp", &paths.join(":")]);
     command

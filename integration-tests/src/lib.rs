@@ -6,6 +6,7 @@
 pub mod access;
 pub mod broker;
 pub mod cache;
+pub mod certificates;
 pub mod checkout;
 pub mod cluster;
 pub mod events;
@@ -18,9 +19,8 @@ pub mod memory;
 pub mod nodes;
 pub mod observer;
 pub mod partitioners;
-pub mod ports;
-pub mod process;
 pub mod requirement;
 pub mod scenarios;
 pub mod sources;
-pub mod waiting;
+
+pub use dohle_nodes::{ports, process, waiting};

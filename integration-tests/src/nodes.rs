@@ -1,167 +1,102 @@
-//! Three nodes on this machine, with the files in `config/cluster` and ports of their own.
+//! The clusters that tests begin with. [`Builder`] describes them further, and starts them.
 
 use std::fs;
-use std::path::PathBuf;
-use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
-use tempfile::TempDir;
+use anyhow::{Context, Result};
+pub use dohle_nodes::{
+    Builder, CLUSTER_ID, Listener, Node, Nodes, Program, Purpose, Quorum, Roles, folder_in_memory, temporary_folder,
+};
 
-use crate::access::{Access, Login, SecuredListener};
-use crate::broker::{binary, wait_until_listening};
+use crate::broker::{QUICK_GROUPS, binary};
 use crate::checkout::package_folder;
-use crate::ports::free_port;
-use crate::process::{Running, run_to_end, said};
-use crate::waiting::PATIENCE;
+use crate::java::JVM_OPTIONS;
+use crate::kafka_tools::kafka_jars;
 
-/// Groups that settle at once, session timeouts as short as one second, and transactions that survive a node.
-const SETTINGS: &str = "group.initial.rebalance.delay.ms=0
-group.min.session.timeout.ms=1000
-group.consumer.min.session.timeout.ms=1000
-group.consumer.max.session.timeout.ms=120000
-group.consumer.min.heartbeat.interval.ms=1000
-transaction.state.log.replication.factor=3
-transaction.state.log.min.isr=2
-";
+/// The properties in the files of `config` that the builder determines.
+const OF_THE_BUILDER: [&str; 8] = [
+    "node.id",
+    "controller.quorum.voters",
+    "controller.listener.names",
+    "listeners",
+    "advertised.listeners",
+    "inter.broker.listener.name",
+    "log.dirs",
+    "monitoring.listener",
+];
 
-struct Node {
-    id: usize,
-    port: u16,
-    monitoring: u16,
-    settings: PathBuf,
-    process: Option<Running>,
+/// The binary under test.
+///
+/// # Errors
+/// It does not exist.
+pub fn dohle() -> Result<Program> {
+    binary().map(Program::Dohle)
 }
 
-/// The nodes, each of them broker and controller. Dropping them kills the processes and deletes their data.
-pub struct Nodes {
-    nodes: Vec<Node>,
-    secured: Option<SecuredListener>,
-    _folder: TempDir,
+/// Apache Kafka 4.3.1, with little memory.
+///
+/// # Errors
+/// Its jars cannot be fetched.
+pub fn kafka() -> Result<Program> {
+    Ok(Program::Kafka { jars: kafka_jars()?, jvm_options: JVM_OPTIONS.map(Into::into).into() })
 }
 
-impl Nodes {
-    /// Formats and starts three nodes, and waits until all of them serve clients.
-    ///
-    /// # Errors
-    /// A node does not start. The message shows the end of its log.
-    pub fn start() -> Result<Self> {
-        Self::start_with(None)
-    }
+/// Nodes of the binary under test with these ids and roles, in a temporary folder. They serve no metrics, because all would
+/// compete for one port.
+///
+/// # Errors
+/// The binary does not exist, or the folder cannot be created.
+pub fn with_roles(nodes: impl IntoIterator<Item = (i32, Roles)>) -> Result<Builder> {
+    Ok(Builder::new(temporary_folder()?, &dohle()?, nodes).settings("monitoring.listener="))
+}
 
-    /// Same as [`start`](Self::start). With a kind of login, each node has a secured listener, too.
-    ///
-    /// # Errors
-    /// Same as there.
-    pub fn start_with(login: Option<Login>) -> Result<Self> {
-        let secured = login.map(|login| SecuredListener::new(login, 3)).transpose()?;
-        let folder = TempDir::with_prefix("dohle-test-").context("create a folder for the brokers")?;
-        let (program, controllers) = (binary()?, [free_port(), free_port(), free_port()]);
-        let cluster_id = said(&program.display().to_string(), &["storage", "random-uuid"])?;
-        let mut nodes = Vec::new();
-        for id in 1..=3 {
-            let file = package_folder().join(format!("../config/cluster/node-{id}.properties"));
-            let (port, monitoring) = (free_port(), free_port());
-            let text = fs::read_to_string(&file).with_context(|| format!("read {}", file.display()))?;
-            let mut text = text.replace(&format!(":9{}92", id - 1), &format!(":{port}"));
-            for (number, controller) in controllers.iter().enumerate() {
-                text = text.replace(&format!(":9{number}93"), &format!(":{controller}"));
-            }
-            let text = text.replace(&format!("127.0.0.1:{}", 9403 + id), &format!("127.0.0.1:{monitoring}"));
-            ensure!(text.contains(&monitoring.to_string()), "{} has another monitoring port", file.display());
-            let text = text.replace("./data/cluster", &folder.path().display().to_string());
-            ensure!(text.contains(&port.to_string()), "{} has another port than expected", file.display());
-            let settings = folder.path().join(format!("node-{id}.properties"));
-            let listeners = text.lines().find_map(|line| line.strip_prefix("listeners=")).context("no listeners")?;
-            let security = secured.as_ref().map(|listener| listener.settings(id - 1, listeners)).transpose()?;
-            fs::write(&settings, format!("{text}\n{SETTINGS}{}\n", security.unwrap_or_default().join("\n")))?;
-            let mut format = Command::new(&program);
-            format.args(["storage", "format", "--cluster-id", cluster_id.trim(), "--config"]).arg(&settings);
-            run_to_end(format)?;
-            nodes.push(Node { id, port, monitoring, settings, process: None });
-        }
-        let mut nodes = Self { nodes, secured, _folder: folder };
-        // All at once: each waits for a majority of the controllers.
-        for id in 1..=3 {
-            nodes.begin(id)?;
-        }
-        (1..=3).try_for_each(|id| nodes.wait_until_ready(id))?;
-        nodes.secured.iter().try_for_each(|listener| listener.admit_user(&nodes.bootstrap()))?;
-        Ok(nodes)
-    }
+/// Nodes 1 to `count`, each of them broker and controller.
+///
+/// # Errors
+/// Same as [`with_roles`].
+pub fn combined(count: i32) -> Result<Builder> {
+    with_roles((1..=count).map(|id| (id, Roles::Combined)))
+}
 
-    fn node(&mut self, id: usize) -> &mut Node {
-        &mut self.nodes[id - 1]
-    }
+/// Controllers with the ids from 1, and brokers with the following ones.
+///
+/// # Errors
+/// Same as [`with_roles`].
+pub fn separate(controllers: i32, brokers: i32) -> Result<Builder> {
+    let roles = |id| if id <= controllers { Roles::Controller } else { Roles::Broker };
+    with_roles((1..=controllers + brokers).map(|id| (id, roles(id))))
+}
 
-    fn begin(&mut self, id: usize) -> Result<()> {
-        let node = self.node(id);
-        let mut command = Command::new(binary()?);
-        command.args(["server", "--config"]).arg(&node.settings);
-        node.process = Some(Running::start(format!("node {id}"), command)?);
-        Ok(())
-    }
+/// Node 1 alone, started without a file of settings.
+///
+/// # Errors
+/// Same as [`with_roles`].
+pub fn single() -> Result<Builder> {
+    Ok(with_roles([(1, Roles::Broker)])?.quorum(Quorum::BuiltIn))
+}
 
-    fn wait_until_ready(&mut self, id: usize) -> Result<()> {
-        let node = self.node(id);
-        let port = node.port;
-        wait_until_listening(node.process.as_mut().context("the node is not running")?, port)
+/// The three nodes of `config/cluster`, with groups that settle at once and transactions that survive a node.
+///
+/// # Errors
+/// Same as [`with_roles`], or a file cannot be read.
+pub fn sample_cluster() -> Result<Builder> {
+    let mut builder = combined(3)?.each(|node| node.set_host("localhost"));
+    for id in 1..=3 {
+        let settings = sample_settings(&format!("cluster/node-{id}"))?;
+        builder = builder.node(id, |node| node.set(&settings));
     }
+    let transactions = "transaction.state.log.replication.factor=3\ntransaction.state.log.min.isr=2";
+    Ok(builder.settings(&QUICK_GROUPS.join("\n")).settings(transactions))
+}
 
-    /// Starts a node again and waits until it serves clients.
-    ///
-    /// # Errors
-    /// Same as [`start`](Self::start).
-    pub fn start_again(&mut self, id: usize) -> Result<()> {
-        self.begin(id)?;
-        self.wait_until_ready(id)
-    }
-
-    /// The address of one node, for clients.
-    #[must_use]
-    pub fn address(&self, id: usize) -> String {
-        format!("localhost:{}", self.nodes[id - 1].port)
-    }
-
-    /// The port that serves metrics of a node.
-    #[must_use]
-    pub fn monitoring_port(&self, id: usize) -> u16 {
-        self.nodes[id - 1].monitoring
-    }
-
-    /// The addresses of all nodes, for clients.
-    #[must_use]
-    pub fn bootstrap(&self) -> String {
-        let addresses: Vec<String> = (1..=self.nodes.len()).map(|id| self.address(id)).collect();
-        addresses.join(",")
-    }
-
-    /// The access for drivers: through the secured listeners, if there are any.
-    #[must_use]
-    pub fn access(&self) -> Access {
-        self.secured.as_ref().map_or_else(|| Access::open(&self.bootstrap()), SecuredListener::access)
-    }
-
-    /// Kills a node with SIGKILL.
-    pub fn kill(&mut self, id: usize) {
-        self.node(id).process = None;
-    }
-
-    /// Shuts a node down cleanly.
-    ///
-    /// # Errors
-    /// It does not exit in time, or fails.
-    pub fn stop(&mut self, id: usize) -> Result<()> {
-        let mut process = self.node(id).process.take().context("the node is not running")?;
-        process.terminate();
-        let status = process.wait(PATIENCE)?;
-        ensure!(status.success(), "node {id} stopped with {status}\n{}", process.last_words());
-        Ok(())
-    }
-
-    /// The end of the logs of all running nodes.
-    #[must_use]
-    pub fn last_words(&self) -> String {
-        let running = self.nodes.iter().filter_map(|node| Some((node.id, node.process.as_ref()?)));
-        running.map(|(id, process)| format!("node {id}:\n{}\n", process.last_words())).collect()
-    }
+/// The properties of `config/NAME.properties`, without the node's id, addresses and folders.
+///
+/// # Errors
+/// The file cannot be read.
+pub fn sample_settings(name: &str) -> Result<String> {
+    let file = package_folder().join(format!("../config/{name}.properties"));
+    let text = fs::read_to_string(&file).with_context(|| format!("read {}", file.display()))?;
+    let is_kept = |line: &&str| {
+        !line.starts_with('#') && line.split_once('=').is_some_and(|(name, _)| !OF_THE_BUILDER.contains(&name))
+    };
+    Ok(text.split_inclusive('\n').filter(is_kept).collect())
 }

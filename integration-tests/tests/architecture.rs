@@ -6,7 +6,7 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 use dohle_integration_tests::checkout::package_folder;
 
 /// The workspace crates that each crate may depend on. The list is kept minimal: adding an edge is a design decision.
-const ALLOWED: [(&str, &[&str]); 28] = [
+const ALLOWED: [(&str, &[&str]); 29] = [
     ("model", &[]),
     ("seams", &["model"]),
     ("config", &["model"]),
@@ -56,8 +56,9 @@ const ALLOWED: [(&str, &[&str]); 28] = [
     ("display-more", &[]),
     // Accesses brokers over sockets only; encodes requests with our own codecs.
     ("bench", &["protocol"]),
-    // Runs the broker as a program only.
-    ("integration-tests", &[]),
+    // These run the broker as a program only.
+    ("nodes", &[]),
+    ("integration-tests", &["nodes"]),
 ];
 
 /// Everything except the quorum's store, which `dohle` passes in.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use dohle_integration_tests::broker::{binary, wait_until_listening};
-use dohle_integration_tests::nodes::Nodes;
+use dohle_integration_tests::nodes::{Nodes, sample_cluster};
 use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::ports::free_port;
 use dohle_integration_tests::process::{Finished, Running};
@@ -68,12 +68,13 @@ fn logs_as_json() -> Result<()> {
 }
 
 fn status_names_what_is_wrong() -> Result<()> {
-    let mut nodes = Nodes::start()?;
+    let mut nodes = sample_cluster()?.start()?;
     // The first address may be that of a node that is down.
-    let status =
-        |nodes: &Nodes| dohle(&["status", "--bootstrap-server", &format!("{},{}", nodes.address(3), nodes.address(1))]);
+    let status = |nodes: &Nodes| {
+        dohle(&["status", "--bootstrap-server", &format!("{},{}", nodes[3].address(), nodes[1].address())])
+    };
     wait_for("a healthy cluster", PATIENCE, || status(&nodes).ok().filter(|said| said.status.success()))?;
-    nodes.kill(3);
+    nodes[3].kill();
     let said = wait_for("the failure", PATIENCE, || status(&nodes).ok().filter(|said| !said.status.success()))?;
     ensure!(said.output.iter().any(|line| line.starts_with("- broker 3 is down: ")), "{said:?}");
     let nobody = dohle(&["status", "--bootstrap-server", &format!("localhost:{}", free_port())])?;

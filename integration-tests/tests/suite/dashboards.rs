@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use dohle_integration_tests::cache::made_once;
 use dohle_integration_tests::checkout::package_folder;
-use dohle_integration_tests::nodes::Nodes;
+use dohle_integration_tests::nodes::sample_cluster;
 use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::ports::free_port;
 use dohle_integration_tests::process::{Running, run_to_end};
@@ -143,12 +143,12 @@ fn alerts() -> Result<Vec<String>> {
 }
 
 /// Reads the nodes with the configuration for `make cluster`, but every second.
-fn start_prometheus(program: &Path, nodes: &Nodes, folder: &TempDir) -> Result<(Running, u16)> {
+fn start_prometheus(program: &Path, ports: [u16; 3], folder: &TempDir) -> Result<(Running, u16)> {
     let mut settings = fs::read_to_string(monitoring().join("prometheus.yml"))?.replace(": 10s", ": 1s");
-    for id in 1..=3 {
-        let port = format!("localhost:{}", 9403 + id);
+    for (sample, own) in (9404..).zip(ports) {
+        let port = format!("localhost:{sample}");
         ensure!(settings.contains(&port), "monitoring/prometheus.yml lacks {port}");
-        settings = settings.replace(&port, &format!("localhost:{}", nodes.monitoring_port(id)));
+        settings = settings.replace(&port, &format!("localhost:{own}"));
     }
     fs::write(folder.path().join("prometheus.yml"), settings)?;
     fs::copy(monitoring().join("alerts.yml"), folder.path().join("alerts.yml"))?;
@@ -180,14 +180,19 @@ fn select(metric: &str, labels: &str) -> String {
 }
 
 fn every_panel_and_alert_finds_data(program: &Path) -> Result<()> {
-    let nodes = Nodes::start()?;
+    let ports = [(); 3].map(|()| free_port());
+    let mut builder = sample_cluster()?;
+    for (id, port) in (1..).zip(ports) {
+        builder = builder.node(id, |node| node.set(&format!("monitoring.listener=127.0.0.1:{port}")));
+    }
+    let nodes = builder.start()?;
     let observer = Observer::new(&nodes.bootstrap())?;
     observer.create_topic("orders", 3, &[])?;
     observer.send_numbered("orders", 1, "order", 7)?;
     observer.records("orders")?;
     observer.commit("billing", "orders", &[(1, 5, "")])?;
     let folder = TempDir::with_prefix("dohle-test-")?;
-    let (mut process, port) = start_prometheus(program, &nodes, &folder)?;
+    let (mut process, port) = start_prometheus(program, ports, &folder)?;
     let conditions = alerts()?;
     // Without the comparison, an alert that does not fire must find data, too.
     let compared = conditions.iter().filter_map(|alert| {

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, bail, ensure};
-use dohle_integration_tests::access::{Access, Login};
+use dohle_integration_tests::access::{Access, Login, start_with_access};
 use dohle_integration_tests::broker::{Broker, BrokerOptions};
 use dohle_integration_tests::events::{Event, Record, acked, received};
 use dohle_integration_tests::families::Family;
-use dohle_integration_tests::nodes::Nodes;
+use dohle_integration_tests::nodes::{Nodes, sample_cluster};
 use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::process::Running;
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
@@ -48,9 +48,9 @@ pub(crate) fn produce_through_kills(
 /// The same with three brokers, which are killed in turn. The others carry on in the meantime.
 pub(crate) fn produce_through_failovers(family: &Family, login: Option<Login>, protocol: Protocol) -> Result<()> {
     let _permits = family.permits(2);
-    let mut nodes = Nodes::start_with(login)?;
-    play(&mut nodes, family, true, KILLS_FOR_OTHERS, protocol)
-        .with_context(|| format!("the logs end with:\n{}", nodes.last_words()))
+    let mut cluster = start_with_access(sample_cluster()?, login)?;
+    play(&mut cluster, family, true, KILLS_FOR_OTHERS, protocol)
+        .with_context(|| format!("the logs end with:\n{}", cluster.0.last_words()))
 }
 
 /// The brokers under load.
@@ -84,13 +84,13 @@ impl Brokers for Broker {
     }
 }
 
-impl Brokers for Nodes {
+impl Brokers for (Nodes, Access) {
     fn bootstrap(&self) -> String {
-        Self::bootstrap(self)
+        self.0.bootstrap()
     }
 
     fn access(&self) -> Access {
-        Self::access(self)
+        self.1.clone()
     }
 
     fn replicas(&self) -> i32 {
@@ -98,13 +98,13 @@ impl Brokers for Nodes {
     }
 
     fn interrupt(&mut self, kill: usize, carries_on: &dyn Fn() -> Result<()>) -> Result<()> {
-        let id = 1 + kill % 3;
-        self.kill(id);
+        let id = 1 + i32::try_from(kill % 3)?;
+        self.0[id].kill();
         // The only controller is on node 1: without it, no other leader can be elected.
         if id != 1 {
             carries_on()?;
         }
-        self.start_again(id)
+        self.0.start(id)
     }
 }
 

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use dohle_integration_tests::broker::{Broker, BrokerOptions, binary};
 use dohle_integration_tests::cluster::Cluster;
 use dohle_integration_tests::families::Play;
-use dohle_integration_tests::nodes::Nodes;
+use dohle_integration_tests::nodes::sample_cluster;
 use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::ports::free_port;
 use dohle_integration_tests::process::{Running, run_to_end};
@@ -74,7 +74,7 @@ fn create_topic(broker: &str, version: i16, name: u8) -> Result<(i32, i16)> {
 
 /// Without logins, nodes and clients are the same user.
 fn nodes_are_not_limited() -> Result<Completion> {
-    let cluster = Nodes::start()?;
+    let cluster = sample_cluster()?.start()?;
     let bootstrap = cluster.bootstrap();
     limit(&bootstrap, &["--user-defaults"], "consumer_byte_rate=1,controller_mutation_rate=0.001")?;
     let observer = Observer::new(&bootstrap)?;

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
-use dohle_integration_tests::access::{Login, allow};
+use dohle_integration_tests::access::{Login, allow, start_with_access};
 use dohle_integration_tests::broker::{Broker, BrokerOptions};
 use dohle_integration_tests::events::Record;
 use dohle_integration_tests::families::Family;
-use dohle_integration_tests::nodes::Nodes;
+use dohle_integration_tests::nodes::sample_cluster;
 use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
 
@@ -53,8 +53,8 @@ pub(crate) fn transactions(family: &Family, leaves_out: &BTreeSet<String>, login
 /// The same with three brokers, which are killed in turn. The others carry on in the meantime.
 pub(crate) fn transactions_through_failovers(family: &Family, login: Option<Login>) -> Result<()> {
     let _permits = family.permits(1);
-    let mut nodes = Nodes::start_with(login)?;
-    play(&mut nodes, family).with_context(|| format!("the logs end with:\n{}", nodes.last_words()))
+    let mut cluster = start_with_access(sample_cluster()?, login)?;
+    play(&mut cluster, family).with_context(|| format!("the logs end with:\n{}", cluster.0.last_words()))
 }
 
 fn play(brokers: &mut dyn Brokers, family: &Family) -> Result<()> {

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
@@ -11,7 +12,7 @@ use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::ports::LOOKING_OR_STARTING;
-use crate::waiting::wait_for;
+use crate::waiting::{PATIENCE, wait_for};
 
 /// How many lines of each output stream a failure message shows.
 const SHOWN_LINES: usize = 40;
@@ -205,6 +206,22 @@ impl Running {
             }
             captured = self.shared.changed.wait_timeout(captured, left).unwrap_or_else(PoisonError::into_inner).0;
         }
+    }
+
+    /// Waits until something listens at `host:port`.
+    ///
+    /// # Errors
+    /// The process exits, or nothing listens in time. The message shows the output.
+    pub fn wait_until_listening(&mut self, address: &str) -> Result<()> {
+        let targets: Vec<_> = address.to_socket_addrs().with_context(|| format!("resolve {address}"))?.collect();
+        let accepts = |target| TcpStream::connect_timeout(target, Duration::from_secs(1)).is_ok();
+        let is_listening = wait_for("a listener", PATIENCE, || {
+            if self.is_running() { targets.iter().any(accepts).then_some(true) } else { Some(false) }
+        });
+        if !is_listening.unwrap_or(false) {
+            bail!("{} is not listening at {address}\n{}", self.name, self.last_words());
+        }
+        Ok(())
     }
 
     /// The lines of standard error so far.

@@ -1,0 +1,47 @@
+//! The listeners of nodes.
+
+use crate::ports::free_port;
+
+/// Who connects to a listener.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// Clients. Brokers use the first such listener, too, unless they have one of their own.
+    Clients,
+    /// Other brokers: this is `inter.broker.listener.name`.
+    Brokers,
+    /// Nodes that talk to the controller: this is one of `controller.listener.names`.
+    Controllers,
+}
+
+/// A listener of a node.
+#[derive(Debug, Clone)]
+pub struct Listener {
+    /// Its name in the settings, in capitals.
+    pub name: &'static str,
+    /// Its security protocol, such as `SASL_SSL`.
+    pub protocol: &'static str,
+    /// Who connects to it.
+    pub purpose: Purpose,
+    /// The name or the IPv4 address on which it listens.
+    pub host: String,
+    /// Its port.
+    pub port: u16,
+}
+
+impl Listener {
+    /// A listener on a free port of 127.0.0.1.
+    #[must_use]
+    pub fn new(name: &'static str, protocol: &'static str, purpose: Purpose) -> Self {
+        Self { name, protocol, purpose, host: "127.0.0.1".to_owned(), port: free_port() }
+    }
+
+    /// Where it listens: `host:port`.
+    #[must_use]
+    pub fn address(&self) -> String {
+        format!("{}:{}", self.host, self.port)
+    }
+
+    pub(crate) fn is_for_controllers(&self) -> bool {
+        self.purpose == Purpose::Controllers
+    }
+}
