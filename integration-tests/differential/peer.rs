@@ -3,17 +3,12 @@
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use dohle_integration_tests::broker::{binary, wait_until_listening};
-use dohle_integration_tests::java::java;
 use dohle_integration_tests::kafka_tools::kafka_jars;
-use dohle_integration_tests::ports::free_port;
-use dohle_integration_tests::process::Running;
-use tempfile::TempDir;
+use dohle_integration_tests::nodes::{Builder, Nodes, Program, Roles, dohle, folder_in_memory};
 
 use crate::schema::{Schema, Versions};
 use crate::value::{Value, decode, encode};
@@ -42,11 +37,7 @@ pub(crate) enum Outcome {
 }
 
 /// The configuration of both brokers, without addresses and folders.
-const PROPERTIES: &str = "process.roles=broker,controller
-node.id=1
-controller.listener.names=CONTROLLER
-listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT
-offsets.topic.replication.factor=1
+const PROPERTIES: &str = "offsets.topic.replication.factor=1
 offsets.topic.num.partitions=5
 transaction.state.log.replication.factor=1
 transaction.state.log.min.isr=1
@@ -64,29 +55,19 @@ const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.author
 allow.everyone.if.no.acl.found=true
 ";
 
-/// The cluster id of both brokers.
-const CLUSTER_ID: &str = "RGlmZmVyZW50aWFsLWNoaw";
-
 /// The initial levels of the optional features, the same for both brokers.
-const FEATURES: [(&str, u8); 5] = [
-    ("eligible.leader.replicas.version", 1),
-    ("group.version", 1),
-    ("share.version", 0),
-    ("streams.version", 0),
-    ("transaction.version", 2),
+const FEATURES: [&str; 5] = [
+    "eligible.leader.replicas.version=1",
+    "group.version=1",
+    "share.version=0",
+    "streams.version=0",
+    "transaction.version=2",
 ];
-
-fn feature_arguments() -> impl Iterator<Item = String> {
-    FEATURES.iter().flat_map(|(name, level)| ["--feature".to_owned(), format!("{name}={level}")])
-}
 
 /// A running broker.
 pub(crate) struct Peer {
     pub(crate) name: &'static str,
-    port: u16,
-    controller_port: u16,
-    process: Running,
-    folder: TempDir,
+    nodes: Nodes,
     connection: Option<TcpStream>,
     correlation: i32,
     symbols: BTreeMap<String, Value>,
@@ -98,15 +79,7 @@ impl Peer {
     /// # Errors
     /// It cannot be formatted or started.
     pub(crate) fn dohle(has_authorizer: bool) -> Result<Self> {
-        let program = binary()?;
-        Self::start("dohle", has_authorizer, |config| {
-            let mut format = Command::new(&program);
-            format.args(["storage", "format", "--cluster-id", CLUSTER_ID, "--config"]).arg(config);
-            format.args(feature_arguments());
-            let mut server = Command::new(&program);
-            server.args(["server", "--config"]).arg(config);
-            (format, server)
-        })
+        Self::start("dohle", &dohle()?, has_authorizer)
     }
 
     /// Starts Apache Kafka 4.3.1 with the same feature levels as Dohle.
@@ -114,59 +87,35 @@ impl Peer {
     /// # Errors
     /// Its jars cannot be fetched, or it cannot be formatted or started.
     pub(crate) fn kafka(has_authorizer: bool) -> Result<Self> {
-        let jars = kafka_jars()?;
-        Self::start("kafka", has_authorizer, |config| {
-            let mut format = java(&[jars.join("*")]);
-            format.args(["kafka.tools.StorageTool", "format", "--cluster-id", CLUSTER_ID, "--config"]).arg(config);
-            format.args(feature_arguments());
-            let mut server = Command::new("java");
-            server.args(["-Xmx512m", "-XX:+UseSerialGC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp"]);
-            server.arg(jars.join("*")).arg("kafka.Kafka").arg(config);
-            (format, server)
-        })
+        let options = ["-Xmx512m", "-XX:+UseSerialGC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"];
+        let kafka = Program::Kafka { jars: kafka_jars()?, jvm_options: options.map(Into::into).into() };
+        Self::start("kafka", &kafka, has_authorizer)
     }
 
-    fn start(
-        name: &'static str,
-        has_authorizer: bool,
-        commands: impl FnOnce(&Path) -> (Command, Command),
-    ) -> Result<Self> {
-        // Uses memory if possible, because creating topics mostly waits for the disk.
-        let prefix = format!("differential-{name}-");
-        let folder = TempDir::with_prefix_in(&prefix, "/dev/shm").or_else(|_| TempDir::with_prefix(&prefix))?;
-        let (port, controller) = (free_port(), free_port());
-        let config = folder.path().join("server.properties");
-        let own = format!(
-            "listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}\n\
-             advertised.listeners=PLAINTEXT://127.0.0.1:{port}\ncontroller.quorum.voters=1@127.0.0.1:{controller}\n\
-             log.dirs={}\n",
-            folder.path().join("data").display()
-        );
-        std::fs::write(&config, format!("{PROPERTIES}{}{own}", if has_authorizer { AUTHORIZER } else { "" }))
-            .context("write server.properties")?;
-        let (mut format, server) = commands(&config);
-        let formatted = format.output().with_context(|| format!("{name}: format"))?;
-        let said = [formatted.stdout, formatted.stderr].concat();
-        ensure!(formatted.status.success(), "{name}: format: {}", String::from_utf8_lossy(&said));
-        let mut process = Running::start(name, server)?;
-        wait_until_listening(&mut process, port)?;
-        let (connection, symbols) = (None, BTreeMap::new());
-        Ok(Self { name, port, controller_port: controller, process, folder, connection, correlation: 0, symbols })
+    fn start(name: &'static str, program: &Program, has_authorizer: bool) -> Result<Self> {
+        let nodes = Builder::new(folder_in_memory()?, program, [(1, Roles::Combined)])
+            .each(|node| node.set(&format!("advertised.listeners=PLAINTEXT://{}", node.address())))
+            .settings(PROPERTIES)
+            .settings(if has_authorizer { AUTHORIZER } else { "" })
+            .format_options(FEATURES.map(|feature| ["--feature", feature]).as_flattened())
+            .start()
+            .context(name)?;
+        Ok(Self { name, nodes, connection: None, correlation: 0, symbols: BTreeMap::new() })
     }
 
     /// Its log directory, which answers may contain.
     pub(crate) fn data(&self) -> PathBuf {
-        self.folder.path().join("data")
+        self.nodes[1].data()
     }
 
     /// Its ports by name, which answers may contain.
     pub(crate) fn ports(&self) -> impl Iterator<Item = (&'static str, u16)> {
-        [("port", self.port), ("controller's port", self.controller_port)].into_iter()
+        ["port", "controller's port"].into_iter().zip(self.nodes[1].listeners.iter().map(|listener| listener.port))
     }
 
     /// The end of its output, for error messages.
     pub(crate) fn last_words(&self) -> String {
-        self.process.last_words()
+        self.nodes.last_words()
     }
 
     /// Sets the value of a symbol for this broker.
@@ -226,7 +175,7 @@ impl Peer {
             // Anything else that arrives on this connection would be taken for the next answer.
             self.disconnect();
         }
-        outcome.with_context(|| format!("{} on port {}", self.name, self.port))
+        outcome.with_context(|| format!("{} at {}", self.name, self.nodes.bootstrap()))
     }
 
     fn exchange(&mut self, schema: &Schema, key: i16, version: i16, request: &Value) -> Result<Outcome> {
@@ -280,8 +229,8 @@ impl Peer {
         let size = i32::try_from(frame.len() - 4)?;
         frame[..4].copy_from_slice(&size.to_be_bytes());
         if self.connection.is_none() {
-            let stream = TcpStream::connect(("127.0.0.1", self.port))
-                .with_context(|| format!("connect\n{}", self.process.last_words()))?;
+            let stream = TcpStream::connect(self.nodes.bootstrap())
+                .with_context(|| format!("connect\n{}", self.last_words()))?;
             stream.set_nodelay(true)?;
             stream.set_read_timeout(Some(ANSWER_LIMIT))?;
             self.connection = Some(stream);

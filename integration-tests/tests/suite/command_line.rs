@@ -422,10 +422,6 @@ impl Settings {
         Ok(Self { folder, file, port })
     }
 
-    pub(crate) fn port(&self) -> u16 {
-        self.port
-    }
-
     pub(crate) fn file(&self) -> String {
         self.file.display().to_string()
     }

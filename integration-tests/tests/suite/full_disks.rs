@@ -6,11 +6,10 @@ use std::process::Command;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
-use dohle_integration_tests::broker::{binary, wait_until_listening};
 use dohle_integration_tests::events::{Event, acked};
 use dohle_integration_tests::families::{Family, Play};
+use dohle_integration_tests::nodes::{Nodes, single};
 use dohle_integration_tests::observer::Observer;
-use dohle_integration_tests::ports::free_port;
 use dohle_integration_tests::process::Running;
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
 use libtest_mimic::{Completion, Trial};
@@ -50,19 +49,12 @@ impl SmallDisk {
         Ok(Self { holder, folder: folder.to_owned() })
     }
 
-    fn enter(&self) -> Command {
-        let mut command = Command::new("nsenter");
-        command.args(["--mount", "--target", &self.holder.id().to_string()]);
-        command
-    }
-
-    fn start_broker(&self, port: u16) -> Result<Running> {
-        let mut command = self.enter();
-        command.arg(binary()?).args(["server", "--listen", &format!("127.0.0.1:{port}")]);
-        command.arg("--data").arg(self.folder.join("data")).args(["--override", "monitoring.listener="]);
-        let mut broker = Running::start("broker on a small disk", command)?;
-        wait_until_listening(&mut broker, port)?;
-        Ok(broker)
+    fn start_broker(&self) -> Result<Nodes> {
+        let builder = single()?.each(|node| {
+            node.wrapper = ["nsenter", "--mount", "--target", &self.holder.id().to_string()].map(Into::into).into();
+            node.log_directories = vec![self.folder.join("data")];
+        });
+        builder.start()
     }
 
     /// The path of a file on the disk for this process, which does not see the mount.
@@ -89,9 +81,8 @@ impl SmallDisk {
 
 /// A disk runs almost full, then completely; the broker is killed and starts again; then there is room.
 fn produce_through_a_full_disk(disk: &SmallDisk, family: &Family) -> Result<()> {
-    let port = free_port();
-    let mut broker = disk.start_broker(port)?;
-    let bootstrap = format!("127.0.0.1:{port}");
+    let mut nodes = disk.start_broker()?;
+    let bootstrap = nodes.bootstrap();
     let observer = Observer::new(&bootstrap)?;
     observer.create_topic(TOPIC, 2, &[])?;
     let parameters = [("idempotent", "true".to_owned())];
@@ -106,7 +97,7 @@ fn produce_through_a_full_disk(disk: &SmallDisk, family: &Family) -> Result<()> 
     producer.wait_for_lines("acked\t", 1000, PATIENCE)?;
 
     disk.fill("others", 4_000_000)?;
-    broker.wait_for_error(&["the disk is almost full"], PATIENCE)?;
+    nodes[1].wait_for_log(&["the disk is almost full"])?;
     let end = |observer: &Observer| {
         Ok::<_, anyhow::Error>((observer.watermarks(TOPIC, 0)?.1, observer.watermarks(TOPIC, 1)?.1))
     };
@@ -117,8 +108,8 @@ fn produce_through_a_full_disk(disk: &SmallDisk, family: &Family) -> Result<()> 
     ensure!(end(&observer)? == refused, "records were accepted");
 
     disk.fill("more", 0)?;
-    broker.kill();
-    broker = disk.start_broker(port)?;
+    nodes[1].kill();
+    nodes.start(1)?;
     ensure!(end(&observer)? == refused, "records were accepted or lost");
     ensure!(observer.committed("readers", TOPIC)?.get(&0).is_some_and(|(offset, _)| *offset == 7), "an offset is lost");
     observer.delete_topic("more")?;
@@ -132,10 +123,10 @@ fn produce_through_a_full_disk(disk: &SmallDisk, family: &Family) -> Result<()> 
     records.sort_by_key(|record| record.partition);
     same("records acknowledged and records in the topic", &records, &observer.records(TOPIC)?)?;
     wait_for("the log of the broker to show that producers continue", PATIENCE, || {
-        broker.errors().iter().any(|line| line.contains("producers may continue")).then_some(())
+        nodes[1].log().iter().any(|line| line.contains("producers may continue")).then_some(())
     })?;
-    if broker.errors().iter().any(|line| line.contains("log directory failed")) {
-        bail!("a log directory went offline\n{}", broker.last_words());
+    if nodes[1].log().iter().any(|line| line.contains("log directory failed")) {
+        bail!("a log directory went offline\n{}", nodes.last_words());
     }
     Ok(())
 }

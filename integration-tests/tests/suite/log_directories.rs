@@ -8,8 +8,9 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use dohle_integration_tests::broker::{Broker, BrokerOptions, binary, wait_until_listening};
 use dohle_integration_tests::checkout::package_folder;
+use dohle_integration_tests::nodes::{Quorum, combined};
 use dohle_integration_tests::observer::Observer;
-use dohle_integration_tests::process::{Running, run_to_end};
+use dohle_integration_tests::process::run_to_end;
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
 use libtest_mimic::{Completion, Trial};
 use rustix::fs::{FlockOperation, fcntl_lock};
@@ -103,23 +104,14 @@ fn excludes_java() -> Result<()> {
 }
 
 fn refuses_a_missing_disk() -> Result<()> {
-    let settings = Settings::kafkas_properties()?;
-    let file = settings.file();
-    let disks = ["one", "two"].map(|name| settings.data().join(name));
-    let text = std::fs::read_to_string(&file)?;
-    std::fs::write(&file, format!("{text}\nlog.dirs={},{}\n", disks[0].display(), disks[1].display()))?;
-    let format =
-        ["storage", "format", "--config", &file, "--cluster-id", CLUSTER, "--standalone", "--ignore-formatted"];
-    ensure!(dohle(&format)?.status.success(), "not formatted");
-    let with_server = |look: &dyn Fn(&Observer) -> Result<()>| -> Result<()> {
-        let mut command = Command::new(binary()?);
-        command.args(["server", "--config", &file]);
-        let mut server = Running::start("server with two disks", command)?;
-        wait_until_listening(&mut server, settings.port())?;
-        server.wait_for_error(&["ready"], PATIENCE)?;
-        look(&Observer::new(&format!("localhost:{}", settings.port()))?).with_context(|| server.last_words())?;
-        server.terminate();
-        server.wait(PATIENCE).map(drop)
+    let mut nodes = combined(1)?.quorum(Quorum::Standalone).log_directories(&["one", "two"]).format()?;
+    let (file, kept) = (nodes[1].settings_file().display().to_string(), nodes.folder().join("kept"));
+    let disks = ["one", "two"].map(|name| nodes[1].folder.join(name));
+    let mut with_server = |look: &dyn Fn(&Observer) -> Result<()>| -> Result<()> {
+        nodes.start(1)?;
+        nodes[1].wait_for_log(&["ready"])?;
+        look(&Observer::new(&nodes.bootstrap())?).with_context(|| nodes.last_words())?;
+        nodes[1].stop()
     };
     with_server(&|observer| {
         observer.create_topic("spread", 4, &[])?;
@@ -127,7 +119,6 @@ fn refuses_a_missing_disk() -> Result<()> {
     })?;
 
     // What is left where a disk was mounted.
-    let kept = settings.data().join("kept");
     std::fs::rename(&disks[1], &kept)?;
     std::fs::create_dir(&disks[1])?;
     let words = ["No `meta.properties` found in", &disks[1].display().to_string(), "not mounted", "--ignore-formatted"];
@@ -143,7 +134,16 @@ fn refuses_a_missing_disk() -> Result<()> {
 
     // A new disk takes the place of the old one.
     std::fs::rename(&disks[1], &kept)?;
-    let formatted = dohle(&format)?;
+    let formatted = dohle(&[
+        "storage",
+        "format",
+        "--config",
+        &file,
+        "--cluster-id",
+        CLUSTER,
+        "--standalone",
+        "--ignore-formatted",
+    ])?;
     let words = format!("Formatting data directory {}", disks[1].display());
     ensure!(formatted.status.success() && formatted.text().contains(&words), "{formatted:?}");
     with_server(&|observer| {

@@ -29,7 +29,7 @@ fn there_and_back() -> Result<()> {
     client.create_replicated_topic("orders", PARTITIONS, 3, &[("retention.ms", "999999999")])?;
     send(&client, "old")?;
     // The copy begins at offset 0, so offsets need a translation.
-    let file = kafka.folder.path().join("expired.json");
+    let file = kafka.nodes.folder().join("expired.json");
     fs::write(&file, r#"{"partitions": [{"topic": "orders", "partition": 0, "offset": 40}]}"#)?;
     call(&format!(
         "kafka-delete-records --bootstrap-server {} --offset-json-file {}",
@@ -74,7 +74,7 @@ fn mirror(source: &ToolCluster, target: &ToolCluster) -> Result<Running> {
     let page = fs::read_to_string(package_folder().join("../docs/migration.md"))?;
     let settings =
         page.split("```").find_map(|block| block.strip_prefix("properties")).context("the page has no properties")?;
-    let file = target.folder.path().join("mirror.properties");
+    let file = target.nodes.folder().join("mirror.properties");
     fs::write(&file, settings.replace("old1:9092", &source.address()).replace("new1:9092", &target.address()))?;
     let mut command = java(&[kafka_jars()?.join("*")]);
     command.arg("org.apache.kafka.connect.mirror.MirrorMaker").arg(file).args(["--clusters", "new"]);

@@ -4,17 +4,17 @@ use std::fs;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use dohle_integration_tests::broker::{binary, wait_until_listening};
+use dohle_integration_tests::broker::binary;
+use dohle_integration_tests::certificates::Certificates;
 use dohle_integration_tests::checkout::package_folder;
 use dohle_integration_tests::java::{JvmPermits, java};
 use dohle_integration_tests::kafka_tools::{kafka_jars, main_class};
+use dohle_integration_tests::nodes::{Node, Nodes, combined};
 use dohle_integration_tests::ports::free_port;
-use dohle_integration_tests::process::{Running, said};
+use dohle_integration_tests::process::Running;
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
 use libtest_mimic::Trial;
-use tempfile::TempDir;
 
-use crate::command_line::CLUSTER;
 use crate::raw_connection::{RawConnection, frame, header, metadata_request};
 use crate::stage::{trial_with_brokers, with_tools};
 
@@ -25,11 +25,9 @@ pub(crate) fn trials() -> Vec<Trial> {
 }
 
 struct Realm {
-    nodes: Vec<Running>,
     issuer: Running,
     url: String,
-    bootstrap: String,
-    folder: TempDir,
+    nodes: Nodes,
 }
 
 fn start(arguments: &[&str]) -> Result<Running> {
@@ -40,26 +38,27 @@ fn start(arguments: &[&str]) -> Result<Running> {
 
 impl Realm {
     fn start() -> Result<Self> {
-        let (folder, port) = (TempDir::with_prefix("dohle-test-")?, free_port());
-        let certificates = format!("{}/certificates", folder.path().display());
-        said(&binary()?.display().to_string(), &["certificates", "--out", &certificates, "--node", "localhost"])?;
-        let password = fs::read_to_string(format!("{certificates}/localhost/password"))?;
+        let builder = combined(3)?.each(|node| {
+            node.set_host("localhost");
+            node.listeners[0].name = "CLIENTS";
+        });
+        let (certificates, port) = (Certificates::make(builder.folder(), &[], "unused")?, free_port());
+        let password = fs::read_to_string(certificates.path("localhost/password"))?;
         let mut issuer = java(&[kafka_jars()?.join("*")]);
-        issuer.arg(format!("-Djavax.net.ssl.keyStore={certificates}/localhost/node.p12"));
+        issuer.arg(format!("-Djavax.net.ssl.keyStore={}", certificates.path("localhost/node.p12")));
         issuer.arg(format!("-Djavax.net.ssl.keyStorePassword={}", password.trim()));
         issuer.arg(package_folder().join("issuer/Issuer.java")).arg(port.to_string());
         let (issuer, url) = (Running::start("issuer", issuer)?, format!("https://localhost:{port}"));
-        let ports = [(); 3].map(|()| (free_port(), free_port()));
-        let mut realm = Self { nodes: Vec::new(), issuer, url, bootstrap: format!("localhost:{}", ports[0].0), folder };
+        let nodes = builder.protocol("CLIENTS", "SASL_PLAINTEXT").protocol("CONTROLLER", "SASL_PLAINTEXT").build();
+        let mut realm = Self { issuer, url, nodes };
+        let settings = realm.node_settings();
+        for id in 1..=3 {
+            realm.nodes[id].set(&settings);
+            realm.nodes.format(id)?;
+        }
         // The nodes are faster than the issuer, and have to wait for it.
-        let voters: Vec<_> = ports.iter().zip(1..).map(|((_, port), id)| format!("{id}@localhost:{port}")).collect();
-        for (ports, id) in ports.into_iter().zip(1..) {
-            realm.start_node(id, ports, &voters.join(","))?;
-        }
+        realm.nodes.start_all()?;
         realm.issuer.wait_for_line("ready", PATIENCE)?;
-        for ((port, _), node) in ports.into_iter().zip(&mut realm.nodes) {
-            wait_until_listening(node, port)?;
-        }
         Ok(realm)
     }
 
@@ -69,18 +68,14 @@ impl Realm {
              scope={scope} ssl.truststore.type=PEM ssl.truststore.location=\"{}/certificates/trust/ca.pem\";\n\
              {prefix}sasl.login.callback.handler.class={CLASSES}LoginCallbackHandler\n\
              {prefix}sasl.oauthbearer.token.endpoint.url={}/token\n{prefix}sasl.login.refresh.window.factor=0.5\n",
-            self.folder.path().display(),
+            self.nodes.folder().display(),
             self.url
         )
     }
 
-    fn start_node(&mut self, id: usize, (port, controller): (u16, u16), voters: &str) -> Result<()> {
-        let data = format!("{}/{id}", self.folder.path().display());
+    fn node_settings(&self) -> String {
         let mut text = format!(
-            "node.id={id}\nprocess.roles=broker,controller\nlog.dirs={data}\nmonitoring.listener=\n\
-             listeners=CLIENTS://localhost:{port},CONTROLLER://localhost:{controller}\ncontroller.quorum.voters={voters}\n\
-             controller.listener.names=CONTROLLER\ninter.broker.listener.name=CLIENTS\ndefault.replication.factor=3\n\
-             listener.security.protocol.map=CLIENTS:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT\nmin.insync.replicas=2\n\
+            "default.replication.factor=3\nmin.insync.replicas=2\n\
              sasl.enabled.mechanisms=OAUTHBEARER\nsasl.mechanism.inter.broker.protocol=OAUTHBEARER\n\
              sasl.mechanism.controller.protocol=OAUTHBEARER\nsasl.oauthbearer.jwks.endpoint.url={}/keys\n\
              sasl.oauthbearer.expected.audience=kafka\nsuper.users=User:node;User:admin;User:load\n\
@@ -91,18 +86,14 @@ impl Realm {
             text += &self.login(prefix, "node", "RS256");
             text += &format!("{prefix}sasl.server.callback.handler.class={CLASSES}ValidatorCallbackHandler\n");
         }
-        let file = format!("{data}.properties");
-        fs::write(&file, text)?;
-        start(&["storage", "format", "-c", &file, "-t", CLUSTER])?.succeed(PATIENCE)?;
-        self.nodes.push(start(&["server", &file])?);
-        Ok(())
+        text
     }
 
     /// The arguments with which a tool logs in.
     fn client(&self, name: &str, scope: &str, more: &str) -> Result<[String; 4]> {
-        let (file, login) = (format!("{}/{name}-{scope}", self.folder.path().display()), self.login("", name, scope));
+        let (file, login) = (format!("{}/{name}-{scope}", self.nodes.folder().display()), self.login("", name, scope));
         fs::write(&file, format!("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n{login}{more}"))?;
-        Ok(["--bootstrap-server".to_owned(), self.bootstrap.clone(), "--command-config".to_owned(), file])
+        Ok(["--bootstrap-server".to_owned(), self.nodes[1].address(), "--command-config".to_owned(), file])
     }
 
     fn start_creation(&self, name: &str, scope: &str, more: &str) -> Result<Running> {
@@ -124,7 +115,7 @@ impl Realm {
             lines.iter().find_map(|line| line.strip_prefix(&prefix)).map(str::to_owned)
         })?;
         let message = frame(format!("n,,\x01auth=Bearer {token}\x01\x01").as_bytes());
-        let mut connection = RawConnection::to(&self.bootstrap)?;
+        let mut connection = RawConnection::to(&self.nodes[1].address())?;
         connection.call(&[&header(17, 1)[..], b"\0\x0bOAUTHBEARER"].concat())?;
         connection.call(&[header(36, 1), message].concat())?;
         connection.call(&metadata_request("any"))?;
@@ -137,7 +128,7 @@ impl Realm {
     }
 
     fn log(&self) -> String {
-        self.nodes.iter().flat_map(|node| [node.output(), node.errors()]).flatten().collect::<Vec<_>>().join("\n")
+        self.nodes.iter().flat_map(Node::log).collect::<Vec<_>>().join("\n")
     }
 }
 

@@ -1,20 +1,15 @@
 //! Nodes with the settings of a secured Kafka: TLS, SASL and access rules, with Kafka's own tools as clients.
 
 use std::fs;
-use std::path::PathBuf;
-use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
-use dohle_integration_tests::broker::{binary, wait_until_listening};
+use anyhow::{Result, ensure};
+use dohle_integration_tests::certificates::Certificates;
 use dohle_integration_tests::kafka_tools::KafkaTools;
-use dohle_integration_tests::ports::free_port;
-use dohle_integration_tests::process::{Running, said};
+use dohle_integration_tests::nodes::{Builder, Nodes, Purpose, Quorum, combined};
 use libtest_mimic::Trial;
-use tempfile::TempDir;
 
 use crate::stage::{trial_with_brokers, with_tools};
 
-pub(crate) const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 const ADMIN: &str = "SCRAM-SHA-512=[name=admin,password=admin-secret]";
 const BOB: &str = "SCRAM-SHA-512=[name=bob,password=bob-secret]";
 
@@ -27,33 +22,14 @@ pub(crate) fn trials() -> Vec<Trial> {
 
 /// Nodes with certificates from `dohle certificates`.
 struct Secured {
-    /// Dropped before the folder with their data.
-    nodes: Vec<Running>,
-    folder: TempDir,
+    nodes: Nodes,
+    certificates: Certificates,
 }
 
 impl Secured {
-    fn new() -> Result<Self> {
-        let folder = TempDir::with_prefix("dohle-test-").context("create a folder for the nodes")?;
-        let certificates = folder.path().join("certificates").display().to_string();
-        let program = binary()?.display().to_string();
-        said(&program, &["certificates", "--out", &certificates, "--node", "localhost,127.0.0.1", "--user", "carol"])?;
-        Ok(Self { nodes: Vec::new(), folder })
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
-    }
-
-    /// The lines that begin with `ssl.` in a generated file.
-    fn stores(&self, file: &str) -> Result<String> {
-        let path = self.path("certificates").join(file);
-        let text = fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
-        Ok(text.lines().filter(|line| line.starts_with("ssl.")).map(|line| format!("{line}\n")).collect())
-    }
-
-    /// Formats and starts a node. `settings` has its own listeners; the rest is the same for all.
-    fn start(&mut self, id: usize, port: u16, settings: &str) -> Result<()> {
+    /// Starts nodes whose clients and brokers use the listener `CLIENTS` with this protocol.
+    fn start(builder: Builder, protocol: &'static str) -> Result<Self> {
+        let certificates = Certificates::make(builder.folder(), &[], "carol")?;
         let login = |listener: &str, mechanism: &str, module: &str, more: &str| {
             format!(
                 "listener.name.{listener}.{mechanism}.sasl.jaas.config=org.apache.kafka.common.security.{module} required \
@@ -61,39 +37,22 @@ impl Secured {
             )
         };
         let scram = "scram.ScramLoginModule";
-        let text = format!(
-            "node.id={id}\nprocess.roles=broker,controller\ncontroller.listener.names=CONTROLLER\n\
-             inter.broker.listener.name=CLIENTS\nlog.dirs={}\nmonitoring.listener=\ngroup.initial.rebalance.delay.ms=0\n\
+        let settings = format!(
+            "group.initial.rebalance.delay.ms=0\n\
              sasl.mechanism.inter.broker.protocol=SCRAM-SHA-512\nsasl.mechanism.controller.protocol=SCRAM-SHA-512\n\
              sasl.enabled.mechanisms=SCRAM-SHA-512,PLAIN\nlistener.name.controller.sasl.enabled.mechanisms=SCRAM-SHA-512\n\
-             authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=User:admin\n\
-             {}{}{}{}{settings}",
-            self.path(&format!("data{id}")).display(),
-            self.stores("localhost/tls.properties")?,
+             authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=User:admin\n{}{}{}{}",
+            certificates.node_settings()?,
             login("clients", "scram-sha-512", scram, ""),
             login("controller", "scram-sha-512", scram, ""),
             login("clients", "plain", "plain.PlainLoginModule", " user_bob=\"bob-secret\""),
         );
-        let file = self.path(&format!("{id}.properties"));
-        fs::write(&file, text)?;
-        let (program, file) = (binary()?, file.display().to_string());
-        let mut format =
-            vec!["storage", "format", "-c", &file, "-t", CLUSTER_ID, "--add-scram", ADMIN, "--add-scram", BOB];
-        if !settings.contains("quorum.voters") {
-            format.push("--standalone");
-        }
-        said(&program.display().to_string(), &format)?;
-        let mut command = Command::new(&program);
-        command.args(["server", &file]);
-        let mut node = Running::start(format!("node {id}"), command)?;
-        // Other nodes must be there before this one serves clients.
-        if settings.contains("quorum.voters") {
-            self.nodes.push(node);
-            return Ok(());
-        }
-        wait_until_listening(&mut node, port)?;
-        self.nodes.push(node);
-        Ok(())
+        let builder = builder.each(|node| {
+            node.set_host("localhost");
+            node.listeners[0].name = "CLIENTS";
+        });
+        let builder = builder.protocol("CLIENTS", protocol).protocol("CONTROLLER", "SASL_SSL").settings(&settings);
+        Ok(Self { nodes: builder.format_options(&["--add-scram", ADMIN, "--add-scram", BOB]).start()?, certificates })
     }
 
     /// Writes the settings of a client that logs in with a password.
@@ -101,32 +60,27 @@ impl Secured {
         let text = format!(
             "security.protocol={protocol}\nsasl.mechanism={mechanism}\nsasl.jaas.config=org.apache.kafka.common.security.{module} \
              required username=\"{user}\" password=\"{password}\";\n{}",
-            self.stores("carol/client.properties")?
+            self.certificates.trust_settings()?
         );
-        let file = self.path(&format!("{user}-{password}.properties"));
+        let file = self.nodes.folder().join(format!("{user}-{password}.properties"));
         fs::write(&file, text)?;
         Ok(file.display().to_string())
     }
 }
 
 fn users_may_do_what_rules_allow(tools: &KafkaTools) -> Result<()> {
-    let (port, tls_port, controller) = (free_port(), free_port(), free_port());
-    let mut secured = Secured::new()?;
-    let settings = format!(
-        "listeners=CLIENTS://localhost:{port},TLS://localhost:{tls_port},CONTROLLER://localhost:{controller}\n\
-         listener.security.protocol.map=CLIENTS:SASL_SSL,TLS:SSL,CONTROLLER:SASL_SSL\nlistener.name.tls.ssl.client.auth=required\n\
-         controller.quorum.bootstrap.servers=localhost:{controller}\noffsets.topic.replication.factor=1\n\
-         ssl.principal.mapping.rules=RULE:^CN=([^,]+).*$/$1/,DEFAULT\n"
-    );
-    secured.start(1, port, &settings)?;
+    let settings = "listener.name.tls.ssl.client.auth=required\noffsets.topic.replication.factor=1\n\
+                    ssl.principal.mapping.rules=RULE:^CN=([^,]+).*$/$1/,DEFAULT";
+    let builder = combined(1)?.quorum(Quorum::Standalone).listener("TLS", "SSL", Purpose::Clients);
+    let secured = Secured::start(builder.settings(settings), "SASL_SSL")?;
     let scram = |user: &str, password: &str| {
         secured.client(user, password, "SASL_SSL", "SCRAM-SHA-512", "scram.ScramLoginModule")
     };
     let (admin, alice, wrong) =
         (scram("admin", "admin-secret")?, scram("alice", "alice-secret")?, scram("alice", "guess")?);
     let bob = secured.client("bob", "bob-secret", "SASL_SSL", "PLAIN", "plain.PlainLoginModule")?;
-    let carol = secured.path("certificates/carol/client.properties").display().to_string();
-    let bootstrap = format!("localhost:{port}");
+    let carol = secured.certificates.path("carol/client.properties");
+    let bootstrap = secured.nodes.bootstrap();
     let call = |tool: &str, client: &str, arguments: &[&str], input: &str| {
         let to = ["--bootstrap-server", &bootstrap, "--command-config", client];
         tools.run(tool, &[&to, arguments].concat(), input)
@@ -165,31 +119,17 @@ fn users_may_do_what_rules_allow(tools: &KafkaTools) -> Result<()> {
     // The same user by certificate, on a listener without passwords.
     let prefix = ["--topic", "ord", "--resource-pattern-type", "prefixed", "--operation", "Describe"];
     done("kafka-acls", &[&["--add", "--allow-principal", "User:carol"], &prefix[..]].concat())?;
-    let to = format!("localhost:{tls_port}");
+    let to = secured.nodes[1].listener("TLS")?.address();
     let listed = tools.run("kafka-topics", &["--bootstrap-server", &to, "--command-config", &carol, "--list"], "")?;
     ensure!(listed.output.iter().any(|line| line == "orders"), "{listed:?}");
     Ok(())
 }
 
 fn cluster_renews_its_sessions(tools: &KafkaTools) -> Result<()> {
-    let ports: Vec<(u16, u16)> = (0..3).map(|_| (free_port(), free_port())).collect();
-    let mut secured = Secured::new()?;
-    let voters: Vec<String> =
-        ports.iter().zip(1..).map(|((_, controller), id)| format!("{id}@localhost:{controller}")).collect();
-    for ((port, controller), id) in ports.iter().zip(1..) {
-        let settings = format!(
-            "listeners=CLIENTS://localhost:{port},CONTROLLER://localhost:{controller}\n\
-             listener.security.protocol.map=CLIENTS:SASL_PLAINTEXT,CONTROLLER:SASL_SSL\nconnections.max.reauth.ms=4000\n\
-             controller.quorum.voters={}\ndefault.replication.factor=3\nmin.insync.replicas=2\n",
-            voters.join(",")
-        );
-        secured.start(id, *port, &settings)?;
-    }
-    for ((port, _), node) in ports.iter().zip(&mut secured.nodes) {
-        wait_until_listening(node, *port)?;
-    }
+    let settings = "connections.max.reauth.ms=4000\ndefault.replication.factor=3\nmin.insync.replicas=2";
+    let secured = Secured::start(combined(3)?.settings(settings), "SASL_PLAINTEXT")?;
     let admin = secured.client("admin", "admin-secret", "SASL_PLAINTEXT", "SCRAM-SHA-512", "scram.ScramLoginModule")?;
-    let to = format!("localhost:{},localhost:{}", ports[0].0, ports[1].0);
+    let to = secured.nodes.bootstrap();
     let to = ["--bootstrap-server", &to, "--command-config", &admin];
     tools.succeed("kafka-topics", &[&to[..], &["--create", "--topic", "orders", "--partitions", "3"]].concat(), "")?;
     // Each session is renewed at least twice.
@@ -200,8 +140,8 @@ fn cluster_renews_its_sessions(tools: &KafkaTools) -> Result<()> {
     let described =
         tools.succeed("kafka-topics", &[&to[..], &["--describe", "--under-replicated-partitions"]].concat(), "")?;
     ensure!(described.output.iter().all(String::is_empty), "{described:?}");
-    for node in &secured.nodes {
-        let log = [node.output(), node.errors()].concat();
+    for node in secured.nodes.iter() {
+        let log = node.log();
         let lost = log.iter().find(|line| line.contains("cannot renew") || line.contains("session has ended"));
         ensure!(lost.is_none(), "{lost:?}");
     }

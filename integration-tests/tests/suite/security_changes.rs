@@ -1,17 +1,13 @@
 //! Security that changes while a cluster runs: other key stores, and another listener for the controllers.
 
 use std::fs;
-use std::process::Command;
 
 use anyhow::{Result, ensure};
-use dohle_integration_tests::broker::{binary, wait_until_listening};
-use dohle_integration_tests::ports::free_port;
-use dohle_integration_tests::process::{Running, said};
-use dohle_integration_tests::waiting::PATIENCE;
+use dohle_integration_tests::broker::binary;
+use dohle_integration_tests::nodes::{Listener, Nodes, Purpose, Quorum, Roles, combined, with_roles};
+use dohle_integration_tests::process::said;
 use libtest_mimic::{Completion, Trial};
-use tempfile::TempDir;
 
-use crate::security::CLUSTER_ID;
 use crate::stage::trial_with_brokers;
 
 const PROVIDER: &str = "config.providers=file\n\
@@ -24,10 +20,10 @@ pub(crate) fn trials() -> Vec<Trial> {
     vec![
         trial("key_store_changes_with_a_dynamic_setting", key_store_changes_with_a_dynamic_setting),
         trial("controllers_found_a_cluster_with_an_account_each", || {
-            Quorum::start(Voters::Static, &["NEW"])?.create_topic(0)
+            Controllers::start(Quorum::Static, "NEW")?.create_topic(0)
         }),
-        trial("static_voters_change_their_listener_one_by_one", || change_listener(Voters::Static)),
-        trial("dynamic_voters_change_their_listener_one_by_one", || change_listener(Voters::Dynamic)),
+        trial("static_voters_change_their_listener_one_by_one", || change_listener(Quorum::Static)),
+        trial("dynamic_voters_change_their_listener_one_by_one", || change_listener(Quorum::Dynamic)),
     ]
 }
 
@@ -36,49 +32,33 @@ fn dohle(arguments: &str) -> Result<String> {
     said(&binary()?.display().to_string(), &arguments.split_whitespace().collect::<Vec<_>>())
 }
 
-fn start(file: &str) -> Result<Running> {
-    let mut command = Command::new(binary()?);
-    command.args(["server", file]);
-    Running::start(file, command)
-}
-
-fn restart(node: &mut Running, file: &str, port: u16) -> Result<()> {
-    node.terminate();
-    node.wait(PATIENCE)?;
-    *node = start(file)?;
-    wait_until_listening(node, port)
-}
-
 fn refused(outcome: Result<String>, words: &str) -> Result<()> {
     ensure!(outcome.as_ref().is_err_and(|error| error.to_string().contains(words)), "no {words:?} in {outcome:?}");
     Ok(())
 }
 
 fn key_store_changes_with_a_dynamic_setting() -> Result<()> {
-    let folder = TempDir::with_prefix("dohle-test-")?;
-    let root = folder.path().display();
+    let builder = combined(1)?;
+    let root = builder.folder().display().to_string();
     for authority in ["old", "new"] {
         dohle(&format!("certificates --out {root}/{authority} --node localhost"))?;
         let from = |name: &str| format!("{name}=${{file:{root}/{authority}/trust/client.properties:{name}}}\n");
         let client = ["security.protocol", "ssl.truststore.location", "ssl.truststore.password"].map(from).concat();
         fs::write(format!("{root}/{authority}.properties"), format!("{PROVIDER}{client}"))?;
     }
-    let (nodes, clients, controller) = (free_port(), free_port(), free_port());
-    let file = format!("{root}/server.properties");
-    let settings = format!(
-        "{}node.id=1\nprocess.roles=broker,controller\ncontroller.listener.names=CONTROLLER\nlog.dirs={root}/data\n\
-         listeners=SSL://localhost:{nodes},CLIENTS://localhost:{clients},CONTROLLER://localhost:{controller}\n\
-         advertised.listeners=SSL://localhost:{nodes},CLIENTS://localhost:{clients}\nmonitoring.listener=\n\
-         listener.security.protocol.map=SSL:SSL,CLIENTS:SSL,CONTROLLER:PLAINTEXT\nssl.client.auth=none\n\
-         controller.quorum.voters=1@localhost:{controller}\n{PROVIDER}config.providers.file.param.allowed.paths={root}/new\n",
-        fs::read_to_string(format!("{root}/old/localhost/tls.properties"))?
-    );
-    fs::write(&file, settings)?;
-    dohle(&format!("storage format -c {file} -t {CLUSTER_ID}"))?;
-    let mut node = start(&file)?;
-    wait_until_listening(&mut node, clients)?;
-    let configs = |port: u16, client: &str, arguments: &str| {
-        let to = format!("--bootstrap-server localhost:{port} --command-config {root}/{client}.properties");
+    let stores = fs::read_to_string(format!("{root}/old/localhost/tls.properties"))?;
+    let stores: String = stores.split_inclusive('\n').filter(|line| line.starts_with("ssl.")).collect();
+    let builder = builder.each(|node| {
+        node.set_host("localhost");
+        (node.listeners[0].name, node.listeners[0].protocol) = ("SSL", "SSL");
+        node.set(&format!(
+            "{stores}ssl.client.auth=none\n{PROVIDER}config.providers.file.param.allowed.paths={root}/new"
+        ));
+    });
+    let mut cluster = builder.listener("CLIENTS", "SSL", Purpose::Clients).start()?;
+    let (nodes, clients) = (&cluster[1].address(), &cluster[1].listener("CLIENTS")?.address());
+    let configs = |address: &str, client: &str, arguments: &str| {
+        let to = format!("--bootstrap-server {address} --command-config {root}/{client}.properties");
         dohle(&format!("kafka-configs {to} --entity-type brokers --entity-name 1 {arguments}"))
     };
     let change = |listener: &str, password: &str| {
@@ -94,7 +74,7 @@ fn key_store_changes_with_a_dynamic_setting() -> Result<()> {
     refused(configs(clients, "new", "--describe"), "SSL handshake failed")?;
     change("clients", &password("new"))?;
     refused(configs(clients, "old", "--describe"), "SSL handshake failed")?;
-    restart(&mut node, &file, clients)?;
+    cluster.restart(1)?;
     let described = configs(clients, "new", "--describe")?;
     ensure!(described.contains("clients.ssl.keystore.password=null"), "{described}");
 
@@ -102,86 +82,56 @@ fn key_store_changes_with_a_dynamic_setting() -> Result<()> {
     refused(configs(clients, "new", "--describe"), "security.protocol: cannot read")
 }
 
-/// The place where a quorum keeps its voters.
-#[derive(Clone, Copy)]
-enum Voters {
-    Static,
-    Dynamic,
-}
-
 /// Three nodes with both roles. Their listener `OLD` for controllers is open; on `NEW`, each logs in with an account of its own.
-struct Quorum {
-    nodes: Vec<Running>,
-    folder: TempDir,
-    voters: Voters,
-    /// Of each node: for clients, `OLD` and `NEW`.
-    ports: [[u16; 3]; 3],
+struct Controllers {
+    nodes: Nodes,
     topics: usize,
 }
 
-impl Quorum {
-    fn start(voters: Voters, listeners: &[&str]) -> Result<Self> {
-        let ports = [[(); 3]; 3].map(|node| node.map(|()| free_port()));
-        let folder = TempDir::with_prefix("dohle-test-")?;
-        let mut quorum = Self { nodes: Vec::new(), folder, voters, ports, topics: 0 };
-        let account = |id| format!(" --add-scram SCRAM-SHA-256=[name=node{id},password=secret{id}]");
-        let mut options = [0, 1, 2].map(account).concat();
-        if let Voters::Dynamic = voters {
-            let founder = |id| format!("{id}@{}:{id}kU3OEVBNTcwNTJENDM2Qg", quorum.address(id, listeners[0]));
-            options += &format!(" --initial-controllers {}", [0, 1, 2].map(founder).join(","));
-        }
+impl Controllers {
+    fn start(quorum: Quorum, listener: &'static str) -> Result<Self> {
+        let mut builder = with_roles((0..3).map(|id| (id, Roles::Combined)))?.quorum(quorum).each(|node| {
+            node.listeners[1] = listener_for_controllers(listener);
+            node.set(&format!(
+                "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,OLD:PLAINTEXT,NEW:SASL_PLAINTEXT\n\
+                 broker.heartbeat.interval.ms=100\nsasl.enabled.mechanisms=SCRAM-SHA-256\nsasl.mechanism.controller.protocol=SCRAM-SHA-256\n\
+                 listener.name.new.scram-sha-256.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \
+                 username=\"node{0}\" password=\"secret{0}\";",
+                node.id
+            ));
+        });
         for id in 0..3 {
-            let file = quorum.configure(id, listeners)?;
-            dohle(&format!("storage format -c {file} -t {CLUSTER_ID} {options}"))?;
-            quorum.nodes.push(start(&file)?);
+            let account = format!("SCRAM-SHA-256=[name=node{id},password=secret{id}]");
+            builder = builder.format_options(&["--add-scram", &account]);
         }
-        for (node, [port, ..]) in quorum.nodes.iter_mut().zip(ports) {
-            wait_until_listening(node, port)?;
-        }
-        Ok(quorum)
-    }
-
-    fn address(&self, id: usize, listener: &str) -> String {
-        format!("127.0.0.1:{}", self.ports[id][if listener == "OLD" { 1 } else { 2 }])
-    }
-
-    /// Writes the settings of a node, which reaches the others through the first of `listeners`. Returns the file.
-    fn configure(&self, id: usize, listeners: &[&str]) -> Result<String> {
-        let address = |id| self.address(id, listeners[0]);
-        let others = match self.voters {
-            Voters::Static => format!("voters={}", [0, 1, 2].map(|id| format!("{id}@{}", address(id))).join(",")),
-            Voters::Dynamic => format!("bootstrap.servers={}", [0, 1, 2].map(address).join(",")),
-        };
-        let own: String = listeners.iter().map(|name| format!(",{name}://{}", self.address(id, name))).collect();
-        let (root, names, port) = (self.folder.path().display(), listeners.join(","), self.ports[id][0]);
-        let settings = format!(
-            "node.id={id}\nprocess.roles=broker,controller\nlog.dirs={root}/{id}\nmonitoring.listener=\n\
-             controller.listener.names={names}\ncontroller.quorum.{others}\nlisteners=PLAINTEXT://127.0.0.1:{port}{own}\n\
-             listener.security.protocol.map=PLAINTEXT:PLAINTEXT,OLD:PLAINTEXT,NEW:SASL_PLAINTEXT\n\
-             broker.heartbeat.interval.ms=100\nsasl.enabled.mechanisms=SCRAM-SHA-256\nsasl.mechanism.controller.protocol=SCRAM-SHA-256\n\
-             listener.name.new.scram-sha-256.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \
-             username=\"node{id}\" password=\"secret{id}\";\n"
-        );
-        let file = format!("{root}/{id}.properties");
-        fs::write(&file, settings)?;
-        Ok(file)
+        Ok(Self { nodes: builder.start()?, topics: 0 })
     }
 
     /// Needs an active controller that this node can reach.
-    fn create_topic(&mut self, id: usize) -> Result<()> {
+    fn create_topic(&mut self, id: i32) -> Result<()> {
         self.topics += 1;
-        let (port, topic) = (self.ports[id][0], self.topics);
-        dohle(&format!("kafka-topics --bootstrap-server 127.0.0.1:{port} --create --topic t{topic}")).map(drop)
+        let (address, topic) = (self.nodes[id].address(), self.topics);
+        dohle(&format!("kafka-topics --bootstrap-server {address} --create --topic t{topic}")).map(drop)
     }
 }
 
-fn change_listener(voters: Voters) -> Result<()> {
-    let mut quorum = Quorum::start(voters, &["OLD"])?;
-    for listeners in [&["OLD", "NEW"][..], &["NEW", "OLD"], &["NEW"]] {
+fn listener_for_controllers(name: &'static str) -> Listener {
+    Listener::new(name, if name == "OLD" { "PLAINTEXT" } else { "SASL_PLAINTEXT" }, Purpose::Controllers)
+}
+
+fn change_listener(quorum: Quorum) -> Result<()> {
+    let mut controllers = Controllers::start(quorum, "OLD")?;
+    // A node reaches the others through the first of its listeners for controllers.
+    let steps: [fn(&mut Vec<Listener>); 3] = [
+        |listeners| listeners.push(listener_for_controllers("NEW")),
+        |listeners| listeners.swap(1, 2),
+        |listeners| listeners.retain(|listener| listener.name != "OLD"),
+    ];
+    for step in steps {
+        (0..3).for_each(|id| step(&mut controllers.nodes[id].listeners));
         for id in 0..3 {
-            let file = quorum.configure(id, listeners)?;
-            restart(&mut quorum.nodes[id], &file, quorum.ports[id][0])?;
-            (0..3).try_for_each(|id| quorum.create_topic(id))?;
+            controllers.nodes.restart(id)?;
+            (0..3).try_for_each(|id| controllers.create_topic(id))?;
         }
     }
     Ok(())

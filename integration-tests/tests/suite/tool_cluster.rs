@@ -3,20 +3,27 @@
 //! Each node has both roles, a rack and two log directories. Only the first one votes at the start. With ZooKeeper, the
 //! last one is the controller, so that tools have to find it.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 use dohle_integration_tests::broker::{binary, wait_until_listening};
-use dohle_integration_tests::java::java;
-use dohle_integration_tests::kafka_tools::{earlier_kafka_jars, kafka_jars};
+use dohle_integration_tests::certificates::Certificates;
+use dohle_integration_tests::java::{JVM_OPTIONS, java};
+use dohle_integration_tests::kafka_tools::earlier_kafka_jars;
+use dohle_integration_tests::nodes::{
+    Builder, Listener, Nodes, Program, Purpose, Quorum, Roles, dohle, kafka, with_roles,
+};
 use dohle_integration_tests::ports::free_port;
-use dohle_integration_tests::process::{Running, run_to_end};
+use dohle_integration_tests::process::Running;
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
-use tempfile::TempDir;
 
-use crate::command_line::CLUSTER;
+const SETTINGS: &str =
+    "offsets.topic.num.partitions=1\noffsets.topic.replication.factor=1\ngroup.initial.rebalance.delay.ms=0
+transaction.state.log.num.partitions=1\ntransaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1
+auto.leader.rebalance.enable=false\nlog.cleaner.dedupe.buffer.size=2097152\nsuper.users=User:ANONYMOUS;User:admin
+authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_SSL";
 
 /// The program of the nodes.
 #[derive(Clone, Copy)]
@@ -41,134 +48,100 @@ impl<'a> Server<'a> {
         })
     }
 
-    fn command(self, class: &str) -> Result<Command> {
-        let mut command = match self {
-            Self::Dohle => Command::new(binary()?),
-            Self::Kafka => java(&[kafka_jars()?.join("*")]),
-            Self::EarlierKafka(version) | Self::KafkaWithZooKeeper(version) => {
-                let mut command = java(&[earlier_kafka_jars(version)?.join("*")]);
-                command.args(["-Dzookeeper.admin.enableServer=false", "-Dzookeeper.forceSync=no"]);
-                command
-            }
-        };
-        command.args(matches!(self, Self::Dohle).then_some("kafka-run-class")).arg(class);
-        Ok(command)
+    fn program(self) -> Result<Program> {
+        match self {
+            Self::Dohle => dohle(),
+            Self::Kafka => kafka(),
+            Self::EarlierKafka(version) | Self::KafkaWithZooKeeper(version) => Ok(Program::Kafka {
+                jars: earlier_kafka_jars(version)?,
+                jvm_options: JVM_OPTIONS.map(Into::into).into(),
+            }),
+        }
     }
 
-    /// The settings with which node `id` takes part in the cluster. `first` is the port of the first controller or of ZooKeeper.
-    /// Returns them with the node's listener for controllers, if it has one, after a comma.
-    fn membership(self, id: usize, first: u16, own: u16) -> (String, String) {
-        const KRAFT: &str = "controller.listener.names=CONTROLLER\n\
-                             authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-        let (roles, voters) = match self {
-            Self::KafkaWithZooKeeper(_) => {
-                let authorizer = "authorizer.class.name=kafka.security.authorizer.AclAuthorizer";
-                return (format!("broker.id={id}\nzookeeper.connect=127.0.0.1:{first}\n{authorizer}"), String::new());
-            }
-            Self::EarlierKafka(_) if id > 1 => ("broker", "voters=1@"),
-            Self::EarlierKafka(_) => ("broker,controller", "voters=1@"),
-            Self::Dohle | Self::Kafka => ("broker,controller", "bootstrap.servers="),
-        };
-        let listener = if roles == "broker" { String::new() } else { format!(",CONTROLLER://127.0.0.1:{own}") };
-        (format!("node.id={id}\nprocess.roles={roles}\ncontroller.quorum.{voters}127.0.0.1:{first}\n{KRAFT}"), listener)
-    }
-
-    fn format(self, id: usize, file: &str) -> Result<()> {
-        let voting = match self {
-            Self::KafkaWithZooKeeper(_) => return Ok(()),
-            Self::EarlierKafka(_) => None,
-            Self::Dohle | Self::Kafka => Some(if id == 1 { "--standalone" } else { "--no-initial-controllers" }),
-        };
-        let mut format = self.command("kafka.tools.StorageTool")?;
-        format.args(["format", "-t", CLUSTER, "-c", file]).args(voting);
-        run_to_end(format)
+    fn roles(self, id: i32) -> Roles {
+        match self {
+            Self::KafkaWithZooKeeper(_) => Roles::Broker,
+            Self::EarlierKafka(_) if id > 1 => Roles::Broker,
+            _ => Roles::Combined,
+        }
     }
 }
 
 pub(crate) struct ToolCluster {
-    /// Dropped before the folder with their data.
-    nodes: BTreeMap<usize, Running>,
-    zookeeper: Option<Running>,
-    /// For each node: clients, controller, clients with TLS and SASL.
-    pub(crate) ports: Vec<[u16; 3]>,
-    pub(crate) folder: TempDir,
+    _zookeeper: Option<Running>,
+    pub(crate) nodes: Nodes,
 }
 
 impl ToolCluster {
-    /// Starts nodes with further `settings`. The word `secured` among them opens the third port, for `secure.properties`.
-    pub(crate) fn start(server: Server<'_>, count: usize, settings: &[&str]) -> Result<Self> {
-        let ports = (0..count).map(|_| [free_port(), free_port(), free_port()]).collect();
-        let mut cluster =
-            Self { nodes: BTreeMap::new(), zookeeper: None, ports, folder: TempDir::with_prefix("dohle-test-")? };
-        let (folder, first) = (cluster.folder.path().display().to_string(), cluster.ports[0][1]);
-        let mut more = settings.join("\n");
-        if settings.contains(&"secured") {
-            more = more.replace("secured", &secure(&folder)?);
+    /// Starts nodes with further `settings`. The word `secured` among them adds a listener for `secure.properties`.
+    pub(crate) fn start(server: Server<'_>, count: i32, settings: &[&str]) -> Result<Self> {
+        let builder = with_roles((1..=count).map(|id| (id, server.roles(id))))?.settings(SETTINGS);
+        let (program, folder) = (server.program()?, builder.folder().display().to_string());
+        let mut builder = builder.each(|node| {
+            node.program = program.clone();
+            node.log_directories = ["a", "b"].map(|disk| format!("{folder}/{}{disk}", node.id).into()).into();
+            node.set(&format!("broker.rack=rack{}", node.id));
+        });
+        let (mut ids, mut zookeeper): (Vec<i32>, _) = ((1..=count).collect(), None);
+        builder = match server {
+            Server::Dohle | Server::Kafka => builder.quorum(Quorum::Standalone),
+            Server::EarlierKafka(_) => builder,
+            Server::KafkaWithZooKeeper(version) => {
+                let port = free_port();
+                zookeeper = Some(start_zookeeper(version, &folder, port)?);
+                ids.reverse();
+                let authorizer = "authorizer.class.name=kafka.security.authorizer.AclAuthorizer";
+                builder.quorum(Quorum::ZooKeeper(port)).settings(authorizer)
+            }
+        };
+        for setting in settings {
+            builder = match *setting {
+                "secured" => secure(builder)?,
+                _ => builder.settings(&setting.replace("FOLDER", &folder)),
+            };
         }
-        let mut ids: Vec<usize> = (1..=count).collect();
-        if let Server::KafkaWithZooKeeper(_) = server {
-            let mut start = server.command("org.apache.zookeeper.server.ZooKeeperServerMain")?;
-            let file = format!("{folder}/zookeeper.properties");
-            fs::write(&file, format!("clientPortAddress=127.0.0.1\nclientPort={first}\ndataDir={folder}/zookeeper\n"))?;
-            start.arg(file);
-            wait_until_listening(cluster.zookeeper.insert(Running::start("ZooKeeper", start)?), first)?;
-            ids.reverse();
-        }
-        for id in ids {
-            let [port, controller, secure] = cluster.ports[id - 1];
-            let (membership, controller) = server.membership(id, first, controller);
-            let secure =
-                if settings.contains(&"secured") { format!(",SASL_SSL://127.0.0.1:{secure}") } else { String::new() };
-            let file = format!("{folder}/{id}.properties");
-            let text = format!(
-                "{membership}\nbroker.rack=rack{id}\nlisteners=PLAINTEXT://127.0.0.1:{port}{controller}{secure}\nmonitoring.listener=\n\
-                 listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_SSL\n\
-                 log.dirs={folder}/{id}a,{folder}/{id}b\n\
-                 offsets.topic.num.partitions=1\noffsets.topic.replication.factor=1\ngroup.initial.rebalance.delay.ms=0\n\
-                 transaction.state.log.num.partitions=1\ntransaction.state.log.replication.factor=1\n\
-                 transaction.state.log.min.isr=1\nauto.leader.rebalance.enable=false\nlog.cleaner.dedupe.buffer.size=2097152\n\
-                 super.users=User:ANONYMOUS;User:admin\n{}\n",
-                more.replace("FOLDER", &folder)
-            );
-            fs::write(&file, text)?;
-            server.format(id, &file)?;
-            let mut start = server.command("kafka.Kafka")?;
-            start.arg(file);
-            let mut node = Running::start(format!("node {id}"), start)?;
-            wait_until_listening(&mut node, port)?;
-            cluster.nodes.insert(id, node);
-        }
-        until(&format!("kafka-cluster list-endpoints -b {}", cluster.address()), |lines| lines.len() > count)?;
+        let mut cluster = Self { _zookeeper: zookeeper, nodes: builder.format()? };
+        ids.iter().try_for_each(|id| cluster.nodes.start(*id))?;
+        until(&format!("kafka-cluster list-endpoints -b {}", cluster.address()), |lines| lines.len() > ids.len())?;
         Ok(cluster)
     }
 
     /// The address of the first node.
     pub(crate) fn address(&self) -> String {
-        format!("127.0.0.1:{}", self.ports[0][0])
+        self.nodes[1].address()
     }
 
-    pub(crate) fn kill(&mut self, id: usize) {
-        // Dropping the process kills it.
-        self.nodes.remove(&id);
+    /// The address of one of its listeners. Nothing listens there if it has no such listener.
+    pub(crate) fn address_of(&self, listener: &str) -> String {
+        self.nodes[1].listener(listener).map_or_else(|_| "127.0.0.1:0".to_owned(), Listener::address)
     }
 }
 
-/// Writes certificates, and the files of two clients: a super user, and a guest without rights. Returns the settings of the nodes.
-fn secure(folder: &str) -> Result<String> {
-    call(&format!("certificates --out {folder}/certificates --node localhost,127.0.0.1 --user admin"))?;
-    let stores = |file: &str| -> Result<String> {
-        let text = fs::read_to_string(format!("{folder}/certificates/{file}"))?;
-        Ok(text.split_inclusive('\n').filter(|line| line.starts_with("ssl.")).collect())
-    };
+fn start_zookeeper(version: &str, folder: &str, port: u16) -> Result<Running> {
+    let file = format!("{folder}/zookeeper.properties");
+    fs::write(&file, format!("clientPortAddress=127.0.0.1\nclientPort={port}\ndataDir={folder}/zookeeper\n"))?;
+    let mut command = java(&[earlier_kafka_jars(version)?.join("*")]);
+    command.args(["-Dzookeeper.admin.enableServer=false", "-Dzookeeper.forceSync=no"]);
+    command.args(["org.apache.zookeeper.server.ZooKeeperServerMain", &file]);
+    let mut zookeeper = Running::start("ZooKeeper", command)?;
+    wait_until_listening(&mut zookeeper, port)?;
+    Ok(zookeeper)
+}
+
+/// Adds a listener with TLS and SASL, and writes the files of two clients: a super user, and a guest without rights.
+fn secure(builder: Builder) -> Result<Builder> {
+    let certificates = Certificates::make(builder.folder(), &[], "admin")?;
     let login = "sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required";
     for (file, user) in [("secure", "admin"), ("guest", "guest")] {
         let account = format!(
             "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\n{login} username=\"{user}\" password=\"secret\";\n"
         );
-        fs::write(format!("{folder}/{file}.properties"), account + &stores("admin/client.properties")?)?;
+        fs::write(builder.folder().join(format!("{file}.properties")), account + &certificates.trust_settings()?)?;
     }
     let users = format!("listener.name.sasl_ssl.plain.{login} user_admin=\"secret\" user_guest=\"secret\";");
-    Ok(format!("sasl.enabled.mechanisms=PLAIN\n{users}\n{}", stores("localhost/tls.properties")?))
+    let settings = format!("sasl.enabled.mechanisms=PLAIN\n{users}\n{}", certificates.node_settings()?);
+    Ok(builder.listener("SASL_SSL", "SASL_SSL", Purpose::Clients).settings(&settings))
 }
 
 /// Starts the binary with the words of a line.

@@ -20,14 +20,14 @@ const CLASSIC_KEY: &str = "\0\x02\0\x05stale";
 const CLASSIC_VALUE: &str = "\0\0\0\x08consumer\0\0\0\x01\0\0\0\0\0\0\0\0";
 
 /// Sends a complete ConsumerGroupHeartbeat for the topic `orders`, and checks the epoch in the response.
-fn heartbeat(node: &Node, group: &str, member: &str, sent: u8, expected: u8) -> Result<()> {
+fn heartbeat(address: &str, group: &str, member: &str, sent: u8, expected: u8) -> Result<()> {
     const COORDINATOR_ERRORS: [u8; 3] = [14, 15, 16];
     let text = |text: &str| [&[text.len() as u8 + 1], text.as_bytes()].concat();
     // No instance id or rack, a long rebalance timeout, one topic. Then no expression, assignor or partitions.
     let (middle, end) = (vec![0, 0, 0, sent, 0, 0, 1, 0, 0, 0, 2], vec![0, 0, 1, 0]);
     let request = [header(68, 1), vec![0], text(group), text(member), middle, text("orders"), end].concat();
     let answer = wait_for("the coordinator", PATIENCE, || {
-        let answer = RawConnection::to(&node.address()).and_then(|mut connection| connection.call(&request)).ok()?;
+        let answer = RawConnection::to(address).and_then(|mut connection| connection.call(&request)).ok()?;
         (!COORDINATOR_ERRORS.contains(answer.get(6)?)).then_some(answer)
     })?;
     let start = [vec![0; 8], text(member), vec![0, 0, 0, expected]].concat();
@@ -45,8 +45,9 @@ fn wait_until_classic_record_is_compacted(observer: &Observer) -> Result<()> {
 }
 
 pub(super) fn there_and_back() -> Result<()> {
-    let node = Node::new(PROPERTIES)?;
-    let storage = |command| {
+    let mut node = Node::new(PROPERTIES)?;
+    let address = node.address();
+    let storage = |node: &Node, command| {
         let finished = node.storage(&[command])?;
         ensure!(finished.status.success(), "{finished:?}");
         Ok(finished.text())
@@ -54,30 +55,30 @@ pub(super) fn there_and_back() -> Result<()> {
     node.with_kafka(|observer| {
         observer.create_topic("orders", 2, &[])?;
         observer.commit("others", "orders", &[(0, 0, "")])?;
-        heartbeat(&node, "living", "first", 0, 2)?;
-        heartbeat(&node, "stale", "old", 0, 2)?;
+        heartbeat(&address, "living", "first", 0, 2)?;
+        heartbeat(&address, "stale", "old", 0, 2)?;
         // Earlier releases wrote this over the consumer group, without tombstones.
         let record = (Some(CLASSIC_KEY.to_owned()), CLASSIC_VALUE.to_owned());
         observer.send(OFFSETS, 0, [record], &[("client.id", "__admin_client")]).map(drop)
     })?;
-    storage("adopt")?;
-    let released = storage("release")?;
+    storage(&node, "adopt")?;
+    let released = storage(&node, "release")?;
     node.with_kafka(|observer| {
-        heartbeat(&node, "stale", "new", 0, 2)?;
+        heartbeat(&address, "stale", "new", 0, 2)?;
         wait_until_classic_record_is_compacted(observer)
     })?;
 
-    storage("adopt")?;
+    storage(&node, "adopt")?;
     node.with_dohle(|_| {
-        heartbeat(&node, "living", "first", 2, 2)?;
-        heartbeat(&node, "living", "second", 0, 3)?;
-        heartbeat(&node, "living", "first", 2, 3)?;
-        heartbeat(&node, "living", "second", 3, 3)
+        heartbeat(&address, "living", "first", 2, 2)?;
+        heartbeat(&address, "living", "second", 0, 3)?;
+        heartbeat(&address, "living", "first", 2, 3)?;
+        heartbeat(&address, "living", "second", 3, 3)
     })?;
-    storage("release")?;
+    storage(&node, "release")?;
     node.with_kafka(|_| {
-        heartbeat(&node, "stale", "new", 2, 2).context("Apache Kafka cannot load the compacted log")?;
-        heartbeat(&node, "living", "second", 3, 3)
+        heartbeat(&address, "stale", "new", 2, 2).context("Apache Kafka cannot load the compacted log")?;
+        heartbeat(&address, "living", "second", 3, 3)
     })?;
     ensure!(released.contains("Removed the records of an earlier group stale"), "{released}");
     Ok(())

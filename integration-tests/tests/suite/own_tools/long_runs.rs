@@ -40,7 +40,7 @@ fn leader_dies() -> Result<()> {
     let load = format!("--num-records {COUNT} --throughput 10000 --payload-monotonic --reporting-interval 100");
     let producer = start(&format!("kafka-producer-perf-test {topic} {load} --command-property linger.ms=0"))?;
     producer.wait_for_lines("", 1, PATIENCE)?;
-    cluster.kill(2);
+    cluster.nodes[2].kill();
     producer.succeed(PATIENCE)?;
     let values: Vec<String> =
         Observer::new(&cluster.address())?.records("numbers")?.into_iter().map(|it| it.value).collect();
@@ -55,7 +55,7 @@ fn replica_differs(tools: &KafkaTools) -> Result<()> {
     call(&format!("kafka-topics {topic} --create --replica-assignment 1:2"))?;
     call(&format!("kafka-producer-perf-test {topic} --num-records 50 --throughput -1 --record-size 1000"))?;
     until(&format!("kafka-get-offsets {topic}"), |lines| lines == ["orders:0:50"])?;
-    let copies = ["2a", "2b"].map(|disk| cluster.folder.path().join(format!("{disk}/orders-0/{:020}.log", 0)));
+    let copies = ["2a", "2b"].map(|disk| cluster.nodes.folder().join(format!("{disk}/orders-0/{:020}.log", 0)));
     let copy = copies.iter().find(|path| path.exists()).context("node 2 has no replica")?;
     fs::OpenOptions::new().write(true).open(copy)?.write_all_at(&[0; 4], CHECKSUM_POSITION)?;
     let options = format!(
@@ -95,13 +95,13 @@ fn runbook(install: fn(&str, &Path) -> Result<()>) -> Result<()> {
     let path = package_folder().join("tests/suite/own_tools/runbook.sh");
     let script = fs::read_to_string(&path)?;
     for name in script.split("./").skip(1).filter_map(|rest| Some(rest.split_once(".sh")?.0)) {
-        let tool = cluster.folder.path().join(format!("{name}.sh"));
+        let tool = cluster.nodes.folder().join(format!("{name}.sh"));
         if !tool.exists() {
             install(name, &tool)?;
         }
     }
     let mut bash = Command::new("bash");
-    bash.arg(path).arg(cluster.address()).current_dir(cluster.folder.path());
+    bash.arg(path).arg(cluster.address()).current_dir(cluster.nodes.folder());
     let expected: Vec<String> = script.lines().filter_map(|line| line.strip_prefix("#> ")).map(str::to_owned).collect();
     same("the output", &expected, &Running::start("runbook.sh", bash)?.succeed(5 * PATIENCE)?.output)
 }

@@ -41,7 +41,7 @@ impl Side {
     /// Carries out the steps that are the same on both sides.
     pub(super) fn prepare(&mut self, step: &Step<'_>) -> Result<()> {
         match step {
-            Step::File { name, text } => fs::write(self.cluster.folder.path().join(name), self.with_values(text))?,
+            Step::File { name, text } => fs::write(self.cluster.nodes.folder().join(name), self.with_values(text))?,
             Step::Background(line) => {
                 let running = self.tool(line)?;
                 running.wait_for(line, PATIENCE, |lines| (!lines.is_empty()).then_some(()))?;
@@ -56,7 +56,7 @@ impl Side {
                     |lines: &[String]| lines.join(" ").split_whitespace().collect::<Vec<_>>().join(" ").contains(words);
                 until(&self.arguments(line).join(" "), has_words)?;
             }
-            Step::Kill(id) => self.cluster.kill(id.parse()?),
+            Step::Kill(id) => self.cluster.nodes[id.parse()?].kill(),
             Step::Shell(line) => drop(said("bash", &["-ec", &self.with_values(line)])?),
             Step::Call { .. } => {}
         }
@@ -65,14 +65,15 @@ impl Side {
 
     /// The values that differ between the two sides, with their names in the scripts.
     fn names(&self) -> [(String, &'static str); 4] {
-        let [address, controller, secure] = self.cluster.ports[0].map(|port| format!("127.0.0.1:{port}"));
-        let folder = self.cluster.folder.path().display().to_string();
+        let [address, controller, secure] =
+            ["PLAINTEXT", "CONTROLLER", "SASL_SSL"].map(|name| self.cluster.address_of(name));
+        let folder = self.cluster.nodes.folder().display().to_string();
         [(folder, "FOLDER"), (address, "ADDRESS"), (controller, "CONTROLLER"), (secure, "SECURE")]
     }
 
     fn with_values(&self, text: &str) -> String {
         let mut text = text.replace("TOPIC-ID", &self.topic_id);
-        if let Ok(marks) = fs::read_to_string(self.cluster.folder.path().join("2a/meta.properties")) {
+        if let Ok(marks) = fs::read_to_string(self.cluster.nodes.folder().join("2a/meta.properties")) {
             text = text.replace(
                 "SECOND-DIRECTORY",
                 marks.lines().find_map(|line| line.strip_prefix("directory.id=")).unwrap_or_default(),
@@ -116,7 +117,8 @@ impl Side {
         let trace = output.iter().position(|line| line.starts_with("\tat "));
         let output = &output[..trace.map_or(output.len(), |at| at.saturating_sub(1))];
         self.last_output = output.to_vec();
-        let ports = self.cluster.ports.concat();
+        let listeners = self.cluster.nodes.iter().flat_map(|node| &node.listeners);
+        let ports: Vec<u16> = listeners.map(|listener| listener.port).collect();
         let plain = |line: &String| {
             let line = self.names().iter().fold(line.clone(), |line, (value, name)| line.replace(value, name));
             with_sorted_list(&without_numbers(&line, &ports))
