@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result};
 use crate::clients::Clients;
 use crate::machine::idle::wait_until_idle;
 use crate::rows::context::Context;
-use crate::rows::spec::Spec;
+use crate::rows::spec::{Spec, Text};
 use crate::rows::warming::warm;
 use crate::server::cluster::Cluster;
 use crate::server::{Launcher, Role, Running};
@@ -39,6 +39,8 @@ pub(crate) struct Slot {
     /// The listener for the load.
     target: Target,
     running: Option<Running>,
+    /// The [`Spec::own_settings`] with which it was started.
+    own_settings: Vec<Text>,
     cluster: Option<Cluster>,
     /// Whether the server has had its mixed load, and whether the cluster has.
     is_warm: bool,
@@ -84,6 +86,7 @@ impl Slot {
             tls_address: address(port + 8),
             target: address(port).into(),
             running: None,
+            own_settings: Vec::new(),
             cluster: None,
             is_warm: false,
             is_cluster_warm: false,
@@ -114,7 +117,7 @@ impl Slot {
             }
             return Ok(());
         }
-        if self.running.is_some() && self.target.tls.is_some() == spec.tls {
+        if self.running.is_some() && self.target.tls.is_some() == spec.tls && self.own_settings == spec.own_settings {
             return Ok(());
         }
         self.discard()?;
@@ -126,10 +129,11 @@ impl Slot {
         } else {
             self.target = self.address.into();
             self.launcher.format(&self.folder, self.address)?;
-            self.launcher.start(&self.folder, self.address)?
+            self.launcher.start_with_own_settings(&self.folder, self.address, &spec.own_settings)?
         };
         running.await_ready()?;
         self.running = Some(running);
+        self.own_settings.clone_from(&spec.own_settings);
         Ok(())
     }
 

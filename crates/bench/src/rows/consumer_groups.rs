@@ -19,6 +19,7 @@ const NEWCOMERS: u64 = 100;
 const PARTITIONS_OF_EACH: u64 = 10;
 /// The number of members that send heartbeats without a pause.
 const BUSY_MEMBERS: usize = 50;
+const HOLDING: &str = "group.consumer.heartbeat.hold.enable=true";
 
 const MOVED: &str = "moved_s";
 const GAP_MAX: &str = "gap_max_ms";
@@ -53,7 +54,10 @@ fn form(context: &Context<'_>, partitions: u64) -> Result<ConsumerGroup> {
 }
 
 /// Row 24.
-pub(super) struct Rebalance;
+pub(super) struct Rebalance {
+    /// Whether Dohle has its quick pace. At Kafka's pace, the times follow from the heartbeat interval, so they have no goals.
+    pub(super) holds_heartbeats: bool,
+}
 
 impl Case for Rebalance {
     fn spec(&self) -> Spec {
@@ -67,8 +71,7 @@ impl Case for Rebalance {
         let goal = |metric: &'static str, limit| Goal { metric: metric.into(), wanted: Wanted::AtMost(limit) };
         let about = "100 consumers join a group of 1000 with 10 000 partitions (KIP-848), one connection each; they time their \
                      heartbeats as the Java client does, and no partition may have two owners";
-        Spec {
-            goals: vec![goal(MOVED, 1.1), goal(GAP_MAX, 50.0)],
+        let spec = Spec {
             floor: false,
             fresh: true,
             rounds: LONG_ROUNDS,
@@ -76,6 +79,16 @@ impl Case for Rebalance {
             // Each round begins with the joins of a thousand members, which warm the code that the newcomers use.
             warming_seconds: 0.0,
             ..Spec::new(24, "consumer-rebalance", about, metrics)
+        };
+        if !self.holds_heartbeats {
+            return spec;
+        }
+        Spec {
+            name: "consumer-rebalance-held".into(),
+            about: format!("as consumer-rebalance, but Dohle has `{HOLDING}`").into(),
+            goals: vec![goal(MOVED, 1.1), goal(GAP_MAX, 50.0)],
+            own_settings: vec![HOLDING.into()],
+            ..spec
         }
     }
 
@@ -135,8 +148,8 @@ impl Case for Heartbeats {
         let repeat =
             |index| Box::new(Repeat::new(group.heartbeat(index), check_throttle_then_error)) as Box<dyn Exchange>;
         let mut heartbeats: Vec<_> = (0..BUSY_MEMBERS).map(repeat).collect();
-        // Dohle holds a heartbeat unless it comes early, and one that follows a held one is not early. A second frame ends the hold.
-        context.run_closed(context.window(2.0), 2, &mut heartbeats)?;
+        // This warms the code for the load that is measured next.
+        context.run_closed(context.window(2.0), 1, &mut heartbeats)?;
         let busy = context.run_closed(context.window(1.0), 1, &mut heartbeats)?;
         ensure!(paced > 0 && busy.closed.requests > 0, "no heartbeats were answered");
         group.leave()?;

@@ -77,7 +77,8 @@ pub(crate) fn all() -> Vec<Box<dyn Case>> {
     cases.extend(transactions::cases());
     cases.push(Box::new(compaction::Compaction));
     cases.extend(tls::cases());
-    cases.push(Box::new(consumer_groups::Rebalance));
+    cases.push(Box::new(consumer_groups::Rebalance { holds_heartbeats: false }));
+    cases.push(Box::new(consumer_groups::Rebalance { holds_heartbeats: true }));
     cases.push(Box::new(consumer_groups::Heartbeats));
     cases.extend(tools::cases());
     cases.extend(java_client::cases());

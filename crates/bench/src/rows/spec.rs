@@ -54,6 +54,9 @@ pub(crate) struct Spec {
     /// Whether the load goes to a listener with TLS.
     #[serde(default)]
     pub(crate) tls: bool,
+    /// Properties that only Dohle has, as `name=value`, for a single server without TLS.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) own_settings: Vec<Text>,
     /// Whether the case needs freshly started servers.
     pub(crate) fresh: bool,
     /// If set, the case is part of the short form and must not exceed this limit there.
@@ -81,6 +84,7 @@ impl Spec {
             same_batches: None,
             cluster: false,
             tls: false,
+            own_settings: Vec::new(),
             fresh: false,
             guard: None,
             recorded_kafka_over_floor: None,

@@ -8,6 +8,7 @@ use anyhow::{Result, ensure};
 
 use super::cluster::Node;
 use super::{COMMON_SETTINGS, Launcher, Role, Running};
+use crate::rows::spec::Text;
 
 /// Starts Dohle.
 #[derive(Debug)]
@@ -45,11 +46,16 @@ impl Launcher for Dohle {
     }
 
     fn start(&self, folder: &Path, address: SocketAddr) -> Result<Running> {
+        self.start_with_own_settings(folder, address, &[])
+    }
+
+    fn start_with_own_settings(&self, folder: &Path, address: SocketAddr, settings: &[Text]) -> Result<Running> {
         let mut command = Command::new(&self.binary);
         command.arg("server").arg("--listen").arg(address.to_string()).arg("--data").arg(self.data(folder));
         for (name, value) in COMMON_SETTINGS {
             command.arg("--override").arg(format!("{name}={value}"));
         }
+        command.args(settings.iter().flat_map(|setting| ["--override", setting]));
         Running::start(self.name(), command, folder, address)
     }
 

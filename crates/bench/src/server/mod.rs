@@ -13,6 +13,7 @@ use std::path::Path;
 use anyhow::{Result, bail};
 use serde::{Deserialize, Serialize};
 
+use crate::rows::spec::Text;
 use crate::tls::TlsListener;
 use cluster::Node;
 pub(crate) use running::Running;
@@ -56,6 +57,15 @@ pub(crate) trait Launcher {
     /// # Errors
     /// If the program cannot be started.
     fn start(&self, folder: &Path, address: SocketAddr) -> Result<Running>;
+
+    /// Like [`Self::start`], with properties as `name=value` that only Dohle has. Other servers start as they always do.
+    ///
+    /// # Errors
+    /// If the program cannot be started.
+    fn start_with_own_settings(&self, folder: &Path, address: SocketAddr, settings: &[Text]) -> Result<Running> {
+        let _ = settings;
+        self.start(folder, address)
+    }
 
     /// Prepares a new folder, and starts the server with a second listener. Does not wait until it is ready.
     ///
