@@ -17,7 +17,7 @@ pub(crate) const QUICK_GROUPS: [&str; 5] = [
     "group.min.session.timeout.ms=1000",
     "group.consumer.min.session.timeout.ms=1000",
     "group.consumer.max.session.timeout.ms=120000",
-    "group.consumer.min.heartbeat.interval.ms=1000",
+    "group.consumer.min.heartbeat.interval.ms=500",
 ];
 
 /// How a broker is started.

@@ -31,7 +31,10 @@ impl Protocol {
     ) -> Result<Running> {
         // An external broker has Kafka's narrow bounds.
         if self == Self::Consumer && !scene.cluster.is_external() {
-            let settings = format!("consumer.session.timeout.ms={session_ms},consumer.heartbeat.interval.ms=1000");
+            // A rebalance takes two intervals. librdkafka also gives up on a heartbeat after one, so it cannot be much shorter.
+            let settings = format!(
+                "consumer.session.timeout.ms={session_ms},consumer.heartbeat.interval.ms=500,consumer.assignment.interval.ms=0"
+            );
             tool(scene, "kafka-configs", &["--alter", "--group", &scene.group, "--add-config", &settings])?;
         }
         let mut parameters = self.parameters(session_ms, 300);

@@ -35,7 +35,12 @@ pub(crate) fn produce_through_kills(
         ensure!(left_out == "order", "cannot leave out {left_out}");
     }
     let _permits = family.permits(2);
-    let mut broker = Broker::start(BrokerOptions { login, ..BrokerOptions::with_quick_groups() })?;
+    let mut options = BrokerOptions { login, ..BrokerOptions::with_quick_groups() };
+    // The manual calls held heartbeats safe with Java. All other scenarios have the default pace.
+    if family.name().starts_with("java") {
+        options.overrides.push("group.consumer.heartbeat.hold.enable=true".to_owned());
+    }
+    let mut broker = Broker::start(options)?;
     let kills = match protocol {
         Protocol::Consumer => KILLS_FOR_CONSUMER_PROTOCOL,
         Protocol::Classic if family.name() == "librdkafka" => KILLS,

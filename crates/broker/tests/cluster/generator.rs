@@ -33,6 +33,7 @@ const TIMEOUTS: [(&str, &str); 5] = [
 /// Values beyond which something else happens: a buffer is full, a segment ends, a file is deleted. Kafka accepts all of them.
 const PROPERTIES: &[(&str, &[&str])] = &[
     ("compression.type", &["uncompressed", "gzip", "lz4", "snappy", "zstd"]),
+    ("group.consumer.heartbeat.hold.enable", &["true"]),
     ("group.initial.rebalance.delay.ms", &["0", "1000"]),
     ("leader.imbalance.check.interval.seconds", &["1"]),
     ("log.cleaner.backoff.ms", &["50", "500"]),

@@ -5,6 +5,7 @@
 mod admin;
 mod authorization;
 mod cluster_administration;
+mod consumer_groups;
 mod dynamic_settings;
 mod every_api;
 mod forwarded_requests;
