@@ -5,13 +5,11 @@ use std::sync::Arc;
 
 use dohle_network::{ByteStream, Connect};
 use dohle_oauth::{Outside, TokenSource};
-use dohle_protocol::ErrorCode;
 use dohle_seams::Environment;
 use dohle_security::login::Exchange;
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 
-use crate::errors::ClientError;
 use crate::security::open;
 
 #[derive(Debug)]
@@ -26,10 +24,9 @@ impl Connect for Tcp {
 /// Begins a login with the current token.
 ///
 /// # Errors
-/// [`ClientError::Refused`] if there is none.
-pub(crate) async fn begin(source: &TokenSource) -> Result<Exchange, ClientError> {
+/// The reason why there is none.
+pub(crate) async fn begin(source: &TokenSource) -> Result<Exchange, String> {
     let outside =
         Outside { network: Arc::new(Tcp), environment: Environment::live(Handle::current(), Handle::current()) };
-    let refused = |reason: String| ClientError::refused(ErrorCode::SaslAuthenticationFailed.code(), Some(&reason));
-    source.message(&outside).await.map(Exchange::of_bearer).map_err(refused)
+    source.message(&outside).await.map(Exchange::of_bearer)
 }

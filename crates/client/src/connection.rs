@@ -1,21 +1,18 @@
-//! A connection to one broker or controller, and the versions that it speaks.
+//! A tool's connection to one broker or controller, with the timeouts and the errors of the Java client.
 
-use std::collections::BTreeMap;
 use std::io::ErrorKind;
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use dohle_protocol::header::RequestHeader;
-use dohle_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
-use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, Request, VersionRange, Writer};
-use tokio::time::{Instant, timeout, timeout_at};
+use dohle_network::{Call, CallError, Client, ClientOptions, PendingAnswer};
+use dohle_protocol::messages::ApiVersionsResponse;
+use dohle_protocol::{Message, Request};
+use tokio::runtime::Handle;
+use tokio::time::{Instant, timeout};
 
 use crate::errors::ClientError;
-use crate::frames::Frames;
+use crate::login;
 use crate::security::Security;
-
-/// The part of a session after which the client logs in again.
-const RENEWED_AFTER: f64 = 0.8;
 
 /// The parts of the properties that concern each connection.
 #[derive(Clone, Debug)]
@@ -26,106 +23,44 @@ pub(crate) struct ConnectionOptions {
     pub(crate) security: Security,
 }
 
-/// A request whose response is still to be read.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Awaited {
-    key: ApiKey,
-    version: i16,
-    correlation_id: i32,
-    deadline: Instant,
-}
-
 /// A connection to a node.
 #[derive(Debug)]
 pub struct Connection {
-    frames: Frames,
+    client: Client,
     address: String,
     options: ConnectionOptions,
-    correlation_id: i32,
-    versions: ApiVersionsResponse,
-    by_key: BTreeMap<i16, VersionRange>,
     /// Whether the node has answered more than the question for its versions, which it answers without a login, too.
     has_answered: bool,
-    /// When to log in again. The broker ends a session that is not renewed.
-    renewal: Option<Instant>,
 }
 
 impl Connection {
     /// Connects, asks for the versions, and logs in if the properties say so.
     pub(crate) async fn open(host: &str, port: u16, options: &ConnectionOptions) -> Result<Self, ClientError> {
+        let ConnectionOptions { client_id, request_timeout, connect_timeout, security } = options;
         let address = format!("{host}:{port}");
-        let connecting = timeout(options.connect_timeout, options.security.connect(host, port)).await;
-        let stream = connecting.unwrap_or_else(|_| {
+        let stream = timeout(*connect_timeout, security.connect(host, port)).await.unwrap_or_else(|_| {
             Err(ClientError::Disconnected(format!("cannot connect to {address}: no answer in time")))
         })?;
-        let mut connection = Self {
-            frames: Frames::new(stream),
-            address,
-            options: options.clone(),
-            correlation_id: 0,
-            versions: ApiVersionsResponse::default(),
-            by_key: BTreeMap::new(),
-            has_answered: false,
-            renewal: None,
-        };
-        connection.learn_versions().await?;
-        connection.log_in().await?;
-        Ok(connection)
-    }
-
-    async fn log_in(&mut self) -> Result<(), ClientError> {
-        let Some(login) = self.options.security.login().cloned() else { return Ok(()) };
-        let lifetime = login.log_in(self).await?;
-        self.renewal = lifetime.map(|lifetime| Instant::now() + lifetime.mul_f64(RENEWED_AFTER));
-        Ok(())
-    }
-
-    /// Logs in again if the session is about to end. Nothing else is under way at this time.
-    pub(crate) async fn keep_session(&mut self) -> Result<(), ClientError> {
-        if self.must_log_in() { self.log_in().await } else { Ok(()) }
-    }
-
-    /// Whether the session is about to end. The client can log in again only while it awaits no response.
-    pub(crate) fn must_log_in(&self) -> bool {
-        self.renewal.is_some_and(|renewal| Instant::now() >= renewal)
-    }
-
-    async fn learn_versions(&mut self) -> Result<(), ClientError> {
-        let request = ApiVersionsRequest {
-            client_software_name: "dohle".to_owned(),
-            client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
-        };
-        let mut version = ApiVersionsRequest::MAX_VERSION;
-        let mut answer: ApiVersionsResponse = loop {
-            let awaited = self.write(ApiKey::ApiVersions, version, &request).await?;
-            let body = self.read(awaited).await?;
-            // A broker that does not know the version answers in version 0.
-            let code = Reader::new(&body).int16()?;
-            if code != ErrorCode::UnsupportedVersion.code() {
-                break Message::decode(&mut Reader::new(&body), version)?;
-            }
-            let known = ApiVersionsResponse::decode(&mut Reader::new(&body), 0)?;
-            let own = known.api_keys.iter().find(|api| api.api_key == ApiKey::ApiVersions.code());
-            let next = own.map_or(0, |api| api.max_version);
-            if next >= version {
-                return Err(ClientError::Unsupported(format!("{} answers no ApiVersions request", self.address)));
-            }
-            version = next;
-        };
-        ClientError::check(answer.error_code, None)?;
-        answer.api_keys.sort_by_key(|api| api.api_key);
-        let range = |api: &dohle_protocol::messages::api_versions_response::ApiVersion| {
-            (api.api_key, VersionRange::new(api.min_version, api.max_version))
-        };
-        self.by_key = answer.api_keys.iter().map(range).collect();
-        self.versions = answer;
-        Ok(())
+        let credentials = security.login().map(|login| Arc::new(login.clone()) as _);
+        let has_login = credentials.is_some();
+        let who = ClientOptions { client_id: client_id.clone(), is_node: false, credentials };
+        match Client::open(stream, who, &Handle::current(), Instant::now() + *request_timeout).await {
+            Ok(client) => Ok(Self { client, address, options: options.clone(), has_answered: has_login }),
+            // With TLS 1.3, a server refuses the certificate of a client only after the handshake.
+            Err(CallError::Closed(error)) if error.kind() == ErrorKind::InvalidData => Err(match security.has_tls() {
+                true => security.refusal(&address, &error.to_string()),
+                false => {
+                    ClientError::Handshake(format!("{address} expects TLS: set security.protocol to SSL or SASL_SSL"))
+                }
+            }),
+            Err(error) => Err(client_error(error, &address, security.has_tls())),
+        }
     }
 
     /// The answer to ApiVersions, ordered by key.
     #[must_use]
     pub fn versions(&self) -> &ApiVersionsResponse {
-        &self.versions
+        self.client.versions()
     }
 
     /// The address as it was given.
@@ -139,37 +74,16 @@ impl Connection {
     /// # Errors
     /// [`ClientError::Unsupported`] if there is none.
     pub fn version_of<Q: Request>(&self) -> Result<i16, ClientError> {
-        let unsupported = |reason: String| ClientError::Unsupported(reason);
-        let Some(theirs) = self.by_key.get(&Q::KEY.code()) else {
-            return Err(unsupported(format!("The node does not support {}", Q::KEY.name())));
-        };
-        let version = theirs.max.min(Q::MAX_VERSION);
-        if version < theirs.min || version < Q::MIN_VERSION {
-            return Err(unsupported(format!(
-                "The node supports {} versions {} to {}, this client {} to {}",
-                Q::KEY.name(),
-                theirs.min,
-                theirs.max,
-                Q::MIN_VERSION,
-                Q::MAX_VERSION
-            )));
-        }
-        Ok(version)
+        self.client.version_of::<Q>().map_err(|error| self.error(error))
     }
 
     /// Sends a request in the highest common version.
     ///
     /// # Errors
-    /// Any but [`ClientError::TimedOut`]; [`ClientError::Refused`] only if the client must log in again, and cannot. After [`ClientError::Disconnected`], the connection is of
-    /// no further use, and the request may have been carried out.
+    /// Any but [`ClientError::TimedOut`]; [`ClientError::Refused`] only if the client must log in again, and cannot. After
+    /// [`ClientError::Disconnected`], the connection is of no further use, and the request may have been carried out.
     pub async fn call<Q: Request>(&mut self, request: &Q) -> Result<Q::Response, ClientError> {
         self.call_at_most(i16::MAX, request).await
-    }
-
-    /// Like [`call`](Self::call), for the requests of a login.
-    pub(crate) async fn call_directly<Q: Request>(&mut self, request: &Q) -> Result<Q::Response, ClientError> {
-        let version = self.version_of::<Q>()?;
-        self.call_in(version, request).await
     }
 
     /// Like [`call`](Self::call), in a version not above the given one.
@@ -177,9 +91,8 @@ impl Connection {
     /// # Errors
     /// See [`call`](Self::call).
     pub async fn call_at_most<Q: Request>(&mut self, version: i16, request: &Q) -> Result<Q::Response, ClientError> {
-        let version = self.version_of::<Q>()?.min(version);
-        self.keep_session().await?;
-        self.call_in(version, request).await
+        let mut pending = self.send(version, request).await?;
+        self.receive(&mut pending).await
     }
 
     /// Like [`call`](Self::call), but waits for `patience` instead of `request.timeout.ms`.
@@ -191,93 +104,49 @@ impl Connection {
         patience: Duration,
         request: &Q,
     ) -> Result<Q::Response, ClientError> {
-        let usual = std::mem::replace(&mut self.options.request_timeout, patience);
-        let answer = self.call(request).await;
-        self.options.request_timeout = usual;
-        answer
+        let mut pending = self.queue(Call::new(request, self.version_of::<Q>()?), patience).await?;
+        self.receive(&mut pending).await
     }
 
-    /// Sends a request in a version not above the given one, without waiting for a response.
-    pub(crate) async fn send<Q: Request>(&mut self, version: i16, request: &Q) -> Result<Awaited, ClientError> {
-        let version = self.version_of::<Q>()?.min(version);
-        self.write(Q::KEY, version, request).await
+    /// Sends a request in a version not above the given one, without waiting for its response.
+    pub(crate) async fn send<Q: Request>(&self, version: i16, request: &Q) -> Result<PendingAnswer, ClientError> {
+        self.queue(Call::new(request, self.version_of::<Q>()?.min(version)), self.options.request_timeout).await
     }
 
-    /// Reads the response to the oldest request that has none yet. May be cancelled and called again.
-    pub(crate) async fn receive<R: Message>(&mut self, awaited: Awaited) -> Result<R, ClientError> {
-        let body = self.read(awaited).await?;
-        // Trailing bytes are ignored, as in Kafka.
-        Ok(R::decode(&mut Reader::new(&body), awaited.version)?)
+    /// Like [`send`](Self::send), for a request that gets no response. Returns once it is written.
+    pub(crate) async fn write<Q: Request>(&self, version: i16, request: &Q) -> Result<(), ClientError> {
+        let call = Call { expects_response: false, ..Call::new(request, self.version_of::<Q>()?.min(version)) };
+        let written = self.queue(call, self.options.request_timeout).await?.wait().await;
+        written.map(drop).map_err(|error| self.error(error))
     }
 
-    async fn call_in<Q: Request>(&mut self, version: i16, request: &Q) -> Result<Q::Response, ClientError> {
-        let awaited = self.write(Q::KEY, version, request).await?;
-        self.receive(awaited).await
+    /// Waits for the response to a request. May be cancelled and called again.
+    pub(crate) async fn receive<R: Message>(&mut self, pending: &mut PendingAnswer) -> Result<R, ClientError> {
+        let answer = pending.wait().await.map_err(|error| self.error(error))?;
+        self.has_answered = true;
+        Ok(answer.decode()?)
     }
 
-    async fn write(&mut self, key: ApiKey, version: i16, request: &impl Message) -> Result<Awaited, ClientError> {
-        let deadline = Instant::now() + self.options.request_timeout;
-        let frame = self.frame(key, version, request).map_err(|error| self.lost(&error))?;
-        let sent = timeout_at(deadline, self.frames.send(&frame)).await.map_err(|_| self.late())?;
-        sent.map_err(|error| self.lost(&error))?;
-        Ok(Awaited { key, version, correlation_id: self.correlation_id, deadline })
+    async fn queue(&self, call: Call, patience: Duration) -> Result<PendingAnswer, ClientError> {
+        self.client.send(call, Instant::now() + patience).await.map_err(|error| self.error(error))
     }
 
-    /// Returns the body of a response.
-    async fn read(&mut self, awaited: Awaited) -> Result<Bytes, ClientError> {
-        let Awaited { key, version, correlation_id, deadline } = awaited;
-        let received = timeout_at(deadline, self.frames.receive()).await.map_err(|_| self.late())?;
-        let frame = received.map_err(|error| self.lost(&error))?;
-        let mut reader = Reader::new(&frame);
-        if reader.int32()? != correlation_id {
-            return Err(ClientError::Disconnected(format!("{} answered another request", self.address)));
+    fn error(&self, error: CallError) -> ClientError {
+        client_error(error, &self.address, self.has_answered || self.options.security.has_tls())
+    }
+}
+
+/// Unless `protocol_fits`, a connection that ends names the property that is probably the reason.
+fn client_error(error: CallError, address: &str, protocol_fits: bool) -> ClientError {
+    match error {
+        CallError::TimedOut => ClientError::Disconnected(format!("{address} did not answer in time")),
+        CallError::Closed(error) => {
+            let hint = if protocol_fits { "" } else { ". If it expects TLS or SASL, set security.protocol" };
+            ClientError::Disconnected(format!("{address} has closed the connection: {error}{hint}"))
         }
-        if key != ApiKey::ApiVersions && key.is_flexible(version) {
-            reader.skip_tagged_fields()?;
-        }
-        self.has_answered |= key != ApiKey::ApiVersions;
-        Ok(frame.slice(reader.position()..))
-    }
-
-    fn late(&self) -> ClientError {
-        ClientError::Disconnected(format!("{} did not answer in time", self.address))
-    }
-
-    /// Describes why the connection has ended, with the property to change if that is probably the reason.
-    fn lost(&self, error: &std::io::Error) -> ClientError {
-        let (address, has_tls) = (&self.address, self.options.security.has_tls());
-        if error.kind() == ErrorKind::InvalidData && !self.frames.has_received() {
-            // With TLS 1.3, a server refuses the certificate of a client only after the handshake.
-            return match has_tls {
-                true => self.options.security.refusal(address, &error.to_string()),
-                false => {
-                    ClientError::Handshake(format!("{address} expects TLS: set security.protocol to SSL or SASL_SSL"))
-                }
-            };
-        }
-        let hint = match self.has_answered || has_tls {
-            true => "",
-            false => ". If it expects TLS or SASL, set security.protocol",
-        };
-        ClientError::Disconnected(format!("{address} has closed the connection: {error}{hint}"))
-    }
-
-    /// Encodes a request with its header and size.
-    fn frame(&mut self, key: ApiKey, version: i16, request: &impl Message) -> std::io::Result<BytesMut> {
-        self.correlation_id = self.correlation_id.wrapping_add(1) & i32::MAX;
-        let header = RequestHeader {
-            api_key: key.code(),
-            api_version: version,
-            correlation_id: self.correlation_id,
-            client_id: Some(self.options.client_id.clone()),
-        };
-        let mut writer = Writer::new();
-        writer.int32(0);
-        header.encode(&mut writer);
-        request.encode(&mut writer, version);
-        let mut frame = BytesMut::from(writer.into_bytes());
-        let size = i32::try_from(frame.len() - 4).map_err(|_| std::io::Error::other("the request is too large"))?;
-        frame[..4].copy_from_slice(&size.to_be_bytes());
-        Ok(frame)
+        CallError::Redirected(_) => ClientError::Disconnected(format!("{address}: {error}")),
+        CallError::Unsupported(reason) => ClientError::Unsupported(reason),
+        CallError::Login(error) => login::refusal(error, address),
+        CallError::Malformed(error) => error.into(),
     }
 }

@@ -11,7 +11,6 @@ mod connection;
 mod credentials;
 mod errors;
 mod fetcher;
-mod frames;
 mod jaas_file;
 mod leaders;
 mod login;

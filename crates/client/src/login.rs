@@ -1,18 +1,17 @@
-//! The account of a client, and how it logs in over a new connection.
+//! The account of a client, and the errors of its login.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use dohle_config::ReferenceSource;
+use dohle_network::{Credentials, LoginError};
 use dohle_oauth::{Settings, TokenSource};
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use dohle_security::jaas::{LoginModule, parse_module};
-use dohle_security::login::{Account, session_lifetime};
-use dohle_security::scram::{ScramError, ScramHash};
+use dohle_security::login::{Account, Exchange};
+use dohle_security::scram::ScramHash;
+use futures_util::future::BoxFuture;
 
-use crate::connection::Connection;
 use crate::credentials::nonce;
 use crate::errors::ClientError;
 use crate::properties::{Properties, PropertyError};
@@ -85,38 +84,44 @@ impl Login {
             .map(|source| Self::Token(Arc::new(source)))
             .map_err(|reason| PropertyError::value(MECHANISM, dohle_oauth::MECHANISM, &reason))
     }
+}
 
-    /// Logs in, also again before the end of a session. Returns how long the session lasts, if it ends.
-    ///
-    /// # Errors
-    /// [`ClientError::Refused`] if the broker does not accept the account or the mechanism, and the errors of the connection.
-    pub(crate) async fn log_in(&self, connection: &mut Connection) -> Result<Option<Duration>, ClientError> {
-        let (mechanism, mut exchange) = match self {
-            Self::Password(account) => (account.mechanism(), account.begin(&nonce())),
-            Self::Token(source) => (dohle_oauth::MECHANISM, bearer::begin(source).await?),
-        };
-        let handshake = SaslHandshakeRequest { mechanism: mechanism.to_owned() };
-        let chosen = connection.call_directly(&handshake).await?;
-        let enabled = chosen.mechanisms.join(", ");
-        let message = match ErrorCode::from_code(chosen.error_code) {
-            Some(ErrorCode::UnsupportedSaslMechanism) => Some(format!(
-                "Client SASL mechanism '{mechanism}' not enabled in the server, enabled mechanisms are [{enabled}]"
-            )),
-            Some(ErrorCode::IllegalSaslState) => {
-                Some(format!("{} expects no SASL: set security.protocol to PLAINTEXT or SSL", connection.address()))
-            }
-            _ => None,
-        };
-        ClientError::check(chosen.error_code, message.as_deref())?;
-        loop {
-            let request = SaslAuthenticateRequest { auth_bytes: exchange.token().into() };
-            let answer = connection.call_directly(&request).await?;
-            ClientError::check(answer.error_code, answer.error_message.as_deref())?;
-            match exchange.advance(&answer.auth_bytes).map_err(|error| untrusted(&error))? {
-                Some(next) => exchange = next,
-                None => return Ok(session_lifetime(answer.session_lifetime_ms)),
-            }
+impl Credentials for Login {
+    fn mechanism(&self) -> &'static str {
+        match self {
+            Self::Password(account) => account.mechanism(),
+            Self::Token(_) => dohle_oauth::MECHANISM,
         }
+    }
+
+    fn begin(&self) -> BoxFuture<'_, Result<Exchange, String>> {
+        Box::pin(async move {
+            match self {
+                Self::Password(account) => Ok(account.begin(&nonce())),
+                Self::Token(source) => bearer::begin(source).await,
+            }
+        })
+    }
+}
+
+/// The error that the Java client reports for a failed login at `address`.
+pub(crate) fn refusal(error: LoginError, address: &str) -> ClientError {
+    match error {
+        LoginError::Handshake { code, mechanism, enabled } => {
+            let message = match ErrorCode::from_code(code) {
+                Some(ErrorCode::UnsupportedSaslMechanism) => Some(format!(
+                    "Client SASL mechanism '{mechanism}' not enabled in the server, enabled mechanisms are [{}]",
+                    enabled.join(", ")
+                )),
+                Some(ErrorCode::IllegalSaslState) => {
+                    Some(format!("{address} expects no SASL: set security.protocol to PLAINTEXT or SSL"))
+                }
+                _ => None,
+            };
+            ClientError::refused(code, message.as_deref())
+        }
+        LoginError::Refused { code, message } => ClientError::refused(code, message.as_deref()),
+        LoginError::Failed(reason) => ClientError::refused(ErrorCode::SaslAuthenticationFailed.code(), Some(&reason)),
     }
 }
 
@@ -139,11 +144,6 @@ fn check(module: &LoginModule, hash: Option<ScramHash>) -> Result<(), String> {
         ("PlainLoginModule", Some(hash)) => Err(format!("PlainLoginModule does not log in with {}", hash.mechanism())),
         _ => Err(format!("the login module {} is not supported", module.class)),
     }
-}
-
-/// The server has not proven that it knows the user.
-fn untrusted(error: &ScramError) -> ClientError {
-    ClientError::refused(ErrorCode::SaslAuthenticationFailed.code(), Some(&format!("Authentication failed: {error}")))
 }
 
 #[cfg(test)]

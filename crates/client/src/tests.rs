@@ -1,6 +1,11 @@
 //! Protected connections to a small broker, over loopback.
 
+use std::future::poll_fn;
+use std::io::IoSlice;
+
+use bytes::{Bytes, BytesMut};
 use dohle_network::tcp::TcpByteStream;
+use dohle_network::{ByteStream, Following};
 use dohle_protocol::header::{RequestHeader, encode_response_header};
 use dohle_protocol::messages::api_versions_response::ApiVersion;
 use dohle_protocol::messages::{
@@ -13,7 +18,6 @@ use dohle_tls::{ClientAuth, ServerTls, Store, TlsOptions};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use crate::frames::Frames;
 use crate::{ClientError, Cluster, Connection, Properties};
 
 const SERVED: [ApiKey; 4] = [ApiKey::ApiVersions, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate, ApiKey::ListGroups];
@@ -22,7 +26,7 @@ const SESSION_MS: i64 = 3_600_000;
 
 /// A broker with one user, alice.
 struct Broker {
-    frames: Frames,
+    stream: Box<dyn ByteStream>,
     mechanism: &'static str,
     exchange: Option<ScramServer>,
     /// The requests so far.
@@ -38,8 +42,8 @@ impl Broker {
             Some(tls) => tls.accept(stream),
             None => stream,
         };
-        let mut broker = Self { frames: Frames::new(stream), mechanism, exchange: None, asked: Vec::new() };
-        while let Ok(frame) = broker.frames.receive().await {
+        let mut broker = Self { stream, mechanism, exchange: None, asked: Vec::new() };
+        while let Some(frame) = broker.receive().await {
             let mut reader = Reader::new(&frame);
             let header = RequestHeader::decode(&mut reader).unwrap();
             let key = SERVED.into_iter().find(|key| key.code() == header.api_key).unwrap();
@@ -51,9 +55,27 @@ impl Broker {
             let mut frame = writer.into_bytes().to_vec();
             let size = i32::try_from(frame.len() - 4).unwrap();
             frame[..4].copy_from_slice(&size.to_be_bytes());
-            broker.frames.send(&frame).await.unwrap();
+            let sent =
+                poll_fn(|context| broker.stream.poll_write(context, &[IoSlice::new(&frame)], Following::Nothing));
+            assert_eq!(sent.await.unwrap(), frame.len());
         }
         broker.asked
+    }
+
+    async fn receive(&mut self) -> Option<Bytes> {
+        let size = Reader::new(&self.read(4).await?).int32().unwrap();
+        self.read(usize::try_from(size).unwrap()).await
+    }
+
+    async fn read(&mut self, size: usize) -> Option<Bytes> {
+        let mut bytes = BytesMut::with_capacity(size);
+        while let missing @ 1.. = size - bytes.len() {
+            poll_fn(|context| self.stream.poll_read(context, &mut bytes, missing))
+                .await
+                .ok()
+                .filter(|read| *read > 0)?;
+        }
+        Some(bytes.freeze())
     }
 
     fn answer(&mut self, key: ApiKey, version: i16, reader: &mut Reader<'_>, writer: &mut Writer) {

@@ -14,8 +14,8 @@
 //!   broken, everything pending on its behalf is dropped at once.
 //!
 //! The streams themselves are behind [`ByteStream`] and [`Acceptor`]: [`tcp`] is the live implementation,
-//! [`simulated`] runs under a seed. This crate interprets nothing after the size prefix except the API key and the
-//! version, which decide about overlapping and are counted.
+//! [`simulated`] runs under a seed. A server interprets nothing after the size prefix except the API key and the
+//! version, which decide about overlapping and are counted. [`Client`] is the other end, for nodes and tools.
 
 mod address_rates;
 mod byte_stream;
@@ -41,7 +41,7 @@ pub mod tcp;
 mod tests;
 
 pub use byte_stream::{Acceptor, ByteStream, Following};
-pub use client::{Answer, CallError, Client, Connect, WeakClient};
+pub use client::{Answer, Call, CallError, Client, ClientOptions, Connect, Credentials, LoginError, PendingAnswer};
 pub use connection::{ClientSoftware, Connection};
 pub use connection_limits::{ConnectionLimits, ListenerLimits};
 pub use request_times::{RequestKind, RequestStatistics};

@@ -3,7 +3,7 @@
 use crate::{ApiKey, Message};
 
 /// The request of an API. All implementations are generated from the schema tables.
-pub trait Request: Message + Send + Sync + 'static {
+pub trait Request: Message + Clone + Send + Sync + 'static {
     /// The API key.
     const KEY: ApiKey;
 

@@ -11,7 +11,7 @@ use dohle_metadata::Image;
 use dohle_model::{BrokerEpoch, BrokerId, ProducerId};
 use dohle_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use dohle_protocol::messages::{AllocateProducerIdsRequest, DescribeQuorumRequest, DescribeQuorumResponse};
-use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, Request, Writer};
+use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, Request, VersionRange, Writer};
 use dohle_security::ClientIdentity;
 use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
@@ -30,17 +30,45 @@ pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 /// The time until this process asks again while the active controller changes.
 const ELECTION_PAUSE: Duration = Duration::from_millis(5);
 
-/// An encoded request to the controller.
-#[derive(Clone, Debug)]
+/// Writes a request in a version.
+type Encoder = dyn Fn(&mut Writer, i16) + Send + Sync;
+
+/// A request to the controller, which is encoded once the link knows the versions of the peer.
+#[derive(Clone)]
 pub struct ControllerCall {
     /// The API.
     pub api_key: ApiKey,
-    /// The version of the body.
-    pub version: i16,
-    /// The request without its header.
-    pub body: Bytes,
+    /// The versions in which the request may be sent.
+    pub versions: VersionRange,
     /// The client whose request this is. `None` if the node asks for itself.
     pub client: Option<ClientIdentity>,
+    encode: Arc<Encoder>,
+}
+
+impl ControllerCall {
+    /// Creates the call of this node, or one on behalf of a client.
+    #[must_use]
+    pub fn new<Q: Request>(request: Q, client: Option<ClientIdentity>) -> Self {
+        // An older version could drop a part of what the client has asked for. Only flexible headers can name a node.
+        let min =
+            if client.is_some() { Q::MAX_VERSION } else { Q::KEY.flexible_from().unwrap_or(0).max(Q::MIN_VERSION) };
+        let encode = Arc::new(move |writer: &mut Writer, version| request.encode(writer, version));
+        Self { api_key: Q::KEY, versions: VersionRange::new(min, Q::MAX_VERSION), client, encode }
+    }
+
+    /// The request without its header, in one of its versions.
+    #[must_use]
+    pub fn body(&self, version: i16) -> Bytes {
+        let mut writer = Writer::new();
+        (self.encode)(&mut writer, version);
+        writer.into_bytes()
+    }
+}
+
+impl Debug for ControllerCall {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ControllerCall").field("api_key", &self.api_key).finish_non_exhaustive()
+    }
 }
 
 /// The controller's encoded response.
@@ -48,6 +76,8 @@ pub struct ControllerCall {
 pub struct ControllerAnswer {
     /// The response without its header.
     pub body: Bytes,
+    /// The version of the body.
+    pub version: i16,
     /// The offset in the metadata that includes everything that the response reveals or promises. `None` if the controller's release
     /// does not tell.
     pub metadata_offset: Option<i64>,
@@ -75,7 +105,7 @@ pub struct Decided<R> {
     pub metadata_offset: Option<i64>,
 }
 
-/// Sends a node's own message through a link and decodes the response, both in the newest version.
+/// Sends a node's own message through a link and decodes the response.
 pub(crate) async fn send<Q: Request>(
     link: &dyn ControllerLink,
     request: &Q,
@@ -91,12 +121,10 @@ async fn send_for<Q: Request>(
     request: &Q,
     deadline: Instant,
 ) -> Result<Decided<Q::Response>, QuorumError> {
-    let mut writer = Writer::new();
-    request.encode(&mut writer, Q::MAX_VERSION);
-    let call = ControllerCall { api_key: Q::KEY, version: Q::MAX_VERSION, body: writer.into_bytes(), client };
-    let ControllerAnswer { body, metadata_offset } = link.send(call, deadline).await?;
+    let call = ControllerCall::new(request.clone(), client);
+    let ControllerAnswer { body, version, metadata_offset } = link.send(call, deadline).await?;
     let malformed = |error| QuorumError::Unreachable(format!("malformed response from the controller: {error}"));
-    let response = Q::Response::decode(&mut Reader::new(&body), Q::MAX_VERSION).map_err(malformed)?;
+    let response = Q::Response::decode(&mut Reader::new(&body), version).map_err(malformed)?;
     Ok(Decided { response, metadata_offset })
 }
 

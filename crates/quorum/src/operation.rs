@@ -32,7 +32,7 @@ pub enum Patience {
 }
 
 /// A request that the controller handles.
-pub trait ControllerRequest: Request + Clone {
+pub trait ControllerRequest: Request {
     /// Whether the request is handled even after its deadline. A late heartbeat still shows that its broker is alive,
     /// but a topic must not appear after its client has given up.
     const IS_DECIDED_LATE: bool = false;

@@ -23,8 +23,8 @@ use dohle_protocol::messages::{
     DeleteTopicsRequest, DescribeAclsRequest, DescribeClusterRequest, DescribeConfigsRequest, DescribeQuorumRequest,
     ElectLeadersRequest, FollowMetadataRequest, FollowMetadataResponse, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse, ListPartitionReassignmentsRequest, RemoveRaftVoterRequest,
-    UnregisterBrokerRequest, UpdateFeaturesRequest, UpdateRaftVoterRequest, alter_configs_response,
-    broker_registration_request, incremental_alter_configs_response,
+    SaslAuthenticateRequest, SaslHandshakeRequest, UnregisterBrokerRequest, UpdateFeaturesRequest,
+    UpdateRaftVoterRequest, alter_configs_response, broker_registration_request, incremental_alter_configs_response,
 };
 use dohle_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, Request as _, VersionRange};
 use dohle_quorum::{ControllerHandle, MetadataFeed, QuorumError, ReplicaService, VoterRequest};
@@ -357,8 +357,14 @@ async fn describe_apis(call: Call<'_>) -> Result<Outcome, DecodeError> {
     let image = call.state.controller.image();
     // Messages of our own are between our own nodes.
     let is_ours = |key: ApiKey| matches!(key, ApiKey::FollowMetadata | ApiKey::Consensus);
-    let apis = SERVED.iter().map(|(key, versions)| (*key, *versions)).filter(|(key, _)| !is_ours(*key));
-    let response = api_versions::describe(apis, &image, &call.state.config, call.version);
+    let mut apis = SERVED.clone();
+    apis.retain(|key, _| !is_ours(*key));
+    // The entrance serves these.
+    if call.state.config.protocol_of(call.connection.listener_name()).has_sasl() {
+        apis.insert(ApiKey::SaslHandshake, SaslHandshakeRequest::VERSIONS);
+        apis.insert(ApiKey::SaslAuthenticate, SaslAuthenticateRequest::VERSIONS);
+    }
+    let response = api_versions::describe(apis.into_iter(), &image, &call.state.config, call.version);
     Ok(call.answer_now(response))
 }
 

@@ -6,12 +6,14 @@
 //! Kafka. The controller may have carried it out already, and then answers accordingly, for example that a topic exists. Whatever
 //! changes a state that others may have changed in the meantime contains the epoch that it is based on.
 
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
-use dohle_network::{Answer, CallError, Client};
+use dohle_network::{Answer, Call, CallError, Client};
+use dohle_protocol::ApiKey;
 use dohle_protocol::header::ActiveController;
 use dohle_protocol::messages::DescribeQuorumRequest;
-use dohle_protocol::{ApiKey, Message, Writer};
 use dohle_quorum::{ControllerAnswer, ControllerCall, ControllerLink, QuorumError};
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
@@ -172,8 +174,10 @@ impl ControllerConnections {
         deadline: Instant,
     ) -> Result<Answer, CallError> {
         let mut lost = self.losses.subscribe();
-        let ControllerCall { api_key, version, body, client: asker } = call.clone();
-        let mut call = Box::pin(client.call_for(asker.as_ref().map(Into::into), api_key, version, body, deadline));
+        let (api_key, version) = (call.api_key, client.common_version(call.api_key, call.versions)?);
+        let asker = call.client.as_ref().map(Into::into);
+        let call = Call { api_key, version, body: call.body(version), client: asker, expects_response: true };
+        let mut call = Box::pin(client.call(call, deadline));
         tokio::select! {
             biased;
             answer = &mut call => return answer,
@@ -188,7 +192,7 @@ impl ControllerConnections {
                 | ApiKey::DescribeQuorum
         );
         if is_safe_to_repeat {
-            return Err(CallError::Closed("the controller does not answer heartbeats".into()));
+            return Err(CallError::Closed(Arc::new(io::Error::other("the controller does not answer heartbeats"))));
         }
         tokio::select! {
             biased;
@@ -205,14 +209,7 @@ impl ControllerConnections {
         Box::pin(async move {
             loop {
                 sleep(UNTIL_REPLACED).await;
-                let mut question = Writer::new();
-                DescribeQuorumRequest::default().encode(&mut question, DescribeQuorumRequest::MAX_VERSION);
-                let question = ControllerCall {
-                    api_key: ApiKey::DescribeQuorum,
-                    version: DescribeQuorumRequest::MAX_VERSION,
-                    body: question.into_bytes(),
-                    client: None,
-                };
+                let question = ControllerCall::new(DescribeQuorumRequest::default(), None);
                 if self.send_to_active(&question, Instant::now() + CONNECT_MAX).await.is_ok() {
                     let active = self.requests.lock().await.client.as_ref().map(Client::peer_address);
                     if active.is_some_and(|active| active != client.peer_address()) {
@@ -294,8 +291,8 @@ impl ControllerConnections {
 impl ControllerLink for ControllerConnections {
     fn send(&self, call: ControllerCall, deadline: Instant) -> BoxFuture<'_, Result<ControllerAnswer, QuorumError>> {
         Box::pin(async move {
-            let Answer { body, metadata_offset } = self.send_to_active(&call, deadline).await?;
-            Ok(ControllerAnswer { body, metadata_offset })
+            let Answer { body, version, metadata_offset } = self.send_to_active(&call, deadline).await?;
+            Ok(ControllerAnswer { body, version, metadata_offset })
         })
     }
 

@@ -2,12 +2,11 @@
 //! how it is secured.
 
 use std::fmt;
-use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
 
 use dohle_config::{SecurityProtocol, ServerConfig};
-use dohle_network::Client;
+use dohle_network::{CallError, Client, ClientOptions};
 use dohle_oauth::Outside;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
@@ -97,24 +96,19 @@ impl Dialer {
             if way.protocol.has_tls() {
                 stream = self.outside.network.encrypt(&way.listener, host, stream).await?;
             }
-            let mut lifetime = None;
-            if let Some(login) = &way.login {
-                poll_fn(|context| stream.poll_established(context)).await?;
-                lifetime = login.log_in(stream.as_mut(), client_id).await?;
-            }
-            Ok((stream, lifetime))
+            let credentials = way.login.clone().map(|login| Arc::new(login) as _);
+            let options = ClientOptions { client_id: client_id.to_owned(), is_node: true, credentials };
+            Client::open(stream, options, runtime, deadline).await.map_err(|error| match error {
+                CallError::TimedOut => io::ErrorKind::TimedOut.into(),
+                CallError::Login(error) => io::Error::new(io::ErrorKind::PermissionDenied, error),
+                CallError::Closed(error) => io::Error::new(error.kind(), error),
+                other => io::Error::other(other),
+            })
         };
         let connected = timeout_at(deadline, connecting).await;
-        let (stream, lifetime) =
-            connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(|error: io::Error| {
-                let reason = format!("cannot connect to the {destination} at {host}:{port}: {error}");
-                io::Error::new(error.kind(), reason)
-            })?;
-        let client = Client::new(stream, client_id, runtime);
-        if let (Some(lifetime), Some(login)) = (lifetime, &way.login) {
-            runtime.spawn(login.clone().renew(client.downgrade(), lifetime));
-        }
-        Ok(client)
+        connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(|error: io::Error| {
+            io::Error::new(error.kind(), format!("cannot connect to the {destination} at {host}:{port}: {error}"))
+        })
     }
 
     /// Finds out whether an address accepts connections. Nothing is sent, so that a node that is slow to answer, or refuses this one,

@@ -9,12 +9,12 @@ use arc_swap::ArcSwap;
 use dohle_metadata::Image;
 use dohle_model::{BrokerEpoch, BrokerId};
 use dohle_network::{CallError, Client};
+use dohle_protocol::Request;
 use dohle_protocol::messages::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AlterPartitionRequest, AlterPartitionResponse,
     DescribeLagRequest, DescribeLagResponse, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
     WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-use dohle_protocol::{ApiKey, Message};
 use dohle_quorum::ControllerHandle;
 use dohle_replication::{PeerError, Peers};
 use futures_util::future::BoxFuture;
@@ -115,18 +115,17 @@ impl BrokerConnections {
         Ok(client)
     }
 
-    async fn call<Q: Message, R: Message>(
+    async fn call<Q: Request>(
         &self,
         broker: BrokerId,
         lane: usize,
-        api_key: ApiKey,
         request: &Q,
         deadline: Instant,
-    ) -> Result<R, PeerError> {
+    ) -> Result<Q::Response, PeerError> {
         let client = self.client(broker, lane).await?;
         // If the call fails or is given up, the connection is not used again: the leader may still be processing the request,
         // which would delay the response to the next one.
-        match client.call(api_key, Q::MAX_VERSION, request, deadline).await {
+        match client.request(request, deadline).await {
             Ok(answer) => {
                 self.open.lock().await.entry((broker, lane)).or_default().push(client);
                 Ok(answer)
@@ -147,7 +146,7 @@ impl BrokerConnections {
         request: &DescribeLagRequest,
         deadline: Instant,
     ) -> Result<DescribeLagResponse, PeerError> {
-        self.call(leader, LAG_LANE, ApiKey::DescribeLag, request, deadline).await
+        self.call(leader, LAG_LANE, request, deadline).await
     }
 
     /// Ends transactions in partitions of their leader.
@@ -157,7 +156,7 @@ impl BrokerConnections {
         request: &WriteTxnMarkersRequest,
         deadline: Instant,
     ) -> Result<WriteTxnMarkersResponse, PeerError> {
-        self.call(leader, MARKER_LANE, ApiKey::WriteTxnMarkers, request, deadline).await
+        self.call(leader, MARKER_LANE, request, deadline).await
     }
 
     /// Asks a transaction coordinator to add partitions to transactions, or whether they contain them.
@@ -167,7 +166,7 @@ impl BrokerConnections {
         request: &AddPartitionsToTxnRequest,
         deadline: Instant,
     ) -> Result<AddPartitionsToTxnResponse, PeerError> {
-        self.call(coordinator, INQUIRY_LANE, ApiKey::AddPartitionsToTxn, request, deadline).await
+        self.call(coordinator, INQUIRY_LANE, request, deadline).await
     }
 }
 
@@ -179,7 +178,7 @@ impl Peers for BrokerConnections {
         request: FetchRequest,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<FetchResponse, PeerError>> {
-        Box::pin(async move { self.call(leader, lane, ApiKey::Fetch, &request, deadline).await })
+        Box::pin(async move { self.call(leader, lane, &request, deadline).await })
     }
 
     fn list_offsets(
@@ -189,7 +188,7 @@ impl Peers for BrokerConnections {
         request: ListOffsetsRequest,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<ListOffsetsResponse, PeerError>> {
-        Box::pin(async move { self.call(leader, lane, ApiKey::ListOffsets, &request, deadline).await })
+        Box::pin(async move { self.call(leader, lane, &request, deadline).await })
     }
 
     fn alter_partition(

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use dohle_network::PendingAnswer;
 use dohle_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use dohle_protocol::messages::{ProduceRequest, ProduceResponse};
 use dohle_protocol::record_batch::BatchBuilder;
@@ -12,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{Batch, Delivery, Partition, Producer, transaction};
 use crate::cluster::Route;
-use crate::connection::{Awaited, Connection};
+use crate::connection::Connection;
 use crate::errors::ClientError;
 use crate::leaders::{no_leader, unanswered};
 
@@ -20,7 +21,7 @@ use crate::leaders::{no_leader, unanswered};
 #[derive(Debug)]
 pub(super) struct Link {
     connection: Connection,
-    in_flight: VecDeque<(Awaited, Vec<Batch>)>,
+    in_flight: VecDeque<(PendingAnswer, Vec<Batch>)>,
 }
 
 impl Producer {
@@ -49,9 +50,8 @@ impl Producer {
     /// The time from which the first batch of a partition may leave. `None` if there is none, or a response must arrive first.
     fn due(&self, partition: &Partition, linger: Duration) -> Option<Instant> {
         let first = partition.waiting.front()?;
-        let has_room = self.links.get(&partition.leader).is_none_or(|link| {
-            link.in_flight.len() < if link.connection.must_log_in() { 1 } else { self.settings.in_flight_max }
-        });
+        let has_room =
+            self.links.get(&partition.leader).is_none_or(|link| link.in_flight.len() < self.settings.in_flight_max);
         let is_full = partition.waiting.len() > 1 || first.size_bytes >= self.settings.batch_bytes;
         (has_room && !partition.awaits_first_answer)
             .then(|| if is_full { first.created } else { first.created + linger })
@@ -86,10 +86,9 @@ impl Producer {
 
     /// Sends batches of different partitions in one request.
     pub(super) async fn send(&mut self, leader: i32, batches: Vec<Batch>) {
-        let expects_answer = self.settings.acks != 0;
         match self.try_send(leader, &batches).await {
-            Ok((link, awaited)) if expects_answer => link.in_flight.push_back((awaited, batches)),
-            Ok(_) => batches.into_iter().for_each(|batch| self.complete(batch, Ok(()))),
+            Ok((link, Some(pending))) => link.in_flight.push_back((pending, batches)),
+            Ok((_, None)) => batches.into_iter().for_each(|batch| self.complete(batch, Ok(()))),
             Err(error) => {
                 self.drop_link(leader, &error);
                 self.failed.extend(batches.into_iter().map(|batch| (batch, error.clone())));
@@ -97,7 +96,11 @@ impl Producer {
         }
     }
 
-    async fn try_send(&mut self, leader: i32, batches: &[Batch]) -> Result<(&mut Link, Awaited), ClientError> {
+    async fn try_send(
+        &mut self,
+        leader: i32,
+        batches: &[Batch],
+    ) -> Result<(&mut Link, Option<PendingAnswer>), ClientError> {
         if leader < 0 {
             return Err(no_leader());
         }
@@ -115,11 +118,11 @@ impl Producer {
         };
         let version = if self.transactional_id.is_some() { transaction::PRODUCE_VERSION_MAX } else { i16::MAX };
         let link = self.links.get_mut(&leader).expect("it was just opened");
-        if link.in_flight.is_empty() {
-            link.connection.keep_session().await?;
-        }
-        let awaited = link.connection.send(version, &request).await?;
-        Ok((link, awaited))
+        let pending = match self.settings.acks {
+            0 => link.connection.write(version, &request).await.map(|()| None)?,
+            _ => Some(link.connection.send(version, &request).await?),
+        };
+        Ok((link, pending))
     }
 
     fn encode(&self, batch: &Batch) -> PartitionProduceData {
@@ -147,9 +150,9 @@ impl Producer {
         if !self.awaits_answers() {
             return std::future::pending().await;
         }
-        let answers = self.links.iter_mut().filter_map(|(leader, link)| {
-            let awaited = link.in_flight.front()?.0;
-            Some(Box::pin(async move { (*leader, link.connection.receive::<ProduceResponse>(awaited).await) }))
+        let answers = self.links.iter_mut().filter_map(|(leader, Link { connection, in_flight })| {
+            let (pending, _) = in_flight.front_mut()?;
+            Some(Box::pin(async move { (*leader, connection.receive::<ProduceResponse>(pending).await) }))
         });
         let (leader, answer) = select_all(answers).await.0;
         let partitions = match answer {

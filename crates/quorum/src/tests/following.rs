@@ -32,7 +32,8 @@ struct Link {
 
 impl ControllerLink for Link {
     fn send(&self, call: ControllerCall, deadline: Instant) -> BoxFuture<'_, Result<ControllerAnswer, QuorumError>> {
-        let ControllerCall { api_key, version, body, client } = call;
+        let (version, body) = (call.versions.max, call.body(call.versions.max));
+        let ControllerCall { api_key, client, .. } = call;
         Box::pin(async move {
             if *self.is_cut.lock() {
                 return Err(QuorumError::Unreachable("cut".to_owned()));
@@ -60,7 +61,7 @@ impl ControllerLink for Link {
                 }
             };
             let body = timeout_at(deadline, answer).await.map_err(|_| QuorumError::TimedOut)??;
-            Ok(ControllerAnswer { body, metadata_offset: None })
+            Ok(ControllerAnswer { body, version, metadata_offset: None })
         })
     }
 }

@@ -126,7 +126,7 @@ impl ReplicaLink for Line {
 /// Finds the active controller, and answers requests while the members change or the metadata is followed.
 impl ControllerLink for Line {
     fn send(&self, call: ControllerCall, deadline: Instant) -> BoxFuture<'_, Result<ControllerAnswer, QuorumError>> {
-        let ControllerCall { api_key, version, body, .. } = call;
+        let (api_key, version, body) = (call.api_key, call.versions.max, call.body(call.versions.max));
         let sent = async move {
             let nobody = || QuorumError::Unreachable("no controller is active".to_owned());
             let (port, service) = self.wire.active().ok_or_else(nobody)?;
@@ -147,7 +147,7 @@ impl ControllerLink for Line {
                 other => panic!("{other:?}"),
             };
             self.wire.pass(port, self.from, deadline).await;
-            Ok(ControllerAnswer { body: answer, metadata_offset: None })
+            Ok(ControllerAnswer { body: answer, version, metadata_offset: None })
         };
         Box::pin(async move { timeout_at(deadline, sent).await.map_err(|_| QuorumError::TimedOut)? })
     }

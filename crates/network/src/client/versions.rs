@@ -1,0 +1,80 @@
+//! Finds the versions of the APIs that both ends of a connection support.
+
+use dohle_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, VersionRange};
+use tokio::time::Instant;
+
+use super::{Call, CallError, Client};
+
+/// Asks the peer for its versions, and returns them ordered by key.
+pub(super) async fn negotiate(client: &Client, deadline: Instant) -> Result<ApiVersionsResponse, CallError> {
+    let request = ApiVersionsRequest {
+        client_software_name: "dohle".to_owned(),
+        client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+    };
+    let mut version = ApiVersionsRequest::MAX_VERSION;
+    loop {
+        let answer = client.call(Call::new(&request, version), deadline).await?;
+        let code = Reader::new(&answer.body).int16()?;
+        if code == ErrorCode::None.code() {
+            let mut versions: ApiVersionsResponse = answer.decode()?;
+            versions.api_keys.sort_by_key(|api| api.api_key);
+            return Ok(versions);
+        }
+        // A peer that does not know the version answers in version 0, with the versions of this API.
+        let older = match code == ErrorCode::UnsupportedVersion.code() {
+            true => ApiVersionsResponse::decode(&mut Reader::new(&answer.body), 0)?.api_keys,
+            false => return Err(CallError::Unsupported(format!("The node refuses ApiVersions with error {code}"))),
+        };
+        match older.iter().find(|api| api.api_key == ApiKey::ApiVersions.code()).map_or(0, |api| api.max_version) {
+            next if (0..version).contains(&next) => version = next,
+            _ => return Err(CallError::Unsupported("The node answers no ApiVersions request".to_owned())),
+        }
+    }
+}
+
+/// The highest of the `own` versions of an API that the `peer` supports.
+pub(super) fn highest_common(peer: &ApiVersionsResponse, api_key: ApiKey, own: VersionRange) -> Result<i16, CallError> {
+    let name = api_key.name();
+    let Ok(index) = peer.api_keys.binary_search_by_key(&api_key.code(), |api| api.api_key) else {
+        return match api_key {
+            // Dohle does not advertise its own APIs, because Kafka's tools would list them. They grow by tagged fields.
+            ApiKey::FollowMetadata | ApiKey::Consensus | ApiKey::DescribeLag => Ok(own.max),
+            // The controllers of earlier releases serve these without advertising them.
+            ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => Ok(own.max),
+            _ => Err(CallError::Unsupported(format!("The node does not support {name}"))),
+        };
+    };
+    let (min, max) = (peer.api_keys[index].min_version, peer.api_keys[index].max_version);
+    let version = max.min(own.max);
+    if version < min || version < own.min {
+        return Err(CallError::Unsupported(format!(
+            "The node supports {name} versions {min} to {max}, this client {} to {}",
+            own.min, own.max
+        )));
+    }
+    Ok(version)
+}
+
+#[cfg(test)]
+mod tests {
+    use dohle_protocol::messages::api_versions_response::ApiVersion;
+
+    use super::*;
+
+    #[test]
+    fn highest_version_that_both_support_is_chosen() {
+        let api_keys = vec![ApiVersion { api_key: ApiKey::Fetch.code(), min_version: 4, max_version: 16 }];
+        let peer = ApiVersionsResponse { api_keys, ..Default::default() };
+        let common =
+            |key, min, max| highest_common(&peer, key, VersionRange::new(min, max)).map_err(|it| it.to_string());
+        assert_eq!(common(ApiKey::Fetch, 4, 18), Ok(16));
+        assert_eq!(common(ApiKey::Fetch, 0, 12), Ok(12));
+        assert_eq!(
+            common(ApiKey::Fetch, 17, 18).unwrap_err(),
+            "The node supports Fetch versions 4 to 16, this client 17 to 18"
+        );
+        assert!(common(ApiKey::Fetch, 0, 3).is_err());
+        assert_eq!(common(ApiKey::Produce, 3, 13).unwrap_err(), "The node does not support Produce");
+    }
+}
