@@ -43,9 +43,15 @@ struct NetworkState {
     clients: u16,
     /// Pairs of addresses. Data from the first does not reach the second.
     cuts: BTreeSet<(IpAddr, IpAddr)>,
+    /// The additional time that data takes from the first address to the second.
+    delays: BTreeMap<(IpAddr, IpAddr), Duration>,
 }
 
 impl NetworkState {
+    fn delay(&self, from: IpAddr, to: IpAddr) -> Duration {
+        self.delays.get(&(from, to)).copied().unwrap_or_default()
+    }
+
     fn wake_all(&self) {
         for connection in &self.connections {
             connection.pipes.iter().for_each(|pipe| pipe.lock().wake());
@@ -114,6 +120,18 @@ impl SimulatedNetwork {
         state.wake_all();
     }
 
+    /// Delays all data from `from` to `to` that is sent from now on.
+    pub fn set_delay(&self, from: IpAddr, to: IpAddr, delay: Duration) {
+        self.state.lock().delays.insert((from, to), delay);
+    }
+
+    /// The sum of the delays in both directions.
+    #[must_use]
+    pub fn round_trip(&self, one: IpAddr, other: IpAddr) -> Duration {
+        let state = self.state.lock();
+        state.delay(one, other) + state.delay(other, one)
+    }
+
     fn is_cut(&self, from: IpAddr, to: IpAddr) -> bool {
         self.state.lock().cuts.contains(&(from, to))
     }
@@ -128,7 +146,7 @@ impl SimulatedNetwork {
         while self.is_cut(from, to.ip()) || self.is_cut(to.ip(), from) {
             tokio::time::sleep(RETRY).await;
         }
-        tokio::time::sleep(self.latency()).await;
+        tokio::time::sleep(self.latency() + self.round_trip(from, to.ip())).await;
         let listener = {
             let state = self.state.lock();
             let mut listeners = state.listeners.iter();
@@ -187,9 +205,10 @@ impl SimulatedNetwork {
         let state = self.state.lock();
         for connection in &state.connections {
             let [there, back] = &connection.pipes;
-            for (end, outgoing, incoming) in [(connection.client, there, back), (connection.server, back, there)] {
+            let (client, server) = (connection.client, connection.server);
+            for (end, peer, outgoing, incoming) in [(client, server, there, back), (server, client, back, there)] {
                 if end == process {
-                    close(outgoing, incoming, self.arrival());
+                    close(outgoing, incoming, self.arrival() + state.delay(end, peer));
                 }
             }
         }
@@ -345,6 +364,12 @@ impl SimulatedStream {
         }
     }
 
+    /// The arrival time of data that this end sends now.
+    fn arrival(&self) -> Duration {
+        let delay = self.network.state.lock().delay(self.local_address.ip(), self.peer_address.ip());
+        self.network.arrival() + delay
+    }
+
     /// Whether the link from the peer is cut.
     fn is_cut(&self) -> bool {
         self.network.is_cut(self.peer_address.ip(), self.local_address.ip())
@@ -399,7 +424,7 @@ impl SimulatedStream {
         for part in parts {
             bytes.extend_from_slice(&part[..part.len().min(count - bytes.len())]);
         }
-        let at = pipe.arrival(self.network.arrival());
+        let at = pipe.arrival(self.arrival());
         pipe.pieces.push_back((at, bytes.freeze()));
         pipe.size_bytes += count;
         if let Some(waker) = pipe.reader.take() {
@@ -411,7 +436,7 @@ impl SimulatedStream {
 
 impl Drop for SimulatedStream {
     fn drop(&mut self) {
-        close(&self.outgoing, &self.incoming, self.network.arrival());
+        close(&self.outgoing, &self.incoming, self.arrival());
     }
 }
 
@@ -489,7 +514,7 @@ impl AsyncWrite for SimulatedStream {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, _context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let earliest = self.network.arrival();
+        let earliest = self.arrival();
         self.outgoing.lock().finish(earliest);
         Poll::Ready(Ok(()))
     }

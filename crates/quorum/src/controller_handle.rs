@@ -94,6 +94,9 @@ pub trait ControllerLink: Send + Sync + Debug {
     /// Adds the hosts and ports of other voters to the places where the active controller is looked for. They replace those
     /// of the last call.
     fn set_voters(&self, _addresses: Vec<(String, u16)>) {}
+
+    /// Names the host and port of the leader that this node's replica is, or has just heard from. Repeated while that holds.
+    fn set_leader(&self, _address: (String, u16)) {}
 }
 
 /// The controller's decision about a request.

@@ -32,6 +32,7 @@ mod quorum_state;
 mod replica;
 mod replica_service;
 mod room;
+mod runtime;
 mod snapshot;
 mod snapshot_store;
 mod snapshot_trigger;
@@ -40,6 +41,7 @@ mod state_machine;
 mod store;
 mod subscription;
 mod synced_end;
+mod timeouts;
 mod types;
 
 mod voter_changes;

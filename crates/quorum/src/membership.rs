@@ -22,6 +22,7 @@ use crate::error::QuorumError;
 use crate::peer_codec::{Kind, encode_endpoints};
 use crate::quorum_state::Metrics;
 use crate::replica::{Endpoint, Endpoints, ReplicaKey};
+use crate::types::Raft;
 use crate::voter_changes::{VoterChanges, VoterRequest};
 
 /// How often the members are looked at.
@@ -33,6 +34,24 @@ const SILENCE_MAX: Duration = Duration::from_secs(300);
 const REQUEST_MAX: Duration = Duration::from_secs(5);
 /// The time until the next attempt to become a voter.
 const JOIN_AGAIN: Duration = Duration::from_secs(1);
+
+/// Tells the link to the active controller which replica leads, until the task is aborted. It does so again and again, because the link
+/// also follows other controllers, whose news may be older.
+pub(crate) async fn announce_leader(raft: Raft, metrics: Metrics, link: Arc<dyn ControllerLink>) {
+    let mut changes = raft.server_metrics();
+    loop {
+        let has_others = metrics.member_count() > 1;
+        if let Some(address) = metrics.live_leader().filter(|_| has_others) {
+            link.set_leader(address);
+        }
+        tokio::select! {
+            changed = changes.changed() => if changed.is_err() {
+                return;
+            },
+            () = sleep(INTERVAL), if has_others => {}
+        }
+    }
+}
 
 pub(crate) struct Membership {
     pub(crate) changes: VoterChanges,

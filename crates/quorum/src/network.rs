@@ -29,6 +29,7 @@ use crate::peer_codec::{self, Kind, SnapshotPart};
 use crate::quorum_state::Metrics;
 use crate::replica::{Endpoint, Endpoints, ReplicaKey};
 use crate::snapshot::SnapshotFile;
+use crate::timeouts::Timeouts;
 use crate::types::{LogId, Snapshot, Types, Vote};
 
 /// The size of the parts in which a snapshot is sent.
@@ -55,8 +56,8 @@ pub enum Lane {
 
 /// Sends messages to the listeners of other controllers.
 pub trait ReplicaLink: Send + Sync + Debug {
-    /// Sends a message and returns the response. Dropping the future gives the message up, and the next one of the same lane
-    /// does not wait for its response.
+    /// Sends a message and returns the response. Neither a deadline that passes nor a future that is dropped ends the attempt to
+    /// connect, or the connection.
     ///
     /// # Errors
     /// [`QuorumError::TimedOut`] or [`QuorumError::Unreachable`].
@@ -108,7 +109,8 @@ pub(crate) struct Peers {
     pub(crate) replaced: Arc<Mutex<BTreeSet<ReplicaKey>>>,
     /// Tells the leader of a replica that has lost entries.
     pub(crate) reverted: mpsc::Sender<(ReplicaKey, oneshot::Sender<()>)>,
-    /// How long another replica may take to store entries. The library's own limits do not allow for a slow disk.
+    pub(crate) timeouts: Arc<Timeouts>,
+    /// How long another replica may take to answer. The library's own limits allow for neither a slow disk nor a distance.
     pub(crate) answer_max: Duration,
 }
 
@@ -150,10 +152,9 @@ impl Peer {
         &self,
         kind: Kind,
         request: &VoteRequest<Types>,
-        option: &RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let body = peer_codec::encode_vote_request(request);
-        self.exchange(Lane::Votes, kind, body, option.hard_ttl(), peer_codec::decode_vote_response).await
+        self.exchange(Lane::Votes, kind, body, self.peers.answer_max, peer_codec::decode_vote_response).await
     }
 
     /// Logs when the replica stops or begins to answer.
@@ -241,7 +242,15 @@ impl Peer {
             body,
         };
         let transfer_max = Duration::from_secs((message.body.len() / BYTES_PER_SECOND_MIN) as u64);
-        let response = link.exchange(endpoint, lane, message, Instant::now() + answer_max + transfer_max).await;
+        let sent = Instant::now();
+        let response = link.exchange(endpoint, lane, message, sent + answer_max + transfer_max).await;
+        // The first answer after an outage has waited for the end of the outage.
+        if response.is_ok()
+            && matches!(lane, Lane::Heartbeats | Lane::Votes)
+            && !self.peers.silent.lock().contains(&self.key)
+        {
+            self.peers.timeouts.on_round_trip(sent.elapsed(), Instant::now());
+        }
         let is_replaced = matches!(&response, Ok(response) if response.error_code == ErrorCode::InvalidVoterKey.code());
         if is_replaced {
             self.peers.replaced.lock().insert(self.key);
@@ -291,26 +300,35 @@ impl RaftNetworkV2<Types> for Peer {
     async fn vote(
         &mut self,
         request: VoteRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask_for_vote(Kind::Vote, &request, &option).await
+        self.peers.timeouts.on_vote(Instant::now());
+        self.ask_for_vote(Kind::Vote, &request).await
     }
 
     async fn pre_vote(
         &mut self,
         request: VoteRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask_for_vote(Kind::PreVote, &request, &option).await
+        let timeouts = &self.peers.timeouts;
+        let interruptions = timeouts.interruptions();
+        if !timeouts.is_leader_missing(Instant::now()) {
+            return Err(self.unreachable("not asked, because the leader may only be late").into());
+        }
+        let response = self.ask_for_vote(Kind::PreVote, &request).await?;
+        let is_current = timeouts.interruptions() == interruptions;
+        Ok(VoteResponse { vote_granted: response.vote_granted && is_current, ..response })
     }
 
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         let body = peer_codec::encode_transfer(&request);
-        self.exchange(Lane::Votes, Kind::Transfer, body, option.hard_ttl(), peer_codec::decode_transfer_response).await
+        self.exchange(Lane::Votes, Kind::Transfer, body, self.peers.answer_max, peer_codec::decode_transfer_response)
+            .await
     }
 
     /// Reads the file first, because a newer snapshot replaces it.

@@ -30,7 +30,7 @@ use crate::feed::MetadataFeed;
 use crate::folder::{METADATA_FOLDER, STORE_FOLDER, has_metadata_log};
 use crate::log_store::{LogStore, position};
 use crate::lost_entries::LostEntries;
-use crate::membership::Membership;
+use crate::membership::{Membership, announce_leader};
 use crate::network::{Peers, ReplicaLink};
 use crate::new_cluster::NewCluster;
 use crate::quorum_state::Metrics;
@@ -40,6 +40,7 @@ use crate::state_machine::StateMachine;
 use crate::store::{MetadataLogStore, OpenStore};
 use crate::subscription::{DeltaSubscription, Publications};
 use crate::synced_end::{Position, SyncedEnd};
+use crate::timeouts::Timeouts;
 use crate::types::{Raft, SeededRuntime, Types};
 use crate::voter_changes::VoterChanges;
 use crate::{snapshot, snapshot_trigger, stalls};
@@ -57,7 +58,7 @@ const ENTRIES_BEHIND_SNAPSHOT: u64 = if cfg!(test) { 20 } else { 10_000 };
 /// Larger than the number of entries kept, so that a lagging replica receives entries as long as they are available.
 const REPLICATION_LAG_MAX: u64 = 2 * ENTRIES_BEHIND_SNAPSHOT;
 
-/// How long a planned stop waits until another replica leads.
+/// How long a planned stop waits until another replica leads, in addition to the lease, which grows with the distance.
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
 /// After this time without a leader, a starting replica logs that it waits for others.
 const QUIET_START: Duration = Duration::from_secs(2);
@@ -233,7 +234,7 @@ impl Quorum {
             }
             Some(())
         };
-        if timeout(HANDOVER_MAX, handed_over).await.is_err() {
+        if timeout(HANDOVER_MAX + self.metrics.timeouts.lease(Instant::now()), handed_over).await.is_err() {
             tracing::warn!("no other controller took over in time");
         }
     }
@@ -323,7 +324,8 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let replica = own_key(config.node_id.0, directory_id, &new_cluster);
     let failed = |reason: &dyn fmt::Display| QuorumError::Start { path: folder.clone(), reason: reason.to_string() };
     let progress = log.progress();
-    let raft_config = raft_config(&config, &cluster_id).validate().map_err(|error| failed(&error));
+    let timeouts = Arc::new(Timeouts::new(&config));
+    let raft_config = raft_config(&timeouts, &cluster_id).validate().map_err(|error| failed(&error));
     let (reverted, reverted_replicas) = mpsc::channel(1);
     let replaced = Arc::<Mutex<BTreeSet<ReplicaKey>>>::default();
     let members = Arc::<OnceLock<Metrics>>::default();
@@ -337,6 +339,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         confirmed: Arc::default(),
         replaced: Arc::clone(&replaced),
         reverted,
+        timeouts: Arc::clone(&timeouts),
         answer_max: Duration::from_millis(u64::try_from(config.controller_quorum_request_timeout_ms).unwrap_or(0)),
     };
     let raft = match raft_config {
@@ -354,8 +357,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     };
 
     let (mailbox, operations) = mpsc::channel(MAILBOX_SIZE);
-    let lease = 2 * Duration::from_millis(raft.config().election_timeout_max);
-    let metrics = Metrics::new(raft.metrics(), lease, StaticVoters::new(&config));
+    let metrics = Metrics::new(raft.metrics(), timeouts, StaticVoters::new(&config));
     let _ = members.set(metrics.clone());
     let changes = VoterChanges {
         raft: raft.clone(),
@@ -446,6 +448,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     quorum.tasks.0.push(tokio::spawn(SeededRuntime::scope(seed, watched)));
     quorum.tasks.0.push(tokio::spawn(snapshot_trigger::run(raft, Arc::clone(&config), unsnapshotted_bytes)));
     quorum.tasks.0.push(tokio::spawn(synced_end.keep()));
+    quorum.tasks.0.push(tokio::spawn(announce_leader(quorum.raft.clone(), quorum.metrics.clone(), Arc::clone(&link))));
     let membership =
         Membership { changes, metrics: quorum.metrics.clone(), link, config: Arc::clone(&config), replaced };
     quorum.tasks.0.push(tokio::spawn(send_again(quorum.raft.clone(), reverted_replicas)));
@@ -551,21 +554,21 @@ async fn regain_lost_entries(log: &LogStore, end: Option<Position>, lost_entries
     Ok(())
 }
 
-fn raft_config(config: &ServerConfig, cluster_id: &str) -> Config {
-    // In Kafka, a follower waits `controller.quorum.fetch.timeout.ms` for its leader. Here, followers take over sooner:
-    // after 300 to 600 ms with its default of 2 s.
-    let heartbeat_interval = u64::try_from(config.controller_quorum_fetch_timeout_ms / 40).unwrap_or(0).max(10);
-    let election_timeout_max = 6 * heartbeat_interval;
+fn raft_config(timeouts: &Timeouts, cluster_id: &str) -> Config {
+    let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    let (election_min, election_max) = timeouts.election_range();
     Config {
         cluster_name: cluster_id.to_owned(),
-        heartbeat_interval,
-        election_timeout_min: 3 * heartbeat_interval,
-        election_timeout_max,
+        heartbeat_interval: milliseconds(timeouts.heartbeat_interval),
+        election_timeout_min: milliseconds(election_min),
+        election_timeout_max: milliseconds(election_max),
         enable_pre_vote: Some(true),
         // A leader that restarts within its term may have lost entries that it had sent but not synced. It could then
         // assign their positions to other entries, and acknowledged entries would be lost.
         enable_leader_restore: Some(false),
-        quorum_loss_probe_interval: Some(2 * election_timeout_max),
+        // With a value, a leader stops its heartbeats as soon as confirmations are late. A leader that nobody can answer falls silent
+        // anyway, because each heartbeat waits for the response to the one before.
+        quorum_loss_probe_interval: None,
         // The library's policy counts entries; `snapshot_trigger` counts bytes and time.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: ENTRIES_BEHIND_SNAPSHOT,

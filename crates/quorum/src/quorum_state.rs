@@ -18,14 +18,14 @@ use tokio::time::Instant;
 use crate::decisions::{DecisionCounts, Decisions};
 use crate::error::QuorumError;
 use crate::replica::{Endpoints, ReplicaKey, StaticVoters};
+use crate::timeouts::Timeouts;
 use crate::types::Types;
 
 /// The metrics of the consensus library.
 #[derive(Clone)]
 pub(crate) struct Metrics {
     latest: WatchReceiverOf<Types, RaftMetrics<Types>>,
-    /// How long a leader may act without hearing from a majority. Afterwards another one may have been elected.
-    lease: Duration,
+    pub(crate) timeouts: Arc<Timeouts>,
     static_voters: StaticVoters,
     pub(crate) decisions: Arc<DecisionCounts>,
 }
@@ -38,10 +38,10 @@ fn is_leader(metrics: &RaftMetrics<Types>) -> bool {
 impl Metrics {
     pub(crate) fn new(
         latest: WatchReceiverOf<Types, RaftMetrics<Types>>,
-        lease: Duration,
+        timeouts: Arc<Timeouts>,
         static_voters: StaticVoters,
     ) -> Self {
-        Self { latest, lease, static_voters, decisions: Arc::default() }
+        Self { latest, timeouts, static_voters, decisions: Arc::default() }
     }
 
     /// The current leader's `node.id` and the epoch in which it leads, -1 for an unknown leader.
@@ -64,7 +64,7 @@ impl Metrics {
 
     fn is_within_lease(&self, metrics: &RaftMetrics<Types>) -> bool {
         metrics.membership_config.membership().voter_ids().count() < 2
-            || metrics.last_quorum_acked.is_some_and(|acked| acked.elapsed() < self.lease)
+            || metrics.last_quorum_acked.is_some_and(|acked| acked.elapsed() < self.timeouts.lease(Instant::now()))
     }
 
     /// Waits until every entry of the log is applied.
@@ -174,6 +174,14 @@ impl Metrics {
             (metrics.current_leader?, metrics.id)
         };
         let endpoint = self.endpoints_of(leader).0.into_iter().next().filter(|_| leader != own)?;
+        Some((endpoint.host, endpoint.port))
+    }
+
+    /// The host and port of the leader, if this replica is the leader or in contact with it.
+    pub(crate) fn live_leader(&self) -> Option<(String, u16)> {
+        let is_live = self.leads() || !self.timeouts.is_leader_missing(Instant::now());
+        let leader = self.latest.borrow_watched().current_leader.filter(|_| is_live)?;
+        let endpoint = self.endpoints_of(leader).0.into_iter().next().filter(|endpoint| !endpoint.host.is_empty())?;
         Some((endpoint.host, endpoint.port))
     }
 

@@ -10,8 +10,9 @@ use dohle_model::DirectoryId;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{ConsensusRequest, ConsensusResponse};
 use dohle_seams::{Disk, Environment, OffloadExt, OpenMode, RandomnessExt};
-use openraft::raft::VoteResponse;
+use openraft::raft::{AppendEntriesResponse, VoteRequest, VoteResponse};
 use tokio::sync::Mutex;
+use tokio::time::Instant;
 
 use crate::log_store::position;
 use crate::lost_entries::LostEntries;
@@ -21,7 +22,7 @@ use crate::room::Room;
 use crate::snapshot::SnapshotFile;
 use crate::snapshot_store::{SnapshotStore, received_path};
 use crate::synced_end::{Position, SyncedEnd};
-use crate::types::{Raft, SeededRuntime, Snapshot, Vote};
+use crate::types::{Raft, SeededRuntime, Snapshot, Types, Vote};
 use crate::voter_changes::VoterChanges;
 
 /// Hands the messages of other replicas to this one.
@@ -113,14 +114,16 @@ impl ReplicaService {
     }
 
     async fn handle(&self, kind: Kind, confirmed: Option<Position>, body: &Bytes) -> io::Result<Bytes> {
-        let raft = &self.raft;
+        let (raft, timeouts) = (&self.raft, &self.changes.metrics.timeouts);
         match kind {
             Kind::Append => {
                 let request = peer_codec::decode_append(body)?;
+                let mut append = timeouts.on_append(request.vote, Instant::now());
                 if let Some(confirmed) = confirmed {
                     self.compare_with_confirmed(&request.vote, confirmed).await?;
                 }
                 let response = raft.append_entries(request).await.map_err(|error| failed(&error))?;
+                append.is_outdated = matches!(response, AppendEntriesResponse::HigherVote(_));
                 self.regain_entries().await?;
                 Ok(peer_codec::encode_append_response(&response))
             }
@@ -131,9 +134,13 @@ impl ReplicaService {
                     let vote = raft.with_raft_state(|state| *state.vote_ref()).await.map_err(|error| failed(&error))?;
                     VoteResponse::new(vote, lost, false)
                 } else if kind == Kind::Vote {
-                    raft.vote(request).await.map_err(|error| failed(&error))?
+                    let response = raft.vote(request).await.map_err(|error| failed(&error))?;
+                    if response.vote_granted {
+                        timeouts.on_vote(Instant::now());
+                    }
+                    response
                 } else {
-                    raft.pre_vote(request).await.map_err(|error| failed(&error))?
+                    self.pre_vote(request).await?
                 };
                 Ok(peer_codec::encode_vote_response(&response))
             }
@@ -151,6 +158,17 @@ impl ReplicaService {
                 Ok(peer_codec::encode_snapshot_response(&vote))
             }
         }
+    }
+
+    /// Answers a pre-vote as the library does, but refuses it while the leader may only be late.
+    async fn pre_vote(&self, request: VoteRequest<Types>) -> io::Result<VoteResponse<Types>> {
+        let (metrics, candidate) = (&self.changes.metrics, request.vote.leader_id.voted_for);
+        let mut response = self.raft.pre_vote(request).await.map_err(|error| failed(&error))?;
+        response.vote_granted &= !metrics.leads() && metrics.timeouts.is_leader_missing(Instant::now());
+        if response.vote_granted && candidate < self.own_key {
+            metrics.timeouts.yield_to_candidate();
+        }
+        Ok(response)
     }
 
     /// Notices that this replica lacks entries although it has confirmed them to the leader with this vote.

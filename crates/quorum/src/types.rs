@@ -1,16 +1,16 @@
 //! The types of the consensus library, instantiated with ours.
 
-use openraft::impls::TokioRuntime;
 use openraft::impls::leader_id_std::LeaderId;
 use openraft::rt::deterministic_rng::DeterministicRng;
 
 use crate::batch::{Applied, Batch};
 use crate::replica::{Endpoints, ReplicaKey};
+use crate::runtime::Runtime;
 use crate::state_machine::StateMachine;
 
 /// Tokio with deterministic randomness: the random election timeouts depend only on a seed. All calls into the library
 /// must run in the scope of such a seed.
-pub(crate) type SeededRuntime = DeterministicRng<TokioRuntime>;
+pub(crate) type SeededRuntime = DeterministicRng<Runtime>;
 
 openraft::declare_raft_types!(
     /// Entries with decided records, one leader per term, replicas identified by node and directory.

@@ -24,7 +24,7 @@ use dohle_replication::{
     StartError, UnopenedDirectory,
 };
 use dohle_seams::{Environment, OffloadExt, RandomnessExt};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
@@ -182,7 +182,7 @@ impl BrokerRole {
             },
             client_id: format!("broker-{}-fetcher", config.node_id),
             runtime: environment.data_runtime.clone(),
-            open: Mutex::default(),
+            open: Arc::default(),
             suspected: Arc::clone(&suspected),
         });
         let manager_options = replica_manager_options(

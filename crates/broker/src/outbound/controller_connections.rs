@@ -1,39 +1,43 @@
 //! Connections from this node to the active controller, wherever it is.
 //!
-//! A controller that is not the active one refuses a request and names the one that is. The request is then sent there.
+//! A node learns of the active controller from an answer, from a controller that is not active and names it, or from its own replica
+//! of the quorum. From then on all requests go there, including those that are waiting for another controller.
 //!
 //! If the connection ends before the response arrives, a request of [`Purpose::Requests`] is sent again until its deadline, as in
 //! Kafka. The controller may have carried it out already, and then answers accordingly, for example that a topic exists. Whatever
 //! changes a state that others may have changed in the meantime contains the epoch that it is based on.
 
-use std::io;
-use std::sync::Arc;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use dohle_network::{Answer, Call, CallError, Client};
-use dohle_protocol::ApiKey;
-use dohle_protocol::header::ActiveController;
 use dohle_protocol::messages::DescribeQuorumRequest;
+use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_quorum::{ControllerAnswer, ControllerCall, ControllerLink, QuorumError};
+use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tokio::sync::{Mutex, watch};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::outbound::dialer::{Destination, Dialer};
+use crate::outbound::connection_pool::{Address, ConnectionPool};
+use crate::outbound::dialer::Dialer;
 
-/// How long connecting to one address may take.
-const CONNECT_MAX: Duration = Duration::from_secs(1);
+/// After this time without a connection, the next address is tried as well. A process that hangs still accepts connections.
+const UNTIL_NEXT_ADDRESS: Duration = Duration::from_millis(200);
 /// The time before the next attempt while no controller is active or none can be reached. It doubles up to `UNTIL_ELECTED_MAX`.
 const UNTIL_ELECTED: Duration = Duration::from_millis(20);
 const UNTIL_ELECTED_MAX: Duration = Duration::from_millis(200);
 
-/// The time between questions for another active controller, while one does not answer.
+/// The time between questions for another active controller, while one does not answer, and how long each may take.
 const UNTIL_REPLACED: Duration = Duration::from_millis(50);
+const QUESTION_MAX: Duration = Duration::from_secs(1);
 
 /// The purpose of a connection to the controller. The controller responds to the requests of a connection in order, so
 /// heartbeats need a different connection than requests that wait for new metadata.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Purpose {
     /// Registration and heartbeats. When this connection ends, the controller checks whether the broker has died.
     Life,
@@ -53,175 +57,199 @@ impl Purpose {
     }
 }
 
-/// The connection for one purpose.
-#[derive(Debug, Default)]
-struct Slot {
-    client: Option<Client>,
-    /// The address of `client`.
-    address: ActiveController,
-    /// The address of the active controller, as another controller has named it.
-    active: ActiveController,
-    /// Where to begin among the known addresses, modulo their number.
-    next: usize,
-    /// The address of a controller that did not answer. It is tried last.
-    avoided: ActiveController,
-    /// The number of losses when the connection was opened.
+/// Whether a request has the same effect if two controllers get it.
+fn is_safe_to_repeat(api_key: ApiKey) -> bool {
+    Purpose::of(api_key) != Purpose::Requests
+        || matches!(
+            api_key,
+            ApiKey::AlterPartition
+                | ApiKey::AssignReplicasToDirs
+                | ApiKey::AllocateProducerIds
+                | ApiKey::DescribeQuorum
+        )
+}
+
+/// What this node knows about the active controller.
+#[derive(Clone, Debug, Default)]
+struct Location {
+    active: Option<Address>,
+    /// Whether `active` has answered as the active controller.
+    is_confirmed: bool,
+    /// The leader that this node's replica has named last.
+    leader: Option<Address>,
+    /// A controller that did not answer. It is tried last.
+    avoided: Option<Address>,
+    /// Counts the changes of `active`. The response to a request from before a change is older news than the change.
+    changes: u64,
+    /// How often heartbeats have lost their connection. A request that only waits for its response would not notice for half a
+    /// minute that the controller's machine is gone.
     losses: u64,
+}
+
+impl Location {
+    /// Returns whether that is a change.
+    fn set_active(&mut self, active: Option<Address>) -> bool {
+        let is_change = self.active != active;
+        if is_change {
+            (self.active, self.is_confirmed, self.changes) = (active, false, self.changes + 1);
+        }
+        is_change
+    }
+}
+
+/// A connection, and what was known when a request chose it.
+struct Route {
+    address: Address,
+    client: Client,
+    known: Location,
 }
 
 /// Connections to controllers in other processes.
 #[derive(Debug)]
 pub(crate) struct ControllerConnections {
-    dialer: Dialer,
     /// Hosts and ports of the controllers. Empty on a node that is its whole cluster.
-    addresses: Vec<(String, u16)>,
+    addresses: Vec<Address>,
     /// Those of the voters, as far as this node knows the quorum. They may have moved since the file was written.
-    voters: parking_lot::Mutex<Vec<(String, u16)>>,
-    client_id: String,
-    runtime: Handle,
-    life: Mutex<Slot>,
-    metadata: Mutex<Slot>,
-    requests: Mutex<Slot>,
-    /// How often heartbeats have lost their connection. A request that only waits for its response would not notice for half a
-    /// minute that the controller's machine is gone.
-    losses: watch::Sender<u64>,
-    /// The address of the controller that has answered the last heartbeat. `None` since a loss: a process that hangs still
-    /// accepts connections, so other purposes wait for an answer to a heartbeat before they connect again.
-    alive: watch::Sender<ActiveController>,
+    voters: Mutex<Vec<Address>>,
+    pool: ConnectionPool<Purpose>,
+    location: watch::Sender<Location>,
 }
 
 impl ControllerConnections {
     /// Connections are opened by the first request that needs them, and served on `runtime`.
-    pub(crate) fn new(dialer: Dialer, addresses: Vec<(String, u16)>, client_id: String, runtime: Handle) -> Self {
-        Self {
-            dialer,
-            addresses,
-            voters: parking_lot::Mutex::default(),
-            client_id,
-            runtime,
-            life: Mutex::default(),
-            metadata: Mutex::default(),
-            requests: Mutex::default(),
-            losses: watch::Sender::default(),
-            alive: watch::Sender::default(),
-        }
+    pub(crate) fn new(dialer: Dialer, addresses: Vec<Address>, client_id: String, runtime: Handle) -> Self {
+        let pool = ConnectionPool::new(dialer, client_id, runtime);
+        Self { addresses, voters: Mutex::default(), pool, location: watch::Sender::default() }
     }
 
-    fn slot(&self, purpose: Purpose) -> &Mutex<Slot> {
-        match purpose {
-            Purpose::Life => &self.life,
-            Purpose::Metadata => &self.metadata,
-            Purpose::Requests => &self.requests,
-        }
+    /// The addresses in the order in which they are tried. Each `turn` begins with another one, unless the active one is known.
+    fn candidates(&self, known: &Location, turn: usize) -> Vec<Address> {
+        let mut addresses = self.addresses.clone();
+        addresses.extend(self.voters.lock().iter().filter(|voter| !self.addresses.contains(voter)).cloned());
+        let first = turn.checked_rem(addresses.len()).unwrap_or(0);
+        addresses.rotate_left(first);
+        addresses.retain(|address| known.active.as_ref() != Some(address));
+        addresses.sort_by_key(|address| known.avoided.as_ref() == Some(address));
+        known.active.iter().cloned().chain(addresses).collect()
     }
 
-    /// Returns the open connection for a purpose, or opens one to the active controller. Where that is not known, to the
-    /// first known address that accepts it. Also returns the number of losses when it was opened.
-    async fn client(&self, purpose: Purpose) -> Result<(Client, u64), QuorumError> {
-        let mut slot = self.slot(purpose).lock().await;
-        let losses = *self.losses.borrow();
-        let is_suspect = purpose != Purpose::Life && slot.losses != losses;
-        let alive = if is_suspect {
-            self.alive.subscribe().wait_for(Option::is_some).await.map_or(None, |address| address.clone())
-        } else if let Some(client) = slot.client.as_ref().filter(|client| !client.has_ended()) {
-            return Ok((client.clone(), slot.losses));
-        } else {
-            None
-        };
-        slot.losses = losses;
-        slot.client = None;
-        let mut last = "no controller is configured".to_owned();
-        let active = slot.active.take().or(alive);
-        let mut known = self.addresses.clone();
-        known.extend(self.voters.lock().iter().filter(|voter| !self.addresses.contains(voter)).cloned());
-        if !known.is_empty() {
-            let first = slot.next % known.len();
-            known.rotate_left(first);
-        }
-        slot.next += 1;
-        known.sort_by_key(|address| slot.avoided.as_ref() == Some(address));
-        for (host, port) in active.into_iter().chain(known) {
-            let address = (host.as_str(), port);
-            let deadline = Instant::now() + CONNECT_MAX;
-            let dialing = self.dialer.dial(Destination::Controller, address, &self.client_id, &self.runtime, deadline);
-            match dialing.await {
-                Ok(client) => {
-                    (slot.client, slot.address) = (Some(client.clone()), Some((host, port)));
-                    return Ok((client, losses));
+    /// Returns the connection to the active controller. If that is not known, or slow to connect, returns the first other one.
+    async fn route(&self, purpose: Purpose, turn: usize) -> Result<Route, QuorumError> {
+        'again: loop {
+            let known = self.location.borrow().clone();
+            let mut attempts = FuturesUnordered::new();
+            let mut candidates = self.candidates(&known, turn).into_iter();
+            let mut reason = "no controller is configured".to_owned();
+            loop {
+                let next = candidates.next();
+                let is_last = next.is_none();
+                attempts
+                    .extend(next.map(|address| async move { (self.pool.client(&address, purpose).await, address) }));
+                match timeout(UNTIL_NEXT_ADDRESS, attempts.next()).await {
+                    _ if self.location.borrow().changes != known.changes => continue 'again,
+                    Ok(Some((Ok(client), address))) => return Ok(Route { address, client, known }),
+                    Ok(Some((Err(error), _))) => reason = error.to_string(),
+                    Ok(None) => return Err(QuorumError::Unreachable(reason)),
+                    // Those that have refused may accept by now.
+                    Err(_) if is_last => continue 'again,
+                    Err(_) => {}
                 }
-                Err(error) => last = error.to_string(),
             }
         }
-        Err(QuorumError::Unreachable(last))
     }
 
-    /// Has all purposes connect again. The process of a controller that does not answer heartbeats may hang, or its machine may
-    /// be down, which TCP can take minutes to detect. Other requests may time out merely because of short deadlines.
-    async fn give_up(&self) {
-        let mut life = self.life.lock().await;
-        (life.client, life.avoided) = (None, life.address.take());
-        drop(life);
-        self.alive.send_replace(None);
-        self.losses.send_modify(|losses| *losses += 1);
+    /// Records that the controller of a route has answered as the active one.
+    fn on_answer(&self, route: &Route) {
+        self.location.send_if_modified(|location| {
+            if location.changes != route.known.changes {
+                return false;
+            }
+            self.pool.retain(|address| *address == route.address);
+            let is_change = location.set_active(Some(route.address.clone()));
+            (location.is_confirmed, location.avoided) = (true, None);
+            is_change
+        });
     }
 
-    /// Sends a request through a connection. If heartbeats lose theirs, the controller may only have paused. So a request that
-    /// must not be carried out twice goes on waiting until another controller is active. The others are given up at once.
-    async fn call(
-        &self,
-        (client, losses): &(Client, u64),
-        call: &ControllerCall,
-        deadline: Instant,
-    ) -> Result<Answer, CallError> {
-        let mut lost = self.losses.subscribe();
-        let (api_key, version) = (call.api_key, client.common_version(call.api_key, call.versions)?);
-        let asker = call.client.as_ref().map(Into::into);
-        let call = Call { api_key, version, body: call.body(version), client: asker, expects_response: true };
-        let mut call = Box::pin(client.call(call, deadline));
+    /// Records that the controller of a route is not active, and which one it has `named`.
+    fn on_redirection(&self, route: &Route, named: Option<Address>) {
+        self.location.send_if_modified(|location| {
+            let is_news = named.is_some() || location.active.as_ref() == Some(&route.address);
+            is_news && location.changes == route.known.changes && location.set_active(named)
+        });
+    }
+
+    /// Records that the controller of a route does not answer, so that the others are asked. If its connection `is_lost`, those of
+    /// the other purposes probably are, too.
+    fn on_silence(&self, route: &Route, is_lost: bool) {
+        if is_lost {
+            self.pool.retain(|address| *address != route.address);
+        }
+        self.location.send_modify(|location| {
+            if location.active.as_ref().is_none_or(|active| *active == route.address) {
+                location.set_active(None);
+                location.losses += u64::from(is_lost);
+            }
+            location.avoided = Some(route.address.clone());
+        });
+    }
+
+    /// Sends a request over a route. Returns `None` if it has to be sent elsewhere.
+    ///
+    /// A controller that seems replaced or lost may only have paused. So a request that must not be carried out twice goes on waiting
+    /// until another controller has answered as the active one.
+    async fn call(&self, route: &Route, call: &ControllerCall, deadline: Instant) -> Option<Result<Answer, CallError>> {
+        let Route { address, client, known } = route;
+        let answer = async {
+            let (api_key, version) = (call.api_key, client.common_version(call.api_key, call.versions)?);
+            let asker = call.client.as_ref().map(Into::into);
+            let encoded = Call { api_key, version, body: call.body(version), client: asker, expects_response: true };
+            client.call(encoded, deadline).await
+        };
+        let outdated = async {
+            let is_outdated = |now: &Location| {
+                let has_moved = now.changes != known.changes && now.active.as_ref().is_some_and(|it| it != address);
+                has_moved || now.losses != known.losses
+            };
+            // The sender lives as long as this link.
+            let _ = self.location.subscribe().wait_for(is_outdated).await.map(drop);
+            if !is_safe_to_repeat(call.api_key) {
+                self.replaced(client.peer_address()).await;
+            }
+        };
         tokio::select! {
             biased;
-            answer = &mut call => return answer,
-            _ = lost.wait_for(|current| current != losses) => {}
-        }
-        let is_safe_to_repeat = matches!(
-            api_key,
-            ApiKey::FollowMetadata
-                | ApiKey::AlterPartition
-                | ApiKey::AssignReplicasToDirs
-                | ApiKey::AllocateProducerIds
-                | ApiKey::DescribeQuorum
-        );
-        if is_safe_to_repeat {
-            return Err(CallError::Closed(Arc::new(io::Error::other("the controller does not answer heartbeats"))));
-        }
-        tokio::select! {
-            biased;
-            answer = call => answer,
-            () = self.replaced(client) => Err(CallError::Redirected(None)),
+            answer = answer => Some(answer),
+            () = outdated => {
+                // A later request would wait behind this one.
+                self.pool.close(client);
+                None
+            }
         }
     }
 
-    /// Waits until another controller than the one that `client` is connected to is active. From then on, that one cannot
-    /// decide anything any more.
+    /// Waits until another controller than the one at `former` is active. From then on, that one cannot decide anything any more.
     ///
     /// Boxed, because it asks in the same way as the request that waits for it.
-    fn replaced<'a>(&'a self, client: &'a Client) -> BoxFuture<'a, ()> {
+    fn replaced(&self, former: SocketAddr) -> BoxFuture<'_, ()> {
         Box::pin(async move {
+            let question = ControllerCall::new(DescribeQuorumRequest::default(), None);
             loop {
-                sleep(UNTIL_REPLACED).await;
-                let question = ControllerCall::new(DescribeQuorumRequest::default(), None);
-                if self.send_to_active(&question, Instant::now() + CONNECT_MAX).await.is_ok() {
-                    let active = self.requests.lock().await.client.as_ref().map(Client::peer_address);
-                    if active.is_some_and(|active| active != client.peer_address()) {
-                        return;
-                    }
+                let answered = self.send_to_active(&question, Instant::now() + QUESTION_MAX).await;
+                if answered.is_ok_and(|(_, active)| active != former) {
+                    return;
                 }
+                sleep(UNTIL_REPLACED).await;
             }
         })
     }
 
-    /// Sends a request to one controller after the other until one is active.
-    async fn send_to_active(&self, call: &ControllerCall, deadline: Instant) -> Result<Answer, QuorumError> {
+    /// Sends a request to one controller after the other until one is active. Returns its answer and its address.
+    async fn send_to_active(
+        &self,
+        call: &ControllerCall,
+        deadline: Instant,
+    ) -> Result<(Answer, SocketAddr), QuorumError> {
         let purpose = Purpose::of(call.api_key);
         let mut redirections = 0;
         let mut pause = UNTIL_ELECTED;
@@ -235,55 +263,57 @@ impl ControllerConnections {
             Ok(())
         };
         loop {
-            let client = match timeout_at(deadline, self.client(purpose)).await.map_err(|_| QuorumError::TimedOut)? {
-                Ok(client) => client,
+            let route = timeout_at(deadline, self.route(purpose, redirections)).await;
+            let route = match route.map_err(|_| QuorumError::TimedOut)? {
+                Ok(route) => route,
                 Err(error) if purpose == Purpose::Requests => {
                     wait_or(error).await?;
                     continue;
                 }
                 Err(error) => return Err(error),
             };
-            match self.call(&client, call, deadline).await {
+            let Some(outcome) = self.call(&route, call, deadline).await else { continue };
+            match outcome {
                 Ok(answer) => {
-                    if purpose == Purpose::Life && self.alive.borrow().is_none() {
-                        self.alive.send_replace(self.life.lock().await.address.clone());
-                    }
-                    return Ok(answer);
-                }
-                Err(CallError::TimedOut) => {
-                    if purpose == Purpose::Life {
-                        self.give_up().await;
-                    }
-                    return Err(QuorumError::TimedOut);
+                    self.pool.on_response(&route.client);
+                    self.on_answer(&route);
+                    return Ok((answer, route.client.peer_address()));
                 }
                 Err(CallError::Redirected(active)) => {
                     redirections += 1;
                     // During an election, controllers do not know the active one, or name each other.
                     let must_wait = active.is_none() || redirections > 1;
-                    self.redirect(purpose, &client.0, active).await;
+                    self.pool.on_response(&route.client);
+                    self.on_redirection(&route, active);
                     if must_wait {
                         wait_or(QuorumError::NotController { leader: None }).await?;
                     }
                 }
-                Err(error @ CallError::Closed(_)) if purpose == Purpose::Requests => {
-                    wait_or(QuorumError::Unreachable(error.to_string())).await?;
+                Err(CallError::TimedOut) => {
+                    let is_closed = self.pool.on_timeout(&route.client);
+                    // Other requests may time out merely because of short deadlines.
+                    if purpose != Purpose::Requests {
+                        self.on_silence(&route, is_closed && purpose == Purpose::Life);
+                    }
+                    return Err(QuorumError::TimedOut);
+                }
+                Err(CallError::Unsupported(reason)) => {
+                    tracing::warn!(controller = %route.client.peer_address(), reason, "cannot send a request to a controller");
+                    return Err(QuorumError::Refused(ErrorCode::UnsupportedVersion));
                 }
                 Err(error) => {
-                    if purpose == Purpose::Life {
-                        self.give_up().await;
+                    self.pool.close(&route.client);
+                    let error = QuorumError::Unreachable(error.to_string());
+                    match purpose {
+                        Purpose::Requests => wait_or(error).await?,
+                        Purpose::Metadata => return Err(error),
+                        Purpose::Life => {
+                            self.on_silence(&route, true);
+                            return Err(error);
+                        }
                     }
-                    return Err(QuorumError::Unreachable(error.to_string()));
                 }
             }
-        }
-    }
-
-    /// Makes the next request of a purpose go to another controller than that of `client`.
-    async fn redirect(&self, purpose: Purpose, client: &Client, active: ActiveController) {
-        let mut slot = self.slot(purpose).lock().await;
-        // Another request may have moved to the active controller already.
-        if slot.client.as_ref().is_some_and(|current| current.peer_address() == client.peer_address()) {
-            (slot.client, slot.active) = (None, active);
         }
     }
 }
@@ -291,12 +321,23 @@ impl ControllerConnections {
 impl ControllerLink for ControllerConnections {
     fn send(&self, call: ControllerCall, deadline: Instant) -> BoxFuture<'_, Result<ControllerAnswer, QuorumError>> {
         Box::pin(async move {
-            let Answer { body, version, metadata_offset } = self.send_to_active(&call, deadline).await?;
+            let (Answer { body, version, metadata_offset }, _) = self.send_to_active(&call, deadline).await?;
             Ok(ControllerAnswer { body, version, metadata_offset })
         })
     }
 
-    fn set_voters(&self, addresses: Vec<(String, u16)>) {
+    fn set_voters(&self, addresses: Vec<Address>) {
         *self.voters.lock() = addresses;
+    }
+
+    fn set_leader(&self, address: Address) {
+        self.location.send_if_modified(|location| {
+            // The controller that has answered since may be the same one under another name.
+            if location.is_confirmed && location.leader.as_ref() == Some(&address) {
+                return false;
+            }
+            location.leader = Some(address.clone());
+            location.set_active(Some(address))
+        });
     }
 }

@@ -4,15 +4,22 @@
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dohle_config::{SecurityProtocol, ServerConfig};
-use dohle_network::{CallError, Client, ClientOptions};
+use dohle_network::{ByteStream, CallError, Client, ClientOptions};
 use dohle_oauth::Outside;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use tokio::runtime::Handle;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::door::mechanisms::LoginError;
 use crate::outbound::login::Login;
+
+/// How long connecting, the TLS handshake and the login may take together: Kafka's `socket.connection.setup.timeout.ms`.
+const SETUP_MAX: Duration = Duration::from_secs(10);
+const UNTIL_NEXT_ATTEMPT: Duration = Duration::from_secs(1);
 
 /// The kind of listener at the other end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,21 +85,21 @@ impl Dialer {
     /// Opens a connection for requests, which is served on `runtime`. `client_id` identifies this node in the other one's logs.
     ///
     /// # Errors
-    /// The network's error, with the address, or `TimedOut` at the deadline.
+    /// The network's error, with the address, or `TimedOut` after `socket.connection.setup.timeout.ms`.
     pub(crate) async fn dial(
         &self,
         destination: Destination,
         (host, port): (&str, u16),
         client_id: &str,
         runtime: &Handle,
-        deadline: Instant,
     ) -> io::Result<Client> {
+        let deadline = Instant::now() + SETUP_MAX;
         let way = match destination {
             Destination::Broker => &self.to_brokers,
             Destination::Controller => &self.to_controllers,
         };
         let connecting = async {
-            let mut stream = self.outside.network.connect(host, port).await?;
+            let mut stream = self.connect(host, port).await?;
             if way.protocol.has_tls() {
                 stream = self.outside.network.encrypt(&way.listener, host, stream).await?;
             }
@@ -109,6 +116,18 @@ impl Dialer {
         connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(|error: io::Error| {
             io::Error::new(error.kind(), format!("cannot connect to the {destination} at {host}:{port}: {error}"))
         })
+    }
+
+    /// Opens a stream. An attempt without an answer goes on beside the next one: the system repeats its packets ever more rarely, so
+    /// that a new attempt succeeds sooner after an outage.
+    async fn connect(&self, host: &str, port: u16) -> io::Result<Box<dyn ByteStream>> {
+        let mut attempts = FuturesUnordered::new();
+        loop {
+            attempts.push(self.outside.network.connect(host, port));
+            if let Ok(Some(outcome)) = timeout(UNTIL_NEXT_ATTEMPT, attempts.next()).await {
+                return outcome;
+            }
+        }
     }
 
     /// Finds out whether an address accepts connections. Nothing is sent, so that a node that is slow to answer, or refuses this one,

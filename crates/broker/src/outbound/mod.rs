@@ -1,5 +1,6 @@
 //! Connections to other nodes, and what they tell about nodes that are gone.
 
+mod connection_pool;
 pub(crate) mod controller_connections;
 pub(crate) mod dialer;
 pub(crate) mod gathered_calls;

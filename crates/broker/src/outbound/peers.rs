@@ -18,20 +18,24 @@ use dohle_protocol::messages::{
 use dohle_quorum::ControllerHandle;
 use dohle_replication::{PeerError, Peers};
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tokio::sync::Mutex;
-use tokio::time::Instant;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
 
 use crate::outbound::dialer::{Destination, Dialer};
 use crate::outbound::suspected_brokers::SuspectedBrokers;
 
-/// How long connecting to one address may take.
-const CONNECT_MAX: Duration = Duration::from_secs(1);
+/// How long a broker may take to accept a connection that only tests it.
+const PROBE_MAX: Duration = Duration::from_secs(1);
 
 /// Replicas use the lanes from 0 on.
 const LAG_LANE: usize = usize::MAX;
 const MARKER_LANE: usize = usize::MAX - 1;
 const INQUIRY_LANE: usize = usize::MAX - 2;
+
+/// The connections without a request, by broker and lane.
+type IdleConnections = BTreeMap<(BrokerId, usize), Vec<Client>>;
 
 /// The way to other brokers: their listener for each other.
 #[derive(Clone, Debug)]
@@ -56,7 +60,7 @@ impl Routes {
 
     async fn accepts_connections(&self, broker: BrokerId) -> bool {
         let Ok((host, port)) = self.address_of(broker) else { return false };
-        self.dialer.probe((&host, port), Instant::now() + CONNECT_MAX).await.is_ok()
+        self.dialer.probe((&host, port), Instant::now() + PROBE_MAX).await.is_ok()
     }
 }
 
@@ -69,8 +73,7 @@ pub(crate) struct BrokerConnections {
     pub(crate) routes: Routes,
     pub(crate) client_id: String,
     pub(crate) runtime: Handle,
-    /// Idle connections by broker and lane.
-    pub(crate) open: Mutex<BTreeMap<(BrokerId, usize), Vec<Client>>>,
+    pub(crate) open: Arc<Mutex<IdleConnections>>,
     /// Receives the brokers that close connections or refuse them.
     pub(crate) suspected: Arc<SuspectedBrokers>,
 }
@@ -90,20 +93,14 @@ impl BrokerConnections {
 
     /// Takes an idle connection out of the map, or opens one.
     async fn client(&self, broker: BrokerId, lane: usize) -> Result<Client, PeerError> {
-        let idle = self.open.lock().await.get_mut(&(broker, lane)).and_then(|idle| {
+        let idle = self.open.lock().get_mut(&(broker, lane)).and_then(|idle| {
             idle.retain(|client| !client.has_ended());
             idle.pop()
         });
         if let Some(client) = idle {
             return Ok(client);
         }
-        let dial = async {
-            let (host, port) = self.routes.address_of(broker)?;
-            let deadline = Instant::now() + CONNECT_MAX;
-            let dialer = &self.routes.dialer;
-            dialer.dial(Destination::Broker, (&host, port), &self.client_id, &self.runtime, deadline).await
-        };
-        let client = dial.await.map_err(|error| {
+        let client = self.dial(broker, lane).await.map_err(|error| {
             if error.kind() == io::ErrorKind::ConnectionRefused {
                 self.suspect(broker);
             }
@@ -115,6 +112,25 @@ impl BrokerConnections {
         Ok(client)
     }
 
+    /// Opens a connection. If the caller gives up first, the next one finds it idle: otherwise a request whose deadline is shorter
+    /// than the handshakes would never be sent.
+    async fn dial(&self, broker: BrokerId, lane: usize) -> io::Result<Client> {
+        let (host, port) = self.routes.address_of(broker)?;
+        let (dialer, client_id, runtime) = (self.routes.dialer.clone(), self.client_id.clone(), self.runtime.clone());
+        let (open, (done, outcome)) = (Arc::downgrade(&self.open), oneshot::channel());
+        self.runtime.spawn(async move {
+            let client = dialer.dial(Destination::Broker, (&host, port), &client_id, &runtime).await;
+            if let (Err(Ok(client)), Some(open)) = (done.send(client), open.upgrade()) {
+                let mut open = open.lock();
+                let idle = open.entry((broker, lane)).or_default();
+                if idle.is_empty() {
+                    idle.push(client);
+                }
+            }
+        });
+        outcome.await.map_err(io::Error::other)?
+    }
+
     async fn call<Q: Request>(
         &self,
         broker: BrokerId,
@@ -122,12 +138,13 @@ impl BrokerConnections {
         request: &Q,
         deadline: Instant,
     ) -> Result<Q::Response, PeerError> {
-        let client = self.client(broker, lane).await?;
+        let client = timeout_at(deadline, self.client(broker, lane)).await;
+        let client = client.map_err(|_| PeerError(format!("no connection to broker {broker} in time")))??;
         // If the call fails or is given up, the connection is not used again: the leader may still be processing the request,
         // which would delay the response to the next one.
         match client.request(request, deadline).await {
             Ok(answer) => {
-                self.open.lock().await.entry((broker, lane)).or_default().push(client);
+                self.open.lock().entry((broker, lane)).or_default().push(client);
                 Ok(answer)
             }
             Err(error) => {

@@ -26,6 +26,8 @@ pub(crate) enum Fault {
     Stop(u8),
     /// The process is not scheduled.
     Pause(u8),
+    /// The process runs in short time slices, with pauses of up to so many milliseconds.
+    Starve { node: u8, pause_ms: u64 },
     /// Nothing from the first address arrives at the second.
     Cut(u8, u8),
     /// Nothing arrives in either direction.
@@ -71,7 +73,11 @@ impl Fault {
 
     fn targets(&self) -> Vec<Target<'_>> {
         match *self {
-            Self::Kill(node) | Self::Stop(node) | Self::Pause(node) | Self::Restore(node) => {
+            Self::Kill(node)
+            | Self::Stop(node)
+            | Self::Pause(node)
+            | Self::Starve { node, .. }
+            | Self::Restore(node) => {
                 vec![Target::Process(node)]
             }
             Self::Cut(from, to) => vec![Target::Link(from, to)],
@@ -102,6 +108,7 @@ impl Ongoing<'_> {
             Fault::Stop(node) if cluster.is_running(node) => cluster.begin_stop(node),
             Fault::Kill(node) | Fault::Stop(node) => cluster.kill(node),
             Fault::Pause(node) => cluster.pause(node),
+            Fault::Starve { node, pause_ms } => cluster.starve(node, Some(Duration::from_millis(pause_ms))),
             Fault::Cut(from, to) => cluster.cut(from, to),
             Fault::Split(one, other) => {
                 cluster.cut(one, other);
@@ -141,6 +148,7 @@ impl Ongoing<'_> {
                 cluster.begin(node);
             }
             Fault::Pause(node) => cluster.resume(node),
+            Fault::Starve { node, .. } => cluster.starve(node, None),
             Fault::Cut(from, to) => cluster.restore(from, to),
             Fault::Split(one, other) => {
                 cluster.restore(one, other);
@@ -174,6 +182,7 @@ impl fmt::Display for Fault {
             Self::Kill(node) => write!(f, "kill {node}"),
             Self::Stop(node) => write!(f, "stop {node}"),
             Self::Pause(node) => write!(f, "pause {node}"),
+            Self::Starve { node, pause_ms } => write!(f, "starve {node} {pause_ms}"),
             Self::Cut(from, to) => write!(f, "cut {} {}", Address(from), Address(to)),
             Self::Split(one, other) => write!(f, "split {} {}", Address(one), Address(other)),
             Self::Late { node, interval_ms } => write!(f, "late {node} {interval_ms}"),
@@ -203,6 +212,7 @@ impl FromStr for Fault {
             "kill" => Self::Kill(node(1)?),
             "stop" => Self::Stop(node(1)?),
             "pause" => Self::Pause(node(1)?),
+            "starve" => Self::Starve { node: node(1)?, pause_ms: number(words.get(2))? },
             "cut" => Self::Cut(node(1)?, node(2)?),
             "split" => Self::Split(node(1)?, node(2)?),
             "late" => Self::Late { node: node(1)?, interval_ms: number(words.get(2))? },

@@ -134,6 +134,7 @@ impl Generator {
         match self.below(24) {
             0..4 => Fault::Kill(node),
             4..6 => Fault::Stop(node),
+            6..8 if self.below(2) == 0 => Fault::Starve { node, pause_ms: self.one_of(&[180, 600]) },
             6..8 => Fault::Pause(node),
             8..11 => {
                 let (from, to) = self.link();
@@ -169,6 +170,7 @@ impl Generator {
         let node = if self.controllers == 1 { 2 + self.node() % (self.nodes - 1) } else { self.node() };
         let fault = match self.below(8) {
             0 => Fault::Kill(node),
+            1 if self.below(2) == 0 => Fault::Starve { node, pause_ms: 180 },
             1 | 2 => Fault::Pause(node),
             3 => Fault::Late { node, interval_ms: self.one_of(&[0, 1500]) },
             // If each sync took seconds, a topic that asks for one with each record would have to stop.
@@ -252,6 +254,8 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
     Scenario {
         nodes: generator.nodes,
         controllers: generator.controllers,
+        is_secured: seed % 2 == 1,
+        round_trip: Duration::from_millis(generator.one_of(&[0, 0, 0, 2, 40, 150])),
         randomness: seed,
         clients,
         properties,

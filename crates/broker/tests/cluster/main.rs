@@ -13,6 +13,7 @@ mod connections;
 mod controllers;
 mod coordinator_moves;
 mod coordinators;
+mod distance;
 mod faults;
 mod finding;
 mod generator;

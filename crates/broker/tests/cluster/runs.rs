@@ -227,6 +227,10 @@ pub(crate) fn run(scenario: &Scenario) -> Report {
     let Scenario { nodes, randomness, controllers, .. } = *scenario;
     let properties = format!("{}{}{}", readers::PROPERTIES, mixed_group::PROPERTIES, scenario.property_lines());
     let mut cluster = Cluster::with_controllers(randomness, nodes, controllers, &properties);
+    if scenario.is_secured {
+        cluster.secure();
+    }
+    cluster.set_round_trip(scenario.round_trip);
     cluster.start(&(1..=nodes).collect::<Vec<_>>());
     let crowd = Crowd::start(scenario, &mut cluster);
     carry_out(scenario, &mut cluster);

@@ -54,6 +54,10 @@ pub(crate) struct Scenario {
     pub(crate) nodes: u8,
     /// How many of them are also controllers.
     pub(crate) controllers: u8,
+    /// Whether nodes log in at each other over TLS.
+    pub(crate) is_secured: bool,
+    /// The time of a round trip between two nodes.
+    pub(crate) round_trip: Duration,
     /// The seed of latencies, schedulers, disks and clients.
     pub(crate) randomness: u64,
     pub(crate) clients: BTreeSet<Clients>,
@@ -73,6 +77,8 @@ impl Default for Scenario {
         Self {
             nodes: 3,
             controllers: 1,
+            is_secured: false,
+            round_trip: Duration::ZERO,
             randomness: 0,
             clients: Clients::ALL.iter().map(|(clients, _)| *clients).collect(),
             gap_max: None,
@@ -99,6 +105,7 @@ impl Scenario {
 impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "nodes {}\ncontrollers {}\nrandomness {}", self.nodes, self.controllers, self.randomness)?;
+        writeln!(f, "secured {}\nround-trip {}", self.is_secured, self.round_trip.as_millis())?;
         let clients = Clients::ALL.iter().filter(|(clients, _)| self.clients.contains(clients));
         writeln!(f, "clients {}", clients.map(|(_, name)| *name).collect::<Vec<_>>().join(" "))?;
         if let Some(gap_max) = self.gap_max {
@@ -138,6 +145,8 @@ impl Scenario {
         match subject {
             "nodes" => self.nodes = rest.parse().ok()?,
             "controllers" => self.controllers = rest.parse().ok()?,
+            "secured" => self.is_secured = rest.parse().ok()?,
+            "round-trip" => self.round_trip = Duration::from_millis(rest.parse().ok()?),
             "randomness" => self.randomness = rest.parse().ok()?,
             "clients" => {
                 let named = |name: &str| Clients::ALL.iter().find(|(_, known)| *known == name).map(|(it, _)| *it);

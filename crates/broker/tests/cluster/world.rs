@@ -17,8 +17,8 @@ use dohle_model::{DirectoryId, Uuid};
 use dohle_network::simulated::SimulatedNetwork;
 use dohle_network::{Acceptor, ByteStream, Connect};
 use dohle_quorum::{Endpoints, FileStore, MetadataLogStore, NewCluster, ReplicaKey};
-use dohle_seams::WallClock;
-use dohle_seams::simulated::{SimulatedDisk, world_at};
+use dohle_seams::simulated::{SeededRandomness, SimulatedDisk, world_at};
+use dohle_seams::{RandomnessExt, WallClock};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::runtime::{Builder, RngSeed, Runtime, UnhandledPanic};
@@ -33,6 +33,8 @@ const STEP: Duration = Duration::from_millis(1);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval between restarts of failed nodes.
 const RESTART_INTERVAL: Duration = Duration::from_secs(1);
+/// What a container with a tenth of a core gets in each period of Linux's scheduler.
+const TIME_SLICE: Duration = Duration::from_millis(10);
 /// The number in the address of all clients.
 pub(crate) const CLIENTS: u8 = 200;
 
@@ -60,6 +62,20 @@ impl Connect for NodeNetwork {
             let host: IpAddr = host.parse().map_err(|_| io::Error::from(io::ErrorKind::AddrNotAvailable))?;
             let stream = self.network.reach(address_of(self.node), SocketAddr::new(host, port)).await?;
             Ok(Box::new(stream) as Box<dyn ByteStream>)
+        })
+    }
+
+    /// Takes as long as the handshake of TLS 1.2, and leaves the stream as it is.
+    fn encrypt<'a>(
+        &'a self,
+        _: &'a str,
+        _: &'a str,
+        stream: Box<dyn ByteStream>,
+    ) -> BoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
+        Box::pin(async move {
+            tokio::time::sleep(2 * self.network.round_trip(stream.local_address().ip(), stream.peer_address().ip()))
+                .await;
+            Ok(stream)
         })
     }
 }
@@ -109,6 +125,14 @@ struct Life {
     paused: Option<Duration>,
 }
 
+/// The schedule of a process that has no CPU to spare.
+struct Starvation {
+    pause_max: Duration,
+    randomness: SeededRandomness,
+    /// The end of its current time slice or pause.
+    until: Duration,
+}
+
 struct Machine {
     id: u8,
     disk: Arc<SimulatedDisk>,
@@ -121,6 +145,7 @@ struct Machine {
     may_fail: bool,
     /// Whether the process is started again when it has failed, as by systemd.
     is_supervised: bool,
+    starvation: Option<Starvation>,
     lives: u64,
     life: Option<Life>,
 }
@@ -143,6 +168,7 @@ impl Machine {
             clock_error_ms: Arc::default(),
             may_fail: false,
             is_supervised: false,
+            starvation: None,
             lives: 0,
             life: None,
         }
@@ -180,9 +206,9 @@ fn runtime(seed: u64) -> Runtime {
     builder.build().unwrap()
 }
 
-/// With the variable `SECURED`, nodes log in at each other, again every two seconds, and have an authorizer. Clients need no login.
+/// Lets nodes log in at each other over TLS, again every two seconds, and gives them an authorizer. Clients need no login.
 fn secured(properties: String, address: &str) -> String {
-    if std::env::var_os("SECURED").is_none() {
+    if properties.contains("NODES://") {
         return properties;
     }
     let account = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"node\" password=\"p\" \
@@ -191,7 +217,7 @@ fn secured(properties: String, address: &str) -> String {
     properties.replacen("listeners=", &listeners, 1)
         + &format!(
             "\ninter.broker.listener.name=NODES\n\
-             listener.security.protocol.map=PLAINTEXT:PLAINTEXT,NODES:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT\n\
+             listener.security.protocol.map=PLAINTEXT:PLAINTEXT,NODES:SASL_SSL,CONTROLLER:SASL_SSL\n\
              sasl.enabled.mechanisms=PLAIN\nsasl.mechanism.inter.broker.protocol=PLAIN\n\
              sasl.mechanism.controller.protocol=PLAIN\nconnections.max.reauth.ms=2000\n\
              listener.name.nodes.plain.sasl.jaas.config={account}\n\
@@ -223,7 +249,7 @@ fn properties(id: u8, node_id: u8, controllers: u8, extra: &str) -> String {
          transaction.state.log.num.partitions=3\n{extra}",
         voters.join(",")
     );
-    secured(properties, &address.to_string())
+    if std::env::var_os("SECURED").is_some() { secured(properties, &address.to_string()) } else { properties }
 }
 
 impl Cluster {
@@ -280,6 +306,54 @@ impl Cluster {
         assert!(machine.life.is_none(), "node {id} is running");
         machine.properties.push_str(extra);
         machine.config = config(&machine.properties);
+    }
+
+    /// Secures the connections between the nodes, before they start. The variable `SECURED` does so for all tests.
+    pub(crate) fn secure(&mut self) {
+        for machine in &mut self.machines {
+            machine.properties = secured(std::mem::take(&mut machine.properties), &address_of(machine.id).to_string());
+            machine.config = config(&machine.properties);
+        }
+    }
+
+    /// Sets the time of a round trip between any two nodes. Clients are close to all of them.
+    pub(crate) fn set_round_trip(&self, time: Duration) {
+        let ids = || self.machines.iter().map(|machine| machine.id);
+        for (from, to) in ids().flat_map(|from| ids().filter(move |to| *to != from).flat_map(move |to| links(from, to)))
+        {
+            self.network.set_delay(from, to, time / 2);
+        }
+    }
+
+    /// Lets a node's process run only for a [`TIME_SLICE`] at a time, with random pauses of up to `pause_max`. `None` ends that.
+    pub(crate) fn starve(&mut self, id: u8, pause_max: Option<Duration>) {
+        let (randomness, until) = (SeededRandomness::new(self.seed ^ u64::from(id)), self.time);
+        self.machine(id).starvation = pause_max.map(|pause_max| Starvation { pause_max, randomness, until });
+        if self.is_alive(id) {
+            self.resume(id);
+        }
+    }
+
+    /// Pauses and resumes the starved nodes.
+    fn schedule(&mut self) {
+        let now = self.time;
+        for index in 0..self.machines.len() {
+            let Machine { id, starvation: Some(starvation), life: Some(life), .. } = &mut self.machines[index] else {
+                continue;
+            };
+            let id = *id;
+            if now < starvation.until {
+                continue;
+            }
+            if life.paused.is_some() {
+                starvation.until = now + TIME_SLICE;
+                self.resume(id);
+            } else {
+                starvation.until =
+                    now + starvation.pause_max * u32::try_from(starvation.randomness.below(101)).unwrap() / 100;
+                self.pause(id);
+            }
+        }
     }
 
     /// Replaces the disk of a stopped node with an empty, formatted one.
@@ -472,6 +546,7 @@ impl Cluster {
     /// Advances the time of all nodes and clients by one [`STEP`].
     fn step(&mut self) {
         logs::set_time(self.time);
+        self.schedule();
         for machine in &mut self.machines {
             if let Some(life) = machine.life.as_ref().filter(|life| life.paused.is_none()) {
                 let _span = tracing::error_span!("node", id = machine.id).entered();

@@ -1,0 +1,122 @@
+//! Connections to controllers that outlast the requests which need them.
+//!
+//! A distant or busy node may take longer to connect to, or to answer, than a request may wait. If the connection ended with the
+//! request, every attempt would begin with the handshakes again, and none would succeed.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use dohle_network::Client;
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+
+use crate::outbound::dialer::{Destination, Dialer};
+
+/// A connection is closed after so many timeouts in a row. Its peer's machine may be gone, which TCP takes minutes to detect.
+const TIMEOUTS_MAX: u32 = 2;
+
+/// A host and a port.
+pub(crate) type Address = (String, u16);
+
+/// `None` until connecting has ended.
+type Outcome = Option<Result<Client, Arc<io::Error>>>;
+
+#[derive(Debug)]
+struct Entry {
+    outcome: watch::Receiver<Outcome>,
+    connecting: AbortHandle,
+    /// The requests that have timed out since the last response.
+    timeouts: u32,
+}
+
+impl Entry {
+    fn has_failed(&self) -> bool {
+        self.outcome.borrow().as_ref().is_some_and(|outcome| !outcome.as_ref().is_ok_and(|client| !client.has_ended()))
+    }
+
+    fn holds(&self, client: &Client) -> bool {
+        matches!(&*self.outcome.borrow(), Some(Ok(own)) if own.is_same(client))
+    }
+}
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        self.connecting.abort();
+    }
+}
+
+/// One connection for each address and purpose `P`.
+#[derive(Debug)]
+pub(crate) struct ConnectionPool<P> {
+    dialer: Dialer,
+    client_id: String,
+    runtime: Handle,
+    entries: Mutex<BTreeMap<(Address, P), Entry>>,
+}
+
+impl<P: Copy + Ord> ConnectionPool<P> {
+    /// Connections are opened and served on `runtime`.
+    pub(crate) fn new(dialer: Dialer, client_id: String, runtime: Handle) -> Self {
+        Self { dialer, client_id, runtime, entries: Mutex::default() }
+    }
+
+    /// Begins to connect, unless a connection is open or on its way.
+    pub(crate) fn prepare(&self, address: &Address, purpose: P) {
+        self.outcome(address, purpose);
+    }
+
+    fn outcome(&self, address: &Address, purpose: P) -> watch::Receiver<Outcome> {
+        let key = (address.clone(), purpose);
+        let mut entries = self.entries.lock();
+        if let Some(entry) = entries.get(&key).filter(|entry| !entry.has_failed()) {
+            return entry.outcome.clone();
+        }
+        let (done, outcome) = watch::channel(None);
+        let (dialer, client_id, runtime) = (self.dialer.clone(), self.client_id.clone(), self.runtime.clone());
+        let (host, port) = address.clone();
+        let connecting = self.runtime.spawn(async move {
+            let client = dialer.dial(Destination::Controller, (&host, port), &client_id, &runtime).await;
+            done.send_replace(Some(client.map_err(Arc::new)));
+        });
+        entries.insert(key, Entry { outcome: outcome.clone(), connecting: connecting.abort_handle(), timeouts: 0 });
+        outcome
+    }
+
+    /// Returns the open connection, or waits for a new one. Connecting goes on if the caller gives up.
+    ///
+    /// # Errors
+    /// Those of [`Dialer::dial`], or that the connection was closed meanwhile.
+    pub(crate) async fn client(&self, address: &Address, purpose: P) -> Result<Client, Arc<io::Error>> {
+        let mut outcome = self.outcome(address, purpose);
+        let outcome = outcome.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
+        outcome.unwrap_or_else(|| Err(Arc::new(io::Error::other("the connection is no longer needed"))))
+    }
+
+    /// Records that a connection has delivered a response.
+    pub(crate) fn on_response(&self, client: &Client) {
+        self.entries.lock().values_mut().filter(|entry| entry.holds(client)).for_each(|entry| entry.timeouts = 0);
+    }
+
+    /// Records that a request has timed out. Returns whether its connection is closed for that.
+    pub(crate) fn on_timeout(&self, client: &Client) -> bool {
+        let mut entries = self.entries.lock();
+        let Some(entry) = entries.values_mut().find(|entry| entry.holds(client)) else { return false };
+        entry.timeouts += 1;
+        let is_dead = entry.timeouts >= TIMEOUTS_MAX;
+        entries.retain(|_, entry| entry.timeouts < TIMEOUTS_MAX);
+        is_dead
+    }
+
+    /// Closes a connection once the requests that use it have ended.
+    pub(crate) fn close(&self, client: &Client) {
+        self.entries.lock().retain(|_, entry| !entry.holds(client));
+    }
+
+    /// Closes the connections to all addresses but those that are `kept`.
+    pub(crate) fn retain(&self, kept: impl Fn(&Address) -> bool) {
+        self.entries.lock().retain(|(address, _), _| kept(address));
+    }
+}
