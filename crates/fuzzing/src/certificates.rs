@@ -1,4 +1,4 @@
-//! The certificate of a client in a handshake. The broker judges some forms by rules of its own, because Java accepts them.
+//! The certificate of a client in a handshake. The broker validates its path by rules of its own, which are Java's.
 
 use std::sync::LazyLock;
 
@@ -41,7 +41,7 @@ fn parties() -> Result<Parties, rcgen::Error> {
         client_auth: ClientAuth::Required,
         ..TlsOptions::default()
     };
-    // The library refuses the second form, so the broker's own rules apply to it.
+    // A client may have the certificate of a CA, too.
     let issue = |is_ca| Ok(named("client", is_ca)?.signed_by(&client_key, &authority)?.der().to_vec());
     let issued = [IsCa::ExplicitNoCa, is_ca].into_iter().map(issue).collect::<Result<_, rcgen::Error>>()?;
     Ok(Parties { server, client_key: client_key.serialize_pem(), issued })

@@ -2,21 +2,29 @@
 
 use std::sync::Arc;
 
+use der::asn1::OctetStringRef;
+use der::{Decode, Encode};
+use pkcs8::PrivateKeyInfoRef;
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SigningKey};
+use sec1::EcPrivateKey;
 use x509_parser::certificate::X509Certificate;
-use x509_parser::public_key::PublicKey;
+use x509_parser::prelude::FromDer;
+use x509_parser::x509::X509Name;
 
+use crate::distinguished_name::CanonicalName;
 use crate::error::TlsError;
 use crate::options::{NameChanges, TlsOptions};
+use crate::path::{Purpose, check_end_entity_usage, is_valid_at};
+use crate::signatures::{self, SignatureError};
 use crate::stores::{self, KeyEntry};
-use crate::{der, distinguished_name, host_name, trust};
+use crate::{distinguished_name, host_name, trust};
 
-/// The keys of one store. The peer gets the first whose kind it supports, as with Java.
+/// The keys of one store. Each peer gets the one that it is most likely to accept, as with Java's key manager `PKIX`.
 #[derive(Debug)]
 pub(crate) struct CertifiedKeys(Vec<Arc<CertifiedKey>>);
 
@@ -57,20 +65,46 @@ impl CertifiedKeys {
         Ok(())
     }
 
-    fn choose(&self, schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        self.0.iter().find(|key| key.key.choose_scheme(schemes).is_some()).cloned()
+    /// Chooses among the keys of a kind that the peer supports. What counts most is that the certificate permits the purpose, then that
+    /// it is valid, then that the peer has asked for such a chain, and last the order of the store.
+    pub(crate) fn choose(
+        &self,
+        schemes: &[SignatureScheme],
+        purpose: Purpose,
+        now: UnixTime,
+        is_asked_for: impl Fn(&[X509Certificate<'_>]) -> bool,
+    ) -> Option<Arc<CertifiedKey>> {
+        let mut supported = self.0.iter().filter(|key| key.key.choose_scheme(schemes).is_some());
+        if self.0.len() == 1 {
+            return supported.next().cloned();
+        }
+        let flaws = |key: &&Arc<CertifiedKey>| {
+            let chain: Vec<_> = key.cert.iter().filter_map(|certificate| trust::parse(certificate).ok()).collect();
+            let permits_purpose = chain.first().is_some_and(|own| check_end_entity_usage(own, purpose).is_ok());
+            let is_valid = chain.first().is_some_and(|own| is_valid_at(own, now));
+            (!permits_purpose, !is_valid, !is_asked_for(&chain))
+        };
+        supported.min_by_key(flaws).cloned()
     }
 }
 
 impl ResolvesServerCert for CertifiedKeys {
     fn resolve(&self, client_hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        self.choose(client_hello.signature_schemes())
+        self.choose(client_hello.signature_schemes(), Purpose::Server, UnixTime::now(), |chain| {
+            let host = client_hello.server_name().and_then(|host| ServerName::try_from(host).ok());
+            chain.first().zip(host).is_some_and(|(own, host)| host_name::check(own, &host).is_ok())
+        })
     }
 }
 
 impl ResolvesClientCert for CertifiedKeys {
-    fn resolve(&self, _root_hint_subjects: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        self.choose(schemes)
+    fn resolve(&self, root_hint_subjects: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        self.choose(schemes, Purpose::Client, UnixTime::now(), |chain| {
+            let names = chain.iter().flat_map(|certificate| [certificate.subject(), certificate.issuer()]);
+            let names: Vec<_> = names.map(CanonicalName::of).collect();
+            let mut trusted = root_hint_subjects.iter().filter_map(|subject| X509Name::from_der(subject).ok());
+            trusted.any(|(_, subject)| names.contains(&CanonicalName::of(&subject)))
+        })
     }
 
     fn has_certs(&self) -> bool {
@@ -87,7 +121,7 @@ fn certify(entry: KeyEntry, provider: &CryptoProvider) -> Result<CertifiedKey, S
     }
     // The library does not say why it refuses a key.
     let key = load(&entry.key, parsed.iter().map(|(_, content)| content), provider).map_err(|_| {
-        let found = parsed.first().and_then(|(_, content)| kind_of_key(content));
+        let found = parsed.first().map(|(_, content)| signatures::describe_key(content.public_key()));
         let found = found.map(|kind| format!(" The certificate has {kind}.")).unwrap_or_default();
         format!(
             "the private key is damaged, or of a kind that is not supported.{found} Supported are RSA with 2048 to 4096 bits, EC on \
@@ -98,24 +132,25 @@ fn certify(entry: KeyEntry, provider: &CryptoProvider) -> Result<CertifiedKey, S
     let own = parsed.iter().find(|(_, content)| content.public_key().raw == own_key.as_ref());
     let mut last = own.ok_or("no certificate belongs to the private key")?;
     let mut chain: Vec<CertificateDer<'static>> = vec![last.0.clone()];
-    while let Some(issuer) = parsed.iter().find(|(certificate, content)| {
-        content.subject().as_raw() == last.1.issuer().as_raw() && !chain.contains(certificate)
-    }) {
+    let now = UnixTime::now();
+    loop {
+        let name = CanonicalName::of(last.1.issuer());
+        let is_root = name == CanonicalName::of(last.1.subject());
+        let named =
+            parsed.iter().filter(|(it, content)| !chain.contains(it) && CanonicalName::of(content.subject()) == name);
+        // A renewed CA has the name of its predecessor. Only the signature tells them apart, or the dates if the key has stayed.
+        let issuers = named.filter_map(|issuer| {
+            let verified = signatures::verify(&last.1, &issuer.1, &provider.signature_verification_algorithms);
+            let flaws = (verified.is_err(), !is_valid_at(&issuer.1, now));
+            // A root needs no issuer, but another CA may vouch for it, too.
+            let is_useless = verified == Err(SignatureError::Invalid) || is_root && flaws != (false, false);
+            (!is_useless).then_some((flaws, issuer))
+        });
+        let Some((_, issuer)) = issuers.min_by_key(|(flaws, _)| *flaws) else { break };
         chain.push(issuer.0.clone());
         last = issuer;
     }
     Ok(CertifiedKey::new(chain, key))
-}
-
-/// Describes the public key in a certificate.
-fn kind_of_key(certificate: &X509Certificate<'_>) -> Option<String> {
-    Some(match certificate.public_key().parsed().ok()? {
-        PublicKey::RSA(key) => format!("an RSA key with {} bits", key.key_size()),
-        // The two coordinates of P-521 are rounded up to whole bytes.
-        PublicKey::EC(point) => format!("an EC key with {} bits", point.key_size().min(521)),
-        PublicKey::DSA(_) => "a DSA key, the default of keytool before Java 14".to_owned(),
-        _ => return None,
-    })
 }
 
 /// Loads a private key. Java leaves out the public half of keys for elliptic curves, which the library requires. So it is taken from the
@@ -139,30 +174,8 @@ fn load<'a>(
 
 /// Adds the public half, an uncompressed point, to a private key for an elliptic curve.
 fn with_public_half(key: &[u8], public: &[u8]) -> Option<Vec<u8>> {
-    /// The tag of the public half.
-    const PUBLIC: u8 = 0xA1;
-    let (content, _) = der::split(key, der::SEQUENCE)?;
-    let (version, content) = der::split(content, der::INTEGER)?;
-    let (algorithm, content) = der::split(content, der::SEQUENCE)?;
-    let (private, _) = der::split(content, der::OCTET_STRING)?;
-    let (private, _) = der::split(private, der::SEQUENCE)?;
-    let (private_version, private) = der::split(private, der::INTEGER)?;
-    let (number, _) = der::split(private, der::OCTET_STRING)?;
-    let public = der::element(der::BIT_STRING, &[&[0], public]);
-    let private = der::element(
-        der::SEQUENCE,
-        &[
-            &der::element(der::INTEGER, &[private_version]),
-            &der::element(der::OCTET_STRING, &[number]),
-            &der::element(PUBLIC, &[&public]),
-        ],
-    );
-    Some(der::element(
-        der::SEQUENCE,
-        &[
-            &der::element(der::INTEGER, &[version]),
-            &der::element(der::SEQUENCE, &[algorithm]),
-            &der::element(der::OCTET_STRING, &[&private]),
-        ],
-    ))
+    let key = PrivateKeyInfoRef::from_der(key).ok()?;
+    let private_key = EcPrivateKey::from_der(key.private_key.as_bytes()).ok()?.private_key;
+    let complete = EcPrivateKey { private_key, parameters: None, public_key: Some(public) }.to_der().ok()?;
+    PrivateKeyInfoRef::new(key.algorithm, OctetStringRef::new(&complete).ok()?).to_der().ok()
 }

@@ -1,18 +1,8 @@
 //! The `ssl.*` settings of Kafka's clients.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use crate::options::{Store, TlsOptions};
-
-/// Names a file with the certificates that the system trusts, as for OpenSSL.
-const ROOTS_VARIABLE: &str = "SSL_CERT_FILE";
-/// Where Linux distributions keep the certificates that the system trusts: Debian, Red Hat, SUSE, Alpine.
-const ROOTS: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
 
 impl TlsOptions {
     /// Reads the options of a client, without opening its stores. `setting` looks up a value by Kafka's name.
@@ -42,14 +32,13 @@ impl TlsOptions {
                 .map(str::to_owned)
                 .collect()
         };
-        let trust = trust.or_else(system_roots).ok_or(
-    "this system has no list of trusted certificates: set ssl.truststore.location to a store with the certificate \
-     that has signed those of the servers",
-)?;
+        if trust.is_none() {
+            check_system_roots()?;
+        }
         Ok(Self {
             keys,
             key_password: text("ssl.key.password"),
-            trust: Some(trust),
+            trust,
             protocols: list("ssl.enabled.protocols"),
             cipher_suites: list("ssl.cipher.suites"),
             checks_host_name: setting("ssl.endpoint.identification.algorithm") != Some(""),
@@ -58,9 +47,15 @@ impl TlsOptions {
     }
 }
 
-/// The certificates that the system trusts. They take the place of the `cacerts` of a JVM.
-pub(crate) fn system_roots() -> Option<Store> {
-    let named = std::env::var_os(ROOTS_VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from);
-    let path = named.or_else(|| ROOTS.iter().map(Path::new).find(|path| path.exists()).map(Path::to_owned));
-    path.map(|path| Store::File { path, password: None })
+/// Fails if the system trusts no certificate, so that no connection could succeed.
+fn check_system_roots() -> Result<(), String> {
+    let roots = rustls_native_certs::load_native_certs();
+    if !roots.certs.is_empty() {
+        return Ok(());
+    }
+    let causes: String = roots.errors.iter().map(|error| format!(" ({error})")).collect();
+    Err(format!(
+        "this system has no list of trusted certificates{causes}: set ssl.truststore.location to a store with the certificate that has \
+         signed those of the servers"
+    ))
 }

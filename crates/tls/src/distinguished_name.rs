@@ -1,8 +1,8 @@
 //! Distinguished names as Java writes them in the form of RFC 2253. Access rules and mapping rules contain these texts.
+//! Certificates refer to each other by a second, canonical form.
 
+use x509_parser::asn1_rs::{Any, Tag, ToDer};
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
-
-use crate::der;
 
 /// The attributes that the RFC names, by their ids.
 const KEYWORDS: [(&str, &str); 9] = [
@@ -37,14 +37,73 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
         Some((_, keyword)) if TEXT_TAGS.contains(&tag) => {
             format!("{keyword}={}", escaped(&String::from_utf8_lossy(value.data)))
         }
-        Some((_, keyword)) => format!("{keyword}=#{}", encoded(tag, value.data)),
-        None => format!("{id}=#{}", encoded(tag, value.data)),
+        Some((_, keyword)) => format!("{keyword}=#{}", encoded(value)),
+        None => format!("{id}=#{}", encoded(value)),
     }
 }
 
 /// The encoding of a value in hexadecimal digits.
-fn encoded(tag: u8, data: &[u8]) -> String {
-    der::element(tag, &[data]).iter().map(|byte| format!("{byte:02x}")).collect()
+fn encoded(value: &Any<'_>) -> String {
+    // Writing to memory cannot fail.
+    hex::encode(value.to_der_vec().unwrap_or_default())
+}
+
+/// The text of an attribute, in whichever encoding it is. `None` if it is no text.
+pub(crate) fn decoded(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let value = attribute.attr_value();
+    match value.tag() {
+        Tag::BmpString => {
+            let units = value.data.as_chunks().0.iter().map(|unit| u16::from_be_bytes(*unit));
+            char::decode_utf16(units).collect::<Result<_, _>>().ok()
+        }
+        Tag::T61String => Some(value.data.iter().copied().map(char::from).collect()),
+        _ => attribute.as_str().ok().map(str::to_owned),
+    }
+}
+
+/// A name in the form in which Java compares it: case, repeated blanks and the choice between the two usual kinds of strings do not
+/// matter. A CA that is renewed with another program often differs from its predecessor in these.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct CanonicalName(Vec<Vec<(Vec<u8>, CanonicalValue)>>);
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum CanonicalValue {
+    Text(String),
+    Encoded(String),
+}
+
+impl CanonicalName {
+    pub(crate) fn of(name: &X509Name<'_>) -> Self {
+        let canonical = |attribute: &AttributeTypeAndValue<'_>| {
+            let value = attribute.attr_value();
+            let value = match (value.tag(), attribute.as_str()) {
+                (Tag::Utf8String | Tag::PrintableString, Ok(text)) => {
+                    let words: Vec<_> = text.split(' ').filter(|word| !word.is_empty()).collect();
+                    CanonicalValue::Text(words.join(" ").to_lowercase())
+                }
+                _ => CanonicalValue::Encoded(encoded(value)),
+            };
+            (attribute.attr_type().as_bytes().to_vec(), value)
+        };
+        let mut parts: Vec<Vec<_>> = name.iter_rdn().map(|part| part.iter().map(canonical).collect()).collect();
+        parts.iter_mut().for_each(|part| part.sort());
+        Self(parts)
+    }
+
+    /// Whether the name is in the subtree of another. `None` if they differ only in texts with unusual characters, which Java may take
+    /// for equal, because it normalises them.
+    pub(crate) fn begins_with(&self, base: &Self) -> Option<bool> {
+        if self.0.starts_with(&base.0) {
+            return Some(true);
+        }
+        let is_unusual = |part: &[(Vec<u8>, CanonicalValue)]| {
+            let mut values = part.iter().map(|(_, value)| value);
+            values.any(|it| matches!(it, CanonicalValue::Text(text) if text.contains(|c| !(' '..='~').contains(&c))))
+        };
+        let differs =
+            self.0.iter().zip(&base.0).any(|(own, base)| own != base && !is_unusual(own) && !is_unusual(base));
+        (differs || self.0.len() < base.0.len()).then_some(false)
+    }
 }
 
 fn escaped(value: &str) -> String {

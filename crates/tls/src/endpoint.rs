@@ -3,20 +3,22 @@
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dohle_network::ByteStream;
+use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ResolvesServerCert;
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 
 use crate::PrincipalRules;
 use crate::certified_keys::CertifiedKeys;
 use crate::cipher_suites;
-use crate::client_options::system_roots;
 use crate::error::TlsError;
 use crate::options::{ClientAuth, NameChanges, TlsOptions};
+use crate::path::Purpose;
 use crate::stream::{TlsStream, reason};
 use crate::trust::Trust;
 use crate::verifiers::{Clients, Servers};
@@ -146,9 +148,7 @@ impl ClientTls {
     /// # Errors
     /// If `host` cannot be the name of a host.
     pub fn connect(&self, host: &str, stream: Box<dyn ByteStream>) -> Result<Box<dyn ByteStream>, TlsError> {
-        let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-        let name = ServerName::try_from(bare.to_owned()).map_err(|_| TlsError::Host(host.to_owned()))?;
-        let connection = ClientConnection::new(self.0.load_full(), name)?;
+        let connection = ClientConnection::new(self.0.load_full(), server_name(host)?)?;
         Ok(Box::new(TlsStream::new(stream, connection.into())))
     }
 
@@ -187,11 +187,67 @@ pub fn try_handshake(client: &TlsOptions, server: &TlsOptions) -> Result<(), Tls
     Ok(())
 }
 
+/// Finds out whether a client would accept the certificate of a server under each of its names, at a time since 1970. Reads the
+/// server's key store and the client's trust store, and uses no network.
+///
+/// # Errors
+/// If a store cannot be read, or [`TlsError::Handshake`].
+pub fn check_server_certificate(
+    client: &TlsOptions,
+    server: &TlsOptions,
+    hosts: &[String],
+    time: Duration,
+) -> Result<(), TlsError> {
+    let (provider, now) = (cipher_suites::provider(&[])?, UnixTime::since_unix_epoch(time));
+    let (servers, chain) = (servers(client, &provider)?, chain(server, &provider, Purpose::Server, now)?);
+    for host in hosts {
+        let verified = servers.verify_server_cert(&chain[0], &chain[1..], &server_name(host)?, &[], now);
+        verified.map_err(|error| TlsError::Handshake(reason(&error)))?;
+    }
+    Ok(())
+}
+
+/// Finds out whether a server would accept the certificate of a client, at a time since 1970. Reads the client's key store and the
+/// server's trust store, and uses no network.
+///
+/// # Errors
+/// If a store cannot be read, or [`TlsError::Handshake`].
+pub fn check_client_certificate(client: &TlsOptions, server: &TlsOptions, time: Duration) -> Result<(), TlsError> {
+    let (provider, now) = (cipher_suites::provider(&[])?, UnixTime::since_unix_epoch(time));
+    let (trust, chain) =
+        (Trust::load(server.trust.as_ref(), &provider)?, chain(client, &provider, Purpose::Client, now)?);
+    trust.check(&chain[0], &chain[1..], now, Purpose::Client).map_err(|error| TlsError::Handshake(reason(&error)))
+}
+
+/// The certificates that one end would send, at least one.
+fn chain(
+    options: &TlsOptions,
+    provider: &CryptoProvider,
+    purpose: Purpose,
+    now: UnixTime,
+) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let keys = CertifiedKeys::load(options, provider)?.ok_or(TlsError::NoKeys)?;
+    let schemes = provider.signature_verification_algorithms.supported_schemes();
+    Ok(keys.choose(&schemes, purpose, now, |_| true).ok_or(TlsError::NoKeys)?.cert.clone())
+}
+
+fn server_name(host: &str) -> Result<ServerName<'static>, TlsError> {
+    let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+    ServerName::try_from(bare.to_owned()).map_err(|_| TlsError::Host(host.to_owned()))
+}
+
+fn servers(options: &TlsOptions, provider: &CryptoProvider) -> Result<Servers, TlsError> {
+    let trust = match &options.trust {
+        Some(store) => Trust::load(Some(store), provider)?,
+        None => Trust::of_system(provider),
+    };
+    Ok(Servers { trust, checks_host_name: options.checks_host_name })
+}
+
 fn client_config(options: &TlsOptions) -> Result<Arc<ClientConfig>, TlsError> {
     let provider: Arc<CryptoProvider> = Arc::new(cipher_suites::provider(&options.cipher_suites)?);
     let versions = cipher_suites::versions(&options.protocols)?;
-    let trust = Trust::load(options.trust.clone().or_else(system_roots).as_ref(), &provider)?;
-    let servers = Servers { trust, checks_host_name: options.checks_host_name };
+    let servers = servers(options, &provider)?;
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&versions)?
         .dangerous()

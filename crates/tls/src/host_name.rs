@@ -57,6 +57,12 @@ fn covers(pattern: &str, host: &str) -> bool {
     patterns.len() == labels.len() && patterns.iter().zip(labels).all(|(pattern, label)| covers_label(pattern, label))
 }
 
+/// Whether a name with asterisks covers a domain, or a host below it. Both are in lower case.
+pub(crate) fn may_end_with(pattern: &str, domain: &str) -> bool {
+    let mut patterns = pattern.rsplit('.');
+    domain.rsplit('.').all(|label| patterns.next().is_some_and(|pattern| covers_label(pattern, label)))
+}
+
 fn covers_label(pattern: &str, label: &str) -> bool {
     let Some((start, rest)) = pattern.split_once('*') else { return pattern == label };
     let Some(mut label) = label.strip_prefix(start) else { return false };

@@ -3,19 +3,21 @@
 //! A store has a list of entries, and a digest over the password and everything before it. An entry is a trusted certificate, or a
 //! private key with the certificates of its chain. All numbers are big-endian.
 
+use der::Decode;
+use der::asn1::ObjectIdentifier;
+use pkcs12::pbe_params::EncryptedPrivateKeyInfo;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use sha1::{Digest, Sha1};
 
-use crate::der;
 use crate::stores::KeyEntry;
 
 /// The first bytes of a store.
 pub(crate) const MAGIC: [u8; 4] = [0xFE, 0xED, 0xFE, 0xED];
 /// Part of the input of the digest over a store.
 const DIGEST_INPUT: &[u8] = b"Mighty Aphrodite";
-/// The encoded id (1.3.6.1.4.1.42.2.17.1.1) of the encryption of private keys: they are combined with a stream of digests that begins
+/// The id of the encryption of private keys: they are combined with a stream of digests that begins
 /// with the password and a salt.
-const KEY_PROTECTION: [u8; 12] = [6, 10, 43, 6, 1, 4, 1, 42, 2, 17, 1, 1];
+const KEY_PROTECTION: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.42.2.17.1.1");
 const DIGEST_BYTES: usize = 20;
 
 const CUT_OFF: &str = "the file is cut off";
@@ -132,12 +134,11 @@ fn encoded(password: &str) -> Vec<u8> {
 
 fn decrypt(protected: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, String> {
     let malformed = || "a private key is malformed".to_owned();
-    let (content, _) = der::split(protected, der::SEQUENCE).ok_or_else(malformed)?;
-    let (algorithm, content) = der::split(content, der::SEQUENCE).ok_or_else(malformed)?;
-    if !algorithm.starts_with(&KEY_PROTECTION) {
+    let protected = EncryptedPrivateKeyInfo::from_der(protected).map_err(|_| malformed())?;
+    if protected.encryption_algorithm.oid != KEY_PROTECTION {
         return Err("a private key has unknown protection".to_owned());
     }
-    let (encrypted, _) = der::split(content, der::OCTET_STRING).ok_or_else(malformed)?;
+    let encrypted = protected.encrypted_data.as_bytes();
     let (salt, encrypted) = encrypted.split_first_chunk::<DIGEST_BYTES>().ok_or_else(malformed)?;
     let (encrypted, digest) = encrypted.split_last_chunk::<DIGEST_BYTES>().ok_or_else(malformed)?;
     let password = encoded(password);

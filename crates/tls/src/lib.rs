@@ -3,27 +3,30 @@
 //! [`ServerTls`] and [`ClientTls`] wrap a [`ByteStream`](dohle_network::ByteStream) in another one that encrypts. Both read keys and
 //! certificates from the formats that Java's tools write, and decide about certificates as Java does where that is safe:
 //! - A certificate that is itself in the trust store is accepted as it is, whatever it says about its use or its dates.
-//! - Certificates of X.509 version 1, which `openssl x509 -req` makes unless it is given extensions, are accepted if a certificate
-//!   of the trust store has signed them directly.
+//! - Any other needs a valid certification path (RFC 5280). It may be of X.509 version 1, which `openssl x509 -req` makes unless it is
+//!   given extensions.
 //! - A host is compared with the common name only if the certificate has no alternative name for hosts.
 //!
 //! Unlike Java, no version below TLS 1.2 is spoken, no cipher suite without forward secrecy, RSA keys have at least 2048 bits, and
 //! signatures with SHA-1, DSA or the curve P-521 are not accepted.
 
 mod acceptor;
+mod ber;
 mod certified_keys;
 mod cipher_suites;
 mod client_options;
-mod der;
 mod distinguished_name;
 mod endpoint;
 mod error;
 mod host_name;
+mod java_pattern;
 mod jks;
 mod options;
+mod path;
 mod pem;
 mod pkcs12;
 mod principal_rules;
+mod signatures;
 mod stores;
 mod stream;
 #[cfg(test)]
@@ -32,7 +35,7 @@ mod trust;
 mod verifiers;
 
 pub use acceptor::TlsAcceptor;
-pub use endpoint::{ClientTls, ServerTls, try_handshake};
+pub use endpoint::{ClientTls, ServerTls, check_client_certificate, check_server_certificate, try_handshake};
 pub use error::TlsError;
 pub use options::{ClientAuth, NameChanges, Store, TlsOptions};
 pub use principal_rules::PrincipalRules;

@@ -1,21 +1,62 @@
 //! Stores in the PKCS12 format, which Java's tools write since Java 9.
 
+use der::asn1::{BmpString, ObjectIdentifier, OctetString};
+use der::{Any, Decode, Encode};
 use p12_keystore::error::Error;
 use p12_keystore::{CertificateBag, Pkcs12Archive};
+use pkcs12::cms::content_info::ContentInfo;
+use pkcs12::pbe_params::EncryptedPrivateKeyInfo;
+use pkcs12::pfx::{Pfx, Version};
+use pkcs12::safe_bag::SafeBag;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
-use crate::der::{self, INTEGER, OBJECT_ID, OCTET_STRING, SEQUENCE};
+use crate::ber::{self, Data};
 use crate::stores::KeyEntry;
 
-/// The beginning of the ids in the standards PKCS: 1.2.840.113549.1.
-const PKCS: [u8; 7] = [0x2A, 0x86, 0x48, 0x86, 0xF7, 0x0D, 1];
-
-fn open(bytes: &[u8], password: Option<&str>) -> Result<Pkcs12Archive, String> {
-    Pkcs12Archive::from_pkcs12(bytes, password.unwrap_or_default()).map_err(|error| match error {
+fn open(bytes: &[u8], password: Option<&str>, key_password: Option<&str>) -> Result<Pkcs12Archive, String> {
+    read(bytes, password.unwrap_or_default(), key_password).map_err(|error| match error {
         Error::MacError(_) if password.is_none() => "a PKCS12 store needs a password".to_owned(),
         Error::MacError(_) => "the password is wrong, or the file is damaged".to_owned(),
+        Error::Pkcs5Error(_) | Error::UnpadError => {
+            format!("cannot decrypt the PKCS12 store; the password of the store or of its key may be wrong: {error}")
+        }
+        Error::UnsupportedEncryptionScheme | Error::UnsupportedMacAlgorithm => {
+            "the encryption or the MAC of the PKCS12 store is not supported; convert it with `keytool -importkeystore`"
+                .to_owned()
+        }
         error => format!("cannot read the PKCS12 store: {error}"),
     })
+}
+
+/// The library reads only DER, and takes one password for everything. A store for which that is not enough is read in two steps: the
+/// library verifies the MAC over the content as it is, and then reads each part of the rewritten content with the password that fits.
+fn read(bytes: &[u8], password: &str, key_password: Option<&str>) -> Result<Pkcs12Archive, Error> {
+    let store = ber::to_der(bytes, Data::Kept).ok_or(Error::InvalidData)?;
+    match Pkcs12Archive::from_pkcs12(&store, password) {
+        // Only these two things can cause such an error before the MAC has been verified.
+        Err(Error::DerError(_) | Error::Pkcs5Error(_) | Error::UnpadError)
+            if Pfx::from_der(&store).is_ok() && BmpString::from_utf8(password).is_ok() => {}
+        result => return result,
+    }
+    let store = Pfx::from_der(&ber::to_der(&store, Data::Rewritten).ok_or(Error::InvalidData)?)?;
+    let mut archive = Pkcs12Archive::default();
+    for part in Vec::<ContentInfo>::from_der(store.auth_safe.content.value())? {
+        let part = store_of(part)?;
+        let part = Pkcs12Archive::from_pkcs12(&part, password)
+            .or_else(|error| Pkcs12Archive::from_pkcs12(&part, key_password.ok_or(error)?))?;
+        archive.keys.extend(part.keys);
+        archive.certs.extend(part.certs);
+    }
+    Ok(archive)
+}
+
+/// A store with one part, and without a MAC.
+fn store_of(part: ContentInfo) -> der::Result<Vec<u8>> {
+    Pfx { version: Version::V3, auth_safe: data(&vec![part])?, mac_data: None }.to_der()
+}
+
+fn data(content: &impl Encode) -> der::Result<ContentInfo> {
+    Ok(ContentInfo { content_type: ber::DATA, content: Any::encode_from(&OctetString::new(content.to_der()?)?)? })
 }
 
 fn certificate(bag: &CertificateBag) -> CertificateDer<'static> {
@@ -23,8 +64,8 @@ fn certificate(bag: &CertificateBag) -> CertificateDer<'static> {
 }
 
 /// The private keys, each with all certificates. Those that the store assigns to the key come first.
-pub(crate) fn keys(bytes: &[u8], password: Option<&str>) -> Result<Vec<KeyEntry>, String> {
-    let archive = open(bytes, password)?;
+pub(crate) fn keys(bytes: &[u8], password: Option<&str>, key_password: Option<&str>) -> Result<Vec<KeyEntry>, String> {
+    let archive = open(bytes, password.or(key_password), key_password)?;
     let entry = |key: &p12_keystore::PrivateKeyBag| {
         let id = key.local_key_id.as_ref().map(AsRef::as_ref);
         let (own, others): (Vec<_>, Vec<_>) =
@@ -40,7 +81,7 @@ pub(crate) fn keys(bytes: &[u8], password: Option<&str>) -> Result<Vec<KeyEntry>
 /// The certificates that Java's tools have marked as trusted, and the own certificate of each key. OpenSSL marks none. So if neither
 /// exists, all certificates are trusted.
 pub(crate) fn trusted(bytes: &[u8], password: Option<&str>) -> Result<Vec<CertificateDer<'static>>, String> {
-    let archive = open(bytes, password)?;
+    let archive = open(bytes, password, None)?;
     let is_own = |bag: &CertificateBag| {
         let mut ids = archive.keys.iter().filter_map(|key| key.local_key_id.as_ref());
         bag.local_key_id.as_deref().is_some_and(|id| ids.any(|key| key.as_ref() == id))
@@ -55,23 +96,14 @@ pub(crate) fn trusted(bytes: &[u8], password: Option<&str>) -> Result<Vec<Certif
 /// Whether one of the schemes of PKCS12 has encrypted a private key. People choose `PBE-SHA1-3DES` for their PEM files, because Java
 /// has long been unable to read the default of OpenSSL.
 pub(crate) fn has_encrypted(key: &[u8]) -> bool {
-    const SCHEMES: [u8; 2] = [12, 1];
-    let scheme = || der::split(der::split(der::split(key, SEQUENCE)?.0, SEQUENCE)?.0, OBJECT_ID);
-    scheme().and_then(|(id, _)| id.strip_prefix(&PKCS)).is_some_and(|id| id.starts_with(&SCHEMES))
+    const SCHEMES: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.12.1");
+    EncryptedPrivateKeyInfo::from_der(key).is_ok_and(|key| key.encryption_algorithm.oid.parent() == Some(SCHEMES))
 }
 
 /// Decrypts such a key. The library does so only within a store, so this builds one around it.
 pub(crate) fn decrypt_key(key: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, String> {
-    const VERSION: u8 = 3;
-    const DATA: [u8; 2] = [7, 1];
-    const ENCRYPTED_KEY: [u8; 4] = [12, 10, 1, 2];
-    const FIRST_FIELD: u8 = 0xA0;
-    let typed = |id: &[u8], value: &[u8]| {
-        der::element(SEQUENCE, &[&der::element(OBJECT_ID, &[&PKCS, id]), &der::element(FIRST_FIELD, &[value])])
-    };
-    let list_of = |entry: &[u8]| typed(&DATA, &der::element(OCTET_STRING, &[&der::element(SEQUENCE, &[entry])]));
-    let content = list_of(&list_of(&typed(&ENCRYPTED_KEY, key)));
-    let store = der::element(SEQUENCE, &[&der::element(INTEGER, &[&[VERSION]]), &content]);
+    let bag = SafeBag { bag_id: pkcs12::PKCS_12_PKCS8_KEY_BAG_OID, bag_value: key.to_vec(), bag_attributes: None };
+    let store = data(&vec![bag]).and_then(store_of).map_err(|error| error.to_string())?;
     let archive = Pkcs12Archive::from_pkcs12(&store, password).map_err(|error| error.to_string())?;
     let key = archive.keys.first().ok_or("it is not a private key")?;
     Ok(PrivatePkcs8KeyDer::from(key.key.as_der().to_vec()).into())

@@ -3,10 +3,10 @@
 use fancy_regex::{Captures, Regex};
 
 use crate::error::TlsError;
+use crate::java_pattern;
 
 /// The rules of `ssl.principal.mapping.rules`: `DEFAULT`, or `RULE:pattern/replacement/` with an optional `L` or `U` for lower or
-/// upper case. They use Java's syntax of regular expressions, except that `\w`, `\d` and `\s` are not limited to ASCII. The first rule
-/// whose pattern matches the whole name wins.
+/// upper case. They use Java's syntax of regular expressions. The first rule whose pattern matches the whole name wins.
 #[derive(Clone, Debug)]
 pub struct PrincipalRules(Vec<Rule>);
 
@@ -114,9 +114,18 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
 
 impl Replacement {
     fn new(pattern: &str, replacement: &str, case: Case) -> Result<Self, String> {
+        let pattern = &java_pattern::translate(pattern)?;
         let whole = Regex::new(&format!(r"\A(?:{pattern})\z")).map_err(|error| error.to_string())?;
         let pattern = Regex::new(pattern).map_err(|error| error.to_string())?;
         let parts = parts(replacement, pattern.captures_len() - 1)?;
+        for part in &parts {
+            // It would drop out of the principal, so that different clients could get the same one.
+            if let Part::NamedGroup(name) = part
+                && !pattern.capture_names().any(|known| known == Some(name))
+            {
+                return Err(format!("the pattern has no group {name}"));
+            }
+        }
         Ok(Self { whole, pattern, parts, case })
     }
 

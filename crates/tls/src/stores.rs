@@ -84,8 +84,7 @@ pub(crate) fn keys(store: &Store, key_password: Option<&str>) -> Result<Vec<KeyE
             let password = password.as_deref();
             Format::of(&bytes).and_then(|format| match format {
                 Format::Jks => jks::keys(&bytes, password, key_password),
-                // Java's tools give its keys the password of the store.
-                Format::Pkcs12 => pkcs12::keys(&bytes, password.or(key_password)),
+                Format::Pkcs12 => pkcs12::keys(&bytes, password, key_password),
                 Format::Pem(text) => pem::keys(&text, &text, key_password.or(password)),
             })
         }

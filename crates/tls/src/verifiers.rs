@@ -7,7 +7,8 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 
 use crate::host_name;
 use crate::options::ClientAuth;
-use crate::trust::{Purpose, Trust, parse};
+use crate::path::Purpose;
+use crate::trust::{Trust, parse};
 
 /// Checks the certificates of clients.
 #[derive(Debug)]

@@ -5,6 +5,7 @@ use std::io::Write;
 use dohle_seams::simulated::SeededRandomness;
 use rcgen::KeyPair;
 use sha1::{Digest, Sha1};
+use x509_parser::asn1_rs::{Any, Tag, ToDer};
 
 use super::Meeting;
 use super::certificates::{Authority, params};
@@ -15,8 +16,7 @@ fn utf16(password: &str) -> Vec<u8> {
 }
 
 fn der(tag: u8, content: &[u8]) -> Vec<u8> {
-    let size = u16::try_from(content.len()).unwrap().to_be_bytes();
-    [&[tag, 0x82], &size[..], content].concat()
+    Any::from_tag_and_data(Tag(u32::from(tag & 0x1F)), content).to_der_vec().unwrap()
 }
 
 fn protect(key: &[u8], password: &str) -> Vec<u8> {

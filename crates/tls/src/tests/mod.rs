@@ -2,8 +2,11 @@
 
 mod certificates;
 mod java_key_stores;
+mod key_choice;
 mod names;
+mod paths;
 mod peers;
+mod pkcs12_stores;
 mod servers;
 mod tools;
 mod transfers;

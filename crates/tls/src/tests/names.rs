@@ -89,6 +89,53 @@ fn replacements_follow_java() {
     }
 }
 
+/// Patterns, each with a name that it matches in Java, and one that it does not.
+const PATTERNS: [(&str, &str, &str); 30] = [
+    (r"CN=[\w-.]+", "CN=a-1.b", "CN=a,b"),
+    (r"[\w-_]+", "a-_", "a^"),
+    (r"[a-c-e]", "-", "d"),
+    (r"[+--]", ",", "."),
+    (r"[a~~b]", "~", "c"),
+    (r"[]a]", "]", "b"),
+    (r"[^]a]", "b", "]"),
+    (r"[a-z&&[^b]]", "a", "b"),
+    (r"[[:alpha:]]", ":", "b"),
+    (r"\QCN=a.b(\E.*", "CN=a.b(c", "CN=axb(c"),
+    (r"[\Q^a-c\E]", "-", "b"),
+    (r"a\\Q.", r"a\Qb", "aQb"),
+    (r"\<a\>\,\=\ }]", "<a>,= }]", "a,= }]"),
+    (r"\w+", "a_1", "\u{fc}"),
+    (r"(?U)\w+", "\u{fc}", "-"),
+    (r"\d\s\h", "1 \u{a0}", "\u{661} \t"),
+    (r"[^\W]\S", "a\u{a0}", "\u{fc}a"),
+    (r"\p{Alpha}\P{Digit}\p{Punct}", "a\u{661}$", "\u{fc}a$"),
+    (r"\p{IsLatin}\pL\p{javaUpperCase}", "\u{fc}\u{3b1}\u{dc}", "\u{3b1}aA"),
+    (r"(?i)kafka", "KAFKA", "\u{212a}afka"),
+    (r"(?i)[^a-c]\u00fc", "d\u{fc}", "B\u{fc}"),
+    (r"(?iu)\u00fc", "\u{dc}", "u"),
+    (r"(?i:a)b((?i)c)d", "AbCd", "AbCD"),
+    (r"a.b", "a\tb", "a\rb"),
+    (r"(?s)a.b", "a\nb", "ab"),
+    (r"^a$\R?", "a\r\n", "a\n\n"),
+    (r"(?x) a \  b # comment", "a b", "ab"),
+    (r"\0101\x42\x{43}\e\cA", "ABC\u{1b}\u{1}", "ABC"),
+    (r"(a|b)\1{2}", "aaa", "aab"),
+    (r"(?<first>[ab])++\k<first>?(?<!b)(?!x)\Z", "ba", "ab"),
+];
+
+#[test]
+fn patterns_mean_what_they_mean_in_java() {
+    for (pattern, matching, other) in PATTERNS {
+        let rule = format!("RULE:{pattern}/x/");
+        assert!(mapped(&rule, matching).is_some(), "{pattern} {matching}");
+        assert_eq!(mapped(&rule, other), None, "{pattern} {other}");
+    }
+    for (pattern, cause) in [(r"\X", r"\X is not"), ("(?d)a", "the flag d"), (r"\p{InGreek}", "{InGreek} is not")] {
+        let error = PrincipalRules::parse(&format!("RULE:{pattern}/x/")).unwrap_err().to_string();
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
 #[test]
 fn lists_of_rules_are_split_at_commas_between_rules() {
     for (rules, count) in [
@@ -116,6 +163,9 @@ fn lists_of_rules_are_split_at_commas_between_rules() {
         "RULE:a/LU",
         "RULE:(/b/",
         "RULE:a/$/",
+        "RULE:a/${b}/",
+        "RULE:a)(b/c/",
+        "RULE:[a/b/",
     ] {
         let error = PrincipalRules::parse(rules).unwrap_err().to_string();
         assert!(error.contains(rules), "{error}");

@@ -10,7 +10,11 @@ use tempfile::TempDir;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 
+use super::certificates::{Authority, trust};
 use super::{Meeting, established, read_exactly, write_all};
+use crate::cipher_suites::provider;
+use crate::signatures::{self, SignatureError};
+use crate::trust::parse;
 use crate::{ClientAuth, ServerTls, Store, TlsOptions};
 
 /// A folder in which tools run.
@@ -113,6 +117,51 @@ async fn certificates_of_version_1_work() {
     assert!(error.contains("password may be wrong"), "{error}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn signatures_of_companies_are_verified_or_named() {
+    let Some(folder) = Folder::with("openssl") else { return };
+    let text = |name: &str| std::fs::read_to_string(folder.path().join(name)).unwrap();
+    let curve = |name: &str| format!("ec -pkeyopt ec_paramgen_curve:{name}");
+    let new_key =
+        |kind: &str, name: &str| format!("openssl req -newkey {kind} -nodes -keyout {name}.key -subj /CN={name}");
+    folder.run(&format!("{} -x509 -out root.pem", new_key(&curve("P-256"), "root")));
+    folder.run(&format!("{} -new -out own.csr", new_key(&curve("P-256"), "own")));
+    let (_, server) = Authority::new("other").options();
+    let pss = "-sigopt rsa_padding_mode:pss";
+    for (kind, signature, refusal) in [
+        (curve("P-256"), "-sha512".to_owned(), None),
+        (curve("P-384"), "-sha512".to_owned(), None),
+        ("rsa:2048".to_owned(), format!("-sha384 {pss} -sigopt rsa_pss_saltlen:max"), None),
+        ("rsa-pss -pkeyopt rsa_keygen_bits:2048".to_owned(), "-sha256".to_owned(), None),
+        (curve("P-521"), "-sha512".to_owned(), Some("with an EC key on the curve secp521r1 is not supported")),
+        ("rsa:1024".to_owned(), pss.to_owned(), Some("with an RSA key with 1024 bits is not supported")),
+        (curve("P-256"), "-sha1".to_owned(), Some("is not supported")),
+    ] {
+        // The client's certificate is of version 1, below an intermediate CA.
+        folder.run(&format!("{} -x509 -CA root.pem -CAkey root.key -out ca.pem", new_key(&kind, "ca")));
+        folder.run(&format!("openssl x509 -req -in own.csr -CA ca.pem -CAkey ca.key {signature} -out own.pem"));
+        let keys = Some(Store::Pem { certificates: text("own.pem") + &text("ca.pem"), key: Some(text("own.key")) });
+        let Some(Store::Pem { certificates, .. }) = &server.keys else { unreachable!("the store is text") };
+        let client = TlsOptions { keys, trust: trust(certificates), ..TlsOptions::default() };
+        let server =
+            TlsOptions { trust: trust(&text("root.pem")), client_auth: ClientAuth::Required, ..server.clone() };
+        let meeting = Meeting::of(&client, &server).await;
+        if let Some(refusal) = refusal {
+            meeting.refused_by_server(refusal);
+            continue;
+        }
+        assert_eq!(meeting.client_name().as_deref(), Some("CN=own"), "{kind} {signature}");
+
+        let [own, issuer] = ["own.pem", "ca.pem"].map(|name| crate::pem::certificates(&text(name)).unwrap().remove(0));
+        let mut forged = own.to_vec();
+        let name = forged.windows(5).position(|bytes| bytes == b"\x0c\x03own").unwrap();
+        forged[name + 2] = b'a';
+        let (forged, algorithms) = (forged.into(), provider(&[]).unwrap().signature_verification_algorithms);
+        let verified = signatures::verify(&parse(&forged).unwrap(), &parse(&issuer).unwrap(), &algorithms);
+        assert_eq!(verified, Err(SignatureError::Invalid), "{kind} {signature}");
+    }
+}
+
 #[test]
 fn keys_are_decrypted_with_the_schemes_that_java_reads() {
     let Some(folder) = Folder::with("openssl") else { return };
@@ -139,7 +188,7 @@ fn kind_of_an_unsupported_key_is_named() {
     folder.run("openssl dsaparam -out dsa.pem 1024");
     for (kind, words) in [
         ("rsa:1024", "an RSA key with 1024 bits"),
-        ("ec -pkeyopt ec_paramgen_curve:P-521", "an EC key with 521 bits"),
+        ("ec -pkeyopt ec_paramgen_curve:P-521", "an EC key on the curve secp521r1"),
         ("dsa:dsa.pem", "a DSA key"),
     ] {
         folder.run(&format!("openssl req -new -x509 -newkey {kind} -nodes -keyout own.key -out own.pem -subj /CN=a"));

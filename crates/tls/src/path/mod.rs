@@ -1,0 +1,255 @@
+//! Finds and validates the certification path from the certificate of a peer to a trusted one (RFC 5280, section 6).
+//!
+//! The validator of rustls is made for the public web. It refuses much that the CAs of companies issue, such as policies, constraints
+//! on directory names and certificates of version 1, and it ignores key usages. These rules are those of Java's PKIX validator. Like
+//! OpenSSL, and unlike Java, they also enforce the extended key usage of an intermediate CA and the name constraints of a trusted one.
+
+mod extensions;
+mod name_constraints;
+mod policies;
+
+use std::time::Duration;
+
+use rustls::crypto::WebPkiSupportedAlgorithms;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::time::ASN1Time;
+use x509_parser::x509::X509Version;
+
+pub(crate) use self::extensions::{Purpose, check_end_entity_usage};
+use self::name_constraints::CommonName;
+use self::policies::Policies;
+use crate::distinguished_name::{self, CanonicalName};
+use crate::signatures::{self, SignatureError};
+use crate::trust::parse;
+
+/// The most certificates of a peer, as in Java. Further ones are left out of the search.
+const CERTIFICATES_MAX: usize = 10;
+/// The most issuers that a search tries, and the most signatures that it verifies. Certificates with equal names can be put in
+/// millions of orders.
+const ISSUERS_MAX: usize = 200;
+const SIGNATURES_MAX: usize = 40;
+
+/// Why there is no valid path.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PathError {
+    #[error("no certificate of the trust store has signed it")]
+    UnknownIssuer,
+    #[error("its chain has too many possible issuers")]
+    TooManyIssuers,
+    #[error("the signature of {subject:?} cannot be verified: {reason}")]
+    UnsupportedSignature { subject: String, reason: String },
+    #[error("it has expired")]
+    Expired(UnixTime),
+    #[error("it is not valid yet")]
+    NotValidYet(UnixTime),
+    /// The reason continues a sentence that begins with the certificate.
+    #[error("the certificate {subject:?} {reason}")]
+    Unfit { subject: String, reason: String },
+}
+
+impl PathError {
+    fn unfit(certificate: &X509Certificate<'_>) -> impl FnOnce(String) -> Self {
+        |reason| Self::Unfit { subject: distinguished_name::text(certificate.subject()), reason }
+    }
+
+    /// Of several paths that fail, the one that got furthest tells the operator most.
+    fn progress(&self) -> u8 {
+        match self {
+            Self::UnknownIssuer => 0,
+            Self::TooManyIssuers => 1,
+            Self::UnsupportedSignature { .. } => 2,
+            Self::Expired(_) | Self::NotValidYet(_) | Self::Unfit { .. } => 3,
+        }
+    }
+}
+
+/// A trusted certificate that vouches for others.
+#[derive(Debug)]
+pub(crate) struct TrustAnchor {
+    subject: CanonicalName,
+    certificate: CertificateDer<'static>,
+}
+
+impl TrustAnchor {
+    /// `None` if the certificate belongs to a single host, which could otherwise pretend to be any other. Certificates before version 3
+    /// cannot say.
+    pub(crate) fn new(certificate: &CertificateDer<'static>) -> Option<Self> {
+        let content = parse(certificate).ok()?;
+        let is_authority = content.version().0 < X509Version::V3.0 || content.is_ca();
+        (is_authority && extensions::may_sign_certificates(&content))
+            .then(|| Self { subject: CanonicalName::of(content.subject()), certificate: certificate.clone() })
+    }
+}
+
+/// What a path is validated against.
+#[derive(Clone, Copy)]
+pub(crate) struct PathValidator<'a> {
+    pub(crate) anchors: &'a [TrustAnchor],
+    pub(crate) algorithms: &'a WebPkiSupportedAlgorithms,
+    pub(crate) purpose: Purpose,
+    pub(crate) now: UnixTime,
+}
+
+/// A certificate that the peer has sent.
+struct Candidate<'a> {
+    content: X509Certificate<'a>,
+    subject: CanonicalName,
+    issuer: CanonicalName,
+}
+
+impl<'a> Candidate<'a> {
+    fn new(content: X509Certificate<'a>) -> Self {
+        Self { subject: CanonicalName::of(content.subject()), issuer: CanonicalName::of(content.issuer()), content }
+    }
+
+    /// Whether a CA has issued it to itself, usually for a new key.
+    fn is_self_issued(&self) -> bool {
+        self.subject == self.issuer
+    }
+}
+
+/// A depth-first search, because a name can belong to several certificates once a CA has been renewed.
+struct Search<'a> {
+    validator: PathValidator<'a>,
+    /// The first is the peer's own.
+    candidates: &'a [Candidate<'a>],
+    issuers_left: usize,
+    signatures_left: usize,
+    error: PathError,
+}
+
+impl PathValidator<'_> {
+    /// Succeeds if any path is valid. The intermediate certificates may have any order, and may include useless ones.
+    pub(crate) fn validate<'a>(
+        self,
+        end_entity: X509Certificate<'a>,
+        intermediates: &'a [CertificateDer<'_>],
+    ) -> Result<(), PathError> {
+        let intermediates = intermediates.iter().take(CERTIFICATES_MAX - 1).filter_map(|other| parse(other).ok());
+        let candidates: Vec<_> = [end_entity].into_iter().chain(intermediates).map(Candidate::new).collect();
+        let mut search = Search {
+            validator: self,
+            candidates: &candidates,
+            issuers_left: ISSUERS_MAX,
+            signatures_left: SIGNATURES_MAX,
+            error: PathError::UnknownIssuer,
+        };
+        if search.completes(&[0]) { Ok(()) } else { Err(search.error) }
+    }
+
+    /// Applies all rules but those for signatures. The path begins below the anchor, and ends with the peer's certificate.
+    fn check_rules(self, anchor: &X509Certificate<'_>, path: &[&Candidate<'_>]) -> Result<(), PathError> {
+        let mut policies = Policies::new();
+        for (position, candidate) in path.iter().enumerate() {
+            let (certificate, below) = (&candidate.content, &path[position + 1..]);
+            let is_end_entity = below.is_empty();
+            if is_end_entity {
+                self.check_end_entity_validity(certificate)?;
+            }
+            let mut check = || {
+                extensions::check_understood(certificate)?;
+                match below.split_last() {
+                    None => check_end_entity_usage(certificate, self.purpose)?,
+                    Some((_, authorities)) => {
+                        self.check_authority_validity(certificate)?;
+                        let count = authorities.iter().filter(|other| !other.is_self_issued()).count();
+                        extensions::check_authority(certificate, self.purpose, count)?;
+                    }
+                }
+                if is_end_entity || !candidate.is_self_issued() {
+                    let (of_anchor, of_others) = match self.purpose {
+                        Purpose::Server if is_end_entity => (CommonName::OfServer, CommonName::OfServer),
+                        _ => (CommonName::Ignored, CommonName::Strict),
+                    };
+                    name_constraints::check(anchor, certificate, of_anchor)?;
+                    for issuer in &path[..position] {
+                        name_constraints::check(&issuer.content, certificate, of_others)?;
+                    }
+                }
+                policies.process(certificate, candidate.is_self_issued(), is_end_entity)
+            };
+            check().map_err(PathError::unfit(certificate))?;
+        }
+        Ok(())
+    }
+
+    fn check_end_entity_validity(self, certificate: &X509Certificate<'_>) -> Result<(), PathError> {
+        let validity = certificate.validity();
+        match (unix_time(validity.not_before), unix_time(validity.not_after)) {
+            (not_before, _) if self.now < not_before => Err(PathError::NotValidYet(not_before)),
+            (_, not_after) if self.now > not_after => Err(PathError::Expired(not_after)),
+            _ => Ok(()),
+        }
+    }
+
+    fn check_authority_validity(self, certificate: &X509Certificate<'_>) -> Result<(), String> {
+        if is_valid_at(certificate, self.now) {
+            return Ok(());
+        }
+        let validity = certificate.validity();
+        Err(format!(
+            "has expired or is not valid yet: its life is from {} to {}",
+            validity.not_before, validity.not_after
+        ))
+    }
+}
+
+impl Search<'_> {
+    /// Whether a valid path begins with these candidates, of which each names the next as its issuer.
+    fn completes(&mut self, chain: &[usize]) -> bool {
+        let (candidates, anchors) = (self.candidates, self.validator.anchors);
+        let Some(issuer) = chain.last().map(|last| &candidates[*last].issuer) else { return false };
+        for anchor in anchors.iter().filter(|anchor| anchor.subject == *issuer) {
+            match self.check(anchor, chain) {
+                Ok(()) => return true,
+                Err(error) => self.note(error),
+            }
+        }
+        for next in (0..candidates.len()).filter(|next| candidates[*next].subject == *issuer && !chain.contains(next)) {
+            let Some(left) = self.issuers_left.checked_sub(1) else {
+                self.note(PathError::TooManyIssuers);
+                return false;
+            };
+            self.issuers_left = left;
+            if self.completes(&[chain, &[next]].concat()) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Verifies the signatures from the anchor down, so that no key of a stranger is ever used, and then applies the other rules.
+    fn check(&mut self, anchor: &TrustAnchor, chain: &[usize]) -> Result<(), PathError> {
+        let anchor = parse(&anchor.certificate).map_err(|_| PathError::UnknownIssuer)?;
+        let path: Vec<_> = chain.iter().rev().map(|index| &self.candidates[*index]).collect();
+        let mut issuer = &anchor;
+        for Candidate { content, .. } in &path {
+            self.signatures_left = self.signatures_left.checked_sub(1).ok_or(PathError::TooManyIssuers)?;
+            signatures::verify(content, issuer, self.validator.algorithms).map_err(|error| match error {
+                SignatureError::Invalid => PathError::UnknownIssuer,
+                SignatureError::Unsupported(reason) => {
+                    PathError::UnsupportedSignature { subject: distinguished_name::text(content.subject()), reason }
+                }
+            })?;
+            issuer = content;
+        }
+        self.validator.check_rules(&anchor, &path)
+    }
+
+    fn note(&mut self, error: PathError) {
+        if error.progress() > self.error.progress() {
+            self.error = error;
+        }
+    }
+}
+
+/// Whether a time is within the life of a certificate.
+pub(crate) fn is_valid_at(certificate: &X509Certificate<'_>, time: UnixTime) -> bool {
+    let validity = certificate.validity();
+    (unix_time(validity.not_before)..=unix_time(validity.not_after)).contains(&time)
+}
+
+fn unix_time(time: ASN1Time) -> UnixTime {
+    UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(time.timestamp()).unwrap_or(0)))
+}
