@@ -7,20 +7,26 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dohle_network::{ByteStream, Connect};
 use dohle_seams::{Environment, OffloadExt as _};
+use dohle_security::jaas::JavaOptions;
 use dohle_tls::{ClientTls, TlsOptions};
-use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
-use hyper::{Method, Request, Uri};
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION, USER_AGENT};
+use hyper::{Method, Request, Response, StatusCode, Uri};
+use iri_string::types::{UriAbsoluteStr, UriReferenceStr};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use tokio::time::timeout;
 
 use crate::http;
+use crate::proxies::Proxy;
 use crate::settings::Settings;
 
 /// Kafka would wait forever.
 const TIMEOUT_DEFAULT_MS: u64 = 10_000;
+/// As many as Java follows.
+const REDIRECTIONS_MAX: usize = 20;
 
 /// The way to files and services.
 #[derive(Clone, Debug)]
@@ -45,6 +51,7 @@ pub(crate) enum Endpoint {
 pub(crate) struct Service {
     url: Uri,
     tls: Option<TlsOptions>,
+    proxy: Option<Proxy>,
     connect_timeout: Duration,
     read_timeout: Duration,
 }
@@ -62,28 +69,34 @@ impl fmt::Display for Endpoint {
 impl Endpoint {
     /// Reads the URL in a property. As in Kafka, the `ssl.*` settings for HTTPS are options of the login module.
     pub(crate) fn new(settings: &Settings<'_>, property: &str) -> Result<Self, String> {
+        Self::with_options(settings, property, JavaOptions(&std::env::var("KAFKA_OPTS").unwrap_or_default()))
+    }
+
+    /// The same, with the options that name proxies.
+    pub(crate) fn with_options(
+        settings: &Settings<'_>,
+        property: &str,
+        options: JavaOptions<'_>,
+    ) -> Result<Self, String> {
         let text = settings.text(property).ok_or_else(|| format!("{property} is missing"))?;
         if let Some(path) = text.strip_prefix("file:") {
             let path = percent_decode_str(path.strip_prefix("//").unwrap_or(path)).decode_utf8_lossy();
             return Ok(Self::File(path.into_owned().into()));
         }
-        let is_usable = |url: &Uri| {
-            matches!(url.scheme_str(), Some("http" | "https"))
-                && url.authority().is_some_and(|it| !it.as_str().contains('@'))
-        };
         let url = text.parse().ok().filter(is_usable);
         let url =
             url.ok_or_else(|| format!("{property} must start with https://, http:// or file:, and name no user"))?;
         let option = |name: &str| settings.module.options.get(name).map(String::as_str);
         Ok(Self::Service(Box::new(Service {
             tls: (url.scheme_str() == Some("https")).then(|| TlsOptions::of_client(&option)).transpose()?,
+            proxy: Proxy::of(options, &url)?,
             url,
             connect_timeout: settings.milliseconds("sasl.login.connect.timeout.ms", TIMEOUT_DEFAULT_MS)?,
             read_timeout: settings.milliseconds("sasl.login.read.timeout.ms", TIMEOUT_DEFAULT_MS)?,
         })))
     }
 
-    /// Returns the text without a byte order mark and surrounding white space. Redirections are not followed.
+    /// Returns the text without a byte order mark and surrounding white space.
     pub(crate) async fn fetch(&self, outside: &Outside, form: Option<&Form>) -> Result<String, String> {
         let bytes = match self {
             Self::File(path) => {
@@ -97,22 +110,42 @@ impl Endpoint {
     }
 }
 
+fn is_usable(url: &Uri) -> bool {
+    matches!(url.scheme_str(), Some("http" | "https")) && url.authority().is_some_and(|it| !it.as_str().contains('@'))
+}
+
 impl Service {
-    async fn connect(&self, outside: &Outside) -> io::Result<Box<dyn ByteStream>> {
-        let host = self.url.host().unwrap_or_default().trim_matches(['[', ']']);
-        let port = self.url.port_u16().unwrap_or(if self.tls.is_some() { 443 } else { 80 });
-        let mut stream = outside.network.connect(host, port).await?;
-        if let Some(options) = self.tls.clone() {
-            let tls = outside.environment.offload.run(move || ClientTls::new(&options)).await;
-            stream = tls.and_then(|tls| tls.connect(host, stream)).map_err(io::Error::other)?;
-            poll_fn(|context| stream.poll_established(context)).await?;
+    /// Follows redirections, and returns the body of the last response.
+    async fn ask(&self, outside: &Outside, form: Option<&Form>) -> io::Result<Vec<u8>> {
+        let mut url = self.url.clone();
+        for _ in 0..=REDIRECTIONS_MAX {
+            let response = self.exchange(outside, &url, form).await?;
+            let status = response.status();
+            if status.is_success() {
+                return Ok(response.into_body().into());
+            }
+            if let Some(location) = response.headers().get(LOCATION).filter(|_| status.is_redirection()) {
+                url = redirected(&url, status, location.as_bytes(), form.is_some())
+                    .map_err(|reason| io::Error::other(format!("the service answers {status}, {reason}")))?;
+                continue;
+            }
+            // Only the code of the error (RFC 6749): its description may repeat the secret.
+            let answer: Value = serde_json::from_slice(response.body()).unwrap_or_default();
+            let code = answer["error"].as_str().map(|code| format!(" ({code:.64})")).unwrap_or_default();
+            return Err(io::Error::other(format!("the service answers {status}{code}")));
         }
-        Ok(stream)
+        Err(io::Error::other(format!("the service redirects more than {REDIRECTIONS_MAX} times")))
     }
 
-    async fn ask(&self, outside: &Outside, form: Option<&Form>) -> io::Result<Vec<u8>> {
-        let request = Request::get(self.url.path_and_query().map_or("/", |path| path.as_str()))
-            .header(HOST, self.url.authority().map_or("", |authority| authority.as_str()))
+    async fn exchange(&self, outside: &Outside, url: &Uri, form: Option<&Form>) -> io::Result<Response<Bytes>> {
+        let proxy = self.proxy.as_ref().filter(|proxy| proxy.serves(url));
+        // A proxy passes requests in plain text on by their URL. Encrypted ones go through a tunnel.
+        let target = match url.path_and_query() {
+            _ if proxy.is_some() && self.tls.is_none() => url.to_string(),
+            path => path.map_or("/", |path| path.as_str()).to_owned(),
+        };
+        let request = Request::get(target)
+            .header(HOST, url.authority().map_or("", |authority| authority.as_str()))
             .header(USER_AGENT, "dohle")
             .header(ACCEPT, "application/json");
         let request = match form {
@@ -123,14 +156,53 @@ impl Service {
                 .body(body.clone()),
         };
         let request = request.map_err(io::Error::other)?;
-        let stream = timeout(self.connect_timeout, self.connect(outside)).await??;
-        let (status, body) = timeout(self.read_timeout, http::exchange(stream, request)).await??;
-        if status.is_success() {
-            return Ok(body.into());
-        }
-        // Only the code of the error (RFC 6749): its description may repeat the secret.
-        let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
-        let code = answer["error"].as_str().map(|code| format!(" ({code:.64})")).unwrap_or_default();
-        Err(io::Error::other(format!("the service answers {status}{code}")))
+        let stream = timeout(self.connect_timeout, self.connect(outside, url, proxy)).await??;
+        timeout(self.read_timeout, http::exchange(stream, request)).await?
     }
+
+    async fn connect(&self, outside: &Outside, url: &Uri, proxy: Option<&Proxy>) -> io::Result<Box<dyn ByteStream>> {
+        let host = url.host().unwrap_or_default();
+        let mut stream = match proxy {
+            None => outside.network.connect(host.trim_matches(['[', ']']), port(url)).await?,
+            Some(Proxy { host, port, .. }) => (outside.network.connect(host, *port).await)
+                .map_err(|error| io::Error::other(format!("cannot reach the proxy {host}:{port}: {error}")))?,
+        };
+        if let Some(options) = self.tls.clone() {
+            if proxy.is_some() {
+                stream = http::tunnel(stream, &format!("{host}:{}", port(url))).await?;
+            }
+            let tls = outside.environment.offload.run(move || ClientTls::new(&options)).await;
+            stream = tls.and_then(|tls| tls.connect(host, stream)).map_err(io::Error::other)?;
+            poll_fn(|context| stream.poll_established(context)).await?;
+        }
+        Ok(stream)
+    }
+}
+
+fn port(url: &Uri) -> u16 {
+    url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 })
+}
+
+/// The URL that a redirection leads to, or why it is not followed. As in Java, the scheme never changes.
+fn redirected(from: &Uri, status: StatusCode, location: &[u8], has_form: bool) -> Result<Uri, String> {
+    let resolve = || {
+        // The query of the old URL does not carry over, and may be less strictly formed.
+        let base = from.to_string();
+        let base = UriAbsoluteStr::new(base.split('?').next()?).ok()?;
+        let location = UriReferenceStr::new(str::from_utf8(location).ok()?).ok()?;
+        location.resolve_against(base).to_string().parse().ok().filter(is_usable)
+    };
+    let to: Uri = resolve().ok_or("with a location that is no URL for HTTP or HTTPS")?;
+    let keeps_method = matches!(status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT);
+    let obstacle = if to.scheme() != from.scheme() {
+        "which has another scheme"
+    } else if has_form && (to.host(), port(&to)) != (from.host(), port(from)) {
+        "another server, which must not get the client's secret"
+    } else if has_form && !keeps_method {
+        "which would not get the form"
+    } else {
+        return Ok(to);
+    };
+    let shown = to.to_string();
+    Err(format!("with a redirection to {}, {obstacle}", shown.split('?').next().unwrap_or_default()))
 }

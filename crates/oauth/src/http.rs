@@ -7,21 +7,40 @@ use std::task::{Context, Poll};
 use bytes::{Bytes, BytesMut};
 use dohle_network::{ByteStream, Following};
 use http_body_util::{BodyExt as _, Limited};
+use hyper::header::HOST;
 use hyper::rt::{Read, ReadBufCursor, Write};
-use hyper::{Request, StatusCode};
+use hyper::{Request, Response};
 
 const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
 
-pub(crate) async fn exchange(stream: Box<dyn ByteStream>, request: Request<String>) -> io::Result<(StatusCode, Bytes)> {
+pub(crate) async fn exchange(stream: Box<dyn ByteStream>, request: Request<String>) -> io::Result<Response<Bytes>> {
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(Adapter(stream)).await.map_err(io::Error::other)?;
     // The connection ends once the sender and the body are gone, and reports its errors through them.
     let answering = async move {
         let (head, body) = sender.send_request(request).await.map_err(io::Error::other)?.into_parts();
         let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(io::Error::other)?;
-        Ok((head.status, body.to_bytes()))
+        Ok(Response::from_parts(head, body.to_bytes()))
     };
     tokio::join!(answering, connection).0
+}
+
+/// Asks the proxy at the other end to connect the stream to `target`, a host with its port.
+pub(crate) async fn tunnel(stream: Box<dyn ByteStream>, target: &str) -> io::Result<Box<dyn ByteStream>> {
+    let request = Request::connect(target).header(HOST, target).body(String::new()).map_err(io::Error::other)?;
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(Adapter(stream)).await.map_err(io::Error::other)?;
+    let connecting = async move {
+        let response = sender.send_request(request).await.map_err(io::Error::other)?;
+        if !response.status().is_success() {
+            return Err(io::Error::other(format!("the proxy answers {}", response.status())));
+        }
+        hyper::upgrade::on(response).await.map_err(io::Error::other)
+    };
+    match tokio::join!(connecting, connection.with_upgrades()).0?.downcast::<Adapter>() {
+        Ok(parts) if parts.read_buf.is_empty() => Ok(parts.io.0),
+        _ => Err(io::Error::other("the proxy sends data before the handshake")),
+    }
 }
 
 struct Adapter(Box<dyn ByteStream>);

@@ -25,51 +25,95 @@ struct Key {
 
 /// The keys for signatures in a set.
 #[derive(Debug)]
-pub(crate) struct KeySet(Vec<Key>);
+pub(crate) struct KeySet {
+    keys: Vec<Key>,
+    /// The others, each with its id and the reason why it cannot be used.
+    skipped: Vec<(Option<String>, &'static str)>,
+}
 
 impl KeySet {
     /// Skips keys of other kinds and for other uses. A set may be empty: the issuer has then withdrawn all keys.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let set: Value = serde_json::from_str(text).map_err(|error| format!("the keys are not JSON: {error}"))?;
-        let keys = set["keys"].as_array().ok_or("the JSON has no list \"keys\"")?;
-        Ok(Self(keys.iter().filter_map(Key::parse).collect()))
+        let (mut keys, mut skipped) = (Vec::new(), Vec::new());
+        for key in set["keys"].as_array().ok_or("the JSON has no list \"keys\"")? {
+            let text = |name: &str| key[name].as_str().map(str::to_owned);
+            match Material::parse(key) {
+                Ok(material) => keys.push(Key { id: text("kid"), algorithm: text("alg"), material }),
+                Err(reason) => skipped.push((text("kid"), reason)),
+            }
+        }
+        Ok(Self { keys, skipped })
     }
 
     /// Whether one of the keys has signed the token. Keys and addresses in the token itself count for nothing.
     pub(crate) fn has_signed(&self, token: &Jwt<'_>) -> bool {
-        let id = token.header["kid"].as_str();
-        self.0.iter().any(|key| (id.is_none() || id == key.id.as_deref()) && key.has_signed(token))
+        let algorithm = token.algorithm();
+        let candidates = || self.keys.iter().filter(|key| names(token, &key.id) && key.material.suits(algorithm));
+        // As in Kafka, the algorithm that a key states only chooses between several. Providers write all sorts of things there.
+        let is_only_one = candidates().count() == 1;
+        candidates()
+            .filter(|key| is_only_one || key.algorithm.as_ref().is_none_or(|own| own == algorithm))
+            .any(|key| key.material.has_signed(token))
+    }
+
+    /// Why a key that the token may refer to was skipped.
+    pub(crate) fn reason_to_skip(&self, token: &Jwt<'_>) -> Option<&'static str> {
+        self.skipped.iter().find(|(id, _)| names(token, id)).map(|(_, reason)| *reason)
     }
 }
 
-impl Key {
-    fn parse(key: &Value) -> Option<Self> {
+/// Whether a token may refer to the key with this id.
+fn names(token: &Jwt<'_>, id: &Option<String>) -> bool {
+    token.header["kid"].as_str().is_none_or(|named| Some(named) == id.as_deref())
+}
+
+impl Material {
+    /// An error continues a sentence that begins with the key.
+    fn parse(key: &Value) -> Result<Self, &'static str> {
+        const MALFORMED: &str = "has a number that is missing or malformed";
         let text = |name: &str| key[name].as_str();
-        let bytes = |name| jwt::decode(text(name)?);
-        // Services in Java may add a zero for the sign.
-        let number = |name| Some(bytes(name)?.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<u8>>());
-        let padded =
-            |name, size: usize| number(name).and_then(|it| Some([vec![0; size.checked_sub(it.len())?], it].concat()));
-        let point = |size| Some([vec![4], padded("x", size)?, padded("y", size)?].concat());
-        let on = |name, curve, point| Material::Point(name, UnparsedPublicKey::new(curve, point));
-        let material = match (text("kty")?, text("crv")) {
-            ("RSA", _) => Material::Rsa(RsaPublicKeyComponents { n: number("n")?, e: number("e")? }),
-            ("EC", Some("P-256")) => on("ES256", &signature::ECDSA_P256_SHA256_FIXED, point(32)?),
-            ("EC", Some("P-384")) => on("ES384", &signature::ECDSA_P384_SHA384_FIXED, point(48)?),
-            ("OKP", Some("Ed25519")) => on("EdDSA", &signature::ED25519, bytes("x")?),
-            _ => return None,
+        let verifies = key["key_ops"].as_array().is_none_or(|operations| operations.contains(&"verify".into()));
+        if !verifies || text("use").is_some_and(|purpose| purpose != "sig") {
+            return Err("is not for verifying signatures");
+        }
+        // Kafka also reads ordinary base64, with line breaks.
+        let bytes = |name| {
+            let text = text(name).map(|text| text.replace('+', "-").replace('/', "_").replace(char::is_whitespace, ""));
+            text.and_then(|text| jwt::decode(&text)).ok_or(MALFORMED)
         };
-        let (id, algorithm) = (text("kid").map(str::to_owned), text("alg").map(str::to_owned));
-        text("use").is_none_or(|purpose| purpose == "sig").then_some(Self { id, algorithm, material })
+        // Services in Java may add a zero for the sign.
+        let number = |name| bytes(name).map(|it| it.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<u8>>());
+        let padded = |name, size: usize| {
+            number(name).and_then(|it| Ok([vec![0; size.checked_sub(it.len()).ok_or(MALFORMED)?], it].concat()))
+        };
+        let point = |size| Ok::<_, &str>([vec![4], padded("x", size)?, padded("y", size)?].concat());
+        let on = |name, curve, point| Self::Point(name, UnparsedPublicKey::new(curve, point));
+        Ok(match (text("kty"), text("crv")) {
+            (Some("RSA"), _) => match number("n")? {
+                n if (2048..=8192).contains(&(n.len() * 8)) => Self::Rsa(RsaPublicKeyComponents { n, e: number("e")? }),
+                _ => return Err("is an RSA key with less than 2048 or more than 8192 bits"),
+            },
+            (Some("EC"), Some("P-256")) => on("ES256", &signature::ECDSA_P256_SHA256_FIXED, point(32)?),
+            (Some("EC"), Some("P-384")) => on("ES384", &signature::ECDSA_P384_SHA384_FIXED, point(48)?),
+            (Some("OKP"), Some("Ed25519")) => on("EdDSA", &signature::ED25519, bytes("x")?),
+            _ => return Err("is neither an RSA key nor on one of the curves P-256, P-384 and Ed25519"),
+        })
+    }
+
+    fn suits(&self, algorithm: &str) -> bool {
+        match self {
+            Self::Rsa(_) => rsa(algorithm).is_some(),
+            Self::Point(own, _) => *own == algorithm,
+        }
     }
 
     fn has_signed(&self, token: &Jwt<'_>) -> bool {
         let (algorithm, signed, signature) = (token.algorithm(), token.signed.as_bytes(), &token.signature);
-        self.algorithm.as_ref().is_none_or(|own| own == algorithm)
-            && match &self.material {
-                Material::Rsa(key) => rsa(algorithm).is_some_and(|it| key.verify(it, signed, signature).is_ok()),
-                Material::Point(own, key) => *own == algorithm && key.verify(signed, signature).is_ok(),
-            }
+        match self {
+            Self::Rsa(key) => rsa(algorithm).is_some_and(|it| key.verify(it, signed, signature).is_ok()),
+            Self::Point(own, key) => *own == algorithm && key.verify(signed, signature).is_ok(),
+        }
     }
 }
 

@@ -9,6 +9,9 @@ mod endpoint;
 mod http;
 mod jwt;
 mod keys;
+#[cfg(test)]
+mod provider_tests;
+mod proxies;
 mod refreshed;
 mod sasl;
 mod settings;

@@ -95,7 +95,12 @@ impl Validator {
         }
         match timeout(KEYS_WAIT_MAX, keys.suitable(|keys| keys.has_signed(token))).await {
             Ok(Ok(Some(_))) => Ok(()),
-            Ok(Ok(None)) => Err(invalid("no key of the issuer has signed the token")),
+            Ok(Ok(None)) => {
+                let current = keys.suitable(|_| true).await.ok().flatten();
+                let skipped = current.and_then(|keys| keys.reason_to_skip(token));
+                let cause = skipped.map(|reason| format!(", or one that {reason}")).unwrap_or_default();
+                Err(invalid(format!("no key of the issuer has signed the token{cause}")))
+            }
             Ok(Err(error)) => Err(Rejection::Undecided(error)),
             Err(_) => Err(Rejection::Undecided("the service with the keys does not answer".to_owned())),
         }

@@ -1,0 +1,60 @@
+//! The proxies for HTTP and HTTPS, as Java's system properties name them in `KAFKA_OPTS`.
+//!
+//! Variables such as `HTTPS_PROXY` have no effect on Kafka. Machines often have them for other programs, with a proxy that cannot
+//! reach the identity provider.
+
+use dohle_security::jaas::JavaOptions;
+use hyper::Uri;
+
+/// Java adds these to every list that is not empty.
+const LOCAL_HOSTS: &str = "localhost|127.*|[::1]|0.0.0.0|[::0]";
+
+/// The proxy for one scheme, and the hosts that are reached without it.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Proxy {
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    /// Patterns in lower case, separated by `|`.
+    exceptions: String,
+}
+
+impl Proxy {
+    /// The proxy for the scheme of a URL, if there is one.
+    ///
+    /// # Errors
+    /// If its port is invalid, or if it is one for SOCKS.
+    pub(crate) fn of(options: JavaOptions<'_>, url: &Uri) -> Result<Option<Self>, String> {
+        let value = |name: &str| options.property(name).map(|value| value.trim_matches(['"', '\'']));
+        let text = |name: &str| value(name).filter(|value| !value.is_empty());
+        let (scheme, default_port) = if url.scheme_str() == Some("https") { ("https.", 443) } else { ("http.", 80) };
+        let named = [scheme, ""].into_iter().find_map(|prefix| Some((prefix, text(&format!("{prefix}proxyHost"))?)));
+        let Some((prefix, host)) = named else {
+            if text("socksProxyHost").is_some() {
+                return Err(format!(
+                    "socksProxyHost in KAFKA_OPTS is not supported: remove it, or set {scheme}proxyHost"
+                ));
+            }
+            return Ok(None);
+        };
+        let port = match text(&format!("{prefix}proxyPort")) {
+            Some(port) => port.parse().map_err(|_| format!("{prefix}proxyPort in KAFKA_OPTS is no port: {port}"))?,
+            None => default_port,
+        };
+        let exceptions = match value("http.nonProxyHosts") {
+            Some("") => String::new(),
+            hosts => format!("{}|{LOCAL_HOSTS}", hosts.unwrap_or_default().to_ascii_lowercase()),
+        };
+        Ok(Some(Self { host: host.trim_matches(['[', ']']).to_owned(), port, exceptions }))
+    }
+
+    /// Whether requests for a URL go through it.
+    pub(crate) fn serves(&self, url: &Uri) -> bool {
+        let host = url.host().unwrap_or_default().to_ascii_lowercase();
+        !self.exceptions.split('|').any(|pattern| match (pattern.strip_prefix('*'), pattern.strip_suffix('*')) {
+            (Some(_), Some(_)) => host.contains(pattern.trim_matches('*')),
+            (Some(end), None) => host.ends_with(end),
+            (None, Some(start)) => host.starts_with(start),
+            (None, None) => host == pattern,
+        })
+    }
+}
