@@ -27,7 +27,8 @@ const ALLOWED: [(&str, &[&str]); 29] = [
     ("network", &["protocol", "security", "quotas", "seams"]),
     ("tls", &["network"]),
     ("oauth", &["network", "seams", "security", "tls"]),
-    ("certificates", &["seams"]),
+    // Tries what it has written with the code of nodes and clients.
+    ("certificates", &["seams", "tls"]),
     ("broker", &BELOW_BROKER),
     // Kafka's tools reach brokers as any client does, with its ways to encrypt and to log in.
     ("client", &["oauth", "config", "model", "protocol", "network", "security", "seams", "tls"]),

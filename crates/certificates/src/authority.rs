@@ -3,12 +3,14 @@
 use std::path::Path;
 use std::time::Duration;
 
+use der::asn1::{AnyRef, BitStringRef};
+use der::{Any, Decode, Encode};
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, date_time_ymd,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod,
+    KeyPair, KeyUsagePurpose, SigningKey, date_time_ymd,
 };
 
-use crate::certificate::{Certificate, day};
+use crate::certificate::{Certificate, day, readable};
 use crate::error::CertificatesError;
 use crate::files::{Batch, Readers, create_folder, read};
 use crate::members::{Kind, Member};
@@ -23,13 +25,14 @@ pub(crate) struct Authority {
     /// The certificates that nodes and clients trust, as in the file. The first one is the authority's own.
     pub(crate) pem: Vec<u8>,
     pub(crate) certificates: Vec<Certificate>,
+    /// The authority's own certificate and those of its issuers. The last one is the root.
+    chain: Vec<Certificate>,
     issuer: Issuer<'static, KeyPair>,
 }
 
 /// A key with its certificate.
 pub(crate) struct Credentials {
     pub(crate) key: KeyPair,
-    pub(crate) pem: Vec<u8>,
     pub(crate) certificate: Certificate,
 }
 
@@ -68,31 +71,47 @@ impl Authority {
                           another folder";
             return Err(unusable(reason.to_owned()));
         }
-        if !own.is_authority {
-            let reason = "this certificate must not sign others. Replace it and its key by those of a CA";
-            return Err(unusable(reason.to_owned()));
+        check_authority(own, 0, now_s).map_err(unusable)?;
+        let chain = chain(own, &certificates).map_err(unusable)?;
+        for (below, certificate) in chain.iter().enumerate().skip(1) {
+            check_authority(certificate, below, now_s).map_err(unusable)?;
         }
-        if own.life.1 <= now_s {
-            let reason = format!("the CA has expired on {}. Make a new one in another folder", day(own.life.1));
-            return Err(unusable(reason));
+        // The name is set when a certificate is signed.
+        let mut params = CertificateParams::default();
+        if let Some(id) = &own.key_id {
+            params.key_identifier_method = KeyIdMethod::PreSpecified(id.clone());
         }
-        let issuer = Issuer::from_ca_cert_der(&own.der.as_slice().into(), key)?;
-        Ok(Self { pem, certificates, issuer })
+        Ok(Self { pem, certificates, chain, issuer: Issuer::new(params, key) })
     }
 
     /// The authority's own certificate.
     pub(crate) fn own(&self) -> &Certificate {
-        &self.certificates[0]
+        &self.chain[0]
+    }
+
+    /// The certificate at the end of its chain, which may be its own.
+    pub(crate) fn root(&self) -> &Certificate {
+        &self.chain[self.chain.len() - 1]
+    }
+
+    /// What the owner of a certificate sends to its peers: it, and those of all issuers below the root.
+    pub(crate) fn chain_of<'a>(&'a self, certificate: &'a Certificate) -> impl Iterator<Item = &'a Certificate> {
+        [certificate].into_iter().chain(&self.chain[..self.chain.len() - 1])
+    }
+
+    /// When the first certificate of its chain expires, in seconds since 1970.
+    pub(crate) fn expiry_s(&self) -> i64 {
+        self.chain.iter().map(|certificate| certificate.life.1).min().unwrap_or_default()
     }
 
     /// When a certificate that is made now would expire: never later than the authority.
     pub(crate) fn end_s(&self, now_s: i64, days: u32) -> i64 {
-        (now_s + i64::from(days) * DAY_S).min(self.own().life.1)
+        (now_s + i64::from(days) * DAY_S).min(self.expiry_s())
     }
 
     /// Whether certificates that are made now would expire early, because the authority does.
     pub(crate) fn shortens(&self, now_s: i64, days: u32) -> bool {
-        self.own().life.1 < now_s + i64::from(days) * DAY_S
+        self.expiry_s() < now_s + i64::from(days) * DAY_S
     }
 
     /// Makes a key and signs its certificate.
@@ -108,10 +127,61 @@ impl Authority {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
         let key = new_key()?;
-        let pem = params.signed_by(&key, &self.issuer)?.pem().into_bytes();
-        let certificate = Certificate::first(&pem).map_err(|_| rcgen::Error::CouldNotParseCertificate)?;
-        Ok(Credentials { key, pem, certificate })
+        let draft = params.signed_by(&key, &self.issuer)?;
+        let certificate = self.with_own_name(draft.der()).and_then(|der| Certificate::parse(der).ok());
+        Ok(Credentials { key, certificate: certificate.ok_or(rcgen::Error::CouldNotParseCertificate)? })
     }
+
+    /// Makes the authority's name, byte for byte, the issuer of a certificate, and signs it again. The library cannot represent names
+    /// that repeat an attribute, such as `DC=corp,DC=example`.
+    fn with_own_name(&self, certificate: &[u8]) -> Option<Vec<u8>> {
+        /// The fields before it are the version, the serial number and the algorithm.
+        const ISSUER: usize = 3;
+        let [content, algorithm, _] = *Vec::<AnyRef<'_>>::from_der(certificate).ok()? else { return None };
+        let mut fields: Vec<AnyRef<'_>> = content.decode_as().ok()?;
+        *fields.get_mut(ISSUER)? = AnyRef::from_der(&self.own().subject).ok()?;
+        let content = Any::encode_from(&fields).ok()?;
+        let signature = self.issuer.key().sign(&content.to_der().ok()?).ok()?;
+        let signature = Any::encode_from(&BitStringRef::from_bytes(&signature).ok()?).ok()?;
+        vec![content, algorithm.into(), signature].to_der().ok()
+    }
+}
+
+/// Follows the issuers of a CA to a root. Of a renewed one, it takes the certificate that lasts longest.
+fn chain(own: &Certificate, certificates: &[Certificate]) -> Result<Vec<Certificate>, String> {
+    let mut chain = vec![own.clone()];
+    while let Some(last) = chain.last().filter(|last| !last.refers_to(last)) {
+        let issuers =
+            certificates.iter().filter(|it| last.refers_to(it) && chain.iter().all(|used| used.der != it.der));
+        let issuer = issuers.max_by_key(|issuer| issuer.life.1).ok_or_else(|| {
+            format!(
+                "the certificate of \"{}\", the issuer of \"{}\", is missing. Clients that use OpenSSL need all issuers up to the root: \
+                 append them to the file",
+                readable(&last.issuer),
+                readable(&last.subject)
+            )
+        })?;
+        chain.push(issuer.clone());
+    }
+    Ok(chain)
+}
+
+/// Checks a CA that has a number of others below it. OpenSSL applies these rules to a root, too, whereas a node trusts a root as it is.
+fn check_authority(certificate: &Certificate, below: usize, now_s: i64) -> Result<(), String> {
+    let (name, (start_s, end_s)) = (readable(&certificate.subject), certificate.life);
+    Err(if !certificate.is_authority {
+        format!("the certificate of \"{name}\" must not sign others. Replace it and its key by those of a CA")
+    } else if end_s <= now_s {
+        format!("the CA has expired on {}, with \"{name}\". Make a new one in another folder", day(end_s))
+    } else if now_s < start_s {
+        format!("\"{name}\" is not valid before {}. Check the clock of this machine", day(start_s))
+    } else if certificate.path_length.is_some_and(|length| below > length as usize) {
+        format!("the path length of \"{name}\" does not permit so many CAs below it. Use a CA that is closer to it")
+    } else if !certificate.is_for_tls {
+        format!("the extended key usage of \"{name}\" lacks serverAuth or clientAuth. Nodes need both: use another CA")
+    } else {
+        return Ok(());
+    })
 }
 
 fn parse_key(path: &Path, pem: &[u8]) -> Result<KeyPair, CertificatesError> {

@@ -2,11 +2,14 @@
 
 use std::net::IpAddr;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use x509_parser::certificate::X509Certificate;
-use x509_parser::extensions::GeneralName;
+use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::pem::Pem;
 use x509_parser::prelude::FromDer;
 use x509_parser::time::ASN1Time;
+use x509_parser::x509::X509Name;
 
 /// A certificate, with the parts that are needed.
 #[derive(Clone, Debug)]
@@ -18,7 +21,18 @@ pub(crate) struct Certificate {
     pub(crate) life: (i64, i64),
     /// The alternative names for hosts, in their order.
     pub(crate) hosts: Vec<String>,
+    /// The encoded names of its owner and its issuer.
+    pub(crate) subject: Vec<u8>,
+    pub(crate) issuer: Vec<u8>,
+    /// The ids of its own key and of its issuer's, if it states them.
+    pub(crate) key_id: Option<Vec<u8>>,
+    issuer_key_id: Option<Vec<u8>>,
+    /// Whether it may sign others.
     pub(crate) is_authority: bool,
+    /// The most CAs that may be below it.
+    pub(crate) path_length: Option<u32>,
+    /// Whether its extended key usage, if it has one, includes both servers and clients.
+    pub(crate) is_for_tls: bool,
 }
 
 impl Certificate {
@@ -39,17 +53,53 @@ impl Certificate {
         Self::all(pem)?.into_iter().next().ok_or_else(|| "there is no certificate in it".to_owned())
     }
 
-    fn parse(der: Vec<u8>) -> Result<Self, String> {
+    pub(crate) fn parse(der: Vec<u8>) -> Result<Self, String> {
         let (_, parsed) = X509Certificate::from_der(&der).map_err(|error| format!("damaged certificate: {error}"))?;
         let names = parsed.subject_alternative_name().ok().flatten();
         let names = names.map(|names| names.value.general_names.as_slice()).unwrap_or_default();
+        let (mut key_id, mut issuer_key_id, mut path_length) = (None, None, None);
+        let (mut may_sign, mut is_for_tls) = (true, true);
+        for extension in parsed.extensions() {
+            match extension.parsed_extension() {
+                ParsedExtension::SubjectKeyIdentifier(id) => key_id = Some(id.0.to_vec()),
+                ParsedExtension::AuthorityKeyIdentifier(issuer) => {
+                    issuer_key_id = issuer.key_identifier.as_ref().map(|id| id.0.to_vec());
+                }
+                ParsedExtension::BasicConstraints(constraints) => path_length = constraints.path_len_constraint,
+                ParsedExtension::KeyUsage(usage) => may_sign = usage.key_cert_sign(),
+                ParsedExtension::ExtendedKeyUsage(usage) => is_for_tls = usage.server_auth && usage.client_auth,
+                _ => {}
+            }
+        }
         Ok(Self {
             public_key: parsed.public_key().subject_public_key.data.to_vec(),
             life: (parsed.validity().not_before.timestamp(), parsed.validity().not_after.timestamp()),
             hosts: names.iter().filter_map(host).collect(),
-            is_authority: parsed.is_ca(),
+            subject: parsed.subject().as_raw().to_vec(),
+            issuer: parsed.issuer().as_raw().to_vec(),
+            key_id,
+            issuer_key_id,
+            // Old roots are of version 1, which cannot say.
+            is_authority: may_sign
+                && (parsed.is_ca() || parsed.version().0 == 0 && parsed.subject() == parsed.issuer()),
+            path_length,
+            is_for_tls,
             der,
         })
+    }
+
+    /// The certificate as a section of a PEM file.
+    pub(crate) fn pem(&self) -> String {
+        const LINE_BYTES: usize = 48;
+        let lines: String = self.der.chunks(LINE_BYTES).map(|line| STANDARD.encode(line) + "\n").collect();
+        format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n")
+    }
+
+    /// Whether it names another certificate as that of its issuer. The signature is not verified.
+    pub(crate) fn refers_to(&self, issuer: &Self) -> bool {
+        let ids = self.issuer_key_id.as_ref().zip(issuer.key_id.as_ref());
+        readable(&self.issuer).eq_ignore_ascii_case(&readable(&issuer.subject))
+            && ids.is_none_or(|(own, its)| own == its)
     }
 
     /// Whether the key of another certificate has signed this one.
@@ -67,6 +117,11 @@ impl Certificate {
         let (start, end) = self.life;
         (end - now_s) * 3 < end - start
     }
+}
+
+/// An encoded name, for messages.
+pub(crate) fn readable(name: &[u8]) -> String {
+    X509Name::from_der(name).map(|(_, name)| name.to_string()).unwrap_or_default()
 }
 
 fn host(name: &GeneralName<'_>) -> Option<String> {

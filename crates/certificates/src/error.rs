@@ -39,6 +39,16 @@ pub enum CertificatesError {
     /// A key or certificate cannot be made.
     #[error("cannot make a certificate: {0}")]
     Certificate(#[from] rcgen::Error),
+    /// Nodes or clients would refuse the certificate of a node or user.
+    #[error(
+        "the CA cannot vouch for {name}, whose files were left as they are: {error}. Use another name, or another CA"
+    )]
+    Refused {
+        /// The node or user.
+        name: String,
+        /// Their reason.
+        error: dohle_tls::TlsError,
+    },
     /// A PKCS12 store cannot be made.
     #[error("cannot make a PKCS12 store: {0}")]
     KeyStore(#[from] p12_keystore::error::Error),

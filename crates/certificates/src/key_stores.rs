@@ -10,9 +10,15 @@ fn write(store: &KeyStore, password: &str) -> Result<Vec<u8>, Error> {
     store.writer(password).encryption_iterations(ITERATIONS).mac_iterations(ITERATIONS).write()
 }
 
-/// A store with a key and its certificate, both in DER form.
-pub(crate) fn of_key(alias: &str, key: &[u8], certificate: &[u8], password: &str) -> Result<Vec<u8>, Error> {
-    let chain = PrivateKeyChain::new(alias, PrivateKey::from_der(key)?, [Certificate::from_der(certificate)?]);
+/// A store with a key, its certificate and those of the issuers, all in DER form.
+pub(crate) fn of_key<'a>(
+    alias: &str,
+    key: &[u8],
+    certificates: impl Iterator<Item = &'a [u8]>,
+    password: &str,
+) -> Result<Vec<u8>, Error> {
+    let certificates = certificates.map(Certificate::from_der).collect::<Result<Vec<_>, _>>()?;
+    let chain = PrivateKeyChain::new(alias, PrivateKey::from_der(key)?, certificates);
     let mut store = KeyStore::new();
     store.add_entry(alias, KeyStoreEntry::PrivateKeyChain(chain));
     write(&store, password)

@@ -24,6 +24,7 @@ mod report;
 #[cfg(test)]
 mod tests;
 mod upkeep;
+mod verification;
 
 use std::io::Write;
 
@@ -38,11 +39,12 @@ use crate::upkeep::Upkeep;
 /// Makes or renews the certificates in a folder, and writes a report with the settings of the nodes to `out`. `now_ms` is the time in
 /// milliseconds since 1970, from which new certificates are valid.
 ///
+/// Each certificate is tried as nodes and clients would judge it: before it replaces another, and again from the files.
 /// An interrupted run leaves no file half written. The next one completes what is missing.
 ///
 /// # Errors
-/// If the options contradict each other or the folder, if the authority in the folder cannot be used, or if a file cannot be read or
-/// written. The text says what to do.
+/// If the options contradict each other or the folder, if the authority in the folder cannot be used or must not vouch for a name, or if
+/// a file cannot be read or written. The text says what to do.
 pub fn run(options: &CertificatesOptions, now_ms: i64, out: &mut dyn Write) -> Result<(), CertificatesError> {
     let now_s = now_ms.div_euclid(1000);
     let folder = std::path::absolute(&options.out).map_err(CertificatesError::reading(&options.out))?;

@@ -11,15 +11,17 @@ pub(crate) fn super_users(members: &[Member]) -> String {
     nodes.map(|node| format!("User:{}", node.name)).collect::<Vec<_>>().join(";")
 }
 
-/// The lines for `server.properties`.
+/// The lines for `server.properties`. They advertise a controller's listener, because other controllers need its address under a name
+/// in the certificate. A node without that listener ignores the address.
 pub(crate) fn of_node(node: &Member, folder: &Path, password: &str, super_users: &str) -> String {
     let host = if node.name.contains(':') { format!("[{}]", node.name) } else { node.name.clone() };
     let stores = stores(Some("node"), folder, password);
     format!(
         "# Written by `dohle certificates`, which replaces changes: copy the lines to server.properties, where they replace those with\n\
          # the same names. A node that is also a controller appends its second listener, for example ,CONTROLLER://:9093\n\
+         # If that listener has another name or port, change it in the two lines after `listeners`, too.\n\
          listeners=SSL://:9092\n\
-         advertised.listeners=SSL://{host}:9092\n\
+         advertised.listeners=SSL://{host}:9092,CONTROLLER://{host}:9093\n\
          listener.security.protocol.map=SSL:SSL,CONTROLLER:SSL\n\
          inter.broker.listener.name=SSL\n\
          {stores}\

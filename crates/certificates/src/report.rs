@@ -24,7 +24,7 @@ impl Report<'_> {
     pub(crate) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         let names = self.settled.iter().map(|(member, _)| member.name.chars().count());
         let width = names.max().unwrap_or_default().max("CA".len());
-        let end_s = self.authority.own().life.1;
+        let end_s = self.authority.expiry_s();
         let change = if self.is_new { "new" } else { "kept" };
         writeln!(out, "Certificates in {}:", self.folder.display())?;
         writeln!(out, "  {:width$}  valid until {}, {change}", "CA", day(end_s))?;

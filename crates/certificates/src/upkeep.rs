@@ -12,7 +12,7 @@ use crate::certificate::{Certificate, day};
 use crate::error::CertificatesError;
 use crate::files::{Batch, Readers, create_folder, read};
 use crate::members::{Kind, Member};
-use crate::{key_stores, properties};
+use crate::{key_stores, properties, verification};
 
 /// The settings that all members share.
 pub(crate) struct Upkeep<'a> {
@@ -68,27 +68,31 @@ impl Upkeep<'_> {
     /// Makes and replaces what is needed in the folder of a member.
     pub(crate) fn settle(&self, member: &Member) -> Result<Settled, CertificatesError> {
         let folder = self.folder.join(&member.name);
+        let stem = match member.kind {
+            Kind::Node => Some("node"),
+            Kind::User => Some("user"),
+            Kind::Anyone => None,
+        };
+        let path = |ending: &str| folder.join(format!("{}.{ending}", stem.unwrap_or_default()));
+        let credentials = stem.map(|_| self.credentials(member, &path("key"), &path("pem"))).transpose()?;
+        if let Some((credentials, _)) = &credentials {
+            verification::check_credentials(member, credentials, self.authority, self.now_s)?;
+        }
+
         create_folder(&folder)?;
         let mut batch = Batch::default();
         let secret = if member.kind == Kind::Anyone { Readers::Everyone } else { Readers::Owner };
         let password = password(&folder, &mut batch, secret)?;
-
-        let mut stem = None;
-        let (mut change, mut end_s) = (Change::Kept, self.authority.own().life.1);
-        if member.kind != Kind::Anyone {
-            let name = if member.kind == Kind::Node { "node" } else { "user" };
-            stem = Some(name);
-            let path = |ending: &str| folder.join(format!("{name}.{ending}"));
-            let credentials;
-            (credentials, change) = self.credentials(member, &path("key"), &path("pem"))?;
-            let Credentials { key, pem, certificate } = &credentials;
-            end_s = certificate.life.1;
+        let (mut change, mut end_s) = (Change::Kept, self.authority.expiry_s());
+        if let Some((Credentials { key, certificate }, own_change)) = credentials {
+            (change, end_s) = (own_change, certificate.life.1);
+            let pem: String = self.authority.chain_of(&certificate).map(Certificate::pem).collect();
             batch.add(&path("key"), key.serialize_pem().as_bytes(), Readers::Owner)?;
-            batch.add(&path("pem"), pem, Readers::Everyone)?;
-            let (key, own) = (key.serialized_der(), certificate.der.as_slice());
-            let store = read(&path("p12"))?;
-            if !store.is_some_and(|store| key_stores::holds(&store, &password, Some(key), [own].into_iter())) {
-                batch.add(&path("p12"), &key_stores::of_key(&member.name, key, own, &password)?, Readers::Owner)?;
+            batch.add(&path("pem"), pem.as_bytes(), Readers::Everyone)?;
+            let chain = || self.authority.chain_of(&certificate).map(|certificate| certificate.der.as_slice());
+            let (key, store) = (key.serialized_der(), read(&path("p12"))?);
+            if !store.is_some_and(|store| key_stores::holds(&store, &password, Some(key), chain())) {
+                batch.add(&path("p12"), &key_stores::of_key(&member.name, key, chain(), &password)?, Readers::Owner)?;
             }
         }
 
@@ -116,6 +120,9 @@ impl Upkeep<'_> {
             change = Change::Completed;
         }
         batch.finish()?;
+        if let Some(stem) = stem {
+            verification::check_files(member, &folder, stem, &password, self.now_s)?;
+        }
         Ok(Settled { change, end_s, settings })
     }
 
@@ -123,7 +130,7 @@ impl Upkeep<'_> {
     fn credentials(&self, member: &Member, key: &Path, pem: &Path) -> Result<(Credentials, Change), CertificatesError> {
         let change = match (read(key)?, read(pem)?) {
             (None, None) => Change::New,
-            (Some(key), Some(pem)) => match stored(&key, pem) {
+            (Some(key), Some(pem)) => match stored(&key, &pem) {
                 Some(credentials) => match self.reason_to_renew(member, &credentials.certificate) {
                     Some(reason) => Change::Renewed(reason),
                     None => return Ok((credentials, Change::Kept)),
@@ -154,10 +161,10 @@ impl Upkeep<'_> {
 }
 
 /// A key and certificate from their files, if they can be read and belong together.
-fn stored(key: &[u8], pem: Vec<u8>) -> Option<Credentials> {
+fn stored(key: &[u8], pem: &[u8]) -> Option<Credentials> {
     let key = KeyPair::from_pem(str::from_utf8(key).ok()?).ok()?;
-    let certificate = Certificate::first(&pem).ok()?;
-    (certificate.public_key == key.public_key_raw()).then_some(Credentials { key, pem, certificate })
+    let certificate = Certificate::first(pem).ok()?;
+    (certificate.public_key == key.public_key_raw()).then_some(Credentials { key, certificate })
 }
 
 /// Adds a file of settings, unless the old one has all these lines: others, such as `bootstrap.servers`, may have been added to it.

@@ -1,5 +1,6 @@
 //! Tests of whole runs, each in a folder of its own.
 
+mod companies;
 mod connections;
 mod input;
 mod interruptions;
@@ -148,7 +149,7 @@ fn the_report_has_the_settings_of_each_node() {
         let name = format!("{node}/tls.properties");
         assert!(report.contains(&String::from_utf8(folder.read(&name)).unwrap()), "{report}");
         let settings = folder.properties(&name);
-        assert_eq!(settings["advertised.listeners"], format!("SSL://{node}:9092"));
+        assert_eq!(settings["advertised.listeners"], format!("SSL://{node}:9092,CONTROLLER://{node}:9093"));
         assert_eq!(settings["super.users"], "User:broker-1.example.com;User:broker-2.example.com");
         assert_eq!(settings["ssl.keystore.location"], folder.path(node).join("node.p12").to_str().unwrap());
     }

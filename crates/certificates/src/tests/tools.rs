@@ -5,7 +5,7 @@ use std::process::Command;
 use super::Folder;
 
 /// The output of a command in the folder of a member. `None` if the tool is missing.
-fn output(folder: &Folder, member: &str, command: &str) -> Option<String> {
+pub(super) fn output(folder: &Folder, member: &str, command: &str) -> Option<String> {
     let mut words = command.split_whitespace();
     let tool = words.next().unwrap();
     let Ok(output) = Command::new(tool).args(words).current_dir(folder.path(member)).output() else {
