@@ -3,10 +3,10 @@
 //! The brokers run outside, and reach them over an interface of this machine.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::{Context, Result};
 use dohle_integration_tests::hosts::{self, Host, shell};
+use dohle_integration_tests::nodes::Node;
 
 /// Where this process and the brokers are reached from the machines. The addresses are reserved for measurements.
 pub(crate) const HERE: &str = "198.18.0.254";
@@ -73,9 +73,11 @@ impl Machine {
         self.host.address()
     }
 
-    /// The same command, run on this machine.
-    pub(crate) fn run(&self, command: &Command) -> Command {
-        self.host.run(command)
+    /// Has a node run on this machine, with its data on this disk.
+    pub(crate) fn install(&self, node: &mut Node) {
+        node.wrapper = self.host.wrapper();
+        node.log_directories = vec![self.data.clone()];
+        node.set_host(&self.address());
     }
 
     /// Lets something fail, or heals it.

@@ -25,7 +25,6 @@ mod peer;
 mod report;
 mod results;
 mod rounds;
-mod secured;
 mod session;
 mod topic;
 mod upgrade;
@@ -144,6 +143,7 @@ impl Common {
             partitions: self.partitions,
             rate: self.rate,
             in_sync_within: Duration::from_secs(self.in_sync_within),
+            is_secured: false,
             with_java,
             with_transactions,
             with_history,
@@ -168,7 +168,7 @@ fn main() -> Result<ExitCode> {
 fn failover(arguments: &Failover) -> Result<bool> {
     let file = arguments.common.out.join("results.json");
     let mut results = if arguments.resume { Results::resume(&file)? } else { Results::new()? };
-    let settings = arguments.common.settings(false)?;
+    let settings = Settings { is_secured: arguments.secured, ..arguments.common.settings(false)? };
     for (peer, rounds) in [(Peer::Dohle, arguments.rounds), (Peer::Kafka, arguments.kafka_rounds)] {
         // Rounds of all kinds alternate, so that an interrupted run has some of each.
         let kinds = (0..rounds).flat_map(|_| &arguments.kinds).copied();
@@ -179,8 +179,7 @@ fn failover(arguments: &Failover) -> Result<bool> {
         // Controllers on machines of their own are needed from the start if one of the kinds needs them.
         let with_machines = kinds.iter().any(|kind| kind.fault().is_some());
         let layout = Layout::Separate { controllers: peer.controllers(), with_machines };
-        let mut program = peer.prepare()?;
-        program.is_secured = arguments.secured;
+        let program = peer.prepare()?;
         let plans = kinds.into_iter().map(|kind| Plan { kind, first: program.clone(), then: program.clone() });
         measure(peer, layout, &plans.collect::<Vec<_>>(), &settings, |round| {
             results.rounds.push(round);

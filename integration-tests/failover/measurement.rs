@@ -1,10 +1,11 @@
 //! Plays rounds one after another.
 
 use anyhow::Result;
+use dohle_integration_tests::nodes::Program;
 
 use crate::cluster::Layout;
 use crate::interrupt::is_interrupted;
-use crate::peer::{Peer, Program};
+use crate::peer::Peer;
 use crate::report::{progress, summary};
 use crate::results::Round;
 use crate::rounds::Kind;
@@ -41,11 +42,11 @@ pub(crate) fn measure(
             Some(session) => session,
             none => {
                 progress(&format!("{}: starting {layout} and the clients", peer.name()));
-                none.insert(Session::start(peer, first.clone(), layout, settings)?)
+                none.insert(Session::start(peer, first, layout, settings)?)
             }
         };
         progress(&format!("{label}: running"));
-        let (round, is_usable) = current.play(*kind, then.clone());
+        let (round, is_usable) = current.play(*kind, then);
         if is_interrupted() {
             break;
         }

@@ -208,7 +208,7 @@ impl Stage<'_> {
         let mut problem = None;
         let followed = wait_for("all controllers to follow", SERVICE_WITHIN, || {
             // A controller whose disk has failed ends, possibly only once the disk works again.
-            if !self.cluster.is_running(controller)? {
+            if !self.cluster.is_running(controller) {
                 self.cluster.wait_for_exit(controller)?;
                 self.cluster.start_again(controller)?;
             }

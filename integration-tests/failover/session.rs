@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use dohle_integration_tests::nodes::Program;
 use dohle_integration_tests::observer::Observer;
 
 use crate::cluster::{BROKERS, Cluster, Layout};
@@ -15,7 +16,7 @@ use crate::interrupt::wait_for;
 use crate::invariants::{Acknowledged, unequal_replicas, unread};
 use crate::load::{Load, Target};
 use crate::outages::samples;
-use crate::peer::{Peer, Program};
+use crate::peer::Peer;
 use crate::results::Round;
 use crate::rounds::{Kind, Stage};
 use crate::topic::Topic;
@@ -37,6 +38,8 @@ pub(crate) struct Settings {
     pub(crate) rate: u32,
     /// How long replicas may take until they are in sync again.
     pub(crate) in_sync_within: Duration,
+    /// Whether nodes encrypt their connections to each other, and log in. Only for Dohle.
+    pub(crate) is_secured: bool,
     /// Whether the Java client takes part.
     pub(crate) with_java: bool,
     /// Whether the Java client also sends records in transactions.
@@ -73,8 +76,8 @@ impl Session {
     ///
     /// # Errors
     /// One of them cannot be started.
-    pub(crate) fn start(peer: Peer, program: Program, layout: Layout, settings: &Settings) -> Result<Self> {
-        let cluster = Cluster::start(program, layout)?;
+    pub(crate) fn start(peer: Peer, program: &Program, layout: Layout, settings: &Settings) -> Result<Self> {
+        let cluster = Cluster::start(program, layout, settings)?;
         let (partitions, rate) = (settings.partitions, settings.rate);
         let target = Target { bootstrap: cluster.bootstrap(), topic: TOPIC.to_owned(), partitions, rate };
         let observer = Observer::new(&target.bootstrap)?;
@@ -108,7 +111,7 @@ impl Session {
     }
 
     /// Plays a round, in which nodes that start run `program`. Returns it with whether the cluster can be used for another one.
-    pub(crate) fn play(&mut self, kind: Kind, program: Program) -> (Round, bool) {
+    pub(crate) fn play(&mut self, kind: Kind, program: &Program) -> (Round, bool) {
         self.rounds += 1;
         self.cluster.replace_program(program);
         // In every other round, the application is restored while the brokers are disturbed.

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use dohle_integration_tests::broker::binary;
+use dohle_integration_tests::nodes::{Program, dohle};
 
 use crate::Common;
 use crate::builds::binary_of;
 use crate::cluster::Layout;
 use crate::journal::{Library, Role};
 use crate::measurement::{Plan, measure};
-use crate::peer::{Peer, Program};
+use crate::peer::Peer;
 use crate::report;
 use crate::results::{Results, Round};
 use crate::rounds::Kind;
@@ -41,7 +41,7 @@ pub(crate) struct Arguments {
 /// Plays all rounds, and returns whether nothing was violated and no pause was too long.
 pub(crate) fn run(arguments: &Arguments) -> Result<bool> {
     let mut results = Results::new()?;
-    let (earlier, current) = (Program::dohle(binary_of(&arguments.from)?), Program::dohle(binary()?));
+    let (earlier, current) = (Program::Dohle(std::path::absolute(binary_of(&arguments.from)?)?), dohle()?);
     let settings = arguments.common.settings(true)?;
     let steps = [
         (Kind::Restart, &earlier, &earlier),

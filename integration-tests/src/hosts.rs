@@ -87,9 +87,16 @@ impl Host {
         self.enter(command, &["--pid"])
     }
 
+    /// The words that run a program on this host, for the wrapper of a node.
+    #[must_use]
+    pub fn wrapper(&self) -> Vec<String> {
+        ["nsenter", "--net", "--mount", "--target", &self.pid().to_string()].map(Into::into).into()
+    }
+
     fn enter(&self, command: &Command, more: &[&str]) -> Command {
-        let mut there = Command::new("nsenter");
-        there.args(["--net", "--mount", "--target", &self.pid().to_string()]).args(more);
+        let wrapper = self.wrapper();
+        let mut there = Command::new(&wrapper[0]);
+        there.args(&wrapper[1..]).args(more);
         there.arg(command.get_program()).args(command.get_args());
         there
     }

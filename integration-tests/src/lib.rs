@@ -21,6 +21,7 @@ pub mod observer;
 pub mod partitioners;
 pub mod requirement;
 pub mod scenarios;
+pub mod secured_nodes;
 pub mod sources;
 
 pub use dohle_nodes::{ports, process, waiting};

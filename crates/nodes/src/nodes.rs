@@ -34,6 +34,11 @@ impl Nodes {
         self.nodes.iter()
     }
 
+    /// The same, to change them.
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Node> {
+        self.nodes.iter_mut()
+    }
+
     /// The addresses of all brokers, for clients.
     #[must_use]
     pub fn bootstrap(&self) -> String {
