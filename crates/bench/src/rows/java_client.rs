@@ -87,9 +87,9 @@ impl JavaClient {
             .with(P99_MS, number_before(&lines, " ms 99th")?))
     }
 
-    fn consume(&self, context: &Context<'_>) -> Result<Sample> {
+    fn consume(&self, context: &Context<'_>, topic: &str) -> Result<Sample> {
         let tool = format!("ConsumerPerformance --group java-consume-{}", context.round);
-        let lines = self.call(context, &tool, self.workload.name)?;
+        let lines = self.call(context, &tool, topic)?;
         let (read, records) = (column(&lines, "data.consumed.in.nMsg")?, self.workload.count(context));
         ensure!(read >= records as f64, "only {read} of {records} records were consumed");
         Ok(Sample::default().with(RECORDS_PER_SECOND, column(&lines, "fetch.nMsg.sec")?))
@@ -111,10 +111,7 @@ impl Case for JavaClient {
     }
 
     fn prepare(&self, context: &Context<'_>) -> Result<Sample> {
-        if self.workload.consumes {
-            self.workload.create_topic(context, self.workload.name)?;
-            self.produce(context, self.workload.name)?;
-        }
+        self.workload.prepare(context, |topic| self.produce(context, topic))?;
         // The client must be warm even for a broker that is not warmed.
         if !context.launcher.wants_warming() {
             self.measure(context)?;
@@ -123,17 +120,10 @@ impl Case for JavaClient {
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
-        if self.workload.consumes {
-            self.workload.measure(context, || self.consume(context))
-        } else {
-            self.workload.measure_producer(context, |topic| self.produce(context, topic))
-        }
+        self.workload.measure(context, |topic| self.produce(context, topic), |topic| self.consume(context, topic))
     }
 
     fn clean(&self, context: &Context<'_>) -> Result<()> {
-        if self.workload.consumes {
-            context.running.admin()?.delete_topic(self.workload.name)?;
-        }
-        Ok(())
+        self.workload.clean(context)
     }
 }

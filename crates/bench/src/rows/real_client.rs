@@ -86,25 +86,19 @@ impl Case for RealClient {
     }
 
     fn prepare(&self, context: &Context<'_>) -> Result<Sample> {
-        if self.workload.consumes {
-            self.workload.create_topic(context, self.workload.name)?;
-            self.produce(context, self.workload.name)?;
-        }
+        self.workload.prepare(context, |topic| self.produce(context, topic))?;
         Ok(Sample::default())
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
-        if self.workload.consumes {
-            self.workload.measure(context, || self.run(context, "consume", self.workload.name))
-        } else {
-            self.workload.measure_producer(context, |topic| self.produce(context, topic))
-        }
+        self.workload.measure(
+            context,
+            |topic| self.produce(context, topic),
+            |topic| self.run(context, "consume", topic),
+        )
     }
 
     fn clean(&self, context: &Context<'_>) -> Result<()> {
-        if self.workload.consumes {
-            context.running.admin()?.delete_topic(self.workload.name)?;
-        }
-        Ok(())
+        self.workload.clean(context)
     }
 }

@@ -89,7 +89,7 @@ impl Workload {
 
     /// Creates a topic with a record in each partition. Its acknowledgement shows that the followers have begun to
     /// fetch, which may take them a second that is not part of the measurement.
-    pub(super) fn create_topic(&self, context: &Context<'_>, topic: &str) -> Result<()> {
+    fn create_topic(&self, context: &Context<'_>, topic: &str) -> Result<()> {
         match context.cluster {
             Some(cluster) => cluster.create_topic(topic, &Cluster::SPREAD)?,
             None => context.running.admin()?.create_topic(topic, self.partitions(), &[])?,
@@ -107,18 +107,45 @@ impl Workload {
         })
     }
 
-    /// Measures a producer on a new topic, and checks that all its records are in the log.
-    pub(super) fn measure_producer(
+    /// For a consumer, creates its topic and lets `produce` fill it.
+    pub(super) fn prepare(&self, context: &Context<'_>, produce: impl FnOnce(&str) -> Result<Sample>) -> Result<()> {
+        if self.consumes {
+            self.create_topic(context, self.name)?;
+            produce(self.name)?;
+        }
+        Ok(())
+    }
+
+    /// Measures a round with the one of the two clients that this load is about. Each is told its topic.
+    pub(super) fn measure(
         &self,
         context: &Context<'_>,
         produce: impl FnOnce(&str) -> Result<Sample>,
+        consume: impl FnOnce(&str) -> Result<Sample>,
     ) -> Result<Sample> {
+        if self.consumes {
+            self.with_costs(context, || consume(self.name))
+        } else {
+            self.measure_producer(context, produce)
+        }
+    }
+
+    /// Deletes the topic of a consumer.
+    pub(super) fn clean(&self, context: &Context<'_>) -> Result<()> {
+        if self.consumes {
+            context.running.admin()?.delete_topic(self.name)?;
+        }
+        Ok(())
+    }
+
+    /// Measures a producer on a new topic, and checks that all its records are in the log.
+    fn measure_producer(&self, context: &Context<'_>, produce: impl FnOnce(&str) -> Result<Sample>) -> Result<Sample> {
         let topic = format!("{}-{}", self.name, context.round);
         self.create_topic(context, &topic)?;
         let records = self.count(context);
         let copies = if self.nodes == Nodes::Three { u64::from(Cluster::SIZE) } else { 1 };
         context.prime_for(records * self.stored_bytes * copies)?;
-        let sample = self.measure(context, || produce(&topic))?;
+        let sample = self.with_costs(context, || produce(&topic))?;
         let mut written = 0;
         for partition in 0..self.partitions() {
             written += context.leader(partition)?.await_end_offset(&topic, partition)? - 1;
@@ -130,7 +157,7 @@ impl Workload {
     }
 
     /// Adds the CPU time and the memory of the brokers to what a client reports.
-    pub(super) fn measure(&self, context: &Context<'_>, client: impl FnOnce() -> Result<Sample>) -> Result<Sample> {
+    fn with_costs(&self, context: &Context<'_>, client: impl FnOnce() -> Result<Sample>) -> Result<Sample> {
         let before = context.cpu_of_all()?;
         let sample = client()?;
         let used = context.cpu_of_all()?.saturating_sub(before).as_secs_f64();
