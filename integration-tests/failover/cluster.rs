@@ -98,6 +98,9 @@ impl Cluster {
         if settings.is_secured {
             builder = secure(builder, &hosts)?;
         }
+        if let Some(round_trip) = settings.round_trip {
+            builder = builder.distance(round_trip);
+        }
         Ok(Self { machines, _network: network, nodes: builder.start()? })
     }
 
@@ -120,6 +123,11 @@ impl Cluster {
             said.contains(ACTIVE).then(|| (said.clone(), node.id))
         };
         self.nodes.iter().filter(|node| node.is_controller()).filter_map(last_word).max().map(|(_, id)| id)
+    }
+
+    /// How often a node has become the active controller so far, according to the logs of Dohle.
+    pub(crate) fn elections(&self) -> usize {
+        self.nodes.iter().flat_map(Node::whole_log).filter(|line| line.contains(ACTIVE)).count()
     }
 
     /// Lets the machine of a controller fail, or heals it.

@@ -83,11 +83,8 @@ struct Failover {
     #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// Number of rounds of each kind with an Apache Kafka 4.3.1, which is fetched with Maven.
-    #[arg(long, default_value_t = 0)]
+    #[arg(long, default_value_t = 0, conflicts_with = "secured")]
     kafka_rounds: usize,
-    /// Have Dohle's nodes encrypt their connections to each other, and log in with passwords.
-    #[arg(long, conflicts_with = "kafka_rounds")]
-    secured: bool,
     /// Add the rounds to the earlier results in the output folder, which must belong to the same commit.
     #[arg(long)]
     resume: bool,
@@ -107,6 +104,12 @@ struct Common {
     /// Seconds within which all replicas must be in sync after a broker has returned.
     #[arg(long, default_value_t = 30)]
     in_sync_within: u64,
+    /// Have Dohle's nodes encrypt their connections to each other, log in with passwords, and check ACLs.
+    #[arg(long)]
+    secured: bool,
+    /// Milliseconds for a round trip between any two nodes. The clients stay near all of them.
+    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=1000))]
+    round_trip: Option<u64>,
     /// Also run a Kafka Streams application with exactly_once_v2, kill it in each round, and compare its output.
     #[arg(long)]
     exactly_once: bool,
@@ -143,7 +146,8 @@ impl Common {
             partitions: self.partitions,
             rate: self.rate,
             in_sync_within: Duration::from_secs(self.in_sync_within),
-            is_secured: false,
+            is_secured: self.secured,
+            round_trip: self.round_trip.map(Duration::from_millis),
             with_java,
             with_transactions,
             with_history,
@@ -168,7 +172,7 @@ fn main() -> Result<ExitCode> {
 fn failover(arguments: &Failover) -> Result<bool> {
     let file = arguments.common.out.join("results.json");
     let mut results = if arguments.resume { Results::resume(&file)? } else { Results::new()? };
-    let settings = Settings { is_secured: arguments.secured, ..arguments.common.settings(false)? };
+    let settings = arguments.common.settings(false)?;
     for (peer, rounds) in [(Peer::Dohle, arguments.rounds), (Peer::Kafka, arguments.kafka_rounds)] {
         // Rounds of all kinds alternate, so that an interrupted run has some of each.
         let kinds = (0..rounds).flat_map(|_| &arguments.kinds).copied();
@@ -178,6 +182,10 @@ fn failover(arguments: &Failover) -> Result<bool> {
         }
         // Controllers on machines of their own are needed from the start if one of the kinds needs them.
         let with_machines = kinds.iter().any(|kind| kind.fault().is_some());
+        ensure!(
+            !with_machines || settings.round_trip.is_none(),
+            "--round-trip cannot be combined with the kinds that need root: its relays are not on the controllers' machines"
+        );
         let layout = Layout::Separate { controllers: peer.controllers(), with_machines };
         let program = peer.prepare()?;
         let plans = kinds.into_iter().map(|kind| Plan { kind, first: program.clone(), then: program.clone() });

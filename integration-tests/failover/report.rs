@@ -30,9 +30,10 @@ pub(crate) fn summary(round: &Round) -> String {
     let worst = |of: fn(&Sample) -> f64| round.samples.iter().map(of).fold(0.0, f64::max);
     let in_sync = round.in_sync_after.iter().copied().fold(0.0, f64::max);
     format!(
-        "up to {:.0} ms without service, slowest record {:.0} ms, in sync after {in_sync:.1} s",
+        "up to {:.0} ms without service, slowest record {:.0} ms, in sync after {in_sync:.1} s, {} needless elections",
         worst(|sample| sample.without_service_ms),
-        worst(|sample| sample.slowest_record_ms)
+        worst(|sample| sample.slowest_record_ms),
+        round.needless_elections
     )
 }
 
@@ -59,6 +60,8 @@ pub(crate) fn print(results: &Results) {
         let [p50, p99, max] = [50, 99, 100].map(|percent| percentile(&without_controller, percent));
         println!("\nTime without an active controller, in milliseconds: p50 {p50:.0}, p99 {p99:.0}, max {max:.0}");
     }
+    let needless: usize = results.rounds.iter().map(|round| round.needless_elections).sum();
+    println!("\nElections of Dohle's controllers while none of them had failed: {needless}");
     for (number, round) in (1..).zip(&results.rounds) {
         for violation in &round.violations {
             println!("VIOLATED in round {number} ({}, {}): {violation}", round.kind.name(), round.peer.name());

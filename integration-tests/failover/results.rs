@@ -30,6 +30,9 @@ pub(crate) struct Round {
     /// How long there was no active controller, in milliseconds, each time that it was killed.
     #[serde(default)]
     pub(crate) without_controller_ms: Vec<f64>,
+    /// The number of elections since the last round while no controller was killed, shut down or disturbed. Only for Dohle.
+    #[serde(default)]
+    pub(crate) needless_elections: usize,
     /// The invariants that did not hold.
     pub(crate) violations: Vec<String>,
 }

@@ -40,6 +40,8 @@ pub(crate) struct Settings {
     pub(crate) in_sync_within: Duration,
     /// Whether nodes encrypt their connections to each other, and log in. Only for Dohle.
     pub(crate) is_secured: bool,
+    /// The time of a round trip between any two nodes, if they are apart.
+    pub(crate) round_trip: Option<Duration>,
     /// Whether the Java client takes part.
     pub(crate) with_java: bool,
     /// Whether the Java client also sends records in transactions.
@@ -65,10 +67,13 @@ pub(crate) struct Session {
     acknowledged: Acknowledged,
     target: Target,
     cluster: Cluster,
+    layout: Layout,
     peer: Peer,
     in_sync_within: Duration,
     /// The number of rounds so far.
     rounds: usize,
+    /// The number of elections that earlier rounds account for, and the first one of the cluster.
+    elections: usize,
 }
 
 impl Session {
@@ -104,9 +109,11 @@ impl Session {
             acknowledged,
             target,
             cluster,
+            layout,
             peer,
             in_sync_within,
             rounds,
+            elections: 1,
         })
     }
 
@@ -116,6 +123,7 @@ impl Session {
         self.cluster.replace_program(program);
         // In every other round, the application is restored while the brokers are disturbed.
         let interrupted = if self.rounds.is_multiple_of(2) { self.interrupt_copies() } else { Ok(()) };
+        let elections_before = self.cluster.elections();
         let mut stage = Stage {
             cluster: &mut self.cluster,
             topic: &self.topic,
@@ -131,6 +139,10 @@ impl Session {
         let begun = self.history.as_mut().map_or(Ok(()), History::begin);
         let played = interrupted.and(begun).and_then(|()| stage.play(kind));
         let Stage { incidents, in_sync_after, without_controller_ms, .. } = stage;
+        if kind.needs_controllers() || matches!(self.layout, Layout::Combined) {
+            // A controller has failed, so these elections have a reason.
+            self.elections += self.cluster.elections() - elections_before;
+        }
         let mut violations = Vec::new();
         match self.history.as_mut().map_or(Ok(None), History::check) {
             Ok(illegal) => violations.extend(illegal),
@@ -143,7 +155,17 @@ impl Session {
         let reports = self.load.journal.take();
         violations.extend(reports.errors.iter().map(|error| format!("an error reached an application: {error}")));
         let samples = samples(&reports.passages, &incidents);
-        let round = Round { peer: self.peer, kind, samples, in_sync_after, without_controller_ms, violations };
+        let needless_elections = self.cluster.elections().saturating_sub(self.elections);
+        self.elections += needless_elections;
+        let round = Round {
+            peer: self.peer,
+            kind,
+            samples,
+            in_sync_after,
+            without_controller_ms,
+            needless_elections,
+            violations,
+        };
         let goes_on = checked.is_ok() && round.violations.is_empty() && self.load.go_on().is_ok();
         (round, goes_on)
     }

@@ -102,6 +102,7 @@ mod tests {
             samples: pauses.iter().map(sample).collect(),
             in_sync_after: Vec::new(),
             without_controller_ms: Vec::new(),
+            needless_elections: 0,
             violations: Vec::new(),
         }
     }

@@ -79,7 +79,7 @@ pub fn start_with_access(builder: Builder, login: Option<Login>) -> Result<(Node
     };
     let certificates = Certificates::make(builder.folder(), &[], USER)?;
     let (protocol, sasl) = if login == Login::Scram { ("SASL_SSL", SCRAM) } else { ("SSL", "") };
-    let secured = || Listener { host: "localhost".to_owned(), ..Listener::new("SECURED", protocol, Purpose::Clients) };
+    let secured = || Listener::new("SECURED", protocol, Purpose::Clients).on("localhost");
     let builder = builder.each(|node| node.listeners.extend(node.is_broker().then(secured)));
     let nodes = builder.settings(&certificates.node_settings()?).settings(AUTHORIZER).settings(sasl).start()?;
 

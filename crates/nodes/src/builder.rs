@@ -1,6 +1,8 @@
 //! Describes a cluster before it is formatted.
 
 use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use tempfile::TempDir;
@@ -9,6 +11,7 @@ use crate::listener::{Listener, Purpose};
 use crate::node::Node;
 use crate::nodes::Nodes;
 use crate::program::Program;
+use crate::relay::Relay;
 use crate::settings::Quorum;
 
 const PREFIX: &str = "dohle-test-";
@@ -86,8 +89,20 @@ impl Builder {
         self.each(|node| {
             let fits = if purpose == Purpose::Controllers { node.is_controller() } else { node.is_broker() };
             if fits {
-                let host = node.listeners[0].host.clone();
-                node.listeners.push(Listener { host, ..Listener::new(name, protocol, purpose) });
+                node.listeners.push(Listener::new(name, protocol, purpose).on(&node.listeners[0].host));
+            }
+        })
+    }
+
+    /// Puts the nodes this round trip apart, by a relay on 127.0.0.1 in front of each listener for brokers or controllers. Clients stay
+    /// near: brokers without a listener of their own get the open listener `NODES`.
+    pub fn distance(self, round_trip: Duration) -> Self {
+        self.each(|node| {
+            if node.is_broker() && !node.listeners.iter().any(|listener| listener.purpose == Purpose::Brokers) {
+                node.listeners.push(Listener::new("NODES", "PLAINTEXT", Purpose::Brokers));
+            }
+            for listener in node.listeners.iter_mut().filter(|listener| listener.purpose != Purpose::Clients) {
+                listener.relay = Some(Arc::new(Relay::start(listener.address(), round_trip)));
             }
         })
     }

@@ -20,6 +20,7 @@ mod nodes;
 pub mod ports;
 pub mod process;
 mod program;
+mod relay;
 mod settings;
 pub mod waiting;
 

@@ -1,6 +1,9 @@
 //! The listeners of nodes.
 
+use std::sync::Arc;
+
 use crate::ports::free_port;
+use crate::relay::Relay;
 
 /// Who connects to a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,19 +29,32 @@ pub struct Listener {
     pub host: String,
     /// Its port.
     pub port: u16,
+    /// What other nodes connect to instead, if there is a distance.
+    pub(crate) relay: Option<Arc<Relay>>,
 }
 
 impl Listener {
     /// A listener on a free port of 127.0.0.1.
     #[must_use]
     pub fn new(name: &'static str, protocol: &'static str, purpose: Purpose) -> Self {
-        Self { name, protocol, purpose, host: "127.0.0.1".to_owned(), port: free_port() }
+        Self { name, protocol, purpose, host: "127.0.0.1".to_owned(), port: free_port(), relay: None }
+    }
+
+    /// The same on another host.
+    #[must_use]
+    pub fn on(self, host: &str) -> Self {
+        Self { host: host.to_owned(), ..self }
     }
 
     /// Where it listens: `host:port`.
     #[must_use]
     pub fn address(&self) -> String {
         format!("{}:{}", self.host, self.port)
+    }
+
+    /// Where others reach it.
+    pub(crate) fn advertised(&self) -> String {
+        self.relay.as_ref().map_or_else(|| self.address(), |relay| relay.address().to_owned())
     }
 
     pub(crate) fn is_for_controllers(&self) -> bool {

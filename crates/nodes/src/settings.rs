@@ -99,6 +99,10 @@ fn listener_properties(node: &Node, all: &[Node]) -> Vec<String> {
     let protocols = known.filter(|(name, _)| named.insert(*name)).map(|(name, protocol)| format!("{name}:{protocol}"));
     let mut lines =
         vec![format!("listeners={}", list(listeners)), format!("listener.security.protocol.map={}", list(protocols))];
+    if node.listeners.iter().any(|listener| listener.relay.is_some()) {
+        let advertised = node.listeners.iter().map(|listener| format!("{}://{}", listener.name, listener.advertised()));
+        lines.push(format!("advertised.listeners={}", list(advertised)));
+    }
     let first_for = |purpose| node.listeners.iter().find(|listener| listener.purpose == purpose);
     let between_brokers = first_for(Purpose::Brokers).or_else(|| first_for(Purpose::Clients));
     lines.extend(between_brokers.map(|listener| format!("inter.broker.listener.name={}", listener.name)));
@@ -116,7 +120,7 @@ fn controller_listener_names(node: &Node, all: &[Node]) -> Result<Vec<&'static s
 fn controllers(node: &Node, all: &[Node]) -> Result<Vec<(i32, String)>> {
     let name = controller_listener_names(node, all)?[0];
     let controllers = all.iter().filter(|other| other.is_controller());
-    controllers.map(|other| Ok((other.id, other.listener(name).map(Listener::address)?))).collect()
+    controllers.map(|other| Ok((other.id, other.listener(name).map(Listener::advertised)?))).collect()
 }
 
 fn list(entries: impl IntoIterator<Item = impl ToString>) -> String {
