@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use dohle_integration_tests::broker::binary;
 use dohle_integration_tests::nodes::{Builder, Node, Nodes, Program, Roles, sample_settings, temporary_folder};
 use dohle_integration_tests::process::said;
-use dohle_integration_tests::secured_nodes::secure;
+use dohle_integration_tests::secured_nodes::{admit_clients, secure};
 use dohle_integration_tests::waiting::PATIENCE;
 use rustix::process::Signal;
 
@@ -101,7 +101,11 @@ impl Cluster {
         if let Some(round_trip) = settings.round_trip {
             builder = builder.distance(round_trip);
         }
-        Ok(Self { machines, _network: network, nodes: builder.start()? })
+        let nodes = builder.start()?;
+        if settings.is_secured {
+            admit_clients(&nodes)?;
+        }
+        Ok(Self { machines, _network: network, nodes })
     }
 
     /// Has nodes run another program from their next start on.

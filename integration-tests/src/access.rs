@@ -89,7 +89,7 @@ pub fn start_with_access(builder: Builder, login: Option<Login>) -> Result<(Node
         dohle(&["kafka-configs", "--bootstrap-server", &open, "--alter", "--user", USER, "--add-config", &password])?;
         parameters.push(("login", format!("{USER}:{PASSWORD}")));
     }
-    RIGHTS.into_iter().try_for_each(|(resource, operations)| allow(&open, resource, operations))?;
+    allow_user(USER, &["--bootstrap-server", &open])?;
     let addresses: Vec<_> = nodes.iter().flat_map(|node| node.listener("SECURED")).map(Listener::address).collect();
     Ok((nodes, Access { bootstrap: addresses.join(","), parameters }))
 }
@@ -99,9 +99,17 @@ pub fn start_with_access(builder: Builder, login: Option<Login>) -> Result<(Node
 /// # Errors
 /// The cluster refuses.
 pub fn allow(bootstrap: &str, resource: &[&str], operations: &[&str]) -> Result<()> {
-    let principal = format!("User:{USER}");
-    let mut call =
-        [&["kafka-acls", "--bootstrap-server", bootstrap, "--add", "--allow-principal", &principal], resource].concat();
+    add_acls(USER, &["--bootstrap-server", bootstrap], resource, operations)
+}
+
+/// Gives a user the rights that the scenarios need. `connection` has the options with which `kafka-acls` reaches the cluster.
+pub(crate) fn allow_user(user: &str, connection: &[&str]) -> Result<()> {
+    RIGHTS.into_iter().try_for_each(|(resource, operations)| add_acls(user, connection, resource, operations))
+}
+
+fn add_acls(user: &str, connection: &[&str], resource: &[&str], operations: &[&str]) -> Result<()> {
+    let principal = format!("User:{user}");
+    let mut call = [&["kafka-acls", "--add", "--allow-principal", &principal], connection, resource].concat();
     call.extend(operations.iter().flat_map(|operation| ["--operation", operation]));
     dohle(&call)
 }

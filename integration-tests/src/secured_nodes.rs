@@ -1,10 +1,13 @@
 //! Clusters whose nodes encrypt their connections to each other, log in with passwords, and do so again every few seconds.
-//! Clients keep their open listener.
+//! Clients keep their open listener, where only ACLs let them do anything.
+
+use std::fs;
 
 use anyhow::Result;
 
+use crate::access::allow_user;
 use crate::certificates::Certificates;
-use crate::nodes::{Builder, Purpose};
+use crate::nodes::{Builder, Listener, Nodes, Purpose};
 
 /// The account of all nodes.
 const ACCOUNT: &str = "SCRAM-SHA-512=[name=node,password=node-secret]";
@@ -15,16 +18,19 @@ sasl.mechanism.inter.broker.protocol=SCRAM-SHA-512
 sasl.mechanism.controller.protocol=SCRAM-SHA-512
 connections.max.reauth.ms=4000
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
-super.users=User:node
-allow.everyone.if.no.acl.found=true";
+super.users=User:node";
+/// The settings with which tools log in as a node, in the folder of the cluster.
+const CLIENT_FILE: &str = "node-client.properties";
 
 /// Secures the listener of the controllers, and adds the listener `NODES` for brokers. `more_hosts` are those of the nodes, unless
-/// they are 127.0.0.1 or localhost.
+/// they are 127.0.0.1 or localhost. Clients are refused until [`admit_clients`] is called.
 ///
 /// # Errors
 /// The certificates cannot be made.
 pub fn secure(builder: Builder, more_hosts: &[String]) -> Result<Builder> {
     let certificates = Certificates::make(builder.folder(), more_hosts, "unused")?;
+    let client = format!("security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512\n{LOGIN}\n");
+    fs::write(builder.folder().join(CLIENT_FILE), client + &certificates.trust_settings()?)?;
     Ok(builder
         .protocol("CONTROLLER", "SASL_SSL")
         .listener("NODES", "SASL_SSL", Purpose::Brokers)
@@ -34,4 +40,14 @@ pub fn secure(builder: Builder, more_hosts: &[String]) -> Result<Builder> {
         .settings(&format!(
             "listener.name.nodes.scram-sha-512.{LOGIN}\nlistener.name.controller.scram-sha-512.{LOGIN}"
         )))
+}
+
+/// Creates the ACLs that the clients of the open listener need, in a running cluster that [`secure`] has described.
+///
+/// # Errors
+/// The cluster refuses them.
+pub fn admit_clients(nodes: &Nodes) -> Result<()> {
+    let addresses: Vec<_> = nodes.iter().flat_map(|node| node.listener("NODES")).map(Listener::address).collect();
+    let file = nodes.folder().join(CLIENT_FILE).display().to_string();
+    allow_user("ANONYMOUS", &["--bootstrap-server", &addresses.join(","), "--command-config", &file])
 }
