@@ -14,6 +14,7 @@ use dohle_config::ServerConfig;
 use dohle_quorum::MetadataLogStore;
 use dohle_quorum_rocksdb::RocksDbStore;
 use dohle_seams::live::{LiveDisk, LiveRandomness};
+use dohle_seams::workers::DataRuntime;
 use dohle_seams::{Environment, Offload};
 use sd_notify::NotifyState;
 use tokio::runtime::{Builder, Runtime};
@@ -49,17 +50,18 @@ pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<E
         tracing::warn!("{warning}");
     }
     let open_files_max = raise_open_files_limit();
-    let data = runtime("data", data_workers(&config))?;
-    let control = runtime("control", 1)?;
+    let data = DataRuntime::start("dohle-data", data_workers(&config)).context("cannot start the data runtime")?;
+    let control = control_runtime().context("cannot start the control runtime")?;
     // Before anything takes time: the first process of a container does not receive signals that it has no handler for.
     let signals = control.block_on(async { Signals::listen(&LiveDisk) })?;
     let may_format = options.config.is_none();
     let cluster_id = log_directories::settle(Arc::new(LiveDisk), &LiveRandomness, &config, may_format)?;
     let environment = Environment::live(data.handle().clone(), control.handle().clone());
+    let environment = Environment { workers: Arc::clone(data.workers()), ..environment };
     let start = Start { config, cluster_id, environment, loggers, open_files_max };
     let code = control.block_on(serve(start, signals, started));
     // If this takes too long, a second signal ends the process.
-    data.shutdown_timeout(THREADS_END);
+    data.shutdown(THREADS_END);
     control.shutdown_timeout(THREADS_END);
     code
 }
@@ -70,13 +72,8 @@ fn data_workers(config: &ServerConfig) -> usize {
     cores.min(usize::try_from(config.num_io_threads).unwrap_or(1)).max(1)
 }
 
-fn runtime(name: &'static str, workers: usize) -> anyhow::Result<Runtime> {
-    Builder::new_multi_thread()
-        .worker_threads(workers)
-        .thread_name(format!("dohle-{name}"))
-        .enable_all()
-        .build()
-        .with_context(|| format!("cannot start the {name} runtime"))
+fn control_runtime() -> io::Result<Runtime> {
+    Builder::new_multi_thread().worker_threads(1).thread_name("dohle-control").enable_all().build()
 }
 
 /// Prevents the kernel from using 2 MiB pages for the heap, which would waste most of the memory of a mostly idle node.

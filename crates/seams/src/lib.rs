@@ -11,6 +11,7 @@ pub mod live;
 pub mod offload;
 pub mod randomness;
 pub mod simulated;
+pub mod workers;
 
 use std::sync::Arc;
 
@@ -19,6 +20,7 @@ pub use disk::{DirectoryEntry, Disk, DiskFile, DiskLock, DiskSpace, Fault, FileF
 pub use disk_progress::{DiskProgress, Operation};
 pub use offload::{Offload, OffloadExt};
 pub use randomness::{Randomness, RandomnessExt};
+pub use workers::Workers;
 
 /// Everything that a node needs from the operating system, passed in once at startup.
 #[derive(Clone, Debug)]
@@ -33,6 +35,8 @@ pub struct Environment {
     pub offload: Arc<dyn Offload>,
     /// Runs connections and their produce and fetch requests.
     pub data_runtime: tokio::runtime::Handle,
+    /// Whether the workers of the data runtime may use disks themselves.
+    pub workers: Arc<Workers>,
     /// Runs the quorum, heartbeats and lifecycle, so that a write stalled by the kernel does not cause an election. In
     /// a simulation this is the same runtime.
     pub control_runtime: tokio::runtime::Handle,

@@ -28,6 +28,7 @@ impl Environment {
             randomness: Arc::new(LiveRandomness),
             offload: Arc::new(ThreadPool::new("offload", OFFLOAD_THREADS_MAX)),
             data_runtime: data,
+            workers: Arc::default(),
             control_runtime: control,
         }
     }

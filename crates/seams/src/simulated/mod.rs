@@ -100,6 +100,7 @@ pub fn world_at(time: Duration, seed: u64, disk: Arc<SimulatedDisk>) -> Environm
         randomness: Arc::clone(&randomness) as Arc<dyn Randomness>,
         offload: Arc::new(SimulatedOffload { randomness }),
         data_runtime: runtime.clone(),
+        workers: Arc::default(),
         control_runtime: runtime,
     }
 }
