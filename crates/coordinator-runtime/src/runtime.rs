@@ -6,6 +6,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use dohle_seams::Environment;
+use dohle_seams::workers::rescuable;
 use futures_util::future::{BoxFuture, join_all};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
@@ -139,14 +140,14 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
             load_buffer_bytes: shared.config.load_buffer_bytes,
             inputs_per_turn_max: shared.config.mailbox_capacity,
         };
-        let task = shared.environment.data_runtime.spawn(run(
+        let task = shared.environment.data_runtime.spawn(rescuable(run(
             Arc::clone(&shared.new_coordinator),
             options,
             status.clone(),
             inbox,
             stopped,
             predecessor,
-        ));
+        )));
         shards.led.insert(partition, ShardHandle { led, leader_epoch, status, mailbox, _stop: stop, task });
     }
 

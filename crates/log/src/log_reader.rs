@@ -48,6 +48,7 @@ impl Wanted {
     /// Returns the range in this segment, or `None` if all its batches are before `offset`.
     fn slice_of(self, segment: &Segment) -> io::Result<Option<LogSlice>> {
         let Self { offset, max_bytes, upper_bound, at_least_one_batch, waiting } = self;
+        segment.check_unlocked(waiting)?;
         // The order matters: batches appended in between are beyond `size`, and not wrongly below the bound.
         let size = segment.size_bytes();
         let all_below_bound = segment.next_offset() <= upper_bound;
@@ -235,6 +236,9 @@ impl LogReader {
         Self::unless_deleted(|| {
             let Located { slice, segments, at } = self.try_read(wanted)?;
             let segments = &segments[at..];
+            if let [_, .., active] = segments {
+                active.check_unlocked(waiting).map_err(ReadError::of(active))?;
+            }
             if slice.size_bytes == 0 || !segments.iter().any(|segment| segment.has_aborted_since(offset)) {
                 return Ok((slice, Vec::new()));
             }

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
-use dohle_seams::Disk;
+use dohle_seams::{Disk, DiskFile};
 use parking_lot::Mutex;
 
 use crate::segment::Segment;
@@ -22,6 +22,7 @@ const CANDIDATES_MAX: usize = 8;
 #[derive(Debug)]
 pub struct OpenFiles {
     process_max: usize,
+    /// Shared by all log directories, so nothing waits for a segment or a disk while it is locked.
     state: Mutex<State>,
 }
 
@@ -64,7 +65,7 @@ impl OpenFiles {
     pub(crate) fn opened(&self, segment: &Arc<Segment>) {
         let mut state = self.state.lock();
         if state.files.len() >= state.sweep_at {
-            state.files.retain(|file| file.segment.upgrade().is_some_and(|segment| segment.is_open()));
+            state.files.retain(|file| file.segment.upgrade().is_some_and(|segment| segment.may_be_open()));
             state.sweep_at = 2 * state.files.len() + CANDIDATES_MAX;
         }
         // The file opened before this one has had its first append by now: only later ones show that it is in use.
@@ -73,22 +74,25 @@ impl OpenFiles {
         {
             last.size_bytes = segment.size_bytes();
         }
-        while state.files.len() >= self.appends_max() {
-            state.close_one(self.process_max);
-        }
+        let excess = (state.files.len() + 1).saturating_sub(self.appends_max());
+        let released: Vec<_> = (0..excess).filter_map(|_| state.release_one(self.process_max)).collect();
         state.files.push_back(OpenFile { segment: Arc::downgrade(segment), size_bytes: segment.size_bytes() });
+        drop(state);
+        drop(released);
     }
 }
 
 impl State {
-    /// Closes a file that has not been written to lately, or else the one that was opened first.
-    fn close_one(&mut self, process_max: usize) {
-        for candidate in 1.. {
-            let Some(file) = self.files.pop_front() else { return };
-            let Some(segment) = file.segment.upgrade().filter(|segment| segment.is_open()) else { return };
+    /// Releases a file that has not been written to lately, or else the one that was opened first. If all candidates are in use,
+    /// a later call makes up for it.
+    fn release_one(&mut self, process_max: usize) -> Option<Arc<dyn DiskFile>> {
+        for candidate in 1..=2 * CANDIDATES_MAX {
+            let file = self.files.pop_front()?;
+            let segment = file.segment.upgrade().filter(|segment| segment.may_be_open())?;
             let size_bytes = segment.size_bytes();
-            if size_bytes == file.size_bytes || candidate == CANDIDATES_MAX {
-                segment.close_file();
+            if (size_bytes == file.size_bytes || candidate >= CANDIDATES_MAX)
+                && let Some(released) = segment.release_file()
+            {
                 if !std::mem::replace(&mut self.is_short, true) {
                     tracing::warn!(
                         open_files_max = process_max,
@@ -96,9 +100,10 @@ impl State {
                          open files (ulimit -n) is raised"
                     );
                 }
-                return;
+                return Some(released);
             }
             self.files.push_back(OpenFile { size_bytes, ..file });
         }
+        None
     }
 }

@@ -11,6 +11,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use dohle_model::Offset;
 use dohle_protocol::record_batch::BatchHeader;
@@ -20,6 +21,7 @@ use parking_lot::RwLock;
 use crate::folder::{COMPACTED_SUFFIXES, FileRole, Folder};
 use crate::segment_index::SegmentIndex;
 use crate::transaction_index::{AbortedTransaction, TransactionIndex};
+use crate::waiting::Waiting;
 
 /// The number of recent batches whose positions are kept in memory, so that readers at the end do not need a lookup.
 const TAIL_BATCHES: usize = 128;
@@ -32,6 +34,8 @@ const RESERVED_FROM_BYTES: u64 = 8 * 1024 * 1024;
 const RESERVED_SHARE: u64 = 8;
 /// The maximum space reserved at a time.
 const RESERVED_BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// An owner that keeps a segment locked for longer probably waits for the disk.
+const LOCK_PATIENCE: Duration = Duration::from_millis(1);
 
 /// The position of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,7 +68,7 @@ enum Handle {
     OnDemand(Option<Weak<dyn DiskFile>>),
 }
 
-/// The state that only the log's owner changes, under a short lock.
+/// The state that only the log's owner changes. It is also locked while the indexes are written.
 #[derive(Debug)]
 struct Inner {
     handle: Handle,
@@ -282,17 +286,25 @@ impl Segment {
         self.folder.disk.open(&self.path("log"), mode)
     }
 
-    /// Whether the file is kept open for appends.
-    pub(crate) fn is_open(&self) -> bool {
-        matches!(self.inner.read().handle, Handle::Open(_))
+    /// Whether the file may be kept open for appends. Never waits: the caller may be working on another disk.
+    pub(crate) fn may_be_open(&self) -> bool {
+        self.inner.try_read().is_none_or(|inner| matches!(inner.handle, Handle::Open(_)))
     }
 
-    /// Closes the file once nobody uses it any more. The next append opens it again.
-    pub(crate) fn close_file(&self) {
-        let mut inner = self.inner.write();
-        if let Handle::Open(file) = &inner.handle {
-            inner.handle = Handle::OnDemand(Some(Arc::downgrade(file)));
-        }
+    /// Gives up the file that is kept open, and returns it. The next append opens it again. Returns `None` if the segment is in
+    /// use, for the same reason as above.
+    pub(crate) fn release_file(&self) -> Option<Arc<dyn DiskFile>> {
+        let mut inner = self.inner.try_write()?;
+        let Handle::Open(file) = &inner.handle else { return None };
+        let file = Arc::clone(file);
+        inner.handle = Handle::OnDemand(Some(Arc::downgrade(&file)));
+        Some(file)
+    }
+
+    /// Fails with [`io::ErrorKind::WouldBlock`] if a reader that must not wait for the disk would wait for an owner that does.
+    pub(crate) fn check_unlocked(&self, waiting: Waiting) -> io::Result<()> {
+        let is_locked = || self.inner.is_locked_exclusive() && self.inner.try_read_for(LOCK_PATIENCE).is_none();
+        if waiting == Waiting::Never && is_locked() { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
     }
 
     /// Returns the `.log` file for reading.

@@ -6,6 +6,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BufMut, Bytes};
 use dohle_seams::DiskFile;
+use dohle_seams::workers::use_disk;
 
 use crate::byte_stream::{ByteStream, Following};
 use crate::response::{Response, ResponsePart};
@@ -96,6 +97,18 @@ impl Output {
 
     /// Sends some of the output and returns the number of bytes sent. The output must not be empty.
     pub(crate) fn poll_send(
+        &mut self,
+        stream: &mut dyn ByteStream,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<usize, SendError>> {
+        if self.memory_bytes == self.size_bytes {
+            return self.poll_write(stream, context);
+        }
+        // Regions were in memory when the response was built, but may have left it since.
+        use_disk(|| self.poll_send_with_regions(stream, context))
+    }
+
+    fn poll_send_with_regions(
         &mut self,
         stream: &mut dyn ByteStream,
         context: &mut Context<'_>,

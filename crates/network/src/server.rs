@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dohle_quotas::{AddressQuotas, QuotaWindow};
+use dohle_seams::workers::rescuable;
 use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore};
@@ -31,6 +32,9 @@ use crate::request_memory::RequestMemory;
 use crate::response::CloseReason;
 use crate::server_monitor::ServerMonitor;
 use crate::service::Service;
+
+/// How long a shutdown waits for an aborted task. It cannot end while its worker waits for a disk.
+const ABORT_PATIENCE: Duration = Duration::from_secs(2);
 
 /// The delay after accepting failed for lack of resources: long enough not to spin, short enough to go unnoticed.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
@@ -185,7 +189,7 @@ impl Server {
                     name: listener.name.into(),
                     is_only_listener: addresses.len() == 1,
                 };
-                runtime.spawn(accepting.run(listener.acceptor))
+                runtime.spawn(rescuable(accepting.run(listener.acceptor)))
             })
             .collect();
         Self { shared, listeners: addresses, accepting }
@@ -229,7 +233,7 @@ impl Server {
         for accepting in std::mem::take(&mut self.accepting) {
             accepting.abort();
             // The task was aborted, so its result does not matter.
-            let _ = accepting.await;
+            let _ = tokio::time::timeout(ABORT_PATIENCE, accepting).await;
         }
         for entry in self.shared.table.lock().connections.values() {
             entry.control.drain();
@@ -237,7 +241,9 @@ impl Server {
         if tokio::time::timeout(grace, self.shared.all_ended()).await.is_err() {
             tracing::info!("closing connections with pending requests");
             self.shared.abort_all();
-            self.shared.all_ended().await;
+            if tokio::time::timeout(ABORT_PATIENCE, self.shared.all_ended()).await.is_err() {
+                tracing::warn!("a connection waits for a disk; shutting down anyway");
+            }
         }
     }
 }
@@ -509,7 +515,7 @@ impl<S: Service> Accepting<S> {
             }
             slot.shared.log.closed(&slot.listener, peer_address, &reason);
         };
-        let abort = self.runtime.spawn(serving.instrument(span)).abort_handle();
+        let abort = self.runtime.spawn(rescuable(serving.instrument(span))).abort_handle();
         let mut table = self.shared.table.lock();
         if table.closed {
             drop(table);

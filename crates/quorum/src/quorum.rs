@@ -12,6 +12,7 @@ use dohle_config::ServerConfig;
 use dohle_controller::ControllerSettings;
 use dohle_model::DirectoryId;
 use dohle_protocol::records::metadata::UserScramCredentialRecord;
+use dohle_seams::workers::rescuable;
 use dohle_seams::{Environment, Offload, OffloadExt, RandomnessExt};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -99,6 +100,8 @@ pub struct Quorum {
     active_in: watch::Receiver<Option<u64>>,
     failure: watch::Receiver<Option<QuorumFailure>>,
     first_accounts: Vec<UserScramCredentialRecord>,
+    /// The time after which a disk that finishes no write counts as failed.
+    stall_max: Duration,
     tasks: Tasks,
 }
 
@@ -271,6 +274,12 @@ impl Quorum {
 
     /// Shuts down cleanly: stops making decisions, makes all changes durable, ends subscriptions, and closes the store.
     pub async fn shutdown(mut self) {
+        if timeout(self.stall_max, self.close()).await.is_err() {
+            tracing::warn!("the disk with the metadata does not answer; shutting down anyway");
+        }
+    }
+
+    async fn close(&mut self) {
         std::mem::take(&mut self.tasks).end().await;
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "the metadata quorum did not shut down cleanly");
@@ -405,6 +414,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         active_in,
         failure,
         first_accounts: new_cluster.accounts().to_vec(),
+        stall_max: Duration::from_millis(u64::try_from(config.broker_session_timeout_ms).unwrap_or(0)),
         tasks: Tasks::default(),
     };
     if let Some(end) = lost_entries.end() {
@@ -440,9 +450,8 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         active_in: active_sender,
         epoch: Instant::now(),
     };
-    let stall_max = Duration::from_millis(u64::try_from(config.broker_session_timeout_ms).unwrap_or(0));
-    let stalls = stalls::watch(progress, folder.clone(), stall_max, failure_sender.clone());
-    quorum.tasks.0.push(environment.data_runtime.spawn(stalls));
+    let stalls = stalls::watch(progress, folder.clone(), quorum.stall_max, failure_sender.clone());
+    quorum.tasks.0.push(environment.data_runtime.spawn(rescuable(stalls)));
     let seed = environment.randomness.below(u64::MAX);
     let watched = watch_for_failure(raft.clone(), actor.run(), failure_sender);
     quorum.tasks.0.push(tokio::spawn(SeededRuntime::scope(seed, watched)));

@@ -78,7 +78,14 @@ impl Waiting {
 
 /// The appends that wait for the disk.
 #[derive(Default)]
-struct ForDisk(Vec<Waiting>);
+struct ForDisk {
+    unflushed: Vec<Waiting>,
+    /// Those that another thread than their own is writing.
+    being_written: Vec<Slot>,
+}
+
+/// The place for the result of an append.
+type Slot = (Arc<AppendCompletion>, usize);
 
 /// The appends that wait for one leadership, in the order of their arrival.
 #[derive(Default)]
@@ -94,12 +101,12 @@ struct Written {
 /// The appends of a leadership that has ended.
 #[must_use = "they have to be refused"]
 #[derive(Default)]
-pub(crate) struct Dismissed(Vec<Waiting>);
+pub(crate) struct Dismissed(Vec<Slot>);
 
 impl Dismissed {
     pub(crate) fn refuse(self, error: &ProduceError) {
-        for waiting in self.0 {
-            waiting.completion.complete(waiting.index, Err(error.clone()));
+        for (completion, index) in self.0 {
+            completion.complete(index, Err(error.clone()));
         }
     }
 }
@@ -131,12 +138,18 @@ impl AppendQueue {
         self.take_arrived().into_iter().for_each(|append| append.refuse(error.clone()));
     }
 
+    /// Sets the appends that are being written, so that they end with the leadership. To be called under the log's lock.
+    pub(crate) fn set_being_written(&self, appends: &[PendingAppend]) {
+        let slots = appends.iter().map(|append| (Arc::clone(&append.completion), append.index)).collect();
+        self.written.lock().for_disk.get_or_insert_default().being_written = slots;
+    }
+
     /// Ends the leadership, and begins the next one if there is any. To be called while the role is locked.
     pub(crate) fn change_leadership(&self, next: Option<LeaderEpoch>) -> Dismissed {
         let next = Written { leadership: next, ..Written::default() };
         let Written { for_disk, for_commit, .. } = std::mem::replace(&mut *self.written.lock(), next);
-        let mut dismissed = for_disk.unwrap_or_default().0;
-        dismissed.extend(for_commit);
+        let ForDisk { unflushed, being_written: mut dismissed } = *for_disk.unwrap_or_default();
+        dismissed.extend(unflushed.into_iter().chain(for_commit).map(|waiting| (waiting.completion, waiting.index)));
         Dismissed(dismissed)
     }
 
@@ -166,7 +179,7 @@ impl AppendQueue {
         if waits_for_commit {
             written.for_commit.push_back(waiting);
         } else {
-            written.for_disk.get_or_insert_default().0.push(waiting);
+            written.for_disk.get_or_insert_default().unflushed.push(waiting);
         }
         true
     }
@@ -177,7 +190,7 @@ impl AppendQueue {
         if written.leadership != Some(progress.leadership) {
             return;
         }
-        if let Some(ForDisk(waiting)) = written.for_disk.as_deref_mut() {
+        if let Some(ForDisk { unflushed: waiting, .. }) = written.for_disk.as_deref_mut() {
             // A repeated batch has its old, lower offsets, so the list is not always in log order.
             waiting.extract_if(.., |waiting| waiting.end_offset <= progress.settled_end).for_each(Waiting::complete);
         }

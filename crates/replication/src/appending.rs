@@ -2,10 +2,11 @@
 //!
 //! Appends of all connections are collected in a queue. The caller that gets the log's lock drains it with one
 //! gathered write. A caller that finds the lock taken leaves its batch in the queue and moves on, so no worker
-//! blocks on the lock.
+//! blocks on the lock. While workers avoid disks, a thread of the log directory drains the queue.
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use dohle_log::{AppendError, PartitionLog, ProducerStateError};
 use dohle_model::{LeaderEpoch, Offset};
@@ -17,6 +18,15 @@ use crate::append_queue::{PendingAppend, RequiredAcks, WrittenAppend};
 use crate::hosted_directory::is_no_space;
 use crate::partition::Partition;
 use crate::traffic::TopicCount;
+
+/// Who drains a queue.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Writer {
+    /// The task that has queued the batches, or most of them.
+    Producer,
+    /// Somebody else. The producers must learn that the leadership has ended even if the write never does.
+    Other,
+}
 
 impl Partition {
     /// Queues a validated batch. Nothing is written until [`Self::drain_appends`] is called. The result is stored in
@@ -36,18 +46,74 @@ impl Partition {
 
     /// Writes the queued appends, unless another caller holds the log: that one will write them.
     pub fn drain_appends(&self) {
+        self.drain_here(Writer::Producer);
+    }
+
+    /// Like [`Self::drain_appends`], for a task that partitions in other log directories depend on, so that it must not block even
+    /// once. If there are such directories, this costs a change of threads.
+    pub fn drain_appends_without_blocking(&self) {
+        if self.has_other_directories() { self.drain_in_pool() } else { self.drain_appends() }
+    }
+
+    /// Writes the appends that were queued while the caller held the log.
+    pub(crate) fn drain_appends_of_others(&self) {
+        if !self.appends.is_empty() {
+            self.drain_here(Writer::Other);
+        }
+    }
+
+    fn drain_here(&self, writer: Writer) {
         loop {
-            let Some(mut log) = self.log.try_lock() else { return };
-            let pending = self.appends.take_arrived();
-            if !pending.is_empty() {
-                self.append(&mut log, pending);
-            }
-            drop(log);
-            // A caller that queued a batch while the lock was held did not wait for it, so check again after unlocking.
-            if self.appends.is_empty() {
-                return;
+            match self.try_disk(|| self.write_queued(writer)) {
+                Some(true) => {}
+                Some(false) => return,
+                None => return self.drain_in_pool(),
             }
         }
+    }
+
+    /// A partition has at most one such job in the queue of the pool, however many producers wait.
+    fn drain_in_pool(&self) {
+        self.refuse_if_closed();
+        let Some(this) = self.this.upgrade() else { return };
+        if self.is_drain_queued.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        self.directory().pools().appends.spawn(Box::new(move || {
+            this.is_drain_queued.swap(false, Ordering::AcqRel);
+            // Other partitions may use the thread before the next write.
+            if this.environment.workers.measure(|| this.write_queued(Writer::Other)) {
+                this.drain_in_pool();
+            }
+        }));
+    }
+
+    /// Appends that arrive just after the partition was closed must not wait for a thread that may hang with its disk.
+    fn refuse_if_closed(&self) {
+        if self.is_closed() {
+            self.appends.refuse_arrived(&self.why_not_appending());
+        }
+    }
+
+    /// Performs one gathered write, unless another caller holds the log. Returns whether another one has to follow.
+    fn write_queued(&self, writer: Writer) -> bool {
+        let Some(mut log) = self.log.try_lock() else {
+            self.refuse_if_closed();
+            return false;
+        };
+        let pending = self.appends.take_arrived();
+        if !pending.is_empty() {
+            if writer == Writer::Other {
+                self.appends.set_being_written(&pending);
+            }
+            self.append(&mut log, pending);
+            if writer == Writer::Other {
+                self.appends.set_being_written(&[]);
+            }
+        }
+        drop(log);
+        // A caller that queued a batch while the lock was held did not wait for it, so check again after unlocking.
+        !self.appends.is_empty()
     }
 
     fn append(&self, log: &mut PartitionLog, mut pending: Vec<PendingAppend>) {

@@ -107,9 +107,20 @@ impl ReplicaManager {
 
     /// Stops serving requests and closes all logs. If all logs of a directory could be closed, the directory is marked
     /// as cleanly shut down, so that the next start can trust them. The marker contains `broker_epoch` (KIP-966).
+    /// A directory whose disk stays stalled goes offline, and is left as it is.
     pub async fn shutdown(self: &Arc<Self>, broker_epoch: i64) {
         self.stop_maintenance();
-        self.moves().stop().await;
+        tokio::select! {
+            biased;
+            () = self.close_directories(broker_epoch) => {}
+            () = self.check_for_stalls() => {}
+        }
+    }
+
+    async fn close_directories(self: &Arc<Self>, broker_epoch: i64) {
+        if tokio::time::timeout(self.stall_max(), self.moves().stop()).await.is_err() {
+            tracing::warn!("a replica on its way to another log directory waits for a disk; shutting down anyway");
+        }
         let closing: Vec<_> = self
             .directories()
             .iter()
@@ -143,6 +154,7 @@ impl ReplicaManager {
         }
         let (manager, at) = (Arc::clone(self), Arc::clone(directory));
         let finish = move || {
+            let _operation = at.operation();
             for checkpoint in Checkpoint::ALL {
                 manager.write_checkpoint(&at, checkpoint)?;
             }

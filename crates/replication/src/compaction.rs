@@ -185,9 +185,10 @@ impl ReplicaManager {
             }
         });
         let has_compacted = join_all(lanes).await.contains(&true);
-        let written = self.directories().iter().map(|directory| {
-            self.unless_failed(directory, self.write_checkpoint_if_due(directory, Checkpoint::CleanedEnds))
-        });
+        let written = self
+            .directories()
+            .iter()
+            .map(|directory| directory.unless_failed(self.write_checkpoint_if_due(directory, Checkpoint::CleanedEnds)));
         join_all(written).await;
         has_compacted
     }
@@ -197,7 +198,7 @@ impl ReplicaManager {
         let compactor = self.compactor();
         let pool = Arc::clone(&compactor.pool.lock());
         let (manager, directory) = (Arc::clone(self), Arc::clone(partition.directory()));
-        let compacted = self.unless_failed(&directory, pool.run(move || manager.compact_log(&partition, buffer_bytes)));
+        let compacted = directory.unless_failed(pool.run(move || manager.compact_log(&partition, buffer_bytes)));
         if let Some(has_compacted) = compacted.await {
             return has_compacted;
         }

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dohle_seams::{Offload, OffloadExt};
-use futures_util::future::{join_all, pending};
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
@@ -21,6 +21,8 @@ const DELETION_THREADS_MAX: usize = 2;
 /// that of the others.
 #[derive(Debug)]
 pub struct DirectoryPools {
+    /// Appends records while workers avoid disks.
+    pub appends: Arc<dyn Offload>,
     /// Makes appended records durable, for producers and leaders that wait for this.
     pub flushes: Arc<dyn Offload>,
     /// Loads records for consumers. They may ask for any amount of old ones.
@@ -33,21 +35,68 @@ pub struct DirectoryPools {
     pub upkeep: Arc<dyn Offload>,
     /// Deletes files that are no longer used.
     pub deletions: Arc<dyn Offload>,
-    /// The questions that were given up and may still be waiting for the disk.
-    unanswered: Mutex<Vec<Weak<()>>>,
+    questions: Questions,
+    consumer_reads: Questions,
+    follower_reads: Questions,
+}
+
+/// Who fetches records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fetcher {
+    /// A client.
+    Consumer,
+    /// Another broker. Producers may wait for it, so it does not wait for consumers of old records.
+    Follower,
+}
+
+/// The questions of one kind that were given up and may still be waiting for the disk.
+#[derive(Debug, Default)]
+struct Questions(Mutex<Vec<Weak<()>>>);
+
+impl Questions {
+    /// See [`DirectoryPools::ask`].
+    async fn ask<T: Send + 'static>(
+        &self,
+        pool: &dyn Offload,
+        patience: Duration,
+        question: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        {
+            let mut unanswered = self.0.lock();
+            unanswered.retain(|asked| asked.strong_count() > 0);
+            if !unanswered.is_empty() {
+                return None;
+            }
+        }
+        let asked = Arc::new(());
+        let held = Arc::clone(&asked);
+        let answer = pool.run(move || {
+            let answer = question();
+            drop(held);
+            answer
+        });
+        let answer = timeout(patience, answer).await.ok();
+        if answer.is_none() {
+            self.0.lock().push(Arc::downgrade(&asked));
+        }
+        answer
+    }
 }
 
 impl DirectoryPools {
     /// Creates pools like `offload`. They have no threads until there is work.
     pub(crate) fn new(offload: &dyn Offload) -> Self {
         Self {
+            appends: offload.pool("appends", THREADS_MAX),
             flushes: offload.pool("flushes", THREADS_MAX),
             fetches: offload.pool("fetches", THREADS_MAX),
             reads: offload.pool("reads", THREADS_MAX),
             roles: offload.pool("roles", THREADS_MAX),
             upkeep: offload.pool("upkeep", THREADS_MAX),
             deletions: offload.pool("deletions", DELETION_THREADS_MAX),
-            unanswered: Mutex::default(),
+            questions: Questions::default(),
+            consumer_reads: Questions::default(),
+            follower_reads: Questions::default(),
         }
     }
 
@@ -58,58 +107,49 @@ impl DirectoryPools {
         patience: Duration,
         question: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        {
-            let mut unanswered = self.unanswered.lock();
-            unanswered.retain(|asked| asked.strong_count() > 0);
-            if !unanswered.is_empty() {
-                return None;
-            }
+        self.questions.ask(&*self.reads, patience, question).await
+    }
+}
+
+impl HostedDirectory {
+    /// Waits for blocking work in this directory. Returns `None` once the directory has failed: then the disk may hang for ever,
+    /// and the work with it. It must do nothing but read or change files there.
+    pub async fn unless_failed<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            () = self.failed() => None,
         }
-        let asked = Arc::new(());
-        let held = Arc::clone(&asked);
-        let answer = self.reads.run(move || {
-            let answer = question();
-            drop(held);
-            answer
-        });
-        let answer = timeout(patience, answer).await.ok();
-        if answer.is_none() {
-            self.unanswered.lock().push(Arc::downgrade(&asked));
+    }
+
+    /// Reads records for a fetch. Returns `None` once the directory has failed. With `patience`, also if this takes longer, and at
+    /// once while an earlier read that was given up is still waiting for the disk.
+    pub async fn read_for<T: Send + 'static>(
+        &self,
+        fetcher: Fetcher,
+        patience: Option<Duration>,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let pools = self.pools();
+        let (pool, questions) = match fetcher {
+            Fetcher::Consumer => (&pools.fetches, &pools.consumer_reads),
+            Fetcher::Follower => (&pools.reads, &pools.follower_reads),
+        };
+        match patience {
+            Some(patience) => self.unless_failed(questions.ask(&**pool, patience, read)).await.flatten(),
+            None => self.unless_failed(pool.run(read)).await,
         }
-        answer
     }
 }
 
 impl ReplicaManager {
-    /// Runs blocking work in a log directory, see [`Self::unless_failed`].
+    /// Runs blocking work in a log directory, see [`HostedDirectory::unless_failed`].
     pub(crate) async fn work_in<T: Send + 'static>(
         &self,
         directory: &HostedDirectory,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        self.unless_failed(directory, directory.pools().upkeep.run(work)).await
-    }
-
-    /// Waits for blocking work in a log directory. Returns `None` once the directory has failed: then the disk may hang for ever,
-    /// and the work with it. It must do nothing but change files there.
-    pub(crate) async fn unless_failed<T>(
-        &self,
-        directory: &HostedDirectory,
-        work: impl Future<Output = T>,
-    ) -> Option<T> {
-        let mut failures = self.directory_failures();
-        let failed = async {
-            while directory.failure().is_none() {
-                if failures.changed().await.is_err() {
-                    pending::<()>().await;
-                }
-            }
-        };
-        tokio::select! {
-            biased;
-            done = work => Some(done),
-            () = failed => None,
-        }
+        directory.unless_failed(directory.pools().upkeep.run(work)).await
     }
 
     /// Asks all log directories that are online the same question, at the same time. Returns the answers in the order of the

@@ -103,7 +103,8 @@ impl Partition {
     ) -> Result<(), FollowingError> {
         let now_ms = self.environment.clock.now_ms();
         let has_moved = self.as_follower(leader_epoch, |log| {
-            let _operation = self.directory().operation();
+            // A response without records usually writes nothing, and must not pass for progress of the disk.
+            let _operation = (!records.is_empty()).then(|| self.directory().operation());
             let start = self.reader().log_end_offset();
             let appended =
                 if records.is_empty() { Ok(()) } else { log.append_as_follower(records, leader_epoch, now_ms) };

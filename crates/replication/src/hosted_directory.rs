@@ -70,6 +70,8 @@ pub struct HostedDirectory {
     written: Mutex<WrittenCheckpoints>,
     shortage_reported: Mutex<Option<Instant>>,
     progress: DiskProgress,
+    /// Apart from the writes, because either may still be served from memory while the other hangs.
+    read_progress: DiskProgress,
     reserve: DiskReserve,
     /// The segments that were reported as unreadable.
     unreadable: Mutex<BTreeSet<PathBuf>>,
@@ -86,6 +88,7 @@ impl HostedDirectory {
             written: Mutex::default(),
             shortage_reported: Mutex::default(),
             progress: DiskProgress::default(),
+            read_progress: DiskProgress::default(),
             reserve: DiskReserve::default(),
             unreadable: Mutex::default(),
         })
@@ -121,6 +124,13 @@ impl HostedDirectory {
         self.failure.get()
     }
 
+    /// Waits until the directory is offline.
+    pub(crate) async fn failed(&self) {
+        let mut changes = self.changes.subscribe();
+        // The channel cannot end, because the sender is here.
+        let _ = changes.wait_for(|_| self.failure().is_some()).await;
+    }
+
     pub(crate) fn reserve(&self) -> &DiskReserve {
         &self.reserve
     }
@@ -152,13 +162,30 @@ impl HostedDirectory {
         Operation::begin(&self.progress)
     }
 
+    /// Marks the read of one partition's records from the disk until the result is dropped.
+    #[must_use]
+    pub fn reading(&self) -> Operation<&DiskProgress> {
+        Operation::begin(&self.read_progress)
+    }
+
     /// Takes the directory offline if no write or sync has finished for the last `limit` intervals, although some are
-    /// under way. To be called once for each interval.
+    /// under way, and likewise for reads. To be called once for each interval.
     pub(crate) fn check_progress(&self, interval: Duration, limit: u64) {
-        let intervals = self.progress.intervals_without_progress();
-        if intervals >= limit && self.failure().is_none() {
-            let waited = interval.as_secs_f64() * intervals as f64;
-            self.fail(&io::Error::new(io::ErrorKind::TimedOut, format!("no write has finished for {waited} s")));
+        for (kind, progress) in [("write", &self.progress), ("read", &self.read_progress)] {
+            let intervals = progress.intervals_without_progress();
+            if intervals == 0 || self.failure().is_some() {
+                continue;
+            }
+            let reason = format!("no {kind} has finished for {} s", interval.as_secs_f64() * intervals as f64);
+            if intervals >= limit {
+                self.fail(&io::Error::new(io::ErrorKind::TimedOut, reason));
+            } else if intervals == 1 {
+                tracing::warn!(
+                    directory = %self.path().display(),
+                    reason,
+                    "the disk does not answer; the log directory goes offline if that lasts for broker.session.timeout.ms"
+                );
+            }
         }
     }
 

@@ -41,7 +41,7 @@ pub use append_completion::{AppendCompletion, AppendResult, AppendsCompleted, Pr
 pub use append_queue::RequiredAcks;
 pub use compaction::{CompactionFigures, CompactionSettings};
 pub use directory_description::{DirectoryContent, DirectoryDescription, DirectoryError, ReplicaDescription};
-pub use directory_pools::{DirectoryPools, run_by_directory, run_for_topics};
+pub use directory_pools::{DirectoryPools, Fetcher, run_by_directory, run_for_topics};
 pub use disk_reserve::reserve_bytes;
 pub use fetch_waiters::{AwaitedEnd, FetchWaiter};
 pub use following::Following;

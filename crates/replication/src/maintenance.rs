@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dohle_config::ServerConfig;
 use dohle_log::PartitionLog;
-use dohle_seams::OffloadExt;
+use dohle_seams::{OffloadExt, Workers};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -36,7 +36,7 @@ pub struct MaintenanceIntervals {
     pub retention_check: Duration,
     /// `producer.id.expiration.check.interval.ms`
     pub producer_id_expiration_check: Duration,
-    /// The time after which a disk that finishes no write counts as failed: `broker.session.timeout.ms`, because a broker
+    /// The time after which a disk that finishes no write, or no read, counts as failed: `broker.session.timeout.ms`, because a broker
     /// that hangs altogether is replaced after the same time.
     pub stall_max: Duration,
 }
@@ -69,14 +69,13 @@ enum Job {
     ProducerIdExpiration,
     IsrShrinking,
     LogEnds,
-    StallCheck(Duration),
 }
 
 impl Job {
     fn works_on_one_directory(self) -> bool {
         match self {
             Self::FlushCheck | Self::Checkpoint(_) | Self::RetentionCheck | Self::ProducerIdExpiration => true,
-            Self::IsrShrinking | Self::LogEnds | Self::StallCheck(_) => false,
+            Self::IsrShrinking | Self::LogEnds => false,
         }
     }
 }
@@ -105,7 +104,6 @@ pub(crate) fn start(
         // As in Kafka: a follower that lags leaves after one and a half times the limit at the latest.
         every(Job::IsrShrinking, manager.replica_lag_max() / 2),
         every(Job::LogEnds, SAMPLE_INTERVAL),
-        every(Job::StallCheck(intervals.stall_max / STALL_CHECKS), intervals.stall_max / STALL_CHECKS),
     ];
     let mut tasks = JoinSet::new();
     let runtime = manager.environment().control_runtime.clone();
@@ -120,6 +118,9 @@ pub(crate) fn start(
     for position in 0..manager.directories().len() {
         tasks.spawn_on(disk_reserve::watch(Arc::downgrade(manager), position), &runtime);
     }
+    tasks.spawn_on(manager.check_for_stalls(), &runtime);
+    let workers = Arc::clone(&manager.environment().workers);
+    tasks.spawn_on(replace_blocked_fetchers(Arc::downgrade(manager), workers), &runtime);
     tasks.spawn_on(close_failed_directories(Arc::downgrade(manager), failures), &runtime);
     tasks
 }
@@ -140,11 +141,6 @@ async fn run(manager: Weak<ReplicaManager>, job: Job, position: usize, delay: Du
             Job::ProducerIdExpiration => manager.expire_producers(directory).await,
             Job::IsrShrinking => manager.shrink_isrs(),
             Job::LogEnds => manager.note_log_ends(),
-            Job::StallCheck(interval) => {
-                for directory in manager.directories() {
-                    directory.check_progress(interval, STALL_CHECKS.into());
-                }
-            }
         }
         drop(manager);
         tokio::time::sleep(interval).await;
@@ -165,7 +161,30 @@ async fn close_failed_directories(manager: Weak<ReplicaManager>, mut failures: w
     }
 }
 
+async fn replace_blocked_fetchers(manager: Weak<ReplicaManager>, workers: Arc<Workers>) {
+    loop {
+        workers.blocked().await;
+        let Some(manager) = manager.upgrade() else { return };
+        manager.fetchers().lock().replace_appending_tasks();
+    }
+}
+
 impl ReplicaManager {
+    /// Takes the directories offline whose disks stay stalled. Never ends.
+    pub(crate) fn check_for_stalls(&self) -> impl Future<Output = ()> + use<> {
+        // The locks of the directories must not outlive the manager.
+        let directories = Arc::downgrade(self.shared_directories());
+        let interval = (self.stall_max() / STALL_CHECKS).max(INTERVAL_MIN);
+        async move {
+            loop {
+                tokio::time::sleep(interval).await;
+                for directory in directories.upgrade().iter().flat_map(|directories| directories.iter()) {
+                    directory.check_progress(interval, STALL_CHECKS.into());
+                }
+            }
+        }
+    }
+
     async fn flush_what_is_due(self: &Arc<Self>, directory: &Arc<HostedDirectory>) {
         let (manager, at) = (Arc::clone(self), Arc::clone(directory));
         let flush = move || {

@@ -30,6 +30,7 @@ use crate::flushing::Flushes;
 use crate::following::Following;
 use crate::hosted_directory::HostedDirectory;
 use crate::leader_state::LeaderState;
+use crate::replica_fetcher::LogChanges;
 use crate::traffic::TopicTraffic;
 
 /// Why a partition cannot be read.
@@ -136,6 +137,9 @@ pub struct Partition {
     /// Use [`Self::lock_log`] to wait for this lock.
     pub(crate) log: Mutex<PartitionLog>,
     pub(crate) appends: AppendQueue,
+    /// Whether a pool is about to write the queued appends.
+    pub(crate) is_drain_queued: AtomicBool,
+    pub(crate) log_changes: LogChanges,
     pub(crate) flushes: Flushes,
     /// Held while files are synced, only by threads that may block.
     pub(crate) flushing: Mutex<()>,
@@ -175,7 +179,7 @@ impl DerefMut for LockedLog<'_> {
 impl Drop for LockedLog<'_> {
     fn drop(&mut self) {
         self.log = None;
-        self.partition.drain_appends();
+        self.partition.drain_appends_of_others();
     }
 }
 
@@ -214,6 +218,8 @@ impl Partition {
             traffic,
             log: Mutex::new(log),
             appends: AppendQueue::default(),
+            is_drain_queued: AtomicBool::new(false),
+            log_changes: LogChanges::default(),
             flushes: Flushes::default(),
             flushing: Mutex::default(),
             role: RwLock::new(Role::Idle),
@@ -252,6 +258,16 @@ impl Partition {
     #[must_use]
     pub fn directory(&self) -> &Arc<HostedDirectory> {
         &self.directories[usize::from(self.directory_at.load(Ordering::Acquire))]
+    }
+
+    /// Whether the broker has other log directories than this partition's.
+    pub(crate) fn has_other_directories(&self) -> bool {
+        self.directories.len() > 1
+    }
+
+    /// Runs work on this partition's files that is usually quick, see [`Workers::try_disk`](dohle_seams::Workers::try_disk).
+    pub fn try_disk<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
+        self.environment.workers.try_disk(work)
     }
 
     /// Records that the log is in another directory.
@@ -352,7 +368,9 @@ impl Partition {
             let end = self.reader.log_end_offset();
             state.begin_at(end);
             // Writes to the disk, so the role must not be locked yet: everything asks for it.
+            let operation = self.directory().operation();
             log.assign_leader_epoch(state.leader_epoch(), end);
+            drop(operation);
             let mut role = self.role.write();
             if self.is_closed() {
                 return;
@@ -503,7 +521,11 @@ impl Partition {
     pub(crate) fn delete_old_segments(&self) -> RemovedFiles {
         let now_ms = self.environment.clock.now_ms();
         let high_watermark = self.high_watermark();
-        match self.with_open_log(|log| log.delete_old_segments(high_watermark, now_ms)) {
+        let delete = |log: &mut PartitionLog| {
+            let _operation = self.directory().operation();
+            log.delete_old_segments(high_watermark, now_ms)
+        };
+        match self.with_open_log(delete) {
             Some(Ok(removed)) => removed,
             Some(Err(error)) => {
                 self.fail(&error);
@@ -519,6 +541,7 @@ impl Partition {
     /// Returns the disk's error; the log must then be recovered at the next start.
     pub(crate) fn close_log(&self) -> io::Result<()> {
         self.close(Closed::Stopped);
+        let _operation = self.directory().operation();
         let _flushing = self.flushing.lock();
         self.lock_log().close()
     }

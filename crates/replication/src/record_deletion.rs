@@ -56,6 +56,7 @@ impl Partition {
             if requested.0 < 0 || requested > high_watermark {
                 return Err(DeleteRecordsError::OutOfRange { requested, high_watermark });
             }
+            let _operation = self.directory().operation();
             match log.raise_log_start_offset(requested) {
                 Ok(()) => Ok(requested),
                 Err(error) => {

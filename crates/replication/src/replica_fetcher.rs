@@ -7,29 +7,33 @@
 //! partition is fetched again only once the records are on disk, as in Kafka. Other partitions of the lane do not wait for a slow
 //! disk.
 
+mod log_changes;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_log::FollowError;
 use dohle_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicName, TopicPartition};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::fetch_request::ReplicaState;
 use dohle_protocol::messages::fetch_response::PartitionData;
 use dohle_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use dohle_protocol::messages::{FetchRequest, ListOffsetsRequest};
-use dohle_seams::{Environment, Fault, OffloadExt};
+use dohle_seams::Environment;
+use dohle_seams::workers::rescuable;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+pub(crate) use log_changes::LogChanges;
+
 use crate::fetch_session::{FetchSession, PartitionKey};
 use crate::fetch_waiters::{AwaitedEnd, FetchWaiter};
-use crate::following::{FollowerPosition, FollowingError, LeaderBounds};
+use crate::following::{FollowerPosition, LeaderBounds};
 use crate::partition::Partition;
 use crate::peers::{PeerError, Peers};
 use crate::throttle::Throttle;
@@ -39,7 +43,7 @@ use crate::throttle::Throttle;
 const FIRST_BACKOFF: Duration = Duration::from_millis(10);
 /// The time for a waiting request to return by itself before it is given up for another partition.
 const GRACE: Duration = Duration::from_millis(5);
-/// How long a lane waits for flushes before it continues without their partitions. Most disks are faster.
+/// How long a lane waits for flushes and other changes before it continues without their partitions. Most disks are faster.
 const FLUSH_PATIENCE: Duration = Duration::from_millis(5);
 /// The longest wait at the leader while the lane lacks a partition that is being flushed, so that it is soon fetched again.
 const WAIT_DURING_FLUSH: Duration = Duration::from_millis(20);
@@ -83,6 +87,10 @@ struct Copied {
 struct Lane {
     partitions: Mutex<BTreeMap<PartitionKey, Copied>>,
     changed: Notify,
+    /// The number of the task that is appending on its worker, or 0. Whoever else resets it has replaced that task.
+    appending: AtomicU64,
+    /// The partitions whose logs a pool has changed, with their next steps.
+    ended_changes: Mutex<Vec<(Arc<Partition>, Next)>>,
 }
 
 /// All lanes to all leaders. Their tasks end when this is dropped.
@@ -102,6 +110,8 @@ pub(crate) struct ReplicaFetchers {
 struct Lanes {
     by_leader: BTreeMap<(BrokerId, usize), Arc<Lane>>,
     tasks: JoinSet<()>,
+    /// The number of tasks that were started.
+    started: u64,
 }
 
 impl fmt::Debug for ReplicaFetchers {
@@ -146,22 +156,7 @@ impl ReplicaFetchers {
             None => {
                 let lane = Arc::<Lane>::default();
                 lanes.by_leader.insert((leader, number), Arc::clone(&lane));
-                let copying = Copying {
-                    leader,
-                    number,
-                    lane: Arc::clone(&lane),
-                    node_id: self.node_id,
-                    broker_epoch: self.broker_epoch,
-                    settings: self.settings,
-                    peers: Arc::clone(&self.peers),
-                    throttle: Arc::clone(&self.throttle),
-                    session: FetchSession::default(),
-                    failures: BTreeMap::new(),
-                    is_connected: true,
-                    flushed: FetchWaiter::new(AwaitedEnd::HighWatermark),
-                    starts_followed: None,
-                };
-                lanes.tasks.spawn_on(copying.run(), &self.environment.data_runtime);
+                self.start_task(&mut lanes, (leader, number), &lane);
                 lane
             }
         };
@@ -169,6 +164,39 @@ impl ReplicaFetchers {
             .lock()
             .insert(key, Copied { partition: Arc::clone(partition), retry_at: None, is_urgent: true });
         lane.changed.notify_one();
+    }
+
+    fn start_task(&self, lanes: &mut Lanes, (leader, number): (BrokerId, usize), lane: &Arc<Lane>) {
+        lanes.started += 1;
+        let copying = Copying {
+            leader,
+            number,
+            task: lanes.started,
+            lane: Arc::clone(lane),
+            node_id: self.node_id,
+            broker_epoch: self.broker_epoch,
+            settings: self.settings,
+            peers: Arc::clone(&self.peers),
+            throttle: Arc::clone(&self.throttle),
+            session: FetchSession::default(),
+            failures: BTreeMap::new(),
+            is_connected: true,
+            is_replaced: false,
+            flushed: FetchWaiter::new(AwaitedEnd::HighWatermark),
+            starts_followed: None,
+        };
+        lanes.tasks.spawn_on(rescuable(copying.run()), &self.environment.data_runtime);
+    }
+
+    /// Gives a new task to each lane that is in the middle of an append, because a worker is blocked and may be that one.
+    pub(crate) fn replace_appending_tasks(&self) {
+        let mut lanes = self.lanes.lock();
+        while lanes.tasks.try_join_next().is_some() {}
+        for (key, lane) in lanes.by_leader.clone() {
+            if lane.appending.swap(0, Ordering::SeqCst) != 0 {
+                self.start_task(&mut lanes, key, &lane);
+            }
+        }
     }
 
     /// Changes the number of lanes to each leader, and moves the partitions to their new lanes.
@@ -199,6 +227,10 @@ enum Next {
     Later(String),
     /// Stop fetching until the metadata changes, because the log directory has failed.
     Wait,
+    /// A pool is changing the log. The next step follows from that.
+    Undecided,
+    /// Another task has taken over the lane. The rest of the response may be outdated.
+    Replaced,
 }
 
 /// What to fetch now, and when to look again.
@@ -215,23 +247,28 @@ struct Due {
     without_room: Vec<Arc<Partition>>,
 }
 
-/// A partition whose flush wakes the lane. Ends when it is dropped.
+/// A partition whose flush, or a change of whose log, wakes the lane. Ends when it is dropped.
 struct AwaitedFlush {
     partition: Arc<Partition>,
     waiter: Arc<FetchWaiter>,
 }
 
 impl AwaitedFlush {
-    /// Returns `None` if nothing has to be flushed.
+    /// Returns `None` if nothing waits for the disk.
     fn new(partition: &Arc<Partition>, waiter: &Arc<FetchWaiter>) -> Option<Self> {
-        if !partition.awaits_flush() {
+        if !awaits_disk(partition) {
             return None;
         }
         partition.watch(waiter);
         let awaited = Self { partition: Arc::clone(partition), waiter: Arc::clone(waiter) };
         // A flush that has ended in the meantime wakes nobody.
-        awaited.partition.awaits_flush().then_some(awaited)
+        awaits_disk(partition).then_some(awaited)
     }
+}
+
+fn awaits_disk(partition: &Partition) -> bool {
+    // In this order: a change may leave records that have to be flushed.
+    partition.awaits_log_change() || partition.awaits_flush()
 }
 
 impl Drop for AwaitedFlush {
@@ -244,6 +281,8 @@ impl Drop for AwaitedFlush {
 struct Copying {
     leader: BrokerId,
     number: usize,
+    /// Tells this task from others of the same lane. Never 0.
+    task: u64,
     lane: Arc<Lane>,
     node_id: BrokerId,
     broker_epoch: BrokerEpoch,
@@ -255,6 +294,7 @@ struct Copying {
     failures: BTreeMap<PartitionKey, u32>,
     /// Whether the last request succeeded, so that a persistent failure is logged only once.
     is_connected: bool,
+    is_replaced: bool,
     /// Woken when a partition that this lane waits for has been flushed.
     flushed: Arc<FetchWaiter>,
     /// When the starts of the leader's logs were last adopted by partitions without room.
@@ -263,7 +303,11 @@ struct Copying {
 
 impl Copying {
     async fn run(mut self) {
-        loop {
+        while !self.is_replaced {
+            let ended = std::mem::take(&mut *self.lane.ended_changes.lock());
+            for (partition, next) in ended {
+                self.schedule((partition.topic_id(), partition.index()), &partition, next);
+            }
             let due = self.due();
             if !due.without_room.is_empty() {
                 self.follow_starts(&due.without_room).await;
@@ -397,13 +441,16 @@ impl Copying {
                     }
                     let next = self.take(partition, position, &answer).await;
                     self.schedule(key, partition, next);
+                    if self.is_replaced {
+                        return Ok(());
+                    }
                     flushes.extend(AwaitedFlush::new(partition, &self.flushed));
                 }
             }
         }
         if !flushes.is_empty() {
             let flushed = async {
-                while flushes.iter().any(|flush| flush.partition.awaits_flush()) {
+                while flushes.iter().any(|flush| awaits_disk(&flush.partition)) {
                     self.flushed.woken().await;
                 }
             };
@@ -420,7 +467,8 @@ impl Copying {
             return;
         }
         self.starts_followed = Some(Instant::now());
-        let following = partitions.iter().filter_map(|partition| Some((partition, partition.follower_position()?)));
+        let partitions = partitions.iter().filter(|partition| !partition.awaits_log_change());
+        let following = partitions.filter_map(|partition| Some((partition, partition.follower_position()?)));
         let following: Vec<_> = following.collect();
         let asked = following.iter().map(|(partition, position)| (&***partition, position.leader_epoch));
         // Without an answer, the next attempt follows later.
@@ -428,9 +476,8 @@ impl Copying {
         for (partition, position) in following {
             let start = answers.get(partition.topic_partition()).and_then(|answer| answer.as_ref().ok()).copied();
             let Some(start) = start.filter(|start| *start > position.log_start_offset) else { continue };
-            let (partition, epoch) = (Arc::clone(partition), position.leader_epoch);
-            let upkeep = Arc::clone(&partition.directory().pools().upkeep);
-            let adopt = move || {
+            let epoch = position.leader_epoch;
+            let adopt = move |partition: &Partition| {
                 if start > partition.reader().log_end_offset() {
                     return partition.restart_as_follower(epoch, start);
                 }
@@ -438,9 +485,7 @@ impl Copying {
                 let bounds = LeaderBounds { high_watermark: start, log_start_offset: start };
                 partition.append_as_follower(epoch, &Bytes::new(), bounds)
             };
-            if let Err(error) = upkeep.run(adopt).await {
-                tracing::debug!(%error, "cannot adopt the start of a leader's log");
-            }
+            self.change_in(&*partition.directory().pools().upkeep, partition, adopt);
         }
     }
 
@@ -464,21 +509,25 @@ impl Copying {
             }
             Next::Wait => {
                 self.failures.remove(&key);
-                self.lane.partitions.lock().remove(&key);
+                let mut partitions = self.lane.partitions.lock();
+                // A change that has hung with its disk may end when the partition has a successor.
+                if partitions.get(&key).is_some_and(|copied| std::ptr::eq(&*copied.partition, partition)) {
+                    partitions.remove(&key);
+                }
             }
+            Next::Undecided => {}
+            Next::Replaced => self.is_replaced = true,
         }
     }
 
     /// Applies the leader's response for one partition.
     async fn take(&self, partition: &Arc<Partition>, position: &FollowerPosition, answer: &PartitionData) -> Next {
         let epoch = position.leader_epoch;
-        let done = match ErrorCode::from_code(answer.error_code) {
+        match ErrorCode::from_code(answer.error_code) {
             Some(ErrorCode::None) if answer.diverging_epoch.epoch >= 0 => {
                 let diverging = (LeaderEpoch(answer.diverging_epoch.epoch), Offset(answer.diverging_epoch.end_offset));
-                let partition = Arc::clone(partition);
-                let upkeep = Arc::clone(&partition.directory().pools().upkeep);
-                let truncate = move || partition.truncate_to_leader(epoch, diverging);
-                upkeep.run(truncate).await
+                let truncate = move |partition: &Partition| partition.truncate_to_leader(epoch, diverging);
+                self.change_in(&*partition.directory().pools().upkeep, partition, truncate)
             }
             Some(ErrorCode::None) => {
                 let records = answer.records.clone().unwrap_or_default();
@@ -486,53 +535,29 @@ impl Copying {
                     high_watermark: Offset(answer.high_watermark),
                     log_start_offset: Offset(answer.log_start_offset),
                 };
-                partition.append_as_follower(epoch, &records, bounds)
+                self.append(partition, epoch, records, bounds)
             }
-            Some(ErrorCode::OffsetOutOfRange) => match self.find_range(partition, epoch).await {
-                Ok(done) => done,
-                Err(error) => return Next::Later(error.0),
-            },
-            error => return Next::Later(format!("{error:?}")),
-        };
-        match done {
-            // A partition that was overtaken may already follow the same leader in a new epoch.
-            Ok(()) | Err(FollowingError::Overtaken) => Next::Fetch,
-            // Already reported for the whole log directory.
-            Err(FollowingError::Append(FollowError::Storage(error))) if Fault::of(&error) == Fault::Shortage => {
-                Next::Later(error.to_string())
+            Some(ErrorCode::OffsetOutOfRange) => {
+                self.find_range(partition, epoch).await.unwrap_or_else(|error| Next::Later(error.0))
             }
-            Err(FollowingError::Append(error)) => {
-                let topic_partition = partition.topic_partition();
-                tracing::error!(%topic_partition, %error, "cannot replicate a partition from its leader");
-                match error {
-                    // The log directory is offline now, so this replica stops.
-                    FollowError::Storage(_) => Next::Wait,
-                    FollowError::Corrupt(_) | FollowError::UnexpectedOffset { .. } => Next::Later(error.to_string()),
-                }
-            }
+            error => Next::Later(format!("{error:?}")),
         }
     }
 
     /// Handles an end of this log that is outside the leader's log. Looks up the leader's range, then truncates or
     /// restarts this log.
-    async fn find_range(
-        &self,
-        partition: &Arc<Partition>,
-        epoch: LeaderEpoch,
-    ) -> Result<Result<(), FollowingError>, PeerError> {
+    async fn find_range(&self, partition: &Arc<Partition>, epoch: LeaderEpoch) -> Result<Next, PeerError> {
         let leader_end = self.ask_for_offset(partition, epoch, LATEST).await?;
         let own_end = partition.reader().log_end_offset();
         let leader_start =
             if leader_end < own_end { None } else { Some(self.ask_for_offset(partition, epoch, EARLIEST).await?) };
-        let partition = Arc::clone(partition);
-        let upkeep = Arc::clone(&partition.directory().pools().upkeep);
-        let mend = move || match leader_start {
+        let mend = move |partition: &Partition| match leader_start {
             None => partition.truncate_as_follower(epoch, || leader_end),
             Some(start) if start > own_end => partition.restart_as_follower(epoch, start),
             // The leader's log has changed in the meantime. Fetching again is enough.
             Some(_) => Ok(()),
         };
-        Ok(upkeep.run(mend).await)
+        Ok(self.change_in(&*partition.directory().pools().upkeep, partition, mend))
     }
 
     async fn ask_for_offset(

@@ -182,6 +182,7 @@ pub struct ReplicaManager {
     log_ends: LogEnds,
     compactor: Compactor,
     replica_lag_max: Duration,
+    stall_max: Duration,
     maintenance: Mutex<Option<JoinSet<()>>>,
 }
 
@@ -224,6 +225,7 @@ impl ReplicaManager {
             log_ends: LogEnds::default(),
             compactor: Compactor::new(options.compaction, &*offload),
             replica_lag_max: options.replica_lag_max,
+            stall_max: options.maintenance.stall_max,
             open_files: OpenFiles::of(&*environment.disk),
             environment,
             moves: DirectoryMoves::new(RateLimit::new(options.throttle_window), directories.len(), &*offload),
@@ -383,6 +385,11 @@ impl ReplicaManager {
         self.maintenance.lock().take();
         self.hosting.stop();
         self.fetchers.lock().stop();
+    }
+
+    /// See [`MaintenanceIntervals::stall_max`].
+    pub(crate) fn stall_max(&self) -> Duration {
+        self.stall_max
     }
 
     /// How long a follower may lag before it leaves the ISR.

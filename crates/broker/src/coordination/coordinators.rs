@@ -18,11 +18,15 @@ use dohle_transaction_coordinator::{
     MarkerOutbox, ProducerIdSource, TransactionCoordinator, TransactionCoordinatorConfig, TransactionDependencies,
 };
 use futures_util::future::BoxFuture;
+use tokio::time::timeout;
 
 use crate::coordination::cluster_view::PublishedCluster;
 use crate::coordination::coordinator_logs::CoordinatorLogs;
 use crate::coordination::internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use crate::coordination::producer_ids::ProducerIds;
+
+/// How long a shutdown waits for the shards of a coordinator. One cannot end while its append waits for a disk.
+const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(3);
 
 /// The coordinators of this broker.
 #[derive(Clone, Debug)]
@@ -159,8 +163,11 @@ impl Coordinators {
 
     /// Stops the coordinators for good.
     pub(crate) async fn shutdown(&self) {
-        self.transactions.shutdown().await;
-        self.groups.shutdown().await;
+        let transactions = timeout(SHUTDOWN_PATIENCE, self.transactions.shutdown()).await;
+        let groups = timeout(SHUTDOWN_PATIENCE, self.groups.shutdown()).await;
+        if transactions.and(groups).is_err() {
+            tracing::warn!("a coordinator waits for a disk; shutting down anyway");
+        }
     }
 }
 

@@ -53,7 +53,9 @@ pub(crate) async fn begin(
         return check;
     }
     let (directory, partition, header) = (Arc::clone(partition.directory()), Arc::clone(partition), *header);
-    directory.pools().reads.run(move || partition.begin_inquiry(&header, has_own_epoch)).await
+    let check = directory.pools().reads.run(move || partition.begin_inquiry(&header, has_own_epoch));
+    // In a directory that has failed, the append is refused anyway.
+    directory.unless_failed(check).await.flatten()
 }
 
 /// Asks the coordinator of a producer whether partitions belong to its transaction, or adds them. Returns an error code for each

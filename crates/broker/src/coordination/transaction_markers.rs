@@ -285,7 +285,8 @@ async fn append(
     let completion = AppendCompletion::new(found.iter().filter(|found| found.is_ok()).count());
     for (index, partition) in found.iter().flatten().enumerate() {
         partition.enqueue_append(batch.clone(), RequiredAcks::All, &completion, index, None);
-        partition.drain_appends();
+        // Few tasks write the markers of all transactions.
+        partition.drain_appends_without_blocking();
     }
     if timeout(COMMIT_MAX, completion.wait()).await.is_err() {
         completion.expire();

@@ -3,6 +3,8 @@
 //! As in Kafka, the first partition with records returns at least one complete batch regardless of the limits. A
 //! request waits for `min_bytes` unless the client must react to something.
 
+mod loading;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,7 +52,7 @@ pub(crate) struct Follower {
 }
 
 /// The result of reading a partition.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Reading {
     pub(crate) head: FetchPartitionHead,
     pub(crate) records: Option<LogSlice>,
@@ -58,7 +60,7 @@ pub(crate) struct Reading {
     is_urgent: bool,
     /// Whether the follower does not know this high watermark yet.
     has_new_high_watermark: bool,
-    /// Whether the partition has not been read yet because that requires waiting for the disk.
+    /// Whether the records have not been read yet because that requires waiting for the disk.
     is_unread: bool,
 }
 
@@ -66,10 +68,6 @@ impl Reading {
     fn failed(index: i32, error: ErrorCode, is_urgent: bool) -> Self {
         let head = FetchPartitionHead::failed(index, error.code());
         Self { head, records: None, is_urgent, has_new_high_watermark: false, is_unread: false }
-    }
-
-    fn unread(index: i32) -> Self {
-        Self { is_unread: true, ..Self::failed(index, ErrorCode::None, false) }
     }
 
     /// The size of the records in bytes.
@@ -111,7 +109,7 @@ struct Room {
 }
 
 /// A request in progress.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Fetching {
     pub(crate) context: FetchContext,
     /// The result for each target, in the same order.
@@ -124,6 +122,8 @@ pub(crate) struct Fetching {
     nearby: Vec<BrokerId>,
     /// The limit for followers outside the ISR, if there is one.
     throttle: Option<Arc<Throttle>>,
+    /// The log directories that have not answered in time. Their partitions return no records.
+    passed_over: Vec<Arc<HostedDirectory>>,
     readable_bytes: usize,
     is_urgent: bool,
 }
@@ -147,6 +147,7 @@ impl Fetching {
             limits,
             nearby,
             throttle,
+            passed_over: Vec::new(),
             readable_bytes: 0,
             is_urgent: false,
         };
@@ -170,49 +171,8 @@ impl Fetching {
         fetching
     }
 
-    /// Whether the disk must be read before a response can be sent without waiting.
-    pub(crate) fn needs_disk(&self) -> bool {
-        self.has_unread() || self.on_disk().next().is_some()
-    }
-
     fn has_unread(&self) -> bool {
         self.readings.iter().any(|reading| reading.is_unread)
-    }
-
-    fn on_disk(&self) -> impl Iterator<Item = &LogSlice> {
-        let slices = self.readings.iter().filter_map(|reading| reading.records.as_ref());
-        slices.filter(|slice| is_on_disk(slice))
-    }
-
-    /// The log directory of the first partition that needs the disk, unless it is one of `read`.
-    pub(crate) fn next_disk(&self, read: &[Arc<HostedDirectory>]) -> Option<Arc<HostedDirectory>> {
-        let needs_disk = |reading: &Reading| reading.is_unread || reading.records.as_ref().is_some_and(is_on_disk);
-        let readings = self.partitions.iter().zip(&self.readings).filter(|(_, reading)| needs_disk(reading));
-        let mut directories = readings.filter_map(|(partition, _)| Some(partition.as_ref()?.directory()));
-        directories.find(|directory| !read.iter().any(|known| Arc::ptr_eq(known, directory))).cloned()
-    }
-
-    /// Reads the remaining partitions in a log directory, and loads their records into memory. Blocks.
-    pub(crate) fn wait_for_disk(mut self, directory: &Arc<HostedDirectory>) -> Self {
-        if self.has_unread() {
-            self.read(Some(directory));
-        }
-        for index in 0..self.readings.len() {
-            let Some(partition) = self.partitions[index].as_ref().filter(|it| Arc::ptr_eq(it.directory(), directory))
-            else {
-                continue;
-            };
-            let slice = self.readings[index].records.as_ref().filter(|slice| is_on_disk(slice));
-            let loaded = slice.map_or(Ok(()), |slice| slice.file.load(slice.position, slice.size_bytes));
-            if let Err(error) = loaded {
-                let target = &self.context.targets[index];
-                let error = partition.reader().slice_error(Offset(target.position.offset), error);
-                let error = partition.read_error(error).error_code();
-                self.readings[index] = Reading::failed(target.partition, error, true);
-                self.is_urgent = true;
-            }
-        }
-        self
     }
 
     /// Whether there is enough data for a response.
@@ -259,30 +219,33 @@ impl Fetching {
             .any(|(partition, stand)| partition.as_ref().is_some_and(|partition| *stand != Some(self.stand(partition))))
     }
 
-    /// Reads all partitions in order. Waits only for the disk of `directory`.
+    /// Reads all partitions in order, without waiting for a disk. With `directory`, waits for its disk instead, and touches no
+    /// other one: those partitions keep what was read, as far as it still fits.
     fn read(&mut self, directory: Option<&Arc<HostedDirectory>>) {
         let mut bytes_left = self.limits.max_bytes;
         let mut files_left = self.limits.files_max;
         self.readable_bytes = 0;
         self.is_urgent = false;
         for index in 0..self.readings.len() {
-            if let Some(partition) = &self.partitions[index] {
-                let stand = self.stand(partition);
-                let target = &self.context.targets[index];
-                let is_first = self.readable_bytes == 0;
-                let room = Room { bytes: bytes_left, files: files_left, is_first };
-                let may_wait = directory.is_some_and(|directory| Arc::ptr_eq(partition.directory(), directory));
-                let waiting = if may_wait { Waiting::ForDisk } else { Waiting::Never };
-                let reading = match self.read_partition(partition, target, stand.end, room, waiting) {
-                    Ok(reading) => reading,
-                    Err(PartitionError::Read(ReadError::NotInMemory)) => Reading::unread(target.partition),
-                    Err(error) => {
-                        let by_id = matches!(target.topic, FetchTopicKey::Id(_));
-                        Reading::failed(target.partition, error_code(&error, by_id), true)
+            let room = Room { bytes: bytes_left, files: files_left, is_first: self.readable_bytes == 0 };
+            match &self.partitions[index] {
+                Some(partition) if directory.is_none_or(|directory| Arc::ptr_eq(partition.directory(), directory)) => {
+                    let stand = self.stand(partition);
+                    let target = &self.context.targets[index];
+                    let waiting = if directory.is_some() { Waiting::ForDisk } else { Waiting::Never };
+                    let _reading = directory.map(|directory| directory.reading());
+                    let reading = self.read_partition(partition, target, stand.end, room, waiting);
+                    let by_id = matches!(target.topic, FetchTopicKey::Id(_));
+                    let failed = |error| Reading::failed(target.partition, error_code(&error, by_id), true);
+                    self.readings[index] = reading.unwrap_or_else(failed);
+                    self.stands[index] = Some(stand);
+                }
+                _ => {
+                    let reading = &mut self.readings[index];
+                    if !room.is_first && (reading.size_bytes() > room.bytes || room.files == 0) {
+                        reading.records = None;
                     }
-                };
-                self.stands[index] = Some(stand);
-                self.readings[index] = reading;
+                }
             }
             let reading = &self.readings[index];
             let size_bytes = reading.size_bytes();
@@ -368,23 +331,35 @@ impl Fetching {
             return Ok(reading);
         }
         // The client usually has all records already.
-        if offset != end && room.files == 0 {
+        if offset == end || self.passed_over.iter().any(|directory| Arc::ptr_eq(directory, partition.directory())) {
+            return Ok(reading);
+        }
+        if room.files == 0 {
             // For the next request, which the client should send at once.
             reading.is_urgent = true;
-        } else if offset != end {
-            let max_bytes = usize::try_from(position.max_bytes).unwrap_or(0).min(room.bytes);
-            let read = if reads_committed {
-                reader.read_committed(offset, max_bytes, end, room.is_first, waiting).map(|(slice, aborted)| {
-                    let aborted = aborted.iter().map(|it| (it.producer_id.0, it.first_offset.0));
-                    reading.head.aborted_transactions = Some(aborted.collect());
-                    slice
-                })
-            } else {
-                reader.read(offset, max_bytes, end, room.is_first, waiting)
-            };
-            let slice = read.map_err(|error| partition.read_error(error))?;
-            reading.is_urgent |= slice.size_bytes > 0 && slice.more_follows;
-            reading.records = Some(slice).filter(|slice| slice.size_bytes > 0);
+            return Ok(reading);
+        }
+        let max_bytes = usize::try_from(position.max_bytes).unwrap_or(0).min(room.bytes);
+        let mut read = || {
+            if !reads_committed {
+                return reader.read(offset, max_bytes, end, room.is_first, waiting);
+            }
+            let (slice, aborted) = reader.read_committed(offset, max_bytes, end, room.is_first, waiting)?;
+            let aborted = aborted.iter().map(|it| (it.producer_id.0, it.first_offset.0));
+            reading.head.aborted_transactions = Some(aborted.collect());
+            Ok(slice)
+        };
+        let read = match waiting {
+            Waiting::ForDisk => read(),
+            Waiting::Never => partition.try_disk(read).unwrap_or(Err(ReadError::NotInMemory)),
+        };
+        match read {
+            Ok(slice) => {
+                reading.is_urgent |= slice.size_bytes > 0 && slice.more_follows;
+                reading.records = Some(slice).filter(|slice| slice.size_bytes > 0);
+            }
+            Err(ReadError::NotInMemory) => reading.is_unread = true,
+            Err(error) => return Err(partition.read_error(error)),
         }
         Ok(reading)
     }
@@ -454,11 +429,6 @@ impl Fetching {
             }
         }
     }
-}
-
-/// Whether sending the records would wait for the disk.
-fn is_on_disk(slice: &LogSlice) -> bool {
-    !slice.is_recent && !slice.file.is_in_memory(slice.position, slice.size_bytes)
 }
 
 fn out_of_range(requested: Offset, log_start_offset: Offset, log_end_offset: Offset) -> PartitionError {

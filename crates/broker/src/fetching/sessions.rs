@@ -81,7 +81,7 @@ pub(crate) struct Found {
 }
 
 /// The partitions that a request fetches.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct FetchContext {
     pub(crate) targets: Vec<FetchTarget>,
     kind: Kind,
@@ -97,7 +97,7 @@ impl FetchContext {
     }
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Kind {
     Sessionless,
     /// Creates a session.

@@ -15,7 +15,7 @@ use dohle_protocol::messages::FetchRequest;
 use dohle_protocol::{ApiKey, DecodeError, ErrorCode, VersionRange};
 use dohle_quotas::throttle_time_ms;
 use dohle_replication::{HostedTopic, Partition};
-use dohle_seams::{OffloadExt, RandomnessExt};
+use dohle_seams::RandomnessExt;
 use dohle_security::Operation;
 use tokio::time::Instant;
 
@@ -97,16 +97,7 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
     Ok(Outcome::Later(Box::pin(async move {
         loop {
             fetching.wait().await;
-            // A worker that waits for the disk would block all other connections that it serves. Each disk is read once: memory
-            // may be too short to keep everything until the response is sent.
-            let mut read = Vec::new();
-            while let Some(directory) = fetching.next_disk(&read) {
-                read.push(Arc::clone(&directory));
-                let pools = directory.pools();
-                // Producers may wait for a follower, but not for a consumer of old records.
-                let pool = Arc::clone(if fetching.limits.follower.is_some() { &pools.reads } else { &pools.fetches });
-                fetching = pool.run(move || fetching.wait_for_disk(&directory)).await;
-            }
+            fetching.load().await;
             if fetching.is_ready() {
                 return answering.respond(&mut fetching);
             }

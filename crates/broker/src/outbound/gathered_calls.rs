@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use dohle_model::BrokerId;
+use dohle_seams::workers::rescuable;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -47,7 +48,7 @@ impl<T: std::marker::Send + 'static, R: std::marker::Send + 'static> GatheredCal
         let mut queues = self.queues.lock();
         let queue = queues.entry(broker).or_insert_with(|| {
             let (sender, receiver) = mpsc::unbounded_channel();
-            self.runtime.spawn(deliver(broker, receiver, Arc::clone(&self.send), self.runtime.clone()));
+            self.runtime.spawn(rescuable(deliver(broker, receiver, Arc::clone(&self.send), self.runtime.clone())));
             sender
         });
         // Fails only when the runtime stops.

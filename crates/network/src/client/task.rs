@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use bytes::{Buf, Bytes, BytesMut};
 use dohle_protocol::header::{RequestHeader, Responder, decode_responder};
 use dohle_protocol::{ApiKey, Reader, Writer};
+use dohle_seams::workers::rescuable;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -99,7 +100,7 @@ pub(super) fn spawn(stream: Box<dyn ByteStream>, client_id: String, is_node: boo
         incoming: BytesMut::new(),
         has_received: false,
     };
-    runtime.spawn(exchange.run(end));
+    runtime.spawn(rescuable(exchange.run(end)));
     Queue { requests, ended }
 }
 

@@ -51,7 +51,7 @@ impl ReplicaManager {
         let (manager, following) = (Arc::clone(&self), partitions.clone());
         let follow = move || following.iter().for_each(|(partition, placement)| manager.follow(partition, placement));
         // In a directory that has failed, partitions are closed.
-        let _ = self.unless_failed(&directory, directory.pools().roles.run(follow)).await;
+        let _ = directory.unless_failed(directory.pools().roles.run(follow)).await;
         let reached = |(_, placement): (_, Placement)| (placement.topic_partition.clone(), Some(placement));
         self.advance(partitions.into_iter().map(reached).collect()).await;
     }

@@ -12,9 +12,11 @@ use dohle_protocol::messages::fetch_response::{FetchableTopicResponse, Partition
 use dohle_protocol::messages::{
     AlterPartitionRequest, AlterPartitionResponse, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
 };
+use dohle_seams::workers::DataRuntime;
 use dohle_seams::{Environment, Offload};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
@@ -214,4 +216,81 @@ async fn other_partitions_do_not_wait_for_a_slow_flush() {
     let (request, _answer) = next(&mut requests).await;
     let asked: Vec<_> = request.topics.iter().map(|topic| topic.topic_id).collect();
     assert!(asked.contains(&slow.partition.topic_id().0), "it is fetched on");
+}
+
+fn fetch_offsets(request: &FetchRequest) -> Vec<(Uuid, i64)> {
+    request.topics.iter().map(|topic| (topic.topic_id, topic.partitions[0].fetch_offset)).collect()
+}
+
+/// With real threads. The lock of a log stands for a disk that does not answer.
+#[tokio::test]
+async fn other_partitions_are_fetched_while_an_append_blocks_the_worker_of_their_lane() {
+    let runtime = DataRuntime::start("test", 1).unwrap();
+    let workers = Arc::clone(runtime.workers());
+    let Fixture { disk, environment, .. } = fixture(config());
+    let live = Environment::live(runtime.handle().clone(), Handle::current());
+    let blocked = open(disk, Environment { disk: environment.disk, workers: Arc::clone(&workers), ..live }, config());
+    let other = other_partition(&blocked);
+    while workers.try_disk(|| ()).is_none() {
+        tokio::task::yield_now().await;
+    }
+    follow(&blocked.partition, 1);
+    follow(&other, 1);
+    let (fetchers, mut requests) = fetchers(&blocked);
+    fetchers.assign(&blocked.partition, Some(LEADER));
+    let (_, answer) = next(&mut requests).await;
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    let (locked, is_locked) = oneshot::channel();
+    let partition = Arc::clone(&blocked.partition);
+    blocked.environment.offload.spawn(Box::new(move || {
+        let _log = partition.lock_log();
+        locked.send(()).unwrap();
+        released.recv().unwrap_err();
+    }));
+    is_locked.await.unwrap();
+    answer.send(response(&blocked.partition, Some(copied(0, 1, "a")))).unwrap();
+    workers.blocked().await;
+    fetchers.assign(&other, Some(LEADER));
+    fetchers.replace_appending_tasks();
+    let mut offset = 0;
+    while offset < 3 {
+        let (request, answer) = next(&mut requests).await;
+        assert!(fetch_offsets(&request).iter().all(|asked| *asked == (other.topic_id().0, offset)), "{request:?}");
+        answer.send(response(&other, Some(copied(offset, 1, "a")))).unwrap();
+        offset += 1;
+    }
+    drop(release);
+    loop {
+        let (request, answer) = next(&mut requests).await;
+        if fetch_offsets(&request).contains(&(blocked.partition.topic_id().0, 1)) {
+            break;
+        }
+        answer.send(FetchResponse::default()).unwrap();
+    }
+    drop(fetchers);
+    runtime.shutdown(Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
+async fn partition_is_not_fetched_while_a_pool_appends_to_it() {
+    let Fixture { disk, environment, .. } = fixture(config());
+    let stuck = Arc::new(Stuck::default());
+    let slow = open(disk, Environment { offload: Arc::clone(&stuck) as _, ..environment }, config());
+    let other = other_partition(&slow);
+    let (fetchers, mut requests) = fetchers(&slow);
+    for partition in [&slow.partition, &other] {
+        follow(partition, 1);
+        fetchers.assign(partition, Some(LEADER));
+    }
+    slow.environment.workers.avoid_disks(true);
+    let (_, answer) = next(&mut requests).await;
+    answer.send(response(&slow.partition, Some(copied(0, 1, "a")))).unwrap();
+    let (request, answer) = next(&mut requests).await;
+    assert_eq!(fetch_offsets(&request), [(other.topic_id().0, 0)]);
+    assert_eq!(end(&slow.partition), Offset(0), "the lane has not written");
+    let appends = std::mem::take(&mut *stuck.0.lock());
+    appends.into_iter().for_each(|append| append());
+    answer.send(FetchResponse::default()).unwrap();
+    let (request, _answer) = next(&mut requests).await;
+    assert!(fetch_offsets(&request).contains(&(slow.partition.topic_id().0, 1)), "{request:?}");
 }

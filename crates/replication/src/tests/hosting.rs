@@ -13,16 +13,18 @@ use dohle_protocol::messages::{
 };
 use dohle_protocol::records::metadata::{MetadataRecord, PartitionChangeRecord, PartitionRecord, TopicRecord};
 use dohle_seams::simulated::SimulatedDisk;
-use dohle_seams::{Environment, Offload};
+use dohle_seams::{Disk, Environment, Offload};
 use futures_util::future::{BoxFuture, pending};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::append;
 use super::manager::{
     FOLDERS, Metadata, folders_in, id, new_world, remove, set, start, start_among, topic, topic_in, unreachable,
 };
+use super::{append, start_append};
 use crate::append_queue::RequiredAcks;
+use crate::directory_pools::Fetcher;
+use crate::partition::Partition;
 use crate::peers::{PeerError, Peers};
 use crate::replica_manager::ReplicaManager;
 
@@ -85,7 +87,10 @@ impl Pools {
 
     /// Lets all writes in the log directory with this number hang.
     fn hang(&self, directory: usize) {
-        self.hanging.lock().stuck.extend(["flushes", "roles", "upkeep", "deletions"].map(|name| (name, directory)));
+        self.hanging
+            .lock()
+            .stuck
+            .extend(["appends", "flushes", "roles", "upkeep", "deletions"].map(|name| (name, directory)));
     }
 
     /// Lets all reads there hang, too.
@@ -316,4 +321,57 @@ async fn only_another_leader_or_epoch_ends_the_fetch_in_flight() {
     assert_eq!(fetches().await, 3, "producers may wait for the new partition");
     manager.set_fetcher_lanes(2);
     assert!(fetches().await > 3, "the partitions have moved to other connections");
+}
+
+/// A broker with a partition in each of two log directories.
+async fn two_partitions() -> (World, [Arc<Partition>; 2]) {
+    let mut world = world().await;
+    let records = [topic_in(directory(0), "slow", 1, 1), topic_in(directory(1), "fine", 2, 1)].concat();
+    world.manager.apply(&world.metadata.change(&records), || ()).await;
+    let partition = |name| Arc::clone(world.manager.topic(name).unwrap().partition(PartitionIndex(0)).unwrap());
+    let partitions = ["slow", "fine"].map(partition);
+    (world, partitions)
+}
+
+#[tokio::test(start_paused = true)]
+async fn producers_wait_only_for_their_own_disk_while_workers_avoid_disks() {
+    let (World { pools, manager, .. }, [slow, fine]) = two_partitions().await;
+    pools.hang(0);
+    manager.environment().workers.avoid_disks(true);
+    let waiting: Vec<_> = (0..100).map(|_| start_append(&slow, "a", RequiredAcks::Leader)).collect();
+    append(&fine, "a", RequiredAcks::All).await.unwrap();
+    assert!(waiting.iter().all(|completion| !completion.is_complete()));
+    let jobs = pools.hanging.lock().waiting.iter().filter(|(key, _)| *key == ("appends", 0)).count();
+    assert_eq!(jobs, 1);
+    pools.go_on();
+    for (offset, completion) in (0..).zip(waiting) {
+        completion.wait().await;
+        assert_eq!(completion.take_results().remove(0).unwrap().base_offset, Offset(offset));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_that_never_ends_takes_its_directory_offline_and_ends_the_wait() {
+    let (World { pools, manager: _manager, .. }, [slow, fine]) = two_partitions().await;
+    pools.hang_altogether(0);
+    let _hanging = slow.directory().reading();
+    let (begun, patience) = (Instant::now(), Duration::from_millis(100));
+    for _ in 0..10 {
+        assert_eq!(slow.directory().read_for(Fetcher::Follower, Some(patience), || ()).await, None);
+    }
+    assert_eq!(begun.elapsed(), patience, "only the first one waits");
+    assert_eq!(slow.directory().read_for(Fetcher::Consumer, None, || ()).await, None);
+    let reason = slow.directory().failure().unwrap();
+    assert!(reason.starts_with("no read has finished for"), "{reason}");
+    assert_eq!(fine.directory().read_for(Fetcher::Consumer, None, || ()).await, Some(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn shutdown_gives_up_a_stalled_directory_and_closes_the_other_one_cleanly() {
+    let (World { disk, pools, manager, .. }, [slow, _]) = two_partitions().await;
+    pools.hang(0);
+    let _hanging = slow.directory().operation();
+    timeout(Duration::from_secs(60), manager.shutdown(7)).await.expect("the shutdown ends");
+    let is_clean = |folder| disk.facts(&Path::new(folder).join(".kafka_cleanshutdown")).unwrap().is_some();
+    assert_eq!(FOLDERS.map(is_clean), [false, true]);
 }

@@ -1,0 +1,83 @@
+//! Loads the records of a fetch that are not in memory, on the threads of their log directories.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dohle_model::Offset;
+use dohle_replication::{Fetcher, HostedDirectory, Partition};
+use tokio::time::Instant;
+
+use super::{Fetching, Reading};
+
+/// How long the partitions of a request wait for a disk that is not theirs.
+const PATIENCE: Duration = Duration::from_millis(250);
+
+impl Fetching {
+    /// Whether a disk must be read before a response can be sent without waiting.
+    pub(crate) fn needs_disk(&self) -> bool {
+        self.next_disk(&[]).is_some()
+    }
+
+    /// Reads and loads what needs a disk. Each disk is read once: memory may be too short to keep everything until the response is
+    /// sent. A directory that is offline, or keeps others waiting, is passed over.
+    pub(crate) async fn load(&mut self) {
+        let fetcher = if self.limits.follower.is_some() { Fetcher::Follower } else { Fetcher::Consumer };
+        let mut read = Vec::new();
+        while let Some(directory) = self.next_disk(&read) {
+            let is_elsewhere = |partition: &Arc<Partition>| !Arc::ptr_eq(partition.directory(), &directory);
+            let patience = self.partitions.iter().flatten().any(is_elsewhere).then_some(PATIENCE);
+            // The thread may never return its copy.
+            let (copy, at) = (self.clone(), Arc::clone(&directory));
+            if let Some(loaded) = directory.read_for(fetcher, patience, move || copy.wait_for_disk(&at)).await {
+                *self = loaded;
+                read.push(directory);
+            } else {
+                self.passed_over.push(directory);
+                // The next request asks that disk again.
+                self.limits.deadline = self.limits.deadline.min(Instant::now() + PATIENCE);
+                // Others get the room that its partitions have taken.
+                self.read(None);
+                read.clear();
+            }
+        }
+    }
+
+    /// The log directory of the first partition that needs the disk, unless it is one of `read`.
+    fn next_disk(&self, read: &[Arc<HostedDirectory>]) -> Option<Arc<HostedDirectory>> {
+        let readings = self.partitions.iter().zip(&self.readings);
+        let mut readings = readings.filter_map(|(partition, reading)| Some((partition.as_ref()?, reading)));
+        let is_read = |partition: &Partition| read.iter().any(|known| Arc::ptr_eq(known, partition.directory()));
+        let next = readings.find(|(partition, reading)| !is_read(partition) && needs_disk(partition, reading));
+        next.map(|(partition, _)| Arc::clone(partition.directory()))
+    }
+
+    /// Reads the remaining partitions in a log directory, and loads their records into memory. Blocks.
+    fn wait_for_disk(mut self, directory: &Arc<HostedDirectory>) -> Self {
+        if self.has_unread() {
+            self.read(Some(directory));
+        }
+        for index in 0..self.readings.len() {
+            let partition = self.partitions[index].as_ref().filter(|it| Arc::ptr_eq(it.directory(), directory));
+            let (Some(partition), Some(slice)) = (partition, &self.readings[index].records) else { continue };
+            let _reading = directory.reading();
+            // Recent records are only likely to be in memory, and the check of a region leaves out its start.
+            if !slice.is_recent && slice.file.is_in_memory(slice.position, slice.size_bytes) {
+                continue;
+            }
+            if let Err(error) = slice.file.load(slice.position, slice.size_bytes) {
+                let target = &self.context.targets[index];
+                let error = partition.reader().slice_error(Offset(target.position.offset), error);
+                let error = partition.read_error(error).error_code();
+                self.readings[index] = Reading::failed(target.partition, error, true);
+                self.is_urgent = true;
+            }
+        }
+        self
+    }
+}
+
+/// Whether the records have not been found yet, or sending them would wait for the disk.
+fn needs_disk(partition: &Partition, reading: &Reading) -> bool {
+    let Some(slice) = reading.records.as_ref().filter(|slice| !slice.is_recent) else { return reading.is_unread };
+    partition.try_disk(|| slice.file.is_in_memory(slice.position, slice.size_bytes)) != Some(true)
+}
