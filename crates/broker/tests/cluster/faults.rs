@@ -38,6 +38,8 @@ pub(crate) enum Fault {
     SlowDisk { node: u8, sync_ms: u64, operation_ms: u64 },
     /// No operation of blocking work finishes.
     StuckDisk(u8),
+    /// Nor does a write into the page cache.
+    StalledDisk(u8),
     /// The disk has only so many bytes left.
     FullDisk { node: u8, left: usize },
     /// At the end, a controller's disk is replaced by a copy from the beginning.
@@ -85,7 +87,7 @@ impl Fault {
             Self::Late { node, .. } => {
                 (1..=3).flat_map(|other| [Target::Link(node, other), Target::Link(other, node)]).collect()
             }
-            Self::SlowDisk { node, .. } | Self::StuckDisk(node) => vec![Target::Pace(node)],
+            Self::SlowDisk { node, .. } | Self::StuckDisk(node) | Self::StalledDisk(node) => vec![Target::Pace(node)],
             Self::FullDisk { node, .. } => vec![Target::Capacity(node)],
             Self::Move { ref topic, partition, .. } => vec![Target::Partition(topic, partition)],
             Self::Elect => Vec::new(),
@@ -118,11 +120,15 @@ impl Ongoing<'_> {
             Fault::SlowDisk { node, sync_ms, operation_ms } => {
                 let (sync, operation) = (Duration::from_millis(sync_ms), Duration::from_millis(operation_ms));
                 cluster.supervise(node);
-                cluster.set_pace(node, Pace { sync, operation, is_stuck: false });
+                cluster.set_pace(node, Pace { sync, operation, ..Pace::default() });
             }
             Fault::StuckDisk(node) => {
                 cluster.supervise(node);
                 cluster.set_pace(node, Pace { is_stuck: true, ..Pace::default() });
+            }
+            Fault::StalledDisk(node) => {
+                cluster.supervise(node);
+                cluster.set_pace(node, Pace { is_stalled: true, ..Pace::default() });
             }
             Fault::FullDisk { node, left } => {
                 cluster.supervise(node);
@@ -155,7 +161,9 @@ impl Ongoing<'_> {
                 cluster.restore(other, one);
             }
             Fault::Late { node, .. } => cluster.restore_controllers(node),
-            Fault::SlowDisk { node, .. } | Fault::StuckDisk(node) => cluster.set_pace(node, Pace::default()),
+            Fault::SlowDisk { node, .. } | Fault::StuckDisk(node) | Fault::StalledDisk(node) => {
+                cluster.set_pace(node, Pace::default());
+            }
             Fault::FullDisk { node, .. } => cluster.disk(node).set_capacity_bytes(None),
             Fault::Restore(node) => {
                 cluster.kill(node);
@@ -188,6 +196,7 @@ impl fmt::Display for Fault {
             Self::Late { node, interval_ms } => write!(f, "late {node} {interval_ms}"),
             Self::SlowDisk { node, sync_ms, operation_ms } => write!(f, "slow-disk {node} {sync_ms} {operation_ms}"),
             Self::StuckDisk(node) => write!(f, "stuck-disk {node}"),
+            Self::StalledDisk(node) => write!(f, "stalled-disk {node}"),
             Self::FullDisk { node, left } => write!(f, "full-disk {node} {left}"),
             Self::Restore(node) => write!(f, "restore {node}"),
             Self::Move { ref topic, partition, ref replicas } => {
@@ -220,6 +229,7 @@ impl FromStr for Fault {
                 Self::SlowDisk { node: node(1)?, sync_ms: number(words.get(2))?, operation_ms: number(words.get(3))? }
             }
             "stuck-disk" => Self::StuckDisk(node(1)?),
+            "stalled-disk" => Self::StalledDisk(node(1)?),
             "full-disk" => Self::FullDisk { node: node(1)?, left: number(words.get(2))? },
             "restore" => Self::Restore(node(1)?),
             "move" => Self::Move {

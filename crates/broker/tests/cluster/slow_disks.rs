@@ -1,6 +1,8 @@
 //! Disks that take time, and the pools whose threads wait for them.
 //!
-//! Only blocking work waits for a disk. Other tasks use the page cache, which takes no simulated time.
+//! Only blocking work waits for a disk. Other tasks use the page cache, which takes no simulated time. A stalled disk
+//! would block them, too. The simulation takes the place of the watchdog and notices that in advance, so a task that still writes
+//! fails the test.
 
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
@@ -10,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dohle_seams::simulated::{SeededRandomness, SimulatedDisk};
-use dohle_seams::{DirectoryEntry, Disk, DiskFile, DiskLock, DiskSpace, FileFacts, Offload, OpenMode};
+use dohle_seams::{DirectoryEntry, Disk, DiskFile, DiskLock, DiskSpace, FileFacts, Offload, OpenMode, Workers};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -35,19 +37,30 @@ pub(crate) struct Pace {
     pub(crate) operation: Duration,
     /// Whether no operation finishes.
     pub(crate) is_stuck: bool,
+    /// Whether not even a write into the page cache finishes, as on a frozen file system.
+    pub(crate) is_stalled: bool,
 }
 
 /// The pace of one disk, which can change at any time.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SharedPace(Arc<Mutex<Pace>>);
+pub(crate) struct SharedPace {
+    pace: Arc<Mutex<Pace>>,
+    workers: Arc<Workers>,
+}
 
 impl SharedPace {
     pub(crate) fn set(&self, pace: Pace) {
-        *self.0.lock() = pace;
+        *self.pace.lock() = pace;
+        self.workers.avoid_disks(pace.is_stalled);
+    }
+
+    /// The workers of the processes that use this disk.
+    pub(crate) fn workers(&self) -> Arc<Workers> {
+        Arc::clone(&self.workers)
     }
 
     fn get(&self) -> Pace {
-        *self.0.lock()
+        *self.pace.lock()
     }
 
     /// Waits as long as an operation takes. A stuck one fails as soon as anything needs a lock that it holds, because simulated time
@@ -56,7 +69,7 @@ impl SharedPace {
         if !blocking::can_sleep() {
             return Ok(());
         }
-        while self.get().is_stuck {
+        while self.get().is_stuck || self.get().is_stalled {
             if !blocking::sleep(STUCK_CHECK_INTERVAL) {
                 return Err(io::Error::from_raw_os_error(EIO));
             }
@@ -75,6 +88,12 @@ impl SharedPace {
     fn operate(&self) -> io::Result<()> {
         self.wait(|pace| pace.operation)
     }
+
+    fn open_or_change(&self) -> io::Result<()> {
+        let stops_node = self.get().is_stalled && !blocking::can_sleep() && !std::thread::panicking();
+        assert!(!stops_node, "a worker waits for a stalled disk, and the whole node with it");
+        self.operate()
+    }
 }
 
 /// A disk as a process sees it.
@@ -92,7 +111,7 @@ struct PacedFile {
 
 impl DiskFile for PacedFile {
     fn write_vectored_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<()> {
-        self.pace.operate()?;
+        self.pace.open_or_change()?;
         self.file.write_vectored_at(parts, position)
     }
 
@@ -115,7 +134,7 @@ impl DiskFile for PacedFile {
     }
 
     fn set_size(&self, size_bytes: u64) -> io::Result<()> {
-        self.pace.operate()?;
+        self.pace.open_or_change()?;
         self.file.set_size(size_bytes)
     }
 
@@ -139,27 +158,27 @@ impl DiskFile for PacedFile {
 
 impl Disk for PacedDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        self.pace.operate()?;
+        self.pace.open_or_change()?;
         Ok(Arc::new(PacedFile { file: self.disk.open(path, mode)?, pace: self.pace.clone() }))
     }
 
     fn create_directories(&self, path: &Path) -> io::Result<()> {
-        self.pace.operate()?;
+        self.pace.open_or_change()?;
         self.disk.create_directories(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.pace.operate()?;
+        self.pace.open_or_change()?;
         self.disk.rename(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.pace.operate()?;
+        self.pace.open_or_change()?;
         self.disk.remove_file(path)
     }
 
     fn remove_directory_all(&self, path: &Path) -> io::Result<()> {
-        self.pace.operate()?;
+        self.pace.open_or_change()?;
         self.disk.remove_directory_all(path)
     }
 

@@ -412,6 +412,7 @@ impl Cluster {
             network.join(time);
             let mut environment = world_at(time, seed, Arc::clone(&disk));
             environment.offload = Arc::new(PacedOffload::new(!seed, pace.clone()));
+            environment.workers = pace.workers();
             environment.disk = Arc::new(PacedDisk { disk, pace });
             environment.clock = Arc::new(MachineClock { right: environment.clock, error_ms });
             let (disk, offload) = (Arc::clone(&environment.disk), Arc::clone(&environment.offload));
