@@ -43,7 +43,8 @@ impl fmt::Display for Destination {
 #[derive(Clone, Debug)]
 pub(crate) struct Dialer {
     outside: Outside,
-    to_brokers: Arc<Way>,
+    /// `None` without the broker role: a controller only probes brokers, and so needs no account for them.
+    to_brokers: Option<Arc<Way>>,
     to_controllers: Arc<Way>,
 }
 
@@ -72,7 +73,8 @@ impl Dialer {
     pub(crate) fn new(outside: Outside, config: &ServerConfig) -> Result<Self, LoginError> {
         let controllers = config.controller_listener_names.first().map_or("", String::as_str);
         let brokers = &config.inter_broker_listener_name;
-        let to_brokers = Way::new(config, brokers, "sasl.mechanism.inter.broker.protocol", &outside)?;
+        let to_brokers = || Way::new(config, brokers, "sasl.mechanism.inter.broker.protocol", &outside);
+        let to_brokers = config.roles.broker.then(to_brokers).transpose()?;
         let to_controllers = Way::new(config, controllers, "sasl.mechanism.controller.protocol", &outside)?;
         Ok(Self { outside, to_brokers, to_controllers })
     }
@@ -95,7 +97,9 @@ impl Dialer {
     ) -> io::Result<Client> {
         let deadline = Instant::now() + SETUP_MAX;
         let way = match destination {
-            Destination::Broker => &self.to_brokers,
+            Destination::Broker => {
+                self.to_brokers.as_ref().ok_or_else(|| io::Error::other("this node is no broker"))?
+            }
             Destination::Controller => &self.to_controllers,
         };
         let connecting = async {
