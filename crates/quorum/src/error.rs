@@ -97,6 +97,9 @@ pub enum QuorumError {
         /// The folder.
         path: PathBuf,
     },
+    /// The controller does not have the API, or no version of it that this node can send. Nothing was sent.
+    #[error("A controller runs an earlier release, and has to be upgraded first. {0}.")]
+    EarlierRelease(String),
     /// The quorum stopped while it was starting.
     #[error("the metadata quorum has stopped: {0}")]
     Failed(QuorumFailure),
@@ -124,6 +127,7 @@ impl QuorumError {
             // Clients try again after either.
             Self::TimedOut | Self::Unreachable(_) => ErrorCode::RequestTimedOut,
             Self::Refused(error) => *error,
+            Self::EarlierRelease(_) => ErrorCode::UnsupportedVersion,
             Self::Failed(_)
             | Self::Storage { .. }
             | Self::LogLost { .. }

@@ -11,8 +11,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use dohle_network::{Answer, Call, CallError, Client};
+use dohle_protocol::ApiKey;
 use dohle_protocol::messages::DescribeQuorumRequest;
-use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_quorum::{ControllerAnswer, ControllerCall, ControllerLink, QuorumError};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
@@ -299,7 +299,7 @@ impl ControllerConnections {
                 }
                 Err(CallError::Unsupported(reason)) => {
                     tracing::warn!(controller = %route.client.peer_address(), reason, "cannot send a request to a controller");
-                    return Err(QuorumError::Refused(ErrorCode::UnsupportedVersion));
+                    return Err(QuorumError::EarlierRelease(reason));
                 }
                 Err(error) => {
                     self.pool.close(&route.client);
