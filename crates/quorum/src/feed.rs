@@ -1,4 +1,5 @@
-//! The controller's side of FollowMetadata, which sends committed metadata to brokers in other processes.
+//! The controller's side of FollowMetadata, which sends committed metadata to brokers in other processes, and to
+//! controllers that may have missed changes of users and ACLs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +50,8 @@ impl MetadataFeed {
     }
 
     /// Returns all committed entries after the request's offset, or a snapshot if some of them are no longer kept. If
-    /// the broker is up to date, waits for the next entry, at most for the request's `max_wait_ms`.
+    /// the broker is up to date, waits for the next entry, at most for the request's `max_wait_ms`. A controller gets
+    /// what this replica has at once, whether that is much or little.
     pub async fn follow(&self, request: FollowMetadataRequest) -> FollowMetadataResponse {
         if request.cluster_id != *self.cluster_id {
             let message = format!("this controller belongs to cluster {}, not {}", self.cluster_id, request.cluster_id);
@@ -58,6 +60,9 @@ impl MetadataFeed {
                 error_message: Some(message),
                 ..Default::default()
             };
+        }
+        if request.controller_id >= 0 {
+            return self.after(request.offset).await;
         }
         let known = Point { offset: request.offset, epoch: request.entry_epoch, decided_at_ms: request.decided_at_ms };
         if self.publications.lacks(known) && self.is_up_to_date().await && self.publications.lacks(known) {
@@ -85,13 +90,19 @@ impl MetadataFeed {
             // The broker then learns which controller is the active one.
             _ = active_in.wait_for(|now| *now != term) => {}
         }
-        let (controller_id, controller_epoch) = self.metrics.leader();
         if self.publications.lacks(known) {
+            let (controller_id, controller_epoch) = self.metrics.leader();
             // Perhaps another controller is the active one. What this one has does not follow what the broker has.
             return FollowMetadataResponse { controller_id, controller_epoch, ..Default::default() };
         }
+        self.after(request.offset).await
+    }
+
+    /// The response with everything that this replica has applied after `offset`.
+    async fn after(&self, offset: i64) -> FollowMetadataResponse {
+        let (controller_id, controller_epoch) = self.metrics.leader();
         let (Point { offset: committed_offset, epoch: entry_epoch, decided_at_ms }, behind) =
-            self.publications.behind(request.offset);
+            self.publications.behind(offset);
         let mut response = FollowMetadataResponse {
             controller_id,
             controller_epoch,

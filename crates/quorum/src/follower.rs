@@ -152,6 +152,7 @@ impl Following {
             max_wait_ms: i32::try_from(WAIT_MAX.as_millis()).unwrap_or(i32::MAX),
             entry_epoch: if is_known { self.last.epoch } else { -1 },
             decided_at_ms: if is_known { self.last.decided_at_ms } else { -1 },
+            controller_id: -1,
         };
         let deadline = Instant::now() + WAIT_MAX + ANSWER_MAX;
         let answer: FollowMetadataResponse = send(&*self.link, &request, deadline).await?;
@@ -170,31 +171,48 @@ impl Following {
             epoch: answer.entry_epoch,
             decided_at_ms: answer.decided_at_ms,
         };
-        if let Some(snapshot) = &answer.snapshot {
-            let records = codec::decode_records(snapshot).map_err(|error| error.to_string())?;
-            let offset = answer.snapshot_offset;
-            let image = Image::from_records(offset, &records)
-                .map_err(|error| format!("the snapshot of the metadata at {offset} cannot be replayed: {error}"))?;
-            let delta = Delta::to_snapshot(self.publications.image(), Arc::new(image));
+        replay_answer(self.publications.image(), &answer, |delta| {
             let end = end(&delta.to);
             self.publications.publish(delta, end, None);
-        }
-        for entry in &answer.entries {
-            let records = codec::decode_records(&entry.records).map_err(|error| error.to_string())?;
-            let mut replay = Replay::new(self.publications.image(), entry.offset);
-            for record in &records {
-                replay
-                    .apply(record)
-                    .map_err(|error| format!("entry {} of the metadata cannot be replayed: {error}", entry.offset))?;
-            }
-            let delta = replay.finish();
-            let end = end(&delta.to);
-            self.publications.publish(delta, end, None);
-        }
+        })?;
         let image = self.publications.image();
         if image.metadata_offset() == answer.committed_offset {
             self.last = end(&image);
         }
         Ok(())
     }
+}
+
+/// Replays a response to FollowMetadata on the image whose offset the request has named. Hands each change to `changed`, and returns
+/// the last image.
+///
+/// # Errors
+/// The reason why this release cannot replay a part of it.
+pub fn replay_answer(
+    mut image: Arc<Image>,
+    answer: &FollowMetadataResponse,
+    mut changed: impl FnMut(Delta),
+) -> Result<Arc<Image>, String> {
+    if let Some(snapshot) = &answer.snapshot {
+        let records = codec::decode_records(snapshot).map_err(|error| error.to_string())?;
+        let offset = answer.snapshot_offset;
+        let newer = Image::from_records(offset, &records)
+            .map_err(|error| format!("the snapshot of the metadata at {offset} cannot be replayed: {error}"))?;
+        let delta = Delta::to_snapshot(image, Arc::new(newer));
+        image = Arc::clone(&delta.to);
+        changed(delta);
+    }
+    for entry in &answer.entries {
+        let records = codec::decode_records(&entry.records).map_err(|error| error.to_string())?;
+        let mut replay = Replay::new(image, entry.offset);
+        for record in &records {
+            replay
+                .apply(record)
+                .map_err(|error| format!("entry {} of the metadata cannot be replayed: {error}", entry.offset))?;
+        }
+        let delta = replay.finish();
+        image = Arc::clone(&delta.to);
+        changed(delta);
+    }
+    Ok(image)
 }

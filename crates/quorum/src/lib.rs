@@ -58,7 +58,7 @@ pub use error::{QuorumError, QuorumFailure};
 pub use feed::MetadataFeed;
 pub use file_store::FileStore;
 pub use folder::{METADATA_FOLDER, has_metadata_log};
-pub use follower::MetadataFollower;
+pub use follower::{MetadataFollower, replay_answer};
 pub use network::{Lane, NoOtherNodes, ReplicaLink};
 pub use new_cluster::NewCluster;
 pub use operation::{ControllerRequest, Decide, Patience};

@@ -38,6 +38,12 @@ impl Guard {
         let audit_log = settings.audit_log.map(|path| AuditLog::new(path, environment));
         Some(Arc::new(Self { authorizer, audit_log }))
     }
+
+    /// The guard of a node that does not know the ACLs yet. As in Kafka, it admits only super users.
+    pub(crate) fn before_acls_are_loaded(&self) -> Arc<Self> {
+        let authorizer = Authorizer { allows_without_rules: false, ..self.authorizer.clone() };
+        Arc::new(Self { authorizer, audit_log: self.audit_log.clone() })
+    }
 }
 
 /// What one request may do. Exists only if the node has an authorizer.

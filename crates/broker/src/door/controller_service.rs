@@ -41,6 +41,7 @@ use crate::door::request_context::client_identity;
 use crate::door::request_errors::RequestErrors;
 use crate::handlers::api_versions;
 use crate::node::loggers::Loggers;
+use crate::node::newest_metadata::NewestMetadata;
 use crate::outbound::lost_brokers::LostBrokers;
 
 /// The parts of a controller that its requests use.
@@ -52,6 +53,8 @@ pub(crate) struct ControllerState {
     /// Decides what clients may do. `None` if everyone may do everything.
     pub(crate) guard: Option<Arc<Guard>>,
     pub(crate) controller: ControllerHandle,
+    /// The source of the ACLs.
+    pub(crate) newest: NewestMetadata,
     pub(crate) feed: MetadataFeed,
     pub(crate) replica: ReplicaService,
     pub(crate) lost_brokers: Arc<LostBrokers>,
@@ -64,6 +67,15 @@ pub(crate) struct ControllerState {
 }
 
 impl ControllerState {
+    /// What the principal of a connection may do. `None` without an authorizer.
+    fn access(&self, connection: &Connection, key: ApiKey) -> Option<Access> {
+        let guard = self.guard.as_ref()?;
+        // Without metadata, FollowMetadata only reveals that there is none. That is how founders learn that their cluster is new.
+        let is_loaded = key == ApiKey::FollowMetadata || self.newest.is_loaded();
+        let guard = if is_loaded { Arc::clone(guard) } else { guard.before_acls_are_loaded() };
+        Some(Access::new(guard, self.newest.image(), connection, key, false))
+    }
+
     /// The host and port of a listener of another controller. `controller.quorum.voters` names only one listener of each; its
     /// registration has all.
     fn address_of(&self, id: i32, listener: &str) -> Option<(String, u16)> {
@@ -112,6 +124,8 @@ struct Call<'a> {
     state: &'a Arc<ControllerState>,
     connection: &'a Connection,
     requester: Requester,
+    /// Whether the sender is looking for the active controller, and follows a redirection.
+    is_for_active: bool,
     /// What the requester may do. `None` if it may do everything, such as another node.
     access: Option<Access>,
     /// `None` on the connection of a node, which is never muted: the client's broker passes on the delay in a response.
@@ -189,11 +203,8 @@ impl Offer for ControllerService {
 
     async fn serve(&self, request: Request<'_>, (): &mut ()) -> Result<Outcome, DecodeError> {
         let Request { connection, header, sender, key, body, .. } = request;
-        let access = self
-            .0
-            .guard
-            .as_ref()
-            .map(|guard| Access::new(Arc::clone(guard), self.0.controller.image(), connection, key, false));
+        let access = self.0.access(connection, key);
+        let is_for_active = matches!(sender, Sender::Node(_)) && key != ApiKey::Consensus;
         let is_node = access.as_ref().is_none_or(|access| access.cluster_includes(Operation::ClusterAction));
         let requester = match requester(connection, header, sender, is_node) {
             Ok(requester) => requester,
@@ -210,7 +221,18 @@ impl Offer for ControllerService {
         let meter = is_direct.then(|| self.0.ledgers.meter(&self.0.controller.image(), connection, header));
         let timing = meter.clone().filter(Meter::is_timed);
         let RequestHeader { api_version: version, correlation_id, .. } = *header;
-        let call = Call { state: &self.0, connection, requester, access, meter, key, version, correlation_id, body };
+        let call = Call {
+            state: &self.0,
+            connection,
+            requester,
+            is_for_active,
+            access,
+            meter,
+            key,
+            version,
+            correlation_id,
+            body,
+        };
         let stage_one = Box::pin(dispatch(call));
         match timing {
             Some(meter) => meter.time_request(stage_one).await,
@@ -272,7 +294,7 @@ impl Call<'_> {
             Screening::Allowed => Ok((request, Box::new(|_: &mut Q::Response| {}))),
             Screening::Partly(complete) => Ok((request, complete)),
             // The ACLs of another controller than the active one may be out of date, too.
-            Screening::Refused(response) if self.is_forwarded() => Err(self.answer_as_controller(response)),
+            Screening::Refused(response) if self.is_for_active => Err(self.answer_as_controller(response)),
             Screening::Refused(response) => Err(self.answer_now(response)),
         })
     }
@@ -389,7 +411,12 @@ async fn follow_metadata(call: Call<'_>) -> Result<Outcome, DecodeError> {
         Ok((request, _)) => request,
         Err(refusal) => return Ok(refusal),
     };
-    if !call.state.controller.is_active() {
+    if request.controller_id == call.state.config.node_id.0 {
+        // Its own answer must not convince a controller that there is no metadata.
+        let error_code = ErrorCode::InvalidRequest.code();
+        return Ok(call.answer_now(FollowMetadataResponse { error_code, ..Default::default() }));
+    }
+    if request.controller_id < 0 && !call.state.controller.is_active() {
         return Ok(call.answer_as_controller(FollowMetadataResponse::default()));
     }
     let feed = call.state.feed.clone();

@@ -1,8 +1,9 @@
 //! The credentials against which a node checks logins with SCRAM.
 
 use dohle_protocol::records::metadata::UserScramCredentialRecord;
-use dohle_quorum::ControllerHandle;
 use dohle_security::scram::{ScramHash, ScramKeys};
+
+use crate::node::newest_metadata::NewestMetadata;
 
 /// The number of credentials among which a decoy chooses its model. Every login reads them.
 const MODELS_MAX: usize = 32;
@@ -10,7 +11,7 @@ const MODELS_MAX: usize = 32;
 /// The users of a cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct ScramUsers {
-    controller: ControllerHandle,
+    metadata: NewestMetadata,
     cluster_id: String,
     /// The users in `bootstrap.checkpoint`, with Kafka's code of their mechanism.
     founders: Vec<(String, i8, ScramKeys)>,
@@ -23,12 +24,12 @@ fn keys(salt: &[u8], iterations: i32, stored_key: &[u8], server_key: &[u8]) -> S
 
 impl ScramUsers {
     /// `founders` count until this node has metadata: controllers need each other to write the first.
-    pub(crate) fn new(controller: &ControllerHandle, cluster_id: &str, founders: &[UserScramCredentialRecord]) -> Self {
+    pub(crate) fn new(metadata: &NewestMetadata, cluster_id: &str, founders: &[UserScramCredentialRecord]) -> Self {
         let founder = |it: &UserScramCredentialRecord| {
             (it.name.clone(), it.mechanism, keys(&it.salt, it.iterations, &it.stored_key, &it.server_key))
         };
         let founders = founders.iter().map(founder).collect();
-        Self { controller: controller.clone(), cluster_id: cluster_id.to_owned(), founders }
+        Self { metadata: metadata.clone(), cluster_id: cluster_id.to_owned(), founders }
     }
 
     /// The source of decoys. All nodes know the id of their cluster, and a client learns it only after its login.
@@ -38,7 +39,7 @@ impl ScramUsers {
 
     /// The keys of a user that exists.
     pub(crate) fn find(&self, user: &str, hash: ScramHash) -> Option<ScramKeys> {
-        let image = self.controller.image();
+        let image = self.metadata.image();
         if image.is_empty() {
             let founder = self.founders.iter().find(|(name, code, _)| name == user && *code == hash.code());
             return founder.map(|(.., keys)| keys.clone());
@@ -49,7 +50,7 @@ impl ScramUsers {
 
     /// The keys to show if the user does not exist.
     pub(crate) fn decoy(&self, user: &str, hash: ScramHash) -> ScramKeys {
-        let image = self.controller.image();
+        let image = self.metadata.image();
         let models = image.accounts().credentials().take(MODELS_MAX).filter(|(_, code, _)| *code == hash.code());
         let models: Vec<_> = models.map(|(.., it)| (&it.salt[..], it.iterations.unsigned_abs())).collect();
         ScramKeys::decoy(hash, self.secret(), user, &models)

@@ -50,6 +50,7 @@ use crate::door::metering::ClientLedgers;
 use crate::door::request_errors::RequestErrors;
 use crate::door::scram_users::ScramUsers;
 use crate::node::address_quotas;
+use crate::node::newest_metadata::NewestMetadata;
 use crate::node::publisher::Publisher;
 use crate::node::removed_directories::{self, RemovedDirectory};
 use crate::node::replica_directories::ReplicaDirectories;
@@ -244,7 +245,7 @@ impl BrokerRole {
         tasks.spawn_on(reporting, runtime);
         tasks.spawn_on(failures.clone().watch(publisher_failed), runtime);
         tasks.spawn_on(failures.clone().watch(directories_failed), runtime);
-        let users = ScramUsers::new(&controller, &cluster_id, &[]);
+        let users = ScramUsers::new(&NewestMetadata::of(controller.clone()), &cluster_id, &[]);
         let gates = Gates::new(&config.listeners, &config, &users, dialer.outside())?;
         let state = Arc::new(BrokerState {
             node_id: config.node_id,

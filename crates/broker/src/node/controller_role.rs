@@ -27,8 +27,10 @@ use crate::door::request_errors::RequestErrors;
 use crate::door::scram_users::ScramUsers;
 use crate::node::connection_settings::between_controllers;
 use crate::node::controller_registration::{register, registration};
-use crate::node::listeners::{ListenError, Listeners};
+use crate::node::dynamic_settings::use_stored_stores;
+use crate::node::listeners::{Listen, ListenError, Listeners};
 use crate::node::loggers::Loggers;
+use crate::node::newest_metadata::{MetadataFetcher, NewestMetadata};
 use crate::outbound::dialer::Dialer;
 use crate::outbound::lost_brokers::LostBrokers;
 use crate::outbound::reachable_brokers::ReachableBrokers;
@@ -42,6 +44,7 @@ pub(crate) struct ControllerOptions {
     pub(crate) config: Arc<ServerConfig>,
     pub(crate) cluster_id: String,
     pub(crate) directory_id: DirectoryId,
+    pub(crate) network: Arc<dyn Listen>,
     pub(crate) dialer: Dialer,
     pub(crate) listeners: Listeners,
     pub(crate) limits: ConnectionLimits,
@@ -123,6 +126,9 @@ impl ControllerRole {
             own_endpoints,
         })
         .await?;
+        if config.controller_listeners.iter().any(|listener| listener.protocol.has_tls()) {
+            use_stored_stores(&config, &quorum.controller().image(), &*options.network).await;
+        }
         let addresses = listeners.addresses();
         let restores_leaders = config.auto_leader_rebalance_enable;
         let balance_interval =
@@ -144,7 +150,19 @@ impl ControllerRole {
             let lost_brokers = LostBrokers::new(reachable, controller.clone(), runtime.clone());
             let checks = Arc::clone(&lost_brokers).check_after_elections(config.node_id, quorum.active_in());
             tasks.spawn_on(checks, &runtime);
-            let users = ScramUsers::new(&controller, &cluster_id, quorum.first_accounts());
+            let newest = NewestMetadata::of(controller.clone());
+            if guard.is_some() || config.controller_listeners.iter().any(|listener| listener.protocol.has_sasl()) {
+                let fetcher = MetadataFetcher {
+                    newest: newest.clone(),
+                    config: Arc::clone(&config),
+                    cluster_id: cluster_id.clone(),
+                    dialer: dialer.clone(),
+                    environment: environment.clone(),
+                    active_in: quorum.active_in(),
+                };
+                tasks.spawn_on(fetcher.run(), &runtime);
+            }
+            let users = ScramUsers::new(&newest, &cluster_id, quorum.first_accounts());
             let gates = Gates::new(&config.controller_listeners, &config, &users, dialer.outside())?;
             let state = ControllerState {
                 guard,
@@ -155,6 +173,7 @@ impl ControllerRole {
                 replica: quorum.service(),
                 lost_brokers,
                 controller,
+                newest,
                 ledgers: options.ledgers,
                 request_errors: errors,
                 loggers,

@@ -79,6 +79,15 @@ impl DynamicSettings {
     }
 }
 
+/// Lets connections use the key and trust stores that a starting controller has in its own metadata. With those of its file, it may
+/// never reach the others, and so never get as far as following the settings. Faults are logged then.
+pub(crate) async fn use_stored_stores(file: &Arc<ServerConfig>, image: &Image, network: &dyn Listen) {
+    let mut config = DynamicConfig::new(Arc::clone(file));
+    if let Ok(Some(_)) = config.update(image.broker_overrides(None), image.broker_overrides(Some(file.node_id))) {
+        network.use_stores(Arc::clone(config.effective())).await;
+    }
+}
+
 /// Logs a warning for new settings of topics, groups and client metrics subscriptions that have no effect.
 pub(crate) fn warn_of_no_effect(delta: &Delta) {
     for name in delta.touched.topic_configs() {

@@ -14,6 +14,7 @@ pub(crate) mod failure;
 pub(crate) mod lifecycle;
 pub(crate) mod listeners;
 pub(crate) mod loggers;
+pub(crate) mod newest_metadata;
 pub(crate) mod publisher;
 pub(crate) mod removed_directories;
 pub(crate) mod replica_directories;
@@ -157,6 +158,7 @@ impl Node {
                 config: Arc::clone(&config),
                 cluster_id: cluster_id.clone(),
                 directory_id: metadata_id,
+                network: Arc::clone(&network),
                 dialer: dialer.clone(),
                 listeners: controller_listeners,
                 limits: limits.clone(),

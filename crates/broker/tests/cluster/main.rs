@@ -24,6 +24,7 @@ mod ledger;
 mod logs;
 mod mixed_group;
 mod moves;
+mod node_rights;
 mod readers;
 mod replication;
 mod runs;

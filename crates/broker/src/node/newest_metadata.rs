@@ -1,0 +1,214 @@
+//! The metadata by which a controller judges logins and requests.
+//!
+//! The leader brings the log to the other controllers, so each of them decides whether to let it in. One that has missed a new
+//! password or ACL would refuse the very node that has it. So a controller that is not active also fetches committed metadata
+//! from the others, and judges by that until its own log has come as far. It takes metadata only over connections that it has opened
+//! itself, to the controllers of its configuration and of its log, and has verified as their listener allows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use dohle_config::ServerConfig;
+use dohle_metadata::Image;
+use dohle_network::{CallError, Client};
+use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::{FollowMetadataRequest, FollowMetadataResponse};
+use dohle_quorum::{ControllerHandle, Endpoints, replay_answer};
+use dohle_seams::{Environment, OffloadExt};
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, sleep};
+
+use crate::outbound::dialer::{Destination, Dialer};
+
+/// The time between two requests to a controller.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The same while nothing is known about the ACLs. The first election of a cluster may wait for that.
+const INTERVAL_WITHOUT_METADATA: Duration = Duration::from_millis(100);
+/// How long a response may take, which may be a large snapshot.
+const ANSWER_MAX: Duration = Duration::from_secs(30);
+
+/// The host and port of a controller.
+type Address = (String, u16);
+
+/// The newest committed metadata that this node has seen.
+#[derive(Clone, Debug)]
+pub(crate) struct NewestMetadata {
+    controller: ControllerHandle,
+    /// What other controllers have sent, until this one has it, too. Empty if they have no metadata either.
+    fetched: Arc<ArcSwapOption<Image>>,
+}
+
+impl NewestMetadata {
+    /// The node's own metadata, until a [`MetadataFetcher`] finds newer.
+    pub(crate) fn of(controller: ControllerHandle) -> Self {
+        Self { controller, fetched: Arc::default() }
+    }
+
+    /// The newest image.
+    pub(crate) fn image(&self) -> Arc<Image> {
+        // In this order, because the fetched image is dropped once the own one has reached it.
+        let (fetched, own) = (self.fetched.load_full(), self.controller.image());
+        fetched.filter(|fetched| fetched.metadata_offset() > own.metadata_offset()).unwrap_or(own)
+    }
+
+    /// Whether the image says anything about the cluster's ACLs. With a new disk, it lacks them even if there are some.
+    pub(crate) fn is_loaded(&self) -> bool {
+        self.fetched.load().is_some() || !self.controller.image().is_empty()
+    }
+
+    /// Takes an image of another controller, unless a newer one is known.
+    fn offer(&self, image: &Arc<Image>) {
+        self.fetched.rcu(|known| {
+            let newer = known.as_ref().filter(|known| known.metadata_offset() >= image.metadata_offset());
+            Some(Arc::clone(newer.unwrap_or(image)))
+        });
+    }
+
+    /// Frees the fetched image if it adds nothing. The active controller has everything that counts, whatever the offsets are: the
+    /// cluster may have been restored from a backup.
+    fn release(&self, is_active: bool) {
+        let own = self.controller.image();
+        if !own.is_empty() {
+            self.fetched
+                .rcu(|known| known.clone().filter(|it| !is_active && it.metadata_offset() > own.metadata_offset()));
+        }
+    }
+}
+
+/// Fetches metadata from the other controllers. Any of them answers, because a quorum may need this one to elect a leader.
+pub(crate) struct MetadataFetcher {
+    pub(crate) newest: NewestMetadata,
+    pub(crate) config: Arc<ServerConfig>,
+    pub(crate) cluster_id: String,
+    pub(crate) dialer: Dialer,
+    pub(crate) environment: Environment,
+    /// The term in which this node is the active controller.
+    pub(crate) active_in: watch::Receiver<Option<u64>>,
+}
+
+impl MetadataFetcher {
+    /// Runs until the task is aborted. Each address has a task of its own, so that a controller that hangs delays no other.
+    pub(crate) async fn run(self) {
+        let fetcher = Arc::new(self);
+        let mut active_in = fetcher.active_in.clone();
+        let (mut tasks, mut followed) = (JoinSet::new(), BTreeMap::<Address, AbortHandle>::new());
+        loop {
+            let is_active = active_in.borrow_and_update().is_some();
+            let wanted = if is_active { BTreeSet::new() } else { fetcher.addresses() };
+            followed.extract_if(.., |address, _| !wanted.contains(address)).for_each(|(_, task)| task.abort());
+            for address in wanted {
+                followed.entry(address.clone()).or_insert_with(|| tasks.spawn(Arc::clone(&fetcher).follow(address)));
+            }
+            while tasks.try_join_next().is_some() {}
+            fetcher.newest.release(is_active);
+            tokio::select! {
+                changed = active_in.changed() => if changed.is_err() {
+                    return;
+                },
+                () = sleep(INTERVAL), if !is_active => {}
+            }
+        }
+    }
+
+    /// The controllers of the configuration, and the voters of the log, which may have moved since the file was written.
+    fn addresses(&self) -> BTreeSet<Address> {
+        let mut addresses: BTreeSet<Address> = self.config.controller_addresses.iter().cloned().collect();
+        for (id, Endpoints(endpoints)) in self.newest.controller.voters() {
+            let Some(endpoint) = endpoints.into_iter().next() else { continue };
+            let address = (endpoint.host, endpoint.port);
+            if id == self.config.node_id.0 {
+                addresses.remove(&address);
+            } else {
+                addresses.insert(address);
+            }
+        }
+        addresses
+    }
+
+    async fn follow(self: Arc<Self>, address: Address) {
+        let (mut connection, mut last_refusal) = (None, None);
+        loop {
+            match self.fetch(&address, &mut connection).await {
+                Ok(()) => last_refusal = None,
+                Err(Failure::Refused(reason)) if last_refusal.as_ref() != Some(&reason) => {
+                    let (host, port) = &address;
+                    tracing::warn!(host, port, reason, "cannot get the users and ACLs from another controller");
+                    last_refusal = Some(reason);
+                }
+                Err(Failure::Refused(reason) | Failure::Unavailable(reason)) => {
+                    tracing::debug!(reason, "another controller sends no metadata");
+                }
+            }
+            sleep(if self.newest.is_loaded() { INTERVAL } else { INTERVAL_WITHOUT_METADATA }).await;
+        }
+    }
+
+    /// Asks one controller for what follows the newest image. `connection` is kept as long as it answers.
+    async fn fetch(&self, (host, port): &Address, connection: &mut Option<Client>) -> Result<(), Failure> {
+        let client = match connection.take().filter(|client| !client.has_ended()) {
+            Some(client) => client,
+            None => {
+                let client_id = format!("controller-{}", self.config.node_id);
+                let runtime = &self.environment.control_runtime;
+                self.dialer.dial(Destination::Controller, (host, *port), &client_id, runtime).await?
+            }
+        };
+        let known = self.newest.image();
+        let request = FollowMetadataRequest {
+            cluster_id: self.cluster_id.clone(),
+            broker_id: -1,
+            controller_id: self.config.node_id.0,
+            offset: known.metadata_offset(),
+            ..Default::default()
+        };
+        let answer = client.request(&request, Instant::now() + ANSWER_MAX).await;
+        // Controllers of earlier releases answer only while they are active.
+        if matches!(answer, Ok(_) | Err(CallError::Redirected(_))) {
+            *connection = Some(client);
+        }
+        self.take(known, answer.map_err(|error| Failure::Unavailable(error.to_string()))?).await
+    }
+
+    /// Takes the response to a request for what follows `known`.
+    async fn take(&self, known: Arc<Image>, answer: FollowMetadataResponse) -> Result<(), Failure> {
+        match ErrorCode::from_code(answer.error_code) {
+            Some(ErrorCode::None) => {}
+            Some(ErrorCode::InvalidRequest) => return Err(Failure::Unavailable("it is this controller".to_owned())),
+            error => {
+                let name = || error.map_or("an unknown error", ErrorCode::name).to_owned();
+                return Err(Failure::Refused(answer.error_message.unwrap_or_else(name)));
+            }
+        }
+        let image = if answer.snapshot.is_none() && answer.entries.is_empty() {
+            known
+        } else {
+            let replayed = self.environment.offload.run(move || replay_answer(known, &answer, drop)).await;
+            replayed.map_err(Failure::Refused)?
+        };
+        // Two controllers without metadata are the sign of a new cluster, but only for one of its founders.
+        if !image.is_empty() || self.newest.controller.voters().iter().any(|(id, _)| *id == self.config.node_id.0) {
+            self.newest.offer(&image);
+        }
+        Ok(())
+    }
+}
+
+/// Why a controller has sent no metadata.
+enum Failure {
+    /// It is down or cut off, which the quorum reports.
+    Unavailable(String),
+    /// An operator has to act.
+    Refused(String),
+}
+
+impl From<std::io::Error> for Failure {
+    fn from(error: std::io::Error) -> Self {
+        match error.kind() {
+            std::io::ErrorKind::PermissionDenied => Self::Refused(error.to_string()),
+            _ => Self::Unavailable(error.to_string()),
+        }
+    }
+}
