@@ -56,7 +56,7 @@ const ALLOWED: [(&str, &[&str]); 29] = [
     ("base2histogram", &[]),
     ("display-more", &[]),
     // Accesses brokers over sockets only; encodes requests with our own codecs.
-    ("bench", &["protocol"]),
+    ("bench", &["protocol", "nodes"]),
     // These run the broker as a program only.
     ("nodes", &[]),
     ("integration-tests", &["nodes"]),

@@ -1,9 +1,9 @@
-# As in the distribution: INFO, to a file. The file is in the runner's folder for this broker.
+# As in the distribution: INFO, to a file. The file is in the working directory, which is the broker's folder.
 Configuration:
   Appenders:
     File:
       name: File
-      fileName: ${sys:dohle.bench.log}
+      fileName: server.log
       PatternLayout:
         pattern: "[%d] %p %m (%c)%n"
   Loggers:

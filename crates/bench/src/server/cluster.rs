@@ -4,57 +4,19 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::iter::once;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use dohle_nodes::{Nodes, Roles};
 
-use super::{COMMON_SETTINGS, Launcher, Running};
+use super::{Launcher, Running, listen_at};
 use crate::admin::Admin;
 use crate::interrupt::wait_for;
 use crate::machine::process::CpuClock;
-use crate::tls::TlsListener;
 
-/// An arbitrary cluster id.
-const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 const LIMIT: Duration = Duration::from_secs(120);
 const ASK_EVERY: Duration = Duration::from_millis(5);
-
-/// A node of a cluster.
-pub(crate) struct Node<'a> {
-    /// Its folder.
-    pub(crate) folder: &'a Path,
-    /// The address for clients.
-    pub(crate) address: SocketAddr,
-    /// Its `server.properties`.
-    pub(crate) properties: String,
-    /// The id of the cluster.
-    pub(crate) cluster_id: &'static str,
-}
-
-impl<'a> Node<'a> {
-    /// A node that is its whole cluster, with a second listener. Its controller has the port after `address`.
-    pub(super) fn with_tls(folder: &'a Path, data: &Path, address: SocketAddr, tls: &TlsListener) -> Self {
-        let controller = SocketAddr::new(address.ip(), address.port() + 1);
-        let common = COMMON_SETTINGS.map(|(name, value)| format!("{name}={value}\n")).concat();
-        let properties = format!(
-            "process.roles=broker,controller\n\
-             node.id=1\n\
-             controller.quorum.voters=1@{controller}\n\
-             controller.listener.names=CONTROLLER\n\
-             listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL\n\
-             listeners=SSL://{},PLAINTEXT://{address},CONTROLLER://{controller}\n\
-             ssl.keystore.type=PEM\n\
-             ssl.keystore.location={}\n\
-             log.dirs={}\n\
-             {common}",
-            tls.target.address,
-            tls.key_store.display(),
-            data.display()
-        );
-        Self { folder, address, properties, cluster_id: CLUSTER_ID }
-    }
-}
 
 /// A running cluster. Its servers are killed when it is dropped.
 pub(crate) struct Cluster {
@@ -62,7 +24,8 @@ pub(crate) struct Cluster {
     controller: Running,
     /// The other nodes by their ids, without the stopped ones.
     brokers: RefCell<BTreeMap<u16, Running>>,
-    folder: PathBuf,
+    /// How the nodes are started. Their processes are in the fields above, which measure them.
+    nodes: Nodes,
     first: SocketAddr,
 }
 
@@ -78,14 +41,14 @@ impl Cluster {
     /// # Errors
     /// If a server does not start.
     pub(crate) fn start(launcher: &dyn Launcher, folder: &Path, first: SocketAddr) -> Result<Self> {
-        let mut brokers = BTreeMap::new();
+        let roles = [(1, Roles::Combined), (2, Roles::Broker), (3, Roles::Broker)];
+        let mut builder = launcher.builder(folder, &roles)?.settings("min.insync.replicas=2");
         for id in 1..=Self::SIZE {
-            let folder = folder.join(format!("node-{id}"));
-            std::fs::create_dir_all(&folder)?;
-            let node = node(launcher, &folder, first, id);
-            launcher.format_node(&node).with_context(|| format!("prepare node {id}"))?;
-            brokers.insert(id, launcher.start_node(&node)?);
+            builder = builder.node(id.into(), |node| listen_at(node, address(first, id), first.port()));
         }
+        let nodes = builder.format()?;
+        let started = (1..=Self::SIZE).map(|id| Ok((id, start(launcher, &nodes, first, id)?)));
+        let mut brokers: BTreeMap<u16, Running> = started.collect::<Result<_>>()?;
         for running in brokers.values_mut() {
             running.await_ready()?;
         }
@@ -93,7 +56,7 @@ impl Cluster {
         wait_for("registration of all brokers", LIMIT, ASK_EVERY, || {
             Ok((controller.admin()?.broker_count()? == usize::from(Self::SIZE)).then_some(()))
         })?;
-        Ok(Self { controller, brokers: RefCell::new(brokers), folder: folder.to_owned(), first })
+        Ok(Self { controller, brokers: RefCell::new(brokers), nodes, first })
     }
 
     /// Node 1.
@@ -174,8 +137,7 @@ impl Cluster {
     /// # Errors
     /// If the program cannot be started.
     pub(crate) fn restart(&self, launcher: &dyn Launcher, id: u16) -> Result<()> {
-        let folder = self.folder.join(format!("node-{id}"));
-        self.brokers.borrow_mut().insert(id, launcher.start_node(&node(launcher, &folder, self.first, id))?);
+        self.brokers.borrow_mut().insert(id, start(launcher, &self.nodes, self.first, id)?);
         Ok(())
     }
 
@@ -196,24 +158,6 @@ fn address(first: SocketAddr, id: u16) -> SocketAddr {
     SocketAddr::new(first.ip(), first.port() + id)
 }
 
-fn node<'a>(launcher: &dyn Launcher, folder: &'a Path, first: SocketAddr, id: u16) -> Node<'a> {
-    let address = address(first, id);
-    let (roles, controller) =
-        if id == 1 { ("broker,controller", format!(",CONTROLLER://{first}")) } else { ("broker", String::new()) };
-    let common = COMMON_SETTINGS.map(|(name, value)| format!("{name}={value}\n")).concat();
-    let properties = format!(
-        "process.roles={roles}\n\
-         node.id={id}\n\
-         controller.quorum.voters=1@{first}\n\
-         controller.listener.names=CONTROLLER\n\
-         listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT\n\
-         inter.broker.listener.name=PLAINTEXT\n\
-         listeners=PLAINTEXT://{address}{controller}\n\
-         advertised.listeners=PLAINTEXT://{address}\n\
-         log.dirs={}\n\
-         min.insync.replicas=2\n\
-         {common}",
-        launcher.data(folder).display()
-    );
-    Node { folder, address, properties, cluster_id: CLUSTER_ID }
+fn start(launcher: &dyn Launcher, nodes: &Nodes, first: SocketAddr, id: u16) -> Result<Running> {
+    Running::start(launcher.name(), nodes.command(id.into())?, &nodes[id.into()].folder, address(first, id))
 }

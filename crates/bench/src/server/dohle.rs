@@ -1,19 +1,18 @@
 //! Dohle, started as by a user.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::{Path, PathBuf, absolute};
 
 use anyhow::{Result, ensure};
+use dohle_nodes::{Builder, Program, Quorum, Roles};
 
-use super::cluster::Node;
-use super::{COMMON_SETTINGS, Launcher, Role, Running};
+use super::{COMMON_SETTINGS, Launcher, Role, Running, common_settings};
 use crate::rows::spec::Text;
 
 /// Starts Dohle.
 #[derive(Debug)]
 pub(crate) struct Dohle {
-    binary: PathBuf,
+    program: Program,
 }
 
 impl Dohle {
@@ -27,7 +26,7 @@ impl Dohle {
             "there is no binary {}: build it with `make build`, or specify another one with --dohle",
             binary.display()
         );
-        Ok(Self { binary })
+        Ok(Self { program: Program::Dohle(absolute(binary)?) })
     }
 }
 
@@ -50,28 +49,11 @@ impl Launcher for Dohle {
     }
 
     fn start_with_own_settings(&self, folder: &Path, address: SocketAddr, settings: &[Text]) -> Result<Running> {
-        let mut command = Command::new(&self.binary);
-        command.arg("server").arg("--listen").arg(address.to_string()).arg("--data").arg(self.data(folder));
-        for (name, value) in COMMON_SETTINGS {
-            command.arg("--override").arg(format!("{name}={value}"));
-        }
-        command.args(settings.iter().flat_map(|setting| ["--override", setting]));
-        Running::start(self.name(), command, folder, address)
+        let builder = self.single(folder, address)?.quorum(Quorum::BuiltIn).each(|node| node.listeners.truncate(1));
+        Running::start(self.name(), builder.settings(&settings.join("\n")).build().command(1)?, folder, address)
     }
 
-    fn format_node(&self, node: &Node<'_>) -> Result<()> {
-        let settings = node.folder.join("server.properties");
-        std::fs::write(&settings, &node.properties)?;
-        let mut format = Command::new(&self.binary);
-        format.args(["storage", "format", "--cluster-id", node.cluster_id, "--config"]).arg(settings);
-        let output = format.output()?;
-        ensure!(output.status.success(), "format: {}", String::from_utf8_lossy(&output.stderr));
-        Ok(())
-    }
-
-    fn start_node(&self, node: &Node<'_>) -> Result<Running> {
-        let mut command = Command::new(&self.binary);
-        command.arg("server").arg("--config").arg(node.folder.join("server.properties"));
-        Running::start(self.name(), command, node.folder, node.address)
+    fn builder(&self, folder: &Path, nodes: &[(i32, Roles)]) -> Result<Builder> {
+        Ok(Builder::new(absolute(folder)?, &self.program, nodes.iter().copied()).settings(&common_settings()))
     }
 }

@@ -2,18 +2,16 @@
 //! distribution.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::{Path, PathBuf, absolute};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
+use dohle_nodes::{Builder, Program, Roles};
 
-use super::cluster::Node;
-use super::{COMMON_SETTINGS, Launcher, Role, Running};
+use super::{COMMON_SETTINGS, Launcher, Role, Running, common_settings};
 
 /// The release to compare with.
 pub(crate) const VERSION: &str = "4.3.1";
-/// An arbitrary cluster id.
-const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 const STOCK_PROPERTIES: &str = include_str!("../../kafka/server.properties");
 const LOGGING: &str = include_str!("../../kafka/log4j2.yaml");
 /// The JVM options set by kafka-server-start.sh and kafka-run-class.sh.
@@ -47,7 +45,7 @@ impl Kafka {
             None => fetched_jars()?,
         };
         ensure!(jars.is_dir(), "there is no folder {}", jars.display());
-        Ok(Self { jars })
+        Ok(Self { jars: absolute(jars)? })
     }
 
     /// A command that starts Java with Kafka's jars.
@@ -55,28 +53,6 @@ impl Kafka {
         let mut command = Command::new("java");
         command.arg("-cp").arg(self.jars.join("*"));
         command
-    }
-
-    fn properties_file(folder: &Path) -> PathBuf {
-        folder.join("server.properties")
-    }
-
-    /// Formats a folder for a node with the distribution's settings and these.
-    fn format_with(&self, folder: &Path, settings: &str, cluster_id: &str) -> Result<()> {
-        std::fs::create_dir_all(folder)?;
-        std::fs::write(Self::properties_file(folder), format!("{STOCK_PROPERTIES}{settings}"))?;
-        std::fs::write(folder.join("log4j2.yaml"), LOGGING)?;
-        let mut format = self.java();
-        format.arg(format!("-Ddohle.bench.log={}", folder.join("format.log").display()));
-        format.arg(format!("-Dlog4j2.configurationFile={}", folder.join("log4j2.yaml").display()));
-        format.args(["kafka.tools.StorageTool", "format", "--cluster-id", cluster_id, "--config"]);
-        let output = format.arg(Self::properties_file(folder)).output().context("start java")?;
-        ensure!(
-            output.status.success(),
-            "format: {}",
-            String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
-        );
-        Ok(())
     }
 }
 
@@ -98,34 +74,23 @@ impl Launcher for Kafka {
     }
 
     fn format(&self, folder: &Path, address: SocketAddr) -> Result<()> {
-        // The next port is free, because addresses of servers are two ports apart.
-        let controller = SocketAddr::new(address.ip(), address.port() + 1);
-        let settings = COMMON_SETTINGS.map(|(name, value)| format!("{name}={value}\n")).concat();
-        let settings = format!(
-            "listeners=PLAINTEXT://{address},CONTROLLER://{controller}\n\
-             advertised.listeners=PLAINTEXT://{address}\n\
-             controller.quorum.voters=1@{controller}\n\
-             log.dirs={}\n{settings}",
-            self.data(folder).display()
-        );
-        self.format_with(folder, &settings, CLUSTER_ID)
+        self.single(folder, address)?.format().map(drop)
     }
 
     fn start(&self, folder: &Path, address: SocketAddr) -> Result<Running> {
-        let mut command = self.java();
-        command.args(STOCK_JVM);
-        command.arg(format!("-Ddohle.bench.log={}", folder.join("server.log").display()));
-        command.arg(format!("-Dlog4j2.configurationFile={}", folder.join("log4j2.yaml").display()));
-        command.arg("kafka.Kafka").arg(Self::properties_file(folder));
-        Running::start(self.name(), command, folder, address)
+        Running::start(self.name(), self.single(folder, address)?.build().command(1)?, folder, address)
     }
 
-    fn format_node(&self, node: &Node<'_>) -> Result<()> {
-        self.format_with(node.folder, &node.properties, node.cluster_id)
-    }
-
-    fn start_node(&self, node: &Node<'_>) -> Result<Running> {
-        self.start(node.folder, node.address)
+    fn builder(&self, folder: &Path, nodes: &[(i32, Roles)]) -> Result<Builder> {
+        let folder = absolute(folder)?;
+        let logging = folder.join("log4j2.yaml");
+        std::fs::create_dir_all(&folder)?;
+        std::fs::write(&logging, LOGGING)?;
+        let mut jvm_options: Vec<String> = STOCK_JVM.map(Into::into).into();
+        jvm_options.push(format!("-Dlog4j2.configurationFile={}", logging.display()));
+        let builder =
+            Builder::new(folder, &Program::Kafka { jars: self.jars.clone(), jvm_options }, nodes.iter().copied());
+        Ok(builder.settings(STOCK_PROPERTIES).settings(&common_settings()))
     }
 
     fn wants_warming(&self) -> bool {

@@ -11,11 +11,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use anyhow::{Result, bail};
+use dohle_nodes::{Builder, Listener, Node, Purpose, Roles};
 use serde::{Deserialize, Serialize};
 
 use crate::rows::spec::Text;
 use crate::tls::TlsListener;
-use cluster::Node;
 pub(crate) use running::Running;
 
 /// The role of a server in the comparison.
@@ -72,25 +72,36 @@ pub(crate) trait Launcher {
     /// # Errors
     /// If the preparation fails, or the program cannot be started.
     fn start_with_tls(&self, folder: &Path, address: SocketAddr, tls: &TlsListener) -> Result<Running> {
-        let node = Node::with_tls(folder, &self.data(folder), address, tls);
-        self.format_node(&node)?;
-        self.start_node(&node)
+        let builder = self.single(folder, address)?.each(|node| {
+            // The last listener to open is the one whose response is awaited.
+            node.listeners[0].purpose = Purpose::Brokers;
+            let mut listener = Listener::new("SSL", "SSL", Purpose::Clients).on(&node.listeners[0].host);
+            listener.port = tls.target.address.port();
+            node.listeners.insert(0, listener);
+            node.set(&format!("ssl.keystore.type=PEM\nssl.keystore.location={}", tls.key_store.display()));
+        });
+        Running::start(self.name(), builder.format()?.command(1)?, folder, address)
     }
 
-    /// Prepares the folder of a cluster's node before its first start.
+    /// Describes nodes of this kind below `folder`, with their settings.
     ///
     /// # Errors
-    /// If the preparation fails, or servers of this kind do not form clusters.
-    fn format_node(&self, node: &Node<'_>) -> Result<()> {
-        bail!("{} forms no cluster at {}", self.name(), node.address)
+    /// If servers of this kind cannot be configured, or the folder cannot be prepared.
+    fn builder(&self, folder: &Path, nodes: &[(i32, Roles)]) -> Result<Builder> {
+        let _ = (folder, nodes);
+        bail!("{} has neither clusters nor TLS", self.name())
     }
 
-    /// Starts a node of a cluster. Does not wait until it is ready.
+    /// Describes a node that is its whole cluster, with its data in `folder`.
     ///
     /// # Errors
-    /// If the program cannot be started, or servers of this kind do not form clusters.
-    fn start_node(&self, node: &Node<'_>) -> Result<Running> {
-        bail!("{} forms no cluster at {}", self.name(), node.address)
+    /// Same as [`builder`](Self::builder).
+    fn single(&self, folder: &Path, address: SocketAddr) -> Result<Builder> {
+        Ok(self.builder(folder, &[(1, Roles::Combined)])?.each(|node| {
+            node.folder.pop();
+            // The next port is free, because addresses of servers are two ports apart.
+            listen_at(node, address, address.port() + 1);
+        }))
     }
 
     /// Returns the folder under `folder` in which the server keeps its partitions.
@@ -109,3 +120,16 @@ pub(crate) trait Launcher {
 /// for more members, because this would hide the time needed to form them.
 pub(crate) const COMMON_SETTINGS: [(&str, &str); 2] =
     [("log.segment.delete.delay.ms", "500"), ("group.initial.rebalance.delay.ms", "0")];
+
+/// [`COMMON_SETTINGS`] as lines.
+fn common_settings() -> String {
+    COMMON_SETTINGS.map(|(name, value)| format!("{name}={value}\n")).concat()
+}
+
+/// Has a node serve clients at `address`, and be a controller, if it is one, on that port of the same host.
+fn listen_at(node: &mut Node, address: SocketAddr, controller_port: u16) {
+    node.set_host(&address.ip().to_string());
+    for listener in &mut node.listeners {
+        listener.port = if listener.purpose == Purpose::Controllers { controller_port } else { address.port() };
+    }
+}
