@@ -85,9 +85,9 @@ test-checked: setup-clients ## Run the tests with a broker and tools that check 
 	CARGO_BUILD_BUILD_DIR=$(CARGO_TARGET_DIR) cargo build $(FOR_TESTS) --bin dohle --target-dir $(CARGO_TARGET_DIR)/checked
 	DOHLE_BIN=$(CARGO_TARGET_DIR)/checked/release/dohle $(if $(FAMILIES),DOHLE_FAMILIES='$(FAMILIES)') scripts/test $(FILTER)
 
-simulate: setup ## Simulate clusters under random faults (SEEDS=500 runs so many; SEED=17 runs one; PLAN=file a scenario; SECURED=1 lets nodes log in; DOHLE_LOG=info prints logs)
-	PLAN=$(abspath $(PLAN)) SEED=$(SEED) SEEDS=$(SEEDS) FROM=$(FROM) cargo test --profile simulation --locked --package dohle-broker --test cluster -- \
-		--ignored --exact chaos::simulate --nocapture
+simulate: setup ## Simulate clusters under random faults (SEEDS=500 runs so many; SEED=17 runs one; PLAN=file a scenario; SECURED=1 secures all clusters, not only those of odd seeds; DOHLE_LOG=info prints logs)
+	PLAN=$(abspath $(PLAN)) SEED=$(SEED) SEEDS=$(SEEDS) FROM=$(FROM) cargo test $(FOR_TESTS) --config .cargo/simulation.toml \
+		--workspace --test cluster -- --ignored --exact chaos::simulate --nocapture
 
 simulate-quorum: setup ## Simulate controllers under random faults, 80 ms a seed (SEEDS, SEED)
 	SEED=$(SEED) SEEDS=$(SEEDS) FROM=$(FROM) cargo test $(FOR_TESTS) --package dohle-quorum --lib -- \

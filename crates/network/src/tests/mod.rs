@@ -7,6 +7,7 @@ mod frames;
 mod limits;
 mod ordering;
 mod random;
+mod sessions;
 mod shutdown;
 mod sockets;
 
