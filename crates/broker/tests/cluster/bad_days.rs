@@ -6,9 +6,10 @@ use std::time::Duration;
 use dohle_protocol::ApiKey;
 use dohle_protocol::messages::elect_leaders_request::TopicPartitions;
 use dohle_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use crate::replication::{PARTITIONS, ask_for_leaders, cluster_heals, create_topic, produce, read_all};
+use crate::replication::{PARTITIONS, TOPIC, ask_for_leaders, cluster_heals, create_topic, produce, read_all};
+use crate::slow_disks::Pace;
 use crate::world::{Cluster, connect};
 
 const NODES: [u8; 3] = [1, 2, 3];
@@ -91,6 +92,46 @@ fn failed_disk_of_one_broker_does_not_stop_the_others() {
     cluster.begin(3);
     cluster_heals(&mut cluster);
     assert_eq!(counts(&mut cluster), [20, 20, 20]);
+}
+
+#[test]
+fn broker_with_a_stalled_disk_answers_until_it_gives_up_and_others_lead() {
+    let mut cluster = cluster_with_records(29, 10);
+    cluster.may_fail(3, true);
+    cluster.set_pace(3, Pace { is_stalled: true, ..Pace::default() });
+    let network = Arc::clone(&cluster.network);
+    cluster.run(async move {
+        // The broker leads one of them, and follows the others.
+        for (partition, (leader, _)) in ask_for_leaders(&network, &NODES).await {
+            let mut producer = connect(&network, u8::try_from(leader).unwrap()).await.unwrap();
+            let answer = timeout(Duration::from_millis(500), producer.produce(TOPIC, partition, &["a".into()])).await;
+            assert!(answer.is_err(), "an in-sync replica lacks the record");
+            connect(&network, 3).await.unwrap().api_versions().await.unwrap();
+        }
+    });
+    cluster.wait_until("the broker gives up", |cluster| cluster.failure(3).is_some());
+    let reason = cluster.failure(3).unwrap();
+    assert!(reason.contains("log directories have failed"), "{reason}");
+    cluster.kill(3);
+    append(&mut cluster, &[1, 2], 10);
+    cluster.set_pace(3, Pace::default());
+    cluster.may_fail(3, false);
+    cluster.begin(3);
+    cluster_heals(&mut cluster);
+    let mut counts = counts(&mut cluster);
+    counts.sort_unstable();
+    assert_eq!(counts, [20, 21, 21], "only the record for the stalled leader is in no log");
+}
+
+#[test]
+fn node_stops_while_its_only_disk_is_stalled() {
+    let mut cluster = Cluster::new(30, 1);
+    cluster.start(&[1]);
+    cluster.set_pace(1, Pace { is_stalled: true, ..Pace::default() });
+    cluster.stop(1);
+    cluster.set_pace(1, Pace::default());
+    cluster.start(&[1]);
+    assert_eq!(cluster.failure(1), None);
 }
 
 #[test]

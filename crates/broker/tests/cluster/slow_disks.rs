@@ -89,9 +89,11 @@ impl SharedPace {
         self.wait(|pace| pace.operation)
     }
 
-    fn open_or_change(&self) -> io::Result<()> {
+    fn open_or_change(&self, path: &Path) -> io::Result<()> {
         let stops_node = self.get().is_stalled && !blocking::can_sleep() && !std::thread::panicking();
-        assert!(!stops_node, "a worker waits for a stalled disk, and the whole node with it");
+        // A controller writes its log on the control runtime, and cannot go on without that disk anyway.
+        let is_metadata = || path.components().any(|part| part.as_os_str() == "__cluster_metadata-0");
+        assert!(!stops_node || is_metadata(), "a worker waits for a stalled disk, and the whole node with it");
         self.operate()
     }
 }
@@ -106,12 +108,13 @@ pub(crate) struct PacedDisk {
 #[derive(Debug)]
 struct PacedFile {
     file: Arc<dyn DiskFile>,
+    path: PathBuf,
     pace: SharedPace,
 }
 
 impl DiskFile for PacedFile {
     fn write_vectored_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<()> {
-        self.pace.open_or_change()?;
+        self.pace.open_or_change(&self.path)?;
         self.file.write_vectored_at(parts, position)
     }
 
@@ -134,7 +137,7 @@ impl DiskFile for PacedFile {
     }
 
     fn set_size(&self, size_bytes: u64) -> io::Result<()> {
-        self.pace.open_or_change()?;
+        self.pace.open_or_change(&self.path)?;
         self.file.set_size(size_bytes)
     }
 
@@ -158,27 +161,27 @@ impl DiskFile for PacedFile {
 
 impl Disk for PacedDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        self.pace.open_or_change()?;
-        Ok(Arc::new(PacedFile { file: self.disk.open(path, mode)?, pace: self.pace.clone() }))
+        self.pace.open_or_change(path)?;
+        Ok(Arc::new(PacedFile { file: self.disk.open(path, mode)?, path: path.to_owned(), pace: self.pace.clone() }))
     }
 
     fn create_directories(&self, path: &Path) -> io::Result<()> {
-        self.pace.open_or_change()?;
+        self.pace.open_or_change(path)?;
         self.disk.create_directories(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.pace.open_or_change()?;
+        self.pace.open_or_change(from)?;
         self.disk.rename(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.pace.open_or_change()?;
+        self.pace.open_or_change(path)?;
         self.disk.remove_file(path)
     }
 
     fn remove_directory_all(&self, path: &Path) -> io::Result<()> {
-        self.pace.open_or_change()?;
+        self.pace.open_or_change(path)?;
         self.disk.remove_directory_all(path)
     }
 
