@@ -47,6 +47,7 @@ mod security;
 mod security_changes;
 mod seeking;
 mod stage;
+mod stalled_disks;
 mod tool_cluster;
 mod tools;
 mod topics;
@@ -95,6 +96,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(damaged_files::trials(&suite));
     trials.extend(directory_moves::trials(&suite));
     trials.extend(full_disks::trials(&suite));
+    trials.extend(stalled_disks::trials());
     trials.extend(configs::trials(&suite));
     trials.extend(monitoring::trials());
     trials.extend(dashboards::trials());
