@@ -119,6 +119,15 @@ impl ScramHash {
             server_key: self.hmac(salted_password, b"Server Key"),
         }
     }
+
+    /// Whether the keys are those of an empty password, salted or not. This takes as long as salting a password.
+    #[must_use]
+    pub fn has_empty_password(self, keys: &ScramKeys) -> bool {
+        let ScramKeys { salt, iterations, stored_key, .. } = keys;
+        [Vec::new(), self.salted_password("", salt, *iterations)]
+            .iter()
+            .any(|salted| self.keys(salted, salt, *iterations).stored_key == *stored_key)
+    }
 }
 
 /// The attributes of a message, such as `r=nonce`, in their order.
@@ -190,10 +199,10 @@ impl ScramServer {
         Ok((Self { hash, user, is_known, keys, nonce, signed }, response.into_bytes()))
     }
 
-    /// The user that the client has named, and the keys against which its proof will be checked.
+    /// The keys against which the client's proof will be checked.
     #[must_use]
-    pub fn claim(&self) -> (&str, &ScramKeys) {
-        (&self.user, &self.keys)
+    pub fn keys(&self) -> &ScramKeys {
+        &self.keys
     }
 
     /// Reads the client's proof. Returns the name of the user and the response.
@@ -308,6 +317,16 @@ mod tests {
             assert_eq!(exchange(hash, "a=b,c", "pässword", "pässword"), Ok("a=b,c".to_owned()));
             assert_eq!(exchange(hash, "a=b,c", "password", "Password"), Err(ScramError::InvalidCredentials));
             assert_eq!(exchange(hash, "unknown", "password", "password"), Err(ScramError::InvalidCredentials));
+        }
+    }
+
+    #[test]
+    fn keys_of_empty_passwords_are_recognized() {
+        for hash in ScramHash::ALL {
+            let salted = |password| hash.salted_password(password, b"salt", ITERATIONS_MIN);
+            let is_empty = |salted: &[u8]| hash.has_empty_password(&hash.keys(salted, b"salt", ITERATIONS_MIN));
+            assert!(is_empty(&salted("")) && is_empty(b""));
+            assert!(!is_empty(&salted(" ")));
         }
     }
 

@@ -9,6 +9,7 @@ use dohle_seams::Randomness;
 use dohle_security::jaas::{LoginModule, parse_module};
 use dohle_security::scram::{ScramError, ScramHash, ScramKeys, ScramServer};
 
+use crate::door::empty_passwords::EmptyPasswords;
 use crate::door::scram_users::ScramUsers;
 
 const PLAIN: &str = "PLAIN";
@@ -47,7 +48,7 @@ pub(super) enum Mechanism {
     Plain(LoginModule),
     /// The users are in the metadata. The account with which this node itself logs in counts, too, unless they have one of this name,
     /// with whichever mechanism.
-    Scram(ScramHash, Option<(String, ScramKeys)>),
+    Scram(ScramHash, Option<(String, ScramKeys)>, EmptyPasswords),
     /// An issuer of tokens vouches for the users.
     Bearer(Validator),
 }
@@ -57,16 +58,23 @@ impl Mechanism {
         match self {
             Self::Plain(_) => PLAIN,
             Self::Bearer(_) => dohle_oauth::MECHANISM,
-            Self::Scram(hash, _) => hash.mechanism(),
+            Self::Scram(hash, ..) => hash.mechanism(),
         }
     }
 
     /// The keys with which a user may log in now.
     fn scram_keys(&self, user: &str, users: &ScramUsers) -> Option<ScramKeys> {
-        let Self::Scram(hash, own) = self else { return None };
+        let Self::Scram(hash, own, _) = self else { return None };
         let is_unknown = || ScramHash::ALL.into_iter().all(|hash| users.find(user, hash).is_none());
         let own = own.as_ref().filter(|(name, _)| name == user && is_unknown());
         users.find(user, *hash).or_else(|| own.map(|(_, keys)| keys.clone()))
+    }
+
+    /// Whether a user gets in who has proven to know the password of `keys`. The client decides when it sends its proof, so the password
+    /// may have been replaced or removed since the challenge.
+    fn accepts(&self, user: &str, keys: &ScramKeys, users: &ScramUsers) -> bool {
+        let Self::Scram(hash, _, empty_passwords) = self else { return false };
+        self.scram_keys(user, users).as_ref() == Some(keys) && !empty_passwords.includes(user, *hash, keys)
     }
 
     pub(super) fn step(
@@ -86,16 +94,13 @@ impl Mechanism {
                 return plain(users, token).map_or_else(refused, |user| known(user, Vec::new()));
             }
             (_, Some(Exchange::Scram(exchange))) => {
-                // The client decides when it sends its proof. The password may have been replaced or removed since the challenge.
-                let (user, keys) = exchange.claim();
-                let is_current = self.scram_keys(user, users).as_ref() == Some(keys);
-                let proven = exchange.finish(token).and_then(|proven| match is_current {
-                    true => Ok(proven),
+                let keys = exchange.keys().clone();
+                exchange.finish(token).and_then(|(user, response)| match self.accepts(&user, &keys, users) {
+                    true => Ok(known(user, response)),
                     false => Err(ScramError::InvalidCredentials),
-                });
-                proven.map(|(user, response)| known(user, response))
+                })
             }
-            (Self::Scram(hash, _), None) => {
+            (Self::Scram(hash, ..), None) => {
                 let keys_of = |user: &str| {
                     // Made for every user, so that the time reveals nothing either.
                     let decoy = users.decoy(user, *hash);
@@ -208,7 +213,7 @@ pub(super) fn mechanism(
         let ScramKeys { salt, iterations, .. } = ScramKeys::decoy(hash, users.secret(), user, &[]);
         (user.to_owned(), hash.keys(&hash.salted_password(password, &salt, iterations), &salt, iterations))
     });
-    Ok(Mechanism::Scram(hash, own))
+    Ok(Mechanism::Scram(hash, own, EmptyPasswords::default()))
 }
 
 fn warn_of_empty_password(listener: &str, mechanism: &str, user: &str) {

@@ -7,6 +7,7 @@ pub(crate) mod audit_log;
 pub(crate) mod authentication;
 pub(crate) mod broker_service;
 pub(crate) mod controller_service;
+mod empty_passwords;
 pub(crate) mod entrance;
 pub(crate) mod ineffective_acls;
 pub(crate) mod mechanisms;

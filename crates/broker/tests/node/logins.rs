@@ -145,6 +145,22 @@ fn empty_password_in_the_settings_lets_nobody_in() {
 }
 
 #[test]
+fn empty_password_in_the_metadata_lets_nobody_in() {
+    simulate(5, |mut world: World| async move {
+        secure(&mut world, "first");
+        let node = world.start().await;
+        for (password, is_accepted) in [("secret", true), ("", false), ("another", true)] {
+            set_password(&world, "bob", Some(password)).await.unwrap();
+            for attempt in 1..=2 {
+                let login = log_in(&world, SHA_512, "bob", password).await;
+                assert_eq!(login.is_ok(), is_accepted, "{password:?}, attempt {attempt}");
+            }
+        }
+        node.shutdown().await;
+    });
+}
+
+#[test]
 fn only_a_complete_renewal_prolongs_a_session() {
     simulate(4, |mut world: World| async move {
         secure(&mut world, "first");
