@@ -26,7 +26,7 @@ use crate::types::{Raft, Types};
 const BATCH_RECORDS_MAX: usize = 10_000;
 /// The delay before checking again whether leadership has been confirmed.
 const RETRY: Duration = Duration::from_millis(10);
-/// How long the other replicas may take to confirm a new leader.
+/// How long the other replicas may take to confirm a new leader, in addition to its lease.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(1);
 /// How often a leader checks that it still has a majority.
 const MAJORITY_CHECK: Duration = Duration::from_millis(50);
@@ -117,7 +117,8 @@ impl ControllerActor {
             self.metrics.everything_applied().await;
             Some(())
         };
-        if !matches!(timeout(CONFIRMATION_MAX, confirmed).await, Ok(Some(()))) {
+        let limit = CONFIRMATION_MAX + self.metrics.timeouts.lease(Instant::now());
+        if !matches!(timeout(limit, confirmed).await, Ok(Some(()))) {
             sleep(RETRY).await;
             return;
         }

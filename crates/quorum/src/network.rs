@@ -276,6 +276,9 @@ impl RaftNetworkV2<Types> for Peer {
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let (leader, before) = (request.vote, request.prev_log_id);
+        if self.lane == Lane::Heartbeats && self.peers.members.get().is_some_and(|it| !it.may_send_heartbeat(leader)) {
+            return Err(self.unreachable("no heartbeat is sent, because no majority answers").into());
+        }
         let body = peer_codec::encode_append(&request);
         let confirmed = self.confirmed_end(&leader).await;
         let decode = peer_codec::decode_append_response;

@@ -575,8 +575,7 @@ fn raft_config(timeouts: &Timeouts, cluster_id: &str) -> Config {
         // A leader that restarts within its term may have lost entries that it had sent but not synced. It could then
         // assign their positions to other entries, and acknowledged entries would be lost.
         enable_leader_restore: Some(false),
-        // With a value, a leader stops its heartbeats as soon as confirmations are late. A leader that nobody can answer falls silent
-        // anyway, because each heartbeat waits for the response to the one before.
+        // It would stop the heartbeats as soon as confirmations are late. `Timeouts` does so once they have ceased.
         quorum_loss_probe_interval: None,
         // The library's policy counts entries; `snapshot_trigger` counts bytes and time.
         snapshot_policy: SnapshotPolicy::Never,

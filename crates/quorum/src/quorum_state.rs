@@ -19,7 +19,7 @@ use crate::decisions::{DecisionCounts, Decisions};
 use crate::error::QuorumError;
 use crate::replica::{Endpoints, ReplicaKey, StaticVoters};
 use crate::timeouts::Timeouts;
-use crate::types::Types;
+use crate::types::{Types, Vote};
 
 /// The metrics of the consensus library.
 #[derive(Clone)]
@@ -60,6 +60,12 @@ impl Metrics {
     /// Whether a majority has confirmed recently that this replica leads.
     pub(crate) fn has_majority(&self) -> bool {
         self.is_within_lease(&self.latest.borrow_watched())
+    }
+
+    /// Whether this replica, which leads with `vote`, sends heartbeats now.
+    pub(crate) fn may_send_heartbeat(&self, vote: Vote) -> bool {
+        let acked = self.latest.borrow_watched().last_quorum_acked.map(|acked| *acked);
+        self.is_alone() || self.timeouts.may_send_heartbeat((vote, acked), Instant::now())
     }
 
     fn is_within_lease(&self, metrics: &RaftMetrics<Types>) -> bool {

@@ -8,10 +8,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
+use openraft::type_config::alias::InstantOf;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::types::Vote;
+use crate::types::{Types, Vote};
 
 /// A delay counts for one to two of these periods.
 const PERIOD: Duration = Duration::from_secs(30);
@@ -34,7 +35,12 @@ struct State {
     unanswered: usize,
     /// Counts the reasons to give up a pre-vote.
     interruptions: u64,
+    /// While this replica leads: the latest confirmation by a majority, and when it was first seen.
+    confirmation: Option<(Confirmation, Instant)>,
 }
+
+/// A leader, and when it sent the latest message that a majority has answered.
+pub(crate) type Confirmation = (Vote, Option<InstantOf<Types>>);
 
 impl State {
     fn peak(&self, now: Instant) -> Duration {
@@ -79,6 +85,16 @@ impl Timeouts {
     /// How long a leader may act without hearing from a majority. Afterwards another one may have been elected.
     pub(crate) fn lease(&self, now: Instant) -> Duration {
         (LEASE_FACTOR * self.state.lock().peak(now)).min(self.max).max(2 * self.election_range().1)
+    }
+
+    /// Whether a leader sends heartbeats. One that no majority answers would keep those that do answer from electing another. So it
+    /// falls silent for long enough for an election, and then tries again.
+    pub(crate) fn may_send_heartbeat(&self, latest: Confirmation, now: Instant) -> bool {
+        let (lease, silence) = (self.lease(now), self.max + 4 * self.election_range().1);
+        let mut state = self.state.lock();
+        let since = state.confirmation.filter(|(known, _)| *known == latest).map_or(now, |(_, since)| since);
+        state.confirmation = Some((latest, since));
+        (now - since).as_nanos() % (lease + silence).as_nanos() < lease.as_nanos()
     }
 
     /// Whether no leader or candidate has been in contact for so long that an election is due.

@@ -14,6 +14,7 @@ use dohle_protocol::{ErrorCode, Request};
 use dohle_seams::{Randomness, RandomnessExt};
 use futures_util::future::BoxFuture;
 use openraft::ChangeMembers;
+use openraft::errors::ForwardReason;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -290,9 +291,17 @@ impl VoterChanges {
     }
 
     async fn propose(&self, change: ChangeMembers<ReplicaKey, Endpoints>) -> Result<(), String> {
-        let seed = self.randomness.below(u64::MAX);
-        let changed = SeededRuntime::scope(seed, self.raft.change_membership(change, true)).await;
-        changed.map(drop).map_err(|error| error.to_string())
+        loop {
+            let seed = self.randomness.below(u64::MAX);
+            let changing = SeededRuntime::scope(seed, self.raft.change_membership(change.clone(), true));
+            let Err(error) = changing.await else { return Ok(()) };
+            // The library's own lease is fixed, and at a distance it expires between two heartbeats.
+            let is_late = error.forward_to_leader().is_some_and(|it| it.reason == ForwardReason::LeaseExpired);
+            if !is_late || !self.metrics.leads() {
+                return Err(error.to_string());
+            }
+            sleep(PROGRESS_CHECK).await;
+        }
     }
 }
 

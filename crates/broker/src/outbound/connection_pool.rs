@@ -12,11 +12,9 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
+use tokio::time::Instant;
 
 use crate::outbound::dialer::{Destination, Dialer};
-
-/// A connection is closed after so many timeouts in a row. Its peer's machine may be gone, which TCP takes minutes to detect.
-const TIMEOUTS_MAX: u32 = 2;
 
 /// A host and a port.
 pub(crate) type Address = (String, u16);
@@ -28,8 +26,8 @@ type Outcome = Option<Result<Client, Arc<io::Error>>>;
 struct Entry {
     outcome: watch::Receiver<Outcome>,
     connecting: AbortHandle,
-    /// The requests that have timed out since the last response.
-    timeouts: u32,
+    /// When a request first timed out since the last response.
+    first_timeout: Option<Instant>,
 }
 
 impl Entry {
@@ -81,7 +79,10 @@ impl<P: Copy + Ord> ConnectionPool<P> {
             let client = dialer.dial(Destination::Controller, (&host, port), &client_id, &runtime).await;
             done.send_replace(Some(client.map_err(Arc::new)));
         });
-        entries.insert(key, Entry { outcome: outcome.clone(), connecting: connecting.abort_handle(), timeouts: 0 });
+        entries.insert(
+            key,
+            Entry { outcome: outcome.clone(), connecting: connecting.abort_handle(), first_timeout: None },
+        );
         outcome
     }
 
@@ -97,16 +98,20 @@ impl<P: Copy + Ord> ConnectionPool<P> {
 
     /// Records that a connection has delivered a response.
     pub(crate) fn on_response(&self, client: &Client) {
-        self.entries.lock().values_mut().filter(|entry| entry.holds(client)).for_each(|entry| entry.timeouts = 0);
+        self.entries
+            .lock()
+            .values_mut()
+            .filter(|entry| entry.holds(client))
+            .for_each(|entry| entry.first_timeout = None);
     }
 
-    /// Records that a request has timed out. Returns whether its connection is closed for that.
-    pub(crate) fn on_timeout(&self, client: &Client) -> bool {
+    /// Records that a request has timed out. If it was `sent` after another one had, the connection is closed: its peer's machine may be
+    /// gone, which TCP takes minutes to detect. Returns whether it is.
+    pub(crate) fn on_timeout(&self, client: &Client, sent: Instant) -> bool {
         let mut entries = self.entries.lock();
         let Some(entry) = entries.values_mut().find(|entry| entry.holds(client)) else { return false };
-        entry.timeouts += 1;
-        let is_dead = entry.timeouts >= TIMEOUTS_MAX;
-        entries.retain(|_, entry| entry.timeouts < TIMEOUTS_MAX);
+        let is_dead = *entry.first_timeout.get_or_insert_with(Instant::now) <= sent;
+        entries.retain(|_, entry| !is_dead || !entry.holds(client));
         is_dead
     }
 

@@ -81,6 +81,8 @@ struct Location {
     avoided: Option<Address>,
     /// Counts the changes of `active`. The response to a request from before a change is older news than the change.
     changes: u64,
+    /// Counts the signs that `active` is alive and leads.
+    signs: u64,
     /// How often heartbeats have lost their connection. A request that only waits for its response would not notice for half a
     /// minute that the controller's machine is gone.
     losses: u64,
@@ -165,9 +167,9 @@ impl ControllerConnections {
                 return false;
             }
             self.pool.retain(|address| *address == route.address);
-            let is_change = location.set_active(Some(route.address.clone()));
-            (location.is_confirmed, location.avoided) = (true, None);
-            is_change
+            location.set_active(Some(route.address.clone()));
+            (location.is_confirmed, location.avoided, location.signs) = (true, None, location.signs + 1);
+            true
         });
     }
 
@@ -208,7 +210,9 @@ impl ControllerConnections {
         };
         let outdated = async {
             let is_outdated = |now: &Location| {
-                let has_moved = now.changes != known.changes && now.active.as_ref().is_some_and(|it| it != address);
+                // Without a change, the request has gone elsewhere because the active controller was slow to connect.
+                let is_news = now.changes != known.changes || now.signs != known.signs;
+                let has_moved = is_news && now.active.as_ref().is_some_and(|it| it != address);
                 has_moved || now.losses != known.losses
             };
             // The sender lives as long as this link.
@@ -272,6 +276,7 @@ impl ControllerConnections {
                 }
                 Err(error) => return Err(error),
             };
+            let sent = Instant::now();
             let Some(outcome) = self.call(&route, call, deadline).await else { continue };
             match outcome {
                 Ok(answer) => {
@@ -290,7 +295,7 @@ impl ControllerConnections {
                     }
                 }
                 Err(CallError::TimedOut) => {
-                    let is_closed = self.pool.on_timeout(&route.client);
+                    let is_closed = self.pool.on_timeout(&route.client, sent);
                     // Other requests may time out merely because of short deadlines.
                     if purpose != Purpose::Requests {
                         self.on_silence(&route, is_closed && purpose == Purpose::Life);
@@ -336,8 +341,9 @@ impl ControllerLink for ControllerConnections {
             if location.is_confirmed && location.leader.as_ref() == Some(&address) {
                 return false;
             }
-            location.leader = Some(address.clone());
-            location.set_active(Some(address))
+            (location.leader, location.signs) = (Some(address.clone()), location.signs + 1);
+            location.set_active(Some(address));
+            true
         });
     }
 }

@@ -64,9 +64,10 @@ impl ReplicaLink for ReplicaConnections {
             let count = |counter: &AtomicU64, amount| counter.fetch_add(amount, Ordering::Relaxed);
             count(&self.traffic.requests, 1);
             count(&self.traffic.sent_bytes, call.body.len() as u64);
+            let sent = Instant::now();
             let answer = client.call(call, deadline).await.map_err(|error| {
                 if matches!(error, CallError::TimedOut) {
-                    self.pool.on_timeout(&client);
+                    self.pool.on_timeout(&client, sent);
                 }
                 unreachable(&error)
             })?;

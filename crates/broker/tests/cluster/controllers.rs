@@ -92,7 +92,7 @@ async fn members(network: &Arc<SimulatedNetwork>, node: u8) -> (Vec<(i32, Uuid)>
 }
 
 /// Waits until the members are as expected. `node` is asked.
-fn wait_for_members(cluster: &mut Cluster, node: u8, voters: &[(i32, u8)], observers: &[i32]) {
+pub(crate) fn wait_for_members(cluster: &mut Cluster, node: u8, voters: &[(i32, u8)], observers: &[i32]) {
     let voters: Vec<_> = voters.iter().map(|(id, directory)| (*id, Uuid([*directory; 16]))).collect();
     let expected = (voters, observers.to_vec());
     let started = cluster.time();

@@ -66,11 +66,16 @@ fn distant_controllers_elect_a_leader_and_keep_it() {
 }
 
 #[test]
-fn starved_controllers_keep_their_leader() {
-    let mut cluster = secured_cluster(1, Duration::ZERO, "");
+fn starved_nodes_elect_a_leader_and_keep_it_until_it_hands_over() {
+    let mut cluster = Cluster::with_controllers(1, BROKER, 3, "");
+    cluster.secure();
     // A tenth of the time on average.
-    CONTROLLERS.into_iter().for_each(|id| cluster.starve(id, Some(180 * MS)));
+    (1..=BROKER).for_each(|id| cluster.starve(id, Some(180 * MS)));
+    cluster.start(&[1, 2, 3, BROKER]);
     assert_stable(&mut cluster, "with a tenth of a core");
+    let (stopped, epoch) = leadership(&mut cluster);
+    cluster.stop(stopped);
+    assert_eq!(leadership(&mut cluster).1, epoch + 1);
 }
 
 #[test]
@@ -109,9 +114,18 @@ fn another_controller_decides_within_a_second_unless_it_is_far_away() {
 /// timeout, because they are rare here.
 #[test]
 fn waiting_requests_follow_a_new_active_controller() {
-    let settings = "replica.lag.time.max.ms=200\nreplica.fetch.wait.max.ms=50\nbroker.heartbeat.interval.ms=5000\n\
-                    broker.session.timeout.ms=40000\n";
-    let mut cluster = secured_cluster(7, Duration::ZERO, settings);
+    for (round_trip, lag_ms, limit) in [(0, 200, 3000), (80, 1200, 8000)] {
+        let time = shrink_without_the_active_controller(round_trip * MS, lag_ms);
+        assert!(time < limit * MS, "{round_trip} ms apart: acknowledged after {time:?}");
+    }
+}
+
+fn shrink_without_the_active_controller(round_trip: Duration, lag_ms: u32) -> Duration {
+    let settings = format!(
+        "replica.lag.time.max.ms={lag_ms}\nreplica.fetch.wait.max.ms=50\nbroker.heartbeat.interval.ms=10000\n\
+         broker.session.timeout.ms=40000\n"
+    );
+    let mut cluster = secured_cluster(7, round_trip, &settings);
     let (hanging, _) = leadership(&mut cluster);
     let observer = hanging % 3 + 1;
     let network = Arc::clone(&cluster.network);
@@ -136,6 +150,30 @@ fn waiting_requests_follow_a_new_active_controller() {
             }
         }
     });
-    let time = cluster.time() - started;
-    assert!(time < 3000 * MS, "acknowledged after {time:?}");
+    cluster.time() - started
+}
+
+/// The leader still reaches one follower, whose vote the other two need.
+#[test]
+fn leader_without_a_majority_lets_the_others_elect() {
+    let mut cluster = Cluster::with_controllers(8, 5, 5, "");
+    cluster.start(&[1, 2, 3, 4, 5]);
+    let (leader, _) = leadership(&mut cluster);
+    let others: Vec<u8> = (1..=5).filter(|id| *id != leader).collect();
+    cluster.kill(others[0]);
+    for other in &others[2..] {
+        cluster.cut(leader, *other);
+        cluster.cut(*other, leader);
+    }
+    let time = decide(&mut cluster, others[3], "after".to_owned());
+    assert!(time < 2500 * MS, "decided after {time:?}");
+}
+
+#[test]
+fn distant_controllers_join_the_quorum() {
+    let mut cluster = Cluster::with_one_founder(9, true);
+    cluster.set_round_trip(150 * MS);
+    cluster.start(&CONTROLLERS);
+    let voters = CONTROLLERS.map(|id| (i32::from(id), id));
+    crate::controllers::wait_for_members(&mut cluster, 1, &voters, &[]);
 }

@@ -91,7 +91,6 @@ pub(super) fn spawn(stream: Box<dyn ByteStream>, client_id: String, is_node: boo
         client_id,
         is_node,
         queue,
-        is_queue_open: true,
         next_correlation_id: 0,
         unsent: BytesMut::new(),
         sent_bytes: 0,
@@ -112,7 +111,6 @@ struct Exchange {
     client_id: String,
     is_node: bool,
     queue: mpsc::Receiver<Queued>,
-    is_queue_open: bool,
     next_correlation_id: i32,
     /// Encoded requests that the socket has not accepted yet.
     unsent: BytesMut,
@@ -125,22 +123,26 @@ struct Exchange {
 
 impl Exchange {
     async fn run(mut self, end: watch::Sender<Option<Arc<io::Error>>>) {
-        let reason = Arc::new(poll_fn(|context| self.poll(context)).await);
+        // The queue is not looked at while the socket is full, so its end could go unnoticed.
+        let reason = tokio::select! {
+            biased;
+            () = end.closed() => None,
+            reason = poll_fn(|context| self.poll(context)) => Some(reason),
+        };
+        let Some(reason) = reason else {
+            if !self.unanswered.is_empty() || !self.unsent.is_empty() {
+                self.stream.abandon();
+            }
+            return;
+        };
         // Callers read the reason when their replies are dropped.
-        end.send_replace(Some(reason));
+        end.send_replace(Some(Arc::new(reason)));
     }
 
     /// Sends and receives until neither makes progress. Ready with the reason once the connection has ended.
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
         loop {
             let taken = self.take_requests(context);
-            // A caller that waits keeps the queue open.
-            if !self.is_queue_open {
-                if !self.unanswered.is_empty() {
-                    self.stream.abandon();
-                }
-                return Poll::Ready(io::Error::other("no longer needed"));
-            }
             if !self.is_established {
                 match self.stream.poll_established(context) {
                     Poll::Ready(Ok(())) => self.is_established = true,
@@ -159,11 +161,10 @@ impl Exchange {
 
     fn take_requests(&mut self, context: &mut Context<'_>) -> bool {
         let mut taken = false;
-        while self.is_queue_open && self.unsent.len() < UNSENT_BYTES_MAX {
+        while self.unsent.len() < UNSENT_BYTES_MAX {
             match self.queue.poll_recv(context) {
                 Poll::Ready(Some(request)) => self.encode(request),
-                Poll::Ready(None) => self.is_queue_open = false,
-                Poll::Pending => break,
+                Poll::Ready(None) | Poll::Pending => break,
             }
             taken = true;
         }

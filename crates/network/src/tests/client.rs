@@ -99,13 +99,19 @@ async fn end_of_the_connection_fails_all_calls() {
 
 #[tokio::test(start_paused = true)]
 async fn request_that_was_given_up_is_not_sent_later() {
+    give_up(b"marker").await;
+    // More than the socket and the task take.
+    give_up(vec![7; 2_000_000].leak()).await;
+}
+
+async fn give_up(body: &'static [u8]) {
     let network = SimulatedNetwork::new(4);
     let mut acceptor = network.listen(CLIENTS, address(9092)).unwrap();
     let client = network.connect(CLIENTS).unwrap();
     let (here, there) = (client.local_address().ip(), client.peer_address().ip());
     let client = Client::new(Box::new(client), "node 2", &Handle::current());
     network.cut(here, there);
-    call(&client, 0, b"marker", SECOND).await.unwrap_err();
+    call(&client, 0, body, SECOND).await.unwrap_err();
     drop(client);
     super::settle().await;
     network.restore(here, there);
