@@ -14,6 +14,7 @@ mod controllers;
 mod coordinator_moves;
 mod coordinators;
 mod distance;
+mod earlier_releases;
 mod faults;
 mod finding;
 mod generator;
