@@ -23,6 +23,8 @@ use crate::world::{Cluster, connect};
 const HEALING_MAX: Duration = Duration::from_secs(30);
 /// The time for clients to finish their last requests.
 const LAST_REQUESTS: Duration = Duration::from_secs(3);
+/// The round trips after EndTxn until all replicas have the markers, including those for a new secured connection.
+const MARKER_ROUND_TRIPS: u32 = 12;
 const REPLICAS: usize = 3;
 
 /// What a run without a violation looked like.
@@ -192,7 +194,7 @@ impl Crowd {
     }
 
     /// Lets all clients finish, and checks what they have observed.
-    fn finish(&self, cluster: &mut Cluster) {
+    fn finish(&self, cluster: &mut Cluster, round_trip: Duration) {
         let Self { workload, ledgers, .. } = self;
         workload.end();
         ledgers.iter().for_each(|ledger| ledger.end());
@@ -201,6 +203,7 @@ impl Crowd {
         self.copiers_may_end.store(true, Ordering::Relaxed);
         cluster.wait_until("everything is copied", |_| self.copiers_done.load(Ordering::Relaxed) == self.copiers);
         cluster.wait_until("the last transactions end", |_| ledgers.iter().all(|ledger| ledger.has_ended()));
+        cluster.run_for(MARKER_ROUND_TRIPS * round_trip);
         for partition in 0..PARTITIONS {
             let content = {
                 let workload = Arc::clone(workload);
@@ -245,7 +248,7 @@ pub(crate) fn run(scenario: &Scenario) -> Report {
     // From now on, a node that fails is a violation again.
     (1..=nodes).for_each(|node| cluster.may_fail(node, false));
     crowd.check_readers(&mut cluster);
-    crowd.finish(&mut cluster);
+    crowd.finish(&mut cluster, scenario.round_trip);
     let history = &crowd.workload.history;
     Report { events: history.events(), acknowledged: history.acknowledged_count(), healing }
 }
