@@ -15,6 +15,7 @@ mod damaged_files;
 mod dashboards;
 mod data_tools;
 mod directory_moves;
+mod distance;
 mod dump_log;
 mod example;
 mod failover;
@@ -85,6 +86,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(scale::trials(&suite));
     trials.extend(failures::trials(&suite));
     trials.extend(failover::trials(&suite));
+    trials.extend(distance::trials());
     trials.extend(command_line::trials(&suite));
     trials.extend(migration::trials());
     trials.extend(own_tools::trials());
