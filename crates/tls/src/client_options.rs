@@ -3,6 +3,10 @@
 use std::path::PathBuf;
 
 use crate::options::{Store, TlsOptions};
+use crate::stores::system_roots;
+
+const NO_ROOTS: &str = "this system has no list of trusted certificates: set ssl.truststore.location to a store with the \
+                        certificate that has signed those of the servers";
 
 impl TlsOptions {
     /// Reads the options of a client, without opening its stores. `setting` looks up a value by Kafka's name.
@@ -32,8 +36,8 @@ impl TlsOptions {
                 .map(str::to_owned)
                 .collect()
         };
-        if trust.is_none() {
-            check_system_roots()?;
+        if trust.is_none() && system_roots().map_err(|error| error.to_string())?.is_empty() {
+            return Err(NO_ROOTS.to_owned());
         }
         Ok(Self {
             keys,
@@ -45,17 +49,4 @@ impl TlsOptions {
             ..Self::default()
         })
     }
-}
-
-/// Fails if the system trusts no certificate, so that no connection could succeed.
-fn check_system_roots() -> Result<(), String> {
-    let roots = rustls_native_certs::load_native_certs();
-    if !roots.certs.is_empty() {
-        return Ok(());
-    }
-    let causes: String = roots.errors.iter().map(|error| format!(" ({error})")).collect();
-    Err(format!(
-        "this system has no list of trusted certificates{causes}: set ssl.truststore.location to a store with the certificate that has \
-         signed those of the servers"
-    ))
 }

@@ -239,7 +239,7 @@ fn server_name(host: &str) -> Result<ServerName<'static>, TlsError> {
 fn servers(options: &TlsOptions, provider: &CryptoProvider) -> Result<Servers, TlsError> {
     let trust = match &options.trust {
         Some(store) => Trust::load(Some(store), provider)?,
-        None => Trust::of_system(provider),
+        None => Trust::of_system(provider)?,
     };
     Ok(Servers { trust, checks_host_name: options.checks_host_name })
 }

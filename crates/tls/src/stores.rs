@@ -109,3 +109,15 @@ pub(crate) fn trusted(store: &Store) -> Result<Vec<CertificateDer<'static>>, Tls
     };
     filled(store, certificates, "there is no trusted certificate in it")
 }
+
+/// The certificates that the system trusts, which take the place of the `cacerts` of a JVM. A system may have none, but it is an error
+/// if none can be read from where `SSL_CERT_FILE` or `SSL_CERT_DIR` says.
+pub(crate) fn system_roots() -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let roots = rustls_native_certs::load_native_certs();
+    match roots.errors.first() {
+        Some(error) if roots.certs.is_empty() => {
+            Err(TlsError::BadStore { store: "the certificates of the system".to_owned(), reason: error.to_string() })
+        }
+        _ => Ok(roots.certs),
+    }
+}

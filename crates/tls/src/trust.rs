@@ -37,9 +37,9 @@ impl Trust {
         Ok(Self::new(certificates, provider))
     }
 
-    /// The certificates that the system trusts, which take the place of the `cacerts` of a JVM. There may be none.
-    pub(crate) fn of_system(provider: &CryptoProvider) -> Self {
-        Self::new(rustls_native_certs::load_native_certs().certs, provider)
+    /// Trusts what the system trusts, which may be nothing.
+    pub(crate) fn of_system(provider: &CryptoProvider) -> Result<Self, TlsError> {
+        Ok(Self::new(stores::system_roots()?, provider))
     }
 
     fn new(certificates: Vec<CertificateDer<'static>>, provider: &CryptoProvider) -> Self {
