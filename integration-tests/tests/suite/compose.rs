@@ -54,6 +54,11 @@ struct Service {
     #[serde(default)]
     command: Words,
     healthcheck: Option<HealthCheck>,
+    user: Option<String>,
+    #[serde(default)]
+    read_only: bool,
+    #[serde(default)]
+    tmpfs: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -171,7 +176,7 @@ impl Words {
 
 impl Project {
     fn read(file: &Path) -> Result<Self> {
-        let mut value: serde_yaml::Value = serde_yaml::from_str(&fs::read_to_string(file)?)?;
+        let mut value: serde_yaml::Value = serde_yaml::from_str(&fs::read_to_string(file)?.replace("$$", "$"))?;
         value.apply_merge()?;
         Ok(serde_yaml::from_value(value)?)
     }
@@ -189,10 +194,13 @@ struct Container<'a> {
 impl Container<'_> {
     fn command(&self, arguments: &[String]) -> Result<Command> {
         let mut command = Command::new("chroot");
-        command.args(["--userspec", "1000:0"]).arg(&self.root).args(arguments);
+        let user = self.service.user.as_deref().unwrap_or("1000");
+        let user = if user.contains(':') { user.to_owned() } else { format!("{user}:0") };
+        command.args(["--userspec", &user]).arg(&self.root).args(arguments);
         let mut there = self.host.confine(&command);
         there.env_clear().envs(self.service.environment.pairs()?).env("DOHLE_LOG_AS_KAFKA", "1");
         there.env("PATH", "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/kafka/bin:/opt/bitnami/kafka/bin");
+        there.envs(self.service.hostname.iter().map(|name| ("HOSTNAME", name)));
         Ok(there)
     }
 
@@ -241,7 +249,7 @@ impl Container<'_> {
 }
 
 /// Creates the root folder of a container: the image, and changes that are kept in memory.
-fn fill_host(host: &Host, image: &Path, names: &str, volumes: &[String], files: &Path) -> Result<PathBuf> {
+fn fill_host(host: &Host, image: &Path, names: &str, service: &Service, files: &Path) -> Result<PathBuf> {
     let folder = image.with_extension("box");
     fs::create_dir_all(&folder)?;
     let (folder, image, files) = (folder.display(), image.display(), files.display());
@@ -254,7 +262,7 @@ fn fill_host(host: &Host, image: &Path, names: &str, volumes: &[String], files: 
          mount -t proc none {root}/proc
          printf '{names}' > {root}/etc/hosts\n"
     );
-    for (number, volume) in volumes.iter().enumerate() {
+    for (number, volume) in service.volumes.iter().enumerate() {
         let mut parts = volume.split(':');
         let (first, inside) = (parts.next().unwrap_or_default(), parts.next());
         let (target, copy) = (format!("{root}{}", inside.unwrap_or(first)), format!("{folder}/volumes/{number}"));
@@ -265,6 +273,12 @@ fn fill_host(host: &Host, image: &Path, names: &str, volumes: &[String], files: 
             script += &format!("mkdir -p {target}\ncp --archive {target} {copy}\n");
         }
         script += &format!("mount --bind {copy} {target}\n");
+    }
+    for folder in &service.tmpfs {
+        script += &format!("mkdir -p {root}{folder}\nmount -t tmpfs none {root}{folder}\n");
+    }
+    if service.read_only {
+        script += &format!("mount -o remount,bind,ro {root}\n");
     }
     let mut command = Command::new("sh");
     command.args(["-e", "-c", &script]);
@@ -361,7 +375,7 @@ fn run(file: &Path, image: &Path, default: &[String]) -> Result<()> {
         let host = hosts.remove(name.as_str()).context("a host for each service")?;
         if IMAGES.iter().any(|ours| service.image.contains(ours)) {
             let files = file.parent().context("a file is in a folder")?;
-            let root = fill_host(&host, image, &names, &service.volumes, files).with_context(|| name.clone())?;
+            let root = fill_host(&host, image, &names, service, files).with_context(|| name.clone())?;
             containers.insert(name.as_str(), Container { service, host, root, process: None });
         }
     }
@@ -370,6 +384,8 @@ fn run(file: &Path, image: &Path, default: &[String]) -> Result<()> {
     for (name, container) in &mut containers {
         if container.service.ports.is_empty() && !is_node(container.service)? {
             ended(container).with_context(|| (*name).to_owned())?;
+        } else if container.service.healthcheck.is_some() {
+            container.wait_until(Awaited::Health).with_context(|| (*name).to_owned())?;
         }
     }
     let said = || containers.values().map(Container::last_words).collect::<Vec<_>>().join("\n");

@@ -1,5 +1,7 @@
 //! The container image takes the place of Kafka's images: with their variables, start scripts, tools and log lines.
 
+mod mounts;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -27,6 +29,7 @@ pub(crate) fn all_ways_lead_to_a_broker(context: &Path) -> Result<()> {
     let image = Image::unpack(context)?;
     // While the image is as it was built.
     compose::all_files_work(&image.root, &image.command)?;
+    mounts::nothing_is_ignored(&image.root)?;
     image.runs_own_commands().context("dohle server")?;
     image.runs_alone().context("without a role")?;
     image.forms_clusters().context("three nodes of a compose file")?;

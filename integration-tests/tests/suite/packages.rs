@@ -35,9 +35,18 @@ fn install_and_serve() -> Result<()> {
     // The best compression takes a minute.
     pack.arg(binary()?).arg(&packages).env("DPKG_DEB_COMPRESSOR_LEVEL", "0");
     run_to_end(pack)?;
+    later_glibc_is_refused(&folder.path().join("refused"))?;
     tarball_runs(&find(&packages, ".tar.gz")?, folder.path()).context("the tarball")?;
     containers::all_ways_lead_to_a_broker(&packages.join("container")).context("the container")?;
     debian_package_runs(&find(&packages, ".deb")?).context("the Debian package")
+}
+
+fn later_glibc_is_refused(out: &Path) -> Result<()> {
+    let mut pack = Command::new(package_folder().join("../scripts/package"));
+    let output = pack.arg(binary()?).arg(out).env("GLIBC", "2.9").output()?;
+    let message = String::from_utf8_lossy(&output.stderr);
+    ensure!(!output.status.success() && message.contains("the packages are for glibc 2.9"), "not refused: {message}");
+    Ok(())
 }
 
 fn find(folder: &Path, ending: &str) -> Result<PathBuf> {
@@ -87,7 +96,7 @@ fn tarball_runs(tarball: &Path, folder: &Path) -> Result<()> {
     {
         ensure!(unpacked.join(file).exists(), "{file} is missing");
     }
-    for tool in ["kafka-acls", "kafka-reassign-partitions", "kafka-transactions"] {
+    for tool in ["kafka-acls", "kafka-reassign-partitions", "kafka-transactions", "kafka-topics.sh"] {
         let mut version = Command::new(unpacked.join("bin").join(tool));
         version.arg("--version");
         run_to_end(version)?;
@@ -135,6 +144,9 @@ fn debian_package_runs(package: &Path) -> Result<()> {
     let node = unpack(&state, "stopped", released.path())?;
     let machine = Machine::start(folder.path())?;
     let run = |program: &str, arguments: &[&str]| run_to_end(machine.command(folder.path(), program, arguments));
+    let output = |program: &str, arguments: &[&str]| -> Result<Vec<String>> {
+        Ok(Running::start(program, machine.command(folder.path(), program, arguments))?.succeed(PATIENCE)?.output)
+    };
     let package = package.display().to_string();
     let install = ["--install", package.as_str()];
     let server = |settings: &[String]| {
@@ -144,7 +156,10 @@ fn debian_package_runs(package: &Path) -> Result<()> {
         Running::start("server from the Debian package", command)
     };
 
-    run("dpkg", &install)?;
+    let notice = output("dpkg", &install)?.join(" ");
+    ensure!(notice.contains("all interfaces") && notice.contains("no login"), "the installation says: {notice}");
+    let access = output("stat", &["--format", "%a %U:%G", "/etc/dohle/server.properties"])?;
+    ensure!(access == ["640 root:dohle"], "the settings have the mode and owner {access:?}");
     run("systemd-analyze", &["verify", "/usr/lib/systemd/system/dohle.service"])?;
     let (port, settings) = ports();
     use_broker(&mut server(&settings)?, port)?;

@@ -1,0 +1,181 @@
+#!/bin/bash
+# Finds out what is mounted, so that no volume and no settings file is passed over in silence. Needs settings.bash.
+
+# Where the images of Bitnami, Confluent and Apache, and Kafka's sample files, have the log directory.
+DATA_FOLDERS=(/bitnami/kafka/data /var/lib/kafka/data /tmp/{kraft-combined,kafka,kraft-broker,kraft-controller}-logs)
+# Properties by which the file of a node differs from that of a client.
+OF_NODES='process\.roles|(node|broker)\.id|(advertised\.)?listeners|(listener|log)\.[^=]*|num\.partitions|authorizer\.class\.name'
+# The first of the places for a settings file.
+SETTINGS_FILE=/mnt/shared/config/server.properties
+
+# For each mount point: `lasting`, `passing` (it ends with the container) or `read-only`; and its path in its file system.
+declare -A MOUNTS SOURCES
+
+read_mounts() {
+    local source point options rest
+    while read -r _ _ _ source point options rest; do
+        point=${point//\\040/ }
+        case "$point" in
+        / | /proc | /proc/* | /sys | /sys/* | /dev | /dev/* | /etc/hosts | /etc/hostname | /etc/resolv.conf) continue ;;
+        esac
+        SOURCES[$point]=$source
+        if [[ $options == ro* ]]; then
+            MOUNTS[$point]=read-only
+        # An anonymous volume, an emptyDir, or a tmpfs.
+        elif [[ $source =~ /volumes/(.*/)?[0-9a-f]{64}(/_data)?$ || $source == *~empty-dir/* || "$source $rest" == "/ "*"- tmpfs "* ]]; then
+            MOUNTS[$point]=passing
+        else
+            MOUNTS[$point]=lasting
+        fi
+    done </proc/self/mountinfo
+}
+
+# Prints the mount point that contains a path, or `/`.
+mount_of() {
+    local path=$1
+    while [[ -n $path && -z ${MOUNTS[$path]} ]]; do
+        path=${path%/*}
+    done
+    echo "${path:-/}"
+}
+
+holds_data() {
+    [ -e "$1/meta.properties" ]
+}
+
+# Prints the log directory that earlier builds of the image chose if no setting named one.
+earlier_log_directory() {
+    if [ -n "${MOUNTS[/bitnami]}${MOUNTS[/bitnami/kafka]}" ] && holds_data /bitnami/kafka/data; then
+        echo /bitnami/kafka/data
+    elif [ -n "${MOUNTS[/var/lib/kafka/data]}" ] && holds_data /var/lib/kafka/data; then
+        echo /var/lib/kafka/data
+    elif holds_data /data; then
+        echo /data
+    fi
+}
+
+# Prints the log directory of a node whose settings name none: the one with data, or else the one on a volume.
+default_log_directory() {
+    local folder point kind
+    for folder in $(earlier_log_directory) "${DATA_FOLDERS[@]}"; do
+        holds_data "$folder" && echo "$folder" && return
+    done
+    for kind in lasting passing; do
+        for folder in "${DATA_FOLDERS[@]}"; do
+            point=$(mount_of "$folder")
+            [[ $point != /tmp && ${MOUNTS[$point]} == "$kind" ]] && echo "$folder" && return
+        done
+    done
+    # Most mounts at /tmp are only there for a read-only root.
+    case "${MOUNTS[/data]}:${MOUNTS[/tmp]}" in
+    :lasting | :passing | passing:lasting) echo /tmp/kafka-logs ;;
+    *) echo /data ;;
+    esac
+}
+
+# Prints the log directories that SETTINGS name, a line for each.
+log_directories() {
+    local folders folder
+    IFS=, read -r -a folders <<<"${SETTINGS[log.dirs]:-${SETTINGS[log.dir]:-/tmp/kafka-logs}},${SETTINGS[metadata.log.dir]}"
+    for folder in "${folders[@]}"; do
+        read -r folder <<<"$folder"
+        # Only the node can resolve a reference to a config provider.
+        [[ -z $folder || $folder == *\$\{* ]] || realpath --canonicalize-missing -- "$folder"
+    done
+}
+
+# Prints `certainly` or `perhaps` if a mount is meant for records.
+is_for_data() {
+    local folder
+    [[ -d $1 && ${MOUNTS[$1]} != read-only && $1 != /tmp ]] || return 0
+    if [ "$1" = /data ]; then
+        # The image asks for this volume itself, and not every engine shows whether the user did, too.
+        if [[ ${MOUNTS[$1]} == lasting && ${SOURCES[$1]} == */_data ]] || holds_data "$1"; then
+            echo certainly
+        elif [ "${MOUNTS[$1]}" = lasting ]; then
+            echo perhaps
+        fi
+        return
+    fi
+    for folder in "${DATA_FOLDERS[@]}"; do
+        [[ $folder/ == "$1"/* ]] && echo certainly && return
+    done
+    if holds_data "$1" || holds_data "$1/data"; then
+        echo certainly
+    elif [[ $1 =~ ^/(etc|run|usr|var/log|var/run)/|^/opt/(bitnami/)?kafka/(logs|libs|tmp)$|conf|secret|cert|ssl|tls|script|jmx|plugin ]]; then
+        return
+    elif [[ $1 =~ kafka|kraft|dohle && -z $(find "$1" -mindepth 1 -maxdepth 1 ! -name lost+found -print -quit 2>/dev/null) ]]; then
+        echo certainly
+    elif [[ $1 =~ kafka|kraft|dohle|data|log ]]; then
+        echo perhaps
+    fi
+}
+
+# Names the volumes that get no records, and ends the container if records would be lost beside a volume.
+check_volumes() {
+    local folders folder point certainty volume='' unused=()
+    local -A is_used
+    mapfile -t folders < <(log_directories)
+    [ ${#folders[@]} -gt 0 ] || return 0
+    for folder in "${folders[@]}"; do
+        is_used[$(mount_of "$folder")]=yes
+    done
+    for point in "${!MOUNTS[@]}"; do
+        certainty=$(is_for_data "$point")
+        [[ -z $certainty || -n ${is_used[$point]} ]] || unused+=("$point")
+        if [[ $certainty == certainly && ${MOUNTS[$point]} == lasting && ( -z $volume || -z ${is_used[$point]} ) ]]; then
+            volume=$point
+        fi
+    done
+    for folder in "${folders[@]}"; do
+        point=$(mount_of "$folder")
+        # A node that already has its data on a mount goes on with it.
+        if [[ -n $volume && ${MOUNTS[$point]} != lasting ]] && ! { [ "$point" != / ] && holds_data "$folder"; }; then
+            fail "The records in $folder would be lost with the container, although a volume is mounted at $volume:" \
+                "set KAFKA_LOG_DIRS to a folder in $volume, or mount the volume at $folder"
+        fi
+    done
+    for point in "${unused[@]}"; do
+        say "The volume at $point is not used: the records are in ${folders[*]}. To use it, stop the node, move them there, and" \
+            "set KAFKA_LOG_DIRS"
+    done
+}
+
+# Prints the mounted files that may have settings.
+mounted_files() {
+    [ ${#MOUNTS[@]} -gt 0 ] || return 0
+    # Kubernetes keeps the files of a volume in folders such as `..data`, and links to them.
+    find -L "${!MOUNTS[@]}" -maxdepth 3 \( -name '..*' -o -type d -regex '.*/[^/]*-[0-9]+' ! -name 'kafka-*' \) -prune -o -type f -size -1024k \
+        \( -name '*.properties' -o -name '*.conf' -o -name '*.cfg' -o -name 'log4j*.yaml' -o -path '/docker-entrypoint-initdb.d/*' \) \
+        ! -name meta.properties -print 2>/dev/null | sort -u
+}
+
+# Names the files with settings that have no effect, and ends the container if security depends on one.
+# Usage: check_files USED_FILE [OTHER_FILE...]
+check_files() {
+    local used=$1 file reason="the image's own command reads $SETTINGS_FILE"
+    [ -z "$used" ] || reason="the node reads $used instead"
+    shift
+    while read -r file; do
+        # Config providers and KAFKA_OPTS name further files.
+        if [[ -z $file || $file -ef $used || "${SETTINGS[*]} $KAFKA_OPTS" == *"$file"* ]] || is_generated "$file" || is_sample "$file"; then
+            continue
+        elif [[ $file == /docker-entrypoint-initdb.d/* ]]; then
+            say "$file is not run: call it from the command of the container"
+        elif [[ ${file##*/} == *log4j* ]]; then
+            say "$file has no effect: set DOHLE_LOG, for example to warn"
+        elif [ ! -r "$file" ]; then
+            say "$file has no effect, and user $UID cannot read it"
+        elif grep -q 'KafkaServer' "$file"; then
+            say "$file has no effect: name it in KAFKA_OPTS, as -Djava.security.auth.login.config=$file"
+        elif properties_of "$file" | grep -qE "^($OF_NODES)="; then
+            keep_protections "$file" "$reason"
+            say "$file has no effect: $reason"
+        fi
+    done < <({ mounted_files; printf '%s\n' "$@"; } | sort -u)
+}
+
+# Whether a file is still the one that came with the image.
+is_sample() {
+    cmp -s "$1" "/usr/lib/dohle/samples$1"
+}
