@@ -108,12 +108,17 @@ impl Cluster {
         self.endpoint
     }
 
+    /// The value of `default.api.timeout.ms`.
+    pub(crate) fn api_timeout(&self) -> Duration {
+        self.api_timeout
+    }
+
     /// Begins an operation, which may take until `default.api.timeout.ms`. `name` is its name in the Java client.
     pub fn begin(&mut self, name: &'static str) {
         self.begin_within(name, self.api_timeout);
     }
 
-    /// Begins an operation that may take until `time` has passed.
+    /// Begins an operation that may take until `time` has passed. Without any time, each request is sent once.
     pub fn begin_within(&mut self, name: &'static str, time: Duration) {
         self.operation = name;
         self.deadline = Instant::now() + time;
@@ -195,12 +200,26 @@ impl Cluster {
 
     /// Reports a failed connection, once for each cause, and waits before the next attempt.
     async fn wait_for_node(&mut self, error: &ClientError) -> Result<(), ClientError> {
-        let cause = error.message();
-        if !self.reported.contains(&cause) {
-            (self.report)(&cause);
-            self.reported.push(cause);
-        }
+        self.warn_once(error.message());
         self.wait_after(error).await
+    }
+
+    pub(crate) fn warn(&self, text: &str) {
+        (self.report)(text);
+    }
+
+    pub(crate) fn warn_once(&mut self, text: String) {
+        if !self.reported.contains(&text) {
+            self.warn(&text);
+            self.reported.push(text);
+        }
+    }
+
+    /// Reports those of these properties that are set: the Java client follows them, and this one does not.
+    pub fn warn_of_ignored(&self, properties: &Properties, names: &[&str]) {
+        for name in names.iter().filter(|name| properties.text(name).is_some()) {
+            self.warn(&format!("The property {name} has no effect in this tool"));
+        }
     }
 
     /// Like [`call`](Self::call), and asks again as long as `check` finds an error that passes.
@@ -311,6 +330,12 @@ impl Cluster {
             Route::Any if self.endpoint == Endpoint::Controller => self.open_active_controller().await,
             Route::Any => self.open_any().await,
         }
+    }
+
+    /// Like [`open`](Self::open), for a task of its own. `None` if no metadata has named the node.
+    pub(crate) fn opening(&self, id: i32) -> Option<impl Future<Output = Result<Connection, ClientError>> + use<>> {
+        let (node, options) = (self.nodes.get(&id)?.clone(), self.options.clone());
+        Some(async move { Connection::open(&node.host, node.port, &options).await })
     }
 
     /// Opens a connection to an address, with the same settings as all others.

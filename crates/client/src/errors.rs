@@ -80,6 +80,12 @@ impl ClientError {
         }
     }
 
+    /// Whether a caller without a time limit should try again: the error is transient, or such errors have used up the time.
+    #[must_use]
+    pub fn is_temporary(&self) -> bool {
+        self.is_transient() || matches!(self, Self::TimedOut(_))
+    }
+
     /// Whether the same call may succeed a moment later.
     #[must_use]
     pub fn is_transient(&self) -> bool {

@@ -1,23 +1,26 @@
 //! Reads records from partitions, a task for each leader, so that none waits for another.
+//!
+//! A partition whose leader or offset is not known waits, and is looked up again for as long as it takes. The others are read meanwhile.
+
+mod batches;
+mod reader;
+mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_model::Uuid;
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::FetchRequest;
-use dohle_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use dohle_protocol::messages::fetch_response::{AbortedTransaction, PartitionData};
-use dohle_protocol::record_batch::{BatchHeader, records};
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
 
-use crate::cluster::{Cluster, Route};
-use crate::connection::Connection;
+use crate::cluster::Cluster;
 use crate::errors::ClientError;
-use crate::leaders::no_leader;
-use crate::offsets::{end_offsets, start_offsets};
+use crate::offsets::{EARLIEST, LATEST, list_visible_offsets};
 use crate::properties::{Properties, PropertyError};
+use reader::{Answer, Reader, ReaderId};
+use settings::Settings;
 
 /// Answers that wait to be taken, so that reading goes on while records are being printed.
 const ANSWERS_AHEAD: usize = 4;
@@ -68,43 +71,29 @@ pub enum Start {
     Earliest,
     /// With the next record that is written.
     Latest,
+    /// With the first record from this time on, in milliseconds since 1970.
+    Since(i64),
     /// There.
     At(Position),
 }
 
-/// What a leader has answered.
-enum Answer {
-    /// Records of a partition, and where to continue.
-    Records(PartitionName, Vec<Received>, Position),
-    /// The partition cannot be read there.
-    Refused(PartitionName, ClientError),
-    /// The leader cannot be asked.
-    Lost(ClientError),
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Limits {
-    max_wait_ms: i32,
-    min_bytes: i32,
-    max_bytes: i32,
-    partition_bytes: i32,
-    is_committed_only: bool,
-}
-
 /// Reads from a set of partitions.
+#[derive(Debug)]
 pub struct Fetcher {
-    limits: Limits,
-    reset: Option<Start>,
-    /// After the records that were taken.
+    settings: Settings,
+    /// After the records that were returned.
     positions: BTreeMap<PartitionName, Position>,
-    tasks: JoinSet<()>,
-    answers: Option<mpsc::Receiver<Answer>>,
-}
-
-impl std::fmt::Debug for Fetcher {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Fetcher").field("positions", &self.positions).finish_non_exhaustive()
-    }
+    /// The partitions that have no position yet.
+    unlocated: BTreeMap<PartitionName, Start>,
+    /// By the id of their leader.
+    readers: BTreeMap<i32, Reader>,
+    readers_started: u64,
+    sender: mpsc::Sender<(ReaderId, Answer)>,
+    answers: mpsc::Receiver<(ReaderId, Answer)>,
+    /// When the partitions without a reader are looked up, if there are any.
+    lookup_due: Option<Instant>,
+    last_lookup: Instant,
+    backoff: Duration,
 }
 
 impl Fetcher {
@@ -113,367 +102,221 @@ impl Fetcher {
     /// # Errors
     /// If one is invalid.
     pub fn new(properties: &Properties) -> Result<Self, PropertyError> {
-        let invalid = |name: &str, value: &str, reason: &str| PropertyError::Value {
-            name: name.to_owned(),
-            value: value.to_owned(),
-            reason: reason.to_owned(),
-        };
-        let is_committed_only = match properties.get("isolation.level").unwrap_or("read_uncommitted") {
-            "read_committed" => true,
-            "read_uncommitted" => false,
-            other => {
-                let reason = "String must be one of: read_committed, read_uncommitted";
-                return Err(invalid("isolation.level", other, reason));
-            }
-        };
-        let reset = match properties.get("auto.offset.reset").unwrap_or("latest") {
-            "earliest" => Some(Start::Earliest),
-            "latest" => Some(Start::Latest),
-            "none" => None,
-            other => {
-                let reason = format!(
-                    "Invalid value `{other}` for configuration auto.offset.reset. The value must be either 'earliest', 'latest', \
-                     'none' or of the format 'by_duration:<PnDTnHnMn.nS.>'."
-                );
-                return Err(invalid("auto.offset.reset", other, &reason));
-            }
-        };
-        let limits = Limits {
-            max_wait_ms: properties.number("fetch.max.wait.ms", 500)?,
-            min_bytes: properties.number("fetch.min.bytes", 1)?,
-            max_bytes: properties.number("fetch.max.bytes", 52_428_800)?,
-            partition_bytes: properties.number("max.partition.fetch.bytes", 1_048_576)?,
-            is_committed_only,
-        };
-        Ok(Self { limits, reset, positions: BTreeMap::new(), tasks: JoinSet::new(), answers: None })
+        let (sender, answers) = mpsc::channel(ANSWERS_AHEAD);
+        Ok(Self {
+            settings: Settings::of(properties)?,
+            positions: BTreeMap::new(),
+            unlocated: BTreeMap::new(),
+            readers: BTreeMap::new(),
+            readers_started: 0,
+            sender,
+            answers,
+            lookup_due: None,
+            last_lookup: Instant::now(),
+            backoff: Duration::ZERO,
+        })
     }
 
     /// Where to begin without a committed offset. `None` if that is an error (`auto.offset.reset=none`).
     #[must_use]
     pub fn reset(&self) -> Option<Start> {
-        self.reset
+        self.settings.reset.start()
     }
 
-    /// The position in each partition, after the records that were taken.
+    /// The position in each partition, after the records that were returned. Those whose offset is not known yet are missing.
     #[must_use]
     pub fn positions(&self) -> &BTreeMap<PartitionName, Position> {
         &self.positions
     }
 
-    /// Marks records as not taken: they begin there.
-    pub fn give_back(&mut self, partition: &PartitionName, position: Position) {
-        self.stop();
-        self.positions.insert(partition.clone(), position);
+    /// All partitions, each with the place where reading would go on.
+    #[must_use]
+    pub fn assignment(&self) -> BTreeMap<PartitionName, Start> {
+        let located = self.positions.iter().map(|(partition, position)| (partition.clone(), Start::At(*position)));
+        located.chain(self.unlocated.clone()).collect()
     }
 
-    /// Reads these partitions from now on, and no others.
+    /// Reads these partitions from now on, and no others. Asks once for the offsets that are not given.
     ///
     /// # Errors
-    /// If the offsets cannot be found.
+    /// If a leader refuses, and that will not pass.
     pub async fn assign(
         &mut self,
         cluster: &mut Cluster,
         partitions: BTreeMap<PartitionName, Start>,
     ) -> Result<(), ClientError> {
-        self.stop();
+        self.readers.clear();
         self.positions.clear();
-        for (partition, start) in partitions {
-            let position = self.position(cluster, &partition, start).await?;
-            self.positions.insert(partition, position);
-        }
-        Ok(())
+        self.unlocated.clear();
+        partitions.into_iter().for_each(|(partition, start)| self.seek(partition, start));
+        self.lookup_due = Some(Instant::now());
+        self.locate(cluster).await
     }
 
-    /// Ends the tasks. Records that were read but not taken are read again.
-    fn stop(&mut self) {
-        self.tasks.abort_all();
-        self.tasks = JoinSet::new();
-        self.answers = None;
-    }
-
-    async fn position(
-        &self,
-        cluster: &mut Cluster,
-        partition: &PartitionName,
-        start: Start,
-    ) -> Result<Position, ClientError> {
-        let only = BTreeSet::from([partition.clone()]);
-        cluster.begin("listOffsets");
-        loop {
-            let found = match start {
-                Start::At(position) => return Ok(position),
-                Start::Earliest => start_offsets(cluster, &only).await?,
-                Start::Latest => end_offsets(cluster, &only).await?,
-            };
-            match found.get(partition) {
-                Some(offset) => return Ok(Position::from(*offset)),
-                None => cluster.wait_after(&no_leader()).await?,
-            }
-        }
-    }
-
-    /// Connects to the leaders, and starts a task for each.
-    async fn start(&mut self, cluster: &mut Cluster) -> Result<(), ClientError> {
-        let topics: Vec<String> = self.positions.keys().map(|(topic, _)| topic.clone()).collect();
-        let leaders = leaders(cluster, &topics).await?;
-        let mut by_leader: BTreeMap<i32, BTreeMap<PartitionName, (Uuid, i64)>> = BTreeMap::new();
-        for (partition, position) in &self.positions {
-            let Some((leader, id)) = leaders.get(partition).filter(|(leader, _)| *leader >= 0) else {
-                return Err(no_leader());
-            };
-            by_leader.entry(*leader).or_default().insert(partition.clone(), (*id, position.offset));
-        }
-        let (sender, answers) = mpsc::channel(ANSWERS_AHEAD);
-        for (leader, partitions) in by_leader {
-            let connection = cluster.open(Route::Node(leader)).await?;
-            self.tasks.spawn(read(connection, partitions, self.limits, sender.clone()));
-        }
-        self.answers = Some(answers);
-        Ok(())
-    }
-
-    /// Waits for the next records. May be cancelled at any time.
+    /// Waits until every partition has a position.
     ///
     /// # Errors
-    /// If a partition cannot be read, and that will not pass.
+    /// If a leader refuses, or one has no position after `default.api.timeout.ms`.
+    pub async fn locate_all(&mut self, cluster: &mut Cluster) -> Result<(), ClientError> {
+        let deadline = Instant::now() + cluster.api_timeout();
+        while let Some((topic, index)) = self.unlocated.keys().next() {
+            if Instant::now() >= deadline {
+                return Err(ClientError::TimedOut(format!("No leader has named an offset of {topic}-{index}")));
+            }
+            sleep_until(Instant::now() + self.settings.backoff).await;
+            self.locate(cluster).await?;
+        }
+        Ok(())
+    }
+
+    fn seek(&mut self, partition: PartitionName, start: Start) {
+        if let Start::At(position) = start {
+            self.positions.insert(partition, position);
+        } else {
+            self.positions.remove(&partition);
+            self.unlocated.insert(partition, start);
+        }
+    }
+
+    /// Asks each leader once for the missing positions that have the same start.
+    async fn locate(&mut self, cluster: &mut Cluster) -> Result<(), ClientError> {
+        let mut by_timestamp: BTreeMap<i64, BTreeSet<PartitionName>> = BTreeMap::new();
+        for (partition, start) in &self.unlocated {
+            let timestamp = match start {
+                Start::Earliest => EARLIEST,
+                Start::Latest => LATEST,
+                Start::Since(timestamp_ms) => (*timestamp_ms).max(0),
+                Start::At(_) => continue,
+            };
+            by_timestamp.entry(timestamp).or_default().insert(partition.clone());
+        }
+        for (timestamp, partitions) in by_timestamp {
+            cluster.begin_within("listOffsets", Duration::ZERO);
+            let listed = list_visible_offsets(cluster, &partitions, timestamp, self.settings.is_committed_only).await;
+            for (partition, outcome) in unless_temporary(listed)?.into_iter().flatten() {
+                // It is negative as long as no record is recent enough.
+                if let Some(offset @ 0..) = unless_temporary(outcome)? {
+                    self.unlocated.remove(&partition);
+                    self.positions.insert(partition, offset.into());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives each partition that has a position and a leader to the reader of that leader. Returns whether all are being read.
+    async fn start_readers(&mut self, cluster: &mut Cluster) -> Result<bool, ClientError> {
+        let topics: BTreeSet<&String> = self.positions.keys().map(|(topic, _)| topic).collect();
+        let topics: Vec<String> = topics.into_iter().cloned().collect();
+        cluster.begin_within("fetch", Duration::ZERO);
+        let Some(metadata) = unless_temporary(cluster.metadata(Some(&topics)).await)? else { return Ok(false) };
+        let mut by_leader: BTreeMap<i32, BTreeMap<PartitionName, (Uuid, i64)>> = BTreeMap::new();
+        for topic in metadata.topics {
+            let name = topic.name.unwrap_or_default();
+            unless_temporary(ClientError::check_topic(topic.error_code, &name))?;
+            for led in topic.partitions.iter().filter(|partition| partition.leader_id >= 0) {
+                let partition = (name.clone(), led.partition_index);
+                if let Some(position) = self.positions.get(&partition) {
+                    by_leader.entry(led.leader_id).or_default().insert(partition, (topic.topic_id, position.offset));
+                }
+            }
+        }
+        self.readers
+            .retain(|leader, reader| by_leader.get(leader).is_some_and(|led| led.keys().eq(&reader.partitions)));
+        for (leader, partitions) in by_leader {
+            if !self.readers.contains_key(&leader)
+                && let Some(opening) = cluster.opening(leader)
+            {
+                self.readers_started += 1;
+                let id = ReaderId { leader, number: self.readers_started };
+                self.readers.insert(leader, Reader::start(id, opening, partitions, self.settings, self.sender.clone()));
+            }
+        }
+        let read: usize = self.readers.values().map(|reader| reader.partitions.len()).sum();
+        Ok(read == self.positions.len() && self.unlocated.is_empty())
+    }
+
+    /// Plans a lookup. The pause before it doubles as long as one follows the other.
+    fn look_up_soon(&mut self) {
+        if self.lookup_due.is_none() {
+            let Settings { backoff, backoff_max, .. } = self.settings;
+            let is_repeated = self.last_lookup.elapsed() < backoff_max;
+            self.backoff = if is_repeated { (self.backoff * 2).max(backoff).min(backoff_max) } else { backoff };
+            self.lookup_due = Some(Instant::now() + self.backoff);
+        }
+    }
+
+    /// Waits for the next records, which are of one partition. Outlasts any outage, and may be cancelled at any time.
+    ///
+    /// # Errors
+    /// If a partition cannot be read, and that will not pass. A damaged batch is an error once the records before it were returned.
     pub async fn next(&mut self, cluster: &mut Cluster) -> Result<Vec<Received>, ClientError> {
-        if self.positions.is_empty() {
+        if self.positions.is_empty() && self.unlocated.is_empty() {
             return std::future::pending().await;
         }
         loop {
-            let Some(answers) = &mut self.answers else {
-                cluster.begin("fetch");
-                if let Err(error) = self.start(cluster).await {
-                    self.stop();
-                    if !error.is_transient() {
-                        return Err(error);
+            tokio::select! {
+                biased;
+                () = sleep_until(self.lookup_due.unwrap_or_else(Instant::now)), if self.lookup_due.is_some() => {
+                    self.locate(cluster).await?;
+                    let is_complete = self.start_readers(cluster).await?;
+                    (self.lookup_due, self.last_lookup) = (None, Instant::now());
+                    if !is_complete {
+                        self.look_up_soon();
                     }
-                    cluster.wait_after(&error).await?;
                 }
-                continue;
-            };
-            match answers.recv().await {
-                Some(Answer::Records(partition, records, next)) => {
-                    self.positions.insert(partition, next);
+                Some((id, answer)) = self.answers.recv() => {
+                    let records = self.accept(cluster, id, answer)?;
                     if !records.is_empty() {
                         return Ok(records);
                     }
                 }
-                Some(Answer::Refused(partition, error)) => {
-                    self.stop();
-                    if error.code() == Some(ErrorCode::OffsetOutOfRange)
-                        && let Some(reset) = self.reset
-                    {
-                        let position = self.position(cluster, &partition, reset).await?;
-                        self.positions.insert(partition, position);
-                    } else if !error.is_transient() {
-                        return Err(error);
-                    } else {
-                        cluster.begin("fetch");
-                        cluster.wait_after(&error).await?;
+            }
+        }
+    }
+
+    fn accept(&mut self, cluster: &mut Cluster, id: ReaderId, answer: Answer) -> Result<Vec<Received>, ClientError> {
+        // The successor of a reader reads the same records again.
+        let Some(reader) = self.readers.get_mut(&id.leader).filter(|reader| reader.id == id) else {
+            return Ok(Vec::new());
+        };
+        match answer {
+            Answer::Records(partition, records, next) => {
+                self.positions.insert(partition, next);
+                return Ok(records);
+            }
+            Answer::Refused(partition, error) => {
+                reader.partitions.remove(&partition);
+                self.look_up_soon();
+                match (error.code(), self.reset()) {
+                    (Some(ErrorCode::OffsetOutOfRange), Some(start)) => {
+                        let ((topic, index), offset) = (&partition, self.positions[&partition].offset);
+                        cluster.warn(&format!(
+                            "Offset {offset} is out of range for partition {topic}-{index}, following auto.offset.reset"
+                        ));
+                        self.seek(partition, start);
                     }
-                }
-                // Each leader is looked up again.
-                Some(Answer::Lost(error)) => {
-                    self.stop();
-                    cluster.begin("fetch");
-                    cluster.wait_after(&error).await?;
-                }
-                None => self.stop(),
-            }
-        }
-    }
-}
-
-/// The leader and the topic's id of each partition. The leader is negative if there is none.
-async fn leaders(
-    cluster: &mut Cluster,
-    topics: &[String],
-) -> Result<BTreeMap<PartitionName, (i32, Uuid)>, ClientError> {
-    let metadata = cluster.metadata(Some(topics)).await?;
-    let mut leaders = BTreeMap::new();
-    for topic in metadata.topics {
-        ClientError::check(topic.error_code, None)?;
-        let name = topic.name.unwrap_or_default();
-        for partition in topic.partitions {
-            leaders.insert((name.clone(), partition.partition_index), (partition.leader_id, topic.topic_id));
-        }
-    }
-    Ok(leaders)
-}
-
-/// Reads partitions from their leader until something fails or nobody takes the records.
-async fn read(
-    mut connection: Connection,
-    mut partitions: BTreeMap<PartitionName, (Uuid, i64)>,
-    limits: Limits,
-    answers: mpsc::Sender<Answer>,
-) {
-    let mut turn = 0;
-    loop {
-        let mut request = request(&partitions, limits);
-        // Each partition is the first in turn: if the answer is full, the others get nothing.
-        let count = request.topics.len().max(1);
-        request.topics.rotate_left(turn % count);
-        turn += 1;
-        let answer = match connection
-            .call(&request)
-            .await
-            .and_then(|answer| ClientError::check(answer.error_code, None).map(|()| answer))
-        {
-            Ok(answer) => answer,
-            Err(error) => {
-                // The receiver is gone if nobody needs the records.
-                let _ = answers.send(Answer::Lost(error)).await;
-                return;
-            }
-        };
-        for topic in answer.responses {
-            for data in topic.partitions {
-                let found = partitions.iter_mut().find(|((name, index), (id, _))| {
-                    *index == data.partition_index && (*name == topic.topic || *id == topic.topic_id && !id.is_zero())
-                });
-                let Some((partition, (_, offset))) = found else { continue };
-                if let Err(error) = ClientError::check(data.error_code, None) {
-                    let _ = answers.send(Answer::Refused(partition.clone(), error)).await;
-                    return;
-                }
-                let answer = match received(partition, &data, *offset) {
-                    Ok((_, next)) if next.offset == *offset => continue,
-                    Ok((records, next)) => {
-                        *offset = next.offset;
-                        Answer::Records(partition.clone(), records, next)
-                    }
-                    Err(error) => Answer::Refused(partition.clone(), error),
-                };
-                let is_end = matches!(answer, Answer::Refused(..));
-                if answers.send(answer).await.is_err() || is_end {
-                    return;
+                    (code, _) if code == Some(ErrorCode::CorruptMessage) || !error.is_transient() => return Err(error),
+                    _ => {}
                 }
             }
-        }
-    }
-}
-
-fn request(partitions: &BTreeMap<PartitionName, (Uuid, i64)>, limits: Limits) -> FetchRequest {
-    let mut topics: Vec<FetchTopic> = Vec::new();
-    for ((name, index), (topic_id, offset)) in partitions {
-        let partition = FetchPartition {
-            partition: *index,
-            current_leader_epoch: -1,
-            fetch_offset: *offset,
-            last_fetched_epoch: -1,
-            log_start_offset: -1,
-            partition_max_bytes: limits.partition_bytes,
-            ..Default::default()
-        };
-        match topics.last_mut().filter(|last| last.topic == *name) {
-            Some(last) => last.partitions.push(partition),
-            None => topics.push(FetchTopic { topic: name.clone(), topic_id: *topic_id, partitions: vec![partition] }),
-        }
-    }
-    FetchRequest {
-        replica_id: -1,
-        max_wait_ms: limits.max_wait_ms,
-        min_bytes: limits.min_bytes,
-        max_bytes: limits.max_bytes,
-        isolation_level: i8::from(limits.is_committed_only),
-        session_id: 0,
-        // No session.
-        session_epoch: -1,
-        topics,
-        ..Default::default()
-    }
-}
-
-/// Returns the records from `offset` on, and the position after them. Leaves out those of aborted transactions.
-fn received(
-    partition: &PartitionName,
-    data: &PartitionData,
-    offset: i64,
-) -> Result<(Vec<Received>, Position), ClientError> {
-    let mut aborted: Vec<&AbortedTransaction> = data.aborted_transactions.iter().flatten().collect();
-    aborted.sort_by_key(|transaction| transaction.first_offset);
-    let mut aborted = aborted.into_iter().peekable();
-    // Producers whose open transaction will be aborted.
-    let mut aborting = BTreeSet::new();
-    let mut rest = data.records.clone().unwrap_or_default();
-    let mut taken = Vec::new();
-    let corrupt = |error: &dyn std::fmt::Display| {
-        ClientError::refused(
-            ErrorCode::CorruptMessage.code(),
-            Some(&format!(
-                "Record for partition {}-{} at offset {offset} is invalid, cause: {error}",
-                partition.0, partition.1
-            )),
-        )
-    };
-    let mut position = Position::from(offset);
-    while rest.len() >= BatchHeader::SIZE_BYTES {
-        let header = BatchHeader::decode(&rest).map_err(|error| corrupt(&error))?;
-        if rest.len() < header.size_bytes() {
-            // The answer ends within a batch. The next one begins with it.
-            break;
-        }
-        let batch = rest.split_to(header.size_bytes());
-        while let Some(transaction) = aborted.next_if(|transaction| transaction.first_offset <= header.last_offset()) {
-            aborting.insert(transaction.producer_id);
-        }
-        position = Position {
-            offset: position.offset.max(header.last_offset() + 1),
-            leader_epoch: header.partition_leader_epoch,
-        };
-        if header.is_control() {
-            aborting.remove(&header.producer_id);
-            continue;
-        }
-        if header.is_transactional() && aborting.contains(&header.producer_id) {
-            continue;
-        }
-        for record in records(&batch).map_err(|error| corrupt(&error))? {
-            if record.offset >= offset {
-                taken.push(Received {
-                    partition: partition.clone(),
-                    offset: record.offset,
-                    leader_epoch: header.partition_leader_epoch,
-                    timestamp_ms: record.timestamp,
-                    is_log_append_time: header.is_log_append_time(),
-                    key: record.key,
-                    value: record.value,
-                    headers: record.headers,
-                });
+            Answer::Lost(error) => {
+                self.readers.remove(&id.leader);
+                self.look_up_soon();
+                if !error.is_transient() {
+                    return Err(error);
+                }
+                cluster.warn_once(error.message());
             }
         }
+        Ok(Vec::new())
     }
-    Ok((taken, position))
 }
 
-#[cfg(test)]
-mod tests {
-    use dohle_protocol::compression::Compression;
-    use dohle_protocol::record_batch::BatchBuilder;
-
-    use super::*;
-
-    fn batch(producer: i64, base_offset: i64, values: &[&str]) -> Vec<u8> {
-        let mut builder = BatchBuilder::new(Compression::None).producer(producer, 0, 0).transactional();
-        values.iter().for_each(|value| builder.record(7, None, Some(value.as_bytes()), &[]));
-        let mut bytes = builder.build().to_vec();
-        bytes[..8].copy_from_slice(&base_offset.to_be_bytes());
-        bytes
-    }
-
-    #[test]
-    fn records_of_aborted_transactions_and_cut_batches_are_left_out() {
-        let mut bytes = [batch(1, 0, &["a", "b"]), batch(2, 2, &["c"]), batch(1, 3, &["d"])].concat();
-        bytes.extend(&batch(2, 4, &["e"])[..65]);
-        let data = PartitionData {
-            records: Some(bytes.into()),
-            aborted_transactions: Some(vec![AbortedTransaction { producer_id: 2, first_offset: 2 }]),
-            ..Default::default()
-        };
-        let (records, next) = received(&("t".to_owned(), 0), &data, 1).unwrap();
-        let values: Vec<_> = records.iter().map(|record| (record.offset, record.value.as_deref().unwrap())).collect();
-        assert_eq!((values, next.offset), (vec![(1, &b"b"[..]), (3, &b"d"[..])], 4));
+/// Turns an error that a later attempt may not have into `None`.
+fn unless_temporary<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match result {
+        Err(error) if error.is_temporary() => Ok(None),
+        other => other.map(Some),
     }
 }

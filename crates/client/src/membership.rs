@@ -1,5 +1,6 @@
 //! Membership in a consumer group of either protocol, and the group's offsets.
 
+mod assignors;
 mod classic;
 mod consumer;
 
@@ -16,11 +17,14 @@ use crate::connection::Connection;
 use crate::errors::ClientError;
 use crate::fetcher::{PartitionName, Position};
 use crate::properties::{Properties, PropertyError};
+use assignors::Assignor;
 use consumer::Assignment;
 
 /// Before topic ids in place of names.
 const OFFSETS_VERSION_MAX: i16 = 7;
 const COMMIT_VERSION_MAX: i16 = 9;
+/// The longest time between heartbeats while the coordinator is not known.
+const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A member of a group.
 #[derive(Debug)]
@@ -35,15 +39,19 @@ pub struct Membership {
     heartbeat_interval: Duration,
     /// `None` in the classic protocol.
     assignment: Option<Assignment>,
+    /// Those that the member offers in the classic protocol, the preferred one first.
+    assignors: Vec<Assignor>,
+    /// Whether the group has expelled the member since it last joined.
+    is_expelled: bool,
     coordinator: Option<Connection>,
 }
 
 impl Membership {
-    /// Reads the settings of the Java consumer that have an effect.
+    /// Reads the settings of the Java consumer that have an effect. `report` receives a line for each unknown assignor.
     ///
     /// # Errors
     /// If one is invalid or not supported.
-    pub fn new(group: &str, properties: &Properties) -> Result<Self, PropertyError> {
+    pub fn new(group: &str, properties: &Properties, report: fn(&str)) -> Result<Self, PropertyError> {
         let protocol = properties.get("group.protocol").unwrap_or("classic");
         let (assignment, foreign): (_, &[&str]) = match protocol.to_ascii_lowercase().as_str() {
             "classic" => (None, &["group.remote.assignor"]),
@@ -69,6 +77,8 @@ impl Membership {
             generation: -1,
             heartbeat_interval: properties.milliseconds("heartbeat.interval.ms", 3000)?,
             assignment,
+            assignors: Assignor::list(properties, report),
+            is_expelled: false,
             coordinator: None,
         })
     }
@@ -99,13 +109,16 @@ impl Membership {
                 self.generation = 0;
             }
             (Some(ErrorCode::UnknownMemberId), None) => self.member_id.clear(),
-            (Some(ErrorCode::IllegalGeneration | ErrorCode::RebalanceInProgress), _) => {}
+            (Some(ErrorCode::IllegalGeneration), _) => {}
+            (Some(ErrorCode::RebalanceInProgress), _) => return true,
             _ => return false,
         }
+        self.is_expelled = true;
         true
     }
 
-    /// Joins the group, or takes part in its next rebalance, and returns the partitions that this member reads.
+    /// Joins the group, or takes part in its next rebalance, and returns the partitions that this member reads, and whether its
+    /// positions in those that it had before still count.
     ///
     /// # Errors
     /// If the group refuses the member for good, or the coordinator does not answer in time.
@@ -113,7 +126,8 @@ impl Membership {
         &mut self,
         cluster: &mut Cluster,
         topics: &[String],
-    ) -> Result<BTreeSet<PartitionName>, ClientError> {
+    ) -> Result<(BTreeSet<PartitionName>, bool), ClientError> {
+        let kept = self.keeps_partitions();
         loop {
             cluster.begin("joinGroup");
             let joined = if self.assignment.is_some() {
@@ -122,7 +136,7 @@ impl Membership {
                 self.classic_join(cluster, topics).await
             };
             match joined {
-                Ok(assigned) => return Ok(assigned),
+                Ok(assigned) => return Ok((assigned, !std::mem::take(&mut self.is_expelled) && kept)),
                 Err(error) if error.code() == Some(ErrorCode::MemberIdRequired) => {}
                 Err(error) => self.recover(cluster, error).await?,
             }
@@ -134,7 +148,11 @@ impl Membership {
     /// # Errors
     /// If the group has expelled the member for good.
     pub async fn heartbeat(&mut self, cluster: &mut Cluster) -> Result<bool, ClientError> {
-        cluster.begin("heartbeat");
+        if self.is_expelled {
+            return Ok(true);
+        }
+        // One attempt, so that records are read while the coordinator is away.
+        cluster.begin_within("heartbeat", Duration::ZERO);
         let beaten = if self.assignment.is_some() {
             self.report_assignment(cluster).await
         } else {
@@ -142,7 +160,10 @@ impl Membership {
         };
         match beaten {
             Err(error) if self.is_outdated(&error) => Ok(true),
-            Err(error) => self.recover(cluster, error).await.map(|()| false),
+            Err(error) if error.is_temporary() => {
+                self.coordinator = None;
+                Ok(false)
+            }
             must_join => must_join,
         }
     }
@@ -150,13 +171,13 @@ impl Membership {
     /// The time between heartbeats. With `group.protocol=consumer`, the coordinator sets it.
     #[must_use]
     pub fn heartbeat_interval(&self) -> Duration {
-        self.heartbeat_interval
+        if self.coordinator.is_some() { self.heartbeat_interval } else { self.heartbeat_interval.min(SEARCH_INTERVAL) }
     }
 
     /// Whether no other member can have read this member's partitions since it last joined, so that its positions still count.
     #[must_use]
     pub fn keeps_partitions(&self) -> bool {
-        self.assignment.is_some() && self.generation > 0
+        self.assignment.is_some() && self.generation > 0 && !self.is_expelled
     }
 
     /// The committed offsets of partitions. Those without one are missing.
@@ -209,7 +230,7 @@ impl Membership {
         }
     }
 
-    /// Commits the next offset of each partition.
+    /// Commits the next offset of each partition. Tries again after transient errors until `patience` is over.
     ///
     /// # Errors
     /// If the coordinator refuses, for example because the group is rebalancing.
@@ -217,6 +238,7 @@ impl Membership {
         &mut self,
         cluster: &mut Cluster,
         positions: &BTreeMap<PartitionName, Position>,
+        patience: Duration,
     ) -> Result<(), ClientError> {
         if positions.is_empty() {
             return Ok(());
@@ -246,16 +268,21 @@ impl Membership {
             retention_time_ms: -1,
             topics,
         };
-        cluster.begin("offsetCommit");
-        let committed = match self.coordinator(cluster).await?.call_at_most(COMMIT_VERSION_MAX, &request).await {
-            Ok(committed) => committed,
-            Err(error) => {
-                self.coordinator = None;
-                return Err(error);
+        cluster.begin_within("offsetCommit", patience);
+        loop {
+            let answered = async { self.coordinator(cluster).await?.call_at_most(COMMIT_VERSION_MAX, &request).await };
+            let committed = answered.await.and_then(|committed| {
+                let mut partitions = committed.topics.iter().flat_map(|topic| &topic.partitions);
+                partitions.try_for_each(|partition| ClientError::check(partition.error_code, None))
+            });
+            match committed {
+                // A topic that was deleted does not come back by waiting.
+                Err(error) if error.is_transient() && error.code() != Some(ErrorCode::UnknownTopicOrPartition) => {
+                    self.recover(cluster, error).await?;
+                }
+                other => return other,
             }
-        };
-        let mut partitions = committed.topics.iter().flat_map(|topic| &topic.partitions);
-        partitions.try_for_each(|partition| ClientError::check(partition.error_code, None))
+        }
     }
 
     /// Drops the connection, on which a request that was abandoned may still await its response.
@@ -265,7 +292,7 @@ impl Membership {
 
     /// Leaves the group, so that the others need not wait for the session to end. A static member keeps its partitions.
     pub async fn leave(&mut self, cluster: &mut Cluster) {
-        cluster.begin("leaveGroup");
+        cluster.begin_within("leaveGroup", Duration::ZERO);
         // The session ends by itself otherwise.
         let _ = if self.assignment.is_some() {
             self.give_up_assignment(cluster).await

@@ -11,8 +11,8 @@ use crate::errors::ClientError;
 use crate::fetcher::PartitionName;
 use crate::leaders::{Outcomes, ask_leaders, by_topic};
 
-const EARLIEST: i64 = -2;
-const LATEST: i64 = -1;
+pub(crate) const EARLIEST: i64 = -2;
+pub(crate) const LATEST: i64 = -1;
 
 type Offsets = BTreeMap<PartitionName, i64>;
 
@@ -77,12 +77,23 @@ pub async fn list_offsets(
     partitions: &BTreeSet<PartitionName>,
     timestamp: i64,
 ) -> Result<Outcomes<i64>, ClientError> {
+    list_visible_offsets(cluster, partitions, timestamp, false).await
+}
+
+/// Like [`list_offsets`]. With `is_committed_only`, a partition ends before its first open transaction.
+pub(crate) async fn list_visible_offsets(
+    cluster: &mut Cluster,
+    partitions: &BTreeSet<PartitionName>,
+    timestamp: i64,
+    is_committed_only: bool,
+) -> Result<Outcomes<i64>, ClientError> {
+    let isolation_level = i8::from(is_committed_only);
     let timeout_ms = cluster.remaining_ms();
     let request = |led: &[PartitionName]| {
         let partition = |partition_index| ListOffsetsPartition { partition_index, current_leader_epoch: -1, timestamp };
         let topics = by_topic(led)
             .map(|(name, indexes)| ListOffsetsTopic { name, partitions: indexes.into_iter().map(partition).collect() });
-        ListOffsetsRequest { replica_id: -1, isolation_level: 0, topics: topics.collect(), timeout_ms }
+        ListOffsetsRequest { replica_id: -1, isolation_level, topics: topics.collect(), timeout_ms }
     };
     ask_leaders(cluster, partitions, request, |listed| {
         let mut outcomes = Outcomes::new();

@@ -11,12 +11,15 @@ mod settings;
 mod transaction;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_model::Uuid;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
 use dohle_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, MetadataRequest};
+use dohle_seams::RandomnessExt;
+use dohle_seams::live::LiveRandomness;
 use tokio::time::Instant;
 
 use crate::cluster::{Cluster, CoordinatorKind, Route};
@@ -24,7 +27,10 @@ use crate::errors::ClientError;
 use crate::properties::{Properties, PropertyError};
 use key_hash::murmur2;
 use pipeline::Link;
-use settings::Settings;
+use settings::{IGNORED, Partitioner, Settings};
+
+/// The longest time for which records wait while old metadata is renewed.
+const REFRESH_MAX: Duration = Duration::from_secs(1);
 
 /// A record to be sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -100,6 +106,8 @@ pub struct Producer {
     partitions: BTreeMap<i32, Partition>,
     /// Receives records without a key until its batch is full or sent.
     current: i32,
+    /// When the partitions were last asked for.
+    refreshed: Instant,
 }
 
 impl Producer {
@@ -108,6 +116,7 @@ impl Producer {
     /// # Errors
     /// If a property is invalid or not supported.
     pub fn new(cluster: Cluster, topic: &str, properties: &Properties) -> Result<Self, PropertyError> {
+        cluster.warn_of_ignored(properties, &IGNORED);
         Ok(Self {
             cluster,
             topic: topic.to_owned(),
@@ -121,15 +130,16 @@ impl Producer {
             delivered: Vec::new(),
             partitions: BTreeMap::new(),
             current: 0,
+            refreshed: Instant::now(),
         })
     }
 
     /// Finds the topic, and waits until it has partitions with leaders.
     ///
     /// # Errors
-    /// If the topic's name is invalid, it does not exist and is not created, or no broker answers in time.
+    /// If the topic's name is invalid, it does not exist and is not created, or no broker answers within `max.block.ms`.
     pub async fn connect(&mut self) -> Result<(), ClientError> {
-        self.cluster.begin("metadata");
+        self.cluster.begin_within("metadata", self.settings.max_block);
         loop {
             match self.find_leaders().await {
                 Ok(()) => break,
@@ -144,13 +154,28 @@ impl Producer {
                 Err(error) => return Err(error),
             }
         }
+        if self.settings.partitioner != Partitioner::RoundRobin {
+            // Otherwise producers that send one batch each would all fill the same partition.
+            self.current = i32::try_from(LiveRandomness.below(self.partitions.len() as u64)).unwrap_or(0);
+        }
         if self.settings.is_idempotent && self.identity.is_none() {
             self.identify().await?;
         }
         Ok(())
     }
 
+    /// Looks for new partitions and leaders if `metadata.max.age.ms` has passed. Call it before [`add`](Self::add) after a pause.
+    pub async fn refresh(&mut self) {
+        // A batch for a new leader could overtake one that is under way to the old one.
+        if self.refreshed.elapsed() >= self.settings.metadata_max_age && !self.awaits_answers() {
+            self.cluster.begin_within("metadata", REFRESH_MAX);
+            // The old metadata serves until a batch fails, which reports the cause.
+            let _ = self.find_leaders().await;
+        }
+    }
+
     async fn find_leaders(&mut self) -> Result<(), ClientError> {
+        self.refreshed = Instant::now();
         let asked = MetadataRequestTopic { name: Some(self.topic.clone()), ..Default::default() };
         let request =
             MetadataRequest { topics: Some(vec![asked]), allow_auto_topic_creation: true, ..Default::default() };
@@ -195,10 +220,7 @@ impl Producer {
     pub fn add(&mut self, record: NewRecord) -> bool {
         assert!(!self.partitions.is_empty(), "the producer is connected");
         let (size_bytes, batch_bytes) = (record.size_bytes(), self.settings.batch_bytes);
-        let index = record.key.as_ref().map_or(self.current, |key| {
-            let count = u32::try_from(self.partitions.len()).unwrap_or(1);
-            i32::try_from((murmur2(key) & 0x7fff_ffff) % count).unwrap_or(0)
-        });
+        let index = self.choose_partition(record.key.as_deref());
         self.buffered_bytes += size_bytes;
         let waiting = &mut self.partitions.entry(index).or_default().waiting;
         let overflows = waiting.back().is_some_and(|last| last.size_bytes + size_bytes > batch_bytes);
@@ -217,12 +239,31 @@ impl Producer {
         is_full
     }
 
-    /// Lets the next partition with a leader receive the records without a key, so that all get their share.
-    fn pass_on(&mut self, index: i32) {
-        if index == self.current {
-            let mut later = self.partitions.range(index + 1..).chain(&self.partitions);
-            self.current = later.find(|(_, partition)| partition.leader >= 0).map_or(index, |(next, _)| *next);
+    fn choose_partition(&mut self, key: Option<&[u8]>) -> i32 {
+        if let (Partitioner::ByKey, Some(key)) = (self.settings.partitioner, key) {
+            let count = u32::try_from(self.partitions.len()).unwrap_or(1);
+            return i32::try_from((murmur2(key) & 0x7fff_ffff) % count).unwrap_or(0);
         }
+        if self.partitions.get(&self.current).is_none_or(|partition| partition.leader < 0) {
+            self.current = self.next_with_leader();
+        }
+        let index = self.current;
+        if self.settings.partitioner == Partitioner::RoundRobin {
+            self.current = self.next_with_leader();
+        }
+        index
+    }
+
+    /// Lets the next partition receive the records without a key, so that all get their share.
+    fn pass_on(&mut self, index: i32) {
+        if index == self.current && self.settings.partitioner != Partitioner::RoundRobin {
+            self.current = self.next_with_leader();
+        }
+    }
+
+    fn next_with_leader(&self) -> i32 {
+        let mut later = self.partitions.range(self.current + 1..).chain(&self.partitions);
+        later.find(|(_, partition)| partition.leader >= 0).map_or(self.current, |(next, _)| *next)
     }
 
     /// Whether the records without an outcome take `buffer.memory`. The caller should wait for some before it adds more.

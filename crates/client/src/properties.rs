@@ -73,7 +73,14 @@ impl PropertyError {
 }
 
 /// The properties for which the Java client takes 64 bits. An error names the type.
-const LONG: [&str; 3] = ["linger.ms", "retry.backoff.ms", "socket.connection.setup.timeout.ms"];
+const LONG: [&str; 6] = [
+    "linger.ms",
+    "max.block.ms",
+    "metadata.max.age.ms",
+    "retry.backoff.max.ms",
+    "retry.backoff.ms",
+    "socket.connection.setup.timeout.ms",
+];
 
 /// Client properties by name. Later values win. Unknown names are kept and have no effect, as in the Java client.
 #[derive(Clone, Debug, Default)]
@@ -174,6 +181,16 @@ impl Properties {
     /// [`PropertyError::Value`] if it is not a number, or negative.
     pub fn milliseconds(&self, name: &str, default: u64) -> Result<Duration, PropertyError> {
         self.number(name, default).map(Duration::from_millis)
+    }
+
+    /// The value of a property that is `true` or `false` in any case, or `default`.
+    ///
+    /// # Errors
+    /// [`PropertyError::Value`] if it is neither.
+    pub fn flag(&self, name: &str, default: bool) -> Result<bool, PropertyError> {
+        let Some(value) = self.get(name) else { return Ok(default) };
+        let parsed = value.trim().to_ascii_lowercase().parse();
+        parsed.map_err(|_| PropertyError::value(name, value, "Expected value to be either true or false"))
     }
 
     /// The value of a property, unless it is empty.

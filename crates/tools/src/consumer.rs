@@ -1,6 +1,7 @@
 //! Reads topics for a tool, alone or as a member of a group, and commits the offsets of the records that the tool has taken.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -9,23 +10,32 @@ use dohle_client::{
 };
 use dohle_protocol::messages::MetadataRequest;
 use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::options::Options;
-use crate::tool::{Ended, Failure, interrupted, warn};
-use crate::topics::{self, TopicFilter};
+use crate::signals::{GRACE, interrupted, within_grace};
+use crate::tool::{Ended, Failure, warn};
+use crate::topics::TopicFilter;
 
-/// The interval in which topics are looked up again, to find new partitions.
+/// The longest interval in which topics are looked up again, to find new partitions.
 const REFRESH: Duration = Duration::from_secs(30);
-/// The longest time for leaving a group. Java's consumer has the same.
+/// The longest time for the last commit before partitions are given up. Java's consumer has the same.
 const CLOSE_MAX: Duration = Duration::from_secs(30);
 /// The pause before a topic that does not exist is looked up again.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
+/// Stands for a time that never ends.
+const FAR: Duration = Duration::from_secs(365 * 24 * 3600);
+/// Properties of the Java consumer whose effect is missing.
+const IGNORED: [&str; 3] = ["client.rack", "interceptor.classes", "metric.reporters"];
+
+/// Topics with their numbers of partitions.
+type Topics = BTreeMap<String, usize>;
 
 /// The receiver of the records.
 pub(crate) trait Sink {
-    /// Takes records of one partition from the front. Returns their number, and an exit status if the tool must end.
-    fn take(&mut self, records: &[Received]) -> (usize, Option<ExitCode>);
+    /// Takes records of one partition from the front. Returns their number, and an exit status if the tool must end. It
+    /// takes all unless it is done or the tool must end. May be cancelled, and is then called again with the same records.
+    async fn take(&mut self, records: &[Received]) -> (usize, Option<ExitCode>);
 
     /// Whether it has enough records.
     fn is_done(&self) -> bool;
@@ -65,6 +75,13 @@ pub(crate) struct Consumer {
     unassigned: Option<Instant>,
     /// `None` if no offsets are committed.
     commit_interval: Option<Duration>,
+    refresh_interval: Duration,
+    creates_topics: bool,
+    excludes_internal_topics: bool,
+    /// Records of one partition that were fetched, and that the sink has not taken yet.
+    offered: Vec<Received>,
+    /// The positions of the last successful commit.
+    committed: BTreeMap<PartitionName, Position>,
 }
 
 impl Consumer {
@@ -76,11 +93,18 @@ impl Consumer {
         group: Option<&str>,
         only: Option<(i32, Start)>,
     ) -> Result<Self, Failure> {
-        let commits = group.is_some() && properties.get("enable.auto.commit") != Some("false");
+        let commits = properties.flag("enable.auto.commit", true)? && group.is_some();
+        let cluster = Cluster::new(properties, client_id, warn)?;
+        cluster.warn_of_ignored(properties, &IGNORED);
         Ok(Self {
-            cluster: Cluster::new(properties, client_id, warn)?,
+            cluster,
+            refresh_interval: properties.milliseconds("metadata.max.age.ms", 300_000)?.clamp(ASK_AGAIN, REFRESH),
+            creates_topics: properties.flag("allow.auto.create.topics", true)?,
+            excludes_internal_topics: properties.flag("exclude.internal.topics", true)?,
+            offered: Vec::new(),
+            committed: BTreeMap::new(),
             fetcher: Fetcher::new(properties)?,
-            membership: group.map(|group| Membership::new(group, properties)).transpose()?,
+            membership: group.map(|group| Membership::new(group, properties, warn)).transpose()?,
             subscription,
             only,
             unassigned: Some(Instant::now()),
@@ -88,190 +112,220 @@ impl Consumer {
         })
     }
 
-    /// Reads until the sink is done, no record arrives within `timeout`, or a signal ends the tool.
-    pub(crate) async fn run(mut self, sink: &mut dyn Sink, timeout: Option<Duration>) -> Ended {
-        let mut interrupted = std::pin::pin!(interrupted());
+    /// Reads until the sink is done, no record arrives within `patience`, or a signal ends the tool.
+    pub(crate) async fn run(mut self, sink: &mut impl Sink, patience: Option<Duration>) -> Ended {
         let ended = tokio::select! {
-            ended = self.read(sink, timeout) => ended,
-            code = &mut interrupted => Ok(code),
+            biased;
+            status = interrupted() => Err(status),
+            ended = self.read(sink, patience.map_or(FAR, |patience| patience.min(FAR))) => Ok(ended),
         };
-        // After that, the session of the member expires, and the next one reads the last records again.
-        let _ = tokio::time::timeout(CLOSE_MAX, self.close()).await;
-        ended
-    }
-
-    /// Commits what was read, and leaves the group.
-    async fn close(&mut self) {
-        let Some(membership) = &mut self.membership else { return };
-        membership.disconnect();
-        if self.commit_interval.is_some() {
-            let _ = membership.commit(&mut self.cluster, self.fetcher.positions()).await;
+        if ended.is_err()
+            && !self.offered.is_empty()
+            && let Some((taken, _)) = within_grace(sink.take(&self.offered)).await
+        {
+            self.offered.drain(..taken);
         }
-        membership.leave(&mut self.cluster).await;
+        let is_closed = tokio::select! {
+            () = self.close(if ended.is_err() { GRACE } else { CLOSE_MAX }) => true,
+            _ = interrupted() => false,
+        };
+        if !is_closed {
+            warn("The consumer has not left its group, whose next member may read the last records again");
+        }
+        ended.unwrap_or_else(Ok)
     }
 
-    async fn read(&mut self, sink: &mut dyn Sink, timeout: Option<Duration>) -> Ended {
-        let far = Duration::from_secs(365 * 24 * 3600);
-        let patience = timeout.unwrap_or(far);
+    /// Commits what the sink has taken, and leaves the group.
+    async fn close(&mut self, patience: Duration) {
+        self.membership.iter_mut().for_each(Membership::disconnect);
+        if self.positions() != self.committed && timeout(patience + ASK_AGAIN, self.commit(patience)).await.is_err() {
+            warn("Offset commit failed: the coordinator did not answer in time");
+        }
+        if let Some(membership) = &mut self.membership {
+            // The session ends by itself otherwise.
+            let _ = timeout(patience, membership.leave(&mut self.cluster)).await;
+        }
+    }
+
+    async fn read(&mut self, sink: &mut impl Sink, patience: Duration) -> Ended {
         let started = async {
-            let topics = self.topics().await?;
+            let topics = self.wait_for_topics().await?;
             self.assign(&topics).await?;
             Ok::<_, Failure>(topics)
         };
-        let Ok(started) = tokio::time::timeout(patience, started).await else { return sink.time_out() };
+        let Ok(started) = timeout(patience, started).await else { return sink.time_out() };
         let mut topics = started?;
         let mut last_record = Instant::now();
         let (mut heartbeat, mut commit, mut refresh) = (Instant::now(), Instant::now(), Instant::now());
+        let mut must_assign = false;
         while !sink.is_done() {
+            // A partition is given up only when it is known how much of it the sink has taken.
+            if self.offered.is_empty() && std::mem::take(&mut must_assign) {
+                let Ok(assigned) = timeout_at(last_record + patience, self.assign(&topics)).await else {
+                    return sink.time_out();
+                };
+                assigned?;
+            }
             if let Some(since) = self.unassigned.take_if(|_| !self.fetcher.positions().is_empty()) {
                 sink.assigned(since.elapsed());
             }
-            let heartbeat_due = heartbeat + self.membership.as_ref().map_or(far, Membership::heartbeat_interval);
-            let commit_due = commit + self.commit_interval.unwrap_or(far);
+            let heartbeat_due = heartbeat + self.membership.as_ref().map_or(FAR, Membership::heartbeat_interval);
+            let is_offering = !self.offered.is_empty();
             tokio::select! {
                 biased;
                 () = sleep_until(heartbeat_due) => {
-                    heartbeat = Instant::now();
-                    self.keep_membership(&topics).await?;
-                }
-                () = sleep_until(commit_due) => {
-                    commit = Instant::now();
-                    self.commit().await;
-                }
-                () = sleep_until(refresh + REFRESH) => {
-                    refresh = Instant::now();
-                    let now = self.topics().await?;
-                    if now != topics {
-                        topics = now;
-                        self.assign(&topics).await?;
+                    if let Some(membership) = &mut self.membership {
+                        must_assign |= membership.heartbeat(&mut self.cluster).await?;
                     }
+                    heartbeat = Instant::now();
                 }
-                received = self.fetcher.next(&mut self.cluster) => {
-                    if let Some(status) = self.deliver(&received?, sink) {
+                () = sleep_until(commit + self.commit_interval.unwrap_or(FAR)) => {
+                    self.commit(Duration::ZERO).await;
+                    commit = Instant::now();
+                }
+                () = sleep_until(refresh + self.refresh_interval) => {
+                    // A topic that is missing for a while keeps its positions.
+                    let mut found = topics.clone();
+                    found.extend(self.topics(Duration::ZERO).await?.0);
+                    must_assign |= found != topics;
+                    (topics, refresh) = (found, Instant::now());
+                }
+                (taken, status) = sink.take(&self.offered), if is_offering => {
+                    self.offered.drain(..taken);
+                    if let Some(status) = status {
                         return Ok(status);
                     }
                     last_record = Instant::now();
                 }
-                () = sleep_until(last_record + patience) => {
-                    return sink.time_out();
-                }
+                received = self.fetcher.next(&mut self.cluster), if !is_offering => self.offered = received?,
+                () = sleep_until(last_record + patience), if !is_offering => return sink.time_out(),
             }
         }
         Ok(ExitCode::SUCCESS)
     }
 
-    /// Returns an exit status if the tool must end.
-    fn deliver(&mut self, received: &[Received], sink: &mut dyn Sink) -> Option<ExitCode> {
-        let (taken, status) = sink.take(received);
-        if let Some(left) = received.get(taken) {
-            self.fetcher.give_back(&left.partition, Position { offset: left.offset, leader_epoch: left.leader_epoch });
+    /// The position in each partition after the records that the sink has taken.
+    fn positions(&self) -> BTreeMap<PartitionName, Position> {
+        let mut positions = self.fetcher.positions().clone();
+        if let Some(next) = self.offered.first() {
+            positions.insert(next.partition.clone(), Position { offset: next.offset, leader_epoch: next.leader_epoch });
         }
-        status
+        positions
     }
 
-    async fn commit(&mut self) {
-        let Some(membership) = &mut self.membership else { return };
-        if let Err(error) = membership.commit(&mut self.cluster, self.fetcher.positions()).await {
-            warn(&format!("Offset commit failed: {error}"));
+    async fn commit(&mut self, patience: Duration) {
+        let positions = self.positions();
+        let (Some(membership), Some(_)) = (&mut self.membership, self.commit_interval) else { return };
+        match membership.commit(&mut self.cluster, &positions, patience).await {
+            Ok(()) => self.committed = positions,
+            Err(error) if positions != self.committed => warn(&format!("Offset commit failed: {error}")),
+            Err(_) => {}
         }
     }
 
-    async fn keep_membership(&mut self, topics: &BTreeMap<String, usize>) -> Result<(), Failure> {
-        let Some(membership) = &mut self.membership else { return Ok(()) };
-        if membership.heartbeat(&mut self.cluster).await? {
-            self.assign(topics).await?;
-        }
-        Ok(())
-    }
-
-    /// The topics to read, with their numbers of partitions. Waits until there is one.
-    async fn topics(&mut self) -> Result<BTreeMap<String, usize>, Failure> {
+    /// Waits until there is a topic to read, however long that takes.
+    async fn wait_for_topics(&mut self) -> Result<Topics, Failure> {
         let mut is_reported = false;
         loop {
-            let names = match &self.subscription {
-                Subscription::Topic(name) => vec![name.clone()],
-                Subscription::Matching(filter) => topics::names(&mut self.cluster, Some(filter), true).await?,
-            };
-            let topic = |name: &String| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() };
-            let request = MetadataRequest {
-                topics: Some(names.iter().map(topic).collect()),
-                // Like the Java client: brokers create the topic if they are configured to.
-                allow_auto_topic_creation: matches!(self.subscription, Subscription::Topic(_)),
-                ..Default::default()
-            };
-            self.cluster.begin("metadata");
-            let metadata = self.cluster.call(Route::Any, &request).await?;
-            let mut topics = BTreeMap::new();
-            for topic in metadata.topics {
-                let name = topic.name.unwrap_or_default();
-                match ClientError::check_topic(topic.error_code, &name) {
-                    Ok(()) => drop(topics.insert(name, topic.partitions.len())),
-                    Err(error) if error.is_transient() => {
-                        if !std::mem::replace(&mut is_reported, true) {
-                            warn(&format!("waiting for topic {name}: {error}"));
-                        }
-                    }
-                    Err(error) => return Err(error.into()),
-                }
-            }
+            let (topics, missing) = self.topics(REFRESH).await?;
             if !topics.is_empty() {
                 return Ok(topics);
+            }
+            if let Some(missing) = missing.filter(|_| !is_reported) {
+                warn(&missing);
+                is_reported = true;
             }
             sleep(ASK_AGAIN).await;
         }
     }
 
-    /// Finds out which partitions to read and where to begin.
-    async fn assign(&mut self, topics: &BTreeMap<String, usize>) -> Result<(), Failure> {
-        let reset = |partition: &PartitionName, reset: Option<Start>| {
-            reset.ok_or_else(|| {
+    /// The topics to read that brokers name within `patience`, and a text about one that is not there yet.
+    async fn topics(&mut self, patience: Duration) -> Result<(Topics, Option<String>), Failure> {
+        let named = match &self.subscription {
+            Subscription::Topic(name) => Some(MetadataRequestTopic { name: Some(name.clone()), ..Default::default() }),
+            Subscription::Matching(_) => None,
+        };
+        let request = MetadataRequest {
+            // Like the Java client: brokers create the topic if they are configured to.
+            allow_auto_topic_creation: named.is_some() && self.creates_topics,
+            topics: named.map(|topic| vec![topic]),
+            ..Default::default()
+        };
+        self.cluster.begin_within("metadata", patience);
+        let (mut topics, mut missing) = (Topics::new(), None);
+        let found = match self.cluster.call(Route::Any, &request).await {
+            Err(error) if error.is_temporary() => Vec::new(),
+            other => other?.topics,
+        };
+        for topic in found {
+            let name = topic.name.unwrap_or_default();
+            if let Subscription::Matching(filter) = &self.subscription
+                && (topic.is_internal && self.excludes_internal_topics || !filter.matches(&name))
+            {
+                continue;
+            }
+            match ClientError::check_topic(topic.error_code, &name) {
+                Ok(()) => drop(topics.insert(name, topic.partitions.len())),
+                Err(error) if error.is_transient() => missing = Some(format!("waiting for topic {name}: {error}")),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok((topics, missing))
+    }
+
+    /// Finds out which partitions to read and where to begin. Waits for a coordinator however long that takes.
+    async fn assign(&mut self, topics: &Topics) -> Result<(), Failure> {
+        let starts = loop {
+            match self.starts(topics).await {
+                Err(Failure::Client(error)) if error.is_temporary() => warn(&format!("waiting for the group: {error}")),
+                other => break other?,
+            }
+        };
+        Ok(self.fetcher.assign(&mut self.cluster, starts).await?)
+    }
+
+    async fn starts(&mut self, topics: &Topics) -> Result<BTreeMap<PartitionName, Start>, Failure> {
+        let policy = self.fetcher.reset();
+        let reset = |(topic, index): &PartitionName| {
+            policy.ok_or_else(|| {
                 Failure::text(format!(
                     "org.apache.kafka.clients.consumer.NoOffsetForPartitionException: Undefined offset with no reset policy for \
-                     partitions: [{}-{}]",
-                    partition.0, partition.1
+                     partitions: [{topic}-{index}]"
                 ))
             })
         };
-        let mut starts = BTreeMap::new();
+        // While the group rebalances, members may still commit.
+        self.commit(CLOSE_MAX).await;
+        let mut starts = self.fetcher.assignment();
         if let Some(membership) = &mut self.membership {
-            if self.commit_interval.is_some() {
-                // While the group rebalances, members may still commit.
-                let _ = membership.commit(&mut self.cluster, self.fetcher.positions()).await;
-            }
-            let keeps_partitions = membership.keeps_partitions();
-            if !keeps_partitions {
+            if !membership.keeps_partitions() {
                 self.unassigned.get_or_insert_with(Instant::now);
             }
             let names: Vec<String> = topics.keys().cloned().collect();
-            let assigned = membership.join(&mut self.cluster, &names).await?;
+            let (assigned, keeps_positions) = membership.join(&mut self.cluster, &names).await?;
+            starts.retain(|partition, _| keeps_positions && assigned.contains(partition));
+            // The tool may end before the offsets are known, and must not commit the partitions of other members then.
+            self.fetcher.assign(&mut self.cluster, starts.clone()).await?;
             let committed = membership.committed(&mut self.cluster, &assigned).await?;
             for partition in assigned {
-                let kept = self.fetcher.positions().get(&partition).filter(|_| keeps_partitions);
-                let start = match kept.or_else(|| committed.get(&partition)) {
-                    Some(position) => Start::At(*position),
-                    None => reset(&partition, self.fetcher.reset())?,
-                };
-                starts.insert(partition, start);
+                if let Entry::Vacant(entry) = starts.entry(partition) {
+                    let start =
+                        committed.get(entry.key()).map_or_else(|| reset(entry.key()), |it| Ok(Start::At(*it)))?;
+                    entry.insert(start);
+                }
             }
         } else if let (Some((index, start)), Some(topic)) = (self.only, topics.keys().next()) {
-            let partition = (topic.clone(), index);
-            let start = self.fetcher.positions().get(&partition).map_or(start, |position| Start::At(*position));
-            starts.insert(partition, start);
+            starts.entry((topic.clone(), index)).or_insert(start);
         } else {
             // Partitions that are already being read go on where they are. New ones are read from their start.
-            let before = self.fetcher.positions().clone();
+            let is_first = starts.is_empty();
             for (topic, count) in topics {
-                for index in 0..i32::try_from(*count).unwrap_or(i32::MAX) {
-                    let partition = (topic.clone(), index);
-                    let start = match before.get(&partition) {
-                        Some(position) => Start::At(*position),
-                        None if before.is_empty() => reset(&partition, self.fetcher.reset())?,
-                        None => Start::Earliest,
-                    };
-                    starts.insert(partition, start);
+                for partition in (0..).take(*count).map(|index| (topic.clone(), index)) {
+                    let start = if is_first { reset(&partition)? } else { Start::Earliest };
+                    starts.entry(partition).or_insert(start);
                 }
             }
         }
-        Ok(self.fetcher.assign(&mut self.cluster, starts).await?)
+        Ok(starts)
     }
 }

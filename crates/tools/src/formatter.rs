@@ -4,11 +4,77 @@ use std::io::{self, Write};
 
 use bytes::Bytes;
 use dohle_client::{Properties, Received};
+use dohle_protocol::{DecodeError, Reader};
 
 use crate::java;
+use crate::record_json::Schema;
 use crate::tool::Failure;
 
 const CLASSES: &str = "org.apache.kafka.common.serialization.";
+const FORMATTERS: &str = "org.apache.kafka.tools.consumer.";
+
+/// One of the formatters that come with Kafka.
+#[derive(Debug)]
+pub(crate) enum Formatter {
+    Default(DefaultFormatter),
+    NoOp,
+    /// Writes the records of these types in a coordinator's log as JSON, and leaves out the others.
+    Coordinator {
+        log: &'static str,
+        kinds: &'static [i16],
+    },
+}
+
+impl Formatter {
+    /// The formatter with the name of this Java class, or the default one.
+    pub(crate) fn named(class: Option<&str>, properties: &Properties) -> Result<Self, Failure> {
+        let Some(class) = class else { return DefaultFormatter::of(properties).map(Self::Default) };
+        Ok(match class.strip_prefix(FORMATTERS) {
+            Some("DefaultMessageFormatter") => Self::Default(DefaultFormatter::of(properties)?),
+            Some("NoOpMessageFormatter") => Self::NoOp,
+            Some("OffsetsMessageFormatter") => Self::Coordinator { log: "group", kinds: &[0, 1] },
+            Some("GroupMetadataMessageFormatter") => Self::Coordinator { log: "group", kinds: &[2] },
+            Some("TransactionLogMessageFormatter") => Self::Coordinator { log: "transaction", kinds: &[0] },
+            _ => {
+                return Err(Failure::text(format!(
+                    "--formatter {class}: Java classes cannot be loaded. DefaultMessageFormatter, NoOpMessageFormatter, \
+                     OffsetsMessageFormatter, GroupMetadataMessageFormatter and TransactionLogMessageFormatter of {} are built in",
+                    FORMATTERS.trim_end_matches('.')
+                )));
+            }
+        })
+    }
+
+    /// Appends the text of a record, or nothing if its bytes are not of the expected kind.
+    pub(crate) fn write(&self, record: &Received, text: &mut Vec<u8>) -> io::Result<()> {
+        match self {
+            Self::Default(formatter) => formatter.write(record, text),
+            Self::NoOp => Ok(()),
+            Self::Coordinator { log, kinds } => match coordinator_json(log, kinds, record) {
+                Ok(json) => text.write_all(json.as_bytes()),
+                Err(error) => {
+                    Err(io::Error::other(format!("Could not read record at offset {} due to: {error}", record.offset)))
+                }
+            },
+        }
+    }
+}
+
+/// Empty for a record of another type. As in Kafka, no line feed follows.
+fn coordinator_json(log: &str, kinds: &[i16], record: &Received) -> Result<String, DecodeError> {
+    let Some(mut key) = record.key.as_ref().map(Reader::new) else { return Ok(String::new()) };
+    let kind = key.int16()?;
+    let schema = |part| Schema::find(&format!("{log}-{part}"), kind.into()).filter(|_| kinds.contains(&kind));
+    let (Some(keys), Some(values)) = (schema("key"), schema("value")) else { return Ok(String::new()) };
+    let value = match record.value.as_ref().map(Reader::new) {
+        Some(mut value) => {
+            let version = value.int16()?;
+            format!(r#"{{"version":{version},"data":{}}}"#, values.plain_json(&mut value, version)?)
+        }
+        None => "null".to_owned(),
+    };
+    Ok(format!(r#"{{"key":{{"type":{kind},"data":{}}},"value":{value}}}"#, keys.json(&mut key, 0)?))
+}
 
 /// How the bytes of a key, value or header become text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +141,7 @@ impl Deserializer {
 
 /// Which parts of a record are written, and how. The defaults are those of Kafka's `DefaultMessageFormatter`.
 #[derive(Debug)]
-pub(crate) struct Formatter {
+pub(crate) struct DefaultFormatter {
     timestamp: bool,
     partition: bool,
     offset: bool,
@@ -93,8 +159,8 @@ pub(crate) struct Formatter {
     headers_deserializer: Deserializer,
 }
 
-impl Formatter {
-    pub(crate) fn of(properties: &Properties) -> Result<Self, Failure> {
+impl DefaultFormatter {
+    fn of(properties: &Properties) -> Result<Self, Failure> {
         let is_set = |name, default| {
             properties.get(name).map_or(default, |value: &str| value.trim().eq_ignore_ascii_case("true"))
         };
@@ -124,11 +190,7 @@ impl Formatter {
         deserializer.text(bytes).map_err(|reason| io::Error::new(io::ErrorKind::InvalidData, reason))
     }
 
-    /// Writes a record.
-    ///
-    /// # Errors
-    /// `InvalidData` if a deserializer does not accept the bytes, otherwise the output's error.
-    pub(crate) fn write(&self, record: &Received, out: &mut dyn Write) -> io::Result<()> {
+    fn write(&self, record: &Received, out: &mut dyn Write) -> io::Result<()> {
         let mut parts: Vec<Vec<u8>> = Vec::new();
         if self.timestamp {
             let kind = if record.is_log_append_time { "LogAppendTime" } else { "CreateTime" };
@@ -199,7 +261,7 @@ mod tests {
             headers: vec![("h".to_owned(), Some("v".into())), ("i".to_owned(), None)],
         };
         let mut out = Vec::new();
-        Formatter::of(&properties).unwrap().write(&record, &mut out).unwrap();
+        DefaultFormatter::of(&properties).unwrap().write(&record, &mut out).unwrap();
         String::from_utf8(out).unwrap()
     }
 

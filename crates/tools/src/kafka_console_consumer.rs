@@ -4,7 +4,7 @@
 //! rebalance.
 
 use std::collections::BTreeSet;
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use crate::consumer::{Consumer, Sink, Subscription};
 use crate::formatter::Formatter;
 use crate::java;
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
+use crate::standard_output::StandardOutput;
 use crate::tool::{Ended, Failure, Output, block_on, client_properties, log_time, read_properties};
 
 const PURPOSE: &str = "This tool helps to read data from Kafka topics and outputs it to standard output.";
-const FORMATTER: &str = "org.apache.kafka.tools.consumer.DefaultMessageFormatter";
 
 pub(crate) const OPTIONS: [Spec; 22] = [
     BOOTSTRAP_SERVER,
@@ -33,7 +33,11 @@ pub(crate) const OPTIONS: [Spec; 22] = [
     ("isolation-level", Takes::Value("LEVEL"), "read_committed or read_uncommitted [default]"),
     ("skip-message-on-error", Takes::Nothing, "Go on after a record that cannot be written"),
     ("enable-systest-events", Takes::Nothing, "Report the end on standard output"),
-    ("formatter", Takes::Value("CLASS"), "Only Kafka's DefaultMessageFormatter, the default"),
+    (
+        "formatter",
+        Takes::Value("CLASS"),
+        "One of Kafka's, such as org.apache.kafka.tools.consumer.OffsetsMessageFormatter",
+    ),
     ("formatter-property", Takes::Value("NAME=VALUE"), FORMATTER_PROPERTIES),
     ("formatter-config", Takes::Value("FILE"), "Properties file for the same"),
     ("property", Takes::Value("NAME=VALUE"), "Deprecated name of --formatter-property"),
@@ -77,16 +81,16 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let max = options.number::<i64>("max-messages")?.filter(|max| *max >= 0);
     let timeout = options.number::<i64>("timeout-ms")?.and_then(|ms| u64::try_from(ms).ok()).map(Duration::from_millis);
     let mut printing = Printing {
-        formatter: Formatter::of(&formatter_properties(&options)?)?,
+        formatter: Formatter::named(options.value("formatter")?, &formatter_properties(&options)?)?,
         skips_errors: options.has("skip-message-on-error"),
         count: 0,
         failure: None,
         max: max.map(|max| u64::try_from(max).unwrap_or(0)),
-        out: output.out,
+        out: StandardOutput::open()?,
+        ends: None,
     };
+    output.out.flush()?;
     let ended = block_on(consumer.run(&mut printing, timeout));
-    // A closed pipe has been reported.
-    let _ = printing.out.flush();
     let count = printing.count;
     if let Err(failure @ (Failure::Client(_) | Failure::Text(_))) = &ended {
         writeln!(
@@ -173,11 +177,6 @@ fn check(options: &Options, out: &mut dyn Write) -> Result<(Properties, Option<S
 }
 
 fn formatter_properties(options: &Options) -> Result<Properties, Failure> {
-    if let Some(class) = options.value("formatter")?.filter(|class| *class != FORMATTER) {
-        return Err(Failure::text(format!(
-            "--formatter {class}: Java classes cannot be loaded. --formatter-property chooses what is written of a record"
-        )));
-    }
     let mut properties =
         options.value("formatter-config")?.map_or_else(|| Ok(Properties::default()), read_properties)?;
     for (option, property) in [("key-deserializer", "key.deserializer"), ("value-deserializer", "value.deserializer")] {
@@ -193,57 +192,60 @@ fn formatter_properties(options: &Options) -> Result<Properties, Failure> {
 }
 
 /// Writes records and counts them.
-struct Printing<'a> {
+struct Printing {
     formatter: Formatter,
     skips_errors: bool,
     count: u64,
     max: Option<u64>,
-    /// Why a record could not be written.
+    /// Why a record could not be formatted or written.
     failure: Option<Failure>,
-    out: &'a mut dyn Write,
+    out: StandardOutput,
+    /// Where each record ends in the text that is being written.
+    ends: Option<Vec<usize>>,
 }
 
-impl Printing<'_> {
-    /// Writes a record. Returns whether anybody still reads the output.
-    fn print(&mut self, record: &Received) -> Result<bool, Failure> {
-        self.count += 1;
-        match self.formatter.write(record, self.out) {
-            Ok(()) => Ok(true),
-            Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
+impl Printing {
+    /// Begins to write the records that are still wanted, up to one that cannot be formatted. Returns where each ends.
+    fn begin(&mut self, records: &[Received]) -> Vec<usize> {
+        let wanted = self.max.and_then(|max| usize::try_from(max - self.count).ok()).unwrap_or(usize::MAX);
+        let (mut text, mut ends) = (Vec::new(), Vec::new());
+        for record in records.iter().take(wanted) {
+            let formatted = self.formatter.write(record, &mut text);
+            // As in Kafka, such a record is reported and counts as read, or a group would never get past it.
+            ends.push(text.len());
+            if let Err(error) = formatted {
                 let failure = Failure::text(format!("org.apache.kafka.common.errors.SerializationException: {error}"));
                 if !self.skips_errors {
-                    return Err(failure);
+                    self.failure = Some(failure);
+                    break;
                 }
-                let text = "Error processing message, skipping this message:";
-                writeln!(std::io::stderr(), "[{}] ERROR {text}\n{failure}", log_time())?;
-                Ok(true)
+                let words = "Error processing message, skipping this message:";
+                let _ = writeln!(std::io::stderr(), "[{}] ERROR {words}\n{failure}", log_time());
             }
-            Err(_) => Ok(false),
         }
+        self.out.begin(text);
+        ends
     }
 }
 
-impl Sink for Printing<'_> {
-    /// Records that are not written are left for the next member of the group.
-    fn take(&mut self, records: &[Received]) -> (usize, Option<ExitCode>) {
-        let closed = || {
-            let _ = writeln!(std::io::stderr(), "Unable to write to standard out, closing consumer.");
-            ExitCode::SUCCESS
-        };
-        for (at, record) in records.iter().enumerate() {
-            if self.is_done() {
-                return (at, None);
-            }
-            match self.print(record) {
-                Ok(true) => {}
-                Ok(false) => return (at + 1, Some(closed())),
-                Err(failure) => {
-                    self.failure = Some(failure);
-                    return (at + 1, Some(ExitCode::FAILURE));
-                }
-            }
+impl Sink for Printing {
+    /// Records that are not written in full are left for the next member of the group.
+    async fn take(&mut self, records: &[Received]) -> (usize, Option<ExitCode>) {
+        if self.ends.is_none() {
+            self.ends = Some(self.begin(records));
         }
-        (records.len(), self.out.flush().is_err().then(closed))
+        let (written, error) = self.out.outcome().await;
+        let taken = self.ends.take().unwrap_or_default().partition_point(|end| *end <= written);
+        self.count += taken as u64;
+        let Some(error) = error else { return (taken, self.failure.is_some().then_some(ExitCode::FAILURE)) };
+        let _ = writeln!(std::io::stderr(), "Unable to write to standard out, closing consumer.");
+        // The reader of a closed pipe has seen enough.
+        if error.kind() == ErrorKind::BrokenPipe {
+            self.failure = None;
+            return (taken, Some(ExitCode::SUCCESS));
+        }
+        self.failure = Some(error.into());
+        (taken, Some(ExitCode::FAILURE))
     }
 
     fn is_done(&self) -> bool {

@@ -1,25 +1,24 @@
 //! `kafka-console-producer`: sends each line of standard input as a record.
 
-use std::io::{BufRead, IsTerminal, Write};
+use std::borrow::Cow;
+use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use dohle_client::{ClientError, Delivery, NewRecord, Producer, Properties};
 use dohle_protocol::ErrorCode;
-use tokio::sync::mpsc;
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 use crate::lines::LineFormat;
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
-use crate::tool::{
-    Ended, Failure, Output, block_on, client_properties, interrupted, log_time, now_ms, read_properties, warn,
-};
+use crate::signals::{interrupted, within_grace};
+use crate::standard_input::{Lines, read_lines};
+use crate::tool::{Ended, Failure, Output, block_on, client_properties, log_time, now_ms, read_properties, warn};
 
 const PURPOSE: &str = "This tool helps to read data from standard input and publish it to Kafka.";
 /// The class that reads lines, the only one there is.
 const LINE_READER: &str = "org.apache.kafka.tools.LineMessageReader";
-/// Lines that are read ahead while earlier ones are being sent.
-const LINES_AHEAD: usize = 100_000;
 
 pub(crate) const OPTIONS: [Spec; 23] = [
     BOOTSTRAP_SERVER,
@@ -38,7 +37,7 @@ pub(crate) const OPTIONS: [Spec; 23] = [
     ("message-send-max-retries", Takes::Value("COUNT"), "No effect: records are sent again for delivery.timeout.ms"),
     ("retry-backoff-ms", Takes::Value("MS"), "Pause before an attempt is repeated [default: 100]"),
     ("max-block-ms", Takes::Value("MS"), "How long to wait for the topic [default: 60000]"),
-    ("metadata-expiry-ms", Takes::Value("MS"), "No effect: leaders are looked up when they change"),
+    ("metadata-expiry-ms", Takes::Value("MS"), "How soon new partitions are used [default: 300000]"),
     ("max-memory-bytes", Takes::Value("BYTES"), "No effect: lines are read only as fast as they are sent"),
     ("max-partition-memory-bytes", Takes::Value("BYTES"), "Deprecated name of --batch-size"),
     ("socket-buffer-size", Takes::Value("BYTES"), "No effect: the system chooses"),
@@ -109,7 +108,8 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let topic = options.value("topic")?.unwrap_or_default();
     let producer = Producer::new(cluster, topic, &properties)?;
     let linger = if options.has("sync") { Duration::ZERO } else { properties.milliseconds("linger.ms", 1000)? };
-    block_on(Sending { producer, topic: topic.to_owned(), format, linger, is_sync: options.has("sync") }.run())
+    let (topic, is_sync) = (topic.to_owned(), options.has("sync"));
+    block_on(Sending { producer, topic, format, linger, is_sync, lines: read_lines(), taken: 0, settled: 0 }.run())
 }
 
 fn reader_properties(options: &Options) -> Result<Properties, Failure> {
@@ -145,7 +145,9 @@ fn producer_properties(options: &Options) -> Result<Properties, Failure> {
         ("retry-backoff-ms", "retry.backoff.ms"),
         ("max-partition-memory-bytes", "batch.size"),
         ("batch-size", "batch.size"),
-        ("max-block-ms", "default.api.timeout.ms"),
+        ("max-block-ms", "max.block.ms"),
+        ("metadata-expiry-ms", "metadata.max.age.ms"),
+        ("message-send-max-retries", "retries"),
     ] {
         if let Some(value) = options.value(option)? {
             properties.set(property, value);
@@ -154,71 +156,74 @@ fn producer_properties(options: &Options) -> Result<Properties, Failure> {
     Ok(properties)
 }
 
-/// Reads standard input in a thread of its own, because reads cannot be interrupted.
-fn read_lines() -> mpsc::Receiver<std::io::Result<String>> {
-    let (sender, lines) = mpsc::channel(LINES_AHEAD);
-    let shows_prompt = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-    let read = move || {
-        let mut input = std::io::stdin().lock();
-        loop {
-            if shows_prompt {
-                let mut out = std::io::stdout().lock();
-                let _ = write!(out, ">").and_then(|()| out.flush());
-            }
-            let mut line = Vec::new();
-            let read = input.read_until(b'\n', &mut line).map(|_| {
-                let text = line.strip_suffix(b"\n").unwrap_or(&line);
-                String::from_utf8_lossy(text.strip_suffix(b"\r").unwrap_or(text)).into_owned()
-            });
-            let has_failed = read.is_err();
-            let is_end = line.is_empty() && !has_failed;
-            if is_end || sender.blocking_send(read).is_err() || has_failed {
-                return;
-            }
-        }
-    };
-    #[expect(clippy::disallowed_methods, reason = "a tool runs in the real world only")]
-    std::thread::spawn(read);
-    lines
-}
-
 struct Sending {
     producer: Producer,
     topic: String,
     format: LineFormat,
     linger: Duration,
     is_sync: bool,
+    lines: Lines,
+    /// The number of lines that were taken from `lines`.
+    taken: usize,
+    /// The number of those that the cluster has acknowledged, or that an error has named.
+    settled: usize,
 }
 
 impl Sending {
     async fn run(mut self) -> Ended {
-        let mut lines = read_lines();
-        let mut interrupted = std::pin::pin!(interrupted());
-        let (mut number, mut is_connected) = (0, false);
+        let stop = Notify::new();
+        let ended = {
+            let mut sending = std::pin::pin!(self.send_all(&stop));
+            tokio::select! {
+                biased;
+                status = interrupted() => {
+                    stop.notify_one();
+                    within_grace(sending).await.unwrap_or(Ok(())).map(|()| status)
+                }
+                sent = &mut sending => sent.map(|()| ExitCode::SUCCESS),
+            }
+        };
+        if self.settled < self.taken {
+            warn(&format!("{} of the first {} lines may not have arrived", self.taken - self.settled, self.taken));
+        }
+        if !self.lines.is_empty() {
+            warn(&format!("The input after line {} was not sent", self.taken));
+        }
+        ended
+    }
+
+    /// Sends lines until the input ends or one is wrong. After `stop`, only those that were read already.
+    async fn send_all(&mut self, stop: &Notify) -> Result<(), Failure> {
+        let (mut is_connected, mut is_all_text) = (false, true);
         // When the oldest record that waits has waited for long enough.
         let mut due = None;
         loop {
             let line = tokio::select! {
-                line = lines.recv() => line,
+                line = self.lines.recv() => line,
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
                     self.send().await?;
                     due = None;
                     continue;
                 }
-                code = &mut interrupted => {
-                    self.send().await?;
-                    return Ok(code);
+                () = stop.notified() => {
+                    self.lines.close();
+                    continue;
                 }
             };
-            let Some(line) = line else { break };
-            number += 1;
-            let record = self.format.record(&line?, number, now_ms());
-            let record =
-                record.map_err(|error| Failure::text(format!("org.apache.kafka.common.KafkaException: {error}")))?;
+            let Some(line) = line else { return self.send().await };
+            self.taken += 1;
+            let record = match self.record(line, &mut is_all_text) {
+                Ok(record) => record,
+                Err(failure) => {
+                    self.settled += 1;
+                    return self.send().await.and(Err(failure));
+                }
+            };
             if !is_connected {
                 match self.producer.connect().await {
                     Ok(()) => is_connected = true,
                     Err(error) if error.code().is_some() => {
+                        self.settled += 1;
                         self.refused(&[record], error)?;
                         continue;
                     }
@@ -226,6 +231,7 @@ impl Sending {
                     Err(error) => return Err(error.into()),
                 }
             }
+            self.producer.refresh().await;
             if self.producer.add(record) || self.is_sync {
                 self.send().await?;
                 due = None;
@@ -233,16 +239,30 @@ impl Sending {
                 due = due.or_else(|| Some(Instant::now() + self.linger));
             }
         }
-        self.send().await?;
-        Ok(ExitCode::SUCCESS)
     }
 
-    /// Sends what waits.
-    async fn send(&mut self) -> Result<(), Failure> {
-        for Delivery { records, outcome } in self.producer.flush().await {
-            outcome.or_else(|error| self.refused(&records, error))?;
+    /// Divides the line that was taken last. Warns of the first one that is not UTF-8.
+    fn record(&self, line: std::io::Result<Vec<u8>>, is_all_text: &mut bool) -> Result<NewRecord, Failure> {
+        let number = self.taken;
+        let line = line.map_err(|error| Failure::text(format!("cannot read line {number}: {error}")))?;
+        let text = String::from_utf8_lossy(&line);
+        if matches!(text, Cow::Owned(_)) && std::mem::take(is_all_text) {
+            warn(&format!("Line {number} is not UTF-8. In it and in later lines, invalid bytes become U+FFFD"));
         }
-        Ok(())
+        let record = self.format.record(&text, number, now_ms());
+        record.map_err(|error| Failure::text(format!("org.apache.kafka.common.KafkaException: {error}")))
+    }
+
+    /// Sends what waits, and reports every refusal even if the first one ends the tool.
+    async fn send(&mut self) -> Result<(), Failure> {
+        let mut sent = Ok(());
+        while !self.producer.is_idle() {
+            for Delivery { records, outcome } in self.producer.advance(None).await {
+                self.settled += records.len();
+                sent = sent.and(outcome.or_else(|error| self.refused(&records, error)));
+            }
+        }
+        sent
     }
 
     /// Reports records that the cluster has refused. They end the tool only with `--sync`.

@@ -77,14 +77,17 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         return Ok(ExitCode::SUCCESS);
     }
     let done = block_on(async { carry_out(&options, &mut connect(&options)?, output).await });
+    let status = if matches!(done, Err(Failure::Content(_))) { ExitCode::FAILURE } else { ExitCode::SUCCESS };
     let cause = match done {
         Err(Failure::Client(error)) => error.to_string(),
-        Err(failure @ (Failure::Text(_) | Failure::Property(_) | Failure::File(_))) => failure.message(),
+        Err(failure @ (Failure::Text(_) | Failure::Property(_) | Failure::File(_) | Failure::Content(_))) => {
+            failure.message()
+        }
         other => return other.map(|()| ExitCode::SUCCESS),
     };
     // Kafka's tool reports these errors, and its status is that of success all the same.
     report(output.out, &format!("Executing consumer group command failed due to {cause}"))?;
-    Ok(ExitCode::SUCCESS)
+    Ok(status)
 }
 
 fn connect(options: &Options) -> Result<Cluster, Failure> {

@@ -170,7 +170,7 @@ struct Meter<'a> {
 }
 
 impl Sink for Meter<'_> {
-    fn take(&mut self, records: &[Received]) -> (usize, Option<ExitCode>) {
+    async fn take(&mut self, records: &[Received]) -> (usize, Option<ExitCode>) {
         let count = records.len().min(usize::try_from(self.wanted - self.total.volume.records).unwrap_or(usize::MAX));
         self.total.add(&records[..count]);
         self.window.add(&records[..count]);

@@ -6,7 +6,6 @@ mod batches;
 mod decoders;
 mod indexes;
 mod producers;
-mod record_json;
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -92,6 +92,7 @@ async fn measure(options: &Options, count: u32, out: &mut dyn Write) -> Ended {
     let mut producer = Producer::new(prepare(&properties, CLIENT_ID)?, topic, &properties)?;
     let partitions = find_or_create(cluster, topic, out).await?;
     fetcher.assign(cluster, partitions.into_iter().map(|partition| (partition, Start::Latest)).collect()).await?;
+    fetcher.locate_all(cluster).await?;
     producer.connect().await?;
     let (mut total, mut latencies) = (Duration::ZERO, Latencies::default());
     for number in 0..count {

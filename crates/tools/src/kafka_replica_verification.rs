@@ -19,9 +19,8 @@ use crate::groups::Offsets;
 use crate::java;
 use crate::offset_plan::require_leaders;
 use crate::options::{COMMAND_CONFIG, Options, Spec, Takes};
-use crate::tool::{
-    Ended, Failure, Output, block_on, command_config, interrupted, log_time, prepare, shows_progress, warn,
-};
+use crate::signals::interrupted;
+use crate::tool::{Ended, Failure, Output, block_on, command_config, log_time, prepare, shows_progress, warn};
 use crate::topics::{self, Replicas, TopicFilter};
 use comparison::{Copies, compare};
 

@@ -41,15 +41,19 @@ mod measurement;
 mod offset_plan;
 mod options;
 mod payloads;
+mod record_json;
 mod segment_file;
 mod settings;
+mod signals;
+mod standard_input;
+mod standard_output;
 mod table;
 mod times;
 mod tool;
 mod topics;
 
 use std::ffi::OsStr;
-use std::io::{BufWriter, Write};
+use std::io::BufWriter;
 use std::process::ExitCode;
 
 use clap::CommandFactory;
@@ -281,9 +285,13 @@ pub fn run(name: &str, arguments: &[String]) -> ExitCode {
     let mut output = Output { out: &mut out, err: &mut err };
     let ended = (tool.run)(arguments, &mut output);
     let code = end(ended, &mut output);
-    // The reader of a closed pipe has seen enough.
-    let _ = out.flush();
-    code
+    match output.out.flush() {
+        // The reader of a closed pipe has seen enough.
+        Err(error) if code == ExitCode::SUCCESS && error.kind() != std::io::ErrorKind::BrokenPipe => {
+            end(Err(error.into()), &mut output)
+        }
+        _ => code,
+    }
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use dohle_client::{NewRecord, Properties};
+use regex::Regex;
 
 use crate::tool::Failure;
 
@@ -13,6 +14,8 @@ pub(crate) struct LineFormat {
     key_separator: String,
     headers_delimiter: String,
     headers_separator: String,
+    /// The same as a regular expression. `None` if it is none or matches the empty text, as `|` does: then it stands for itself.
+    headers_pattern: Option<Regex>,
     headers_key_separator: String,
     /// A key, value or header equal to this is null.
     null_marker: Option<String>,
@@ -30,6 +33,7 @@ impl LineFormat {
             key_separator: text("key.separator", "\t"),
             headers_delimiter: text("headers.delimiter", "\t"),
             headers_separator: text("headers.separator", ","),
+            headers_pattern: Regex::new(&text("headers.separator", ",")).ok().filter(|pattern| !pattern.is_match("")),
             headers_key_separator: text("headers.key.separator", ":"),
             null_marker: properties.get("null.marker").map(str::to_owned),
             ignores_errors: is_set("ignore.error"),
@@ -85,17 +89,22 @@ impl LineFormat {
     }
 
     fn headers(&self, text: &str, number: usize) -> Result<Vec<(String, Option<Bytes>)>, Failure> {
-        let pairs =
-            text.split(&self.headers_separator).map(|pair| match pair.split_once(&self.headers_key_separator) {
-                Some((key, _)) if self.null_marker.as_deref() == Some(key) => Err(Failure::text(format!(
-                    "Header keys should not be equal to the null marker '{key}' as they can't be null"
-                ))),
-                Some((key, value)) => Ok((key.to_owned(), self.bytes(value))),
-                None if self.ignores_errors => Ok((pair.to_owned(), None)),
-                None => Err(Failure::text(format!(
-                    "No header key separator found in pair '{pair}' on line number {number}"
-                ))),
-            });
+        let mut pairs: Vec<&str> = match &self.headers_pattern {
+            Some(pattern) => pattern.split(text).collect(),
+            None => text.split(&self.headers_separator).collect(),
+        };
+        // Java drops empty parts at the end.
+        while !text.is_empty() && pairs.pop_if(|pair| pair.is_empty()).is_some() {}
+        let pairs = pairs.into_iter().map(|pair| match pair.split_once(&self.headers_key_separator) {
+            Some((key, _)) if self.null_marker.as_deref() == Some(key) => Err(Failure::text(format!(
+                "Header keys should not be equal to the null marker '{key}' as they can't be null"
+            ))),
+            Some((key, value)) => Ok((key.to_owned(), self.bytes(value))),
+            None if self.ignores_errors => Ok((pair.to_owned(), None)),
+            None => {
+                Err(Failure::text(format!("No header key separator found in pair '{pair}' on line number {number}")))
+            }
+        });
         pairs.collect()
     }
 }
@@ -118,6 +127,15 @@ mod tests {
         let record = format(&all).unwrap().record("h1:v1,h2:NULL\tk\tNULL", 1, 0).unwrap();
         assert_eq!((record.key, record.value), (Some("k".into()), None));
         assert_eq!(record.headers, [("h1".to_owned(), Some("v1".into())), ("h2".to_owned(), None)]);
+    }
+
+    #[test]
+    fn headers_are_separated_by_a_regular_expression_and_may_end_with_it() {
+        for (separator, line) in [("\\|", "a:1|b:2\tv"), ("|", "a:1|b:2\tv"), ("; *", "a:1;  b:2;\tv")] {
+            let format = format(&[("parse.headers", "true"), ("headers.separator", separator)]).unwrap();
+            let headers = format.record(line, 1, 0).unwrap().headers;
+            assert_eq!(headers, [("a".to_owned(), Some("1".into())), ("b".to_owned(), Some("2".into()))]);
+        }
     }
 
     #[test]

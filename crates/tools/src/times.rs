@@ -2,14 +2,19 @@
 
 use chrono::DateTime;
 
-/// The time of `2026-01-31T23:59:59.999`, in milliseconds since 1970. `Z` or `+hh:mm` may follow; without a zone it is UTC. The error
+/// The time of `2026-01-31T23:59:59.999`, in milliseconds since 1970. `Z`, `+hh:mm`, `+hhmm` or `+hh` may follow; without a zone it is UTC. The error
 /// has Java's words.
 pub(crate) fn date_time(text: &str) -> Result<i64, String> {
     let Some((_, time)) = text.split_once('T') else {
         return Err("Error parsing timestamp. It does not contain a 'T' according to ISO8601 format".to_owned());
     };
     let zoned = if time.contains(['+', '-', 'Z']) { text.to_owned() } else { format!("{text}Z") };
-    let numeric = zoned.replace('Z', "+00:00");
+    let mut numeric = zoned.replace('Z', "+00:00");
+    match numeric.rsplit(['+', '-']).next().filter(|zone| zone.is_ascii()).map(str::len) {
+        Some(2) => numeric += ":00",
+        Some(4) => numeric.insert(numeric.len() - 2, ':'),
+        _ => {}
+    }
     // Without this, other numbers of digits would do.
     let is_complete = numeric.len() == "2026-01-31T23:59:59.999+00:00".len();
     let time = DateTime::parse_from_str(&numeric, "%Y-%m-%dT%H:%M:%S%.f%:z").ok().filter(|_| is_complete);
@@ -19,30 +24,6 @@ pub(crate) fn date_time(text: &str) -> Result<i64, String> {
 /// A time in milliseconds since 1970 as in the logs of Kafka's tools, `2026-01-31 23:59:59,999`, in UTC.
 pub(crate) fn log_time(milliseconds: i64) -> String {
     DateTime::from_timestamp_millis(milliseconds).unwrap_or_default().format("%Y-%m-%d %H:%M:%S,%3f").to_string()
-}
-
-/// The length of a period such as `P1DT2H30M`, in milliseconds.
-pub(crate) fn duration_ms(text: &str) -> Option<i64> {
-    let text = text.to_ascii_uppercase();
-    let (days, time) = text.strip_prefix('P')?.split_once('T').unwrap_or((text.strip_prefix('P')?, ""));
-    let mut total = 0.0;
-    let mut add = |part: &str, units: &[(char, f64)]| -> Option<()> {
-        let mut number = String::new();
-        for character in part.chars() {
-            match units.iter().find(|(unit, _)| *unit == character) {
-                Some((_, milliseconds)) => {
-                    total += number.parse::<f64>().ok()? * milliseconds;
-                    number.clear();
-                }
-                None => number.push(character),
-            }
-        }
-        number.is_empty().then_some(())
-    };
-    add(days, &[('D', 86_400_000.0)])?;
-    add(time, &[('H', 3_600_000.0), ('M', 60_000.0), ('S', 1000.0)])?;
-    #[expect(clippy::cast_possible_truncation, reason = "a fraction of a millisecond does not matter")]
-    (!days.is_empty() || !time.is_empty()).then_some(total as i64)
 }
 
 /// A pattern of Java's `SimpleDateFormat`, in the notation of `chrono`.
@@ -116,6 +97,8 @@ mod tests {
         for (text, milliseconds) in [
             ("1970-01-01T00:00:00.000", 0),
             ("2000-02-29T01:30:00.500+01:30", 951_782_400_500),
+            ("2000-02-29T01:30:00.500+0130", 951_782_400_500),
+            ("2000-02-28T23:00:00.500-01", 951_782_400_500),
             ("2000-02-28T23:00:00.000Z", 951_778_800_000),
         ] {
             assert_eq!(date_time(text), Ok(milliseconds), "{text}");
@@ -131,17 +114,5 @@ mod tests {
         assert_eq!(log_time(0), "1970-01-01 00:00:00,000");
         assert_eq!(log_time(951_782_400_000 - 1), "2000-02-28 23:59:59,999");
         assert_eq!(log_time(1_798_761_599_123), "2026-12-31 23:59:59,123");
-    }
-
-    #[test]
-    fn periods_are_read() {
-        for (text, milliseconds) in
-            [("P1D", 86_400_000), ("PT1H30M", 5_400_000), ("P1DT0.5S", 86_400_500), ("PT-1H", -3_600_000)]
-        {
-            assert_eq!(duration_ms(text), Some(milliseconds), "{text}");
-        }
-        for wrong in ["", "P", "1D", "PT1", "P1H"] {
-            assert_eq!(duration_ms(wrong), None, "{wrong}");
-        }
     }
 }

@@ -38,6 +38,9 @@ pub(crate) enum Failure {
     /// A file that the user names cannot be read.
     #[error("{0}")]
     File(String),
+    /// A file has content that cannot be used. That is a failure even in a tool that reports other errors with the status 0.
+    #[error("{0}")]
+    Content(String),
     /// The output cannot be written.
     #[error(transparent)]
     Output(#[from] std::io::Error),
@@ -99,11 +102,16 @@ pub(crate) fn end(ended: Ended, output: &mut Output<'_>) -> ExitCode {
             let _ = writeln!(output.out, "{failure}");
             return ExitCode::SUCCESS;
         }
-        // Such as a closed pipe.
-        Failure::Output(_) => Ok(()),
+        // The reader of a closed pipe has seen enough.
+        Failure::Output(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
         Failure::Help(text) => write!(output.out, "{text}"),
         Failure::Usage(text) => write!(output.err, "{text}"),
-        Failure::Text(_) | Failure::File(_) | Failure::Property(_) | Failure::Client(_) => {
+        Failure::Text(_)
+        | Failure::File(_)
+        | Failure::Content(_)
+        | Failure::Property(_)
+        | Failure::Client(_)
+        | Failure::Output(_) => {
             writeln!(output.err, "{failure}")
         }
     };
@@ -189,21 +197,6 @@ pub(crate) fn now_ms() -> i64 {
 /// The time as in the logs of Kafka's tools, in UTC.
 pub(crate) fn log_time() -> String {
     times::log_time(now_ms())
-}
-
-/// Resolves when the user or the system asks the tool to end, with the exit status that a JVM has then.
-pub(crate) async fn interrupted() -> ExitCode {
-    let signal = |kind| async move {
-        match tokio::signal::unix::signal(kind) {
-            Ok(mut signal) => drop(signal.recv().await),
-            // The signal ends the process.
-            Err(_) => std::future::pending().await,
-        }
-    };
-    tokio::select! {
-        () = signal(tokio::signal::unix::SignalKind::interrupt()) => ExitCode::from(130),
-        () = signal(tokio::signal::unix::SignalKind::terminate()) => ExitCode::from(143),
-    }
 }
 
 /// Runs a future to its end.

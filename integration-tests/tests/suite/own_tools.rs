@@ -31,6 +31,7 @@
 //! With `DOHLE_TOOLS_PEER=kafka`, the nodes are those of Apache Kafka; `kafka-3.9.1` and `zookeeper-3.0.2` select an earlier version,
 //! with KRaft or with ZooKeeper.
 
+mod bad_days;
 mod completion;
 mod long_runs;
 mod outcome;
@@ -82,7 +83,12 @@ pub(crate) fn trials() -> Vec<Trial> {
     let complete = trial_with_brokers("own_tools::every_option_is_called", || {
         every_option_is_called().map(|()| Completion::Completed)
     });
-    compared.chain([complete]).chain(long_runs::trials()).chain(completion::trials()).collect()
+    compared
+        .chain([complete])
+        .chain(long_runs::trials())
+        .chain(bad_days::trials())
+        .chain(completion::trials())
+        .collect()
 }
 
 fn script(name: &str) -> Result<String> {

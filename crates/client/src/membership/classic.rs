@@ -1,4 +1,6 @@
-//! The classic protocol of groups, with the range assignor that all members of Java's default have in common.
+//! The classic protocol of groups.
+//!
+//! This member gives up all its partitions before it joins, and so claims none. That is safe in a cooperative group, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,15 +15,17 @@ use dohle_protocol::records::embedded::consumer_protocol_assignment::TopicPartit
 use dohle_protocol::records::embedded::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 use dohle_protocol::{ErrorCode, Message, Reader, Writer};
 
+use super::assignors::{Assignor, Subscriber};
 use super::{Membership, milliseconds};
 use crate::cluster::Cluster;
 use crate::errors::ClientError;
 use crate::fetcher::PartitionName;
+use crate::leaders::by_topic;
 
 const PROTOCOL_TYPE: &str = "consumer";
-const ASSIGNOR: &str = "range";
-/// The version of subscriptions and assignments: the first one, because nothing of the later ones is used.
-const EMBEDDED_VERSION: i16 = 0;
+/// The version of subscriptions and assignments: the first one with owned partitions. A librdkafka that leads a cooperative group
+/// crashes if a subscription lacks that list.
+const EMBEDDED_VERSION: i16 = 1;
 
 impl Membership {
     pub(super) async fn classic_join(
@@ -30,7 +34,10 @@ impl Membership {
         topics: &[String],
     ) -> Result<BTreeSet<PartitionName>, ClientError> {
         let subscription = ConsumerProtocolSubscription { topics: topics.to_vec(), ..Default::default() };
-        let protocol = JoinGroupRequestProtocol { name: ASSIGNOR.to_owned(), metadata: embedded(&subscription) };
+        let protocol = |assignor: &Assignor| JoinGroupRequestProtocol {
+            name: assignor.name().to_owned(),
+            metadata: embedded(&subscription),
+        };
         let request = JoinGroupRequest {
             group_id: self.group.clone(),
             session_timeout_ms: milliseconds(self.session_timeout),
@@ -38,7 +45,7 @@ impl Membership {
             member_id: self.member_id.clone(),
             group_instance_id: self.instance.clone(),
             protocol_type: PROTOCOL_TYPE.to_owned(),
-            protocols: vec![protocol],
+            protocols: self.assignors.iter().map(protocol).collect(),
             reason: None,
         };
         // The coordinator answers once all members have joined.
@@ -52,7 +59,9 @@ impl Membership {
         self.member_id = joined.member_id;
         self.generation = joined.generation_id;
         let is_leader = joined.leader == self.member_id && !joined.skip_assignment;
-        let assignments = if is_leader { assignments(cluster, &joined.members).await? } else { Vec::new() };
+        let chosen = self.assignors.iter().find(|assignor| Some(assignor.name()) == joined.protocol_name.as_deref());
+        let assignor = chosen.copied().unwrap_or(Assignor::Range);
+        let assignments = if is_leader { assignments(cluster, assignor, &joined.members).await? } else { Vec::new() };
         let request = SyncGroupRequest {
             group_id: self.group.clone(),
             generation_id: self.generation,
@@ -118,51 +127,33 @@ fn assigned(assignment: &Bytes) -> Result<BTreeSet<PartitionName>, ClientError> 
 /// Divides the partitions among the members, as the leader of the group.
 async fn assignments(
     cluster: &mut Cluster,
+    assignor: Assignor,
     members: &[JoinGroupResponseMember],
 ) -> Result<Vec<SyncGroupRequestAssignment>, ClientError> {
-    let mut subscribers: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
-    for member in members {
+    // Static members keep their places in this order when they return with another id.
+    let mut members: Vec<_> = members.iter().collect();
+    members.sort_by_key(|it| (it.group_instance_id.is_none(), it.group_instance_id.as_ref(), &it.member_id));
+    let mut subscribers = Vec::new();
+    for member in &members {
         let subscription: ConsumerProtocolSubscription = decode(&member.metadata)?;
-        for topic in subscription.topics {
-            subscribers.entry(topic).or_default().insert(&member.member_id);
-        }
+        let owned = subscription.owned_partitions.into_iter();
+        let owned = owned.flat_map(|it| it.partitions.into_iter().map(move |index| (it.topic.clone(), index)));
+        subscribers.push(Subscriber { topics: subscription.topics.into_iter().collect(), owned: owned.collect() });
     }
-    let topics: Vec<String> = subscribers.keys().cloned().collect();
+    let topics: BTreeSet<&String> = subscribers.iter().flat_map(|subscriber| &subscriber.topics).collect();
+    let topics: Vec<String> = topics.into_iter().cloned().collect();
+    // The wait for the other members may have used up the time of the join.
+    cluster.begin("metadata");
     let metadata = cluster.metadata(Some(&topics)).await?;
     let counts: BTreeMap<String, usize> =
         metadata.topics.into_iter().filter_map(|topic| Some((topic.name?, topic.partitions.len()))).collect();
-    let divided = divide(&subscribers, &counts);
-    let assignment = |member: &JoinGroupResponseMember| {
-        let topics = divided.get(member.member_id.as_str()).into_iter().flatten();
-        let assigned_partitions = topics
-            .map(|(topic, partitions)| TopicPartition { topic: topic.clone(), partitions: partitions.clone() })
-            .collect();
+    let assignment = |(member, partitions): (&JoinGroupResponseMember, BTreeSet<PartitionName>)| {
+        let assigned_partitions =
+            by_topic(&partitions).map(|(topic, partitions)| TopicPartition { topic, partitions }).collect();
         let assignment = ConsumerProtocolAssignment { assigned_partitions, user_data: None };
         SyncGroupRequestAssignment { member_id: member.member_id.clone(), assignment: embedded(&assignment) }
     };
-    Ok(members.iter().map(assignment).collect())
-}
-
-/// The partitions of each member, by topic.
-type Division<'a> = BTreeMap<&'a str, BTreeMap<String, Vec<i32>>>;
-
-/// Gives each subscriber of a topic a range of its partitions. The first ones get one more if they do not divide evenly.
-fn divide<'a>(subscribers: &BTreeMap<String, BTreeSet<&'a str>>, counts: &BTreeMap<String, usize>) -> Division<'a> {
-    let mut divided = Division::new();
-    for (topic, members) in subscribers {
-        let count = counts.get(topic).copied().unwrap_or(0);
-        let (each, more) = (count / members.len(), count % members.len());
-        let mut next = 0;
-        for (at, member) in members.iter().enumerate() {
-            let end = next + each + usize::from(at < more);
-            let partitions: Vec<i32> = (next..end).filter_map(|index| i32::try_from(index).ok()).collect();
-            if !partitions.is_empty() {
-                divided.entry(*member).or_default().insert(topic.clone(), partitions);
-            }
-            next = end;
-        }
-    }
-    divided
+    Ok(members.into_iter().zip(assignor.divide(&subscribers, &counts)).map(assignment).collect())
 }
 
 #[cfg(test)]
@@ -170,16 +161,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_are_divided_into_ranges() {
-        let subscribers = BTreeMap::from([
-            ("a".to_owned(), BTreeSet::from(["m1", "m2"])),
-            ("b".to_owned(), BTreeSet::from(["m2"])),
-            ("missing".to_owned(), BTreeSet::from(["m1"])),
-        ]);
-        let counts = BTreeMap::from([("a".to_owned(), 3), ("b".to_owned(), 1)]);
-        let divided = divide(&subscribers, &counts);
-        assert_eq!(divided["m1"], BTreeMap::from([("a".to_owned(), vec![0, 1])]));
-        assert_eq!(divided["m2"], BTreeMap::from([("a".to_owned(), vec![2]), ("b".to_owned(), vec![0])]));
+    fn subscription_has_a_list_of_owned_partitions() {
+        let owned = embedded(&ConsumerProtocolSubscription::default()).split_off(2 + 4 + 4);
+        assert_eq!(owned, 0i32.to_be_bytes()[..]);
     }
 
     #[test]

@@ -28,6 +28,7 @@ impl Producer {
     /// Sends the batches that are full or have waited for `linger.ms`, and returns the outcomes that have arrived. Waits for one
     /// until `until` at most, and longer only to repeat failed batches. With `None`, batches do not wait for more records.
     pub async fn advance(&mut self, until: Option<Instant>) -> Vec<Delivery> {
+        self.refresh().await;
         let linger = if until.is_some() { self.settings.linger } else { Duration::ZERO };
         while self.failed.is_empty() && self.send_ready(linger).await {}
         if self.delivered.is_empty() && self.failed.is_empty() {

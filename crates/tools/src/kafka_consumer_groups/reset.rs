@@ -8,7 +8,7 @@ use dohle_protocol::ErrorCode;
 
 use super::{parse_partitions, partitions_of, report};
 use crate::groups::{Offsets, commit, committed, group};
-use crate::offset_plan::{read_plan, require_leaders, start_time};
+use crate::offset_plan::{Plan, read_plan, require_leaders, start_time, warn_of_other_groups, write_plan};
 use crate::options::Options;
 use crate::tool::{Failure, warn};
 
@@ -19,6 +19,9 @@ pub(super) async fn reset(
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     let is_single = options.values("group").count() == 1;
+    let only_group = options.values("group").next().filter(|_| is_single);
+    let plan = options.value("from-file")?.map(|file| read_plan(file, only_group)).transpose()?;
+    plan.iter().for_each(|plan| warn_of_other_groups(plan, |group| groups.iter().any(|id| id == group)));
     let mut results = BTreeMap::new();
     for id in groups {
         let route = match group(cluster, &id).await {
@@ -40,19 +43,14 @@ pub(super) async fn reset(
             }
             Err(error) => return Err(Failure::text(format!("java.util.concurrent.ExecutionException: {error}"))),
         };
-        let offsets = new_offsets(options, cluster, route, &id, out).await?;
+        let offsets = new_offsets(options, cluster, route, &id, plan.as_ref(), out).await?;
         if options.has("execute") {
             commit(cluster, route, &id, &offsets).await?;
         }
         results.insert(id, offsets);
     }
     if options.has("export") {
-        for (id, offsets) in &results {
-            for ((topic, index), offset) in offsets {
-                let group = if is_single { String::new() } else { format!("{id},") };
-                writeln!(out, "{group}{topic},{index},{offset}")?;
-            }
-        }
+        write_plan(&results, !is_single, out)?;
         return Ok(writeln!(out)?);
     }
     if results.is_empty() {
@@ -106,6 +104,7 @@ async fn new_offsets(
     cluster: &mut Cluster,
     route: Route,
     id: &str,
+    plan: Option<&Plan>,
     out: &mut dyn Write,
 ) -> Result<Offsets, Failure> {
     let current: Offsets =
@@ -137,11 +136,9 @@ async fn new_offsets(
             };
             wanted.insert(partition, offset.saturating_add(count));
         }
-    } else if let Some(file) = options.value("from-file")? {
-        let mut by_group =
-            read_plan(file, options.values("group").next().filter(|_| options.values("group").count() == 1))?;
-        match by_group.remove(id) {
-            Some(offsets) => wanted = offsets,
+    } else if let Some(plan) = plan {
+        match plan.get(id) {
+            Some(offsets) => wanted.clone_from(offsets),
             None => report(out, &format!("No reset plan for group {id} found"))?,
         }
     } else {

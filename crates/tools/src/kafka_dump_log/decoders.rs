@@ -4,8 +4,8 @@ use bytes::Bytes;
 use dohle_protocol::record_batch::Record;
 use dohle_protocol::{DecodeError, Reader};
 
-use super::record_json::Schema;
 use crate::options::Options;
+use crate::record_json::Schema;
 use crate::tool::Failure;
 
 /// The text of a key and of a value.

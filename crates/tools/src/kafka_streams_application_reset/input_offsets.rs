@@ -5,7 +5,7 @@ use dohle_client::{CoordinatorKind, offsets_from, start_offsets};
 use super::Reset;
 use crate::groups::{self, Offsets};
 use crate::java;
-use crate::offset_plan::{read_plan, require_leaders, start_time};
+use crate::offset_plan::{read_plan, require_leaders, start_time, warn_of_other_groups};
 use crate::tool::Failure;
 
 impl Reset<'_> {
@@ -52,7 +52,9 @@ impl Reset<'_> {
             return Ok(Some(shifted.collect()));
         }
         let Some(path) = self.options.value("from-file")? else { return Ok(None) };
-        let planned = read_plan(path, Some(self.group))?.remove(self.group).unwrap_or_default();
+        let mut plan = read_plan(path, Some(self.group))?;
+        warn_of_other_groups(&plan, |group| group == self.group);
+        let planned = plan.remove(self.group).unwrap_or_default();
         if !planned.keys().eq(ends.keys()) {
             let names = java::list(ends.keys().map(java::partition));
             return Err(Failure::text(format!("{path} must list exactly the partitions of the input topics: {names}")));

@@ -13,13 +13,13 @@ use dohle_protocol::{DecodeError, Reader};
 
 use crate::java;
 
-static SCHEMAS: LazyLock<Vec<Schema>> = LazyLock::new(|| schemas(include_str!("../../../protocol/schema/records.tsv")));
+static SCHEMAS: LazyLock<Vec<Schema>> = LazyLock::new(|| schemas(include_str!("../../protocol/schema/records.tsv")));
 
 /// A type of record.
-pub(super) struct Schema {
+pub(crate) struct Schema {
     log: &'static str,
     kind: Option<i64>,
-    pub(super) name: &'static str,
+    pub(crate) name: &'static str,
     versions: RangeInclusive<i16>,
     flexible_from: Option<i16>,
     fields: Vec<Field>,
@@ -71,23 +71,33 @@ fn range(text: &str) -> RangeInclusive<i16> {
 }
 
 impl Schema {
-    pub(super) fn find(log: &str, kind: i64) -> Option<&'static Self> {
+    pub(crate) fn find(log: &str, kind: i64) -> Option<&'static Self> {
         SCHEMAS.iter().find(|schema| schema.kind == Some(kind) && schema.log == log)
     }
 
     /// Reads a record of this type. Tagged fields appear only if the record has them.
-    pub(super) fn json(&self, reader: &mut Reader<'_>, version: i16) -> Result<String, DecodeError> {
+    pub(crate) fn json(&self, reader: &mut Reader<'_>, version: i16) -> Result<String, DecodeError> {
+        self.translate(reader, version, true)
+    }
+
+    /// Like [`json`](Self::json), but subscriptions and assignments stay bytes in Base64.
+    pub(crate) fn plain_json(&self, reader: &mut Reader<'_>, version: i16) -> Result<String, DecodeError> {
+        self.translate(reader, version, false)
+    }
+
+    fn translate(&self, reader: &mut Reader<'_>, version: i16, decodes_embedded: bool) -> Result<String, DecodeError> {
         if !self.versions.contains(&version) {
             return Err(DecodeError::Malformed("this release does not know the version of the record"));
         }
         let is_flexible = self.flexible_from.is_some_and(|first| version >= first);
-        Translation { version, is_flexible, has_consumers: false }.object(&self.fields, reader)
+        Translation { version, is_flexible, decodes_embedded, has_consumers: false }.object(&self.fields, reader)
     }
 }
 
 struct Translation {
     version: i16,
     is_flexible: bool,
+    decodes_embedded: bool,
     /// Whether the record is a classic group of consumers, whose subscriptions and assignments have known schemas.
     has_consumers: bool,
 }
@@ -150,6 +160,7 @@ impl Translation {
 
     fn embedded(&self, field: &Field, bytes: &Bytes) -> Option<String> {
         let name = match field.name.as_str() {
+            _ if !self.decodes_embedded => return None,
             "subscription" if self.has_consumers => "ConsumerProtocolSubscription",
             "assignment" if self.has_consumers => "ConsumerProtocolAssignment",
             _ => return None,

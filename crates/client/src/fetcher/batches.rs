@@ -1,0 +1,126 @@
+//! Turns the batches of a response into the records that a consumer may see.
+
+use std::collections::BTreeSet;
+
+use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::fetch_response::{AbortedTransaction, PartitionData};
+use dohle_protocol::record_batch::{BatchHeader, crc_is_right, records};
+
+use super::{PartitionName, Position, Received};
+use crate::errors::ClientError;
+
+/// The content of a response for one partition.
+pub(super) struct Unpacked {
+    /// Without those of aborted transactions.
+    pub(super) records: Vec<Received>,
+    /// The position after the last batch that is whole and intact.
+    pub(super) next: Position,
+    /// The reason why the partition cannot be read from there on.
+    pub(super) error: Option<ClientError>,
+}
+
+impl Unpacked {
+    /// Takes the records from `offset` on.
+    pub(super) fn of(partition: &PartitionName, data: &PartitionData, offset: i64, checks_crcs: bool) -> Self {
+        let error = ClientError::check_topic(data.error_code, &partition.0).err();
+        let mut unpacked = Self { records: Vec::new(), next: offset.into(), error };
+        if unpacked.error.is_none()
+            && let Err(cause) = unpacked.take(partition, data, checks_crcs)
+        {
+            let ((topic, index), offset) = (partition, unpacked.next.offset);
+            let text =
+                format!("Record batch for partition {topic}-{index} at offset {offset} is invalid, cause: {cause}");
+            unpacked.error = Some(ClientError::refused(ErrorCode::CorruptMessage.code(), Some(&text)));
+        }
+        unpacked
+    }
+
+    fn take(&mut self, partition: &PartitionName, data: &PartitionData, checks_crcs: bool) -> Result<(), String> {
+        let mut aborted: Vec<&AbortedTransaction> = data.aborted_transactions.iter().flatten().collect();
+        aborted.sort_by_key(|transaction| transaction.first_offset);
+        let mut aborted = aborted.into_iter().peekable();
+        // Producers whose open transaction will be aborted.
+        let mut aborting = BTreeSet::new();
+        let mut rest = data.records.clone().unwrap_or_default();
+        while rest.len() >= BatchHeader::SIZE_BYTES {
+            let header = BatchHeader::decode(&rest).map_err(|error| error.to_string())?;
+            if rest.len() < header.size_bytes() {
+                // The response ends within a batch. The next one begins with it.
+                break;
+            }
+            let batch = rest.split_to(header.size_bytes());
+            if checks_crcs && !crc_is_right(&batch) {
+                return Err(format!("Record is corrupt (stored crc = {})", header.crc));
+            }
+            while let Some(transaction) =
+                aborted.next_if(|transaction| transaction.first_offset <= header.last_offset())
+            {
+                aborting.insert(transaction.producer_id);
+            }
+            let leader_epoch = header.partition_leader_epoch;
+            if header.is_control() {
+                aborting.remove(&header.producer_id);
+            } else if !(header.is_transactional() && aborting.contains(&header.producer_id)) {
+                for record in records(&batch).map_err(|error| error.to_string())? {
+                    if record.offset >= self.next.offset {
+                        self.records.push(Received {
+                            partition: partition.clone(),
+                            offset: record.offset,
+                            leader_epoch,
+                            timestamp_ms: record.timestamp,
+                            is_log_append_time: header.is_log_append_time(),
+                            key: record.key,
+                            value: record.value,
+                            headers: record.headers,
+                        });
+                    }
+                }
+            }
+            self.next = Position { offset: self.next.offset.max(header.last_offset() + 1), leader_epoch };
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dohle_protocol::compression::Compression;
+    use dohle_protocol::record_batch::BatchBuilder;
+
+    use super::*;
+
+    fn batch(producer: i64, base_offset: i64, values: &[&str]) -> Vec<u8> {
+        let mut builder = BatchBuilder::new(Compression::None).producer(producer, 0, 0).transactional();
+        values.iter().for_each(|value| builder.record(7, None, Some(value.as_bytes()), &[]));
+        let mut bytes = builder.build().to_vec();
+        bytes[..8].copy_from_slice(&base_offset.to_be_bytes());
+        bytes
+    }
+
+    #[test]
+    fn records_of_aborted_transactions_and_cut_batches_are_left_out() {
+        let mut bytes = [batch(1, 0, &["a", "b"]), batch(2, 2, &["c"]), batch(1, 3, &["d"])].concat();
+        bytes.extend(&batch(2, 4, &["e"])[..65]);
+        let data = PartitionData {
+            records: Some(bytes.into()),
+            aborted_transactions: Some(vec![AbortedTransaction { producer_id: 2, first_offset: 2 }]),
+            ..Default::default()
+        };
+        let Unpacked { records, next, .. } = Unpacked::of(&("t".to_owned(), 0), &data, 1, true);
+        let values: Vec<_> = records.iter().map(|record| (record.offset, record.value.as_deref().unwrap())).collect();
+        assert_eq!((values, next.offset), (vec![(1, &b"b"[..]), (3, &b"d"[..])], 4));
+    }
+
+    #[test]
+    fn records_end_before_a_damaged_batch() {
+        let mut damaged = batch(1, 1, &["pay 200"]);
+        let digit = damaged.len() - 4;
+        damaged[digit] = b'9';
+        let bytes = [batch(1, 0, &["a"]), damaged, batch(1, 2, &["c"])].concat();
+        let data = PartitionData { records: Some(bytes.into()), ..Default::default() };
+        let Unpacked { records, next, error } = Unpacked::of(&("t".to_owned(), 0), &data, 0, true);
+        assert_eq!((records.len(), next.offset), (1, 1));
+        assert!(error.unwrap().message().contains("t-0 at offset 1 is invalid, cause: Record is corrupt"));
+        assert_eq!(Unpacked::of(&("t".to_owned(), 0), &data, 0, false).records.len(), 3);
+    }
+}
