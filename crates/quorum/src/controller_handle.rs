@@ -151,7 +151,7 @@ pub struct ControllerHandle {
     way: Way,
     publications: Arc<Publications>,
     request_timeout: Duration,
-    heartbeat_interval: Duration,
+    heartbeat_timeout: Duration,
 }
 
 fn milliseconds(value: i32) -> Duration {
@@ -179,7 +179,13 @@ impl ControllerHandle {
             way,
             publications,
             request_timeout: milliseconds(config.request_timeout_ms),
-            heartbeat_interval: milliseconds(config.broker_heartbeat_interval_ms),
+            // A short interval leaves no time for a distance. Half a session leaves time to ask another controller.
+            heartbeat_timeout: milliseconds(
+                config
+                    .controller_quorum_request_timeout_ms
+                    .min(config.broker_session_timeout_ms / 2)
+                    .max(config.broker_heartbeat_interval_ms),
+            ),
         }
     }
 
@@ -279,7 +285,7 @@ impl ControllerHandle {
         match request.patience() {
             Patience::Milliseconds(value) => milliseconds(value),
             Patience::RequestTimeout => self.request_timeout,
-            Patience::HeartbeatInterval => self.heartbeat_interval,
+            Patience::Heartbeat => self.heartbeat_timeout,
         }
     }
 

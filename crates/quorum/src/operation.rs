@@ -27,8 +27,8 @@ pub enum Patience {
     Milliseconds(i32),
     /// `request.timeout.ms`.
     RequestTimeout,
-    /// The time between two heartbeats, after which another attempt gets an answer first.
-    HeartbeatInterval,
+    /// A few seconds at most, after which another controller is asked.
+    Heartbeat,
 }
 
 /// A request that the controller handles.
@@ -133,7 +133,7 @@ impl ControllerRequest for BrokerRegistrationRequest {
 
     /// A broker that starts has no other sign that the controller's machine is gone. It registers again under the same epoch.
     fn patience(&self) -> Patience {
-        Patience::HeartbeatInterval
+        Patience::Heartbeat
     }
 
     fn decide(&self, controller: &mut Controller, requester: &Requester, now: Duration) -> Self::Response {
@@ -145,7 +145,7 @@ impl ControllerRequest for BrokerHeartbeatRequest {
     const IS_DECIDED_LATE: bool = true;
 
     fn patience(&self) -> Patience {
-        Patience::HeartbeatInterval
+        Patience::Heartbeat
     }
 
     fn decide(&self, controller: &mut Controller, _: &Requester, now: Duration) -> Self::Response {
