@@ -21,6 +21,8 @@ use crate::world::{Cluster, connect};
 
 /// All ISRs must be whole this long after the last fault.
 const HEALING_MAX: Duration = Duration::from_secs(30);
+/// In addition, at a distance: a follower may need a round trip for each small segment or response.
+const HEALING_ROUND_TRIPS: u32 = 300;
 /// The time for clients to finish their last requests.
 const LAST_REQUESTS: Duration = Duration::from_secs(3);
 /// The round trips after EndTxn until all replicas have the markers, including those for a new secured connection.
@@ -241,7 +243,10 @@ pub(crate) fn run(scenario: &Scenario) -> Report {
 
     let healing = cluster.time();
     while let Some(reason) = why_not_whole(&mut cluster, nodes) {
-        assert!(cluster.time() - healing < HEALING_MAX, "the cluster has not healed: {reason}");
+        assert!(
+            cluster.time() - healing < HEALING_MAX + HEALING_ROUND_TRIPS * scenario.round_trip,
+            "the cluster has not healed: {reason}"
+        );
         cluster.run_for(Duration::from_millis(100));
     }
     let healing = cluster.time() - healing;

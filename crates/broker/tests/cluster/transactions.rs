@@ -22,6 +22,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_millis(20);
 /// How many records a transaction copies.
 const RECORDS_MAX: usize = 10;
+/// The same once the input has ended. At a distance, small transactions would take minutes to catch up.
+const FINAL_RECORDS_MAX: usize = 60;
 const BATCH_RECORDS_MAX: usize = 6;
 /// The maximum time between two transactions.
 const PAUSE_MAX_MS: u64 = 250;
@@ -99,7 +101,17 @@ impl Copier {
             if fetched.error_code != ErrorCode::None.code() {
                 return Err(refused(fetched.error_code));
             }
-            fetched.values.truncate(RECORDS_MAX);
+            // A fetch ends with its segment, which may have a single record.
+            while let Some((last, _)) =
+                fetched.values.last().filter(|_| was_done && fetched.values.len() < FINAL_RECORDS_MAX)
+            {
+                let more = timeout(REQUEST_TIMEOUT, input.fetch(self.input, self.partition, last + 1, -1)).await??;
+                if more.values.is_empty() {
+                    break;
+                }
+                fetched.values.extend(more.values);
+            }
+            fetched.values.truncate(if was_done { FINAL_RECORDS_MAX } else { RECORDS_MAX });
             let Some((last, _)) = fetched.values.last() else {
                 if was_done && position == fetched.high_watermark {
                     return Ok(());
