@@ -21,7 +21,7 @@ use crate::error::QuorumError;
 use crate::operation::{ControllerRequest, Decide, Operation, Patience};
 use crate::quorum_state::{Metrics, QuorumState, ReplicaStatus};
 use crate::replica::Endpoints;
-use crate::subscription::Publications;
+use crate::subscription::{Point, Publications};
 use crate::voter_changes::{VoterChanges, VoterRequest};
 
 /// The name of the quorum's topic in Kafka's protocol. It has one partition.
@@ -454,6 +454,27 @@ impl ControllerHandle {
             Way::Here { metrics, .. } => metrics.voter_endpoints(),
             Way::There(_) => Vec::new(),
         }
+    }
+
+    /// The committed image, and its place in the history of the metadata.
+    #[must_use]
+    pub fn image_with_point(&self) -> (Arc<Image>, Point) {
+        self.publications.image_with_point()
+    }
+
+    /// The host and port of the leader, if this node's replica is the leader or in contact with it.
+    #[must_use]
+    pub fn live_leader(&self) -> Option<(String, u16)> {
+        match &self.way {
+            Way::Here { metrics, .. } => metrics.live_leader(),
+            Way::There(_) => None,
+        }
+    }
+
+    /// Whether this node's replica is in contact with a leader, and has applied all that the leader has reported as committed.
+    #[must_use]
+    pub fn has_caught_up(&self) -> bool {
+        matches!(&self.way, Way::Here { metrics, .. } if metrics.has_caught_up())
     }
 
     /// The host and port of the active controller, if it is known and on another node.

@@ -61,10 +61,10 @@ impl MetadataFeed {
                 ..Default::default()
             };
         }
-        if request.controller_id >= 0 {
-            return self.after(request.offset).await;
-        }
         let known = Point { offset: request.offset, epoch: request.entry_epoch, decided_at_ms: request.decided_at_ms };
+        if request.controller_id >= 0 {
+            return self.for_controller(known).await;
+        }
         if self.publications.lacks(known) && self.is_up_to_date().await && self.publications.lacks(known) {
             let message = format!(
                 "the controller lacks metadata that this broker has, up to offset {}: it was probably restored from an older \
@@ -96,6 +96,20 @@ impl MetadataFeed {
             return FollowMetadataResponse { controller_id, controller_epoch, ..Default::default() };
         }
         self.after(request.offset).await
+    }
+
+    /// The response to another controller, which may well be ahead of this one.
+    async fn for_controller(&self, known: Point) -> FollowMetadataResponse {
+        // Checked afterwards, because this replica may pass the point in the meantime.
+        let response = self.after(known.offset).await;
+        if response.committed_offset < known.offset || !self.publications.lacks(known) {
+            return response;
+        }
+        let message = format!(
+            "the two controllers have different metadata at offset {}: one of them was probably restored from a backup",
+            known.offset
+        );
+        FollowMetadataResponse { error_code: METADATA_LOST.code(), error_message: Some(message), ..Default::default() }
     }
 
     /// The response with everything that this replica has applied after `offset`.

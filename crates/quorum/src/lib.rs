@@ -67,5 +67,5 @@ pub use quorum_state::{Progress, QuorumState, ReplicaState, ReplicaStatus};
 pub use replica::{Endpoint, Endpoints, ReplicaKey};
 pub use replica_service::ReplicaService;
 pub use store::{Change, MetadataLogStore, OpenStore, StoredValue, WhenDurable};
-pub use subscription::DeltaSubscription;
+pub use subscription::{DeltaSubscription, Point};
 pub use voter_changes::{VoterChanges, VoterRefusal, VoterRequest};

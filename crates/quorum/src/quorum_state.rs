@@ -191,6 +191,16 @@ impl Metrics {
         Some((endpoint.host, endpoint.port))
     }
 
+    /// Whether a leader is in contact, and this replica has applied all that the leader has reported as committed.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        let is_live = !self.timeouts.is_leader_missing(Instant::now());
+        let metrics = self.latest.borrow_watched();
+        let applied = metrics.last_applied.map(|applied| applied.index);
+        is_live
+            && metrics.current_leader.is_some()
+            && metrics.cluster_committed.is_some_and(|committed| applied >= Some(committed.index))
+    }
+
     pub(crate) fn status(&self) -> ReplicaStatus {
         let (leader_id, epoch) = self.leader();
         let metrics = self.latest.borrow_watched();

@@ -32,13 +32,13 @@ struct Pending {
 /// A point in the history of the metadata. Two histories that differ before a point also differ in it. The epoch alone would not
 /// tell them apart: a controller that was restored from a backup counts its epochs from there again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Point {
+pub struct Point {
     /// The offset of the last entry.
-    pub(crate) offset: i64,
+    pub offset: i64,
     /// The epoch of the last entry. Negative if it is not known.
-    pub(crate) epoch: i64,
+    pub epoch: i64,
     /// When the last decision up to there was made. Negative if it is not known.
-    pub(crate) decided_at_ms: i64,
+    pub decided_at_ms: i64,
 }
 
 /// One applied entry.
@@ -143,6 +143,12 @@ impl Default for Publications {
 impl Publications {
     pub(crate) fn image(&self) -> Arc<Image> {
         self.image.load_full()
+    }
+
+    /// The image, and the point at which it ends.
+    pub(crate) fn image_with_point(&self) -> (Arc<Image>, Point) {
+        let history = self.history.lock();
+        (self.image(), history.end())
     }
 
     /// Starts to keep recent entries for followers.

@@ -95,6 +95,11 @@ impl Access {
         })
     }
 
+    /// Whether the node had no metadata, and so no rules, at the start of the request.
+    pub(crate) fn lacks_metadata(&self) -> bool {
+        self.image.is_empty()
+    }
+
     /// Whether this node creates topics on first use.
     pub(crate) fn creates_topics(&self) -> bool {
         self.creates_topics

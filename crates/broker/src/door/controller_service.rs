@@ -128,6 +128,8 @@ struct Call<'a> {
     is_for_active: bool,
     /// What the requester may do. `None` if it may do everything, such as another node.
     access: Option<Access>,
+    /// Whether an authorizer has judged the request before this node had any metadata.
+    precedes_metadata: bool,
     /// `None` on the connection of a node, which is never muted: the client's broker passes on the delay in a response.
     meter: Option<Meter>,
     key: ApiKey,
@@ -204,6 +206,7 @@ impl Offer for ControllerService {
     async fn serve(&self, request: Request<'_>, (): &mut ()) -> Result<Outcome, DecodeError> {
         let Request { connection, header, sender, key, body, .. } = request;
         let access = self.0.access(connection, key);
+        let precedes_metadata = access.as_ref().is_some_and(Access::lacks_metadata);
         let is_for_active = matches!(sender, Sender::Node(_)) && key != ApiKey::Consensus;
         let is_node = access.as_ref().is_none_or(|access| access.cluster_includes(Operation::ClusterAction));
         let requester = match requester(connection, header, sender, is_node) {
@@ -227,6 +230,7 @@ impl Offer for ControllerService {
             requester,
             is_for_active,
             access,
+            precedes_metadata,
             meter,
             key,
             version,
@@ -418,6 +422,12 @@ async fn follow_metadata(call: Call<'_>) -> Result<Outcome, DecodeError> {
     }
     if request.controller_id < 0 && !call.state.controller.is_active() {
         return Ok(call.answer_as_controller(FollowMetadataResponse::default()));
+    }
+    // Metadata that has arrived since may have ACLs that deny this request. The feed only tells another cluster of its mistake.
+    if call.precedes_metadata && request.cluster_id == call.state.cluster_id {
+        // A broker tries again after a pause.
+        let responder = if request.controller_id < 0 { Responder::Inactive(None) } else { PLAIN };
+        return Ok(Outcome::Now(call.encoder()((FollowMetadataResponse::default(), responder))));
     }
     let feed = call.state.feed.clone();
     Ok(call.answer(Box::pin(async move { (feed.follow(request).await, PLAIN) })).await)

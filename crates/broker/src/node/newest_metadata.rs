@@ -3,10 +3,12 @@
 //! The leader brings the log to the other controllers, so each of them decides whether to let it in. One that has missed a new
 //! password or ACL would refuse the very node that has it. So a controller that is not active also fetches committed metadata
 //! from the others, and judges by that until its own log has come as far. It takes metadata only over connections that it has opened
-//! itself, to the controllers of its configuration and of its log, and has verified as their listener allows.
+//! itself, to the controllers of its configuration and of its log, and has verified as their listener allows. Such an address
+//! may have passed to another machine, so the others are asked only while no leader is in contact.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
@@ -15,8 +17,9 @@ use dohle_metadata::Image;
 use dohle_network::{CallError, Client};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{FollowMetadataRequest, FollowMetadataResponse};
-use dohle_quorum::{ControllerHandle, Endpoints, replay_answer};
+use dohle_quorum::{ControllerHandle, Endpoints, Point, replay_answer};
 use dohle_seams::{Environment, OffloadExt};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep};
@@ -37,46 +40,57 @@ type Address = (String, u16);
 #[derive(Clone, Debug)]
 pub(crate) struct NewestMetadata {
     controller: ControllerHandle,
-    /// What other controllers have sent, until this one has it, too. Empty if they have no metadata either.
-    fetched: Arc<ArcSwapOption<Image>>,
+    /// What other controllers have sent, until this one has it, too. It is never empty.
+    fetched: Arc<ArcSwapOption<(Arc<Image>, Point)>>,
+    /// Whether a majority of the voters has been found without metadata.
+    is_new_cluster: Arc<AtomicBool>,
 }
 
 impl NewestMetadata {
     /// The node's own metadata, until a [`MetadataFetcher`] finds newer.
     pub(crate) fn of(controller: ControllerHandle) -> Self {
-        Self { controller, fetched: Arc::default() }
+        Self { controller, fetched: Arc::default(), is_new_cluster: Arc::default() }
     }
 
     /// The newest image.
     pub(crate) fn image(&self) -> Arc<Image> {
         // In this order, because the fetched image is dropped once the own one has reached it.
         let (fetched, own) = (self.fetched.load_full(), self.controller.image());
-        fetched.filter(|fetched| fetched.metadata_offset() > own.metadata_offset()).unwrap_or(own)
+        fetched.filter(|it| it.1.offset > own.metadata_offset()).map_or(own, |it| Arc::clone(&it.0))
+    }
+
+    /// The newest image, and the point by which another controller recognizes its history.
+    fn image_with_point(&self) -> (Arc<Image>, Point) {
+        let (fetched, own) = (self.fetched.load_full(), self.controller.image_with_point());
+        fetched.filter(|it| it.1.offset > own.1.offset).map_or(own, Arc::unwrap_or_clone)
     }
 
     /// Whether the image says anything about the cluster's ACLs. With a new disk, it lacks them even if there are some.
     pub(crate) fn is_loaded(&self) -> bool {
-        self.fetched.load().is_some() || !self.controller.image().is_empty()
+        self.is_new_cluster.load(Ordering::Relaxed) || !self.image().is_empty()
     }
 
     /// Takes an image of another controller, unless a newer one is known.
-    fn offer(&self, image: &Arc<Image>) {
+    fn offer(&self, image: Arc<Image>, point: Point) {
+        let offered = Arc::new((image, point));
         self.fetched.rcu(|known| {
-            let newer = known.as_ref().filter(|known| known.metadata_offset() >= image.metadata_offset());
-            Some(Arc::clone(newer.unwrap_or(image)))
+            let newer = known.as_ref().filter(|known| known.1.offset >= point.offset);
+            Some(Arc::clone(newer.unwrap_or(&offered)))
         });
     }
 
-    /// Frees the fetched image if it adds nothing. The active controller has everything that counts, whatever the offsets are: the
-    /// cluster may have been restored from a backup.
-    fn release(&self, is_active: bool) {
+    /// Frees the fetched image if it adds nothing. A controller that is up to date has everything that counts, whatever the offsets
+    /// are: the cluster may have been restored from a backup.
+    fn release(&self, is_up_to_date: bool) {
         let own = self.controller.image();
         if !own.is_empty() {
-            self.fetched
-                .rcu(|known| known.clone().filter(|it| !is_active && it.metadata_offset() > own.metadata_offset()));
+            self.fetched.rcu(|known| known.clone().filter(|it| !is_up_to_date && it.1.offset > own.metadata_offset()));
         }
     }
 }
+
+/// The addresses at which a controller has answered that it has no metadata.
+type EmptyControllers = Mutex<BTreeSet<Address>>;
 
 /// Fetches metadata from the other controllers. Any of them answers, because a quorum may need this one to elect a leader.
 pub(crate) struct MetadataFetcher {
@@ -95,15 +109,19 @@ impl MetadataFetcher {
         let fetcher = Arc::new(self);
         let mut active_in = fetcher.active_in.clone();
         let (mut tasks, mut followed) = (JoinSet::new(), BTreeMap::<Address, AbortHandle>::new());
+        let empty = Arc::new(EmptyControllers::default());
         loop {
             let is_active = active_in.borrow_and_update().is_some();
-            let wanted = if is_active { BTreeSet::new() } else { fetcher.addresses() };
+            let is_up_to_date = is_active || fetcher.newest.controller.has_caught_up();
+            let wanted = if is_up_to_date { BTreeSet::new() } else { fetcher.addresses() };
             followed.extract_if(.., |address, _| !wanted.contains(address)).for_each(|(_, task)| task.abort());
             for address in wanted {
-                followed.entry(address.clone()).or_insert_with(|| tasks.spawn(Arc::clone(&fetcher).follow(address)));
+                followed
+                    .entry(address.clone())
+                    .or_insert_with(|| tasks.spawn(Arc::clone(&fetcher).follow(address, Arc::clone(&empty))));
             }
             while tasks.try_join_next().is_some() {}
-            fetcher.newest.release(is_active);
+            fetcher.newest.release(is_up_to_date);
             tokio::select! {
                 changed = active_in.changed() => if changed.is_err() {
                     return;
@@ -113,8 +131,12 @@ impl MetadataFetcher {
         }
     }
 
-    /// The controllers of the configuration, and the voters of the log, which may have moved since the file was written.
+    /// The leader if it is in contact. Otherwise the controllers of the configuration, and the voters of the log, which may have moved
+    /// since the file was written.
     fn addresses(&self) -> BTreeSet<Address> {
+        if let Some(leader) = self.newest.controller.live_leader() {
+            return BTreeSet::from([leader]);
+        }
         let mut addresses: BTreeSet<Address> = self.config.controller_addresses.iter().cloned().collect();
         for (id, Endpoints(endpoints)) in self.newest.controller.voters() {
             let Some(endpoint) = endpoints.into_iter().next() else { continue };
@@ -128,11 +150,16 @@ impl MetadataFetcher {
         addresses
     }
 
-    async fn follow(self: Arc<Self>, address: Address) {
+    async fn follow(self: Arc<Self>, address: Address, empty: Arc<EmptyControllers>) {
         let (mut connection, mut last_refusal) = (None, None);
         loop {
             match self.fetch(&address, &mut connection).await {
-                Ok(()) => last_refusal = None,
+                Ok(()) => {
+                    last_refusal = None;
+                    if !self.newest.is_loaded() {
+                        self.count_as_empty(&address, &empty);
+                    }
+                }
                 Err(Failure::Refused(reason)) if last_refusal.as_ref() != Some(&reason) => {
                     let (host, port) = &address;
                     tracing::warn!(host, port, reason, "cannot get the users and ACLs from another controller");
@@ -146,6 +173,19 @@ impl MetadataFetcher {
         }
     }
 
+    /// A majority of voters without metadata is the sign of a new cluster, but only for one of its founders.
+    fn count_as_empty(&self, address: &Address, empty: &EmptyControllers) {
+        let (voters, own_id) = (self.newest.controller.voters(), self.config.node_id.0);
+        let mut empty = empty.lock();
+        empty.insert(address.clone());
+        let empty_voters = voters.iter().filter(|(id, Endpoints(endpoints))| {
+            *id == own_id || endpoints.iter().any(|it| empty.contains(&(it.host.clone(), it.port)))
+        });
+        if voters.iter().any(|(id, _)| *id == own_id) && empty_voters.count() > voters.len() / 2 {
+            self.newest.is_new_cluster.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// Asks one controller for what follows the newest image. `connection` is kept as long as it answers.
     async fn fetch(&self, (host, port): &Address, connection: &mut Option<Client>) -> Result<(), Failure> {
         let client = match connection.take().filter(|client| !client.has_ended()) {
@@ -156,13 +196,15 @@ impl MetadataFetcher {
                 self.dialer.dial(Destination::Controller, (host, *port), &client_id, runtime).await?
             }
         };
-        let known = self.newest.image();
+        let (known, point) = self.newest.image_with_point();
         let request = FollowMetadataRequest {
             cluster_id: self.cluster_id.clone(),
             broker_id: -1,
             controller_id: self.config.node_id.0,
-            offset: known.metadata_offset(),
-            ..Default::default()
+            offset: point.offset,
+            entry_epoch: point.epoch,
+            decided_at_ms: point.decided_at_ms,
+            max_wait_ms: 0,
         };
         let answer = client.request(&request, Instant::now() + ANSWER_MAX).await;
         // Controllers of earlier releases answer only while they are active.
@@ -182,15 +224,15 @@ impl MetadataFetcher {
                 return Err(Failure::Refused(answer.error_message.unwrap_or_else(name)));
             }
         }
-        let image = if answer.snapshot.is_none() && answer.entries.is_empty() {
-            known
-        } else {
-            let replayed = self.environment.offload.run(move || replay_answer(known, &answer, drop)).await;
-            replayed.map_err(Failure::Refused)?
-        };
-        // Two controllers without metadata are the sign of a new cluster, but only for one of its founders.
-        if !image.is_empty() || self.newest.controller.voters().iter().any(|(id, _)| *id == self.config.node_id.0) {
-            self.newest.offer(&image);
+        if answer.snapshot.is_none() && answer.entries.is_empty() {
+            return Ok(());
+        }
+        let (epoch, decided_at_ms) = (answer.entry_epoch, answer.decided_at_ms);
+        let replayed = self.environment.offload.run(move || replay_answer(known, &answer, drop)).await;
+        let image = replayed.map_err(Failure::Refused)?;
+        if !image.is_empty() {
+            let point = Point { offset: image.metadata_offset(), epoch, decided_at_ms };
+            self.newest.offer(image, point);
         }
         Ok(())
     }

@@ -138,6 +138,26 @@ fn controller_that_has_missed_an_acl_catches_up_and_keeps_no_broker_out() {
     cluster.wait_until("the controller with the new disk catches up", |cluster| cluster.is_running(1));
 }
 
+/// Whether a controller denies ClusterAction to a host that is not a node.
+fn refuses_a_stranger(cluster: &mut Cluster, id: u8) -> bool {
+    let network = Arc::clone(&cluster.network);
+    let response: ConsensusResponse = cluster.run(async move {
+        let stream = network.reach([10, 0, 0, 200].into(), SocketAddr::from(([10, 0, 1, id], 9093))).await.unwrap();
+        Client::new(stream).call(ApiKey::Consensus, 0, &ConsensusRequest::default()).await.unwrap()
+    });
+    response.error_code == ErrorCode::ClusterAuthorizationFailed.code()
+}
+
+#[test]
+fn only_a_majority_of_controllers_without_metadata_is_a_new_cluster() {
+    let mut cluster = Cluster::with_controllers(6, 5, 5, &format!("{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"));
+    cluster.begin(1);
+    cluster.begin(2);
+    cluster.run_for(SETTLED);
+    assert!(refuses_a_stranger(&mut cluster, 1));
+    cluster.start(&[3]);
+}
+
 #[test]
 fn controller_with_a_new_disk_does_not_take_the_lack_of_acls_for_a_permission() {
     let mut cluster = Cluster::with_controllers(3, 3, 3, &format!("{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"));
@@ -148,12 +168,7 @@ fn controller_with_a_new_disk_does_not_take_the_lack_of_acls_for_a_permission() 
     cluster.replace_disk(3);
     cluster.begin(3);
     cluster.run_for(SETTLED);
-    let network = Arc::clone(&cluster.network);
-    let response: ConsensusResponse = cluster.run(async move {
-        let stream = network.reach([10, 0, 0, 200].into(), SocketAddr::from(([10, 0, 1, 3], 9093))).await.unwrap();
-        Client::new(stream).call(ApiKey::Consensus, 0, &ConsensusRequest::default()).await.unwrap()
-    });
-    assert_eq!(response.error_code, ErrorCode::ClusterAuthorizationFailed.code());
+    assert!(refuses_a_stranger(&mut cluster, 3));
     cluster.start(&[1, 2]);
     cluster.wait_until("the controller with the new disk catches up", |cluster| cluster.is_running(3));
 }
