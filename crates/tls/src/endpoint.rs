@@ -216,7 +216,7 @@ pub fn check_client_certificate(client: &TlsOptions, server: &TlsOptions, time: 
     let (provider, now) = (cipher_suites::provider(&[])?, UnixTime::since_unix_epoch(time));
     let (trust, chain) =
         (Trust::load(server.trust.as_ref(), &provider)?, chain(client, &provider, Purpose::Client, now)?);
-    trust.check(&chain[0], &chain[1..], now, Purpose::Client).map_err(|error| TlsError::Handshake(reason(&error)))
+    trust.check(&chain[0], &chain[1..], now, Purpose::Client, None).map_err(|error| TlsError::Handshake(reason(&error)))
 }
 
 /// The certificates that one end would send, at least one.

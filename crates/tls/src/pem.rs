@@ -47,11 +47,23 @@ fn sections(text: &str) -> Result<Vec<Section<'_>>, String> {
     Ok(sections)
 }
 
+/// OpenSSL's sections of this kind can restrict or forbid the use of their certificate, so it is not simply trusted.
+const WITH_TRUST_SETTINGS: &str =
+    "sections TRUSTED CERTIFICATE are not supported: convert each with `openssl x509 -in old.pem -out new.pem`";
+
 /// All certificates, in order.
 pub(crate) fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let sections = sections(text)?;
     let certificates = sections.iter().filter(|section| matches!(section.label, "CERTIFICATE" | "X509 CERTIFICATE"));
-    certificates.map(|section| section.bytes().map(CertificateDer::from)).collect()
+    let certificates: Vec<_> =
+        certificates.map(|section| section.bytes().map(CertificateDer::from)).collect::<Result<_, _>>()?;
+    if sections.iter().any(|section| section.label == "TRUSTED CERTIFICATE") {
+        if certificates.is_empty() {
+            return Err(WITH_TRUST_SETTINGS.to_owned());
+        }
+        tracing::warn!("a PEM store has certificates that are left out, because {WITH_TRUST_SETTINGS}");
+    }
+    Ok(certificates)
 }
 
 /// The private keys, each with all certificates.
@@ -108,6 +120,10 @@ mod tests {
         for (text, reason) in [
             ("-----BEGIN CERTIFICATE-----\nAQID\n", "CERTIFICATE has no end"),
             ("-----BEGIN CERTIFICATE-----\nAQI\n-----END CERTIFICATE-----", "malformed CERTIFICATE"),
+            (
+                "-----BEGIN TRUSTED CERTIFICATE-----AQID-----END TRUSTED CERTIFICATE-----",
+                "sections TRUSTED CERTIFICATE",
+            ),
             ("-----BEGIN ", "a section has no end"),
         ] {
             assert!(certificates(text).unwrap_err().contains(reason), "{text}");

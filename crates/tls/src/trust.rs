@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
-use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, PeerMisbehaved};
 use webpki::RawPublicKeyEntity;
 use x509_parser::certificate::X509Certificate;
@@ -52,13 +52,14 @@ impl Trust {
         }
     }
 
-    /// Decides about the certificate of a peer.
+    /// Decides about the certificate of a peer. `host` is the name with which the caller goes on to compare it, if any.
     pub(crate) fn check(
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
         purpose: Purpose,
+        host: Option<&ServerName<'_>>,
     ) -> Result<(), Error> {
         let content = parse(certificate)?;
         if signatures::has_unsupported_size(content.public_key()) {
@@ -71,7 +72,9 @@ impl Trust {
         if self.certificates.iter().any(|trusted| trusted == certificate) {
             return Ok(());
         }
-        let validator = PathValidator { anchors: &self.anchors, algorithms: &self.algorithms, purpose, now };
+        let expects_dns_name = matches!(host, Some(ServerName::DnsName(_)));
+        let validator =
+            PathValidator { anchors: &self.anchors, algorithms: &self.algorithms, purpose, expects_dns_name, now };
         validator.validate(content, intermediates).map_err(|error| refused(error, now))
     }
 

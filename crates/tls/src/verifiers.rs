@@ -36,7 +36,9 @@ impl ClientCertVerifier for Clients {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.trust.check(end_entity, intermediates, now, Purpose::Client).map(|()| ClientCertVerified::assertion())
+        self.trust
+            .check(end_entity, intermediates, now, Purpose::Client, None)
+            .map(|()| ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -78,7 +80,8 @@ impl ServerCertVerifier for Servers {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.trust.check(end_entity, intermediates, now, Purpose::Server)?;
+        let host = self.checks_host_name.then_some(server_name);
+        self.trust.check(end_entity, intermediates, now, Purpose::Server, host)?;
         if self.checks_host_name {
             host_name::check(&parse(end_entity)?, server_name).map_err(|presented| {
                 CertificateError::NotValidForNameContext { expected: server_name.to_owned(), presented }

@@ -88,6 +88,8 @@ pub(crate) struct PathValidator<'a> {
     pub(crate) anchors: &'a [TrustAnchor],
     pub(crate) algorithms: &'a WebPkiSupportedAlgorithms,
     pub(crate) purpose: Purpose,
+    /// Whether a DNS name will be compared with the peer's certificate, which may fall back to its common name.
+    pub(crate) expects_dns_name: bool,
     pub(crate) now: UnixTime,
 }
 
@@ -158,9 +160,10 @@ impl PathValidator<'_> {
                     }
                 }
                 if is_end_entity || !candidate.is_self_issued() {
-                    let (of_anchor, of_others) = match self.purpose {
-                        Purpose::Server if is_end_entity => (CommonName::OfServer, CommonName::OfServer),
-                        _ => (CommonName::Ignored, CommonName::Strict),
+                    let (of_anchor, of_others) = if is_end_entity && self.expects_dns_name {
+                        (CommonName::OfServer, CommonName::OfServer)
+                    } else {
+                        (CommonName::Ignored, CommonName::Strict)
                     };
                     name_constraints::check(anchor, certificate, of_anchor)?;
                     for issuer in &path[..position] {

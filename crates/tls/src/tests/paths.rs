@@ -7,7 +7,7 @@ use rcgen::{
     ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints, SanType,
     date_time_ymd,
 };
-use rustls::pki_types::UnixTime;
+use rustls::pki_types::{ServerName, UnixTime};
 
 use super::certificates::{params, trust};
 use crate::path::Purpose;
@@ -58,10 +58,17 @@ fn signed(params: CertificateParams, issuer: Option<&Issuer<'_, KeyPair>>) -> Si
 
 /// [`VALID`], or why a peer is refused that sends these certificates, its own first.
 fn verdict_on(trusted: &[&Signer], sent: &[&Signer], purpose: Purpose) -> String {
+    verdict_for_host(trusted, sent, purpose, matches!(purpose, Purpose::Server).then_some("broker.example.com"))
+}
+
+fn verdict_for_host(trusted: &[&Signer], sent: &[&Signer], purpose: Purpose, host: Option<&str>) -> String {
+    let host = host.map(|host| ServerName::try_from(host).unwrap());
     let store = trust(&trusted.iter().map(|it| it.pem()).collect::<String>());
     let trust = Trust::load(store.as_ref(), &crate::cipher_suites::provider(&[]).unwrap()).unwrap();
     let sent: Vec<_> = sent.iter().map(|it| it.der().clone()).collect();
-    trust.check(&sent[0], &sent[1..], NOW, purpose).map_or_else(|error| reason(&error), |()| VALID.to_owned())
+    trust
+        .check(&sent[0], &sent[1..], NOW, purpose, host.as_ref())
+        .map_or_else(|error| reason(&error), |()| VALID.to_owned())
 }
 
 /// Lets each certificate sign the next, and trusts the first.
@@ -231,6 +238,13 @@ fn hosts_and_addresses_stay_within_the_constraints() {
         let path = [&issuers[..], &[params(name, &[])]].concat();
         expect_for(Purpose::Client, &path, VALID);
         expect_for(Purpose::Server, &path, "do not permit");
+    }
+    // It is no host for a client that dials an address, or checks no name.
+    let anchor = signed(permits(root(), domain("example.com")), None);
+    let broker = signed(params("kafka1", &["10.1.2.3"]), Some(&anchor));
+    for (dialled, is_valid) in [(Some("10.1.2.3"), true), (None, true), (Some("kafka1"), false)] {
+        let verdict = verdict_for_host(&[&anchor], &[&broker], Purpose::Server, dialled);
+        assert_eq!(verdict == VALID, is_valid, "{dialled:?}: {verdict}");
     }
 }
 
