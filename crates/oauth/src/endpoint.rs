@@ -138,6 +138,7 @@ impl Service {
     }
 
     async fn exchange(&self, outside: &Outside, url: &Uri, form: Option<&Form>) -> io::Result<Response<Bytes>> {
+        self.proxy.iter().try_for_each(|proxy| proxy.check_supported(url)).map_err(io::Error::other)?;
         let proxy = self.proxy.as_ref().filter(|proxy| proxy.serves(url));
         // A proxy passes requests in plain text on by their URL. Encrypted ones go through a tunnel.
         let target = match url.path_and_query() {

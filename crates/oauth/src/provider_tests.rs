@@ -149,6 +149,9 @@ async fn requests_take_the_proxy_that_java_would_take() {
         ),
         ("http://login/keys", "-Dhttp.proxyHost=a -Dhttp.proxyPort=x", "http.proxyPort in KAFKA_OPTS is no port: x"),
         ("http://login/keys", "-DsocksProxyHost=a", "remove it, or set http.proxyHost"),
+        ("http://localhost/keys", "-DsocksProxyHost=a", "localhost:80 GET /keys, found"),
+        ("http://id.corp/keys", "-DsocksProxyHost=a -Dhttp.nonProxyHosts=*.corp", "id.corp:80 GET /keys, found"),
+        ("http://localhost/302?//login/keys", "-DsocksProxyHost=a", "remove it, or set http.proxyHost"),
     ] {
         let found = fetch(url, options, false).await;
         assert!(found.ends_with(expected), "{url} {options}: {found}");

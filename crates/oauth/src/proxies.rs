@@ -8,6 +8,7 @@ use hyper::Uri;
 
 /// Java adds these to every list that is not empty.
 const LOCAL_HOSTS: &str = "localhost|127.*|[::1]|0.0.0.0|[::0]";
+const SOCKS_PORT: u16 = 1080;
 
 /// The proxy for one scheme, and the hosts that are reached without it.
 #[derive(Debug, PartialEq, Eq)]
@@ -16,35 +17,44 @@ pub(crate) struct Proxy {
     pub(crate) port: u16,
     /// Patterns in lower case, separated by `|`.
     exceptions: String,
+    is_socks: bool,
 }
 
 impl Proxy {
     /// The proxy for the scheme of a URL, if there is one.
     ///
     /// # Errors
-    /// If its port is invalid, or if it is one for SOCKS.
+    /// If its port is invalid, or if the URL would need one for SOCKS.
     pub(crate) fn of(options: JavaOptions<'_>, url: &Uri) -> Result<Option<Self>, String> {
         let value = |name: &str| options.property(name).map(|value| value.trim_matches(['"', '\'']));
         let text = |name: &str| value(name).filter(|value| !value.is_empty());
         let (scheme, default_port) = if url.scheme_str() == Some("https") { ("https.", 443) } else { ("http.", 80) };
         let named = [scheme, ""].into_iter().find_map(|prefix| Some((prefix, text(&format!("{prefix}proxyHost"))?)));
+        let exceptions = match value("http.nonProxyHosts") {
+            Some("") => String::new(),
+            hosts => format!("{}|{LOCAL_HOSTS}", hosts.unwrap_or_default().to_ascii_lowercase()),
+        };
         let Some((prefix, host)) = named else {
-            if text("socksProxyHost").is_some() {
-                return Err(format!(
-                    "socksProxyHost in KAFKA_OPTS is not supported: remove it, or set {scheme}proxyHost"
-                ));
-            }
-            return Ok(None);
+            let Some(host) = text("socksProxyHost") else { return Ok(None) };
+            // It is kept, because a redirection may lead to a host that is no exception.
+            let proxy = Self { host: host.to_owned(), port: SOCKS_PORT, exceptions, is_socks: true };
+            proxy.check_supported(url)?;
+            return Ok(Some(proxy));
         };
         let port = match text(&format!("{prefix}proxyPort")) {
             Some(port) => port.parse().map_err(|_| format!("{prefix}proxyPort in KAFKA_OPTS is no port: {port}"))?,
             None => default_port,
         };
-        let exceptions = match value("http.nonProxyHosts") {
-            Some("") => String::new(),
-            hosts => format!("{}|{LOCAL_HOSTS}", hosts.unwrap_or_default().to_ascii_lowercase()),
-        };
-        Ok(Some(Self { host: host.trim_matches(['[', ']']).to_owned(), port, exceptions }))
+        Ok(Some(Self { host: host.trim_matches(['[', ']']).to_owned(), port, exceptions, is_socks: false }))
+    }
+
+    /// An error if requests for a URL would need SOCKS.
+    pub(crate) fn check_supported(&self, url: &Uri) -> Result<(), String> {
+        if self.is_socks && self.serves(url) {
+            let scheme = url.scheme_str().unwrap_or("http");
+            return Err(format!("socksProxyHost in KAFKA_OPTS is not supported: remove it, or set {scheme}.proxyHost"));
+        }
+        Ok(())
     }
 
     /// Whether requests for a URL go through it.
