@@ -15,6 +15,7 @@ use tracing_subscriber::{EnvFilter, reload};
 
 use crate::former_loggers::current_name;
 use crate::log_levels::LogLevels;
+use crate::log_queue;
 
 /// Sets the log levels, in the format of `RUST_LOG`.
 const VARIABLE: &str = "DOHLE_LOG";
@@ -44,7 +45,7 @@ const CRATES: [&str; 14] = [
 /// changed.
 ///
 /// # Errors
-/// If `DOHLE_LOG` or `DOHLE_LOG_FORMAT` is invalid.
+/// If `DOHLE_LOG` or `DOHLE_LOG_FORMAT` is invalid, or the system refuses a thread.
 pub(crate) fn start() -> anyhow::Result<Arc<dyn Loggers>> {
     let directives = std::env::var(VARIABLE).unwrap_or_default();
     let directives = if directives.is_empty() { "info,openraft=error".to_owned() } else { directives };
@@ -56,8 +57,9 @@ pub(crate) fn start() -> anyhow::Result<Arc<dyn Loggers>> {
         "json" => true,
         other => anyhow::bail!("{FORMAT_VARIABLE}={other}: the formats are text and json"),
     };
+    let queue = log_queue::start().context("cannot start the thread that writes the log")?;
     let subscriber = tracing_subscriber::fmt()
-        .with_writer(std::io::stderr)
+        .with_writer(move || queue)
         .with_ansi(!is_json && std::io::stderr().is_terminal())
         .with_env_filter(filter);
     let seen = Seen::default();

@@ -10,6 +10,7 @@ mod former_loggers;
 mod jaas_file;
 mod log_directories;
 mod log_levels;
+mod log_queue;
 mod logging;
 mod monitoring;
 mod process_metrics;
@@ -66,6 +67,7 @@ fn main() -> ExitCode {
             };
         }
     };
+    let _flush = log_queue::FinalFlush;
     let result = match &command_line.command {
         Command::Server(options) => server::run(options, started),
         Command::Status(options) => status::run(options, &mut std::io::stdout().lock()),
@@ -83,7 +85,7 @@ fn main() -> ExitCode {
     match result {
         Ok(code) => code,
         Err(error) => {
-            let _ = writeln!(std::io::stderr(), "{}", explain(&error));
+            log_queue::print_last(&explain(&error));
             ExitCode::FAILURE
         }
     }

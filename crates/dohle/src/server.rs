@@ -24,7 +24,7 @@ use crate::command_line::ServerOptions;
 use crate::monitoring::Monitoring;
 use crate::signals::Signals;
 use crate::tcp_network::TcpNetwork;
-use crate::{configuration, log_directories, logging, tcp_network};
+use crate::{configuration, log_directories, log_queue, logging, tcp_network};
 
 /// How long the process waits for blocked threads after the node has shut down.
 const THREADS_END: Duration = Duration::from_secs(1);
@@ -43,8 +43,12 @@ pub(crate) struct Start {
 }
 
 pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<ExitCode> {
+    // Before the first thread, which logging starts.
+    let small_pages = use_small_pages();
     let loggers = logging::start()?;
-    use_small_pages();
+    if let Err(error) = small_pages {
+        tracing::debug!(%error, "cannot disable huge pages");
+    }
     let (config, warnings) = configuration::load(&LiveDisk, options)?;
     for warning in warnings {
         tracing::warn!("{warning}");
@@ -78,10 +82,8 @@ fn control_runtime() -> io::Result<Runtime> {
 
 /// Prevents the kernel from using 2 MiB pages for the heap, which would waste most of the memory of a mostly idle node.
 /// Bulk data is in the page cache, not on the heap.
-fn use_small_pages() {
-    if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
-        tracing::debug!(%error, "cannot disable huge pages");
-    }
+fn use_small_pages() -> rustix::io::Result<()> {
+    rustix::thread::disable_transparent_huge_pages(true)
 }
 
 /// Raises the limit of open files to the maximum, because every segment and every connection uses a file. Returns the
@@ -131,11 +133,11 @@ async fn serve(start: Start, mut signals: Signals, started: Instant) -> anyhow::
         () = node.shutdown() => tracing::info!("stopped"),
         _ = environment.data_runtime.spawn(until_blocked(environment.control_runtime.clone(), stall_max)) => {
             tracing::error!("the disk with the metadata does not answer; the next start will recover the logs");
-            std::process::exit(1);
+            log_queue::exit_with_failure();
         }
         signal = signals.next_deliberate() => {
             tracing::warn!(signal, "stopped immediately by a second signal; the next start will recover the logs");
-            std::process::exit(1);
+            log_queue::exit_with_failure();
         }
     }
     Ok(ExitCode::SUCCESS)
