@@ -11,9 +11,11 @@ use std::cell::OnceCell;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::thread::Thread;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use rustix::thread::Pid;
+use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -37,6 +39,10 @@ pub struct Workers {
     threads: Mutex<Vec<Weak<Worker>>>,
     tasks: rescue::Tasks,
     blocked: Notify,
+    /// How many of the runtime's workers are spares.
+    spare_count: usize,
+    /// How long spares were held until their last release, added up. The runtime counts this as work from then on.
+    held: Mutex<Duration>,
 }
 
 /// One thread. It has a line of the processor's cache to itself.
@@ -110,6 +116,19 @@ impl Workers {
     /// Reports that a worker is blocked. For the watchdog, and for simulations in its place.
     pub fn report_blocked(&self) {
         self.blocked.notify_one();
+    }
+
+    /// How long a worker of `runtime` has been busy on average. Spares do not count as workers, but their work counts.
+    #[must_use]
+    pub fn average_busy(&self, runtime: &Handle) -> Duration {
+        let metrics = runtime.metrics();
+        let count = metrics.num_workers();
+        self.average_without_spares((0..count).map(|worker| metrics.worker_total_busy_duration(worker)).sum(), count)
+    }
+
+    fn average_without_spares(&self, busy: Duration, count: usize) -> Duration {
+        let working = count.saturating_sub(self.spare_count).max(1);
+        busy.saturating_sub(*self.held.lock()) / u32::try_from(working).unwrap_or(u32::MAX)
     }
 
     fn wake_watchdog(&self) {

@@ -41,7 +41,7 @@ pub(crate) struct Sources {
 #[derive(Clone, Debug)]
 struct Counters {
     requests: BTreeMap<RequestKind, RequestStatistics>,
-    /// How long the threads that serve clients have been busy, added up.
+    /// How long the threads that serve clients have been busy, on average.
     busy: Duration,
     replica: Option<ReplicaStatus>,
 }
@@ -100,7 +100,7 @@ impl NodeMonitor {
     }
 
     fn read(&self, values: &mut Values, broker: Option<&BrokerState>) {
-        let Sources { controller, replica_traffic, servers, errors, environment, .. } = &self.sources;
+        let Sources { controller, replica_traffic, servers, errors, .. } = &self.sources;
         if let Some(traffic) = replica_traffic {
             controller::controller(values, controller);
             controller::channel(values, traffic);
@@ -125,8 +125,7 @@ impl NodeMonitor {
             controller::replica(values, replica, elapsed, before.replica.as_ref());
         }
         requests::requests(values, &counters.requests, &before.requests, errors.load());
-        let threads = environment.data_runtime.metrics().num_workers();
-        let busy = counters.busy.saturating_sub(before.busy).number() / threads.number();
+        let busy = counters.busy.saturating_sub(before.busy).number();
         let idle = if elapsed.is_zero() { 1.0 } else { (1.0 - busy / elapsed.number()).clamp(0.0, 1.0) };
         values.set(&NETWORK_IDLE, idle);
         values.set(&HANDLERS_IDLE, idle);
@@ -147,8 +146,7 @@ impl Sources {
         for (kind, statistics) in self.servers.iter().flat_map(ServerMonitor::requests) {
             requests.entry(kind).or_default().add(&statistics);
         }
-        let runtime = self.environment.data_runtime.metrics();
-        let busy = (0..runtime.num_workers()).map(|worker| runtime.worker_total_busy_duration(worker)).sum();
+        let busy = self.environment.workers.average_busy(&self.environment.data_runtime);
         Counters { requests, busy, replica: self.controller.replica_status() }
     }
 }

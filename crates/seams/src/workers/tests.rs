@@ -129,3 +129,15 @@ fn watchdog_sleeps_once_no_calls_are_made() {
     assert_eq!(run(&runtime, async move { workers.try_disk(|| "quick") }), Some("quick"));
     wait_until(&runtime, is_asleep);
 }
+
+#[test]
+fn spares_and_their_time_of_waiting_do_not_count_as_busy() {
+    let runtime = DataRuntime::start("test", 1).unwrap();
+    wait_until(&runtime, uses_disks);
+    let (workers, second) = (runtime.workers(), Duration::from_secs(1));
+    assert_eq!(workers.average_without_spares(second, 2), second);
+    let _disk = block_worker(&runtime, || ());
+    wait_until(&runtime, |workers| !workers.held.lock().is_zero());
+    let held = *workers.held.lock();
+    assert_eq!(workers.average_without_spares(held + second, 2), second);
+}

@@ -14,6 +14,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::{WORKER, Worker, Workers};
 
@@ -56,7 +57,7 @@ impl DataRuntime {
     /// If the system refuses a thread or a file.
     pub fn start(name: &str, count: usize) -> io::Result<Self> {
         let count = count.max(1);
-        let workers = Arc::<Workers>::default();
+        let workers = Arc::new(Workers { spare_count: count, ..Workers::default() });
         // Until the spares are held, any number of workers could block.
         workers.avoid_disks(true);
         let all = Arc::clone(&workers);
@@ -71,7 +72,6 @@ impl DataRuntime {
         let watchdog = Watchdog {
             workers: Arc::clone(&watch.workers),
             spares: Arc::clone(&watch.spares),
-            spare_count: count,
             runtime: runtime.handle().clone(),
             seen: BTreeSet::new(),
         };
@@ -150,7 +150,6 @@ type Position = (i32, u64);
 struct Watchdog {
     workers: Arc<Workers>,
     spares: Arc<Spares>,
-    spare_count: usize,
     runtime: Handle,
     /// The threads at the last look.
     seen: BTreeSet<Position>,
@@ -176,11 +175,15 @@ impl Watchdog {
     }
 
     fn hold_spares(&self) {
-        for _ in 0..self.spare_count {
-            let spares = Arc::clone(&self.spares);
-            self.runtime.spawn(async move { spares.hold() });
+        for _ in 0..self.workers.spare_count {
+            let (spares, workers) = (Arc::clone(&self.spares), Arc::clone(&self.workers));
+            self.runtime.spawn(async move {
+                let since = Instant::now();
+                spares.hold();
+                *workers.held.lock() += since.elapsed();
+            });
         }
-        self.spares.wait_until_held(self.spare_count);
+        self.spares.wait_until_held(self.workers.spare_count);
         // Tasks may have yielded on the workers that are held now.
         self.workers.tasks.wake_all();
     }
