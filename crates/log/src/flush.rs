@@ -36,11 +36,21 @@ impl FlushWork {
     /// [`PartitionLog::on_flush_failed`](crate::PartitionLog::on_flush_failed) has been called. Otherwise the log
     /// directory must be taken offline because it is unknown which data is durable.
     pub fn run(self) -> io::Result<Flushed> {
+        self.run_reporting(|| ())
+    }
+
+    /// Like [`Self::run`], and calls `on_synced` after each sync, so that a slow disk can be told from a stalled one.
+    ///
+    /// # Errors
+    /// Those of [`Self::run`].
+    pub fn run_reporting(self, on_synced: impl Fn()) -> io::Result<Flushed> {
         for file in self.files? {
             file.sync().map_err(lost)?;
+            on_synced();
         }
         if let Some(folder) = self.folder {
             folder.sync()?;
+            on_synced();
         }
         Ok(self.flushed)
     }

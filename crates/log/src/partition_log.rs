@@ -333,6 +333,14 @@ impl PartitionLog {
     /// # Errors
     /// Returns the disk's error. The next start must then recover the log.
     pub fn close(&mut self) -> io::Result<()> {
+        self.close_reporting(|| ())
+    }
+
+    /// Like [`Self::close`], and calls `on_synced` after each sync.
+    ///
+    /// # Errors
+    /// Those of [`Self::close`].
+    pub fn close_reporting(&mut self, on_synced: impl Fn()) -> io::Result<()> {
         let end = self.reader.log_end_offset();
         let segments = self.reader.segments.load();
         let (_, sealed) = segments.split_last().expect("a log has a segment at least");
@@ -351,7 +359,7 @@ impl PartitionLog {
         if let Ok(files) = &mut work.files {
             files.extend(files_of_sealed(&self.folder, &active)?);
         }
-        let flushed = work.run()?;
+        let flushed = work.run_reporting(on_synced)?;
         self.on_flushed(flushed);
         self.remove_old_snapshots(end)
     }

@@ -109,11 +109,13 @@ impl ReplicaManager {
     /// as cleanly shut down, so that the next start can trust them. The marker contains `broker_epoch` (KIP-966).
     /// A directory whose disk stays stalled goes offline, and is left as it is.
     pub async fn shutdown(self: &Arc<Self>, broker_epoch: i64) {
+        // No client waits for the disk any more, and giving it up costs a recovery at the next start.
+        const STALL_FACTOR: u64 = 2;
         self.stop_maintenance();
         tokio::select! {
             biased;
             () = self.close_directories(broker_epoch) => {}
-            () = self.check_for_stalls() => {}
+            () = self.check_for_stalls(STALL_FACTOR) => {}
         }
     }
 

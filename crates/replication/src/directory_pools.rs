@@ -1,5 +1,6 @@
 //! The threads that do blocking work in a log directory, and ways to use them that do not wait for a disk that hangs.
 
+use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -16,6 +17,8 @@ use crate::replica_manager::ReplicaManager;
 const THREADS_MAX: usize = 16;
 /// Nobody waits for deletions, and a disk that deletes large files has less time for others.
 const DELETION_THREADS_MAX: usize = 2;
+/// How often the patience with a disk that makes progress is renewed. Reads from memory may finish while the disk hangs.
+const RENEWALS_MAX: u32 = 20;
 
 /// Work in one log directory never waits for the disk of another one. Within the directory, the work of one pool never waits for
 /// that of the others.
@@ -54,11 +57,12 @@ pub enum Fetcher {
 struct Questions(Mutex<Vec<Weak<()>>>);
 
 impl Questions {
-    /// See [`DirectoryPools::ask`].
+    /// See [`DirectoryPools::ask`]. The patience begins anew if `progress` has changed meanwhile.
     async fn ask<T: Send + 'static>(
         &self,
         pool: &dyn Offload,
         patience: Duration,
+        progress: impl Fn() -> u64,
         question: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
         {
@@ -70,16 +74,25 @@ impl Questions {
         }
         let asked = Arc::new(());
         let held = Arc::clone(&asked);
+        let mut seen = progress();
         let answer = pool.run(move || {
             let answer = question();
             drop(held);
             answer
         });
-        let answer = timeout(patience, answer).await.ok();
-        if answer.is_none() {
-            self.0.lock().push(Arc::downgrade(&asked));
+        let mut answer = pin!(answer);
+        for _ in 0..=RENEWALS_MAX {
+            if let Ok(answer) = timeout(patience, &mut answer).await {
+                return Some(answer);
+            }
+            let now = progress();
+            if now == seen {
+                break;
+            }
+            seen = now;
         }
-        answer
+        self.0.lock().push(Arc::downgrade(&asked));
+        None
     }
 }
 
@@ -107,7 +120,7 @@ impl DirectoryPools {
         patience: Duration,
         question: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        self.questions.ask(&*self.reads, patience, question).await
+        self.questions.ask(&*self.reads, patience, || 0, question).await
     }
 }
 
@@ -122,8 +135,8 @@ impl HostedDirectory {
         }
     }
 
-    /// Reads records for a fetch. Returns `None` once the directory has failed. With `patience`, also if this takes longer, and at
-    /// once while an earlier read that was given up is still waiting for the disk.
+    /// Reads records for a fetch. Returns `None` once the directory has failed. With `patience`, also if no read there finishes for
+    /// so long, and at once while an earlier read that was given up is still waiting for the disk.
     pub async fn read_for<T: Send + 'static>(
         &self,
         fetcher: Fetcher,
@@ -136,7 +149,9 @@ impl HostedDirectory {
             Fetcher::Follower => (&pools.reads, &pools.follower_reads),
         };
         match patience {
-            Some(patience) => self.unless_failed(questions.ask(&**pool, patience, read)).await.flatten(),
+            Some(patience) => {
+                self.unless_failed(questions.ask(&**pool, patience, || self.finished_reads(), read)).await.flatten()
+            }
             None => self.unless_failed(pool.run(read)).await,
         }
     }

@@ -126,7 +126,7 @@ impl Partition {
         let _flushing = self.flushing.lock();
         let Some(work) = self.with_open_log(PartitionLog::flush_work) else { return Ok(()) };
         let operation = self.directory().operation();
-        let flushed = work.run();
+        let flushed = work.run_reporting(|| operation.advance());
         drop(operation);
         let flushed = flushed.inspect_err(|error| {
             self.with_open_log(PartitionLog::on_flush_failed);

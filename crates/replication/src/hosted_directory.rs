@@ -168,6 +168,11 @@ impl HostedDirectory {
         Operation::begin(&self.read_progress)
     }
 
+    /// The number of reads that have finished, see [`Self::reading`].
+    pub(crate) fn finished_reads(&self) -> u64 {
+        self.read_progress.finished()
+    }
+
     /// Takes the directory offline if no write or sync has finished for the last `limit` intervals, although some are
     /// under way, and likewise for reads. To be called once for each interval.
     pub(crate) fn check_progress(&self, interval: Duration, limit: u64) {

@@ -118,7 +118,7 @@ pub(crate) fn start(
     for position in 0..manager.directories().len() {
         tasks.spawn_on(disk_reserve::watch(Arc::downgrade(manager), position), &runtime);
     }
-    tasks.spawn_on(manager.check_for_stalls(), &runtime);
+    tasks.spawn_on(manager.check_for_stalls(1), &runtime);
     let workers = Arc::clone(&manager.environment().workers);
     tasks.spawn_on(replace_blocked_fetchers(Arc::downgrade(manager), workers), &runtime);
     tasks.spawn_on(close_failed_directories(Arc::downgrade(manager), failures), &runtime);
@@ -170,8 +170,8 @@ async fn replace_blocked_fetchers(manager: Weak<ReplicaManager>, workers: Arc<Wo
 }
 
 impl ReplicaManager {
-    /// Takes the directories offline whose disks stay stalled. Never ends.
-    pub(crate) fn check_for_stalls(&self) -> impl Future<Output = ()> + use<> {
+    /// Takes the directories offline whose disks stay stalled for `factor` times [`Self::stall_max`]. Never ends.
+    pub(crate) fn check_for_stalls(&self, factor: u64) -> impl Future<Output = ()> + use<> {
         // The locks of the directories must not outlive the manager.
         let directories = Arc::downgrade(self.shared_directories());
         let interval = (self.stall_max() / STALL_CHECKS).max(INTERVAL_MIN);
@@ -179,7 +179,7 @@ impl ReplicaManager {
             loop {
                 tokio::time::sleep(interval).await;
                 for directory in directories.upgrade().iter().flat_map(|directories| directories.iter()) {
-                    directory.check_progress(interval, STALL_CHECKS.into());
+                    directory.check_progress(interval, factor * u64::from(STALL_CHECKS));
                 }
             }
         }

@@ -541,9 +541,9 @@ impl Partition {
     /// Returns the disk's error; the log must then be recovered at the next start.
     pub(crate) fn close_log(&self) -> io::Result<()> {
         self.close(Closed::Stopped);
-        let _operation = self.directory().operation();
+        let operation = self.directory().operation();
         let _flushing = self.flushing.lock();
-        self.lock_log().close()
+        self.lock_log().close_reporting(|| operation.advance())
     }
 
     /// Waits until no thread uses the files of a closed partition. Blocks.

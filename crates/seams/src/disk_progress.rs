@@ -23,6 +23,11 @@ impl<P: Deref<Target = DiskProgress>> Operation<P> {
         progress.begun.fetch_add(1, Ordering::Relaxed);
         Self(progress)
     }
+
+    /// Reports that the disk has finished one of several steps, such as a sync.
+    pub fn advance(&self) {
+        drop(Operation::begin(&*self.0));
+    }
 }
 
 impl<P: Deref<Target = DiskProgress>> Drop for Operation<P> {
@@ -32,12 +37,18 @@ impl<P: Deref<Target = DiskProgress>> Drop for Operation<P> {
 }
 
 impl DiskProgress {
+    /// The number of operations and steps that have finished.
+    #[must_use]
+    pub fn finished(&self) -> u64 {
+        self.finished.load(Ordering::Acquire)
+    }
+
     /// To be called at regular intervals, by one task. Returns the number of intervals for which operations have been
     /// under way and none has finished. Intervals are counted instead of time, because the process may have been stopped
     /// in between.
     #[must_use]
     pub fn intervals_without_progress(&self) -> u64 {
-        let finished = self.finished.load(Ordering::Acquire);
+        let finished = self.finished();
         let is_waiting = self.begun.load(Ordering::Relaxed) > finished;
         if self.seen.swap(finished, Ordering::Relaxed) != finished || !is_waiting {
             self.checks_without_progress.store(0, Ordering::Relaxed);
@@ -60,6 +71,8 @@ mod tests {
         assert_eq!([(); 3].map(|()| progress.intervals_without_progress()), [0, 1, 2]);
         drop(Operation::begin(&progress));
         assert_eq!([(); 2].map(|()| progress.intervals_without_progress()), [0, 1], "others still finish");
+        stuck.advance();
+        assert_eq!([(); 2].map(|()| progress.intervals_without_progress()), [0, 1], "one of its steps has finished");
         drop(stuck);
         assert_eq!([(); 2].map(|()| progress.intervals_without_progress()), [0, 0]);
     }

@@ -375,3 +375,37 @@ async fn shutdown_gives_up_a_stalled_directory_and_closes_the_other_one_cleanly(
     let is_clean = |folder| disk.facts(&Path::new(folder).join(".kafka_cleanshutdown")).unwrap().is_some();
     assert_eq!(FOLDERS.map(is_clean), [false, true]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn shutdown_waits_for_a_disk_that_finishes_one_sync_after_the_other() {
+    let (World { disk, pools, manager, .. }, [slow, _]) = two_partitions().await;
+    pools.hang(0);
+    let syncs = async {
+        let operation = slow.directory().operation();
+        for _ in 0..3 {
+            sleep(manager.stall_max() * 3 / 2).await;
+            operation.advance();
+        }
+        pools.go_on();
+    };
+    tokio::join!(manager.shutdown(7), syncs);
+    assert!(disk.facts(&Path::new(FOLDERS[0]).join(".kafka_cleanshutdown")).unwrap().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_read_is_awaited_while_its_directory_finishes_reads_but_not_for_ever() {
+    let (World { pools, manager: _manager, .. }, [slow, _]) = two_partitions().await;
+    let patience = Duration::from_millis(100);
+    for (reads, expected) in [(10, Some(())), (100, None)] {
+        pools.hang_altogether(0);
+        let others = async {
+            for _ in 0..reads {
+                sleep(patience * 2 / 3).await;
+                drop(slow.directory().reading());
+            }
+            pools.go_on();
+        };
+        let (read, ()) = tokio::join!(slow.directory().read_for(Fetcher::Consumer, Some(patience), || ()), others);
+        assert_eq!(read, expected);
+    }
+}

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::{Fetching, Reading};
 
-/// How long the partitions of a request wait for a disk that is not theirs.
+/// How long the partitions of a request wait for a disk that is not theirs and finishes no read.
 const PATIENCE: Duration = Duration::from_millis(250);
 
 impl Fetching {
