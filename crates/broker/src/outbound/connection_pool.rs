@@ -8,6 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use dohle_network::Client;
+use dohle_seams::workers::rescuable;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -75,10 +76,10 @@ impl<P: Copy + Ord> ConnectionPool<P> {
         let (done, outcome) = watch::channel(None);
         let (dialer, client_id, runtime) = (self.dialer.clone(), self.client_id.clone(), self.runtime.clone());
         let (host, port) = address.clone();
-        let connecting = self.runtime.spawn(async move {
+        let connecting = self.runtime.spawn(rescuable(async move {
             let client = dialer.dial(Destination::Controller, (&host, port), &client_id, &runtime).await;
             done.send_replace(Some(client.map_err(Arc::new)));
-        });
+        }));
         entries.insert(
             key,
             Entry { outcome: outcome.clone(), connecting: connecting.abort_handle(), first_timeout: None },

@@ -71,14 +71,14 @@ async fn deliver<T: std::marker::Send + 'static, R: std::marker::Send + 'static>
         }
         let (calls, replies): (Vec<T>, Vec<_>) = waiting.into_iter().unzip();
         let sending = send(broker, calls);
-        runtime.spawn(async move {
+        runtime.spawn(rescuable(async move {
             let results = sending.await;
             drop(connection);
             for (reply, result) in replies.into_iter().zip(results) {
                 // The caller may have given up.
                 let _ = reply.send(result);
             }
-        });
+        }));
     }
 }
 

@@ -17,6 +17,7 @@ use dohle_protocol::messages::{
 };
 use dohle_quorum::ControllerHandle;
 use dohle_replication::{PeerError, Peers};
+use dohle_seams::workers::rescuable;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -84,10 +85,10 @@ impl BrokerConnections {
         if let Some(registered) = image.broker(broker).filter(|registered| self.suspected.suspect(registered)) {
             let epoch = registered.epoch;
             let (suspected, routes) = (Arc::clone(&self.suspected), self.routes.clone());
-            self.runtime.spawn(async move {
+            self.runtime.spawn(rescuable(async move {
                 let accepts = || routes.accepts_connections(broker);
                 suspected.check(broker, epoch, &routes.image, accepts).await;
-            });
+            }));
         }
     }
 
@@ -118,7 +119,7 @@ impl BrokerConnections {
         let (host, port) = self.routes.address_of(broker)?;
         let (dialer, client_id, runtime) = (self.routes.dialer.clone(), self.client_id.clone(), self.runtime.clone());
         let (open, (done, outcome)) = (Arc::downgrade(&self.open), oneshot::channel());
-        self.runtime.spawn(async move {
+        self.runtime.spawn(rescuable(async move {
             let client = dialer.dial(Destination::Broker, (&host, port), &client_id, &runtime).await;
             if let (Err(Ok(client)), Some(open)) = (done.send(client), open.upgrade()) {
                 let mut open = open.lock();
@@ -127,7 +128,7 @@ impl BrokerConnections {
                     idle.push(client);
                 }
             }
-        });
+        }));
         outcome.await.map_err(io::Error::other)?
     }
 

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use dohle_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use dohle_protocol::{ApiKey, ErrorCode};
+use dohle_seams::workers::rescuable;
 use dohle_security::login::{Exchange, session_lifetime};
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
-use tokio::sync::{Mutex, OwnedMutexGuard};
-use tokio::task::JoinHandle;
+use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
 use tokio::time::Instant;
 
 use super::{CallError, Client};
@@ -130,8 +130,9 @@ impl Session {
     }
 
     /// Re-authenticates in a task of its own, because a caller that gives up must not leave the exchange half done.
-    fn renew(self: &Arc<Self>, client: &Client, turn: OwnedMutexGuard<()>) -> JoinHandle<OwnedMutexGuard<()>> {
+    fn renew(self: &Arc<Self>, client: &Client, turn: OwnedMutexGuard<()>) -> oneshot::Receiver<OwnedMutexGuard<()>> {
         let (session, client) = (Arc::clone(self), Client { session: None, ..client.clone() });
+        let (done, renewed) = oneshot::channel();
         // Boxed, because the login sends requests, which this function serves.
         let renewing: BoxFuture<'static, _> = Box::pin(async move {
             let times = log_in(&client, &*session.credentials, Instant::now() + RENEWAL_MAX).await;
@@ -139,9 +140,11 @@ impl Session {
                 tracing::warn!(peer = %client.peer_address(), %error, "cannot renew a session");
             }
             *session.times.lock() = times;
-            turn
+            // The caller may have given up.
+            let _ = done.send(turn);
         });
-        self.runtime.spawn(renewing)
+        self.runtime.spawn(rescuable(renewing));
+        renewed
     }
 }
 
