@@ -252,11 +252,17 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
     let may_tear_groups = is_alone && faults.iter().any(|timed| matches!(timed.fault, Fault::Late { .. }));
     let mut clients = Scenario::default().clients;
     clients.retain(|kind| ![Clients::Readers, Clients::Mixed].contains(kind) || !may_tear_groups);
+    let round_trip = Duration::from_millis(generator.one_of(&[0, 0, 0, 2, 40, 150]));
+    // With a few hundred bytes for each round trip, a follower copies less than the clients write, and never catches up.
+    if round_trip > Duration::from_millis(100) {
+        properties
+            .retain(|name, value| !name.starts_with("replica.fetch.") || !["500", "1000"].contains(&value.as_str()));
+    }
     Scenario {
         nodes: generator.nodes,
         controllers: generator.controllers,
         is_secured: seed % 2 == 1,
-        round_trip: Duration::from_millis(generator.one_of(&[0, 0, 0, 2, 40, 150])),
+        round_trip,
         randomness: seed,
         clients,
         properties,

@@ -14,6 +14,7 @@ use dohle_protocol::{ApiKey, ErrorCode};
 use tokio::time::{sleep, timeout};
 
 use crate::client::Client;
+use crate::runs::REPLICAS;
 use crate::world::connect;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -86,7 +87,9 @@ impl Operator {
     /// Moves a partition, and back again once `is_over`.
     pub(crate) async fn move_away(self, topic: String, partition: i32, to: Vec<i32>, is_over: Arc<AtomicBool>) {
         let never = AtomicBool::new(false);
-        if let Some(former) = ask!(self, is_over, client => replicas(client, &topic, partition)) {
+        let former: Option<Vec<i32>> = ask!(self, is_over, client => replicas(client, &topic, partition));
+        // With another number, the partition is still returning from an earlier move.
+        if let Some(former) = former.filter(|former| former.len() == REPLICAS) {
             let _: Option<()> = ask!(self, is_over, client => assign(client, &topic, partition, &to));
             while !is_over.load(Ordering::Relaxed) {
                 sleep(RETRY).await;
@@ -100,6 +103,8 @@ impl Operator {
                     break;
                 }
             }
+            // Such a request shows in the metadata only once its move has ended.
+            let _: Option<()> = ask!(self, never, client => assign(client, &topic, partition, &former));
         }
         self.moving.fetch_sub(1, Ordering::Relaxed);
     }

@@ -23,11 +23,13 @@ use crate::world::{Cluster, connect};
 const HEALING_MAX: Duration = Duration::from_secs(30);
 /// In addition, at a distance: a follower may need a round trip for each small segment or response.
 const HEALING_ROUND_TRIPS: u32 = 300;
+/// What a distance adds to a gap in the service: for an election of leaders, new connections and a rebalance.
+const GAP_ROUND_TRIPS: u32 = 20;
 /// The time for clients to finish their last requests.
 const LAST_REQUESTS: Duration = Duration::from_secs(3);
 /// The round trips after EndTxn until all replicas have the markers, including those for a new secured connection.
 const MARKER_ROUND_TRIPS: u32 = 12;
-const REPLICAS: usize = 3;
+pub(crate) const REPLICAS: usize = 3;
 
 /// What a run without a violation looked like.
 pub(crate) struct Report {
@@ -170,6 +172,7 @@ impl Crowd {
             cluster.spawn(topics::come_and_go(randomness, nodes, network, Arc::clone(&faults_are_over)));
         }
         if let Some(gap_max) = scenario.gap_max.filter(|_| has(Clients::Orders)) {
+            let gap_max = gap_max + GAP_ROUND_TRIPS * scenario.round_trip;
             cluster.spawn(watch(gap_max, Arc::clone(&workload), readers.clone(), Arc::clone(&faults_are_over)));
         }
         Self { workload, ledgers, readers, mixed, faults_are_over, copiers_done, copiers_may_end, copiers }

@@ -69,8 +69,9 @@ impl SharedPace {
         if !blocking::can_sleep() {
             return Ok(());
         }
-        while self.get().is_stuck || self.get().is_stalled {
-            if !blocking::sleep(STUCK_CHECK_INTERVAL) {
+        let hangs = || self.get().is_stuck || self.get().is_stalled;
+        while hangs() {
+            if !blocking::sleep(STUCK_CHECK_INTERVAL) && hangs() {
                 return Err(io::Error::from_raw_os_error(EIO));
             }
         }
