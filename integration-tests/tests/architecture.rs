@@ -55,10 +55,10 @@ const ALLOWED: [(&str, &[&str]); 29] = [
     // These replace external crates, and are just as independent of ours.
     ("base2histogram", &[]),
     ("display-more", &[]),
-    // Accesses brokers over sockets only; encodes requests with our own codecs.
-    ("bench", &["protocol", "nodes"]),
     // These run the broker as a program only.
     ("nodes", &[]),
+    // Accesses brokers over sockets only; encodes requests with our own codecs.
+    ("bench", &["protocol", "nodes"]),
     ("integration-tests", &["nodes"]),
 ];
 
