@@ -1,25 +1,34 @@
-//! Finds the node that a request is for, and asks again after errors that pass.
+//! Finds the node that a request is for, and retries after transient errors.
+//!
+//! A broker answers the requests of a connection in order. So each request has a connection to itself while it is under way, and
+//! a slow one delays no other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use dohle_protocol::messages::describe_cluster_response::DescribeClusterBroker;
-use dohle_protocol::messages::{DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest, MetadataResponse};
+use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
+use dohle_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse, MetadataRequest, MetadataResponse};
 use dohle_protocol::{ErrorCode, Message, Request};
 use tokio::time::{Instant, sleep};
 
 use crate::connection::{Connection, ConnectionOptions};
+use crate::coordinators::find_coordinators;
 use crate::errors::ClientError;
+use crate::leaders::unanswered;
 use crate::properties::{Properties, PropertyError};
 use crate::security::Security;
+
+/// The number of idle connections that are kept for each route. Further ones are closed after their request.
+pub(crate) const IDLE_CONNECTIONS_MAX: usize = 8;
 
 /// Which kind of node the bootstrap addresses belong to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Endpoint {
     /// Brokers.
-    Broker,
+    Broker = 1,
     /// Controllers, which answer administrative requests only.
-    Controller,
+    Controller = 2,
 }
 
 /// The node that a request is for.
@@ -55,22 +64,42 @@ pub struct Node {
     pub is_fenced: bool,
 }
 
-/// A cluster, as a tool sees it.
-#[derive(Debug)]
+impl Node {
+    pub(crate) fn new(id: i32, host: String, port: i32, rack: Option<String>) -> Self {
+        Self { id, host, port: u16::try_from(port).unwrap_or(0), rack, is_fenced: false }
+    }
+}
+
+/// A handle to a cluster. Clones are cheap, and share the connections and the known nodes. Each has a deadline of its own.
+#[derive(Clone, Debug)]
 pub struct Cluster {
+    shared: Arc<Shared>,
+    /// The name of the call under way in the Java client, for the text of its errors.
+    operation: &'static str,
+    deadline: Instant,
+    retries: bool,
+}
+
+#[derive(Debug)]
+struct Shared {
     bootstrap: Vec<(String, u16)>,
     endpoint: Endpoint,
     options: ConnectionOptions,
     api_timeout: Duration,
     retry_backoff: Duration,
-    nodes: BTreeMap<i32, Node>,
-    connections: BTreeMap<Route, Connection>,
-    /// The name of the call under way in the Java client, for the text of its errors.
-    operation: &'static str,
-    deadline: Instant,
-    /// Failed connections that were reported.
-    reported: Vec<String>,
     report: fn(&str),
+    /// Never held while a call waits.
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    nodes: BTreeMap<i32, Node>,
+    idle: BTreeMap<Route, Vec<Connection>>,
+    /// The address that last accepted a connection for [`Route::Any`]. It is tried first, so that a dead one costs its timeout once.
+    last_reached: Option<(String, u16)>,
+    /// The warnings that were reported.
+    reported: BTreeSet<String>,
 }
 
 impl Cluster {
@@ -87,38 +116,58 @@ impl Cluster {
             connect_timeout: properties.milliseconds("socket.connection.setup.timeout.ms", 10_000)?,
             security: Security::new(properties)?,
         };
-        Ok(Self {
+        let shared = Shared {
             bootstrap,
             endpoint,
             options,
             api_timeout: properties.milliseconds("default.api.timeout.ms", 60_000)?,
             retry_backoff: properties.milliseconds("retry.backoff.ms", 100)?,
-            nodes: BTreeMap::new(),
-            connections: BTreeMap::new(),
-            operation: "fetchMetadata",
-            deadline: Instant::now(),
-            reported: Vec::new(),
             report,
-        })
+            state: Mutex::default(),
+        };
+        Ok(Self { shared: Arc::new(shared), operation: "fetchMetadata", deadline: Instant::now(), retries: true })
+    }
+
+    /// A handle whose calls fail with their first transient error, for callers that report why a node does not answer.
+    #[must_use]
+    pub fn without_retries(&self) -> Self {
+        Self { retries: false, ..self.clone() }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether the cluster is reached through its controllers.
     #[must_use]
     pub fn endpoint(&self) -> Endpoint {
-        self.endpoint
+        self.shared.endpoint
     }
 
     /// The value of `default.api.timeout.ms`.
     pub(crate) fn api_timeout(&self) -> Duration {
-        self.api_timeout
+        self.shared.api_timeout
     }
 
-    /// Begins an operation, which may take until `default.api.timeout.ms`. `name` is its name in the Java client.
+    /// A handle for an operation that runs beside others, and may take until `default.api.timeout.ms`. `name` is its name in the
+    /// Java client.
+    #[must_use]
+    pub fn operation(&self, name: &'static str) -> Self {
+        self.operation_within(name, self.api_timeout())
+    }
+
+    /// Like [`operation`](Self::operation), until `time` has passed. Without any time, each request is sent once.
+    #[must_use]
+    pub fn operation_within(&self, name: &'static str, time: Duration) -> Self {
+        Self { operation: name, deadline: Instant::now() + time, ..self.clone() }
+    }
+
+    /// Uses this handle for the next [`operation`](Self::operation).
     pub fn begin(&mut self, name: &'static str) {
-        self.begin_within(name, self.api_timeout);
+        self.begin_within(name, self.api_timeout());
     }
 
-    /// Begins an operation that may take until `time` has passed. Without any time, each request is sent once.
+    /// Uses this handle for the next [`operation_within`](Self::operation_within).
     pub fn begin_within(&mut self, name: &'static str, time: Duration) {
         self.operation = name;
         self.deadline = Instant::now() + time;
@@ -127,16 +176,20 @@ impl Cluster {
     /// The time until the operation must have ended, in milliseconds, for the field of a request.
     #[must_use]
     pub fn remaining_ms(&self) -> i32 {
-        let remaining = self.deadline.saturating_duration_since(Instant::now()).min(self.options.request_timeout);
+        let remaining =
+            self.deadline.saturating_duration_since(Instant::now()).min(self.shared.options.request_timeout);
         i32::try_from(remaining.as_millis()).unwrap_or(i32::MAX)
     }
 
     /// Waits before the next attempt after a transient error.
     ///
     /// # Errors
-    /// [`ClientError::TimedOut`] if the operation has no time left.
-    pub async fn wait_after(&mut self, error: &ClientError) -> Result<(), ClientError> {
-        if Instant::now() + self.retry_backoff >= self.deadline {
+    /// [`ClientError::TimedOut`] if the operation has no time left, and `error` itself [without retries](Self::without_retries).
+    pub async fn wait_after(&self, error: &ClientError) -> Result<(), ClientError> {
+        if !self.retries {
+            return Err(error.clone());
+        }
+        if Instant::now() + self.shared.retry_backoff >= self.deadline {
             let text = match error {
                 ClientError::Disconnected(_) => {
                     format!("Timed out waiting for a node assignment. Call: {}", self.operation)
@@ -145,7 +198,7 @@ impl Cluster {
             };
             return Err(ClientError::TimedOut(text));
         }
-        sleep(self.retry_backoff).await;
+        sleep(self.shared.retry_backoff).await;
         Ok(())
     }
 
@@ -153,7 +206,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Any but [`ClientError::Refused`] and [`ClientError::Disconnected`].
-    pub async fn call<Q: Request>(&mut self, route: Route, request: &Q) -> Result<Q::Response, ClientError> {
+    pub async fn call<Q: Request>(&self, route: Route, request: &Q) -> Result<Q::Response, ClientError> {
         self.call_at_most(route, i16::MAX, request).await
     }
 
@@ -162,56 +215,54 @@ impl Cluster {
     /// # Errors
     /// See [`call`](Self::call).
     pub async fn call_at_most<Q: Request>(
-        &mut self,
+        &self,
         route: Route,
         version: i16,
         request: &Q,
     ) -> Result<Q::Response, ClientError> {
-        let mut was_redirected = false;
+        let (mut target, mut was_redirected) = (route, false);
         loop {
-            match self.call_once(route, version, request).await {
-                Err(error @ ClientError::Disconnected(_)) => self.wait_for_node(&error).await?,
-                Ok(response) if route == Route::Any && needs_controller(&response) => {
+            match self.call_once(target, version, request).await {
+                Err(error @ ClientError::Disconnected(_)) => {
+                    self.wait_for_node(&error).await?;
+                    target = route;
+                }
+                Ok(response) if route == Route::Any && self.retries && needs_controller(&response) => {
                     if std::mem::replace(&mut was_redirected, true) {
                         self.wait_after(&ClientError::refused(ErrorCode::NotController.code(), None)).await?;
                     }
-                    Box::pin(self.turn_to_controller()).await?;
+                    target = Box::pin(self.controller()).await?;
                 }
                 other => return other,
             }
         }
     }
 
-    /// Leads [`Route::Any`] to the controller. With ZooKeeper, that is one of the brokers, and the others forward no requests to it.
-    async fn turn_to_controller(&mut self) -> Result<(), ClientError> {
-        if self.endpoint == Endpoint::Controller {
+    /// The route to the controller. With ZooKeeper, that is one of the brokers, and the others forward no requests to it.
+    async fn controller(&self) -> Result<Route, ClientError> {
+        if self.endpoint() == Endpoint::Controller {
             self.disconnect(Route::Any);
-            return Ok(());
+            return Ok(Route::Any);
         }
-        let controller = self.metadata(Some(&[])).await?.controller_id;
-        match self.open(Route::Node(controller)).await {
-            Ok(connection) => drop(self.connections.insert(Route::Any, connection)),
-            // Another one is about to be elected.
-            Err(ClientError::Disconnected(_)) => {}
-            Err(error) => return Err(error),
-        }
-        Ok(())
+        let id = self.metadata(Some(&[])).await?.controller_id;
+        // During an election there is none.
+        Ok(if self.known_node(id).is_some() { Route::Node(id) } else { Route::Any })
     }
 
     /// Reports a failed connection, once for each cause, and waits before the next attempt.
-    async fn wait_for_node(&mut self, error: &ClientError) -> Result<(), ClientError> {
+    async fn wait_for_node(&self, error: &ClientError) -> Result<(), ClientError> {
         self.warn_once(error.message());
         self.wait_after(error).await
     }
 
     pub(crate) fn warn(&self, text: &str) {
-        (self.report)(text);
+        (self.shared.report)(text);
     }
 
-    pub(crate) fn warn_once(&mut self, text: String) {
-        if !self.reported.contains(&text) {
+    pub(crate) fn warn_once(&self, text: String) {
+        let is_new = self.state().reported.insert(text.clone());
+        if is_new {
             self.warn(&text);
-            self.reported.push(text);
         }
     }
 
@@ -222,12 +273,12 @@ impl Cluster {
         }
     }
 
-    /// Like [`call`](Self::call), and asks again as long as `check` finds an error that passes.
+    /// Like [`call`](Self::call), and retries as long as `check` finds a transient error.
     ///
     /// # Errors
     /// See [`call`](Self::call), and the other errors of `check`.
     pub async fn ask<Q: Request>(
-        &mut self,
+        &self,
         route: Route,
         request: &Q,
         check: fn(&Q::Response) -> Result<(), ClientError>,
@@ -250,7 +301,7 @@ impl Cluster {
     /// # Errors
     /// See [`ask`](Self::ask).
     pub async fn ask_coordinator<Q: Request>(
-        &mut self,
+        &self,
         (kind, key): (CoordinatorKind, &str),
         version: i16,
         request: &Q,
@@ -268,73 +319,95 @@ impl Cluster {
 
     /// Sends a request once, for callers that look for another node if this one is gone.
     pub(crate) async fn call_once<Q: Request>(
-        &mut self,
+        &self,
         route: Route,
         version: i16,
         request: &Q,
     ) -> Result<Q::Response, ClientError> {
-        let called = self.connection(route).await?.call_at_most(version, request).await;
-        called.inspect_err(|_| self.disconnect(route))
+        let mut connection = self.take_connection(route).await?;
+        // A call that fails or is cancelled closes its connection, where the next request could wait behind it.
+        let response = connection.call_at_most(version, request).await;
+        if response.is_ok() || matches!(response, Err(ClientError::Unsupported(_))) {
+            self.return_connection(route, connection);
+        } else {
+            self.disconnect(route);
+        }
+        response
     }
 
-    /// Like [`connection`](Self::connection), and tries again until the operation's time is over.
-    ///
-    /// # Errors
-    /// See [`call`](Self::call).
-    pub async fn reach(&mut self, route: Route) -> Result<&mut Connection, ClientError> {
-        while let Err(error) = self.connection(route).await {
-            if !error.is_transient() {
-                return Err(error);
+    /// The highest version of a request that a node supports. Makes one attempt to connect.
+    pub(crate) async fn version_of<Q: Request>(&self, route: Route) -> Result<i16, ClientError> {
+        let connection = self.take_connection(route).await?;
+        let version = connection.version_of::<Q>();
+        self.return_connection(route, connection);
+        version
+    }
+
+    /// Like [`version_of`](Self::version_of), and retries until the operation's time is over.
+    pub(crate) async fn wait_for_version<Q: Request>(&self, route: Route) -> Result<i16, ClientError> {
+        loop {
+            match self.version_of::<Q>(route).await {
+                Err(error) if error.is_transient() => self.wait_for_node(&error).await?,
+                other => return other,
             }
-            self.wait_for_node(&error).await?;
         }
-        self.connection(route).await
     }
 
     /// Requires a node to speak at least this version of an API. Earlier versions would drop the field that `feature` needs.
     ///
     /// # Errors
-    /// [`ClientError::Unsupported`], and see [`call`](Self::call).
-    pub async fn require<Q: Request>(&mut self, route: Route, version: i16, feature: &str) -> Result<(), ClientError> {
-        if self.reach(route).await?.version_of::<Q>()? >= version {
+    /// [`ClientError::TooOld`], and see [`call`](Self::call).
+    pub async fn require<Q: Request>(&self, route: Route, version: i16, feature: &str) -> Result<(), ClientError> {
+        if self.wait_for_version::<Q>(route).await? >= version {
             return Ok(());
         }
-        let api = Q::KEY.name();
-        Err(ClientError::Unsupported(format!(
-            "The node is too old for {feature}, which needs version {version} of {api}"
-        )))
+        Err(ClientError::TooOld { feature: feature.to_owned(), api: Q::KEY.name(), version })
     }
 
-    /// The connection for a route, opened if there is none.
-    ///
-    /// # Errors
-    /// [`ClientError::Disconnected`] if no address answers, and the errors of TLS and the login.
-    pub async fn connection(&mut self, route: Route) -> Result<&mut Connection, ClientError> {
-        if !self.connections.contains_key(&route) {
-            let connection = self.open(route).await?;
-            self.connections.insert(route, connection);
+    /// An idle connection for a route, or else a new one.
+    async fn take_connection(&self, route: Route) -> Result<Connection, ClientError> {
+        let idle = self.state().idle.get_mut(&route).and_then(|idle| {
+            idle.retain(|connection| !connection.has_ended());
+            idle.pop()
+        });
+        match idle {
+            Some(connection) => Ok(connection),
+            None => self.open(route).await,
         }
-        Ok(self.connections.get_mut(&route).expect("it was just opened"))
+    }
+
+    fn return_connection(&self, route: Route, connection: Connection) {
+        let mut state = self.state();
+        let is_current = match route {
+            Route::Any => true,
+            Route::Node(id) => state.nodes.get(&id).is_some_and(|node| connection.leads_to(node)),
+        };
+        if is_current
+            && let idle = state.idle.entry(route).or_default()
+            && idle.len() < IDLE_CONNECTIONS_MAX
+        {
+            idle.push(connection);
+        }
     }
 
     /// Opens another connection, for a caller that uses it alone.
     ///
     /// # Errors
     /// [`ClientError::Disconnected`] if no address answers, and the errors of TLS and the login.
-    pub async fn open(&mut self, route: Route) -> Result<Connection, ClientError> {
+    pub async fn open(&self, route: Route) -> Result<Connection, ClientError> {
         match route {
             Route::Node(id) => {
                 let node = self.node(id).await?;
-                Connection::open(&node.host, node.port, &self.options).await
+                self.open_address(&node.host, node.port).await
             }
-            Route::Any if self.endpoint == Endpoint::Controller => self.open_active_controller().await,
+            Route::Any if self.shared.endpoint == Endpoint::Controller => self.open_active_controller().await,
             Route::Any => self.open_any().await,
         }
     }
 
     /// Like [`open`](Self::open), for a task of its own. `None` if no metadata has named the node.
     pub(crate) fn opening(&self, id: i32) -> Option<impl Future<Output = Result<Connection, ClientError>> + use<>> {
-        let (node, options) = (self.nodes.get(&id)?.clone(), self.options.clone());
+        let (node, options) = (self.known_node(id)?, self.shared.options.clone());
         Some(async move { Connection::open(&node.host, node.port, &options).await })
     }
 
@@ -343,57 +416,73 @@ impl Cluster {
     /// # Errors
     /// [`ClientError::Disconnected`] if the address does not answer, and the errors of TLS and the login.
     pub async fn open_address(&self, host: &str, port: u16) -> Result<Connection, ClientError> {
-        Connection::open(host, port, &self.options).await
+        Connection::open(host, port, &self.shared.options).await
     }
 
-    /// Closes the connection for a route, after an error. The next use opens another one.
-    pub fn disconnect(&mut self, route: Route) {
-        self.connections.remove(&route);
+    /// Closes the idle connections for a route, after an error. The next use opens another one.
+    pub fn disconnect(&self, route: Route) {
+        self.state().idle.remove(&route);
     }
 
     async fn open_any(&self) -> Result<Connection, ClientError> {
+        let addresses: Vec<(String, u16)> = {
+            let state = self.state();
+            let known = state.nodes.values().map(|node| (node.host.clone(), node.port));
+            let all = self.shared.bootstrap.iter().cloned().chain(known);
+            let others = all.filter(|address| state.last_reached.as_ref() != Some(address));
+            state.last_reached.iter().cloned().chain(others).collect()
+        };
         let mut failure = ClientError::Disconnected("there is no address".to_owned());
-        let known = self.nodes.values().map(|node| (&node.host, node.port));
-        for (host, port) in self.bootstrap.iter().map(|(host, port)| (host, *port)).chain(known) {
-            match Connection::open(host, port, &self.options).await {
+        for (host, port) in addresses {
+            match self.open_address(&host, port).await {
+                Ok(connection) => {
+                    self.state().last_reached = Some((host, port));
+                    return Ok(connection);
+                }
                 Err(error @ ClientError::Disconnected(_)) => failure = error,
                 // Others would refuse the same account or certificate.
-                other => return other,
+                Err(error) => return Err(error),
             }
         }
         Err(failure)
     }
 
-    async fn open_active_controller(&mut self) -> Result<Connection, ClientError> {
+    async fn open_active_controller(&self) -> Result<Connection, ClientError> {
         let mut first = self.open_any().await?;
-        let described = first.call(&DescribeClusterRequest { endpoint_type: 2, ..Default::default() }).await?;
-        ClientError::check(described.error_code, described.error_message.as_deref())?;
-        let active = described.brokers.iter().find(|node| node.broker_id == described.controller_id);
+        let described = first.call(&self.describe_request()).await?;
+        let active = self.described_nodes(&described)?.into_iter().find(|node| node.id == described.controller_id);
         let active = active.ok_or_else(|| ClientError::Disconnected("no controller is active".to_owned()))?;
-        let port = u16::try_from(active.port).unwrap_or(0);
-        if first.address() == format!("{}:{port}", active.host) {
-            return Ok(first);
-        }
-        Connection::open(&active.host, port, &self.options).await
+        if first.leads_to(&active) { Ok(first) } else { self.open_address(&active.host, active.port).await }
     }
 
-    async fn node(&mut self, id: i32) -> Result<Node, ClientError> {
-        if let Some(node) = self.nodes.get(&id) {
-            return Ok(node.clone());
+    /// The node with this id, if a response has named it.
+    pub(crate) fn known_node(&self, id: i32) -> Option<Node> {
+        self.state().nodes.get(&id).cloned()
+    }
+
+    async fn node(&self, id: i32) -> Result<Node, ClientError> {
+        if let Some(node) = self.known_node(id) {
+            return Ok(node);
         }
         Box::pin(self.nodes()).await?;
-        self.nodes.get(&id).cloned().ok_or_else(|| ClientError::Disconnected(format!("node {id} is not available")))
+        self.known_node(id).ok_or_else(|| ClientError::Disconnected(format!("node {id} is not available")))
+    }
+
+    /// Notes the address of a node, which may have changed.
+    pub(crate) fn remember(&self, node: Node) {
+        let mut state = self.state();
+        if let Some(idle) = state.idle.get_mut(&Route::Node(node.id)) {
+            idle.retain(|connection| connection.leads_to(&node));
+        }
+        state.nodes.insert(node.id, node);
     }
 
     /// The metadata of these topics, or of all with `None`. Never creates a topic.
     ///
     /// # Errors
     /// See [`call`](Self::call).
-    pub async fn metadata(&mut self, topics: Option<&[String]>) -> Result<MetadataResponse, ClientError> {
-        let named = |name: &String| dohle_protocol::messages::metadata_request::MetadataRequestTopic {
-            name: Some(name.clone()),
-            ..Default::default()
-        };
+    pub async fn metadata(&self, topics: Option<&[String]>) -> Result<MetadataResponse, ClientError> {
+        let named = |name: &String| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() };
         let request = MetadataRequest {
             topics: topics.map(|topics| topics.iter().map(named).collect()),
             allow_auto_topic_creation: false,
@@ -401,19 +490,7 @@ impl Cluster {
         };
         let metadata = self.call(Route::Any, &request).await?;
         ClientError::check(metadata.error_code, None)?;
-        for broker in &metadata.brokers {
-            let node = Node {
-                id: broker.node_id,
-                host: broker.host.clone(),
-                port: u16::try_from(broker.port).unwrap_or(0),
-                rack: broker.rack.clone(),
-                is_fenced: false,
-            };
-            // Its address may have changed.
-            if self.nodes.insert(node.id, node.clone()).is_some_and(|before| before != node) {
-                self.connections.remove(&Route::Node(node.id));
-            }
-        }
+        brokers_in(&metadata).for_each(|node| self.remember(node));
         Ok(metadata)
     }
 
@@ -421,66 +498,54 @@ impl Cluster {
     ///
     /// # Errors
     /// See [`call`](Self::call).
-    pub async fn nodes(&mut self) -> Result<Vec<Node>, ClientError> {
-        if self.endpoint == Endpoint::Controller {
-            return self.controllers().await;
-        }
-        let alive = self.metadata(Some(&[])).await?;
-        let ids: Vec<i32> = alive.brokers.iter().map(|broker| broker.node_id).collect();
-        self.nodes.retain(|id, _| ids.contains(id));
-        Ok(self.nodes.values().cloned().collect())
+    pub async fn nodes(&self) -> Result<Vec<Node>, ClientError> {
+        let mut nodes = match self.endpoint() {
+            // They do not serve Metadata.
+            Endpoint::Controller => self.described_nodes(&self.call(Route::Any, &self.describe_request()).await?)?,
+            Endpoint::Broker => brokers_in(&self.metadata(Some(&[])).await?).collect(),
+        };
+        nodes.sort_by_key(|node| node.id);
+        let is_listed = |id: &i32| nodes.binary_search_by_key(id, |node| node.id).is_ok();
+        let mut state = self.state();
+        state.nodes.retain(|id, _| is_listed(id));
+        state.idle.retain(|route, _| !matches!(route, Route::Node(id) if !is_listed(id)));
+        Ok(nodes)
     }
 
-    /// The controllers, which do not serve Metadata.
-    async fn controllers(&mut self) -> Result<Vec<Node>, ClientError> {
-        let request = DescribeClusterRequest { endpoint_type: 2, ..Default::default() };
-        let described = self.call(Route::Any, &request).await?;
+    /// The request for the nodes of the kind that the bootstrap addresses belong to.
+    pub(crate) fn describe_request(&self) -> DescribeClusterRequest {
+        DescribeClusterRequest { endpoint_type: self.endpoint() as i8, ..Default::default() }
+    }
+
+    /// The nodes in a response. Notes the addresses of those that are alive.
+    pub(crate) fn described_nodes(&self, described: &DescribeClusterResponse) -> Result<Vec<Node>, ClientError> {
         ClientError::check(described.error_code, described.error_message.as_deref())?;
-        let node = |it: DescribeClusterBroker| Node {
-            id: it.broker_id,
-            host: it.host,
-            port: u16::try_from(it.port).unwrap_or(0),
-            rack: it.rack,
+        let nodes = described.brokers.iter().map(|it| Node {
             is_fenced: it.is_fenced,
-        };
-        let mut controllers: Vec<Node> = described.brokers.into_iter().map(node).collect();
-        controllers.sort_by_key(|node| node.id);
-        self.nodes = controllers.iter().map(|node| (node.id, node.clone())).collect();
-        Ok(controllers)
+            ..Node::new(it.broker_id, it.host.clone(), it.port, it.rack.clone())
+        });
+        let nodes: Vec<Node> = nodes.collect();
+        nodes.iter().filter(|node| !node.is_fenced).for_each(|node| self.remember(node.clone()));
+        Ok(nodes)
     }
 
     /// The route to the coordinator of a group or transactional id. Waits until there is one.
     ///
     /// # Errors
-    /// See [`call`](Self::call), and [`ClientError::Refused`] for errors that do not pass.
-    pub async fn coordinator(&mut self, kind: CoordinatorKind, key: &str) -> Result<Route, ClientError> {
-        let request = FindCoordinatorRequest {
-            key: key.to_owned(),
-            key_type: kind as i8,
-            coordinator_keys: vec![key.to_owned()],
-        };
+    /// See [`call`](Self::call), and [`ClientError::Refused`] for errors that are not transient.
+    pub async fn coordinator(&self, kind: CoordinatorKind, key: &str) -> Result<Route, ClientError> {
         loop {
-            let found = self.call(Route::Any, &request).await?;
-            // Before version 4 there is no list.
-            let (code, message, node) = match found.coordinators.into_iter().next() {
-                Some(first) => (first.error_code, first.error_message, (first.node_id, first.host, first.port)),
-                None => (found.error_code, found.error_message, (found.node_id, found.host, found.port)),
-            };
-            if code == ErrorCode::None.code() {
-                let (id, host, port) = node;
-                let port = u16::try_from(port).unwrap_or(0);
-                self.nodes.insert(id, Node { id, host, port, rack: None, is_fenced: false });
-                return Ok(Route::Node(id));
+            let mut found = find_coordinators(self, kind, vec![key.to_owned()]).await?;
+            match found.remove(key).unwrap_or_else(|| Err(unanswered())) {
+                Err(error) if error.is_transient() => self.wait_after(&error).await?,
+                other => return other.map(Route::Node),
             }
-            let denied = (code == ErrorCode::GroupAuthorizationFailed.code())
-                .then(|| format!("Not authorized to access group: {key}"));
-            let error = ClientError::refused(code, denied.or(message).as_deref());
-            if !error.is_transient() {
-                return Err(error);
-            }
-            self.wait_after(&error).await?;
         }
     }
+}
+
+fn brokers_in(metadata: &MetadataResponse) -> impl Iterator<Item = Node> {
+    metadata.brokers.iter().map(|it| Node::new(it.node_id, it.host.clone(), it.port, it.rack.clone()))
 }
 
 /// Whether the node has refused a request that only the active controller serves.

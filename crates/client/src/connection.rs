@@ -1,4 +1,4 @@
-//! A tool's connection to one broker or controller, with the timeouts and the errors of the Java client.
+//! A connection to one broker or controller, with the timeouts and the errors of the Java client.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use dohle_protocol::{Message, Request};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 
+use crate::cluster::Node;
 use crate::errors::ClientError;
 use crate::login;
 use crate::security::Security;
@@ -67,6 +68,16 @@ impl Connection {
     #[must_use]
     pub fn address(&self) -> &str {
         &self.address
+    }
+
+    /// Whether the connection was opened to the current address of a node.
+    pub(crate) fn leads_to(&self, node: &Node) -> bool {
+        self.address == format!("{}:{}", node.host, node.port)
+    }
+
+    /// Whether the connection is known to be closed, as brokers do with idle ones.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.client.has_ended()
     }
 
     /// The highest version of an API that both sides speak.

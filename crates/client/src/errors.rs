@@ -19,6 +19,16 @@ pub enum ClientError {
     /// The broker does not have the API, or no version of it that this release speaks.
     #[error("org.apache.kafka.common.errors.UnsupportedVersionException: {0}")]
     Unsupported(String),
+    /// The node has the API, but only in versions that would drop a field of the request.
+    #[error("org.apache.kafka.common.errors.UnsupportedVersionException: {}", self.message())]
+    TooOld {
+        /// What the caller has asked for.
+        feature: String,
+        /// The name of the API.
+        api: &'static str,
+        /// The first version with the field.
+        version: i16,
+    },
     /// The connection could not be made or has ended.
     #[error("org.apache.kafka.common.errors.DisconnectException: {0}")]
     Disconnected(String),
@@ -76,8 +86,40 @@ impl ClientError {
             Self::TimedOut(text) | Self::Unsupported(text) | Self::Disconnected(text) | Self::Handshake(text) => {
                 text.clone()
             }
+            Self::TooOld { feature, api, version } => {
+                format!("The node is too old for {feature}, which needs version {version} of {api}")
+            }
             Self::Malformed(error) => error.to_string(),
         }
+    }
+
+    /// Gives the feature in [`TooOld`](Self::TooOld) the name by which the user knows it, such as that of an option.
+    #[must_use]
+    pub fn naming_feature(mut self, name: &str) -> Self {
+        if let Self::TooOld { feature, .. } = &mut self {
+            name.clone_into(feature);
+        }
+        self
+    }
+
+    /// Whether the client lacks a permission.
+    #[must_use]
+    pub fn is_authorization_failure(&self) -> bool {
+        matches!(
+            self.code(),
+            Some(
+                ErrorCode::ClusterAuthorizationFailed
+                    | ErrorCode::TopicAuthorizationFailed
+                    | ErrorCode::GroupAuthorizationFailed
+                    | ErrorCode::TransactionalIdAuthorizationFailed
+            )
+        )
+    }
+
+    /// Whether a partition has no leader, or does not exist.
+    #[must_use]
+    pub fn is_missing_leader(&self) -> bool {
+        matches!(self.code(), Some(ErrorCode::LeaderNotAvailable | ErrorCode::UnknownTopicOrPartition))
     }
 
     /// Whether a caller without a time limit should try again: the error is transient, or such errors have used up the time.
@@ -92,7 +134,11 @@ impl ClientError {
         match self {
             Self::Disconnected(_) => true,
             Self::Refused { .. } => self.code().is_some_and(is_retriable),
-            Self::TimedOut(_) | Self::Unsupported(_) | Self::Handshake(_) | Self::Malformed(_) => false,
+            Self::TimedOut(_)
+            | Self::Unsupported(_)
+            | Self::TooOld { .. }
+            | Self::Handshake(_)
+            | Self::Malformed(_) => false,
         }
     }
 }

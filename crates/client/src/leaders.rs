@@ -7,9 +7,10 @@ use dohle_protocol::{ErrorCode, Request};
 use crate::cluster::{Cluster, Route};
 use crate::errors::ClientError;
 use crate::fetcher::PartitionName;
+use crate::scatter::{Results, scatter};
 
 /// The result for each partition.
-pub type Outcomes<T> = BTreeMap<PartitionName, Result<T, ClientError>>;
+pub type Outcomes<T> = Results<PartitionName, T>;
 
 /// Groups partitions as requests list them: each topic with its indexes.
 pub fn by_topic<'a>(
@@ -22,55 +23,26 @@ pub fn by_topic<'a>(
     topics.into_iter()
 }
 
-/// Sends each leader the `request` for its partitions, and follows leaders that change until the operation's time is over.
+/// Sends each leader the `request` for its partitions, all at once, and follows leaders that change until the operation's time is over.
 /// Every partition has an outcome. Those that do not exist or have no leader fail at once.
 ///
 /// # Errors
 /// If no broker answers with metadata in time.
 pub async fn ask_leaders<Q: Request, T>(
-    cluster: &mut Cluster,
+    cluster: &Cluster,
     partitions: &BTreeSet<PartitionName>,
     request: impl Fn(&[PartitionName]) -> Q,
     read: impl Fn(Q::Response) -> Outcomes<T>,
 ) -> Result<Outcomes<T>, ClientError> {
-    let mut outcomes = Outcomes::new();
-    let mut open = partitions.clone();
-    while !open.is_empty() {
-        let mut by_leader: BTreeMap<i32, Vec<PartitionName>> = BTreeMap::new();
-        for (partition, leader) in leaders_of(cluster, std::mem::take(&mut open)).await? {
-            match leader {
-                Ok(leader) => by_leader.entry(leader).or_default().push(partition),
-                Err(error) => drop(outcomes.insert(partition, Err(error))),
-            }
-        }
-        let mut transient = None;
-        for (leader, led) in by_leader {
-            let mut answered = cluster.call_once(Route::Node(leader), i16::MAX, &request(&led)).await.map(&read);
-            for partition in led {
-                let outcome = match &mut answered {
-                    Ok(answered) => answered.remove(&partition).unwrap_or_else(|| Err(unanswered())),
-                    Err(error) => Err(error.clone()),
-                };
-                match outcome {
-                    Err(error) if error.is_transient() && error.code() != Some(ErrorCode::CorruptMessage) => {
-                        open.insert(partition);
-                        transient = Some(error);
-                    }
-                    outcome => drop(outcomes.insert(partition, outcome)),
-                }
-            }
-        }
-        if let Some(error) = transient
-            && let Err(late) = cluster.wait_after(&error).await
-        {
-            outcomes.extend(open.into_iter().map(|partition| (partition, Err(late.clone()))));
-            break;
-        }
-    }
-    Ok(outcomes)
+    let (request, read) = (&request, &read);
+    let ask = |leader, led: Vec<PartitionName>| async move {
+        cluster.call_once(Route::Node(leader), i16::MAX, &request(&led)).await.map(read)
+    };
+    // The metadata has the last word on whether a partition exists and has a leader.
+    scatter(cluster, partitions, |open| leaders_of(cluster, open), |_| false, ask).await
 }
 
-async fn leaders_of(cluster: &mut Cluster, partitions: BTreeSet<PartitionName>) -> Result<Outcomes<i32>, ClientError> {
+async fn leaders_of(cluster: &Cluster, partitions: Vec<PartitionName>) -> Result<Outcomes<i32>, ClientError> {
     let names: Vec<String> = by_topic(&partitions).map(|(name, _)| name).collect();
     let (mut codes, mut leaders) = (BTreeMap::new(), BTreeMap::new());
     for topic in cluster.metadata(Some(&names)).await?.topics {
@@ -89,9 +61,9 @@ async fn leaders_of(cluster: &mut Cluster, partitions: BTreeSet<PartitionName>) 
     Ok(partitions.iter().map(|partition| (partition.clone(), leader(partition))).collect())
 }
 
-/// The error of a partition that a response does not mention.
+/// The error of a partition or another item that a response does not mention.
 pub(crate) fn unanswered() -> ClientError {
-    ClientError::Disconnected("the response lacks the partition".to_owned())
+    ClientError::Disconnected("the response lacks a result that was asked for".to_owned())
 }
 
 /// The error of a partition that has no leader now.

@@ -1,13 +1,13 @@
 //! A Kafka client for command-line tools.
 //!
 //! It speaks with Dohle and with Apache Kafka in KRaft mode, and takes the properties of the Java client, so that files for
-//! `--command-config` work unchanged, including those for TLS and SASL. A tool does one thing at a time: a call takes `&mut self`,
-//! and only a producer has several requests under way. Brokers are asked again after errors that pass, until `default.api.timeout.ms`, as the
-//! Java client does.
+//! `--command-config` work unchanged, including those for TLS and SASL. Clones of a [`Cluster`] share its connections, and
+//! their operations run side by side. Calls are retried after transient errors until `default.api.timeout.ms`, as in the Java client.
 
 mod bearer;
 mod cluster;
 mod connection;
+mod coordinators;
 mod credentials;
 mod errors;
 mod fetcher;
@@ -19,6 +19,7 @@ mod offsets;
 mod periods;
 mod producer;
 mod properties;
+mod scatter;
 mod security;
 #[cfg(test)]
 mod tests;

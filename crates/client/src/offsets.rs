@@ -20,10 +20,7 @@ type Offsets = BTreeMap<PartitionName, i64>;
 ///
 /// # Errors
 /// If a broker refuses or does not answer in time.
-pub async fn start_offsets(
-    cluster: &mut Cluster,
-    partitions: &BTreeSet<PartitionName>,
-) -> Result<Offsets, ClientError> {
+pub async fn start_offsets(cluster: &Cluster, partitions: &BTreeSet<PartitionName>) -> Result<Offsets, ClientError> {
     list(cluster, partitions, EARLIEST).await
 }
 
@@ -31,7 +28,7 @@ pub async fn start_offsets(
 ///
 /// # Errors
 /// If a broker refuses or does not answer in time.
-pub async fn end_offsets(cluster: &mut Cluster, partitions: &BTreeSet<PartitionName>) -> Result<Offsets, ClientError> {
+pub async fn end_offsets(cluster: &Cluster, partitions: &BTreeSet<PartitionName>) -> Result<Offsets, ClientError> {
     list(cluster, partitions, LATEST).await
 }
 
@@ -40,7 +37,7 @@ pub async fn end_offsets(cluster: &mut Cluster, partitions: &BTreeSet<PartitionN
 /// # Errors
 /// If a broker refuses or does not answer in time.
 pub async fn offsets_from(
-    cluster: &mut Cluster,
+    cluster: &Cluster,
     partitions: &BTreeSet<PartitionName>,
     timestamp_ms: i64,
 ) -> Result<Offsets, ClientError> {
@@ -49,11 +46,7 @@ pub async fn offsets_from(
     Ok(offsets)
 }
 
-async fn list(
-    cluster: &mut Cluster,
-    partitions: &BTreeSet<PartitionName>,
-    timestamp: i64,
-) -> Result<Offsets, ClientError> {
+async fn list(cluster: &Cluster, partitions: &BTreeSet<PartitionName>, timestamp: i64) -> Result<Offsets, ClientError> {
     let mut offsets = Offsets::new();
     for (partition, outcome) in list_offsets(cluster, partitions, timestamp).await? {
         match outcome {
@@ -73,7 +66,7 @@ async fn list(
 /// # Errors
 /// If no broker answers with metadata in time.
 pub async fn list_offsets(
-    cluster: &mut Cluster,
+    cluster: &Cluster,
     partitions: &BTreeSet<PartitionName>,
     timestamp: i64,
 ) -> Result<Outcomes<i64>, ClientError> {
@@ -82,7 +75,7 @@ pub async fn list_offsets(
 
 /// Like [`list_offsets`]. With `is_committed_only`, a partition ends before its first open transaction.
 pub(crate) async fn list_visible_offsets(
-    cluster: &mut Cluster,
+    cluster: &Cluster,
     partitions: &BTreeSet<PartitionName>,
     timestamp: i64,
     is_committed_only: bool,

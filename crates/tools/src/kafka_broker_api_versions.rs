@@ -26,7 +26,7 @@ async fn show(cluster: &mut Cluster, out: &mut dyn Write) -> Result<(), Failure>
     for Node { id, host, port, rack, is_fenced } in cluster.nodes().await? {
         let rack = rack.unwrap_or_else(|| "null".to_owned());
         write!(out, "{host}:{port} (id: {id} rack: {rack} isFenced: {is_fenced}) -> ")?;
-        match cluster.connection(Route::Node(id)).await {
+        match cluster.open(Route::Node(id)).await {
             Ok(connection) => writeln!(out, "(\n\t{}\n)", lines(&connection.versions().api_keys).join(",\n\t"))?,
             Err(error) => writeln!(out, "ERROR: {error}")?,
         }

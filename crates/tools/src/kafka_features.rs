@@ -131,7 +131,7 @@ async fn describe(cluster: &mut Cluster, node: Option<i32>, out: &mut dyn Write)
         return Err(Failure::text(format!("Invalid node id {id}: must be non-negative.")));
     }
     cluster.begin("describeFeatures");
-    let mut known = cluster.reach(node.map_or(Route::Any, Route::Node)).await?.versions().clone();
+    let mut known = cluster.open(node.map_or(Route::Any, Route::Node)).await?.versions().clone();
     known.supported_features.sort_by(|a, b| a.name.cmp(&b.name));
     let epoch =
         if known.finalized_features_epoch < 0 { "-".to_owned() } else { known.finalized_features_epoch.to_string() };

@@ -123,7 +123,7 @@ async fn with_settings(kind: EntityType, cluster: &mut Cluster) -> Result<BTreeS
 /// The groups that have settings. `None` if the broker is too old or does not permit the question.
 async fn groups_with_settings(cluster: &mut Cluster) -> Result<Option<BTreeSet<String>>, ClientError> {
     match with_settings(EntityType::Groups, cluster).await {
-        Err(ClientError::Unsupported(_)) => Ok(None),
+        Err(ClientError::Unsupported(_) | ClientError::TooOld { .. }) => Ok(None),
         Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => Ok(None),
         listed => listed.map(Some),
     }

@@ -206,7 +206,7 @@ fn write_members(id: &str, group: &Group, is_verbose: bool, out: &mut dyn Write)
 /// The coordinator as `host:port  (id)`.
 async fn coordinator(cluster: &mut Cluster, route: Route) -> Result<String, Failure> {
     let Route::Node(id) = route else { return Ok(NONE.to_owned()) };
-    let address = cluster.connection(route).await?.address().to_owned();
+    let address = cluster.open(route).await?.address().to_owned();
     Ok(format!("{address}  ({id})"))
 }
 
