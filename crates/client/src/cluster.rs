@@ -250,7 +250,7 @@ impl Cluster {
     }
 
     /// Reports a failed connection, once for each cause, and waits before the next attempt.
-    async fn wait_for_node(&self, error: &ClientError) -> Result<(), ClientError> {
+    pub(crate) async fn wait_for_node(&self, error: &ClientError) -> Result<(), ClientError> {
         self.warn_once(error.message());
         self.wait_after(error).await
     }
@@ -460,7 +460,8 @@ impl Cluster {
         self.state().nodes.get(&id).cloned()
     }
 
-    async fn node(&self, id: i32) -> Result<Node, ClientError> {
+    /// The node with this id. Asks for all nodes if no response has named it.
+    pub(crate) async fn node(&self, id: i32) -> Result<Node, ClientError> {
         if let Some(node) = self.known_node(id) {
             return Ok(node);
         }

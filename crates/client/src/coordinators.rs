@@ -3,13 +3,38 @@
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::FindCoordinatorRequest;
 use dohle_protocol::messages::find_coordinator_response::Coordinator;
+use futures_util::TryFutureExt;
 
 use crate::cluster::{Cluster, CoordinatorKind, Node, Route};
 use crate::errors::ClientError;
-use crate::scatter::Results;
+use crate::scatter::{Results, results_for, scatter};
 
 /// The first version of FindCoordinator with several keys.
 const BATCHES_FROM: i16 = 4;
+
+/// Calls `ask` for each coordinator with its keys, all at once, and follows coordinators that change or load until the operation's
+/// time is over. Every key has a result.
+pub(crate) async fn ask_coordinators<T, Asked>(
+    cluster: &Cluster,
+    kind: CoordinatorKind,
+    keys: &[String],
+    ask: impl Fn(i32, Vec<String>) -> Asked,
+) -> Results<String, T>
+where
+    Asked: Future<Output = Result<Results<String, T>, ClientError>>,
+{
+    let ask = |node, keys| {
+        ask(node, keys).inspect_err(|error| {
+            if let ClientError::Disconnected(text) = error {
+                cluster.warn_once(text.clone());
+            }
+        })
+    };
+    let keys = keys.iter().cloned().collect();
+    let results =
+        scatter(cluster, &keys, |open| find_coordinators(cluster, kind, open), ClientError::is_transient, ask).await;
+    results_for(keys, results)
+}
 
 /// The id of the coordinator of each key. Does not wait for those that have none.
 pub(crate) async fn find_coordinators(

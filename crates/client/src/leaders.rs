@@ -10,7 +10,7 @@ use crate::fetcher::PartitionName;
 use crate::scatter::{Results, scatter};
 
 /// The result for each partition.
-pub type Outcomes<T> = Results<PartitionName, T>;
+pub(crate) type Outcomes<T> = Results<PartitionName, T>;
 
 /// Groups partitions as requests list them: each topic with its indexes.
 pub fn by_topic<'a>(
@@ -28,7 +28,7 @@ pub fn by_topic<'a>(
 ///
 /// # Errors
 /// If no broker answers with metadata in time.
-pub async fn ask_leaders<Q: Request, T>(
+pub(crate) async fn ask_leaders<Q: Request, T>(
     cluster: &Cluster,
     partitions: &BTreeSet<PartitionName>,
     request: impl Fn(&[PartitionName]) -> Q,

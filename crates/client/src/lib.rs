@@ -4,6 +4,7 @@
 //! `--command-config` work unchanged, including those for TLS and SASL. Clones of a [`Cluster`] share its connections, and
 //! their operations run side by side. Calls are retried after transient errors until `default.api.timeout.ms`, as in the Java client.
 
+pub mod admin;
 mod bearer;
 mod cluster;
 mod connection;
@@ -25,15 +26,15 @@ mod security;
 mod tests;
 mod tls_properties;
 
+pub use admin::Admin;
 pub use cluster::{Cluster, CoordinatorKind, Endpoint, Node, Route};
 pub use connection::Connection;
 pub use credentials::new_credential;
 pub use dohle_security::scram::ScramHash;
 pub use errors::{ClientError, exception_name, exception_of};
 pub use fetcher::{Fetcher, PartitionName, Position, Received, Start};
-pub use leaders::{Outcomes, ask_leaders, by_topic};
+pub use leaders::by_topic;
 pub use membership::Membership;
-pub use offsets::{end_offsets, list_offsets, offsets_from, start_offsets};
 pub use periods::duration_ms;
 pub use producer::{Delivery, NewRecord, Producer};
 pub use properties::{Properties, PropertyError};

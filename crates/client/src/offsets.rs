@@ -1,8 +1,7 @@
 //! The offsets at which partitions start and end, and those of points in time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::ListOffsetsRequest;
 use dohle_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 
@@ -14,66 +13,8 @@ use crate::leaders::{Outcomes, ask_leaders, by_topic};
 pub(crate) const EARLIEST: i64 = -2;
 pub(crate) const LATEST: i64 = -1;
 
-type Offsets = BTreeMap<PartitionName, i64>;
-
-/// The first offset of each partition. Those without a leader are missing.
-///
-/// # Errors
-/// If a broker refuses or does not answer in time.
-pub async fn start_offsets(cluster: &Cluster, partitions: &BTreeSet<PartitionName>) -> Result<Offsets, ClientError> {
-    list(cluster, partitions, EARLIEST).await
-}
-
-/// The offset after the last committed record of each partition. Those without a leader are missing.
-///
-/// # Errors
-/// If a broker refuses or does not answer in time.
-pub async fn end_offsets(cluster: &Cluster, partitions: &BTreeSet<PartitionName>) -> Result<Offsets, ClientError> {
-    list(cluster, partitions, LATEST).await
-}
-
-/// The offset of the first record from a point in time on, in milliseconds since 1970. Partitions without such a record are missing.
-///
-/// # Errors
-/// If a broker refuses or does not answer in time.
-pub async fn offsets_from(
-    cluster: &Cluster,
-    partitions: &BTreeSet<PartitionName>,
-    timestamp_ms: i64,
-) -> Result<Offsets, ClientError> {
-    let mut offsets = list(cluster, partitions, timestamp_ms.max(0)).await?;
-    offsets.retain(|_, offset| *offset >= 0);
-    Ok(offsets)
-}
-
-async fn list(cluster: &Cluster, partitions: &BTreeSet<PartitionName>, timestamp: i64) -> Result<Offsets, ClientError> {
-    let mut offsets = Offsets::new();
-    for (partition, outcome) in list_offsets(cluster, partitions, timestamp).await? {
-        match outcome {
-            Ok(offset) => drop(offsets.insert(partition, offset)),
-            Err(error)
-                if matches!(error.code(), Some(ErrorCode::LeaderNotAvailable | ErrorCode::UnknownTopicOrPartition)) => {
-            }
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(offsets)
-}
-
 /// The offset of each partition for a `timestamp` as ListOffsets defines it: milliseconds since 1970, or a negative code. The offset
-/// is -1 if there is no such record.
-///
-/// # Errors
-/// If no broker answers with metadata in time.
-pub async fn list_offsets(
-    cluster: &Cluster,
-    partitions: &BTreeSet<PartitionName>,
-    timestamp: i64,
-) -> Result<Outcomes<i64>, ClientError> {
-    list_visible_offsets(cluster, partitions, timestamp, false).await
-}
-
-/// Like [`list_offsets`]. With `is_committed_only`, a partition ends before its first open transaction.
+/// is -1 if there is no such record. With `is_committed_only`, a partition ends before its first open transaction.
 pub(crate) async fn list_visible_offsets(
     cluster: &Cluster,
     partitions: &BTreeSet<PartitionName>,

@@ -1,7 +1,7 @@
 //! The command lines of Kafka's newer tools. They have commands, and options may be abbreviated and repeated.
 
 use clap::{Args, Parser};
-use dohle_client::Cluster;
+use dohle_client::Admin;
 
 use crate::tool::{Failure, optional_properties, prepare};
 
@@ -28,7 +28,7 @@ pub(crate) struct Target {
 
 impl Target {
     /// Prepares to connect.
-    pub(crate) fn cluster(&self, client_id: &str) -> Result<Cluster, Failure> {
+    pub(crate) fn admin(&self, client_id: &str) -> Result<Admin, Failure> {
         let mut properties = optional_properties(self.command_config.as_deref())?;
         match (&self.bootstrap_server, &self.bootstrap_controller) {
             (Some(servers), None) => properties.set("bootstrap.servers", servers),
@@ -39,6 +39,6 @@ impl Target {
                 ));
             }
         }
-        prepare(&properties, client_id)
+        prepare(&properties, client_id).map(Admin::new)
     }
 }

@@ -1,20 +1,18 @@
-//! `kafka-acls`: shows, adds and removes access rules.
+//! `kafka-acls`: shows, adds and removes ACLs.
 
-pub(crate) mod rules;
+mod names;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::{BufRead, Write};
 use std::process::ExitCode;
 
-use dohle_client::{ClientError, Cluster, Route};
-use dohle_protocol::messages::create_acls_request::AclCreation;
-use dohle_protocol::messages::delete_acls_request::DeleteAclsFilter;
-use dohle_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
+use dohle_client::admin::{AccessControlEntry, AclFilter, Acls, PatternType, ResourcePattern, all, resource_type_name};
+use dohle_client::{Admin, Cluster};
 use dohle_security::{Operation, Permission, ResourceKind};
 
 use crate::options::{BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::tool::{Ended, Failure, Output, block_on, command_config, warn};
-use rules::{ANY, LITERAL, Pattern, Rule, pattern_kind, principal};
+use names::{pattern_type, principal};
 
 const PURPOSE: &str = "This tool helps to manage acls on kafka.";
 
@@ -22,9 +20,9 @@ pub(crate) const OPTIONS: [Spec; 23] = [
     BOOTSTRAP_SERVER,
     BOOTSTRAP_CONTROLLER,
     COMMAND_CONFIG,
-    ("list", Takes::Nothing, "Show the rules of these resources, or all"),
-    ("add", Takes::Nothing, "Add rules"),
-    ("remove", Takes::Nothing, "Remove rules"),
+    ("list", Takes::Nothing, "Show the ACLs of these resources, or all"),
+    ("add", Takes::Nothing, "Add ACLs"),
+    ("remove", Takes::Nothing, "Remove ACLs"),
     ("topic", Takes::Value("NAME"), "A topic, or * for all"),
     ("group", Takes::Value("NAME"), "A group, or * for all"),
     ("transactional-id", Takes::Value("ID"), "A transactional id, or * for all"),
@@ -37,15 +35,12 @@ pub(crate) const OPTIONS: [Spec; 23] = [
     ("deny-principal", Takes::Value("TYPE:NAME"), "Who is denied, whatever else is allowed"),
     ("allow-host", Takes::Value("ADDRESS"), "From where it is allowed; from everywhere if missing"),
     ("deny-host", Takes::Value("ADDRESS"), "From where it is denied; from everywhere if missing"),
-    ("principal", Takes::MaybeValue("TYPE:NAME"), "Show the rules of this principal only"),
+    ("principal", Takes::MaybeValue("TYPE:NAME"), "Show the ACLs of this principal only"),
     ("producer", Takes::Nothing, "What a producer needs: Write, Describe and Create for a topic"),
     ("idempotent", Takes::Nothing, "Also IdempotentWrite, which brokers before Kafka 3.0 require"),
     ("consumer", Takes::Nothing, "What a consumer needs: Read and Describe for a topic, Read for a group"),
-    ("force", Takes::Nothing, "Do not ask before rules are removed"),
+    ("force", Takes::Nothing, "Do not ask before ACLs are removed"),
 ];
-
-/// The rules for each resource.
-type Rules = BTreeMap<Pattern, BTreeSet<Rule>>;
 
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse(PURPOSE, &OPTIONS, arguments)?;
@@ -78,8 +73,8 @@ fn check(options: &Options) -> Result<(), Failure> {
     refuse(!brokers && !controllers, "One of --bootstrap-server or --bootstrap-controller must be specified")?;
     let actions = ["add", "remove", "list"].into_iter().filter(|name| options.has(name)).count();
     refuse(actions != 1, "Command must include exactly one action: --list, --add, --remove. ")?;
-    let of_rules = ["producer", "consumer", "allow-host", "allow-principal", "deny-host", "deny-principal"];
-    options.exclude("list", &of_rules)?;
+    let of_entries = ["producer", "consumer", "allow-host", "allow-principal", "deny-host", "deny-principal"];
+    options.exclude("list", &of_entries)?;
     for role in ["producer", "consumer"] {
         options.exclude(role, &["operation", "deny-principal", "deny-host"])?;
     }
@@ -94,41 +89,45 @@ fn check(options: &Options) -> Result<(), Failure> {
     )
 }
 
-fn connect(options: &Options) -> Result<Cluster, Failure> {
+fn connect(options: &Options) -> Result<Admin, Failure> {
     let mut properties = command_config(options)?;
     if let Some(controllers) = options.value("bootstrap-controller")? {
         properties.set("bootstrap.controllers", controllers);
     } else if let Some(servers) = options.value("bootstrap-server")? {
         properties.set("bootstrap.servers", servers);
     }
-    Ok(Cluster::new(&properties, "kafka-acls", warn)?)
+    Ok(Admin::new(Cluster::new(&properties, "kafka-acls", warn)?))
 }
 
 /// The resources that the options name.
-fn patterns(options: &Options) -> Result<BTreeSet<Pattern>, Failure> {
-    let kind = match options.value("resource-pattern-type")? {
-        None => LITERAL,
-        Some(name) => pattern_kind(name)
+fn patterns(options: &Options) -> Result<BTreeSet<ResourcePattern>, Failure> {
+    let pattern_type = match options.value("resource-pattern-type")? {
+        None => PatternType::Literal,
+        Some(name) => pattern_type(name)
             .ok_or_else(|| options.usage(&format!("Cannot parse argument '{name}' of option resource-pattern-type")))?,
     };
     let mut patterns = BTreeSet::new();
-    for (option, resource) in [
+    for (option, resource_type) in [
         ("topic", ResourceKind::Topic),
         ("group", ResourceKind::Group),
         ("transactional-id", ResourceKind::TransactionalId),
         ("delegation-token", ResourceKind::DelegationToken),
         ("user-principal", ResourceKind::User),
     ] {
-        patterns.extend(options.values(option).map(|name| Pattern { resource, name: name.trim().to_owned(), kind }));
+        patterns.extend(options.values(option).map(|name| ResourcePattern {
+            resource_type,
+            name: name.trim().to_owned(),
+            pattern_type,
+        }));
     }
-    if kind == LITERAL && (options.has("cluster") || options.has("idempotent")) {
-        patterns.insert(Pattern::cluster());
+    if pattern_type == PatternType::Literal && (options.has("cluster") || options.has("idempotent")) {
+        patterns.insert(ResourcePattern::cluster());
     }
     Ok(patterns)
 }
 
-/// The rules that the options describe. Without principals, the resources have none.
-fn described(options: &Options) -> Result<Rules, Failure> {
+/// The ACLs that the options describe. Without principals, the resources have none.
+fn described(options: &Options) -> Result<Acls, Failure> {
     use Operation::{Create, Describe, IdempotentWrite, Read, Write};
     let patterns = patterns(options)?;
     if patterns.is_empty() {
@@ -137,10 +136,10 @@ fn described(options: &Options) -> Result<Rules, Failure> {
              <Delegation Token ID>",
         ));
     }
-    let mut rules = Rules::new();
+    let mut acls = Acls::new();
     let mut add = |resource: ResourceKind, operations: &[Operation]| -> Result<(), Failure> {
-        for pattern in patterns.iter().filter(|pattern| pattern.resource == resource) {
-            rules.entry(pattern.clone()).or_default().extend(rules_for(options, operations)?);
+        for pattern in patterns.iter().filter(|pattern| pattern.resource_type == resource) {
+            acls.entry(pattern.clone()).or_default().extend(entries_for(options, operations)?);
         }
         Ok(())
     };
@@ -159,23 +158,23 @@ fn described(options: &Options) -> Result<Rules, Failure> {
         let named: Vec<&str> = options.values("operation").map(str::trim).collect();
         let named = if named.is_empty() { vec!["All"] } else { named };
         for pattern in &patterns {
-            let supported = rules::operations(pattern.resource);
-            let operation = |name: &&str| rules::operation(name).filter(|operation| supported.contains(operation));
+            let supported = names::operations(pattern.resource_type);
+            let operation = |name: &&str| names::operation(name).filter(|operation| supported.contains(operation));
             let Some(operations) = named.iter().map(operation).collect::<Option<Vec<_>>>() else {
                 let supported =
-                    supported.iter().map(|operation| rules::operation_name(*operation)).collect::<Vec<_>>().join(", ");
-                let resource = rules::java_name(pattern.resource);
+                    supported.iter().map(|operation| names::operation_name(*operation)).collect::<Vec<_>>().join(", ");
+                let resource = resource_type_name(pattern.resource_type);
                 return Err(options.usage(&format!("ResourceType {resource} only supports operations [{supported}]")));
             };
-            rules.entry(pattern.clone()).or_default().extend(rules_for(options, &operations)?);
+            acls.entry(pattern.clone()).or_default().extend(entries_for(options, &operations)?);
         }
     }
-    Ok(rules)
+    Ok(acls)
 }
 
-/// The rules with these operations, for all principals and hosts.
-fn rules_for(options: &Options, operations: &[Operation]) -> Result<BTreeSet<Rule>, Failure> {
-    let mut rules = BTreeSet::new();
+/// The entries with these operations, for all principals and hosts.
+fn entries_for(options: &Options, operations: &[Operation]) -> Result<BTreeSet<AccessControlEntry>, Failure> {
+    let mut entries = BTreeSet::new();
     for (principals, hosts, permission) in
         [("allow-principal", "allow-host", Permission::Allow), ("deny-principal", "deny-host", Permission::Deny)]
     {
@@ -184,54 +183,25 @@ fn rules_for(options: &Options, operations: &[Operation]) -> Result<BTreeSet<Rul
         for name in options.values(principals) {
             let principal = principal(name).map_err(Failure::Text)?;
             for host in &hosts {
-                rules.extend(operations.iter().map(|operation| Rule {
+                entries.extend(operations.iter().map(|operation| AccessControlEntry {
                     principal: principal.clone(),
                     host: (*host).to_owned(),
-                    operation: operation.code(),
-                    permission: permission.code(),
+                    operation: Some(*operation),
+                    permission: Some(permission),
                 }));
             }
         }
     }
-    Ok(rules)
+    Ok(entries)
 }
 
-/// Asks for the rules of a resource, or of all resources.
-async fn find(cluster: &mut Cluster, pattern: Option<&Pattern>) -> Result<Rules, Failure> {
-    cluster.begin("describeAcls");
-    let request = DescribeAclsRequest {
-        resource_type_filter: pattern.map_or(ANY, |pattern| pattern.resource.code()),
-        resource_name_filter: pattern.map(|pattern| pattern.name.clone()),
-        pattern_type_filter: pattern.map_or(ANY, |pattern| pattern.kind),
-        principal_filter: None,
-        host_filter: None,
-        operation: ANY,
-        permission_type: ANY,
-    };
-    let found = cluster.call(Route::Any, &request).await?;
-    ClientError::check(found.error_code, found.error_message.as_deref())?;
-    let mut rules = Rules::new();
-    for resource in found.resources {
-        // Kinds of a later release.
-        let Some(kind) = ResourceKind::from_code(resource.resource_type) else { continue };
-        let pattern = Pattern { resource: kind, name: resource.resource_name, kind: resource.pattern_type };
-        rules.entry(pattern).or_default().extend(resource.acls.into_iter().map(|rule| Rule {
-            principal: rule.principal,
-            host: rule.host,
-            operation: rule.operation,
-            permission: rule.permission_type,
-        }));
-    }
-    Ok(rules)
-}
-
-fn lines(rules: &BTreeSet<Rule>) -> String {
-    rules.iter().map(|rule| format!("\t{rule}")).collect::<Vec<_>>().join("\n")
+fn lines(entries: &BTreeSet<AccessControlEntry>) -> String {
+    entries.iter().map(|entry| format!("\t{entry}")).collect::<Vec<_>>().join("\n")
 }
 
 async fn add(options: &Options, out: &mut dyn Write) -> Result<(), Failure> {
     if let Some(name) = options.value("resource-pattern-type")?
-        && !matches!(pattern_kind(name), Some(LITERAL | rules::PREFIXED))
+        && !matches!(pattern_type(name), Some(PatternType::Literal | PatternType::Prefixed))
     {
         let name = name.to_uppercase();
         return Err(
@@ -244,73 +214,49 @@ async fn add(options: &Options, out: &mut dyn Write) -> Result<(), Failure> {
             options.usage("You must specify one of: --allow-principal, --deny-principal when trying to add ACLs.")
         );
     }
-    let mut cluster = connect(options)?;
-    for (pattern, rules) in described {
-        let existing = find(&mut cluster, Some(&pattern)).await?.remove(&pattern).unwrap_or_default();
-        for rule in rules.intersection(&existing) {
-            writeln!(out, "Acl (pattern={pattern}, entry={rule}) already exists.")?;
+    let admin = connect(options)?;
+    let mut existing = admin.describe_acls(&Vec::from_iter(described.keys().cloned())).await?;
+    let mut added = Acls::new();
+    for (pattern, entries) in described {
+        let existing = existing.remove(&pattern).unwrap_or_default();
+        for entry in entries.intersection(&existing) {
+            writeln!(out, "Acl (pattern={pattern}, entry={entry}) already exists.")?;
         }
-        let new: BTreeSet<Rule> = rules.difference(&existing).cloned().collect();
-        if new.is_empty() {
-            continue;
+        let new = &entries - &existing;
+        if !new.is_empty() {
+            writeln!(out, "Adding ACLs for resource `{pattern}`: \n {}\n", lines(&new))?;
+            added.insert(pattern, new);
         }
-        writeln!(out, "Adding ACLs for resource `{pattern}`: \n {}\n", lines(&new))?;
-        cluster.begin("createAcls");
-        let creation = |rule: Rule| AclCreation {
-            resource_type: pattern.resource.code(),
-            resource_name: pattern.name.clone(),
-            resource_pattern_type: pattern.kind,
-            principal: rule.principal,
-            host: rule.host,
-            operation: rule.operation,
-            permission_type: rule.permission,
-        };
-        let request = CreateAclsRequest { creations: new.into_iter().map(creation).collect() };
-        for result in cluster.call(Route::Any, &request).await?.results {
-            ClientError::check(result.error_code, result.error_message.as_deref())?;
-        }
+    }
+    if !added.is_empty() {
+        all(admin.create_acls(&added).await)?;
     }
     Ok(())
 }
 
 async fn remove(options: &Options, out: &mut dyn Write) -> Result<(), Failure> {
     let described = described(options)?;
-    let mut cluster = connect(options)?;
-    for (pattern, rules) in described {
-        let question = if rules.is_empty() {
+    let admin = connect(options)?;
+    let mut filters = Vec::new();
+    for (pattern, entries) in described {
+        let question = if entries.is_empty() {
             format!("Are you sure you want to delete all ACLs for resource filter `{pattern}`? (y/n)")
         } else {
             format!(
                 "Are you sure you want to remove ACLs: \n {}\n from resource filter `{pattern}`? (y/n)",
-                lines(&rules)
+                lines(&entries)
             )
         };
         if !options.has("force") && !is_confirmed(&question, out)? {
             continue;
         }
-        let filter = |rule: Option<Rule>| {
-            let (operation, permission_type) =
-                rule.as_ref().map_or((ANY, ANY), |rule| (rule.operation, rule.permission));
-            let (principal_filter, host_filter) = rule.map(|rule| (rule.principal, rule.host)).unzip();
-            DeleteAclsFilter {
-                resource_type_filter: pattern.resource.code(),
-                resource_name_filter: Some(pattern.name.clone()),
-                pattern_type_filter: pattern.kind,
-                principal_filter,
-                host_filter,
-                operation,
-                permission_type,
-            }
-        };
-        let filters = if rules.is_empty() {
-            vec![filter(None)]
-        } else {
-            rules.into_iter().map(|rule| filter(Some(rule))).collect()
-        };
-        cluster.begin("deleteAcls");
-        for result in cluster.call(Route::Any, &DeleteAclsRequest { filters }).await?.filter_results {
-            ClientError::check(result.error_code, result.error_message.as_deref())?;
+        if entries.is_empty() {
+            filters.push(AclFilter { pattern: pattern.clone(), entry: None });
         }
+        filters.extend(entries.into_iter().map(|entry| AclFilter { pattern: pattern.clone(), entry: Some(entry) }));
+    }
+    if !filters.is_empty() {
+        all(admin.delete_acls(&filters).await)?;
     }
     Ok(())
 }
@@ -327,24 +273,15 @@ async fn list(options: &Options, out: &mut dyn Write) -> Result<(), Failure> {
     let patterns = patterns(options)?;
     let principals: BTreeSet<String> =
         options.values("principal").map(principal).collect::<Result<_, _>>().map_err(Failure::Text)?;
-    let mut cluster = connect(options)?;
-    let mut found = Rules::new();
-    if patterns.is_empty() {
-        found = find(&mut cluster, None).await?;
-    }
-    for pattern in &patterns {
-        for (pattern, rules) in find(&mut cluster, Some(pattern)).await? {
-            found.entry(pattern).or_default().extend(rules);
-        }
-    }
+    let found = connect(options)?.describe_acls(&Vec::from_iter(patterns)).await?;
     if principals.is_empty() {
         return show(&found, out);
     }
     for principal in principals {
         let mut own = found.clone();
-        own.retain(|_, rules| {
-            rules.retain(|rule| rule.principal == principal);
-            !rules.is_empty()
+        own.retain(|_, entries| {
+            entries.retain(|entry| entry.principal == principal);
+            !entries.is_empty()
         });
         writeln!(out, "ACLs for principal `{principal}`")?;
         show(&own, out)?;
@@ -352,9 +289,9 @@ async fn list(options: &Options, out: &mut dyn Write) -> Result<(), Failure> {
     Ok(())
 }
 
-fn show(rules: &Rules, out: &mut dyn Write) -> Result<(), Failure> {
-    for (pattern, rules) in rules {
-        writeln!(out, "Current ACLs for resource `{pattern}`:\n{}\n", lines(rules))?;
+fn show(acls: &Acls, out: &mut dyn Write) -> Result<(), Failure> {
+    for (pattern, entries) in acls {
+        writeln!(out, "Current ACLs for resource `{pattern}`:\n{}\n", lines(entries))?;
     }
     Ok(())
 }
@@ -369,13 +306,14 @@ mod tests {
     }
 
     #[test]
-    fn rules_of_roles_are_kafkas() {
+    fn acls_of_roles_are_kafkas() {
         let line = "--add --allow-principal User:a --producer --topic t --transactional-id x --consumer --group g";
-        let rules = described(&options(line)).unwrap();
-        let shown: Vec<String> = rules
+        let acls = described(&options(line)).unwrap();
+        let shown: Vec<String> = acls
             .iter()
-            .map(|(pattern, rules)| {
-                let operations = rules.iter().map(|rule| rule.operation.to_string()).collect::<Vec<_>>();
+            .map(|(pattern, entries)| {
+                let operations =
+                    entries.iter().map(|entry| entry.operation.unwrap().code().to_string()).collect::<Vec<_>>();
                 format!("{} {}", pattern.name, operations.join(","))
             })
             .collect();

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::process::ExitCode;
 
-use dohle_client::{Cluster, Node, Route};
-use dohle_protocol::messages::api_versions_response::ApiVersion;
+use dohle_client::admin::ApiVersion;
+use dohle_client::{Admin, Node};
 
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use crate::tool::{Ended, Failure, Output, block_on, cluster_of_brokers};
+use crate::tool::{Ended, Failure, Output, admin_of_brokers, block_on};
 
 pub(crate) const OPTIONS: [Spec; 2] = [BOOTSTRAP_SERVER, COMMAND_CONFIG];
 
@@ -16,18 +16,17 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let purpose = "This tool helps to retrieve broker version information.";
     let options = Options::parse(purpose, &OPTIONS, arguments)?;
     options.require(&["bootstrap-server"])?;
-    let mut cluster = cluster_of_brokers(&options, "kafka-broker-api-versions")?;
-    block_on(show(&mut cluster, output.out))?;
+    let admin = admin_of_brokers(&options, "kafka-broker-api-versions")?;
+    block_on(show(&admin, output.out))?;
     Ok(ExitCode::SUCCESS)
 }
 
-async fn show(cluster: &mut Cluster, out: &mut dyn Write) -> Result<(), Failure> {
-    cluster.begin("listNodes");
-    for Node { id, host, port, rack, is_fenced } in cluster.nodes().await? {
+async fn show(admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
+    for (Node { id, host, port, rack, is_fenced }, versions) in admin.describe_api_versions().await? {
         let rack = rack.unwrap_or_else(|| "null".to_owned());
         write!(out, "{host}:{port} (id: {id} rack: {rack} isFenced: {is_fenced}) -> ")?;
-        match cluster.open(Route::Node(id)).await {
-            Ok(connection) => writeln!(out, "(\n\t{}\n)", lines(&connection.versions().api_keys).join(",\n\t"))?,
+        match versions {
+            Ok(versions) => writeln!(out, "(\n\t{}\n)", lines(&versions).join(",\n\t"))?,
             Err(error) => writeln!(out, "ERROR: {error}")?,
         }
     }

@@ -2,15 +2,15 @@
 
 use std::io::Write;
 
-use dohle_client::{ClientError, Cluster, Route};
-use dohle_metadata::config_resource_type::CLIENT_METRICS;
-use dohle_protocol::messages::ListConfigResourcesRequest;
+use dohle_client::Admin;
+use dohle_client::admin::ConfigResourceType::ClientMetrics;
+use dohle_client::admin::{DescribeConfigsOptions, Execution, all, only};
 use dohle_seams::RandomnessExt;
 use dohle_seams::live::LiveRandomness;
 
+use crate::java;
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
-use crate::settings;
-use crate::tool::{Ended, Failure, Output, block_on, cluster_of_brokers, end_on_output};
+use crate::tool::{Ended, Failure, Output, admin_of_brokers, block_on, end_on_output};
 
 const PURPOSE: &str = "Shows and changes the subscriptions to metrics of clients. An empty value resets a setting.";
 /// All settings of a subscription, each after its option.
@@ -32,11 +32,11 @@ pub(crate) const OPTIONS: [Spec; 11] = [
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse_or_help(PURPOSE, &OPTIONS, None, arguments)?;
     check(&options)?;
-    let cluster = &mut cluster_of_brokers(&options, "kafka-client-metrics")?;
+    let admin = &admin_of_brokers(&options, "kafka-client-metrics")?;
     let done = if options.has("alter") || options.has("delete") {
-        block_on(change(&options, cluster, output.out))
+        block_on(change(&options, admin, output.out))
     } else {
-        block_on(show(&options, cluster, output.out))
+        block_on(show(&options, admin, output.out))
     };
     end_on_output(done, "Error while executing client metrics command : ", output.out)
 }
@@ -64,33 +64,31 @@ fn check(options: &Options) -> Result<(), Failure> {
     Err(Failure::text(mistake))
 }
 
-async fn change(options: &Options, cluster: &mut Cluster, out: &mut dyn Write) -> Result<(), Failure> {
+async fn change(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
     let name = options.value("name")?.map_or_else(|| LiveRandomness.uuid().to_string(), str::to_owned);
     let deletes = options.has("delete");
     let changed = SETTINGS.into_iter().filter(|(option, _)| deletes || options.has(option));
-    let values: Vec<_> = changed.map(|(option, setting)| (setting, options.list(option).join(","))).collect();
-    let values = values.iter().map(|(setting, value)| (*setting, Some(value.as_str()).filter(|it| !it.is_empty())));
-    settings::alter(cluster, Route::Any, vec![settings::change(CLIENT_METRICS, &name, values)]).await?;
+    let value = |option| Some(options.list(option).join(",")).filter(|value| !value.is_empty());
+    let changes = changed.map(|(option, setting)| (setting.to_owned(), value(option))).collect();
+    only(admin.incremental_alter_configs(&[(ClientMetrics.named(&name), changes)].into(), Execution::Apply).await)?;
     Ok(writeln!(out, "{} client metrics config for {name}.", if deletes { "Deleted" } else { "Altered" })?)
 }
 
-async fn show(options: &Options, cluster: &mut Cluster, out: &mut dyn Write) -> Result<(), Failure> {
-    cluster.begin("listConfigResources");
-    let request = ListConfigResourcesRequest { resource_types: vec![CLIENT_METRICS] };
-    let listed = cluster.ask(Route::Any, &request, |it| ClientError::check(it.error_code, None)).await?;
-    let mut names: Vec<String> = listed.config_resources.into_iter().map(|it| it.resource_name).collect();
+async fn show(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
+    let mut names = admin.list_config_resources(ClientMetrics).await?;
     if options.has("list") {
         return Ok(writeln!(out, "{}", names.join("\n"))?);
     }
-    if let Some(only) = options.value("name")? {
-        names.retain(|name| name == only);
+    if let Some(wanted) = options.value("name")? {
+        names.retain(|name| name == wanted);
         if names.is_empty() {
-            writeln!(out, "The client metric resource {only} doesn't exist and doesn't have dynamic config.")?;
+            writeln!(out, "The client metric resource {wanted} doesn't exist and doesn't have dynamic config.")?;
         }
     }
-    for (name, settings) in settings::describe(cluster, CLIENT_METRICS, &names).await? {
-        writeln!(out, "Client metrics configs for {name} are:")?;
-        for setting in settings {
+    let resources: Vec<_> = names.iter().map(|name| ClientMetrics.named(name)).collect();
+    for (resource, settings) in all(admin.describe_configs(&resources, &DescribeConfigsOptions::default()).await)? {
+        writeln!(out, "Client metrics configs for {} are:", resource.name)?;
+        for setting in java::hash_order(settings, |setting| &setting.name) {
             writeln!(out, "  {}={}", setting.name, setting.value.as_deref().unwrap_or("null"))?;
         }
     }

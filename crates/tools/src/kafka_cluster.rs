@@ -4,8 +4,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
-use dohle_client::{ClientError, Cluster, Endpoint, Route};
-use dohle_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse, UnregisterBrokerRequest};
+use dohle_client::{Admin, ClientError, Endpoint, Node};
 
 use crate::commands::{self, Target};
 use crate::tool::{Ended, Failure, Output, block_on, report_deprecated};
@@ -60,7 +59,7 @@ struct Connection {
 }
 
 impl Connection {
-    fn cluster(&self, out: &mut dyn Write) -> Result<Cluster, Failure> {
+    fn admin(&self, out: &mut dyn Write) -> Result<Admin, Failure> {
         if self.config.is_some() && self.command_config.is_some() {
             return Err(Failure::text("--config and --command-config cannot be specified together."));
         }
@@ -72,69 +71,48 @@ impl Connection {
             bootstrap_controller: self.bootstrap_controller.clone(),
             command_config: self.command_config.clone().or_else(|| self.config.clone()),
         };
-        target.cluster("kafka-cluster")
+        target.admin("kafka-cluster")
     }
 }
 
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
-    match commands::parse::<CommandLine>(arguments)?.command {
+    block_on(carry_out(commands::parse::<CommandLine>(arguments)?.command, output.out)).map(|()| ExitCode::SUCCESS)
+}
+
+async fn carry_out(command: Command, out: &mut dyn Write) -> Result<(), Failure> {
+    match command {
         Command::ClusterId { connection } => {
-            let mut cluster = connection.cluster(output.out)?;
-            let described = block_on(describe(&mut cluster, false))?;
-            writeln!(output.out, "Cluster ID: {}", described.cluster_id)?;
+            let described = connection.admin(out)?.describe_cluster().await?;
+            Ok(writeln!(out, "Cluster ID: {}", described.id)?)
         }
-        Command::Unregister { connection, id } => {
-            let mut cluster = connection.cluster(output.out)?;
-            match block_on(unregister(&mut cluster, id)) {
-                Err(Failure::Client(ClientError::Unsupported(_))) => {
-                    writeln!(output.out, "The target cluster does not support the broker unregistration API.")?;
-                }
-                unregistered => {
-                    unregistered?;
-                    writeln!(output.out, "Broker {id} is no longer registered.")?;
-                }
+        Command::Unregister { connection, id } => match connection.admin(out)?.unregister_broker(id).await {
+            Ok(()) => Ok(writeln!(out, "Broker {id} is no longer registered.")?),
+            Err(ClientError::Unsupported(_)) => {
+                Ok(writeln!(out, "The target cluster does not support the broker unregistration API.")?)
             }
-        }
+            Err(error) => Err(error.into()),
+        },
         Command::ListEndpoints { connection, include_fenced_brokers } => {
-            let mut cluster = connection.cluster(output.out)?;
-            if include_fenced_brokers && cluster.endpoint() == Endpoint::Controller {
-                return Err(Failure::text(
-                    "The option --include-fenced-brokers is only supported with --bootstrap-server option",
-                ));
-            }
-            let described = block_on(describe(&mut cluster, include_fenced_brokers))?;
-            list(&described, cluster.endpoint(), output.out)?;
+            let admin = connection.admin(out)?;
+            let endpoint = admin.cluster().endpoint();
+            let described = match (include_fenced_brokers, endpoint) {
+                (false, _) => admin.describe_cluster().await,
+                (true, Endpoint::Broker) => admin.describe_cluster_with_fenced_brokers().await,
+                (true, Endpoint::Controller) => {
+                    return Err(Failure::text(
+                        "The option --include-fenced-brokers is only supported with --bootstrap-server option",
+                    ));
+                }
+            };
+            list(&described.map_err(|error| error.naming_feature("--include-fenced-brokers"))?.nodes, endpoint, out)
         }
     }
-    Ok(ExitCode::SUCCESS)
 }
 
-/// The id and the nodes of the cluster.
-pub(crate) async fn describe(
-    cluster: &mut Cluster,
-    include_fenced_brokers: bool,
-) -> Result<DescribeClusterResponse, Failure> {
-    cluster.begin("listNodes");
-    if include_fenced_brokers {
-        cluster.require::<DescribeClusterRequest>(Route::Any, 2, "--include-fenced-brokers").await?;
-    }
-    let endpoint_type = if cluster.endpoint() == Endpoint::Controller { 2 } else { 1 };
-    let request = DescribeClusterRequest { endpoint_type, include_fenced_brokers, ..Default::default() };
-    let described = cluster.call(Route::Any, &request).await?;
-    ClientError::check(described.error_code, described.error_message.as_deref())?;
-    Ok(described)
-}
-
-async fn unregister(cluster: &mut Cluster, id: i32) -> Result<(), Failure> {
-    cluster.begin("unregisterBroker");
-    let answer = cluster.call(Route::Any, &UnregisterBrokerRequest { broker_id: id }).await?;
-    Ok(ClientError::check(answer.error_code, answer.error_message.as_deref())?)
-}
-
-fn list(described: &DescribeClusterResponse, endpoint: Endpoint, out: &mut dyn Write) -> Result<(), Failure> {
+fn list(nodes: &[Node], endpoint: Endpoint, out: &mut dyn Write) -> Result<(), Failure> {
     let longest = |texts: &mut dyn Iterator<Item = &String>| texts.map(String::len).max();
-    let host = longest(&mut described.brokers.iter().map(|node| &node.host)).unwrap_or(100);
-    let rack = longest(&mut described.brokers.iter().filter_map(|node| node.rack.as_ref())).unwrap_or(10);
+    let host = longest(&mut nodes.iter().map(|node| &node.host)).unwrap_or(100);
+    let rack = longest(&mut nodes.iter().filter_map(|node| node.rack.as_ref())).unwrap_or(10);
     let mut row = |id: &str, name: &str, port: &str, in_rack: &str, state: &str, kind: &str| {
         write!(out, "{id:10} {name:host$} {port:10} {in_rack:rack$} ")?;
         if endpoint == Endpoint::Broker {
@@ -143,8 +121,8 @@ fn list(described: &DescribeClusterResponse, endpoint: Endpoint, out: &mut dyn W
         writeln!(out, "{kind:15}")
     };
     row("ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE")?;
-    for node in &described.brokers {
-        let (id, port) = (node.broker_id.to_string(), node.port.to_string());
+    for node in nodes {
+        let (id, port) = (node.id.to_string(), node.port.to_string());
         let state = if node.is_fenced { "fenced" } else { "unfenced" };
         let kind = if endpoint == Endpoint::Broker { "broker" } else { "controller" };
         row(&id, &node.host, &port, node.rack.as_deref().unwrap_or("null"), state, kind)?;
@@ -155,7 +133,6 @@ fn list(described: &DescribeClusterResponse, endpoint: Endpoint, out: &mut dyn W
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory;
-    use dohle_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 
     use super::*;
 
@@ -174,17 +151,15 @@ mod tests {
 
     #[test]
     fn table_is_kafkas() {
-        let node = |id, rack: Option<&str>| DescribeClusterBroker {
-            broker_id: id,
+        let node = |id, rack: Option<&str>| Node {
+            id,
             host: "127.0.0.1".to_owned(),
             port: 9092,
             rack: rack.map(str::to_owned),
             is_fenced: id == 2,
         };
-        let described =
-            DescribeClusterResponse { brokers: vec![node(1, Some("rack1")), node(2, None)], ..Default::default() };
         let mut out = Vec::new();
-        list(&described, Endpoint::Broker, &mut out).unwrap();
+        list(&[node(1, Some("rack1")), node(2, None)], Endpoint::Broker, &mut out).unwrap();
         let expected = "\
 ID         HOST      PORT       RACK  STATE      ENDPOINT_TYPE  \n\
 1          127.0.0.1 9092       rack1 unfenced   broker         \n\

@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::process::ExitCode;
 
-use dohle_client::{Cluster, Endpoint};
+use dohle_client::{Admin, Cluster};
 
 use crate::options::{BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::tool::{Ended, Failure, Output, block_on, command_config, read_properties, warn};
-use entities::{Entities, EntityType};
+use entities::Entities;
 
 const PURPOSE: &str = "This tool helps to manipulate and describe entity config for a topic, client, user, broker, ip, client-metrics or group";
 
@@ -60,11 +60,11 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let entities = Entities::of(&options)?;
     entities.check(&options)?;
     let run = async {
-        let mut cluster = connect(&options)?;
+        let admin = connect(&options)?;
         if options.has("alter") {
-            alter(&options, &entities, &mut cluster, output.out).await
+            alter(&options, &entities, &admin, output.out).await
         } else {
-            describe(&options, &entities, &mut cluster, output.out).await
+            describe(&options, &entities, &admin, output.out).await
         }
     };
     let cause = match block_on(run) {
@@ -88,7 +88,7 @@ fn shown(arguments: &[String]) -> String {
     arguments.iter().map(hide).collect::<Vec<_>>().join(" ")
 }
 
-fn connect(options: &Options) -> Result<Cluster, Failure> {
+fn connect(options: &Options) -> Result<Admin, Failure> {
     let mut properties = command_config(options)?;
     properties.set("default.api.timeout.ms", TIMEOUT_MS);
     if let Some(controllers) = options.value("bootstrap-controller")? {
@@ -96,7 +96,7 @@ fn connect(options: &Options) -> Result<Cluster, Failure> {
     } else if let Some(servers) = options.value("bootstrap-server")? {
         properties.set("bootstrap.servers", servers);
     }
-    Ok(Cluster::new(&properties, "kafka-configs", warn)?)
+    Ok(Admin::new(Cluster::new(&properties, "kafka-configs", warn)?))
 }
 
 /// Changes of settings.
@@ -156,21 +156,16 @@ fn parse_settings(text: &str) -> Result<Vec<(String, String)>, Failure> {
     })
 }
 
-async fn alter(
-    options: &Options,
-    entities: &Entities,
-    cluster: &mut Cluster,
-    out: &mut dyn Write,
-) -> Result<(), Failure> {
+async fn alter(options: &Options, entities: &Entities, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
     if entities.types.len() != entities.names.len() {
         return Err(Failure::text("An entity name must be specified for every entity type"));
     }
     let changes = Changes::of(options)?;
     let (kind, name) = (entities.types[0], entities.names[0].as_str());
     if kind.has_quotas() {
-        quotas::alter(entities, &changes, cluster).await?;
+        quotas::alter(entities, &changes, admin).await?;
     } else {
-        resources::alter(kind, name, &changes, cluster).await?;
+        resources::alter(kind, name, &changes, admin).await?;
     }
     if name.is_empty() {
         writeln!(out, "Completed updating default config for {} in the cluster.", kind.name())?;
@@ -180,27 +175,12 @@ async fn alter(
     Ok(())
 }
 
-async fn describe(
-    options: &Options,
-    entities: &Entities,
-    cluster: &mut Cluster,
-    out: &mut dyn Write,
-) -> Result<(), Failure> {
+async fn describe(options: &Options, entities: &Entities, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
     let kind = entities.types[0];
     if kind.has_quotas() {
-        quotas::describe(entities, cluster, out).await
+        quotas::describe(entities, admin, out).await
     } else {
-        resources::describe(kind, entities.names.first().map(String::as_str), options.has("all"), cluster, out).await
-    }
-}
-
-/// The node that answers for a broker's settings.
-fn route_of(kind: EntityType, name: &str, cluster: &Cluster) -> dohle_client::Route {
-    match (kind, name.parse()) {
-        (EntityType::Brokers | EntityType::BrokerLoggers, Ok(id)) if cluster.endpoint() == Endpoint::Broker => {
-            dohle_client::Route::Node(id)
-        }
-        _ => dohle_client::Route::Any,
+        resources::describe(kind, entities.names.first().map(String::as_str), options.has("all"), admin, out).await
     }
 }
 

@@ -7,9 +7,9 @@ mod reset;
 use std::io::Write;
 use std::process::ExitCode;
 
-use dohle_client::{ClientError, Cluster, Properties};
+use dohle_client::admin::TopicDescription;
+use dohle_client::{Admin, Cluster, PartitionName, Properties};
 
-use crate::groups;
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::tool::{Ended, Failure, Output, block_on, command_config, warn};
 
@@ -76,7 +76,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         }
         return Ok(ExitCode::SUCCESS);
     }
-    let done = block_on(async { carry_out(&options, &mut connect(&options)?, output).await });
+    let done = block_on(async { carry_out(&options, &connect(&options)?, output).await });
     let status = if matches!(done, Err(Failure::Content(_))) { ExitCode::FAILURE } else { ExitCode::SUCCESS };
     let cause = match done {
         Err(Failure::Client(error)) => error.to_string(),
@@ -90,12 +90,12 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     Ok(status)
 }
 
-fn connect(options: &Options) -> Result<Cluster, Failure> {
+fn connect(options: &Options) -> Result<Admin, Failure> {
     let mut properties: Properties = command_config(options)?;
     properties.set("bootstrap.servers", options.value("bootstrap-server")?.unwrap_or_default());
     let timeout = options.number::<u64>("timeout")?.unwrap_or(30_000);
     properties.set("default.api.timeout.ms", &timeout.to_string());
-    Ok(Cluster::new(&properties, "kafka-consumer-groups", warn)?)
+    Ok(Admin::new(Cluster::new(&properties, "kafka-consumer-groups", warn)?))
 }
 
 /// Refuses options that belong to another action.
@@ -166,42 +166,28 @@ fn check(options: &Options, err: &mut dyn Write) -> Result<(), Failure> {
     options.exclude("topic", &["list", "describe"])
 }
 
-async fn carry_out(options: &Options, cluster: &mut Cluster, output: &mut Output<'_>) -> Result<(), Failure> {
+async fn carry_out(options: &Options, admin: &Admin, output: &mut Output<'_>) -> Result<(), Failure> {
     if options.has("list") {
-        return list(options, cluster, output.out).await;
+        return list(options, admin, output.out).await;
     }
     if options.has("delete-offsets") {
-        return deletion::delete_offsets(options, cluster, output.out).await;
+        return deletion::delete_offsets(options, admin, output.out).await;
     }
     let groups: Vec<String> = if options.has("all-groups") {
-        consumer_groups(cluster, &[], &[]).await?.into_iter().map(|group| group.group_id).collect()
+        admin.list_consumer_groups(&[], &[]).await?.into_iter().map(|group| group.group_id).collect()
     } else {
         options.values("group").map(str::to_owned).collect()
     };
     if options.has("describe") {
-        description::describe(options, cluster, groups, output).await
+        description::describe(options, admin, groups, output).await
     } else if options.has("delete") {
-        deletion::delete_groups(cluster, groups, output.out).await
+        deletion::delete_groups(admin, groups, output.out).await
     } else {
-        reset::reset(options, cluster, groups, output.out).await
+        reset::reset(options, admin, groups, output.out).await
     }
 }
 
-/// The groups of consumers. Others use the same protocol, such as those of Kafka Connect.
-async fn consumer_groups(
-    cluster: &mut Cluster,
-    states: &[String],
-    types: &[String],
-) -> Result<Vec<dohle_protocol::messages::list_groups_response::ListedGroup>, Failure> {
-    let mut groups = groups::list(cluster, states, types).await?;
-    groups.retain(|group| {
-        let is_of_consumers = group.protocol_type.is_empty() || group.protocol_type == "consumer";
-        is_of_consumers && !["share", "streams"].contains(&group.group_type.to_ascii_lowercase().as_str())
-    });
-    Ok(groups)
-}
-
-async fn list(options: &Options, cluster: &mut Cluster, out: &mut dyn Write) -> Result<(), Failure> {
+async fn list(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
     let (shows_type, shows_state) = (options.has("type"), options.has("state"));
     let mut states = Vec::new();
     for state in options.value("state")?.filter(|text| !text.is_empty()).into_iter().flat_map(|text| text.split(',')) {
@@ -219,7 +205,7 @@ async fn list(options: &Options, cluster: &mut Cluster, out: &mut dyn Write) -> 
         };
         types.push((*known).to_owned());
     }
-    let groups = consumer_groups(cluster, &states, &types).await?;
+    let groups = admin.list_consumer_groups(&states, &types).await.map_err(|error| error.naming_feature("--type"))?;
     if !shows_type && !shows_state {
         for group in groups {
             writeln!(out, "{}", group.group_id)?;
@@ -264,15 +250,8 @@ fn parse_partitions(text: &str) -> Result<Vec<(String, i32)>, String> {
 }
 
 /// The partitions of a topic.
-async fn partitions_of(cluster: &mut Cluster, topic: &str) -> Result<Vec<(String, i32)>, ClientError> {
-    let metadata = cluster.metadata(Some(&[topic.to_owned()])).await?;
-    let mut partitions = Vec::new();
-    for found in metadata.topics {
-        ClientError::check(found.error_code, None)?;
-        partitions.extend(found.partitions.iter().map(|partition| (topic.to_owned(), partition.partition_index)));
-    }
-    partitions.sort();
-    Ok(partitions)
+fn partitions_of(name: &str, topic: &TopicDescription) -> impl Iterator<Item = PartitionName> {
+    topic.partitions.iter().map(|partition| (name.to_owned(), partition.index))
 }
 
 #[cfg(test)]

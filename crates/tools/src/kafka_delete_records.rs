@@ -2,14 +2,11 @@
 
 use std::process::ExitCode;
 
-use dohle_client::{ClientError, Cluster, Outcomes, PartitionName, ask_leaders, by_topic};
-use dohle_protocol::messages::DeleteRecordsRequest;
-use dohle_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use dohle_client::admin::Offsets;
 use serde::Deserialize;
 
-use crate::groups::Offsets;
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
-use crate::tool::{Ended, Failure, Output, block_on, cluster_of_brokers};
+use crate::tool::{Ended, Failure, Output, admin_of_brokers, block_on};
 use crate::{files, java};
 
 const PURPOSE: &str = "Deletes the records of partitions before an offset; -1 stands for the end of a partition.";
@@ -33,11 +30,11 @@ struct Entry {
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse(PURPOSE, &OPTIONS, arguments)?;
     options.require(&["bootstrap-server", "offset-json-file"])?;
-    let mut cluster = cluster_of_brokers(&options, "kafka-delete-records")?;
+    let admin = admin_of_brokers(&options, "kafka-delete-records")?;
     let offsets = read(options.text("offset-json-file")?)?;
     writeln!(output.out, "Executing records delete operation")?;
     output.out.flush()?;
-    let outcomes = block_on(delete(&mut cluster, &offsets))?;
+    let outcomes = block_on(async { Ok(admin.delete_records(&offsets).await?) })?;
     writeln!(output.out, "Records delete operation completed:")?;
     for ((topic, index), outcome) in java::partition_order(outcomes) {
         match outcome {
@@ -58,29 +55,4 @@ fn read(path: &str) -> Result<Offsets, Failure> {
         return Err(Failure::text(format!("Offset json file contains duplicate topic partitions: {names}")));
     }
     Ok(file.partitions.into_iter().map(|entry| ((entry.topic, entry.partition), entry.offset)).collect())
-}
-
-/// Returns the new first offset of each partition.
-async fn delete(cluster: &mut Cluster, offsets: &Offsets) -> Result<Outcomes<i64>, Failure> {
-    cluster.begin("deleteRecords");
-    let timeout_ms = cluster.remaining_ms();
-    let request = |led: &[PartitionName]| {
-        let topics = by_topic(led).map(|(name, indexes)| {
-            let partition =
-                |index| DeleteRecordsPartition { partition_index: index, offset: offsets[&(name.clone(), index)] };
-            DeleteRecordsTopic { partitions: indexes.into_iter().map(partition).collect(), name }
-        });
-        DeleteRecordsRequest { topics: topics.collect(), timeout_ms }
-    };
-    let partitions = offsets.keys().cloned().collect();
-    let outcomes = ask_leaders(cluster, &partitions, request, |deleted| {
-        let results =
-            deleted.topics.iter().flat_map(|topic| topic.partitions.iter().map(|it| (topic.name.clone(), it)));
-        results
-            .map(|(topic, it)| {
-                ((topic, it.partition_index), ClientError::check(it.error_code, None).map(|()| it.low_watermark))
-            })
-            .collect()
-    });
-    Ok(outcomes.await?)
 }

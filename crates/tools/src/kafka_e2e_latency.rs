@@ -5,16 +5,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_client::{ClientError, Cluster, Fetcher, NewRecord, PartitionName, Producer, Route, Start};
-use dohle_protocol::messages::CreateTopicsRequest;
-use dohle_protocol::messages::create_topics_request::CreatableTopic;
+use dohle_client::admin::{Execution, NewTopic, only};
+use dohle_client::{Admin, Cluster, Fetcher, NewRecord, PartitionName, Producer, Start};
 use tokio::time::{Instant, timeout};
 
 use crate::measurement::Latencies;
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::payloads::Payloads;
 use crate::tool::{Ended, Failure, Output, block_on, command_config, now_ms, prepare};
-use crate::topics;
 
 const PURPOSE: &str =
     "Measures the time from sending a record until a consumer has it. No other producer may write to the topic.";
@@ -122,12 +120,9 @@ async fn measure(options: &Options, count: u32, out: &mut dyn Write) -> Ended {
 }
 
 /// Returns the partitions of the topic.
-async fn find_or_create(
-    cluster: &mut Cluster,
-    topic: &str,
-    out: &mut dyn Write,
-) -> Result<Vec<PartitionName>, Failure> {
-    let existing = topics::replicas(cluster, &[topic.to_owned()]).await?;
+async fn find_or_create(cluster: &Cluster, topic: &str, out: &mut dyn Write) -> Result<Vec<PartitionName>, Failure> {
+    let admin = Admin::new(cluster.clone());
+    let existing = admin.list_replicas(&[topic.to_owned()]).await?;
     if !existing.is_empty() {
         return Ok(existing.into_keys().collect());
     }
@@ -135,10 +130,8 @@ async fn find_or_create(
         out,
         "Topic \"{topic}\" does not exist. Will create topic with 1 partition(s) and replication factor = 1"
     )?;
-    let new = CreatableTopic { name: topic.to_owned(), num_partitions: 1, replication_factor: 1, ..Default::default() };
-    let request = CreateTopicsRequest { topics: vec![new], timeout_ms: cluster.remaining_ms(), validate_only: false };
-    for result in cluster.call(Route::Any, &request).await?.topics {
-        ClientError::check(result.error_code, result.error_message.as_deref())?;
-    }
+    let new =
+        NewTopic { name: topic.to_owned(), partitions: Some(1), replication_factor: Some(1), ..Default::default() };
+    only(admin.create_topics(&[new], Execution::Apply).await)?;
     Ok(vec![(topic.to_owned(), 0)])
 }

@@ -7,20 +7,14 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
-use dohle_client::{ClientError, Cluster, Route};
+use dohle_client::Admin;
+use dohle_client::admin::{Execution, FeatureLevels, FeatureMetadata, Results, UpgradeType};
 use dohle_metadata::features::METADATA_VERSION;
 use dohle_metadata::metadata_versions::level_name;
-use dohle_protocol::messages::update_features_request::FeatureUpdateKey;
-use dohle_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 
 use crate::commands::{self, Target};
 use crate::tool::{Ended, Failure, Output, block_on};
 use crate::{files, java};
-
-/// The kinds of changes in UpdateFeatures.
-const UPGRADE: i8 = 1;
-const SAFE_DOWNGRADE: i8 = 2;
-const UNSAFE_DOWNGRADE: i8 = 3;
 
 /// Shows and changes the feature levels of a cluster.
 #[derive(Debug, Parser)]
@@ -95,7 +89,7 @@ struct Levels {
 /// A change of levels.
 struct Update<'a> {
     verb: &'static str,
-    kind: i8,
+    kind: UpgradeType,
     levels: Vec<(&'a str, i16)>,
     is_dry_run: bool,
 }
@@ -106,15 +100,16 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
 }
 
 async fn carry_out(line: &CommandLine, out: &mut dyn Write) -> Result<(), Failure> {
-    let cluster = || line.target.cluster("kafka-features");
-    let downgrade = |is_unsafe: &bool| if *is_unsafe { UNSAFE_DOWNGRADE } else { SAFE_DOWNGRADE };
+    let admin = || line.target.admin("kafka-features");
+    let downgrade =
+        |is_unsafe: &bool| if *is_unsafe { UpgradeType::UnsafeDowngrade } else { UpgradeType::SafeDowngrade };
     let update = match &line.command {
         Command::VersionMapping { release_version } => return releases::write_mapping(release_version.as_deref(), out),
         Command::FeatureDependencies { feature } => {
             return feature.iter().try_for_each(|text| releases::write_dependencies(text, out));
         }
-        Command::Describe { node_id } => return describe(&mut cluster()?, *node_id, out).await,
-        Command::Upgrade(levels) => levels.update("upgrade", UPGRADE, out)?,
+        Command::Describe { node_id } => return describe(&admin()?, *node_id, out).await,
+        Command::Upgrade(levels) => levels.update("upgrade", UpgradeType::Upgrade, out)?,
         Command::Downgrade { levels, is_unsafe } => levels.update("downgrade", downgrade(is_unsafe), out)?,
         Command::Disable { feature, is_unsafe, dry_run } => {
             let levels = feature.iter().map(|name| (name.as_str(), 0)).collect();
@@ -122,29 +117,22 @@ async fn carry_out(line: &CommandLine, out: &mut dyn Write) -> Result<(), Failur
         }
     };
     update.check()?;
-    let answer = update.send(&mut cluster()?).await;
-    update.report(&answer, out)
+    let results = update.send(&admin()?).await;
+    update.report(&results, out)
 }
 
-async fn describe(cluster: &mut Cluster, node: Option<i32>, out: &mut dyn Write) -> Result<(), Failure> {
+async fn describe(admin: &Admin, node: Option<i32>, out: &mut dyn Write) -> Result<(), Failure> {
     if let Some(id @ ..0) = node {
         return Err(Failure::text(format!("Invalid node id {id}: must be non-negative.")));
     }
-    cluster.begin("describeFeatures");
-    let mut known = cluster.open(node.map_or(Route::Any, Route::Node)).await?.versions().clone();
-    known.supported_features.sort_by(|a, b| a.name.cmp(&b.name));
-    let epoch =
-        if known.finalized_features_epoch < 0 { "-".to_owned() } else { known.finalized_features_epoch.to_string() };
-    for feature in &known.supported_features {
-        let name = &feature.name;
-        let finalized =
-            known.finalized_features.iter().find(|it| it.name == *name).map_or(0, |it| it.max_version_level);
-        let [min, max, finalized] =
-            [feature.min_version, feature.max_version, finalized].map(|level| match level_name(level) {
-                _ if name != METADATA_VERSION => level.to_string(),
-                Some(release) => release.to_owned(),
-                None => format!("UNKNOWN {level}"),
-            });
+    let FeatureMetadata { features, epoch } = admin.describe_features(node).await?;
+    let epoch = epoch.map_or_else(|| "-".to_owned(), |epoch| epoch.to_string());
+    for (name, FeatureLevels { min, max, finalized }) in features {
+        let [min, max, finalized] = [min, max, finalized].map(|level| match level_name(level) {
+            _ if name != METADATA_VERSION => level.to_string(),
+            Some(release) => release.to_owned(),
+            None => format!("UNKNOWN {level}"),
+        });
         write!(out, "Feature: {name:40}  SupportedMinVersion: {min:15}  SupportedMaxVersion: {max:15}  ")?;
         writeln!(out, "FinalizedVersionLevel: {finalized:15}  Epoch: {epoch}")?;
     }
@@ -152,7 +140,7 @@ async fn describe(cluster: &mut Cluster, node: Option<i32>, out: &mut dyn Write)
 }
 
 impl Levels {
-    fn update(&self, verb: &'static str, kind: i8, out: &mut dyn Write) -> Result<Update<'_>, Failure> {
+    fn update(&self, verb: &'static str, kind: UpgradeType, out: &mut dyn Write) -> Result<Update<'_>, Failure> {
         let mut levels = Vec::new();
         if let Some(release) = &self.release_version {
             if self.metadata.is_some() || !self.feature.is_empty() {
@@ -160,7 +148,9 @@ impl Levels {
             }
             let level = releases::metadata_version(release)?;
             levels.push((METADATA_VERSION, level));
-            levels.extend(releases::levels(level).into_iter().filter(|(_, level)| kind != UPGRADE || *level > 0));
+            levels.extend(
+                releases::levels(level).into_iter().filter(|(_, level)| kind != UpgradeType::Upgrade || *level > 0),
+            );
         }
         if let Some(release) = &self.metadata {
             writeln!(out, " `metadata` flag is deprecated and may be removed in a future release.")?;
@@ -181,7 +171,7 @@ impl Update<'_> {
         if self.levels.is_empty() {
             return Err(Failure::text(format!("You must specify at least one feature to {}", self.verb)));
         }
-        match self.levels.iter().find(|(_, level)| *level < i16::from(self.kind == UPGRADE)) {
+        match self.levels.iter().find(|(_, level)| *level < i16::from(self.kind == UpgradeType::Upgrade)) {
             Some((name, level)) => {
                 Err(Failure::text(format!("Cannot {} {name} to {level}. The command disable turns it off.", self.verb)))
             }
@@ -189,37 +179,20 @@ impl Update<'_> {
         }
     }
 
-    async fn send(&self, cluster: &mut Cluster) -> Result<UpdateFeaturesResponse, ClientError> {
-        cluster.begin("updateFeatures");
-        if self.is_dry_run {
-            cluster.require::<UpdateFeaturesRequest>(Route::Any, 1, "--dry-run").await?;
-        }
+    async fn send(&self, admin: &Admin) -> Results<String, ()> {
+        let levels = self.levels.iter().map(|(name, level)| ((*name).to_owned(), *level)).collect();
         // An error names the first feature that fails.
-        let updates =
-            java::hash_order(self.levels.clone(), |(name, _)| name).into_iter().map(|(name, level)| FeatureUpdateKey {
-                feature: name.to_owned(),
-                max_version_level: level,
-                allow_downgrade: self.kind != UPGRADE,
-                upgrade_type: self.kind,
-            });
-        let request = UpdateFeaturesRequest {
-            timeout_ms: cluster.remaining_ms(),
-            feature_updates: updates.collect(),
-            validate_only: self.is_dry_run,
-        };
-        cluster.ask(Route::Any, &request, |it| ClientError::check(it.error_code, it.error_message.as_deref())).await
+        let levels = java::hash_order(levels, |(name, _)| name);
+        let execution = if self.is_dry_run { Execution::ValidateOnly } else { Execution::Apply };
+        admin.update_features(&levels, self.kind, execution).await
     }
 
-    fn report(&self, answer: &Result<UpdateFeaturesResponse, ClientError>, out: &mut dyn Write) -> Result<(), Failure> {
+    fn report(&self, results: &Results<String, ()>, out: &mut dyn Write) -> Result<(), Failure> {
         let verb = self.verb;
         let (success, failure) = if self.is_dry_run { ("can be", "Can not") } else { ("was", "Could not") };
         let mut failed = 0;
         for (name, level) in self.levels.iter().copied().collect::<BTreeMap<_, _>>() {
-            // Before version 2, each feature has a result of its own.
-            let outcome = answer.as_ref().map_err(Clone::clone).and_then(|answer| {
-                let mut results = answer.results.iter().filter(|result| result.feature == name);
-                results.try_for_each(|result| ClientError::check(result.error_code, result.error_message.as_deref()))
-            });
+            let outcome = results[name].clone().map_err(|error| error.naming_feature("--dry-run"));
             let goal = if verb == "disable" { String::new() } else { format!(" to {level}") };
             failed += usize::from(outcome.is_err());
             match outcome {

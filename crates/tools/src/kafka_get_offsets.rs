@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::process::ExitCode;
 
-use dohle_client::{PartitionName, Route, list_offsets};
-use dohle_protocol::messages::ListOffsetsRequest;
+use dohle_client::PartitionName;
+use dohle_client::admin::OffsetSpec;
 
 use crate::java;
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
-use crate::tool::{Ended, Failure, Output, block_on, cluster_of_brokers};
+use crate::tool::{Ended, Failure, Output, admin_of_brokers, block_on};
 use crate::topics::{self, TopicFilter};
 
 const PURPOSE: &str = "Shows an offset of each partition, as TOPIC:PARTITION:OFFSET.";
@@ -24,16 +24,6 @@ pub(crate) const OPTIONS: [Spec; 7] = [
 ];
 const TIME_HELP: &str = "Milliseconds since 1970, or latest (-1) [default], earliest (-2), max-timestamp (-3), earliest-local (-4), \
                          latest-tiered (-5), earliest-pending-upload (-6)";
-
-/// The special times: name, code, and the first version of ListOffsets that knows it.
-const TIMES: [(&str, i64, i16); 6] = [
-    ("latest", -1, 1),
-    ("earliest", -2, 1),
-    ("max-timestamp", -3, 7),
-    ("earliest-local", -4, 8),
-    ("latest-tiered", -5, 9),
-    ("earliest-pending-upload", -6, 11),
-];
 
 /// Partitions of the topics that match.
 struct Rule {
@@ -52,22 +42,19 @@ async fn show(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse(PURPOSE, &OPTIONS, arguments)?;
     options.require(&["bootstrap-server"])?;
     let rules = rules(&options)?;
-    let timestamp = timestamp(options.value("time")?.unwrap_or("latest"))?;
-    let cluster = &mut cluster_of_brokers(&options, "GetOffsetShell")?;
-    let mut names = topics::names(cluster, None, options.has("exclude-internal-topics")).await?;
-    names.retain(|name| rules.iter().any(|rule| rule.topics.matches(name)));
+    let spec = spec(options.value("time")?.unwrap_or("latest"))?;
+    let admin = admin_of_brokers(&options, "GetOffsetShell")?;
+    let topics = topics::matching(&admin, None, options.has("exclude-internal-topics")).await?;
     let is_asked = |(topic, index): &PartitionName| {
         rules.iter().any(|rule| rule.indexes.contains(index) && rule.topics.matches(topic))
     };
-    let partitions: BTreeSet<_> = topics::replicas(cluster, &names).await?.into_keys().filter(is_asked).collect();
+    let partitions: BTreeSet<_> = topics::replicas(topics).into_keys().filter(is_asked).collect();
     if partitions.is_empty() {
         return Err(Failure::text("Could not match any topic-partitions with the specified filters"));
     }
-    cluster.begin("listOffsets");
-    if let Some((name, _, version)) = TIMES.iter().find(|(_, code, _)| *code == timestamp) {
-        cluster.require::<ListOffsetsRequest>(Route::Any, *version, &format!("--time {name}")).await?;
-    }
-    let mut outcomes: Vec<_> = list_offsets(cluster, &partitions, timestamp).await?.into_iter().collect();
+    let name = OffsetSpec::NAMED.iter().find(|named| named.0 == spec).map_or("", |(_, name, ..)| name);
+    let listed = admin.list_offsets(&partitions, spec).await;
+    let mut outcomes = Vec::from_iter(listed.map_err(|error| error.naming_feature(&format!("--time {name}")))?);
     // As text, like Kafka: partition 10 precedes partition 2.
     outcomes.sort_by_cached_key(|(partition, _)| java::partition(partition));
     for ((topic, index), outcome) in outcomes {
@@ -82,10 +69,10 @@ async fn show(arguments: &[String], output: &mut Output<'_>) -> Ended {
     Ok(ExitCode::SUCCESS)
 }
 
-fn timestamp(text: &str) -> Result<i64, Failure> {
-    let named = TIMES.iter().find(|(name, ..)| *name == text).map(|(_, code, _)| *code);
-    named.or_else(|| text.parse().ok()).ok_or_else(|| {
-        let known = TIMES.map(|(name, code, _)| format!("{code} or {name}")).join(" / ");
+fn spec(text: &str) -> Result<OffsetSpec, Failure> {
+    let named = OffsetSpec::NAMED.iter().find(|(_, name, ..)| *name == text).map(|(spec, ..)| *spec);
+    named.or_else(|| text.parse().ok().map(OffsetSpec::from_code)).ok_or_else(|| {
+        let known = OffsetSpec::NAMED.map(|(_, name, code, _)| format!("{code} or {name}")).join(" / ");
         Failure::text(format!(
             "Malformed time argument {text}. Please use {known}, or a specified long format timestamp"
         ))

@@ -2,11 +2,11 @@
 
 use std::io::Write;
 
-use dohle_client::Cluster;
+use dohle_client::Admin;
 
+use crate::java;
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
-use crate::tool::{Ended, Failure, Output, block_on, cluster_of_brokers, end_on_output};
-use crate::{groups, java};
+use crate::tool::{Ended, Failure, Output, admin_of_brokers, block_on, end_on_output};
 
 const PURPOSE: &str = "Lists groups with their type and protocol.";
 const TYPES: [&str; 4] = ["Classic", "Consumer", "Share", "Streams"];
@@ -33,7 +33,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let shorthands = ["consumer", "share", "streams"];
     shorthands.iter().try_for_each(|name| options.exclude(name, &["group-type", "protocol"]))?;
     options.exclude_each_other(&shorthands)?;
-    let listed = block_on(list(&options, kind, &mut cluster_of_brokers(&options, "kafka-groups")?, output.out));
+    let listed = block_on(list(&options, kind, &admin_of_brokers(&options, "kafka-groups")?, output.out));
     end_on_output(listed, "Error while executing groups command : ", output.out)
 }
 
@@ -41,14 +41,9 @@ fn type_name(text: &str) -> Option<&'static str> {
     TYPES.into_iter().find(|name| name.eq_ignore_ascii_case(text))
 }
 
-async fn list(
-    options: &Options,
-    only_type: Option<&str>,
-    cluster: &mut Cluster,
-    out: &mut dyn Write,
-) -> Result<(), Failure> {
+async fn list(options: &Options, only_type: Option<&str>, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
     let only_protocol = options.value("protocol")?;
-    let groups = java::hash_order(groups::list(cluster, &[], &[]).await?, |group| &group.group_id);
+    let groups = java::hash_order(admin.list_groups(&[], &[]).await?, |group| &group.group_id);
     let mut rows = Vec::new();
     for group in &groups {
         let (kind, protocol) =

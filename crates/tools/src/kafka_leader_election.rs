@@ -1,12 +1,12 @@
 //! `kafka-leader-election`: returns partitions to their preferred leaders, or elects replicas that are not in sync.
 
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::process::ExitCode;
 
-use dohle_client::{ClientError, Cluster, Outcomes, PartitionName, Route, by_topic};
+use dohle_client::admin::{ElectionType, Results};
+use dohle_client::{Admin, ClientError, PartitionName};
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::ElectLeadersRequest;
-use dohle_protocol::messages::elect_leaders_request::TopicPartitions;
 use serde::Deserialize;
 
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
@@ -51,16 +51,16 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let partitions = partitions(&options)?;
     let kind = options.text("election-type")?.to_ascii_uppercase();
     let election_type = match kind.as_str() {
-        "PREFERRED" => 0,
-        "UNCLEAN" => 1,
+        "PREFERRED" => ElectionType::Preferred,
+        "UNCLEAN" => ElectionType::Unclean,
         _ => return Err(Failure::text("--election-type is preferred or unclean")),
     };
     let mut properties = renamed_command_config(&options, "admin.config", output.out)?;
     properties.set("bootstrap.servers", options.text("bootstrap-server")?);
     properties.set_default("default.api.timeout.ms", "30000");
     properties.set_default("request.timeout.ms", "15000");
-    let mut cluster = prepare(&properties, "kafka-leader-election")?;
-    let text = match block_on(elect(&mut cluster, election_type, partitions)) {
+    let admin = Admin::new(prepare(&properties, "kafka-leader-election")?);
+    let text = match block_on(async { Ok(admin.elect_leaders(election_type, partitions.as_ref()).await?) }) {
         Ok(outcomes) => return report(outcomes, &kind, output.out),
         Err(Failure::Client(ClientError::TimedOut(_))) => "Timeout waiting for election results",
         Err(Failure::Client(error)) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
@@ -73,10 +73,10 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
 }
 
 /// `None` stands for all partitions.
-fn partitions(options: &Options) -> Result<Option<Vec<PartitionName>>, Failure> {
+fn partitions(options: &Options) -> Result<Option<BTreeSet<PartitionName>>, Failure> {
     let mistake = match (options.only(&SCOPES), options.number("partition")?) {
         (None, _) => format!("One and only one of the following options is required: {}", SCOPES.join(", ")),
-        (Some("topic"), Some(index)) => return Ok(Some(vec![(options.text("topic")?.to_owned(), index)])),
+        (Some("topic"), Some(index)) => return Ok(Some([(options.text("topic")?.to_owned(), index)].into())),
         (Some("topic"), None) => "Missing required option(s): partition".to_owned(),
         (_, Some(_)) => "Option partition is only allowed if topic is used".to_owned(),
         (Some("all-topic-partitions"), None) => return Ok(None),
@@ -85,7 +85,7 @@ fn partitions(options: &Options) -> Result<Option<Vec<PartitionName>>, Failure> 
             let partitions: Vec<_> = file.partitions.into_iter().map(|entry| (entry.topic, entry.partition)).collect();
             let repeated = files::repeated(partitions.clone());
             if repeated.is_empty() {
-                return Ok(Some(partitions));
+                return Ok(Some(partitions.into_iter().collect()));
             }
             format!(
                 "Replica election data contains duplicate partitions: {}",
@@ -96,27 +96,7 @@ fn partitions(options: &Options) -> Result<Option<Vec<PartitionName>>, Failure> 
     Err(Failure::Text(mistake))
 }
 
-async fn elect(
-    cluster: &mut Cluster,
-    election_type: i8,
-    partitions: Option<Vec<PartitionName>>,
-) -> Result<Outcomes<()>, Failure> {
-    cluster.begin("electLeaders");
-    let topic_partitions =
-        partitions.map(|all| by_topic(&all).map(|(topic, partitions)| TopicPartitions { topic, partitions }).collect());
-    let request = ElectLeadersRequest { election_type, topic_partitions, timeout_ms: cluster.remaining_ms() };
-    let elected = cluster.ask(Route::Any, &request, |it| ClientError::check(it.error_code, None)).await?;
-    let mut outcomes = Outcomes::new();
-    for topic in elected.replica_election_results {
-        for result in topic.partition_result {
-            let outcome = ClientError::check(result.error_code, result.error_message.as_deref());
-            outcomes.insert((topic.topic.clone(), result.partition_id), outcome);
-        }
-    }
-    Ok(outcomes)
-}
-
-fn report(outcomes: Outcomes<()>, kind: &str, out: &mut dyn Write) -> Ended {
+fn report(outcomes: Results<PartitionName, ()>, kind: &str, out: &mut dyn Write) -> Ended {
     let (mut elected, mut unchanged, mut failed) = (Vec::new(), Vec::new(), Vec::new());
     for (partition, outcome) in outcomes {
         match outcome {

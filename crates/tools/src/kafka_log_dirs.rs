@@ -4,15 +4,13 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::process::ExitCode;
 
-use dohle_client::{ClientError, Cluster, Route, exception_of};
-use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::DescribeLogDirsRequest;
-use dohle_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
+use dohle_client::admin::{LogDirDescription, all};
+use dohle_client::{Admin, ClientError, exception_of};
 use serde::Serialize;
 
 use crate::java;
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
-use crate::tool::{Ended, Failure, Output, block_on, cluster_of_brokers};
+use crate::tool::{Ended, Failure, Output, admin_of_brokers, block_on};
 
 const PURPOSE: &str = "Shows the replicas in each log directory with their sizes in bytes, as one line of JSON.";
 pub(crate) const OPTIONS: [Spec; 5] = [
@@ -57,12 +55,12 @@ struct Replica {
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse(PURPOSE, &OPTIONS, arguments)?;
     options.require(&["bootstrap-server", "describe"])?;
-    block_on(report(&options, &mut cluster_of_brokers(&options, "log-dirs-tool")?, output.out))
+    block_on(report(&options, &admin_of_brokers(&options, "log-dirs-tool")?, output.out))
 }
 
-async fn report(options: &Options, cluster: &mut Cluster, out: &mut dyn Write) -> Ended {
+async fn report(options: &Options, admin: &Admin, out: &mut dyn Write) -> Ended {
     let asked: BTreeSet<i32> = options.broker_ids("broker-list")?.into_iter().collect();
-    let alive = live_brokers(cluster).await?;
+    let alive = admin.list_node_ids().await?;
     if !asked.is_subset(&alive) {
         return Err(Failure::text(format!(
             "ERROR: The given brokers do not exist from --broker-list: {}. Current existent brokers: {}",
@@ -74,8 +72,8 @@ async fn report(options: &Options, cluster: &mut Cluster, out: &mut dyn Write) -
     writeln!(out, "Querying brokers for log directories information")?;
     let topics = options.list("topic-list");
     let mut brokers = Vec::new();
-    for broker in ids.iter().copied() {
-        let described = java::tight_hash_order(describe(cluster, broker).await?, |directory| &directory.log_dir);
+    for (broker, described) in all(admin.describe_log_dirs(&ids).await)? {
+        let described = java::tight_hash_order(described, |directory| &directory.path);
         brokers.push(Broker { broker, log_dirs: described.into_iter().map(|it| directory(it, &topics)).collect() });
     }
     writeln!(out, "Received log directory information from brokers {}", java::joined(ids, ","))?;
@@ -84,34 +82,18 @@ async fn report(options: &Options, cluster: &mut Cluster, out: &mut dyn Write) -
     Ok(ExitCode::SUCCESS)
 }
 
-/// The ids of the brokers that are alive.
-pub(crate) async fn live_brokers(cluster: &mut Cluster) -> Result<BTreeSet<i32>, ClientError> {
-    cluster.begin("listNodes");
-    Ok(cluster.nodes().await?.iter().map(|node| node.id).collect())
-}
-
-/// The log directories of a broker, with all their replicas.
-pub(crate) async fn describe(cluster: &mut Cluster, broker: i32) -> Result<Vec<DescribeLogDirsResult>, ClientError> {
-    cluster.begin("describeLogDirs");
-    let described = cluster.call(Route::Node(broker), &DescribeLogDirsRequest { topics: None }).await?;
-    ClientError::check(described.error_code, None)?;
-    // Before version 3, a refusal has no code.
-    if described.results.is_empty() {
-        return Err(ClientError::refused(ErrorCode::ClusterAuthorizationFailed.code(), None));
-    }
-    Ok(described.results)
-}
-
-fn directory(described: DescribeLogDirsResult, topics: &[String]) -> Directory {
-    let shown = described.topics.iter().filter(|topic| topics.is_empty() || topics.contains(&topic.name));
-    let replicas =
-        shown.flat_map(|topic| topic.partitions.iter().map(|it| ((topic.name.clone(), it.partition_index), it)));
-    let replicas = java::partition_order(replicas).into_iter().map(|(name, it)| Replica {
+fn directory(described: LogDirDescription, topics: &[String]) -> Directory {
+    let shown = described.replicas.into_iter().filter(|it| topics.is_empty() || topics.contains(&it.partition.0));
+    let replicas = java::partition_order(shown.map(|it| (it.partition.clone(), it)));
+    let replicas = replicas.into_iter().map(|(name, it)| Replica {
         partition: java::partition(&name),
-        size: it.partition_size,
+        size: it.size_bytes,
         offset_lag: it.offset_lag,
-        is_future: it.is_future_key,
+        is_future: it.is_future,
     });
-    let error = (described.error_code != 0).then(|| exception_of(described.error_code));
-    Directory { partitions: replicas.collect(), error, log_dir: described.log_dir }
+    let error = described.error.map(|error| match error {
+        ClientError::Refused { code, .. } => exception_of(code),
+        other => other.to_string(),
+    });
+    Directory { partitions: replicas.collect(), error, log_dir: described.path }
 }

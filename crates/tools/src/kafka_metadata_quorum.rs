@@ -7,13 +7,13 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use dohle_client::{ClientError, Route};
+use dohle_client::admin::RaftVoterEndpoint;
 use dohle_model::Uuid;
-use dohle_protocol::messages::RemoveRaftVoterRequest;
 
 use crate::commands::{self, Target};
 use crate::java;
 use crate::tool::{Ended, Failure, Output, block_on, client_properties};
+use new_voter::NewVoter;
 
 /// Shows the controllers of a cluster, and changes which of them vote.
 #[derive(Debug, Parser)]
@@ -65,12 +65,12 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
 }
 
 async fn carry_out(line: CommandLine, out: &mut dyn Write) -> Result<(), Failure> {
-    let cluster = &mut line.target.cluster("kafka-metadata-quorum")?;
+    let admin = &line.target.admin("kafka-metadata-quorum")?;
     match line.command {
         Command::Describe { status, replication, human_readable } => {
             let mistake = match (status, replication, human_readable) {
-                (true, false, false) => return description::status(cluster, out).await,
-                (false, true, _) => return description::replication(cluster, human_readable, out).await,
+                (true, false, false) => return description::status(admin, out).await,
+                (false, true, _) => return description::replication(admin, human_readable, out).await,
                 (true, true, _) => {
                     "Only one of --status or --replication should be specified with describe sub-command"
                 }
@@ -83,17 +83,11 @@ async fn carry_out(line: CommandLine, out: &mut dyn Write) -> Result<(), Failure
             let missing =
                 "You must supply the configuration file of the controller you are adding when using add-controller.";
             let path = line.target.command_config.ok_or_else(|| Failure::text(missing))?;
-            let mut request = new_voter::request(&client_properties(&path)?)?;
+            let NewVoter { id, directory, endpoints } = NewVoter::read(&client_properties(&path)?)?;
             if !dry_run {
-                cluster.begin("addRaftVoter");
-                request.timeout_ms = cluster.remaining_ms();
-                cluster
-                    .ask(Route::Any, &request, |it| ClientError::check(it.error_code, it.error_message.as_deref()))
-                    .await?;
+                admin.add_raft_voter(id, directory, &endpoints).await?;
             }
-            let endpoints =
-                java::joined(request.listeners.iter().map(|it| endpoint(&it.name, &it.host, it.port)), ", ");
-            let (id, directory) = (request.voter_id, request.voter_directory_id);
+            let endpoints = java::joined(endpoints.iter().map(endpoint), ", ");
             let done = if dry_run { "DRY RUN of adding" } else { "Added" };
             Ok(writeln!(out, "{done} controller {id} with directory id {directory} and endpoints: {endpoints}")?)
         }
@@ -104,11 +98,7 @@ async fn carry_out(line: CommandLine, out: &mut dyn Write) -> Result<(), Failure
             let wrong = |error| Failure::text(format!("Failed to parse --controller-directory-id: {error}"));
             let directory: Uuid = controller_directory_id.parse().map_err(wrong)?;
             if !dry_run {
-                cluster.begin("removeRaftVoter");
-                let request = RemoveRaftVoterRequest { cluster_id: None, voter_id: id, voter_directory_id: directory };
-                cluster
-                    .ask(Route::Any, &request, |it| ClientError::check(it.error_code, it.error_message.as_deref()))
-                    .await?;
+                admin.remove_raft_voter(id, directory).await?;
             }
             let done = if dry_run { "DRY RUN of removing" } else { "Removed" };
             // Kafka writes two blanks.
@@ -117,6 +107,6 @@ async fn carry_out(line: CommandLine, out: &mut dyn Write) -> Result<(), Failure
     }
 }
 
-fn endpoint(name: &str, host: &str, port: u16) -> String {
+fn endpoint(RaftVoterEndpoint { name, host, port }: &RaftVoterEndpoint) -> String {
     if host.contains(':') { format!("{name}://[{host}]:{port}") } else { format!("{name}://{host}:{port}") }
 }

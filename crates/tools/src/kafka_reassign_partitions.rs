@@ -4,25 +4,21 @@ mod directories;
 mod plan;
 mod progress;
 mod proposal;
-mod reassignments;
-mod throttles;
 
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use dohle_client::{ClientError, Cluster, Endpoint};
+use dohle_client::admin::{LogDirMoves, Replicas, ReplicationFactorChange, Results};
+use dohle_client::{Admin, ClientError, Endpoint, PartitionName};
 use dohle_protocol::ErrorCode;
 
 use crate::commands::Target;
-use crate::kafka_log_dirs::live_brokers;
+use crate::java;
 use crate::options::{BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::tool::{Ended, Failure, Output, block_on};
-use crate::topics::Replicas;
-use crate::{java, topics};
-use directories::Locations;
-use plan::{Directories, Plan};
+use plan::Plan;
 
 const PURPOSE: &str = "Moves replicas between brokers, and between the log directories of a broker.";
 const PLAN_FILE: &str = "reassignment-json-file";
@@ -100,9 +96,15 @@ fn unknown(text: &str) -> Failure {
     ClientError::refused(ErrorCode::UnknownTopicOrPartition.code(), Some(text)).into()
 }
 
+/// A line for each partition that has failed.
+fn errors(results: Results<PartitionName, ()>) -> Vec<String> {
+    let failed = results.into_iter().filter_map(|(partition, result)| Some((partition, result.err()?)));
+    failed.map(|(partition, error)| format!("{}: {}", java::partition(&partition), error.message())).collect()
+}
+
 /// The replicas of topics that must exist.
-async fn current_replicas(cluster: &mut Cluster, names: &[String]) -> Result<Replicas, Failure> {
-    let replicas = topics::replicas(cluster, names).await?;
+async fn current_replicas(admin: &Admin, names: &[String]) -> Result<Replicas, Failure> {
+    let replicas = admin.list_replicas(names).await?;
     match names.iter().find(|name| !replicas.contains_key(&((*name).clone(), 0))) {
         Some(name) => Err(unknown(&format!("Topic {name} not found."))),
         None => Ok(replicas),
@@ -116,22 +118,22 @@ async fn carry_out(action: &str, options: &Options, output: &mut Output<'_>) -> 
         bootstrap_controller: value("bootstrap-controller")?,
         command_config: value("command-config")?,
     };
-    let cluster = &mut target.cluster("reassign-partitions-tool")?;
+    let admin = &target.admin("reassign-partitions-tool")?;
     let plan = || Plan::read(options.text(PLAN_FILE)?);
     let patience = Duration::from_millis(options.number("timeout")?.unwrap_or(10_000));
     let clears_throttles = !options.has("preserve-throttles");
     match action {
-        "generate" => proposal::generate(options, cluster, output.out).await?,
-        "execute" => return execute(&plan()?, options, patience, cluster, output.out).await,
-        "cancel" => return cancel(&plan()?, clears_throttles, patience, cluster, output.out).await,
-        "verify" => verify(&plan()?, clears_throttles, cluster, output).await?,
-        _ => list(cluster, output).await?,
+        "generate" => proposal::generate(options, admin, output.out).await?,
+        "execute" => return execute(&plan()?, options, patience, admin, output.out).await,
+        "cancel" => return cancel(&plan()?, clears_throttles, patience, admin, output.out).await,
+        "verify" => verify(&plan()?, clears_throttles, admin, output).await?,
+        _ => list(admin, output).await?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-async fn list(cluster: &mut Cluster, output: &mut Output<'_>) -> Result<(), Failure> {
-    let running = reassignments::running(cluster).await?;
+async fn list(admin: &Admin, output: &mut Output<'_>) -> Result<(), Failure> {
+    let running = admin.list_partition_reassignments(None).await?;
     let title =
         if running.is_empty() { "No partition reassignments found." } else { "Current partition reassignments:" };
     writeln!(output.out, "{title}")?;
@@ -143,34 +145,28 @@ async fn list(cluster: &mut Cluster, output: &mut Output<'_>) -> Result<(), Fail
             .map(|(name, ids)| format!("{name}: {}.", java::joined(*ids, ",")));
         writeln!(output.out, "{topic}-{index}: {}", java::joined(lists, " "))?;
     }
-    progress::show(cluster, &running, &Directories::new(), output).await
+    progress::show(admin, &running, &LogDirMoves::new(), output).await
 }
 
-async fn execute(
-    plan: &Plan,
-    options: &Options,
-    patience: Duration,
-    cluster: &mut Cluster,
-    out: &mut dyn Write,
-) -> Ended {
+async fn execute(plan: &Plan, options: &Options, patience: Duration, admin: &Admin, out: &mut dyn Write) -> Ended {
     let rate = |name| options.number::<i64>(name).map(|rate| rate.filter(|rate| *rate >= 0));
     let (broker_rate, directory_rate) = (rate("throttle")?, rate(DIRECTORY_THROTTLE)?);
     plan.check()?;
-    let running = reassignments::running(cluster).await?;
+    let running = admin.list_partition_reassignments(None).await?;
     if !running.is_empty() && !options.has("additional") {
         let advice = "Wait for it, or use --additional to add these moves or to change the throttle.";
         return fail(&format!("Cannot execute because there is an existing partition assignment. {advice}"), out);
     }
-    if let Some(id) = plan.brokers().difference(&live_brokers(cluster).await?).next() {
+    if let Some(id) = plan.brokers().difference(&admin.list_node_ids().await?).next() {
         return Err(Failure::text(format!("Unknown broker id {id}")));
     }
-    let mut current = current_replicas(cluster, &plan.topics()).await?;
+    let mut current = current_replicas(admin, &plan.topics()).await?;
     current.retain(|partition, _| plan.replicas.contains_key(partition));
     if current.len() < plan.replicas.len() {
         let missing = java::partition_set(plan.replicas.keys().filter(|it| !current.contains_key(it)).cloned());
         return Err(unknown(&format!("Unable to find partition: {}", missing.join(", "))));
     }
-    writeln!(out, "Current partition replica assignment\n\n{}\n", directories::as_plan(cluster, &current).await?)?;
+    writeln!(out, "Current partition replica assignment\n\n{}\n", directories::as_plan(admin, &current).await?)?;
     writeln!(out, "Save this to use as the --reassignment-json-file option during rollback")?;
     if broker_rate.or(directory_rate).is_some() {
         writeln!(
@@ -181,31 +177,29 @@ async fn execute(
     // The user has the way back before anything changes.
     out.flush()?;
     if let Some(rate) = broker_rate {
-        throttles::limit_replication(cluster, &throttles::transfers(&running, &current, &plan.replicas), rate).await?;
+        admin.throttle_reassignments(&running, &current, &plan.replicas, rate).await?;
         writeln!(out, "The inter-broker throttle limit was set to {rate} B/s")?;
     }
     if let Some(rate) = directory_rate {
-        throttles::limit_directories(cluster, &plan.directories, rate).await?;
+        admin.throttle_log_dir_moves(&plan::brokers_of(&plan.directories), rate).await?;
         writeln!(out, "The replica-alter-dir throttle limit was set to {rate} B/s")?;
     }
-    let refusals = reassignments::start(cluster, &plan.replicas, !options.has(SAME_FACTOR)).await?;
-    if !refusals.is_empty() {
-        return fail(&format!("Error reassigning partition(s):\n{}", refusals.join("\n")), out);
+    let change =
+        if options.has(SAME_FACTOR) { ReplicationFactorChange::Disallowed } else { ReplicationFactorChange::Allowed };
+    let started = admin.alter_partition_reassignments(&plan.replicas, change).await;
+    let errors = errors(started.map_err(|error| error.naming_feature(&format!("--{SAME_FACTOR}")))?);
+    if !errors.is_empty() {
+        return fail(&format!("Error reassigning partition(s):\n{}", errors.join("\n")), out);
     }
     let names = java::joined(plan.replicas.keys().map(java::partition), ",");
     writeln!(out, "Successfully started partition reassignment{} for {names}", plural(plan.replicas.len()))?;
-    directories::start(cluster, plan.directories.clone(), patience, out).await
+    directories::start(admin, &plan.directories, patience, out).await
 }
 
-async fn verify(
-    plan: &Plan,
-    clears_throttles: bool,
-    cluster: &mut Cluster,
-    output: &mut Output<'_>,
-) -> Result<(), Failure> {
+async fn verify(plan: &Plan, clears_throttles: bool, admin: &Admin, output: &mut Output<'_>) -> Result<(), Failure> {
     let out = &mut *output.out;
-    let running = reassignments::running(cluster).await?;
-    let current = topics::replicas(cluster, &plan.topics()).await?;
+    let running = admin.list_partition_reassignments(None).await?;
+    let current = admin.list_replicas(&plan.topics()).await?;
     writeln!(out, "Status of partition reassignment:")?;
     for (partition, wanted) in &plan.replicas {
         let name = java::partition(partition);
@@ -223,53 +217,60 @@ async fn verify(
             }
         }
     }
-    let locations = Locations::of(cluster, plan::brokers_of(&plan.directories)).await?;
-    let states = plan.directories.iter().map(|(replica, wanted)| locations.state(replica, wanted));
+    let locations = admin.describe_replica_log_dirs(&plan::brokers_of(&plan.directories)).await?;
+    let states = plan.directories.iter().map(|(replica, wanted)| directories::state(&locations, replica, wanted));
     writeln!(out, "{}", java::joined(states, "\n"))?;
     // The moves of other plans need the throttles of the brokers, too.
     if !running.is_empty() || !plan.directories.keys().all(|replica| locations.is_at_rest(replica)) {
-        return progress::show(cluster, &running, &plan.directories, output).await;
+        return progress::show(admin, &running, &plan.directories, output).await;
     }
-    if clears_throttles { throttles::clear(cluster, plan, out).await } else { Ok(()) }
+    if clears_throttles { clear_throttles(admin, plan, out).await } else { Ok(()) }
 }
 
-async fn cancel(
-    plan: &Plan,
-    clears_throttles: bool,
-    patience: Duration,
-    cluster: &mut Cluster,
-    out: &mut dyn Write,
-) -> Ended {
-    if cluster.endpoint() == Endpoint::Controller && !plan.directories.is_empty() {
+async fn cancel(plan: &Plan, clears_throttles: bool, patience: Duration, admin: &Admin, out: &mut dyn Write) -> Ended {
+    if admin.cluster().endpoint() == Endpoint::Controller && !plan.directories.is_empty() {
         return Err(Failure::text("Only brokers know the moves between log directories: use --bootstrap-server"));
     }
-    let running = reassignments::running(cluster).await?;
+    let running = admin.list_partition_reassignments(None).await?;
     let active: BTreeSet<_> = running.into_keys().filter(|partition| plan.replicas.contains_key(partition)).collect();
     if active.is_empty() {
         writeln!(out, "None of the specified partition reassignments are active.")?;
     } else {
-        let refusals = reassignments::cancel(cluster, &active).await?;
-        if !refusals.is_empty() {
+        let errors = errors(admin.cancel_partition_reassignments(&active).await?);
+        if !errors.is_empty() {
             return fail(
-                &format!(
-                    "Error cancelling partition reassignment{} for:\n{}",
-                    plural(refusals.len()),
-                    refusals.join("\n")
-                ),
+                &format!("Error cancelling partition reassignment{} for:\n{}", plural(errors.len()), errors.join("\n")),
                 out,
             );
         }
         let names = java::joined(active.iter().map(java::partition), ",");
         writeln!(out, "Successfully cancelled partition reassignment{} for: {names}", plural(active.len()))?;
     }
-    let origins = Locations::of(cluster, plan::brokers_of(&plan.directories)).await?.origins(&plan.directories);
+    let origins =
+        admin.describe_replica_log_dirs(&plan::brokers_of(&plan.directories)).await?.cancellations(&plan.directories);
     if origins.is_empty() {
         // Kafka ends no line here.
         write!(out, "None of the specified partition moves are active.")?;
     }
-    let status = directories::start(cluster, origins, patience, out).await?;
+    let status = directories::start(admin, &origins, patience, out).await?;
     if clears_throttles && status == ExitCode::SUCCESS {
-        throttles::clear(cluster, plan, out).await?;
+        clear_throttles(admin, plan, out).await?;
     }
     Ok(status)
+}
+
+/// Removes the limits of all brokers, and those of the plan's topics.
+async fn clear_throttles(admin: &Admin, plan: &Plan, out: &mut dyn Write) -> Result<(), Failure> {
+    let brokers = &admin.list_node_ids().await? | &plan.brokers();
+    writeln!(
+        out,
+        "Clearing broker-level throttles on broker{} {}",
+        plural(brokers.len()),
+        java::joined(&brokers, ",")
+    )?;
+    out.flush()?;
+    admin.clear_broker_throttles(&brokers).await?;
+    let topics = java::hash_order(plan.topics(), |topic| topic);
+    writeln!(out, "Clearing topic-level throttles on topic{} {}", plural(topics.len()), topics.join(","))?;
+    Ok(admin.clear_topic_throttles(&topics).await?)
 }

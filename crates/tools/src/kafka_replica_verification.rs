@@ -6,22 +6,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use dohle_client::{
-    ClientError, Cluster, Connection, PartitionName, Route, by_topic, end_offsets, list_offsets, start_offsets,
-};
+use dohle_client::admin::{OffsetSpec, Offsets, Replicas};
+use dohle_client::{Admin, ClientError, Connection, PartitionName, Route, by_topic};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::FetchRequest;
 use dohle_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep_until};
 
-use crate::groups::Offsets;
 use crate::java;
-use crate::offset_plan::require_leaders;
 use crate::options::{COMMAND_CONFIG, Options, Spec, Takes};
 use crate::signals::interrupted;
 use crate::tool::{Ended, Failure, Output, block_on, command_config, log_time, prepare, shows_progress, warn};
-use crate::topics::{self, Replicas, TopicFilter};
+use crate::topics::{self, TopicFilter};
 use comparison::{Copies, compare};
 
 const PURPOSE: &str = "Compares the records of all replicas of topics, until it is interrupted.";
@@ -62,7 +59,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
 }
 
 struct Verification {
-    cluster: Cluster,
+    admin: Admin,
     replicas: Replicas,
     /// The replicas of each partition have been compared up to there.
     positions: Offsets,
@@ -80,26 +77,25 @@ impl Verification {
     async fn new(options: &Options) -> Result<Self, Failure> {
         let mut properties = command_config(options)?;
         properties.set("bootstrap.servers", options.text("broker-list")?);
-        let mut cluster = prepare(&properties, "kafka-replica-verification")?;
+        let admin = Admin::new(prepare(&properties, "kafka-replica-verification")?);
         let filter = options.value("topics-include")?.map(TopicFilter::new).transpose()?;
-        let names = topics::names(&mut cluster, filter.as_ref(), false).await?;
-        let replicas = topics::replicas(&mut cluster, &names).await?;
+        let replicas = topics::replicas(topics::matching(&admin, filter.as_ref(), false).await?);
         if replicas.is_empty() {
             return Err(Failure::text("No topics found. Check --topics-include."));
         }
         let partitions = replicas.keys().cloned().collect();
-        let ends = end_offsets(&mut cluster, &partitions).await?;
-        require_leaders(&ends, &partitions)?;
+        let ends = admin.list_all_offsets(&partitions, OffsetSpec::Latest).await?;
         let mut positions = ends.clone();
-        for (partition, offset) in
-            list_offsets(&mut cluster, &partitions, options.number("time")?.unwrap_or(-1)).await?
+        for (partition, offset) in admin
+            .list_offsets(&partitions, options.number("time")?.map_or(OffsetSpec::Latest, OffsetSpec::from_code))
+            .await?
         {
             if let offset @ 0.. = offset? {
                 positions.insert(partition, offset);
             }
         }
         Ok(Self {
-            cluster,
+            admin,
             replicas,
             positions,
             ends,
@@ -153,11 +149,11 @@ impl Verification {
 
     /// Asks all brokers at once. Returns the partitions for which every replica has answered.
     async fn fetch(&mut self) -> Result<BTreeMap<PartitionName, Copies>, Failure> {
-        self.cluster.begin("fetch");
+        let cluster = self.admin.cluster().operation("fetch");
         let requests = self.requests();
         for broker in requests.keys() {
             if !self.connections.contains_key(broker) {
-                match self.cluster.open(Route::Node(*broker)).await {
+                match cluster.open(Route::Node(*broker)).await {
                     Ok(connection) => drop(self.connections.insert(*broker, connection)),
                     Err(error) => self.report(&format!("broker {broker}"), error)?,
                 }
@@ -189,7 +185,11 @@ impl Verification {
             }
         }
         // Either a follower lags, or retention has overtaken the comparison.
-        for (partition, start) in start_offsets(&mut self.cluster, &outside).await? {
+        for (partition, start) in self.admin.list_offsets(&outside, OffsetSpec::Earliest).await? {
+            let start = match start {
+                Err(error) if error.is_missing_leader() => continue,
+                start => start?,
+            };
             self.positions.entry(partition).and_modify(|position| *position = start.max(*position));
         }
         all.retain(|partition, copies| copies.len() == self.replicas[partition].len());

@@ -6,15 +6,13 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::process::ExitCode;
 
-use dohle_client::{ClientError, Cluster, CoordinatorKind, end_offsets};
+use dohle_client::Admin;
+use dohle_client::admin::{OffsetSpec, Offsets, all, only};
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::leave_group_request::MemberIdentity;
-use dohle_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 
-use crate::offset_plan::require_leaders;
 use crate::options::{COMMAND_CONFIG, Options, Spec, Takes};
 use crate::tool::{Ended, Failure, Output, block_on, prepare, renamed_command_config};
-use crate::{groups, java, topics};
+use crate::{java, topics};
 
 const PURPOSE: &str = "Resets a stopped Kafka Streams application: sets the offsets of its input, and deletes its internal topics for \
                        good.\nTry --dry-run first. Afterwards, delete the application's folder in state.dir on each of its hosts.";
@@ -47,7 +45,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let reset = Reset {
         options: &options,
         group: options.text("application-id")?,
-        cluster: prepare(&properties, "kafka-streams-application-reset")?,
+        admin: Admin::new(prepare(&properties, "kafka-streams-application-reset")?),
         out: output.out,
     };
     block_on(reset.run()).map_err(|failure| Failure::text(format!("ERROR: {failure}")))
@@ -56,15 +54,15 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
 struct Reset<'a> {
     options: &'a Options,
     group: &'a str,
-    cluster: Cluster,
+    admin: Admin,
     out: &'a mut dyn Write,
 }
 
 impl Reset<'_> {
     async fn run(mut self) -> Ended {
-        let all = topics::names(&mut self.cluster, None, true).await?;
+        let existing = Vec::from_iter(topics::matching(&self.admin, None, true).await?.into_keys());
         // Before the first change, so that a mistake leaves no half of a reset.
-        let (origin, internal) = self.internal_topics(&all)?;
+        let (origin, internal) = self.internal_topics(&existing)?;
         self.remove_members().await?;
         if self.options.has("dry-run") {
             writeln!(
@@ -72,11 +70,11 @@ impl Reset<'_> {
                 "----Dry run displays the actions which will be performed when running Streams Reset Tool----"
             )?;
         }
-        let status = self.announce_topics(&all)?;
+        let status = self.announce_topics(&existing)?;
         self.set_offsets().await?;
         writeln!(self.out, "Deleting {origin} internal topics {}", java::list(&internal))?;
         if !self.options.has("dry-run") && !internal.is_empty() {
-            topics::delete(&mut self.cluster, internal).await?;
+            all(self.admin.delete_topics(&internal).await)?;
         }
         writeln!(self.out, "Done.")?;
         Ok(status)
@@ -99,9 +97,9 @@ impl Reset<'_> {
 
     async fn remove_members(&mut self) -> Result<(), Failure> {
         let group = self.group;
-        let members = match groups::group(&mut self.cluster, group).await {
-            Err(Failure::Client(error)) if error.code() == Some(ErrorCode::GroupIdNotFound) => Vec::new(),
-            described => described?.1.members,
+        let members = match only(self.admin.describe_consumer_groups(&[group.to_owned()]).await) {
+            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Vec::new(),
+            described => described?.members,
         };
         if members.is_empty() {
             return Ok(());
@@ -117,22 +115,7 @@ impl Reset<'_> {
         if self.options.has("dry-run") {
             return Ok(());
         }
-        let members = members.into_iter().map(|member| MemberIdentity {
-            member_id: member.id,
-            group_instance_id: Some(member.instance).filter(|id| !id.is_empty()),
-            reason: Some("the application is being reset".to_owned()),
-        });
-        let request =
-            LeaveGroupRequest { group_id: group.to_owned(), members: members.collect(), ..Default::default() };
-        let check = |left: &LeaveGroupResponse| {
-            let codes = left.members.iter().map(|member| member.error_code).chain([left.error_code]);
-            // A session may have expired meanwhile.
-            codes
-                .filter(|code| *code != ErrorCode::UnknownMemberId.code())
-                .try_for_each(|code| ClientError::check(code, None))
-        };
-        self.cluster.ask_coordinator((CoordinatorKind::Group, group), i16::MAX, &request, check).await?;
-        Ok(())
+        Ok(self.admin.remove_members_from_consumer_group(group, &members, "the application is being reset").await?)
     }
 
     /// Names the topics whose offsets change. The tool goes on without those that do not exist, and fails in the end.
@@ -164,17 +147,15 @@ impl Reset<'_> {
     async fn set_offsets(&mut self) -> Result<(), Failure> {
         let (group, input) = (self.group, self.options.list("input-topics"));
         let names = [input.clone(), self.options.list("intermediate-topics")].concat();
-        let partitions: BTreeSet<_> = topics::replicas(&mut self.cluster, &names).await?.into_keys().collect();
+        let partitions: BTreeSet<_> = self.admin.list_replicas(&names).await?.into_keys().collect();
         if partitions.is_empty() {
             return Ok(());
         }
-        let ends = end_offsets(&mut self.cluster, &partitions).await?;
-        require_leaders(&ends, &partitions)?;
-        let (mut offsets, skipped): (groups::Offsets, _) =
-            ends.into_iter().partition(|((topic, _), _)| input.contains(topic));
+        let ends = self.admin.list_all_offsets(&partitions, OffsetSpec::Latest).await?;
+        let (mut offsets, skipped): (Offsets, _) = ends.into_iter().partition(|((topic, _), _)| input.contains(topic));
         if !offsets.is_empty() {
             writeln!(self.out, "Following input topics offsets will be reset to (for consumer group {group})")?;
-            offsets = self.input_offsets(offsets).await?;
+            offsets = self.input_offsets(offsets.into_keys().collect()).await?;
         }
         for ((topic, index), offset) in java::partition_order(offsets.clone()) {
             writeln!(self.out, "Topic: {topic} Partition: {index} Offset: {offset}")?;
@@ -188,8 +169,7 @@ impl Reset<'_> {
         }
         if !self.options.has("dry-run") {
             offsets.extend(skipped);
-            let route = self.cluster.coordinator(CoordinatorKind::Group, group).await?;
-            groups::commit(&mut self.cluster, route, group, &offsets).await?;
+            only(self.admin.alter_consumer_group_offsets(&[(group.to_owned(), offsets)].into()).await)?;
         }
         Ok(writeln!(self.out, "Done.")?)
     }

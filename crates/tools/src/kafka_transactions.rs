@@ -1,15 +1,15 @@
 //! `kafka-transactions`: shows transactions and producers, and ends transactions that hang (KIP-664).
 
 mod hanging;
-mod requests;
 
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{ArgAction, Args, Parser, Subcommand};
-use dohle_client::{ClientError, Cluster, PartitionName};
-use dohle_protocol::messages::ListTransactionsRequest;
+use dohle_client::admin::{TransactionFilter, only};
+use dohle_client::{Admin, ClientError, PartitionName};
+use dohle_protocol::ErrorCode;
 
 use crate::commands::{self, Target};
 use crate::java;
@@ -90,7 +90,7 @@ impl Partition {
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let CommandLine { bootstrap_server, command_config, command, .. } = commands::parse(arguments)?;
     let target = Target { bootstrap_server: Some(bootstrap_server), bootstrap_controller: None, command_config };
-    block_on(carry_out(command, &mut target.cluster("kafka-transactions")?, output.out)).map(|()| ExitCode::SUCCESS)
+    block_on(carry_out(command, &target.admin("kafka-transactions")?, output.out)).map(|()| ExitCode::SUCCESS)
 }
 
 /// Names the step in which an error occurred.
@@ -98,26 +98,33 @@ fn failed_to(step: impl Into<String>) -> impl FnOnce(ClientError) -> Failure {
     |error| Failure::text(format!("Failed to {}: {}", step.into(), error.message()))
 }
 
-async fn carry_out(command: Command, cluster: &mut Cluster, out: &mut dyn Write) -> Result<(), Failure> {
+async fn carry_out(command: Command, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
     match command {
         Command::List { duration_filter, transactional_id_pattern } => {
-            let duration_filter = duration_filter.unwrap_or(-1);
-            let request = ListTransactionsRequest { duration_filter, transactional_id_pattern, ..Default::default() };
+            let newest =
+                if transactional_id_pattern.is_some() { "--transactional-id-pattern" } else { "--duration-filter" };
+            let filter = TransactionFilter {
+                duration_min_ms: duration_filter,
+                id_pattern: transactional_id_pattern,
+                ..Default::default()
+            };
+            let listed = admin.list_transactions(&filter).await.map_err(|error| error.naming_feature(newest));
             let mut table = Table::new(["TransactionalId", "Coordinator", "ProducerId", "TransactionState"]);
-            for (coordinator, it) in requests::list(cluster, &request).await.map_err(failed_to("list transactions"))? {
-                table.add([&it.transactional_id, &coordinator, &it.producer_id, &it.transaction_state]);
+            for it in listed.map_err(failed_to("list transactions"))? {
+                table.add([&it.id, &it.coordinator, &it.producer_id, &it.state]);
             }
             Ok(table.write(out)?)
         }
-        Command::Describe { transactional_id } => describe(cluster, &transactional_id, out).await,
+        Command::Describe { transactional_id } => describe(admin, &transactional_id, out).await,
         Command::DescribeProducers { partition, broker_id } => {
-            describe_producers(cluster, partition.name(), broker_id, out).await
+            describe_producers(admin, partition.name(), broker_id, out).await
         }
-        Command::Abort(abort) => abort.run(cluster).await,
-        Command::FindHanging(search) => search.run(cluster, out).await,
-        Command::Terminate { transactional_id: id } => {
-            requests::fence(cluster, &id).await.map_err(failed_to(format!("force terminate transactionalId `{id}`")))
-        }
+        Command::Abort(abort) => abort.run(admin).await,
+        Command::FindHanging(search) => search.run(admin, out).await,
+        Command::Terminate { transactional_id: id } => admin
+            .force_terminate_transaction(&id)
+            .await
+            .map_err(failed_to(format!("force terminate transactionalId `{id}`"))),
     }
 }
 
@@ -125,12 +132,15 @@ fn or_none(number: Option<i64>) -> String {
     number.map_or_else(|| "None".to_owned(), |number| number.to_string())
 }
 
-async fn describe(cluster: &mut Cluster, id: &str, out: &mut dyn Write) -> Result<(), Failure> {
+async fn describe(admin: &Admin, id: &str, out: &mut dyn Write) -> Result<(), Failure> {
     let step = format!("describe transaction state of transactional-id `{id}`");
-    let described = requests::describe(cluster, id).await.map_err(failed_to(&step))?;
-    let (coordinator, it) =
-        described.ok_or_else(|| Failure::text(format!("Failed to {step}: the ID could not be found")))?;
-    let start = Some(it.transaction_start_time_ms).filter(|start| *start >= 0);
+    let it = match only(admin.describe_transactions(&[id.to_owned()]).await) {
+        Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => {
+            return Err(Failure::text(format!("Failed to {step}: the ID could not be found")));
+        }
+        described => described.map_err(failed_to(step))?,
+    };
+    let start = it.start_time_ms;
     let mut table = Table::new([
         "CoordinatorId",
         "TransactionalId",
@@ -143,21 +153,21 @@ async fn describe(cluster: &mut Cluster, id: &str, out: &mut dyn Write) -> Resul
         "TopicPartitions",
     ]);
     table.add([
-        &coordinator,
+        &it.coordinator,
         &id,
         &it.producer_id,
         &it.producer_epoch,
-        &it.transaction_state,
-        &it.transaction_timeout_ms,
+        &it.state,
+        &it.timeout_ms,
         &or_none(start),
         &or_none(start.map(|start| now_ms() - start)),
-        &java::partition_set(requests::partitions_of(&it)).join(","),
+        &java::partition_set(it.partitions).join(","),
     ]);
     Ok(table.write(out)?)
 }
 
 async fn describe_producers(
-    cluster: &mut Cluster,
+    admin: &Admin,
     partition: PartitionName,
     broker: Option<i32>,
     out: &mut dyn Write,
@@ -172,7 +182,7 @@ async fn describe_producers(
         "LastTimestamp",
         "CurrentTransactionStartOffset",
     ]);
-    for (_, it) in requests::producers(cluster, &BTreeSet::from([partition]), broker).await.map_err(failed_to(step))? {
+    for it in only(admin.describe_producers(&BTreeSet::from([partition]), broker).await).map_err(failed_to(step))? {
         let start = or_none(Some(it.current_txn_start_offset).filter(|offset| *offset >= 0));
         table.add([
             &it.producer_id,

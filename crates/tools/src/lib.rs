@@ -1,6 +1,7 @@
 //! Kafka's command-line tools without a JVM: the same options, output and exit status as those of Apache Kafka 4.3.
 //!
-//! Each tool is a module with a function `run`. Its options come from `options` or `commands`, its connections from `dohle-client`. Output
+//! Each tool is a module with a function `run`. Its options come from `options` or `commands`, its operations from
+//! `dohle_client::Admin`. Output
 //! that scripts read is the same to the blank; only help, which people read, has its own words.
 
 mod commands;
@@ -8,7 +9,6 @@ mod completion;
 mod consumer;
 mod files;
 mod formatter;
-mod groups;
 mod java;
 mod kafka_acls;
 mod kafka_broker_api_versions;
@@ -43,7 +43,6 @@ mod options;
 mod payloads;
 mod record_json;
 mod segment_file;
-mod settings;
 mod signals;
 mod standard_input;
 mod standard_output;
@@ -86,7 +85,7 @@ const TOOLS: &[Tool] = &[
     Tool {
         name: "kafka-acls",
         class: "AclCommand",
-        purpose: "Show and change access rules",
+        purpose: "Show and change ACLs",
         syntax: Syntax::Options(&kafka_acls::OPTIONS),
         run: kafka_acls::run,
     },

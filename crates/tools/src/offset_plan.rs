@@ -1,29 +1,14 @@
-//! New offsets for groups: from CSV files, or from a point in time.
+//! New offsets for groups: from CSV files, or from the options.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::Write;
 
-use dohle_client::{ClientError, PartitionName, duration_ms};
-use dohle_protocol::ErrorCode;
+use dohle_client::admin::{Offsets, ResetTarget};
+use dohle_client::duration_ms;
 
-use crate::groups::Offsets;
 use crate::options::Options;
 use crate::tool::{Failure, now_ms, warn};
 use crate::{files, times};
-
-/// Refuses partitions whose ends are not known, because no broker leads them.
-pub(crate) fn require_leaders(found: &Offsets, partitions: &BTreeSet<PartitionName>) -> Result<(), Failure> {
-    let missing: Vec<_> = partitions
-        .iter()
-        .filter(|it| !found.contains_key(it))
-        .map(|(topic, index)| format!("{topic}-{index}"))
-        .collect();
-    if missing.is_empty() {
-        return Ok(());
-    }
-    let text = format!("The partitions \"{}\" have no leader", missing.join(","));
-    Err(ClientError::refused(ErrorCode::LeaderNotAvailable.code(), Some(&text)).into())
-}
 
 /// The offsets of each group.
 pub(crate) type Plan = BTreeMap<String, Offsets>;
@@ -106,8 +91,20 @@ pub(crate) fn write_plan(plan: &Plan, names_groups: bool, out: &mut dyn Write) -
     writer.flush()
 }
 
+/// The target of `--to-earliest`, `--to-latest`, `--to-offset`, `--shift-by`, `--to-datetime` or `--by-duration`.
+pub(crate) fn reset_target(options: &Options) -> Result<Option<ResetTarget>, Failure> {
+    let targets = [
+        options.has("to-earliest").then_some(ResetTarget::Earliest),
+        options.has("to-latest").then_some(ResetTarget::Latest),
+        options.number("to-offset")?.map(ResetTarget::Offset),
+        options.number("shift-by")?.map(ResetTarget::ShiftBy),
+        start_time(options)?.map(ResetTarget::Timestamp),
+    ];
+    Ok(targets.into_iter().flatten().next())
+}
+
 /// The point in time of `--to-datetime` or `--by-duration`, in milliseconds since 1970.
-pub(crate) fn start_time(options: &Options) -> Result<Option<i64>, Failure> {
+fn start_time(options: &Options) -> Result<Option<i64>, Failure> {
     if let Some(time) = options.value("to-datetime")? {
         return times::date_time(time)
             .map(Some)

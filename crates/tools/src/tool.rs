@@ -3,7 +3,7 @@
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
-use dohle_client::{ClientError, Cluster, Properties, PropertyError};
+use dohle_client::{Admin, ClientError, Cluster, Properties, PropertyError};
 
 use crate::options::Options;
 use crate::{files, times};
@@ -168,12 +168,12 @@ pub(crate) fn read_properties(path: &str) -> Result<Properties, Failure> {
 }
 
 /// Prepares to connect to the brokers of `--bootstrap-server`.
-pub(crate) fn cluster_of_brokers(options: &Options, client_id: &str) -> Result<Cluster, Failure> {
+pub(crate) fn admin_of_brokers(options: &Options, client_id: &str) -> Result<Admin, Failure> {
     let mut properties = command_config(options)?;
     if let Some(servers) = options.value("bootstrap-server")? {
         properties.set("bootstrap.servers", servers);
     }
-    prepare(&properties, client_id)
+    prepare(&properties, client_id).map(Admin::new)
 }
 
 /// Prepares to connect, for tools that report a wrong property without the name of its exception.
@@ -181,7 +181,7 @@ pub(crate) fn prepare(properties: &Properties, client_id: &str) -> Result<Cluste
     Cluster::new(properties, client_id, warn).map_err(|error| Failure::Text(error.message()))
 }
 
-/// Reports a problem that may pass.
+/// Reports a problem that does not end the tool.
 pub(crate) fn warn(text: &str) {
     // There is nobody left to report an error to.
     let _ = writeln!(std::io::stderr(), "[{}] WARN {text}", log_time());

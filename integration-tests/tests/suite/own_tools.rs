@@ -35,6 +35,7 @@ mod bad_days;
 mod completion;
 mod long_runs;
 mod outcome;
+mod request_counts;
 mod side;
 
 use std::collections::BTreeSet;
@@ -88,6 +89,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         .chain(long_runs::trials())
         .chain(bad_days::trials())
         .chain(completion::trials())
+        .chain(request_counts::trials())
         .collect()
 }
 

@@ -1,94 +1,56 @@
 //! Writes the state of a cluster as text, and names what is wrong.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
+
+use dohle_broker::reserve_bytes;
+use dohle_client::admin::{
+    BrokerRequirement, ClusterHealth, HiddenPart, LogDirDescription, PartitionHealth, QuorumInfo,
+};
 
 /// The number of partitions that a problem names.
 const NAMED_MAX: usize = 5;
 /// A controller that has been silent for longer is reported. It normally answers many times a second.
 const SILENT_MAX: Duration = Duration::from_secs(2);
 
-/// A cluster at one point in time.
-#[derive(Debug)]
-pub(super) struct Cluster {
-    pub(super) id: String,
-    pub(super) brokers: Vec<Broker>,
-    /// The voters of the metadata quorum, or why they are not known. `None` if the user may not see them.
-    pub(super) controllers: Option<Result<Vec<Controller>, String>>,
-    /// The number of topics.
-    pub(super) topics: usize,
-    pub(super) partitions: Vec<Partition>,
-    /// What needs a certain number of brokers and has not been done yet.
-    pub(super) needs: Vec<Need>,
-    /// What the user may not see.
-    pub(super) hidden: BTreeSet<Hidden>,
-}
-
-/// A part of the state that needs a permission.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Hidden {
-    Directories,
-    Controllers,
-    BrokerSettings,
-    TopicSettings,
-}
-
-impl Hidden {
-    /// Names the part, and the permission that it needs.
-    fn text(self) -> &'static str {
-        match self {
-            Self::Directories => "log directories: needs Describe on the cluster",
-            Self::Controllers => "controllers: needs Describe on the cluster",
-            Self::BrokerSettings => "settings of brokers: needs DescribeConfigs on the cluster",
-            Self::TopicSettings => "min.insync.replicas of some topics: needs DescribeConfigs on them",
-        }
+/// Names a part that the user may not see, and the permission that it needs.
+fn hidden_text(part: HiddenPart) -> &'static str {
+    match part {
+        HiddenPart::LogDirs => "log directories: needs Describe on the cluster",
+        HiddenPart::Controllers => "controllers: needs Describe on the cluster",
+        HiddenPart::BrokerConfigs => "settings of brokers: needs DescribeConfigs on the cluster",
+        HiddenPart::TopicConfigs => "min.insync.replicas of some topics: needs DescribeConfigs on them",
     }
 }
 
-/// Something that works only with a certain number of brokers.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Need {
-    /// What cannot be done with fewer.
-    pub(super) purpose: &'static str,
-    /// The property that asks for the brokers.
-    pub(super) property: &'static str,
-    pub(super) brokers: usize,
+/// Whether the broker refuses records, because less than the reserve is free.
+fn is_almost_full(directory: &LogDirDescription) -> bool {
+    directory.usable_bytes.zip(directory.total_bytes).is_some_and(|(free, total)| free < reserve_bytes(total))
 }
 
+/// A voter of the metadata quorum, compared with its leader.
 #[derive(Debug)]
-pub(super) struct Broker {
-    pub(super) id: i32,
-    pub(super) address: String,
-    /// The state that the broker itself reports, or the reason why there is none.
-    pub(super) own: Result<Own, String>,
-}
-
-#[derive(Debug, Default)]
-pub(super) struct Own {
-    pub(super) directories: Vec<Directory>,
-    /// The number of groups by state.
-    pub(super) groups: BTreeMap<String, usize>,
-}
-
-#[derive(Debug)]
-pub(super) struct Directory {
-    pub(super) path: String,
-    pub(super) has_failed: bool,
-    pub(super) used_bytes: i64,
-    /// Negative if it is not known.
-    pub(super) free_bytes: i64,
-    /// Whether the broker refuses records, because less than the reserve is free.
-    pub(super) is_almost_full: bool,
-}
-
-#[derive(Debug)]
-pub(super) struct Controller {
-    pub(super) id: i32,
-    pub(super) is_active: bool,
-    pub(super) entries_behind: i64,
+struct Controller {
+    id: i32,
+    is_active: bool,
+    entries_behind: i64,
     /// The time since the active controller last heard from it. `None` if it has not since it became active.
-    pub(super) silence: Option<Duration>,
+    silence: Option<Duration>,
+}
+
+fn controllers(quorum: &QuorumInfo) -> Vec<Controller> {
+    let leader = quorum.leader().cloned().unwrap_or_default();
+    let controllers = quorum.voters.iter().map(|voter| Controller {
+        id: voter.replica_id,
+        is_active: voter.replica_id == quorum.leader_id,
+        entries_behind: (leader.log_end_offset - voter.log_end_offset).max(0),
+        silence: (voter.last_fetch_timestamp >= 0).then(|| {
+            let milliseconds = leader.last_fetch_timestamp - voter.last_fetch_timestamp;
+            Duration::from_millis(u64::try_from(milliseconds).unwrap_or(0))
+        }),
+    });
+    controllers.collect()
 }
 
 impl Controller {
@@ -103,30 +65,20 @@ impl Controller {
     }
 }
 
-#[derive(Debug)]
-pub(super) struct Partition {
-    pub(super) topic: String,
-    pub(super) index: i32,
-    pub(super) leader: Option<i32>,
-    pub(super) replicas: Vec<i32>,
-    pub(super) isr: Vec<i32>,
-    pub(super) min_isr: usize,
-}
-
 /// Returns the report, and whether all is well.
-pub(super) fn report(cluster: &Cluster) -> (String, bool) {
+pub(super) fn report(cluster: &ClusterHealth) -> (String, bool) {
     let problems = problems(cluster);
     let mut text = format!("cluster {}\n\n", cluster.id);
     text.push_str(&table(&brokers(cluster)));
-    if let Some(Ok(controllers)) = &cluster.controllers {
+    if let Some(Ok(quorum)) = &cluster.quorum {
         text.push('\n');
-        text.push_str(&table(&controllers_table(controllers)));
+        text.push_str(&table(&controllers_table(&controllers(quorum))));
     }
     let _ = write!(text, "\n{}", count(cluster.partitions.len(), "partition"));
     let _ = writeln!(text, " in {}", count(cluster.topics, "topic"));
     let mut groups = BTreeMap::<&str, usize>::new();
     for (state, number) in
-        cluster.brokers.iter().filter_map(|broker| broker.own.as_ref().ok()).flat_map(|own| &own.groups)
+        cluster.brokers.iter().filter_map(|broker| broker.state.as_ref().ok()).flat_map(|own| &own.groups)
     {
         *groups.entry(state).or_default() += number;
     }
@@ -145,24 +97,25 @@ pub(super) fn report(cluster: &Cluster) -> (String, bool) {
     }
     if !cluster.hidden.is_empty() {
         text.push_str("\nnot visible to this user\n");
-        cluster.hidden.iter().for_each(|hidden| text.push_str(&format!("- {}\n", hidden.text())));
+        cluster.hidden.iter().for_each(|hidden| text.push_str(&format!("- {}\n", hidden_text(*hidden))));
         text.push_str("- topics and groups, if there are any without the permission Describe\n");
     }
     (text, problems.is_empty())
 }
 
-fn brokers(cluster: &Cluster) -> Vec<Vec<String>> {
+fn brokers(cluster: &ClusterHealth) -> Vec<Vec<String>> {
     let mut rows = vec![["BROKER", "ADDRESS", "STATE", "LEADS", "REPLICAS", "DATA"].map(str::to_owned).to_vec()];
     for broker in &cluster.brokers {
-        let leads = cluster.partitions.iter().filter(|partition| partition.leader == Some(broker.id)).count();
-        let replicas = cluster.partitions.iter().filter(|partition| partition.replicas.contains(&broker.id)).count();
-        let (state, data) = match &broker.own {
-            Ok(own) => ("up", own.directories.iter().map(directory).collect::<Vec<_>>().join("; ")),
+        let leads = cluster.partitions.iter().filter(|partition| partition.leader == Some(broker.node.id)).count();
+        let replicas =
+            cluster.partitions.iter().filter(|partition| partition.replicas.contains(&broker.node.id)).count();
+        let (state, data) = match &broker.state {
+            Ok(own) => ("up", own.log_dirs.iter().map(directory).collect::<Vec<_>>().join("; ")),
             Err(_) => ("down", String::new()),
         };
         let row = [
-            broker.id.to_string(),
-            broker.address.clone(),
+            broker.node.id.to_string(),
+            format!("{}:{}", broker.node.host, broker.node.port),
             state.to_owned(),
             leads.to_string(),
             replicas.to_string(),
@@ -173,13 +126,12 @@ fn brokers(cluster: &Cluster) -> Vec<Vec<String>> {
     rows
 }
 
-fn directory(directory: &Directory) -> String {
-    match directory {
-        Directory { path, has_failed: true, .. } => format!("{path} has failed"),
-        Directory { path, used_bytes, free_bytes: 0.., .. } => {
-            format!("{} in {path}, {} free", size(*used_bytes), size(directory.free_bytes))
-        }
-        Directory { path, used_bytes, .. } => format!("{} in {path}", size(*used_bytes)),
+fn directory(directory: &LogDirDescription) -> String {
+    let (path, used) = (&directory.path, size(directory.replicas.iter().map(|replica| replica.size_bytes).sum()));
+    match (&directory.error, directory.usable_bytes) {
+        (Some(_), _) => format!("{path} has failed"),
+        (None, Some(free_bytes)) => format!("{used} in {path}, {} free", size(free_bytes.cast_signed())),
+        (None, None) => format!("{used} in {path}"),
     }
 }
 
@@ -197,27 +149,31 @@ fn controllers_table(controllers: &[Controller]) -> Vec<Vec<String>> {
     rows
 }
 
-fn problems(cluster: &Cluster) -> Vec<String> {
+fn problems(cluster: &ClusterHealth) -> Vec<String> {
     let mut problems = Vec::new();
     for broker in &cluster.brokers {
-        match &broker.own {
-            Err(reason) => problems.push(format!("broker {} is down: {reason}", broker.id)),
+        match &broker.state {
+            Err(reason) => problems.push(format!("broker {} is down: {reason}", broker.node.id)),
             Ok(own) => {
-                let failed = own.directories.iter().filter(|directory| directory.has_failed);
+                let failed = own.log_dirs.iter().filter(|directory| directory.error.is_some());
                 problems.extend(
-                    failed.map(|failed| format!("broker {}: log directory {} has failed", broker.id, failed.path)),
+                    failed.map(|failed| format!("broker {}: log directory {} has failed", broker.node.id, failed.path)),
                 );
-                let full = own.directories.iter().filter(|directory| directory.is_almost_full);
+                let full = own.log_dirs.iter().filter(|directory| is_almost_full(directory));
                 problems.extend(full.map(|full| {
-                    format!("broker {}: the disk of {} is almost full; producers are refused", broker.id, full.path)
+                    format!(
+                        "broker {}: the disk of {} is almost full; producers are refused",
+                        broker.node.id, full.path
+                    )
                 }));
             }
         }
     }
-    match &cluster.controllers {
+    match &cluster.quorum {
         None => {}
-        Some(Err(reason)) => problems.push(format!("no active controller: {reason}")),
-        Some(Ok(controllers)) => {
+        Some(Err(error)) => problems.push(format!("no active controller: {}", error.message())),
+        Some(Ok(quorum)) => {
+            let controllers = controllers(quorum);
             if !controllers.iter().any(|controller| controller.is_active) {
                 problems.push("no active controller".to_owned());
             }
@@ -225,7 +181,7 @@ fn problems(cluster: &Cluster) -> Vec<String> {
             problems.extend(silent.map(|(id, silence)| format!("controller {id} has been silent {silence}")));
         }
     }
-    let mut of_partitions = |meaning: &str, is_affected: &dyn Fn(&Partition) -> bool| {
+    let mut of_partitions = |meaning: &str, is_affected: &dyn Fn(&PartitionHealth) -> bool| {
         let affected: Vec<_> = cluster.partitions.iter().filter(|partition| is_affected(partition)).collect();
         if !affected.is_empty() {
             let named = affected.iter().take(NAMED_MAX);
@@ -236,7 +192,7 @@ fn problems(cluster: &Cluster) -> Vec<String> {
             problems.push(format!("{meaning} {}: {}", count(affected.len(), "partition"), names.join(", ")));
         }
     };
-    let is_short = |partition: &Partition| partition.isr.len() < partition.min_isr;
+    let is_short = |partition: &PartitionHealth| partition.isr.len() < partition.min_isr;
     of_partitions("no leader for", &|partition| partition.leader.is_none());
     of_partitions("too few in-sync replicas for acks=all in", &|partition| {
         partition.leader.is_some() && is_short(partition)
@@ -244,11 +200,11 @@ fn problems(cluster: &Cluster) -> Vec<String> {
     of_partitions("replicas out of sync in", &|partition| {
         partition.leader.is_some() && !is_short(partition) && partition.isr.len() < partition.replicas.len()
     });
-    let up = cluster.brokers.iter().filter(|broker| broker.own.is_ok()).count();
-    let unmet = cluster.needs.iter().filter(|need| need.brokers > up);
-    problems.extend(unmet.map(|Need { purpose, property, brokers }| {
+    let up = cluster.brokers.iter().filter(|broker| broker.state.is_ok()).count();
+    let unmet = cluster.requirements.iter().filter(|need| need.brokers > up);
+    problems.extend(unmet.map(|BrokerRequirement { consequence, property, brokers }| {
         format!(
-            "{purpose}: {property} is {brokers}, and {} up",
+            "{consequence}: {property} is {brokers}, and {} up",
             if up == 1 { "1 broker is".to_owned() } else { format!("{up} brokers are") }
         )
     }));
@@ -285,40 +241,50 @@ fn table(rows: &[Vec<String>]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use dohle_client::admin::{BrokerHealth, BrokerState, ReplicaInfo, ReplicaState};
+    use dohle_client::{ClientError, Node};
+    use dohle_protocol::ErrorCode;
+
     use super::*;
 
-    fn partition(index: i32, leader: Option<i32>, isr: &[i32]) -> Partition {
+    /// The time at which the quorum is described.
+    const NOW_MS: i64 = 100_000;
+
+    fn partition(index: i32, leader: Option<i32>, isr: &[i32]) -> PartitionHealth {
         let topic = "orders".to_owned();
-        Partition { topic, index, leader, replicas: vec![1, 2, 3], isr: isr.to_vec(), min_isr: 2 }
+        PartitionHealth { topic, index, leader, replicas: vec![1, 2, 3], isr: isr.to_vec(), min_isr: 2 }
     }
 
-    fn broker(id: i32, own: Result<Own, String>) -> Broker {
-        Broker { id, address: format!("node{id}:9092"), own }
+    fn broker(id: i32, state: BrokerState) -> BrokerHealth {
+        let node = Node { id, host: format!("node{id}"), port: 9092, rack: None, is_fenced: false };
+        BrokerHealth { node, state: Ok(state) }
     }
 
-    fn healthy() -> Cluster {
-        let directory = Directory {
-            path: "/data".to_owned(),
-            has_failed: false,
-            used_bytes: 1_234_567,
-            free_bytes: 53_000_000_000,
-            is_almost_full: false,
-        };
-        let own = Own { directories: vec![directory], groups: BTreeMap::from([("Stable".to_owned(), 2)]) };
-        let controller = Controller { id: 1, is_active: true, entries_behind: 0, silence: Some(Duration::ZERO) };
-        Cluster {
+    fn voter(replica_id: i32, last_fetch_timestamp: i64) -> ReplicaState {
+        ReplicaState { replica_id, last_fetch_timestamp, ..Default::default() }
+    }
+
+    fn log_dir(path: &str, usable_bytes: u64) -> LogDirDescription {
+        let (total_bytes, usable_bytes) = (Some(100_000_000_000), Some(usable_bytes));
+        let replicas = vec![ReplicaInfo { size_bytes: 1_234_567, ..Default::default() }];
+        LogDirDescription { path: path.to_owned(), error: None, total_bytes, usable_bytes, replicas }
+    }
+
+    fn healthy() -> ClusterHealth {
+        let groups = BTreeMap::from([("Stable".to_owned(), 2)]);
+        let state = BrokerState { log_dirs: vec![log_dir("/data", 53_000_000_000)], groups };
+        let property = "transaction.state.log.replication.factor";
+        ClusterHealth {
             id: "c".to_owned(),
-            brokers: vec![broker(1, Ok(own)), broker(2, Ok(Own::default())), broker(3, Ok(Own::default()))],
-            controllers: Some(Ok(vec![controller])),
+            brokers: vec![broker(1, state), broker(2, BrokerState::default()), broker(3, BrokerState::default())],
+            quorum: Some(Ok(QuorumInfo { leader_id: 1, voters: vec![voter(1, NOW_MS)], ..Default::default() })),
             topics: 1,
             partitions: vec![partition(0, Some(1), &[1, 2, 3])],
-            needs: vec![need("transactions cannot begin", "transaction.state.log.replication.factor", 3)],
+            requirements: [BrokerRequirement { consequence: "transactions cannot begin", property, brokers: 3 }].into(),
             hidden: BTreeSet::new(),
         }
-    }
-
-    fn need(purpose: &'static str, property: &'static str, brokers: usize) -> Need {
-        Need { purpose, property, brokers }
     }
 
     #[test]
@@ -345,19 +311,13 @@ no problems
     #[test]
     fn every_problem_is_named_once() {
         let mut cluster = healthy();
-        cluster.brokers[1].own = Err("it sends no heartbeats".to_owned());
-        let directory = |path: &str, has_failed, is_almost_full| Directory {
-            path: path.to_owned(),
-            has_failed,
-            used_bytes: 0,
-            free_bytes: -1,
-            is_almost_full,
-        };
-        let directories = vec![directory("/disk2", true, false), directory("/disk3", false, true)];
-        cluster.brokers[2].own = Ok(Own { directories, ..Own::default() });
-        let silent = |id, silence| Controller { id, is_active: false, entries_behind: 4, silence };
-        let controllers = cluster.controllers.as_mut().unwrap().as_mut().unwrap();
-        controllers.extend([silent(3, Some(Duration::from_secs(61))), silent(4, None)]);
+        cluster.brokers[1].state = Err("it sends no heartbeats".to_owned());
+        let error = Some(ClientError::refused(ErrorCode::KafkaStorageError.code(), None));
+        let failed = LogDirDescription { path: "/disk2".to_owned(), error, ..Default::default() };
+        cluster.brokers[2].state =
+            Ok(BrokerState { log_dirs: vec![failed, log_dir("/disk3", 0)], ..Default::default() });
+        let quorum = cluster.quorum.as_mut().unwrap().as_mut().unwrap();
+        quorum.voters.extend([voter(3, NOW_MS - 61_000), voter(4, -1)]);
         cluster.partitions =
             vec![partition(0, Some(1), &[1]), partition(1, None, &[2]), partition(2, Some(1), &[1, 3])];
         let (text, is_healthy) = report(&cluster);
@@ -382,8 +342,8 @@ no problems
     #[test]
     fn missing_permission_is_no_problem() {
         let mut cluster = healthy();
-        cluster.controllers = None;
-        cluster.hidden = BTreeSet::from([Hidden::Directories, Hidden::Controllers]);
+        cluster.quorum = None;
+        cluster.hidden = BTreeSet::from([HiddenPart::LogDirs, HiddenPart::Controllers]);
         let (text, is_healthy) = report(&cluster);
         assert!(is_healthy && !text.contains("CONTROLLER"), "{text}");
         let expected = "

@@ -2,15 +2,12 @@
 
 use std::io::Write;
 
-use dohle_client::{ClientError, Cluster, Route, ScramHash, exception_name, new_credential};
+use dohle_client::admin::{ScramCredentialUpsertion, only};
+use dohle_client::{Admin, ClientError, ScramHash, exception_name, new_credential};
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::alter_user_scram_credentials_request::{
-    ScramCredentialDeletion, ScramCredentialUpsertion,
-};
-use dohle_protocol::messages::describe_user_scram_credentials_request::UserName;
-use dohle_protocol::messages::{AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest};
 
 use super::Changes;
+use crate::java;
 use crate::tool::Failure;
 
 /// The fewest iterations, and those of a credential that names none.
@@ -52,48 +49,33 @@ fn upsertion(user: &str, hash: ScramHash, value: &str) -> Result<ScramCredential
 }
 
 /// Sets and deletes credentials of a user.
-pub(super) async fn alter(user: &str, changes: &Changes, cluster: &mut Cluster) -> Result<(), Failure> {
+pub(super) async fn alter(user: &str, changes: &Changes, admin: &Admin) -> Result<(), Failure> {
     let set = changes.set.iter().filter_map(|(name, value)| Some(upsertion(user, hash_of(name)?, value)));
-    let deletion = |hash: ScramHash| ScramCredentialDeletion { name: user.to_owned(), mechanism: hash.code() };
-    let request = AlterUserScramCredentialsRequest {
-        upsertions: set.collect::<Result<_, _>>()?,
-        deletions: changes.deleted.iter().filter_map(|name| hash_of(name).map(deletion)).collect(),
-    };
-    cluster.begin("alterUserScramCredentials");
-    for result in cluster.call(Route::Any, &request).await?.results {
-        ClientError::check(result.error_code, result.error_message.as_deref())?;
-    }
-    Ok(())
+    let deletions: Vec<_> = changes.deleted.iter().filter_map(|name| Some((user.to_owned(), hash_of(name)?))).collect();
+    Ok(only(admin.alter_user_scram_credentials(set.collect::<Result<_, _>>()?, &deletions).await)?)
 }
 
 /// Shows the credentials of these users, or of all.
-pub(super) async fn describe(names: &[String], cluster: &mut Cluster, out: &mut dyn Write) -> Result<(), Failure> {
-    let users: Vec<_> = names.iter().map(|name| UserName { name: name.clone() }).collect();
-    cluster.begin("describeUserScramCredentials");
-    let request = DescribeUserScramCredentialsRequest { users: Some(users) };
-    let described = cluster.call(Route::Any, &request).await?;
-    ClientError::check(described.error_code, described.error_message.as_deref())?;
-    for user in described.results {
-        // A user without credentials has none to show.
-        if user.error_code == ErrorCode::ResourceNotFound.code() {
-            continue;
+pub(super) async fn describe(names: &[String], admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
+    for (user, described) in admin.describe_user_scram_credentials(names).await? {
+        match described {
+            // A user without credentials has none to show.
+            Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => {}
+            Err(error) => {
+                let cause = format!("{}: {}", exception_name(error.code()), error.message());
+                writeln!(out, "Error retrieving SCRAM credential configs for user-principal '{user}': {cause}")?;
+            }
+            Ok(infos) => {
+                let infos = infos.iter().map(|info| {
+                    format!("{}=iterations={}", info.mechanism.map_or("UNKNOWN", ScramHash::mechanism), info.iterations)
+                });
+                writeln!(
+                    out,
+                    "SCRAM credential configs for user-principal '{user}' are {}",
+                    java::joined(infos, ", ")
+                )?;
+            }
         }
-        if let Err(error) = ClientError::check(user.error_code, user.error_message.as_deref()) {
-            let name = exception_name(ErrorCode::from_code(user.error_code));
-            writeln!(
-                out,
-                "Error retrieving SCRAM credential configs for user-principal '{}': {name}: {}",
-                user.user,
-                error.message()
-            )?;
-            continue;
-        }
-        let infos = user.credential_infos.iter().map(|info| {
-            let hash = ScramHash::ALL.into_iter().find(|hash| hash.code() == info.mechanism);
-            format!("{}=iterations={}", hash.map_or("UNKNOWN", ScramHash::mechanism), info.iterations)
-        });
-        let infos = infos.collect::<Vec<_>>().join(", ");
-        writeln!(out, "SCRAM credential configs for user-principal '{}' are {infos}", user.user)?;
     }
     Ok(())
 }

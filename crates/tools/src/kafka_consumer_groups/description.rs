@@ -3,34 +3,30 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
-use dohle_client::{Cluster, PartitionName, Route, end_offsets};
+use dohle_client::admin::{CommittedOffset, ConsumerGroupDescription, MemberDescription, PartitionLag, all};
+use dohle_client::{Admin, ClientError, Node, PartitionName};
 
 use super::{NONE, report};
-use crate::groups::{Committed, Group, Member, committed, group};
 use crate::options::Options;
 use crate::tool::{Failure, Output};
 
 pub(super) async fn describe(
     options: &Options,
-    cluster: &mut Cluster,
-    mut groups: Vec<String>,
+    admin: &Admin,
+    groups: Vec<String>,
     output: &mut Output<'_>,
 ) -> Result<(), Failure> {
-    groups.sort();
-    groups.dedup();
     let is_verbose = options.has("verbose");
     // All are read before any is shown, as in Kafka: an error shows no half of the answer.
-    let mut described = Vec::new();
-    for id in groups {
-        let (route, group) = group(cluster, &id).await?;
-        let rows = if options.has("members") || options.has("state") {
-            Vec::new()
-        } else {
-            rows(cluster, route, &id, &group).await?
-        };
-        described.push((id, route, group, rows));
+    let groups = all(admin.describe_consumer_groups(&groups).await)?;
+    let mut tables = BTreeMap::new();
+    if !options.has("members") && !options.has("state") {
+        for (id, lags) in all(admin.describe_consumer_group_lag(&groups).await)? {
+            let rows = rows(&groups[&id], &lags)?;
+            tables.insert(id, rows);
+        }
     }
-    for (id, route, group, rows) in described {
+    for (id, group) in groups {
         output.out.flush()?;
         if !is_shown(&id, &group, output)? {
             continue;
@@ -38,16 +34,16 @@ pub(super) async fn describe(
         if options.has("members") {
             write_members(&id, &group, is_verbose, output.out)?;
         } else if options.has("state") {
-            write_state(&id, &group, coordinator(cluster, route).await?, is_verbose, output.out)?;
-        } else if !rows.is_empty() {
-            write_rows(&id, &rows, is_verbose, output.out)?;
+            write_state(&id, &group, is_verbose, output.out)?;
+        } else if let Some(rows) = tables.get(&id).filter(|rows| !rows.is_empty()) {
+            write_rows(&id, rows, is_verbose, output.out)?;
         }
     }
     Ok(())
 }
 
 /// Says what is special about a group. Returns whether there is more to show.
-fn is_shown(id: &str, group: &Group, output: &mut Output<'_>) -> Result<bool, Failure> {
+fn is_shown(id: &str, group: &ConsumerGroupDescription, output: &mut Output<'_>) -> Result<bool, Failure> {
     match group.state.as_str() {
         "Dead" => {
             report(output.out, &format!("Consumer group '{id}' does not exist."))?;
@@ -63,43 +59,39 @@ fn is_shown(id: &str, group: &Group, output: &mut Output<'_>) -> Result<bool, Fa
 /// A line of the table of offsets.
 #[derive(Debug, PartialEq, Eq)]
 struct Row {
-    partition: Option<PartitionName>,
-    committed: Option<Committed>,
+    partition: PartitionName,
+    committed: Option<CommittedOffset>,
     end_offset: Option<i64>,
     member: [String; 3],
 }
 
-async fn rows(cluster: &mut Cluster, route: Route, id: &str, group: &Group) -> Result<Vec<Row>, Failure> {
-    let committed = committed(cluster, route, id).await?;
-    let all: BTreeSet<PartitionName> =
-        committed.keys().cloned().chain(group.members.iter().flat_map(|member| member.assigned.clone())).collect();
-    cluster.begin("listOffsets");
-    let ends = end_offsets(cluster, &all).await?;
-    let row = |partition: &PartitionName, member: [&str; 3]| Row {
-        committed: committed.get(partition).copied(),
-        end_offset: ends.get(partition).copied(),
-        partition: Some(partition.clone()),
-        member: member.map(str::to_owned),
+fn rows(
+    group: &ConsumerGroupDescription,
+    lags: &BTreeMap<PartitionName, PartitionLag>,
+) -> Result<Vec<Row>, ClientError> {
+    let row = |partition: &PartitionName, member: [&str; 3]| {
+        let PartitionLag { committed, end_offset } = lags[partition].clone();
+        let end_offset = match end_offset {
+            Err(error) if error.is_missing_leader() => None,
+            listed => Some(listed?),
+        };
+        Ok(Row { partition: partition.clone(), committed, end_offset, member: member.map(str::to_owned) })
     };
-    let mut members: Vec<&Member> = group.members.iter().filter(|member| !member.assigned.is_empty()).collect();
-    members.sort_by_key(|member| std::cmp::Reverse(member.assigned.len()));
+    let mut members: Vec<&MemberDescription> = group.members.iter().collect();
+    members.sort_by_key(|member| std::cmp::Reverse(member.assignment.len()));
     let mut rows = Vec::new();
     for member in members {
-        rows.extend(
-            member.assigned.iter().map(|partition| row(partition, [&member.id, &member.host, &member.client_id])),
-        );
+        rows.extend(member.assignment.iter().map(|it| row(it, [&member.id, &member.host, &member.client_id])));
     }
-    let is_assigned =
-        |partition: &PartitionName| group.members.iter().any(|member| member.assigned.contains(partition));
-    rows.extend(committed.keys().filter(|partition| !is_assigned(partition)).map(|it| row(it, [NONE; 3])));
-    Ok(rows)
+    let assigned: BTreeSet<_> = group.members.iter().flat_map(|member| &member.assignment).collect();
+    rows.extend(lags.keys().filter(|partition| !assigned.contains(partition)).map(|it| row(it, [NONE; 3])));
+    rows.into_iter().collect()
 }
 
 fn write_rows(id: &str, rows: &[Row], is_verbose: bool, out: &mut dyn Write) -> std::io::Result<()> {
     let longest = |lengths: &mut dyn Iterator<Item = usize>| lengths.max().unwrap_or(0).max(15);
-    let topic = |row: &Row| row.partition.as_ref().map_or(NONE.to_owned(), |(topic, _)| topic.clone());
     let group_width = id.len().max(15);
-    let topic_width = longest(&mut rows.iter().map(|row| topic(row).len()));
+    let topic_width = longest(&mut rows.iter().map(|row| row.partition.0.len()));
     let id_width = longest(&mut rows.iter().map(|row| row.member[0].len()));
     let host_width = longest(&mut rows.iter().map(|row| row.member[1].len()));
     let mut write =
@@ -124,12 +116,11 @@ fn write_rows(id: &str, rows: &[Row], is_verbose: bool, out: &mut dyn Write) -> 
         let offset = row.committed.map(|committed| committed.offset);
         let lag = offset.zip(row.end_offset).map(|(offset, end)| end - offset);
         let epoch = row.committed.and_then(|committed| committed.leader_epoch).map(i64::from);
-        let index = row.partition.as_ref().map(|(_, index)| i64::from(*index));
         let [member, host, client_id] = &row.member;
         write(
             id,
-            &topic(row),
-            &text(index),
+            &row.partition.0,
+            &row.partition.1.to_string(),
             &text(epoch),
             [&text(offset), &text(row.end_offset), &text(lag)],
             [member, host, client_id],
@@ -148,18 +139,23 @@ fn assignment(partitions: &BTreeSet<PartitionName>) -> String {
     if topics.is_empty() { NONE.to_owned() } else { topics.join(";") }
 }
 
-fn write_members(id: &str, group: &Group, is_verbose: bool, out: &mut dyn Write) -> std::io::Result<()> {
-    let width = |label: &str, text: &dyn Fn(&Member) -> usize| {
+fn write_members(
+    id: &str,
+    group: &ConsumerGroupDescription,
+    is_verbose: bool,
+    out: &mut dyn Write,
+) -> std::io::Result<()> {
+    let width = |label: &str, text: &dyn Fn(&MemberDescription) -> usize| {
         group.members.iter().map(text).max().unwrap_or(0).max(label.len())
     };
     let group_width = id.len().max(15);
     let id_width = width("CONSUMER-ID    ", &|member| member.id.len());
-    let instance_width = width("GROUP-INSTANCE-ID", &|member| member.instance.len());
+    let instance_width = width("GROUP-INSTANCE-ID", &|member| member.instance_id.as_ref().map_or(0, String::len));
     let host_width = width("HOST           ", &|member| member.host.len());
     let client_width = width("CLIENT-ID      ", &|member| member.client_id.len());
-    let current_width = width("CURRENT-ASSIGNMENT  ", &|member| assignment(&member.assigned).len());
-    let target_width = width("TARGET-ASSIGNMENT   ", &|member| assignment(&member.target).len());
-    let has_instances = group.members.iter().any(|member| !member.instance.is_empty());
+    let current_width = width("CURRENT-ASSIGNMENT  ", &|member| assignment(&member.assignment).len());
+    let target_width = width("TARGET-ASSIGNMENT   ", &|member| assignment(&member.target_assignment).len());
+    let has_instances = group.members.iter().any(|member| member.instance_id.is_some());
     let is_mixed = [true, false].iter().all(|kind| group.members.iter().any(|it| it.is_upgraded == Some(*kind)));
     let mut write = |[group, member, instance, host, client_id, count]: [&str; 6], more: [&str; 5]| {
         write!(out, "{group:group_width$} {member:id_width$} ")?;
@@ -187,15 +183,22 @@ fn write_members(id: &str, group: &Group, is_verbose: bool, out: &mut dyn Write)
     for member in &group.members {
         let number = |number: Option<i32>| number.map_or(NONE.to_owned(), |number| number.to_string());
         let upgraded = member.is_upgraded.map_or(NONE.to_owned(), |it| it.to_string());
-        let count = member.assigned.len().to_string();
-        let target_epoch = number(group.epochs.map(|(_, target)| target));
+        let count = member.assignment.len().to_string();
+        let target_epoch = number(group.assignment_epoch);
         write(
-            [id, &member.id, &member.instance, &member.host, &member.client_id, &count],
+            [
+                id,
+                &member.id,
+                member.instance_id.as_deref().unwrap_or_default(),
+                &member.host,
+                &member.client_id,
+                &count,
+            ],
             [
                 &number(member.epoch),
-                &assignment(&member.assigned),
+                &assignment(&member.assignment),
                 &target_epoch,
-                &assignment(&member.target),
+                &assignment(&member.target_assignment),
                 &upgraded,
             ],
         )?;
@@ -203,20 +206,14 @@ fn write_members(id: &str, group: &Group, is_verbose: bool, out: &mut dyn Write)
     Ok(())
 }
 
-/// The coordinator as `host:port  (id)`.
-async fn coordinator(cluster: &mut Cluster, route: Route) -> Result<String, Failure> {
-    let Route::Node(id) = route else { return Ok(NONE.to_owned()) };
-    let address = cluster.open(route).await?.address().to_owned();
-    Ok(format!("{address}  ({id})"))
-}
-
 fn write_state(
     id: &str,
-    group: &Group,
-    coordinator: String,
+    group: &ConsumerGroupDescription,
     is_verbose: bool,
     out: &mut dyn Write,
 ) -> std::io::Result<()> {
+    let Node { id: node, host, port, .. } = &group.coordinator;
+    let coordinator = format!("{host}:{port}  ({node})");
     let (group_width, coordinator_width) = (id.len().max(15), coordinator.len().max(25));
     let mut write = |[id, coordinator, assignor, state, epoch, target, count]: [&str; 7]| {
         write!(out, "\n{id:group_width$} {coordinator:coordinator_width$} {assignor:20} {state:20} ")?;
@@ -236,7 +233,7 @@ fn write_state(
     ])?;
     let number = |number: Option<i32>| number.map_or(NONE.to_owned(), |number| number.to_string());
     let assignor = if group.assignor.is_empty() { NONE } else { &group.assignor };
-    let (epoch, target) = (number(group.epochs.map(|(epoch, _)| epoch)), number(group.epochs.map(|(_, it)| it)));
+    let (epoch, target) = (number(group.group_epoch), number(group.assignment_epoch));
     write([id, &coordinator, assignor, &group.state, &epoch, &target, &group.members.len().to_string()])?;
     writeln!(out)
 }
@@ -248,8 +245,8 @@ mod tests {
     #[test]
     fn tables_have_kafkas_columns() {
         let row = Row {
-            partition: Some(("orders".to_owned(), 0)),
-            committed: Some(Committed { offset: 3, leader_epoch: None }),
+            partition: ("orders".to_owned(), 0),
+            committed: Some(CommittedOffset { offset: 3, leader_epoch: None }),
             end_offset: Some(7),
             member: [NONE; 3].map(str::to_owned),
         };
@@ -264,18 +261,22 @@ g1              orders          0          3               7               4    
 
     #[test]
     fn members_are_shown_with_their_partitions() {
-        let member = Member {
+        let member = MemberDescription {
             id: "m".to_owned(),
-            instance: String::new(),
             host: "/127.0.0.1".to_owned(),
             client_id: "c".to_owned(),
-            epoch: None,
-            is_upgraded: None,
-            assigned: BTreeSet::from([("orders".to_owned(), 0), ("orders".to_owned(), 1), ("b".to_owned(), 2)]),
-            target: BTreeSet::new(),
+            assignment: BTreeSet::from([("orders".to_owned(), 0), ("orders".to_owned(), 1), ("b".to_owned(), 2)]),
+            ..MemberDescription::default()
         };
-        assert_eq!(assignment(&member.assigned), "b:2;orders:0,1");
-        let group = Group { state: "Stable".to_owned(), assignor: String::new(), epochs: None, members: vec![member] };
+        assert_eq!(assignment(&member.assignment), "b:2;orders:0,1");
+        let group = ConsumerGroupDescription {
+            coordinator: Node { id: 1, host: "a".to_owned(), port: 9092, rack: None, is_fenced: false },
+            state: "Stable".to_owned(),
+            assignor: String::new(),
+            group_epoch: None,
+            assignment_epoch: None,
+            members: vec![member],
+        };
         let mut out = Vec::new();
         write_members("g1", &group, false, &mut out).unwrap();
         let expected = "

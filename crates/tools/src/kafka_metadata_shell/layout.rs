@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use chrono::DateTime;
+use dohle_client::admin::resource_type_name;
 use dohle_metadata::features::METADATA_VERSION;
 use dohle_metadata::metadata_versions::level_name;
 use dohle_metadata::{
@@ -15,7 +16,6 @@ use dohle_security::{Operation, PatternKind, Permission, ResourceKind};
 use super::snapshot::Snapshot;
 use super::tree::Node;
 use crate::java::{self, list};
-use crate::kafka_acls::rules::java_name;
 use crate::tool::KAFKA_VERSION;
 
 pub(super) fn tree(snapshot: &Snapshot) -> Node {
@@ -169,7 +169,7 @@ fn supported(features: &BTreeMap<String, FeatureRange>) -> String {
 fn rule(it: &AccessControlEntryRecord) -> Node {
     Node::Text(format!(
         "StandardAcl[resourceType={}, resourceName={}, patternType={}, principal={}, host={}, operation={}, permissionType={}]",
-        known(ResourceKind::from_code(it.resource_type).map(java_name)),
+        known(ResourceKind::from_code(it.resource_type).map(resource_type_name)),
         it.resource_name,
         known(PatternKind::from_code(it.pattern_type)),
         it.principal,

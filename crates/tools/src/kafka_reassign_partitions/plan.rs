@@ -1,23 +1,18 @@
 //! The JSON file that says where replicas belong.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use dohle_client::admin::{LogDirMoves, Replicas};
 use dohle_client::{PartitionName, by_topic};
 use serde::{Deserialize, Serialize};
 
 use crate::tool::Failure;
-use crate::topics::Replicas;
 use crate::{files, java};
 
 pub(super) const EXAMPLE: &str =
     r#"{"partitions": [{"topic": "orders", "partition": 0, "replicas": [1, 2], "log_dirs": ["any", "/disk2"]}]}"#;
 /// Leaves the choice of the directory to the broker.
 const ANY: &str = "any";
-
-/// The id of a broker, and a partition.
-pub(super) type Replica = (i32, PartitionName);
-/// The path of a log directory for each replica.
-pub(super) type Directories = BTreeMap<Replica, String>;
 
 #[derive(Deserialize, Serialize)]
 struct PlanFile {
@@ -38,7 +33,7 @@ struct Entry {
 pub(super) struct Plan {
     pub(super) replicas: Replicas,
     /// Without the replicas that may be in any directory.
-    pub(super) directories: Directories,
+    pub(super) directories: LogDirMoves,
     repeated: BTreeSet<PartitionName>,
 }
 
@@ -100,12 +95,12 @@ impl Plan {
     }
 }
 
-pub(super) fn brokers_of(directories: &Directories) -> BTreeSet<i32> {
+pub(super) fn brokers_of(directories: &LogDirMoves) -> BTreeSet<i32> {
     directories.keys().map(|(broker, _)| *broker).collect()
 }
 
 /// Writes a plan as one line.
-pub(super) fn to_json(replicas: &Replicas, directories: &Directories) -> String {
+pub(super) fn to_json(replicas: &Replicas, directories: &LogDirMoves) -> String {
     let entries = replicas.iter().map(|(name, brokers)| {
         let path = |broker: &i32| directories.get(&(*broker, name.clone())).map_or(ANY, String::as_str).to_owned();
         Entry {

@@ -1,33 +1,32 @@
 //! Shows on a terminal how much of each moving replica has been copied.
 
-use dohle_client::{Cluster, Endpoint};
+use dohle_client::admin::{LogDirMoves, Reassignments, Replica, ReplicaLocations};
+use dohle_client::{Admin, Endpoint};
 
-use super::directories::Locations;
-use super::plan::{self, Directories, Replica};
-use super::reassignments::Running;
+use super::plan;
 use crate::measurement::mebibytes;
 use crate::tool::{Failure, Output, shows_progress};
 
 pub(super) async fn show(
-    cluster: &mut Cluster,
-    running: &Running,
-    moves: &Directories,
+    admin: &Admin,
+    running: &Reassignments,
+    moves: &LogDirMoves,
     output: &mut Output<'_>,
 ) -> Result<(), Failure> {
-    if !shows_progress() || cluster.endpoint() == Endpoint::Controller {
+    if !shows_progress() || admin.cluster().endpoint() == Endpoint::Controller {
         return Ok(());
     }
     output.out.flush()?;
     let mut brokers = plan::brokers_of(moves);
     brokers.extend(running.values().flat_map(|it| &it.replicas));
-    match Locations::of(cluster, brokers).await {
+    match admin.describe_replica_log_dirs(&brokers).await {
         Ok(locations) => lines(running, &locations).iter().try_for_each(|line| writeln!(output.err, "{line}"))?,
         Err(error) => writeln!(output.err, "The progress is not known: {}", error.message())?,
     }
     Ok(())
 }
 
-fn lines(running: &Running, locations: &Locations) -> Vec<String> {
+fn lines(running: &Reassignments, locations: &ReplicaLocations) -> Vec<String> {
     let size = |replica: &Replica| locations.current.get(replica).map_or(0, |it| it.size_bytes);
     let line = |(broker, (topic, index)): &Replica, copied: i64, total: i64| {
         let (percent, total) = ((copied * 100 / total.max(1)).min(100), mebibytes(total.unsigned_abs()));
@@ -47,20 +46,18 @@ fn lines(running: &Running, locations: &Locations) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use dohle_protocol::messages::list_partition_reassignments_response::OngoingPartitionReassignment;
+    use dohle_client::admin::{PartitionReassignment, ReplicaLocation};
 
-    use super::super::directories::Location;
     use super::*;
 
     #[test]
     fn copies_are_compared_with_their_originals() {
         let partition = ("orders".to_owned(), 0);
         let at = |broker, size: i64| {
-            ((broker, partition.clone()), Location { path: "/b".to_owned(), size_bytes: size << 20 })
+            ((broker, partition.clone()), ReplicaLocation { path: "/b".to_owned(), size_bytes: size << 20 })
         };
-        let locations = Locations { current: [at(1, 8), at(2, 2)].into(), future: [at(1, 4)].into() };
-        let moving =
-            OngoingPartitionReassignment { replicas: vec![2, 1], adding_replicas: vec![2], ..Default::default() };
+        let locations = ReplicaLocations { current: [at(1, 8), at(2, 2)].into(), future: [at(1, 4)].into() };
+        let moving = PartitionReassignment { replicas: vec![2, 1], adding_replicas: vec![2], ..Default::default() };
         assert_eq!(
             lines(&[(partition, moving)].into(), &locations),
             ["orders-0: 25 % of 8.0 MiB copied to broker 2", "orders-0: 50 % of 8.0 MiB copied to broker 1, /b"]

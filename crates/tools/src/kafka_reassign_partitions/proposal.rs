@@ -2,17 +2,16 @@
 
 use std::io::Write;
 
-use dohle_client::{Cluster, by_topic};
+use dohle_client::admin::{LogDirMoves, Replicas};
+use dohle_client::{Admin, by_topic};
 use dohle_controller::replica_placement::{Candidate, place};
 use dohle_model::BrokerId;
 use dohle_seams::live::LiveRandomness;
 use serde::Deserialize;
 
-use super::plan::{self, Directories};
-use super::{current_replicas, directories};
+use super::{current_replicas, directories, plan};
 use crate::options::Options;
 use crate::tool::{Failure, warn};
-use crate::topics::Replicas;
 use crate::{files, java};
 
 pub(super) const EXAMPLE: &str = r#"{"topics": [{"topic": "orders"}]}"#;
@@ -29,15 +28,15 @@ struct Entry {
     topic: String,
 }
 
-pub(super) async fn generate(options: &Options, cluster: &mut Cluster, out: &mut dyn Write) -> Result<(), Failure> {
+pub(super) async fn generate(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
     let brokers = options.broker_ids("broker-list")?;
     refuse_repeated("Broker list", &brokers)?;
     let file: TopicFile = files::json(options.text("topics-to-move-json-file")?, EXAMPLE)?;
     files::check_version(file.version)?;
     let topics: Vec<String> = file.topics.into_iter().map(|entry| entry.topic).collect();
     refuse_repeated("List of topics to reassign", &topics)?;
-    let current = current_replicas(cluster, &topics).await?;
-    let candidates = candidates(cluster, &brokers, !options.has("disable-rack-aware")).await?;
+    let current = current_replicas(admin, &topics).await?;
+    let candidates = candidates(admin, &brokers, !options.has("disable-rack-aware")).await?;
     let mut proposed = Replicas::new();
     for (topic, indexes) in by_topic(current.keys()) {
         let factor = current[&(topic.clone(), 0)].len();
@@ -46,11 +45,11 @@ pub(super) async fn generate(options: &Options, cluster: &mut Cluster, out: &mut
             proposed.insert((topic.clone(), index), brokers.iter().map(|id| id.0).collect());
         }
     }
-    writeln!(out, "Current partition replica assignment\n{}\n", directories::as_plan(cluster, &current).await?)?;
+    writeln!(out, "Current partition replica assignment\n{}\n", directories::as_plan(admin, &current).await?)?;
     Ok(writeln!(
         out,
         "Proposed partition reassignment configuration\n{}",
-        plan::to_json(&proposed, &Directories::new())
+        plan::to_json(&proposed, &LogDirMoves::new())
     )?)
 }
 
@@ -61,8 +60,8 @@ fn refuse_repeated(list: &str, entries: &[impl Ord + std::fmt::Display]) -> Resu
     }
 }
 
-async fn candidates(cluster: &mut Cluster, ids: &[i32], minds_racks: bool) -> Result<Vec<Candidate>, Failure> {
-    let nodes = cluster.nodes().await?;
+async fn candidates(admin: &Admin, ids: &[i32], minds_racks: bool) -> Result<Vec<Candidate>, Failure> {
+    let nodes = admin.list_nodes().await?;
     let mut candidates = Vec::new();
     for id in ids {
         match nodes.iter().find(|node| node.id == *id) {

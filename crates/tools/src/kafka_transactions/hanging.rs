@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 use std::io::Write;
 
 use clap::Args;
-use dohle_client::{ClientError, Cluster, PartitionName};
-use dohle_protocol::messages::ListTransactionsRequest;
-use dohle_protocol::messages::describe_producers_response::ProducerState;
+use dohle_client::admin::{ProducerState, all, only};
+use dohle_client::{Admin, PartitionName};
 
-use super::{Partition, failed_to, requests};
+use super::{Partition, failed_to};
 use crate::table::Table;
 use crate::tool::{Failure, now_ms};
 use crate::{java, topics};
@@ -32,16 +31,14 @@ pub(super) struct Search {
 }
 
 impl Search {
-    pub(super) async fn run(self, cluster: &mut Cluster, out: &mut dyn Write) -> Result<(), Failure> {
-        let partitions = self.partitions(cluster).await?;
-        let mut open =
-            requests::producers(cluster, &partitions, self.broker_id).await.map_err(failed_to("describe producers"))?;
+    pub(super) async fn run(self, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
+        let partitions = self.partitions(admin).await?;
+        let producers = all(admin.describe_producers(&partitions, self.broker_id).await);
+        let producers = producers.map_err(failed_to("describe producers"))?;
         let now = now_ms();
         let before = now - i64::from(self.max_transaction_timeout) * MINUTE_MS;
-        open.retain(|(_, producer)| producer.current_txn_start_offset >= 0 && producer.last_timestamp < before);
-        let producer_ids = open.iter().map(|(_, producer)| producer.producer_id).collect();
-        let coordinated = coordinated(cluster, producer_ids).await.map_err(failed_to("describe transactions"))?;
-        open.retain(|(partition, producer)| !coordinated.contains(&(producer.producer_id, partition.clone())));
+        let open =
+            admin.find_hanging_transactions(producers, before).await.map_err(failed_to("describe transactions"))?;
         let mut table = Table::new([
             "Topic",
             "Partition",
@@ -68,45 +65,24 @@ impl Search {
         Ok(table.write(out)?)
     }
 
-    async fn partitions(&self, cluster: &mut Cluster) -> Result<BTreeSet<PartitionName>, Failure> {
-        let names = match (&self.topic, self.partition) {
+    async fn partitions(&self, admin: &Admin) -> Result<BTreeSet<PartitionName>, Failure> {
+        let mut replicas = match (&self.topic, self.partition) {
             (None, _) if self.broker_id.is_none() => {
                 return Err(Failure::text(
                     "The `find-hanging` command requires either --topic or --broker-id to limit the scope of the search",
                 ));
             }
             (None, Some(_)) => return Err(Failure::text("The --partition argument requires --topic to be provided")),
-            (None, None) => topics::names(cluster, None, false).await?,
+            (None, None) => topics::replicas(admin.list_topics().await?),
             (Some(topic), Some(index)) => return Ok(BTreeSet::from([(topic.clone(), index)])),
-            (Some(topic), None) => vec![topic.clone()],
+            (Some(topic), None) => admin.list_replicas(std::slice::from_ref(topic)).await?,
         };
-        let mut replicas = topics::replicas(cluster, &names).await?;
         if let Some(topic) = self.topic.as_ref().filter(|_| replicas.is_empty()) {
             return Err(Failure::text(format!("Topic {topic} does not exist")));
         }
         replicas.retain(|_, brokers| self.broker_id.is_none_or(|id| brokers.contains(&id)));
         Ok(replicas.into_keys().collect())
     }
-}
-
-/// The partitions in which coordinators will end the transactions of these producers.
-async fn coordinated(
-    cluster: &mut Cluster,
-    producer_ids: BTreeSet<i64>,
-) -> Result<BTreeSet<(i64, PartitionName)>, ClientError> {
-    let mut coordinated = BTreeSet::new();
-    // An empty filter would list all.
-    if producer_ids.is_empty() {
-        return Ok(coordinated);
-    }
-    let request =
-        ListTransactionsRequest { producer_id_filters: producer_ids.into_iter().collect(), ..Default::default() };
-    for (_, listing) in requests::list(cluster, &request).await? {
-        if let Some((_, transaction)) = requests::describe(cluster, &listing.transactional_id).await? {
-            coordinated.extend(requests::partitions_of(&transaction).map(|partition| (listing.producer_id, partition)));
-        }
-    }
-    Ok(coordinated)
 }
 
 #[derive(Debug, Args)]
@@ -128,13 +104,13 @@ pub(super) struct Abort {
 }
 
 impl Abort {
-    pub(super) async fn run(self, cluster: &mut Cluster) -> Result<(), Failure> {
-        let producer = self.producer(cluster).await?;
+    pub(super) async fn run(self, admin: &Admin) -> Result<(), Failure> {
+        let producer = self.producer(admin).await?;
         let step = format!("abort transaction of producer {}", producer.producer_id);
-        requests::abort(cluster, &self.partition.name(), &producer).await.map_err(failed_to(step))
+        admin.abort_transaction(&self.partition.name(), &producer).await.map_err(failed_to(step))
     }
 
-    async fn producer(&self, cluster: &mut Cluster) -> Result<ProducerState, Failure> {
+    async fn producer(&self, admin: &Admin) -> Result<ProducerState, Failure> {
         let Some(offset) = self.start_offset else {
             let missing = |option: &str| Failure::text(format!("Missing required argument --{option}"));
             return Ok(ProducerState {
@@ -145,10 +121,9 @@ impl Abort {
             });
         };
         let name = java::partition(&self.partition.name());
-        let producers = requests::producers(cluster, &BTreeSet::from([self.partition.name()]), None).await;
+        let producers = only(admin.describe_producers(&BTreeSet::from([self.partition.name()]), None).await);
         let producers = producers.map_err(failed_to(format!("validate producer state for partition {name}")))?;
-        let found =
-            producers.into_iter().map(|(_, it)| it).find(|it| u64::try_from(it.current_txn_start_offset) == Ok(offset));
+        let found = producers.into_iter().find(|it| u64::try_from(it.current_txn_start_offset) == Ok(offset));
         found.ok_or_else(|| {
             Failure::text(format!(
                 "Could not find any open transactions starting at offset {offset} on partition {name}"

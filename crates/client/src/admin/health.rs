@@ -1,0 +1,208 @@
+//! Collects what shows whether a cluster is healthy, from Kafka's own requests to its brokers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::{join, join_all};
+
+use super::{Admin, ConfigEntry, ConfigResourceType, DescribeConfigsOptions, LogDirDescription, QuorumInfo, only};
+use crate::cluster::Node;
+use crate::errors::ClientError;
+
+const MIN_ISR: &str = "min.insync.replicas";
+/// Properties that ask for a number of brokers, what fails with fewer, and the topic that is then missing. Once it exists, the
+/// property has no effect.
+const REQUIREMENTS: [(&str, &str, Option<&str>); 3] = [
+    ("default.replication.factor", "topics without a replication factor of their own cannot be created", None),
+    ("offsets.topic.replication.factor", "consumer groups cannot start", Some("__consumer_offsets")),
+    ("transaction.state.log.replication.factor", "transactions cannot start", Some("__transaction_state")),
+];
+
+/// A cluster at one point in time.
+#[derive(Clone, Debug)]
+pub struct ClusterHealth {
+    /// The cluster id.
+    pub id: String,
+    /// All registered brokers, ordered by id.
+    pub brokers: Vec<BrokerHealth>,
+    /// The metadata quorum, or why it is not known. `None` if the client may not see it.
+    pub quorum: Option<Result<QuorumInfo, ClientError>>,
+    /// The number of topics that the client may describe.
+    pub topics: usize,
+    /// Their partitions.
+    pub partitions: Vec<PartitionHealth>,
+    /// What needs a certain number of brokers and has not been done yet.
+    pub requirements: BTreeSet<BrokerRequirement>,
+    /// What the client may not see.
+    pub hidden: BTreeSet<HiddenPart>,
+}
+
+/// A part of the state that needs a permission.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum HiddenPart {
+    /// Needs Describe on the cluster.
+    LogDirs,
+    /// Needs Describe on the cluster.
+    Controllers,
+    /// Needs DescribeConfigs on the cluster.
+    BrokerConfigs,
+    /// Needs DescribeConfigs on each topic.
+    TopicConfigs,
+}
+
+/// Something that works only with a certain number of brokers.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BrokerRequirement {
+    /// What cannot be done with fewer.
+    pub consequence: &'static str,
+    /// The property that asks for the brokers.
+    pub property: &'static str,
+    /// Its value.
+    pub brokers: usize,
+}
+
+/// A registered broker.
+#[derive(Clone, Debug)]
+pub struct BrokerHealth {
+    /// Its id and address.
+    pub node: Node,
+    /// What the broker itself reports, or the reason why it does not.
+    pub state: Result<BrokerState, String>,
+}
+
+/// What only a broker itself knows.
+#[derive(Clone, Debug, Default)]
+pub struct BrokerState {
+    /// Its log directories. Empty if the client may not see them.
+    pub log_dirs: Vec<LogDirDescription>,
+    /// The number of groups that it coordinates, by state.
+    pub groups: BTreeMap<String, usize>,
+}
+
+/// The replicas of a partition.
+#[derive(Clone, Debug)]
+pub struct PartitionHealth {
+    /// The topic.
+    pub topic: String,
+    /// The index.
+    pub index: i32,
+    /// The broker that leads it.
+    pub leader: Option<i32>,
+    /// The brokers that have it.
+    pub replicas: Vec<i32>,
+    /// The in-sync replicas.
+    pub isr: Vec<i32>,
+    /// The number of in-sync replicas that `acks=all` needs.
+    pub min_isr: usize,
+}
+
+/// The answers of a broker.
+#[derive(Default)]
+struct BrokerAnswers {
+    state: BrokerState,
+    configs: Vec<ConfigEntry>,
+    hidden: BTreeSet<HiddenPart>,
+}
+
+impl Admin {
+    /// Asks each broker once, with three requests, and reports those that do not answer. Fails only if the first broker does not.
+    pub async fn describe_health(&self) -> Result<ClusterHealth, ClientError> {
+        let admin = &Self::new(self.cluster.without_retries());
+        let mut described = match admin.describe_cluster_with_fenced_brokers().await {
+            Err(ClientError::TooOld { .. }) => admin.describe_cluster().await?,
+            described => described?,
+        };
+        described.nodes.sort_by_key(|node| node.id);
+        let mut hidden = BTreeSet::new();
+        let examined = described.nodes.into_iter().map(|node| async move {
+            let answers = match node.is_fenced {
+                true => Err("the controller receives no heartbeats from it".to_owned()),
+                false => admin.examine_broker(node.id).await.map_err(|error| error.message()),
+            };
+            (node, answers)
+        });
+        let shared = async {
+            let quorum = visible(admin.describe_metadata_quorum().await, HiddenPart::Controllers, &mut hidden);
+            (quorum.transpose(), admin.examine_partitions(&mut hidden).await)
+        };
+        let (examined, (quorum, partitions)) = join(join_all(examined), shared).await;
+        let (topics, partitions) = partitions?;
+        let exists = |topic: &str| partitions.iter().any(|partition| partition.topic == topic);
+        let pending: Vec<_> = REQUIREMENTS.into_iter().filter(|(.., topic)| !topic.is_some_and(exists)).collect();
+        let (mut brokers, mut requirements) = (Vec::new(), BTreeSet::new());
+        for (node, answers) in examined {
+            let state = answers.map(|answers| {
+                hidden.extend(answers.hidden);
+                requirements.extend(pending.iter().filter_map(|(property, consequence, _)| {
+                    Some(BrokerRequirement { consequence, property, brokers: number(&answers.configs, property)? })
+                }));
+                answers.state
+            });
+            brokers.push(BrokerHealth { node, state });
+        }
+        Ok(ClusterHealth { id: described.id, brokers, quorum, topics, partitions, requirements, hidden })
+    }
+
+    async fn examine_broker(&self, id: i32) -> Result<BrokerAnswers, ClientError> {
+        let mut answers = BrokerAnswers::default();
+        let log_dirs = self.describe_log_dirs_of(id).await;
+        answers.state.log_dirs = visible(log_dirs, HiddenPart::LogDirs, &mut answers.hidden)?.unwrap_or_default();
+        // Without a permission, this lists fewer groups.
+        for group in self.list_groups_of(id, &[], &[]).await? {
+            *answers.state.groups.entry(group.group_state).or_default() += 1;
+        }
+        let names = Some(REQUIREMENTS.map(|(property, ..)| property.to_owned()).to_vec());
+        let options = DescribeConfigsOptions { names, include_synonyms: false };
+        let configs = only(self.describe_configs(&[ConfigResourceType::Broker.named(id)], &options).await);
+        answers.configs = visible(configs, HiddenPart::BrokerConfigs, &mut answers.hidden)?.unwrap_or_default();
+        Ok(answers)
+    }
+
+    /// Returns the number of topics, and all partitions.
+    async fn examine_partitions(
+        &self,
+        hidden: &mut BTreeSet<HiddenPart>,
+    ) -> Result<(usize, Vec<PartitionHealth>), ClientError> {
+        let topics = self.list_topics().await?;
+        let resources: Vec<_> = topics.keys().map(|name| ConfigResourceType::Topic.named(name)).collect();
+        let options = DescribeConfigsOptions { names: Some(vec![MIN_ISR.to_owned()]), include_synonyms: false };
+        let configs = self.describe_configs(&resources, &options).await;
+        let mut partitions = Vec::new();
+        // Both are ordered by name.
+        for ((name, topic), configs) in topics.into_iter().zip(configs.into_values()) {
+            let configs = match visible(configs, HiddenPart::TopicConfigs, hidden) {
+                // The topic was just deleted.
+                Err(ClientError::Refused { .. }) => None,
+                configs => configs?,
+            };
+            let min_isr = configs.and_then(|configs| number(&configs, MIN_ISR)).unwrap_or(1);
+            partitions.extend(topic.partitions.into_iter().map(|partition| PartitionHealth {
+                topic: name.clone(),
+                index: partition.index,
+                leader: partition.leader,
+                min_isr: min_isr.min(partition.replicas.len()),
+                replicas: partition.replicas,
+                isr: partition.isr,
+            }));
+        }
+        Ok((resources.len(), partitions))
+    }
+}
+
+/// Turns an authorization failure into `None`, and notes what is hidden.
+fn visible<T>(
+    result: Result<T, ClientError>,
+    part: HiddenPart,
+    hidden: &mut BTreeSet<HiddenPart>,
+) -> Result<Option<T>, ClientError> {
+    match result {
+        Err(error) if error.is_authorization_failure() => {
+            hidden.insert(part);
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
+}
+
+fn number(configs: &[ConfigEntry], name: &str) -> Option<usize> {
+    configs.iter().find(|config| config.name == name)?.value.as_ref()?.parse().ok()
+}

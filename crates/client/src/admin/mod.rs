@@ -1,0 +1,101 @@
+//! The operations that administer a cluster, with the names that they have in Java's `Admin`.
+//!
+//! A call prints nothing, and may take until `default.api.timeout.ms`. A call about several items has a result for each of them
+//! ([`Results`]); [`all`] reduces those to the first error. It sends each broker one request, and all brokers at once, unless its
+//! description says otherwise.
+//!
+//! Any call can fail because no node answers in time ([`ClientError::TimedOut`]), because the node lacks the API
+//! ([`ClientError::Unsupported`]), or because it refuses the login or the request ([`ClientError::Refused`]).
+
+mod acls;
+mod cluster;
+mod configs;
+mod elections;
+mod features;
+mod group_offsets;
+mod groups;
+mod health;
+mod log_dirs;
+mod offset_reset;
+mod offsets;
+mod producers;
+mod quorum;
+mod quotas;
+mod reassignments;
+mod scram;
+#[cfg(test)]
+mod tests;
+mod throttles;
+mod topics;
+mod transactions;
+
+use std::collections::BTreeMap;
+
+pub use self::acls::{AccessControlEntry, AclFilter, Acls, PatternType, ResourcePattern, resource_type_name};
+pub use self::cluster::{ApiVersion, ClusterDescription};
+pub use self::configs::{
+    ConfigChanges, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource, ConfigSynonym, DescribeConfigsOptions,
+};
+pub use self::elections::ElectionType;
+pub use self::features::{FeatureLevels, FeatureMetadata, UpgradeType};
+pub use self::group_offsets::{CommittedOffset, CommittedOffsets, PartitionLag};
+pub use self::groups::{ConsumerGroupDescription, GroupListing, MemberDescription};
+pub use self::health::{BrokerHealth, BrokerRequirement, BrokerState, ClusterHealth, HiddenPart, PartitionHealth};
+pub use self::log_dirs::{LogDirDescription, LogDirMoves, Replica, ReplicaInfo, ReplicaLocation, ReplicaLocations};
+pub use self::offset_reset::{OffsetReset, OffsetResetPlan, ResetScope, ResetTarget};
+pub use self::offsets::{OffsetSpec, Offsets};
+pub use self::producers::ProducerState;
+pub use self::quorum::{QuorumInfo, RaftVoterEndpoint, ReplicaState};
+pub use self::quotas::{QuotaEntity, QuotaEntityType, QuotaMatch};
+pub use self::reassignments::{PartitionReassignment, Reassignments, ReplicationFactorChange};
+pub use self::scram::{ScramCredentialInfo, ScramCredentialUpsertion};
+pub use self::topics::{NewPartitions, NewTopic, PartitionInfo, Replicas, TopicDescription};
+pub use self::transactions::{TransactionDescription, TransactionFilter, TransactionListing};
+use crate::cluster::Cluster;
+use crate::errors::ClientError;
+pub use crate::scatter::Results;
+
+/// Administers a cluster. Clones are cheap, and any number of calls may run side by side.
+#[derive(Clone, Debug)]
+pub struct Admin {
+    cluster: Cluster,
+}
+
+/// Whether a change takes effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Execution {
+    /// The cluster makes the change.
+    Apply,
+    /// The cluster only says whether it would.
+    ValidateOnly,
+}
+
+impl Admin {
+    /// Uses the connections of `cluster`.
+    #[must_use]
+    pub fn new(cluster: Cluster) -> Self {
+        Self { cluster }
+    }
+
+    /// The cluster, for requests that have no call here.
+    #[must_use]
+    pub fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+}
+
+/// The values of all items.
+///
+/// # Errors
+/// That of the first item that has failed.
+pub fn all<K: Ord, T>(results: Results<K, T>) -> Result<BTreeMap<K, T>, ClientError> {
+    results.into_iter().map(|(key, result)| Ok((key, result?))).collect()
+}
+
+/// The result of a call about one item.
+///
+/// # Errors
+/// That of the item.
+pub fn only<K, T>(results: Results<K, T>) -> Result<T, ClientError> {
+    results.into_values().next().unwrap_or_else(|| Err(crate::leaders::unanswered()))
+}

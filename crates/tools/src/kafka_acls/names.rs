@@ -1,0 +1,63 @@
+//! The names of pattern types, operations and principals on the command line.
+
+use dohle_client::admin::PatternType;
+use dohle_security::{Operation, ResourceKind};
+
+/// Reads the name of a type of pattern, in any case.
+pub(super) fn pattern_type(name: &str) -> Option<PatternType> {
+    PatternType::KNOWN.into_iter().find(|known| known.name().eq_ignore_ascii_case(name))
+}
+
+/// Reads the name of an operation, such as `DescribeConfigs`, in any case. As in Kafka, it has no underscores.
+pub(super) fn operation(name: &str) -> Option<Operation> {
+    (0..i8::MAX)
+        .filter_map(Operation::from_code)
+        .find(|operation| operation_name(*operation).eq_ignore_ascii_case(name))
+}
+
+/// The name of an operation on the command line.
+pub(super) fn operation_name(operation: Operation) -> String {
+    let text = operation.to_string();
+    let words = text.split('_').map(|word| word[..1].to_owned() + &word[1..].to_ascii_lowercase());
+    words.collect()
+}
+
+/// The operations that ACLs for a resource can have.
+pub(super) fn operations(resource: ResourceKind) -> &'static [Operation] {
+    use Operation::{
+        All, Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe, DescribeConfigs,
+        DescribeTokens, IdempotentWrite, Read, TwoPhaseCommit, Write,
+    };
+    match resource {
+        ResourceKind::Topic => &[All, Read, Write, Create, Describe, Delete, Alter, DescribeConfigs, AlterConfigs],
+        ResourceKind::Group => &[All, Read, Describe, Delete, DescribeConfigs, AlterConfigs],
+        ResourceKind::Cluster => {
+            &[All, Create, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite, Alter, Describe]
+        }
+        ResourceKind::TransactionalId => &[All, Describe, Write, TwoPhaseCommit],
+        ResourceKind::DelegationToken => &[All, Describe],
+        ResourceKind::User => &[All, CreateTokens, DescribeTokens],
+    }
+}
+
+/// Reads a principal, such as `User:alice`.
+///
+/// # Errors
+/// It has no type or no name.
+pub(super) fn principal(text: &str) -> Result<String, String> {
+    match text.trim().split_once(':') {
+        Some((kind, name)) if !kind.is_empty() && !name.is_empty() => Ok(text.trim().to_owned()),
+        _ => Err(format!("expected a string in format principalType:principalName but got {}", text.trim())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn operations_have_no_underscores() {
+        assert_eq!(operation("Describeconfigs"), Some(Operation::DescribeConfigs));
+        assert_eq!(operation("DESCRIBE_CONFIGS"), None);
+    }
+}
