@@ -1,6 +1,9 @@
-//! Checks which crates of the workspace depend on which others. `docs/architecture.md` shows the same graph.
+//! Checks which crates of the workspace depend on which others, and the direction of requests within `broker`.
+//! `docs/architecture.md` shows the same graph.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
 
 use cargo_metadata::{DependencyKind, MetadataCommand};
 use dohle_integration_tests::checkout::package_folder;
@@ -106,6 +109,9 @@ const BELOW_DOHLE: [&str; 16] = [
 /// External crates that only certain crates may use.
 const KEPT_IN: [(&str, &[&str]); 2] = [("openraft", &["quorum"]), ("rocksdb", &["quorum-rocksdb"])];
 
+/// The upper modules of `broker`, each with the only other module that may use it.
+const BROKER_LAYERS: [(&str, &str); 2] = [("dispatch", "node"), ("handlers", "dispatch")];
+
 /// Each workspace crate, by its name without `dohle-`, with all its direct dependencies.
 type Graph = BTreeMap<String, BTreeSet<String>>;
 
@@ -143,6 +149,29 @@ fn workspace() -> Graph {
         dependencies.map(|dependency| short(&dependency.name)).collect()
     };
     metadata.workspace_packages().into_iter().map(|package| (short(&package.name), dependencies(package))).collect()
+}
+
+fn source_files(path: &Path) -> Vec<PathBuf> {
+    match path.is_dir() {
+        true => fs::read_dir(path)
+            .expect("a readable folder")
+            .flat_map(|entry| source_files(&entry.expect("an entry").path()))
+            .collect(),
+        false => vec![path.to_owned()],
+    }
+}
+
+/// The upper modules of `broker` that a source text in `module` names although it may not.
+fn forbidden_layers(module: &str, source: &str) -> Vec<&'static str> {
+    let code: Vec<&str> = source.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
+    let code = code.join("\n");
+    // A statement is searched as a whole, so that grouped and relative imports count, too.
+    let paths =
+        code.split(';').filter_map(|statement| statement.split_once("crate::").or(statement.split_once("super::")));
+    let names: BTreeSet<&str> =
+        paths.flat_map(|(_, path)| path.split(|letter: char| !letter.is_alphanumeric() && letter != '_')).collect();
+    let used = BROKER_LAYERS.into_iter().filter(|(layer, _)| names.contains(layer));
+    used.filter(|(layer, user)| module != *layer && module != *user).map(|(layer, _)| layer).collect()
 }
 
 fn graph(arrows: &[(&str, &[&str])]) -> Graph {
@@ -200,4 +229,25 @@ fn restricted_crate_is_allowed_in_its_users() {
     assert_eq!(wrong_arrows(&graph(&drawn)), Vec::<String>::new());
     let drawn: [(&str, &[&str]); 1] = [("quorum", &["openraft", "rocksdb"])];
     assert_eq!(wrong_arrows(&graph(&drawn)), ["quorum uses rocksdb"]);
+}
+
+#[test]
+fn broker_has_dispatch_above_the_handlers_and_everything_else_below() {
+    let folder = package_folder().join("../crates/broker/src");
+    for (layer, _) in BROKER_LAYERS {
+        assert!(folder.join(layer).is_dir(), "{layer} does not exist");
+    }
+    for file in source_files(&folder) {
+        let module = Path::new(file.strip_prefix(&folder).unwrap().iter().next().unwrap()).file_stem().unwrap();
+        let forbidden = forbidden_layers(module.to_str().unwrap(), &fs::read_to_string(&file).unwrap());
+        assert!(forbidden.is_empty(), "{} uses {forbidden:?}", file.display());
+    }
+}
+
+#[test]
+fn use_of_an_upper_layer_is_reported() {
+    assert_eq!(forbidden_layers("handlers", "use crate::dispatch::dispatcher::Request;"), ["dispatch"]);
+    assert_eq!(forbidden_layers("request", "use crate::{\n    handlers,\n    state,\n};"), ["handlers"]);
+    assert_eq!(forbidden_layers("state", "fn f() { super::handlers::handle() }"), ["handlers"]);
+    assert!(forbidden_layers("dispatch", "use crate::dispatch::dispatcher; use crate::handlers;").is_empty());
 }

@@ -11,10 +11,9 @@ use dohle_metadata::config_resource_type::{GROUP, TOPIC};
 use dohle_model::BrokerId;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::incremental_alter_configs_request::AlterableConfig;
-
 use dohle_security::Operation;
 
-use crate::door::access::Access;
+use crate::authorization::access::Access;
 use crate::node::loggers::{LogLevel, Loggers, ROOT};
 use crate::state::BrokerState;
 

@@ -10,9 +10,10 @@ use dohle_quorum::{ControllerHandle, ControllerRequest, Decide, Decided, QuorumE
 use dohle_security::ClientIdentity;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::door::access::{self, Access, Guard};
-use crate::door::api::{Api, Screening};
-use crate::handlers::{Answer, RequestContext};
+use crate::authorization::access::{self, Access, Guard};
+use crate::request::api::{Api, Screening};
+use crate::request::context::RequestContext;
+use crate::request::response::Answer;
 use crate::state::BrokerState;
 
 /// How long a request waits for the registrations of controllers, and the pause between its attempts. In a new cluster they may

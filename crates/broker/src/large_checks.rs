@@ -8,7 +8,7 @@ use dohle_protocol::validation::{ValidatedBatch, ValidationError, ValidationRule
 use dohle_seams::{Offload, OffloadExt};
 use tokio::sync::Semaphore;
 
-use crate::door::metering::Meter;
+use crate::request::metering::Meter;
 
 /// Runs these validations.
 #[derive(Debug)]

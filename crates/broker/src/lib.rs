@@ -1,25 +1,31 @@
 //! Request handlers, wiring and lifecycle of a node.
 //!
-//! A [`Node`] is a broker and currently also the controller of its cluster, in one process. It opens its log
-//! directories, starts the metadata quorum, registers, opens the logs that the committed metadata places on it, and
-//! serves clients once it is unfenced. Metadata changes reach its components in a fixed order, see `publisher`.
+//! A [`Node`] is a broker, a controller or both, in one process. A broker opens its log directories, registers, opens the logs that
+//! the committed metadata places on it, and serves clients once it is unfenced. Metadata changes reach its components in a fixed
+//! order, see `node::publisher`.
+//!
+//! Requests go one way: `node` starts the listeners with `dispatch`, which calls `handlers`, which use the other modules.
 
+mod authentication;
+mod authorization;
 mod config_requests;
 mod controller_change;
+mod controller_state;
 mod coordination;
 mod deleting_records;
-mod door;
+mod dispatch;
 mod fetching;
 mod handlers;
 mod large_checks;
 pub mod metrics;
 mod node;
 mod outbound;
+mod request;
 mod state;
 mod topic_creation;
 
+pub use authentication::LoginError;
 pub use dohle_replication::reserve_bytes;
-pub use door::mechanisms::LoginError;
 pub use node::broker_role::BrokerError;
 pub use node::connection_settings::SettingError;
 pub use node::controller_role::ControllerError;

@@ -4,25 +4,24 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use dohle_config::ServerConfig;
-
 use dohle_metadata::Image;
 use dohle_model::BrokerId;
 use dohle_quorum::ControllerHandle;
 use dohle_replication::ReplicaManager;
 use dohle_seams::Environment;
 
+use crate::authorization::access::Guard;
 use crate::coordination::coordinators::Coordinators;
 use crate::coordination::producer_ids::ProducerIds;
 use crate::coordination::transaction_inquiries::TransactionInquiries;
-use crate::door::access::Guard;
-use crate::door::metering::ClientLedgers;
-use crate::door::request_errors::RequestErrors;
 use crate::fetching::sessions::FetchSessions;
 use crate::large_checks::LargeChecks;
 use crate::node::listeners::Listen;
 use crate::node::loggers::Loggers;
 use crate::outbound::peers::BrokerConnections;
 use crate::outbound::suspected_brokers::SuspectedBrokers;
+use crate::request::errors::RequestErrors;
+use crate::request::metering::ClientLedgers;
 use crate::topic_creation::TopicCreation;
 
 /// The components used by handlers. Cheap to share; each component owns its own state.

@@ -13,9 +13,9 @@ use dohle_quorum::ControllerHandle;
 use dohle_security::ClientIdentity;
 use parking_lot::Mutex;
 
+use crate::authorization::access::Guard;
 use crate::controller_change::if_authorized;
 use crate::coordination::internal_topics;
-use crate::door::access::Guard;
 
 /// Maximum number of topics being created at a time. Clients that exceed it have to ask again, as they do for any topic
 /// that does not exist yet.

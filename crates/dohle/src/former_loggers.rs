@@ -1,21 +1,31 @@
 //! Loggers that have moved. Configurations and scripts go on to use their former names.
 
-use std::borrow::Cow;
-
-/// The former and the current names of modules.
-const MOVED: [(&str, &str); 20] = [
+/// The former and the current names of modules. A module that was split has an entry for each of its parts.
+const MOVED: &[(&str, &str)] = &[
     ("dohle_broker::broker_role", "dohle_broker::node::broker_role"),
     ("dohle_broker::connection_settings", "dohle_broker::node::connection_settings"),
     ("dohle_broker::controller_role", "dohle_broker::node::controller_role"),
     ("dohle_broker::coordinators", "dohle_broker::coordination::coordinators"),
+    ("dohle_broker::door", "dohle_broker::authentication"),
+    ("dohle_broker::door", "dohle_broker::authorization"),
+    ("dohle_broker::door", "dohle_broker::dispatch"),
+    ("dohle_broker::door", "dohle_broker::request"),
+    ("dohle_broker::door::access", "dohle_broker::authorization::access"),
+    ("dohle_broker::door::audit_log", "dohle_broker::authorization::audit_log"),
+    ("dohle_broker::door::authentication", "dohle_broker::authentication::authenticator"),
+    ("dohle_broker::door::empty_passwords", "dohle_broker::authentication::empty_passwords"),
+    ("dohle_broker::door::entrance", "dohle_broker::dispatch::dispatcher"),
+    ("dohle_broker::door::ineffective_acls", "dohle_broker::authorization::ineffective_acls"),
+    ("dohle_broker::door::mechanisms", "dohle_broker::authentication::mechanisms"),
+    ("dohle_broker::door::request_context", "dohle_broker::request::context"),
     ("dohle_broker::dynamic_settings", "dohle_broker::node::dynamic_settings"),
     ("dohle_broker::lag", "dohle_broker::coordination::lag"),
     ("dohle_broker::lifecycle", "dohle_broker::node::lifecycle"),
     ("dohle_broker::lost_brokers", "dohle_broker::outbound::lost_brokers"),
     ("dohle_broker::node_directories", "dohle_broker::node::directories"),
     ("dohle_broker::replica_directories", "dohle_broker::node::replica_directories"),
-    ("dohle_broker::request_context", "dohle_broker::door::request_context"),
-    ("dohle_broker::service", "dohle_broker::door::entrance"),
+    ("dohle_broker::request_context", "dohle_broker::request::context"),
+    ("dohle_broker::service", "dohle_broker::dispatch::dispatcher"),
     ("dohle_broker::transaction_inquiries", "dohle_broker::coordination::transaction_inquiries"),
     ("dohle_broker::transaction_markers", "dohle_broker::coordination::transaction_markers"),
     ("dohle_group_coordinator::expiry", "dohle_group_coordinator::offsets::expiry"),
@@ -26,13 +36,14 @@ const MOVED: [(&str, &str); 20] = [
     ("dohle_group_coordinator::sync", "dohle_group_coordinator::classic::sync"),
 ];
 
-/// The current name of a logger.
-pub(crate) fn current_name(logger: &str) -> Cow<'_, str> {
-    let moved = MOVED.iter().find_map(|(former, current)| {
-        let below = logger.strip_prefix(former).filter(|below| below.is_empty() || below.starts_with("::"))?;
-        Some(format!("{current}{below}"))
-    });
-    moved.map_or(Cow::Borrowed(logger), Cow::Owned)
+/// The current names of a logger: its own if it has not moved, and several if its module was split.
+pub(crate) fn current_names(logger: &str) -> Vec<String> {
+    let below = |former: &str| logger.strip_prefix(former).filter(|below| below.is_empty() || below.starts_with("::"));
+    let Some(shortest) = MOVED.iter().filter_map(|(former, _)| below(former)).min_by_key(|below| below.len()) else {
+        return vec![logger.to_owned()];
+    };
+    let closest = MOVED.iter().filter(|(former, _)| below(former) == Some(shortest));
+    closest.map(|(_, current)| format!("{current}{shortest}")).collect()
 }
 
 #[cfg(test)]
@@ -41,10 +52,26 @@ mod tests {
 
     #[test]
     fn former_names_stand_for_current_ones() {
-        assert_eq!(current_name("dohle_broker::service"), "dohle_broker::door::entrance");
-        assert_eq!(current_name("dohle_broker::lag::x"), "dohle_broker::coordination::lag::x");
+        for former in ["dohle_broker::service", "dohle_broker::door::entrance"] {
+            assert_eq!(current_names(former), ["dohle_broker::dispatch::dispatcher"]);
+        }
+        assert_eq!(current_names("dohle_broker::lag::x"), ["dohle_broker::coordination::lag::x"]);
         for kept in ["dohle_broker::lagging", "dohle_broker::handlers::produce", "dohle_broker", "root"] {
-            assert_eq!(current_name(kept), kept);
+            assert_eq!(current_names(kept), [kept]);
+        }
+    }
+
+    #[test]
+    fn name_of_a_split_module_stands_for_all_its_parts() {
+        let parts = ["authentication", "authorization", "dispatch", "request"];
+        assert_eq!(current_names("dohle_broker::door"), parts.map(|part| format!("dohle_broker::{part}")));
+    }
+
+    /// A module that moves again takes all its former names along.
+    #[test]
+    fn no_current_name_is_a_former_one() {
+        for (_, current) in MOVED {
+            assert_eq!(current_names(current), [*current]);
         }
     }
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_broker::{LogLevel, ROOT};
 
-use crate::former_loggers::current_name;
+use crate::former_loggers::current_names;
 
 /// The log levels of all loggers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,12 +28,12 @@ impl LogLevels {
             match directive.split_once('=') {
                 _ if is_about_spans => levels.verbatim.push(directive.to_owned()),
                 Some((name, level)) => match level_of_text(level) {
-                    Some(level) => drop(levels.own.insert(current_name(name.trim()).into_owned(), level)),
+                    Some(level) => levels.set_own(name.trim(), level),
                     None => levels.verbatim.push(directive.to_owned()),
                 },
                 None => match level_of_text(directive) {
                     Some(level) => levels.root = level,
-                    None => drop(levels.own.insert(current_name(directive).into_owned(), LogLevel::Trace)),
+                    None => levels.set_own(directive, LogLevel::Trace),
                 },
             }
         }
@@ -70,13 +70,19 @@ impl LogLevels {
         if name == ROOT {
             self.root = level;
         } else {
-            self.own.insert(current_name(name).into_owned(), level);
+            self.set_own(name, level);
         }
+    }
+
+    fn set_own(&mut self, name: &str, level: LogLevel) {
+        self.own.extend(current_names(name).into_iter().map(|name| (name, level)));
     }
 
     /// Removes the level of a logger. The root logger keeps its level.
     pub(crate) fn unset(&mut self, name: &str) {
-        self.own.remove(&*current_name(name));
+        for name in current_names(name) {
+            self.own.remove(&name);
+        }
     }
 }
 
@@ -144,7 +150,7 @@ mod tests {
             ("WARN, dohle_log=5", "warn,dohle_log=trace"),
             ("a[span{x=1}]=debug,info", "a[span{x=1}]=debug,info"),
             ("info,debug", "debug"),
-            ("info,dohle_broker::service=trace", "info,dohle_broker::door::entrance=trace"),
+            ("info,dohle_broker::service=trace", "info,dohle_broker::dispatch::dispatcher=trace"),
         ] {
             assert_eq!(LogLevels::of_directives(text).directives(), directives, "{text}");
             assert_eq!(LogLevels::of_directives(directives).directives(), directives);

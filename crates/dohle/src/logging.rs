@@ -13,7 +13,7 @@ use tracing_subscriber::layer::{Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, reload};
 
-use crate::former_loggers::current_name;
+use crate::former_loggers::current_names;
 use crate::log_levels::LogLevels;
 use crate::log_queue;
 
@@ -132,7 +132,8 @@ impl Loggers for ReloadedLoggers {
     }
 
     fn exists(&self, logger: &str) -> bool {
-        self.levels().contains_key(&*current_name(logger))
+        let levels = self.levels();
+        current_names(logger).iter().any(|name| levels.contains_key(name))
     }
 
     fn set(&self, logger: &str, level: LogLevel) {

@@ -4,7 +4,7 @@ use dohle_metadata::{Image, TopicImage};
 use dohle_model::PartitionIndex;
 use dohle_protocol::NodeEndpoint;
 
-use crate::door::request_context::ClientListener;
+use crate::request::context::ClientListener;
 use crate::state::BrokerState;
 
 /// The leaders named in a response, with each endpoint only once.

@@ -1,7 +1,5 @@
 //! AddOffsetsToTxn (API key 25): lets a producer's transaction include the offsets of a group.
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use dohle_security::Operation;
@@ -9,7 +7,9 @@ use dohle_transaction_coordinator::{Partitions, ProducerEpoch};
 
 use super::add_partitions_to_txn::for_version;
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
 use crate::coordination::internal_topics::CONSUMER_OFFSETS;
+use crate::request::api::{Api, Screening};
 
 impl Api for AddOffsetsToTxnRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<AddOffsetsToTxnResponse> {

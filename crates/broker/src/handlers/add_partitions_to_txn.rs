@@ -1,8 +1,6 @@
 //! AddPartitionsToTxn (API key 24): lets a producer's transaction include partitions. Sent by clients, and from version 4 on by
 //! brokers for them.
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_model::{PartitionIndex, TopicName};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::add_partitions_to_txn_request::{AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction};
@@ -15,6 +13,8 @@ use dohle_transaction_coordinator::{Partitions, ProducerEpoch};
 use futures_util::future::join_all;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for AddPartitionsToTxnRequest {
     fn screen(&mut self, access: &Access, version: i16) -> Screening<AddPartitionsToTxnResponse> {

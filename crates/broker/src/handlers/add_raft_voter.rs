@@ -1,13 +1,13 @@
 //! AddRaftVoter (API key 80): makes a controller a voter of the metadata quorum (KIP-853).
 
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::{Access, message};
 use crate::controller_change::forward_voter_change;
+use crate::request::api::{Api, Screening};
 
 impl Api for AddRaftVoterRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<AddRaftVoterResponse> {

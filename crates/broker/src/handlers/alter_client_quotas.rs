@@ -8,10 +8,10 @@ use dohle_quotas::entity_type::IP;
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::{Access, message};
 use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
 use crate::node::address_quotas::addresses_of;
+use crate::request::api::{Api, Screening};
 
 impl Api for AlterClientQuotasRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<AlterClientQuotasResponse> {

@@ -1,7 +1,5 @@
 //! AlterConfigs (API key 33): replaces all settings of a resource (KIP-133).
 
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
 use std::sync::Arc;
 
 use dohle_metadata::config_resource_type::{BROKER, CLIENT_METRICS, GROUP, TOPIC};
@@ -10,11 +8,13 @@ use dohle_protocol::messages::alter_configs_response::AlterConfigsResourceRespon
 use dohle_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::{Access, message};
 use crate::config_requests::{
     Decided, Refusal, Step, check_broker_settings, check_entries, check_stores, layer_of, preprocess,
     refusal_of_change, results, unknown_resource_type,
 };
-use crate::controller_change::{after_change, as_refusal};
+use crate::controller_change::{self, Forwarded, after_change, as_refusal};
+use crate::request::api::{Api, Screening};
 
 impl Api for AlterConfigsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<AlterConfigsResponse> {
@@ -30,6 +30,22 @@ impl Api for AlterConfigsRequest {
             error.is_none()
         });
         Screening::partly(move |response: &mut AlterConfigsResponse| response.responses.extend(refused))
+    }
+}
+
+impl Forwarded for AlterConfigsRequest {
+    fn refusal(&self) -> controller_change::Refusal<AlterConfigsResponse> {
+        let resources: Vec<_> = self.resources.iter().map(|it| (it.resource_type, it.resource_name.clone())).collect();
+        Box::new(move |error| {
+            let (error_code, error_message) = as_refusal(error);
+            let result = |(resource_type, resource_name)| AlterConfigsResourceResponse {
+                error_code,
+                error_message: error_message.clone(),
+                resource_type,
+                resource_name,
+            };
+            AlterConfigsResponse { responses: resources.into_iter().map(result).collect(), ..Default::default() }
+        })
     }
 }
 

@@ -1,8 +1,6 @@
 //! AlterPartitionReassignments (API key 45). Forwarded to the controller; the response is sent once the change is
 //! visible on this broker.
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -12,7 +10,9 @@ use dohle_quorum::QuorumError;
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
 use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
+use crate::request::api::{Api, Screening};
 
 impl Api for AlterPartitionReassignmentsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<AlterPartitionReassignmentsResponse> {

@@ -2,9 +2,6 @@
 //! not wait for the moves: DescribeLogDirs shows their progress. If a replica is not here yet, the broker remembers the
 //! directory for it.
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
-use dohle_security::Operation;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -15,8 +12,11 @@ use dohle_protocol::messages::alter_replica_log_dirs_response::{
 };
 use dohle_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
 use dohle_replication::{HostedDirectory, Partition};
+use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for AlterReplicaLogDirsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<AlterReplicaLogDirsResponse> {

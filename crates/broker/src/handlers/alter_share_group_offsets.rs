@@ -1,12 +1,12 @@
 //! AlterShareGroupOffsets (API key 91): always refused, because share groups (KIP-932) are not supported.
 
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext, UNSUPPORTED_VERSION};
+use crate::authorization::access::{Access, message};
+use crate::request::api::{Api, Screening};
 
 impl Api for AlterShareGroupOffsetsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<AlterShareGroupOffsetsResponse> {

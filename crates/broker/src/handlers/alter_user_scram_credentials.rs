@@ -1,16 +1,16 @@
 //! AlterUserScramCredentials (API key 51): adds, replaces and removes the passwords of users (KIP-554). Forwarded to the controller.
 
-use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
-use dohle_security::Operation;
 use std::collections::BTreeSet;
 
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use dohle_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
+use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::{Access, message};
+use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
+use crate::request::api::{Api, Screening};
 
 impl Api for AlterUserScramCredentialsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<AlterUserScramCredentialsResponse> {

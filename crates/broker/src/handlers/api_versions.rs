@@ -1,7 +1,5 @@
 //! ApiVersions (API key 18): the supported APIs and features (KIP-35, KIP-511, KIP-584).
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_config::ServerConfig;
 use dohle_metadata::{FeatureRange, Image, features};
 use dohle_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
@@ -9,6 +7,8 @@ use dohle_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use dohle_protocol::{ApiKey, ErrorCode, VersionRange};
 
 use super::{Answer, RequestContext, advertised_apis, with_unstable};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for ApiVersionsRequest {
     fn screen(&mut self, _: &Access, _: i16) -> Screening<ApiVersionsResponse> {

@@ -3,7 +3,7 @@
 
 use dohle_security::{CLUSTER_NAME, Operation, ResourceKind};
 
-use crate::door::access::Access;
+use crate::authorization::access::Access;
 
 const READ: i32 = 1 << 3;
 const WRITE: i32 = 1 << 4;

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use dohle_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
@@ -11,6 +9,8 @@ use dohle_security::{Operation, ResourceKind};
 
 use super::authorized_operations::GROUP_OPERATIONS;
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for ConsumerGroupDescribeRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ConsumerGroupDescribeResponse> {

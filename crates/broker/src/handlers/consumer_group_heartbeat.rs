@@ -1,12 +1,12 @@
 //! ConsumerGroupHeartbeat (API key 68): keeps a member in its consumer group, and gives it its partitions (KIP-848).
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for ConsumerGroupHeartbeatRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ConsumerGroupHeartbeatResponse> {

@@ -1,7 +1,5 @@
 //! CreateAcls (API key 30). Forwarded to the controller, unless there is no authorizer that would enforce the rules.
 
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::create_acls_request::AclCreation;
 use dohle_protocol::messages::create_acls_response::AclCreationResult;
@@ -10,7 +8,9 @@ use dohle_security::{Operation, is_network};
 
 use super::describe_acls::UNKNOWN;
 use super::{Answer, RequestContext};
+use crate::authorization::access::{Access, message};
 use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
+use crate::request::api::{Api, Screening};
 
 impl Api for CreateAclsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<CreateAclsResponse> {

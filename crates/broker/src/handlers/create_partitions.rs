@@ -1,15 +1,15 @@
 //! CreatePartitions (API key 37). Forwarded to the controller; the response is sent once this broker serves the new
 //! partitions.
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use dohle_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
 use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
+use crate::request::api::{Api, Screening};
 
 impl Api for CreatePartitionsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<CreatePartitionsResponse> {

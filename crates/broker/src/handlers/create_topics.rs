@@ -1,16 +1,17 @@
 //! CreateTopics (API key 19). Forwarded to the controller; the response is sent once this broker serves the new topics.
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
+use std::collections::BTreeSet;
+
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::create_topics_request::CreatableTopic;
 use dohle_protocol::messages::create_topics_response::CreatableTopicResult;
 use dohle_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use dohle_security::{Operation, ResourceKind};
-use std::collections::BTreeSet;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
 use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
+use crate::request::api::{Api, Screening};
 
 impl Api for CreateTopicsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<CreateTopicsResponse> {

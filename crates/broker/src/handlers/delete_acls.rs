@@ -1,7 +1,5 @@
 //! DeleteAcls (API key 31). Forwarded to the controller, unless there is no authorizer.
 
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use dohle_protocol::messages::delete_acls_response::DeleteAclsFilterResult;
@@ -10,7 +8,9 @@ use dohle_security::Operation;
 
 use super::describe_acls::UNKNOWN;
 use super::{Answer, RequestContext};
+use crate::authorization::access::{Access, message};
 use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
+use crate::request::api::{Api, Screening};
 
 impl Api for DeleteAclsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DeleteAclsResponse> {

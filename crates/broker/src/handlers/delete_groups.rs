@@ -1,13 +1,13 @@
 //! DeleteGroups (API key 42): deletes groups without members, and their offsets (KIP-229).
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::delete_groups_response::DeletableGroupResult;
 use dohle_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for DeleteGroupsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DeleteGroupsResponse> {

@@ -1,8 +1,5 @@
 //! DeleteRecords (API key 21): makes the records below an offset unreadable (KIP-107).
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
-use dohle_security::Operation;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +9,13 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use dohle_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use dohle_replication::Partition;
+use dohle_security::Operation;
 use tokio::time::Instant;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
 use crate::deleting_records::{Deleted, delete_records};
+use crate::request::api::{Api, Screening};
 
 impl Api for DeleteRecordsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DeleteRecordsResponse> {

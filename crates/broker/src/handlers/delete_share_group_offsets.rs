@@ -1,12 +1,12 @@
 //! DeleteShareGroupOffsets (API key 92): always refused, because share groups (KIP-932) are not supported.
 
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext, UNSUPPORTED_VERSION};
+use crate::authorization::access::{Access, message};
+use crate::request::api::{Api, Screening};
 
 impl Api for DeleteShareGroupOffsetsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DeleteShareGroupOffsetsResponse> {

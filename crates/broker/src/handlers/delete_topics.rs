@@ -1,8 +1,6 @@
 //! DeleteTopics (API key 20). Forwarded to the controller; the response is sent once this broker has stopped serving
 //! the topics.
 
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
 use dohle_model::Uuid;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::delete_topics_request::DeleteTopicState;
@@ -11,7 +9,9 @@ use dohle_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use dohle_security::{Operation, ResourceKind};
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::{Access, message};
 use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
+use crate::request::api::{Api, Screening};
 
 impl Api for DeleteTopicsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DeleteTopicsResponse> {

@@ -1,15 +1,15 @@
 //! DescribeAcls (API key 29): the access rules that a filter selects.
 
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
 use dohle_metadata::Image;
 use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use dohle_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use dohle_security::Operation;
+use dohle_security::{AccessFilter, AccessRule};
 
 use super::{Answer, RequestContext};
-use dohle_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
-use dohle_security::{AccessFilter, AccessRule};
+use crate::authorization::access::{Access, message};
+use crate::request::api::{Api, Screening};
 
 impl Api for DescribeAclsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeAclsResponse> {

@@ -1,8 +1,5 @@
 //! DescribeClientQuotas (API key 48): the quotas of users, clients and addresses (KIP-546).
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
-use dohle_security::Operation;
 use std::collections::BTreeSet;
 
 use dohle_metadata::QuotaEntity;
@@ -11,8 +8,11 @@ use dohle_protocol::messages::describe_client_quotas_request::ComponentData;
 use dohle_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use dohle_protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
 use dohle_quotas::entity_type::{CLIENT_ID, IP, USER};
+use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for DescribeClientQuotasRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeClientQuotasResponse> {

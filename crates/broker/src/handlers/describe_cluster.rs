@@ -1,7 +1,5 @@
 //! DescribeCluster (API key 60): the brokers and the cluster id (KIP-700, KIP-919, KIP-1073).
 
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use dohle_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
@@ -9,6 +7,8 @@ use dohle_security::Operation;
 
 use super::authorized_operations::{CLUSTER_OPERATIONS, cluster_operations};
 use super::{Answer, RequestContext};
+use crate::authorization::access::{Access, message};
+use crate::request::api::{Api, Screening};
 
 impl Api for DescribeClusterRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeClusterResponse> {

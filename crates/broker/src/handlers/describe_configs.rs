@@ -1,8 +1,6 @@
 //! DescribeConfigs (API key 32): the settings of topics, of this broker and its loggers, of groups and of client
 //! metrics subscriptions, with their sources (KIP-133, KIP-226, KIP-412, KIP-569, KIP-714, KIP-848).
 
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
 use dohle_config::{
     ConfigSource, ConfigSynonym, ConfigType, DescribedConfig, ServerConfig, describe_broker, describe_broker_default,
     describe_client_metrics, describe_group, describe_topic,
@@ -19,7 +17,9 @@ use dohle_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use dohle_security::Operation;
 
 use super::{Answer, INVALID_REQUEST, RequestContext};
+use crate::authorization::access::{Access, message};
 use crate::node::loggers::{LogLevel, Loggers};
+use crate::request::api::{Api, Screening};
 
 impl Api for DescribeConfigsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeConfigsResponse> {

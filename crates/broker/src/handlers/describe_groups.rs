@@ -1,7 +1,5 @@
 //! DescribeGroups (API key 15): the members and states of classic groups.
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_groups_response::DescribedGroup;
 use dohle_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
@@ -9,6 +7,8 @@ use dohle_security::{Operation, ResourceKind};
 
 use super::authorized_operations::GROUP_OPERATIONS;
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for DescribeGroupsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeGroupsResponse> {

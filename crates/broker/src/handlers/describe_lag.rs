@@ -1,14 +1,14 @@
 //! DescribeLag (API key 10002, ours): tells the coordinators on other brokers how far consumer groups are behind.
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
-use dohle_security::Operation;
 use std::sync::Arc;
 
 use dohle_protocol::messages::{DescribeLagRequest, DescribeLagResponse};
+use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
 use crate::coordination::lag;
+use crate::request::api::{Api, Screening};
 
 impl Api for DescribeLagRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeLagResponse> {

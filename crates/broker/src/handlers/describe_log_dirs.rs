@@ -1,9 +1,6 @@
 //! DescribeLogDirs (API key 35): the content of each log directory of this broker, and its free space (KIP-113,
 //! KIP-827, KIP-1066).
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
-use dohle_security::Operation;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -15,8 +12,11 @@ use dohle_protocol::messages::describe_log_dirs_response::{
 };
 use dohle_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use dohle_replication::{DirectoryContent, DirectoryDescription, ReplicaDescription};
+use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for DescribeLogDirsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeLogDirsResponse> {

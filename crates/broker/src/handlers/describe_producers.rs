@@ -1,8 +1,5 @@
 //! DescribeProducers (API key 61): the state of a partition's idempotent producers (KIP-664).
 
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
-use dohle_security::Operation;
 use std::sync::Arc;
 
 use dohle_log::ProducerState;
@@ -14,8 +11,11 @@ use dohle_protocol::messages::describe_producers_response::{
 };
 use dohle_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
 use dohle_replication::{Partition, run_for_topics};
+use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::{Access, message};
+use crate::request::api::{Api, Screening};
 
 impl Api for DescribeProducersRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeProducersResponse> {

@@ -1,8 +1,5 @@
 //! DescribeQuorum (API key 55): the members of the metadata quorum and their progress (KIP-595, KIP-836).
 
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
-use dohle_security::Operation;
 use std::sync::Arc;
 
 use dohle_config::ServerConfig;
@@ -12,9 +9,12 @@ use dohle_protocol::messages::describe_quorum_request;
 use dohle_protocol::messages::describe_quorum_response::{Listener, Node, PartitionData, ReplicaState, TopicData};
 use dohle_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use dohle_quorum::{CLUSTER_METADATA, QuorumError, QuorumState};
+use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::{Access, message};
 use crate::controller_change::denial_by_own_controller;
+use crate::request::api::{Api, Screening};
 
 impl Api for DescribeQuorumRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeQuorumResponse> {

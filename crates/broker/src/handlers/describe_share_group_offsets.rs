@@ -1,13 +1,13 @@
 //! DescribeShareGroupOffsets (API key 90): always refused, because share groups (KIP-932) are not supported.
 
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponseGroup;
 use dohle_protocol::messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::{Access, message};
+use crate::request::api::{Api, Screening};
 
 impl Api for DescribeShareGroupOffsetsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeShareGroupOffsetsResponse> {

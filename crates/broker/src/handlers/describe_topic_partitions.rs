@@ -1,8 +1,5 @@
 //! DescribeTopicPartitions (API key 75): describes topics with pagination (KIP-966).
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
-use dohle_security::{Operation, ResourceKind};
 use std::collections::BTreeSet;
 
 use dohle_metadata::PartitionImage;
@@ -13,9 +10,12 @@ use dohle_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
 use dohle_protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
+use dohle_security::{Operation, ResourceKind};
 
 use super::authorized_operations::TOPIC_OPERATIONS;
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for DescribeTopicPartitionsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeTopicPartitionsResponse> {

@@ -1,13 +1,13 @@
 //! DescribeTransactions (API key 65): the state of transactional ids (KIP-664).
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_transactions_response::TransactionState;
 use dohle_protocol::messages::{DescribeTransactionsRequest, DescribeTransactionsResponse};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for DescribeTransactionsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeTransactionsResponse> {

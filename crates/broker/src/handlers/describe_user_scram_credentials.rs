@@ -1,9 +1,5 @@
 //! DescribeUserScramCredentials (API key 50): the users with credentials and their mechanisms (KIP-554).
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
-use dohle_security::Operation;
-use dohle_security::scram::ScramHash;
 use std::collections::BTreeMap;
 
 use dohle_protocol::ErrorCode;
@@ -12,8 +8,12 @@ use dohle_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
 };
 use dohle_protocol::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
+use dohle_security::Operation;
+use dohle_security::scram::ScramHash;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for DescribeUserScramCredentialsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeUserScramCredentialsResponse> {

@@ -1,7 +1,5 @@
 //! ElectLeaders (API key 43). Forwarded to the controller; the response is sent once this broker knows the new leaders.
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use dohle_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
@@ -9,7 +7,9 @@ use dohle_quorum::QuorumError;
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
 use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
+use crate::request::api::{Api, Screening};
 
 impl Api for ElectLeadersRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ElectLeadersResponse> {

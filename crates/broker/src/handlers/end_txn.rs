@@ -1,13 +1,13 @@
 //! EndTxn (API key 26): commits or aborts a producer's transaction.
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{EndTxnRequest, EndTxnResponse};
 use dohle_security::Operation;
 
 use super::add_partitions_to_txn::for_version;
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for EndTxnRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<EndTxnResponse> {

@@ -20,12 +20,12 @@ use dohle_security::Operation;
 use tokio::time::Instant;
 
 use super::{RequestContext, decode, response_writer};
-use crate::door::access::Access;
-use crate::door::metering::Meter;
-use crate::door::request_context::ClientListener;
+use crate::authorization::access::Access;
 use crate::fetching::leader_hints::LeaderHints;
 use crate::fetching::reading::{FetchLimits, Fetching, Follower, Reading};
 use crate::fetching::sessions::{FetchPosition, FetchTarget, FetchTopicKey, Found, SessionRequest};
+use crate::request::context::ClientListener;
+use crate::request::metering::Meter;
 use crate::state::BrokerState;
 
 /// The supported versions.

@@ -1,14 +1,14 @@
 //! FindCoordinator (API key 10): finds the coordinator of a group or a transactional id (KIP-98, KIP-699).
 
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::find_coordinator_response::Coordinator;
 use dohle_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use dohle_security::Operation;
 
 use super::{Answer, INVALID_REQUEST, RequestContext};
+use crate::authorization::access::{Access, message};
 use crate::coordination::internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use crate::request::api::{Api, Screening};
 
 impl Api for FindCoordinatorRequest {
     fn screen(&mut self, access: &Access, version: i16) -> Screening<FindCoordinatorResponse> {

@@ -1,12 +1,12 @@
 //! Heartbeat (API key 12): keeps a member of a classic group alive and notifies it about rebalances.
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for HeartbeatRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<HeartbeatResponse> {

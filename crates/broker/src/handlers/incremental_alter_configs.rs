@@ -1,7 +1,5 @@
 //! IncrementalAlterConfigs (API key 44): changes individual settings (KIP-339) and the levels of loggers (KIP-412).
 
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
 use std::sync::Arc;
 
 use dohle_metadata::config_resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
@@ -10,11 +8,13 @@ use dohle_protocol::messages::incremental_alter_configs_response::AlterConfigsRe
 use dohle_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::{Access, message};
 use crate::config_requests::{
     Decided, Refusal, Step, change_loggers, check_broker_changes, check_entries, check_stores, layer_of, preprocess,
     refusal_of_change, results, unknown_resource_type,
 };
-use crate::controller_change::{after_change, as_refusal};
+use crate::controller_change::{self, Forwarded, after_change, as_refusal};
+use crate::request::api::{Api, Screening};
 
 impl Api for IncrementalAlterConfigsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<IncrementalAlterConfigsResponse> {
@@ -31,6 +31,23 @@ impl Api for IncrementalAlterConfigsRequest {
             error.is_none()
         });
         Screening::partly(move |response: &mut IncrementalAlterConfigsResponse| response.responses.extend(refused))
+    }
+}
+
+impl Forwarded for IncrementalAlterConfigsRequest {
+    fn refusal(&self) -> controller_change::Refusal<IncrementalAlterConfigsResponse> {
+        let resources: Vec<_> = self.resources.iter().map(|it| (it.resource_type, it.resource_name.clone())).collect();
+        Box::new(move |error| {
+            let (error_code, error_message) = as_refusal(error);
+            let result = |(resource_type, resource_name)| AlterConfigsResourceResponse {
+                error_code,
+                error_message: error_message.clone(),
+                resource_type,
+                resource_name,
+            };
+            let responses = resources.into_iter().map(result).collect();
+            IncrementalAlterConfigsResponse { responses, ..Default::default() }
+        })
     }
 }
 

@@ -1,12 +1,12 @@
 //! InitProducerId (API key 22): assigns an id to an idempotent or transactional producer (KIP-98).
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use dohle_protocol::{ErrorCode, Message, VersionRange};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for InitProducerIdRequest {
     const VERSIONS: VersionRange = VersionRange::new(Self::MIN_VERSION, UNSTABLE_VERSION - 1);

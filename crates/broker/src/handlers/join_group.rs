@@ -1,12 +1,12 @@
 //! JoinGroup (API key 11): joins a classic group. The response is sent at the end of the join phase.
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 /// The first version whose responses may have no protocol name.
 const NULL_PROTOCOL_FROM: i16 = 7;

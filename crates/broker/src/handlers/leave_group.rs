@@ -1,12 +1,12 @@
 //! LeaveGroup (API key 13): removes members from a classic group.
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for LeaveGroupRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<LeaveGroupResponse> {

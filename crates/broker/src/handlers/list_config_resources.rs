@@ -1,8 +1,6 @@
 //! ListConfigResources (API key 74): all resources with settings (KIP-1142). Version 0 only lists client metrics
 //! subscriptions (KIP-714).
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_metadata::ConfigResource;
 use dohle_metadata::config_resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use dohle_protocol::ErrorCode;
@@ -11,6 +9,8 @@ use dohle_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesRe
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for ListConfigResourcesRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ListConfigResourcesResponse> {

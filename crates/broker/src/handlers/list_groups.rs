@@ -1,11 +1,11 @@
 //! ListGroups (API key 16): lists the groups coordinated by this broker.
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 use dohle_security::{Operation, ResourceKind};
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for ListGroupsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ListGroupsResponse> {

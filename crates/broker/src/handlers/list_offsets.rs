@@ -1,8 +1,5 @@
 //! ListOffsets (API key 2): offsets by time, and the ends of the log (KIP-79, KIP-734, KIP-405, KIP-1005).
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
-use dohle_security::Operation;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -12,8 +9,11 @@ use dohle_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use dohle_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use dohle_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use dohle_replication::{Partition, run_for_topics};
+use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for ListOffsetsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ListOffsetsResponse> {

@@ -1,7 +1,5 @@
 //! ListPartitionReassignments (API key 46): lists the partitions whose replicas are moving to other brokers.
 
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
 use dohle_metadata::{Image, PartitionImage, TopicImage};
 use dohle_model::{BrokerId, PartitionIndex};
 use dohle_protocol::ErrorCode;
@@ -12,6 +10,8 @@ use dohle_protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionR
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::{Access, message};
+use crate::request::api::{Api, Screening};
 
 impl Api for ListPartitionReassignmentsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ListPartitionReassignmentsResponse> {

@@ -1,11 +1,11 @@
 //! ListTransactions (API key 66): the transactional ids that this broker coordinates (KIP-664).
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use dohle_security::{Operation, ResourceKind};
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for ListTransactionsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ListTransactionsResponse> {

@@ -1,8 +1,5 @@
 //! Metadata (API key 3): the brokers, topics and partition leaders. Requested topics may be created automatically.
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
-use dohle_security::{Operation, ResourceKind};
 use std::collections::BTreeSet;
 
 use dohle_metadata::{PartitionImage, TopicImage};
@@ -13,9 +10,12 @@ use dohle_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use dohle_protocol::messages::{MetadataRequest, MetadataResponse};
+use dohle_security::{Operation, ResourceKind};
 
 use super::authorized_operations::{CLUSTER_OPERATIONS, TOPIC_OPERATIONS, cluster_operations};
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for MetadataRequest {
     fn screen(&mut self, access: &Access, version: i16) -> Screening<MetadataResponse> {

@@ -1,5 +1,6 @@
 //! The handlers, with one file per API. A handler only translates between the protocol and the domain. Its request declares the API
-//! key, the versions and what clients need to be allowed ([`Api`]).
+//! key, the versions and what clients need to be allowed ([`Api`]). The handlers for the listeners of controllers are in
+//! [`controller`].
 
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
@@ -11,9 +12,10 @@ mod alter_replica_log_dirs;
 mod alter_share_group_offsets;
 mod alter_user_scram_credentials;
 pub(crate) mod api_versions;
-pub(crate) mod authorized_operations;
+mod authorized_operations;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
+pub(crate) mod controller;
 mod create_acls;
 mod create_partitions;
 mod create_topics;
@@ -22,22 +24,22 @@ mod delete_groups;
 mod delete_records;
 mod delete_share_group_offsets;
 mod delete_topics;
-pub(crate) mod describe_acls;
+mod describe_acls;
 mod describe_client_quotas;
-pub(crate) mod describe_cluster;
-pub(crate) mod describe_configs;
+mod describe_cluster;
+mod describe_configs;
 mod describe_groups;
 mod describe_lag;
 mod describe_log_dirs;
 mod describe_producers;
-pub(crate) mod describe_quorum;
+mod describe_quorum;
 mod describe_share_group_offsets;
 mod describe_topic_partitions;
 mod describe_transactions;
 mod describe_user_scram_credentials;
 mod elect_leaders;
 mod end_txn;
-mod fetch;
+pub(crate) mod fetch;
 mod find_coordinator;
 mod heartbeat;
 mod incremental_alter_configs;
@@ -47,14 +49,14 @@ mod leave_group;
 mod list_config_resources;
 mod list_groups;
 mod list_offsets;
-pub(crate) mod list_partition_reassignments;
+mod list_partition_reassignments;
 mod list_transactions;
 mod metadata;
 mod offset_commit;
 mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
-mod produce;
+pub(crate) mod produce;
 mod remove_raft_voter;
 mod sasl_authenticate;
 mod sasl_handshake;
@@ -71,12 +73,10 @@ mod update_features;
 mod write_txn_markers;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_config::ServerConfig;
-use dohle_network::{Outcome, Response};
-use dohle_protocol::header::encode_response_header;
+use dohle_network::Outcome;
 use dohle_protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AddRaftVoterRequest, AlterClientQuotasRequest,
     AlterConfigsRequest, AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, AlterShareGroupOffsetsRequest,
@@ -95,51 +95,17 @@ use dohle_protocol::messages::{
     StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest, SyncGroupRequest, TxnOffsetCommitRequest,
     UnregisterBrokerRequest, UpdateFeaturesRequest, WriteTxnMarkersRequest,
 };
-use dohle_protocol::{ApiKey, DecodeError, Message, Reader, Request as _, VersionRange, Writer};
-use futures_util::future::BoxFuture;
-use tokio::time::sleep;
+use dohle_protocol::{ApiKey, DecodeError, Message, Reader, Request as _, VersionRange};
 
-use crate::door::api::{Api, Completion, Screening};
-use crate::door::entrance::malformed;
-pub(crate) use crate::door::request_context::RequestContext;
-pub(crate) use produce::ProduceTurn;
-
-/// The result of a handler.
-pub(crate) enum Answer<R> {
-    /// The response.
-    Now(R),
-    /// A response that is sent later. The connection's next frames are only decoded in the meantime if the API permits
-    /// overlapping requests.
-    Later(BoxFuture<'static, R>),
-    /// No response, with the reason. Kafka cannot parse the request either, so the connection is closed.
-    Malformed(&'static str),
-}
-
-impl<R: Send + 'static> Answer<R> {
-    /// Completes the response, whenever it is there.
-    fn completed(self, complete: Completion<R>) -> Self {
-        match self {
-            Self::Now(mut response) => {
-                complete(&mut response);
-                Self::Now(response)
-            }
-            Self::Later(response) => Self::Later(Box::pin(async move {
-                let mut response = response.await;
-                complete(&mut response);
-                response
-            })),
-            Self::Malformed(why) => Self::Malformed(why),
-        }
-    }
-}
+use crate::request::api::{Api, Screening};
+use crate::request::context::RequestContext;
+use crate::request::response::{Answer, encode, malformed, response_writer};
 
 /// The clients' message for INVALID_REQUEST. Kafka uses it if there is no specific message.
 pub(crate) const INVALID_REQUEST: &str = "This most likely occurs because of a request being malformed by the client \
                                           library or the message was sent to an incompatible broker. See the broker \
                                           logs for more details.";
 
-/// How much later than a client this broker may notice that another broker's process has died.
-const FIRST_SIGN_MAX: Duration = Duration::from_millis(5);
 /// Kafka's message for UNSUPPORTED_VERSION.
 const UNSUPPORTED_VERSION: &str = "The version of API is not supported.";
 
@@ -169,7 +135,8 @@ macro_rules! handlers {
             }
         }
 
-        async fn dispatch_message(
+        /// Decodes, authorizes and handles a request of a served API other than Produce and Fetch.
+        pub(crate) async fn handle(
             context: &RequestContext<'_>,
             key: ApiKey,
             body: &Bytes,
@@ -264,53 +231,6 @@ pub(crate) fn with_unstable(key: ApiKey, stable: VersionRange, config: &ServerCo
     if has_unstable { VersionRange::new(stable.min, init_producer_id::UNSTABLE_VERSION) } else { stable }
 }
 
-/// Runs stage one of a request.
-pub(crate) async fn dispatch(
-    context: &RequestContext<'_>,
-    key: ApiKey,
-    body: &Bytes,
-    turn: &mut ProduceTurn,
-) -> Result<Outcome, DecodeError> {
-    match key {
-        ApiKey::Produce => match produce::handle(context, body, turn)? {
-            produce::Handling::Done(outcome) => Ok(outcome),
-            produce::Handling::Checking(checking) => Ok(checking.await),
-        },
-        ApiKey::Fetch => fetch::handle(context, body),
-        ApiKey::Metadata | ApiKey::FindCoordinator if has_peers(context) => {
-            Box::pin(dispatch_after_election(context, key, body)).await
-        }
-        // Boxed. Otherwise, the task of every connection would be as large as the largest of these futures.
-        _ => Box::pin(dispatch_message(context, key, body)).await,
-    }
-}
-
-/// Whether the cluster has other live brokers.
-fn has_peers(context: &RequestContext<'_>) -> bool {
-    context.image.brokers().any(|broker| !broker.fenced && broker.id != context.broker.node_id)
-}
-
-/// Waits for the controller's decision about brokers that seem to be gone, so that the response does not name them.
-///
-/// When a process dies, the system closes its connections one after the other, so a client may notice the death before this
-/// broker does. Such a client interrupts its Produce or Fetch requests to ask for other leaders, and only that request waits for a
-/// first sign. Clients that bootstrap, admin clients and tools are answered at once, and so is a client that asks again.
-async fn dispatch_after_election(
-    context: &RequestContext<'_>,
-    key: ApiKey,
-    body: &Bytes,
-) -> Result<Outcome, DecodeError> {
-    let broker = context.broker;
-    let previous = context.connection.previous_api_key().and_then(ApiKey::from_code);
-    if broker.suspected.is_empty() && matches!(previous, Some(ApiKey::Produce | ApiKey::Fetch)) {
-        sleep(FIRST_SIGN_MAX).await;
-    }
-    broker.suspected.settled(&broker.image, broker.published.clone()).await;
-    let (access, meter) = (context.access.clone(), context.meter.clone());
-    let context = RequestContext { image: broker.image.load_full(), access, meter, ..*context };
-    dispatch_message(&context, key, body).await
-}
-
 fn decode<R: Message>(context: &RequestContext<'_>, body: &Bytes) -> Result<R, DecodeError> {
     // As in Kafka, trailing bytes are ignored.
     R::decode(&mut Reader::new(body), context.header.api_version)
@@ -330,19 +250,4 @@ fn finish<R: Message + Send + 'static>(context: &RequestContext<'_>, key: ApiKey
         Answer::Later(later) => Outcome::Later(Box::pin(async move { encode(later.await) })),
         Answer::Malformed(why) => malformed(context.header, key, &why),
     }
-}
-
-/// Encodes a response.
-pub(crate) fn encode<R: Message>(key: ApiKey, version: i16, correlation_id: i32, response: &R) -> Response {
-    let mut writer = Response::writer();
-    encode_response_header(&mut writer, key, version, correlation_id);
-    response.encode(&mut writer, version);
-    Response::from_writer(writer)
-}
-
-/// Returns a writer for a response of `key`, with the header already written.
-fn response_writer(key: ApiKey, version: i16, correlation_id: i32) -> Writer {
-    let mut writer = Response::writer();
-    encode_response_header(&mut writer, key, version, correlation_id);
-    writer
 }

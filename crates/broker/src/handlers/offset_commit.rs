@@ -1,7 +1,5 @@
 //! OffsetCommit (API key 8): stores the offsets of a group.
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
 use dohle_protocol::messages::offset_commit_response::OffsetCommitResponsePartition;
@@ -10,6 +8,8 @@ use dohle_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for OffsetCommitRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<OffsetCommitResponse> {

@@ -1,8 +1,5 @@
 //! OffsetDelete (API key 47): deletes a group's offsets for topics that no member is subscribed to (KIP-496).
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
-use dohle_security::Operation;
 use std::collections::BTreeMap;
 
 use dohle_model::PartitionIndex;
@@ -10,8 +7,11 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::offset_delete_request::OffsetDeleteRequestTopic;
 use dohle_protocol::messages::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
 use dohle_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
+use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for OffsetDeleteRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<OffsetDeleteResponse> {

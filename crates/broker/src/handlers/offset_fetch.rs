@@ -1,7 +1,5 @@
 //! OffsetFetch (API key 9): returns the committed offsets of a group.
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_model::Uuid;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::offset_fetch_request::{OffsetFetchRequestTopic, OffsetFetchRequestTopics};
@@ -13,6 +11,8 @@ use dohle_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use dohle_security::{Operation, ResourceKind};
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for OffsetFetchRequest {
     fn screen(&mut self, access: &Access, version: i16) -> Screening<OffsetFetchResponse> {

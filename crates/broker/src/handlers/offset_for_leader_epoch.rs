@@ -1,8 +1,6 @@
 //! OffsetForLeaderEpoch (API key 23): returns the end offset of a leader epoch, so that readers can detect truncation
 //! (KIP-101, KIP-320).
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_model::{LeaderEpoch, PartitionIndex};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
@@ -11,6 +9,8 @@ use dohle_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpoch
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for OffsetForLeaderEpochRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<OffsetForLeaderEpochResponse> {

@@ -23,11 +23,11 @@ use dohle_security::Operation;
 use tokio::time::timeout;
 
 use super::{RequestContext, response_writer};
+use crate::authorization::access::Access;
 use crate::coordination::transactional_appends::TransactionalRequest;
-use crate::door::access::Access;
-use crate::door::metering::Meter;
-use crate::door::request_context::ClientListener;
 use crate::fetching::leader_hints::LeaderHints;
+use crate::request::context::ClientListener;
+use crate::request::metering::Meter;
 use crate::state::BrokerState;
 
 /// The supported versions.

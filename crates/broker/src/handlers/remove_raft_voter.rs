@@ -1,13 +1,13 @@
 //! RemoveRaftVoter (API key 81): takes the vote of a controller in the metadata quorum (KIP-853).
 
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::{Access, message};
 use crate::controller_change::forward_voter_change;
+use crate::request::api::{Api, Screening};
 
 impl Api for RemoveRaftVoterRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<RemoveRaftVoterResponse> {

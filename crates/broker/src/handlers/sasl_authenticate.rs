@@ -1,11 +1,11 @@
 //! SaslAuthenticate (API key 36). On a listener without authentication, clients count as authenticated.
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for SaslAuthenticateRequest {
     fn screen(&mut self, _: &Access, _: i16) -> Screening<SaslAuthenticateResponse> {

@@ -1,12 +1,12 @@
 //! SaslHandshake (API key 17) where there is no mechanism to negotiate: on a listener without SASL. Logins take place
 //! before requests reach a handler.
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for SaslHandshakeRequest {
     fn screen(&mut self, _: &Access, _: i16) -> Screening<SaslHandshakeResponse> {

@@ -1,12 +1,12 @@
 //! ShareAcknowledge (API key 79): always refused, because share groups (KIP-932) are not supported.
 
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::{Access, message};
+use crate::request::api::{Api, Screening};
 
 impl Api for ShareAcknowledgeRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ShareAcknowledgeResponse> {

@@ -1,12 +1,12 @@
 //! ShareFetch (API key 78): always refused, because share groups (KIP-932) are not supported.
 
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::{Access, message};
+use crate::request::api::{Api, Screening};
 
 impl Api for ShareFetchRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ShareFetchResponse> {

@@ -1,13 +1,13 @@
 //! ShareGroupDescribe (API key 77): always refused, because share groups (KIP-932) are not supported.
 
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::share_group_describe_response::DescribedGroup;
 use dohle_protocol::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::{Access, message};
+use crate::request::api::{Api, Screening};
 
 impl Api for ShareGroupDescribeRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ShareGroupDescribeResponse> {

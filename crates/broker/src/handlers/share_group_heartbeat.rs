@@ -1,12 +1,12 @@
 //! ShareGroupHeartbeat (API key 76): always refused, because share groups (KIP-932) are not supported.
 
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::{Access, message};
+use crate::request::api::{Api, Screening};
 
 impl Api for ShareGroupHeartbeatRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ShareGroupHeartbeatResponse> {

@@ -1,13 +1,13 @@
 //! StreamsGroupDescribe (API key 89): always refused, because streams groups (KIP-1071) are not supported.
 
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::streams_group_describe_response::DescribedGroup;
 use dohle_protocol::messages::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::{Access, message};
+use crate::request::api::{Api, Screening};
 
 impl Api for StreamsGroupDescribeRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<StreamsGroupDescribeResponse> {

@@ -1,12 +1,12 @@
 //! StreamsGroupHeartbeat (API key 88): always refused, because streams groups (KIP-1071) are not supported.
 
-use crate::door::access::{Access, message};
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::{Access, message};
+use crate::request::api::{Api, Screening};
 
 impl Api for StreamsGroupHeartbeatRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<StreamsGroupHeartbeatResponse> {

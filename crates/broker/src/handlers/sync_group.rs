@@ -1,12 +1,12 @@
 //! SyncGroup (API key 14): distributes the assignment computed by the group's leader.
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
 
 impl Api for SyncGroupRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<SyncGroupResponse> {

@@ -1,7 +1,5 @@
 //! TxnOffsetCommit (API key 28): stores the offsets of a group in a producer's transaction.
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_model::{PartitionIndex, TopicPartition};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestTopic;
@@ -15,8 +13,10 @@ use dohle_security::Operation;
 use dohle_transaction_coordinator::ProducerEpoch;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
 use crate::coordination::internal_topics::CONSUMER_OFFSETS;
 use crate::coordination::transaction_inquiries::{self, ClientKind};
+use crate::request::api::{Api, Screening};
 
 impl Api for TxnOffsetCommitRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<TxnOffsetCommitResponse> {

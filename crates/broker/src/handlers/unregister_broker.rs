@@ -1,14 +1,14 @@
 //! UnregisterBroker (API key 64): permanently removes a broker's registration (KIP-631).
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use dohle_quorum::QuorumError;
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
 use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
+use crate::request::api::{Api, Screening};
 
 impl Api for UnregisterBrokerRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<UnregisterBrokerResponse> {

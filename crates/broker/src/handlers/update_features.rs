@@ -1,15 +1,15 @@
 //! UpdateFeatures (API key 57). Forwarded to the controller; the response is sent once the new levels are in effect on
 //! this broker.
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use dohle_quorum::QuorumError;
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
 use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
+use crate::request::api::{Api, Screening};
 
 impl Api for UpdateFeaturesRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<UpdateFeaturesResponse> {

@@ -1,19 +1,19 @@
 //! WriteTxnMarkers (API key 27): ends transactions in the partitions that this broker leads. Sent by transaction coordinators, and
 //! by operators who end a transaction that its coordinator has forgotten.
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
-use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::write_txn_markers_response::WritableTxnMarkerPartitionResult;
-use dohle_security::Operation;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::write_txn_markers_response::WritableTxnMarkerPartitionResult;
 use dohle_protocol::messages::write_txn_markers_response::{WritableTxnMarkerResult, WritableTxnMarkerTopicResult};
 use dohle_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
 use crate::coordination::transaction_markers;
+use crate::request::api::{Api, Screening};
 
 impl Api for WriteTxnMarkersRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<WriteTxnMarkersResponse> {

@@ -15,9 +15,9 @@ use tokio::time::{Instant, timeout};
 
 use super::recent::Recent;
 use super::*;
-use crate::door::metering::ClientLedgers;
-use crate::door::request_errors::RequestErrors;
 use crate::outbound::replica_connections::ReplicaTraffic;
+use crate::request::errors::RequestErrors;
+use crate::request::metering::ClientLedgers;
 use crate::state::BrokerState;
 
 /// How long a scrape waits for a controller that is busy or cannot commit.

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dohle_config::{ServerConfig, TopicConfig};
-
 use dohle_log::LogDirectory;
 use dohle_metadata::{FeatureRange, Image, features};
 use dohle_model::{BrokerEpoch, BrokerId, DirectoryId};
@@ -28,28 +27,23 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
+use crate::authentication::{Gates, LoginError, ScramUsers};
+use crate::authorization::access::Guard;
 use crate::coordination::coordinators::Coordinators;
-use crate::door::access::Guard;
-use crate::door::authentication::Gates;
-use crate::door::mechanisms::LoginError;
+use crate::coordination::producer_ids::ProducerIds;
+use crate::coordination::transaction_inquiries::TransactionInquiries;
+use crate::coordination::transaction_markers::{self, Outbox};
+use crate::dispatch::broker_apis::BrokerService;
+use crate::dispatch::dispatcher::Entrance;
 use crate::fetching::sessions::FetchSessions;
 use crate::large_checks::LargeChecks;
+use crate::node::address_quotas;
 use crate::node::connection_settings::FollowedLimits;
 use crate::node::dynamic_settings::DynamicSettings;
 use crate::node::failure::{Failures, NodeFailure, with_panics};
 use crate::node::lifecycle::{Lifecycle, RegistrationError, register, watch_directories};
 use crate::node::listeners::{Listen, ListenError, Listeners};
 use crate::node::loggers::Loggers;
-
-use crate::coordination::producer_ids::ProducerIds;
-use crate::coordination::transaction_inquiries::TransactionInquiries;
-use crate::coordination::transaction_markers::{self, Outbox};
-use crate::door::broker_service::BrokerService;
-use crate::door::entrance::Entrance;
-use crate::door::metering::ClientLedgers;
-use crate::door::request_errors::RequestErrors;
-use crate::door::scram_users::ScramUsers;
-use crate::node::address_quotas;
 use crate::node::newest_metadata::NewestMetadata;
 use crate::node::publisher::Publisher;
 use crate::node::removed_directories::{self, RemovedDirectory};
@@ -57,6 +51,8 @@ use crate::node::replica_directories::ReplicaDirectories;
 use crate::outbound::dialer::Dialer;
 use crate::outbound::peers::{BrokerConnections, Routes};
 use crate::outbound::suspected_brokers::SuspectedBrokers;
+use crate::request::errors::RequestErrors;
+use crate::request::metering::ClientLedgers;
 use crate::state::BrokerState;
 use crate::topic_creation::TopicCreation;
 

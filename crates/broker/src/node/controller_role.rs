@@ -17,14 +17,11 @@ use dohle_seams::Environment;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::door::access::Guard;
-use crate::door::authentication::Gates;
-use crate::door::controller_service::{ControllerService, ControllerState};
-use crate::door::entrance::Entrance;
-use crate::door::mechanisms::LoginError;
-use crate::door::metering::ClientLedgers;
-use crate::door::request_errors::RequestErrors;
-use crate::door::scram_users::ScramUsers;
+use crate::authentication::{Gates, LoginError, ScramUsers};
+use crate::authorization::access::Guard;
+use crate::controller_state::ControllerState;
+use crate::dispatch::controller_apis::ControllerService;
+use crate::dispatch::dispatcher::Entrance;
 use crate::node::connection_settings::between_controllers;
 use crate::node::controller_registration::{register, registration};
 use crate::node::dynamic_settings::use_stored_stores;
@@ -34,6 +31,8 @@ use crate::node::newest_metadata::{MetadataFetcher, NewestMetadata};
 use crate::outbound::dialer::Dialer;
 use crate::outbound::lost_brokers::LostBrokers;
 use crate::outbound::reachable_brokers::ReachableBrokers;
+use crate::request::errors::RequestErrors;
+use crate::request::metering::ClientLedgers;
 
 /// The shortest interval between two attempts to elect leaders that may lack records, because each examines all partitions.
 const UNCLEAN_INTERVAL_MIN: Duration = Duration::from_millis(100);

@@ -31,11 +31,9 @@ use dohle_seams::Environment;
 use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 
-use crate::door::access::Guard;
-use crate::door::ineffective_acls::warn_of_ineffective_acls;
-use crate::door::mechanisms::LoginError;
-use crate::door::metering::ClientLedgers;
-use crate::door::request_errors::RequestErrors;
+use crate::authentication::LoginError;
+use crate::authorization::access::Guard;
+use crate::authorization::ineffective_acls::warn_of_ineffective_acls;
 use crate::metrics::{NodeMonitor, Sources};
 use crate::node::broker_role::{BrokerError, BrokerOptions, BrokerRole};
 use crate::node::connection_settings::{SettingError, connection_limits};
@@ -48,6 +46,8 @@ use crate::node::loggers::Loggers;
 use crate::outbound::controller_connections::ControllerConnections;
 use crate::outbound::dialer::Dialer;
 use crate::outbound::replica_connections::ReplicaConnections;
+use crate::request::errors::RequestErrors;
+use crate::request::metering::ClientLedgers;
 
 /// How long started requests may take during shutdown.
 const STOP_GRACE: Duration = Duration::from_secs(1);

@@ -5,7 +5,6 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-
 use dohle_metadata::{Delta, Image};
 use dohle_model::BrokerId;
 use dohle_quorum::DeltaSubscription;
@@ -18,7 +17,6 @@ use crate::coordination::coordinators::{Coordinators, deleted_topics};
 use crate::node::connection_settings::FollowedLimits;
 use crate::node::dynamic_settings::{DynamicSettings, warn_of_no_effect};
 use crate::node::lifecycle::Lifecycle;
-
 use crate::node::replica_directories::ReplicaDirectories;
 
 /// The only task that updates the broker's view of its cluster.

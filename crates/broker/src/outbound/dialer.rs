@@ -14,7 +14,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::door::mechanisms::LoginError;
+use crate::authentication::LoginError;
 use crate::outbound::login::Login;
 
 /// How long connecting, the TLS handshake and the login may take together: Kafka's `socket.connection.setup.timeout.ms`.

@@ -9,7 +9,7 @@ use dohle_security::login::{Account, Exchange};
 use dohle_security::scram::ScramHash;
 use futures_util::future::BoxFuture;
 
-use crate::door::mechanisms::{LoginError, login_module, nonce, with_oauth_settings};
+use crate::authentication::{LoginError, login_module, nonce, with_oauth_settings};
 
 /// The account of this node.
 #[derive(Clone, Debug)]

@@ -19,9 +19,9 @@ use dohle_security::{Principal, Session};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use crate::door::mechanisms::{Exchange, LoginError, Mechanism, Step, mechanism};
-use crate::door::scram_users::ScramUsers;
-use crate::handlers::encode;
+use crate::authentication::mechanisms::{Exchange, LoginError, Mechanism, Step, mechanism};
+use crate::authentication::scram_users::ScramUsers;
+use crate::request::response::encode;
 
 const UNDECIDED: &str = "the token cannot be validated now";
 /// The first version of SaslHandshake after which tokens have headers.

@@ -14,9 +14,9 @@ use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_replication::{HostedTopic, Partition};
 use dohle_security::ClientIdentity;
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
-use crate::door::metering::Meter;
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Screening};
+use crate::request::metering::Meter;
 use crate::state::BrokerState;
 
 /// The listener that a client is connected to. Kept for responses that are sent later.

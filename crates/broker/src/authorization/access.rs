@@ -14,7 +14,7 @@ use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_seams::Environment;
 use dohle_security::{Authorizer, CLUSTER_NAME, ClientIdentity, Grounds, Operation, Principal, ResourceKind, Verdict};
 
-use crate::door::audit_log::{AuditLog, Decision};
+use crate::authorization::audit_log::{AuditLog, Decision};
 
 /// Kafka's logger of denials, which its users look for.
 const LOGGER: &str = "kafka.authorizer.logger";

@@ -2,7 +2,7 @@
 
 use dohle_protocol::{Request, VersionRange};
 
-use crate::door::access::Access;
+use crate::authorization::access::Access;
 
 /// The request of an API.
 pub(crate) trait Api: Request {

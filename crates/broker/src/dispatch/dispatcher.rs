@@ -1,14 +1,15 @@
 //! The entrance of all listeners. Every request passes here, those of clients and of nodes, Produce and Fetch included.
 
-use std::fmt::{Debug, Display};
+use std::fmt::Debug;
 
 use bytes::Bytes;
 use dohle_network::{CloseReason, Connection, Outcome, Service};
 use dohle_protocol::header::{RequestHeader, Sender};
 use dohle_protocol::{ApiKey, DecodeError, Reader, VersionRange};
 
-use crate::door::authentication::Gates;
-use crate::handlers::{self, api_versions};
+use crate::authentication::Gates;
+use crate::handlers::api_versions;
+use crate::request::response::{encode, malformed, malformed_header};
 
 /// A request of a version that is served, before its body is decoded.
 pub(crate) struct Request<'a> {
@@ -77,7 +78,7 @@ impl<O: Offer> Service for Entrance<O> {
             // Clients ask for the newest version first, and then for one that the response names.
             Some((ApiKey::ApiVersions, _)) => {
                 let response = api_versions::unsupported_version();
-                return Outcome::Now(handlers::encode(ApiKey::ApiVersions, 0, header.correlation_id, &response));
+                return Outcome::Now(encode(ApiKey::ApiVersions, 0, header.correlation_id, &response));
             }
             _ => return Outcome::Close { reason: not_served(&header) },
         };
@@ -97,17 +98,6 @@ impl<O: Offer> Service for Entrance<O> {
     fn overlaps(&self, api_key: i16) -> bool {
         self.offer.overlaps(api_key)
     }
-}
-
-/// Closes the connection because of a request whose header is invalid.
-pub(crate) fn malformed_header(why: &dyn Display) -> Outcome {
-    Outcome::Close { reason: CloseReason::Malformed(format!("header: {why}")) }
-}
-
-/// Closes the connection because of a request whose body is invalid.
-pub(crate) fn malformed(header: &RequestHeader, key: ApiKey, why: &dyn Display) -> Outcome {
-    let text = format!("{} version {}: {why}", key.name(), header.api_version);
-    Outcome::Close { reason: CloseReason::Malformed(text) }
 }
 
 fn not_served(header: &RequestHeader) -> CloseReason {

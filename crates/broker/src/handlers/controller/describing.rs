@@ -12,14 +12,14 @@ use dohle_protocol::messages::{
 };
 use dohle_protocol::{DecodeError, ErrorCode};
 
-use super::Call;
 use crate::handlers::authorized_operations::CLUSTER_OPERATIONS;
 use crate::handlers::describe_cluster::{ENDPOINT_BROKERS, ENDPOINT_CONTROLLERS};
 use crate::handlers::describe_configs::Described;
 use crate::handlers::{describe_acls, describe_configs, describe_quorum, list_partition_reassignments};
+use crate::request::controller_context::Call;
 
 /// Lists the controllers, which are the nodes that a client of this listener can reach.
-pub(super) async fn cluster(call: Call<'_>) -> Result<Outcome, DecodeError> {
+pub(crate) async fn cluster(call: Call<'_>) -> Result<Outcome, DecodeError> {
     let (request, complete) = match call.admit::<DescribeClusterRequest>()? {
         Ok(admitted) => admitted,
         Err(refusal) => return Ok(refusal),
@@ -83,7 +83,7 @@ pub(super) async fn cluster(call: Call<'_>) -> Result<Outcome, DecodeError> {
     Ok(call.answer_now(response))
 }
 
-pub(super) async fn access_rules(call: Call<'_>) -> Result<Outcome, DecodeError> {
+pub(crate) async fn access_rules(call: Call<'_>) -> Result<Outcome, DecodeError> {
     let (request, complete) = match call.admit::<DescribeAclsRequest>()? {
         Ok(admitted) => admitted,
         Err(refusal) => return Ok(refusal),
@@ -98,7 +98,7 @@ pub(super) async fn access_rules(call: Call<'_>) -> Result<Outcome, DecodeError>
     }
 }
 
-pub(super) async fn quorum(call: Call<'_>) -> Result<Outcome, DecodeError> {
+pub(crate) async fn quorum(call: Call<'_>) -> Result<Outcome, DecodeError> {
     let (request, complete) = match call.admit::<DescribeQuorumRequest>()? {
         Ok(admitted) => admitted,
         Err(refusal) => return Ok(refusal),
@@ -110,7 +110,7 @@ pub(super) async fn quorum(call: Call<'_>) -> Result<Outcome, DecodeError> {
     Ok(call.answer_as_controller(response))
 }
 
-pub(super) async fn configs(call: Call<'_>) -> Result<Outcome, DecodeError> {
+pub(crate) async fn configs(call: Call<'_>) -> Result<Outcome, DecodeError> {
     let (request, complete) = match call.admit::<DescribeConfigsRequest>()? {
         Ok(admitted) => admitted,
         Err(refusal) => return Ok(refusal),
@@ -126,7 +126,7 @@ pub(super) async fn configs(call: Call<'_>) -> Result<Outcome, DecodeError> {
     Ok(call.answer_now(response))
 }
 
-pub(super) async fn reassignments(call: Call<'_>) -> Result<Outcome, DecodeError> {
+pub(crate) async fn reassignments(call: Call<'_>) -> Result<Outcome, DecodeError> {
     let (request, complete) = match call.admit::<ListPartitionReassignmentsRequest>()? {
         Ok(admitted) => admitted,
         Err(refusal) => return Ok(refusal),

@@ -9,8 +9,8 @@ use dohle_seams::Randomness;
 use dohle_security::jaas::{LoginModule, parse_module};
 use dohle_security::scram::{ScramError, ScramHash, ScramKeys, ScramServer};
 
-use crate::door::empty_passwords::EmptyPasswords;
-use crate::door::scram_users::ScramUsers;
+use crate::authentication::empty_passwords::EmptyPasswords;
+use crate::authentication::scram_users::ScramUsers;
 
 const PLAIN: &str = "PLAIN";
 

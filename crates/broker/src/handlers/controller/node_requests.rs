@@ -10,8 +10,9 @@ use dohle_protocol::messages::{
 };
 use dohle_security::Operation;
 
-use crate::door::access::Access;
-use crate::door::api::{Api, Screening};
+use crate::authorization::access::Access;
+use crate::controller_change::{Forwarded, Refusal, as_refusal};
+use crate::request::api::{Api, Screening};
 
 macro_rules! between_nodes {
     ($($request:ident -> $response:ident;)*) => {$(
@@ -36,4 +37,37 @@ between_nodes! {
     ControllerRegistrationRequest -> ControllerRegistrationResponse;
     FollowMetadataRequest -> FollowMetadataResponse;
     UpdateRaftVoterRequest -> UpdateRaftVoterResponse;
+}
+
+impl Forwarded for BrokerRegistrationRequest {
+    fn refusal(&self) -> Refusal<BrokerRegistrationResponse> {
+        Box::new(|error| BrokerRegistrationResponse { error_code: as_refusal(error).0, ..Default::default() })
+    }
+}
+
+impl Forwarded for ControllerRegistrationRequest {
+    fn refusal(&self) -> Refusal<ControllerRegistrationResponse> {
+        Box::new(|error| {
+            let (error_code, error_message) = as_refusal(error);
+            ControllerRegistrationResponse { error_code, error_message, ..Default::default() }
+        })
+    }
+}
+
+impl Forwarded for AlterPartitionRequest {
+    fn refusal(&self) -> Refusal<AlterPartitionResponse> {
+        Box::new(|error| AlterPartitionResponse { error_code: as_refusal(error).0, ..Default::default() })
+    }
+}
+
+impl Forwarded for AssignReplicasToDirsRequest {
+    fn refusal(&self) -> Refusal<AssignReplicasToDirsResponse> {
+        Box::new(|error| AssignReplicasToDirsResponse { error_code: as_refusal(error).0, ..Default::default() })
+    }
+}
+
+impl Forwarded for AllocateProducerIdsRequest {
+    fn refusal(&self) -> Refusal<AllocateProducerIdsResponse> {
+        Box::new(|error| AllocateProducerIdsResponse { error_code: as_refusal(error).0, ..Default::default() })
+    }
 }

@@ -1,0 +1,5 @@
+//! Applies the cluster's ACLs to requests, and logs the decisions.
+
+pub(crate) mod access;
+mod audit_log;
+pub(crate) mod ineffective_acls;

@@ -1,0 +1,80 @@
+//! The state shared by all requests on the listeners of a controller.
+
+use std::sync::Arc;
+
+use dohle_config::ServerConfig;
+use dohle_network::Connection;
+use dohle_protocol::ApiKey;
+use dohle_protocol::header::Responder;
+use dohle_protocol::messages::broker_registration_request;
+use dohle_quorum::{ControllerHandle, MetadataFeed, QuorumError, ReplicaService};
+use dohle_seams::Environment;
+
+use crate::authorization::access::{Access, Guard};
+use crate::node::loggers::Loggers;
+use crate::node::newest_metadata::NewestMetadata;
+use crate::outbound::lost_brokers::LostBrokers;
+use crate::request::errors::RequestErrors;
+use crate::request::metering::ClientLedgers;
+
+/// The parts of a controller that its requests use.
+#[derive(Debug)]
+pub(crate) struct ControllerState {
+    pub(crate) cluster_id: String,
+    pub(crate) config: Arc<ServerConfig>,
+    pub(crate) environment: Environment,
+    /// Decides what clients may do. `None` if everyone may do everything.
+    pub(crate) guard: Option<Arc<Guard>>,
+    pub(crate) controller: ControllerHandle,
+    /// The source of the ACLs.
+    pub(crate) newest: NewestMetadata,
+    pub(crate) feed: MetadataFeed,
+    pub(crate) replica: ReplicaService,
+    pub(crate) lost_brokers: Arc<LostBrokers>,
+    /// The use of quotas on this node.
+    pub(crate) ledgers: Arc<ClientLedgers>,
+    pub(crate) request_errors: Arc<RequestErrors>,
+    pub(crate) loggers: Arc<dyn Loggers>,
+    /// The advertised addresses of the listeners.
+    pub(crate) endpoints: Vec<broker_registration_request::Listener>,
+}
+
+impl ControllerState {
+    /// What the principal of a connection may do. `None` without an authorizer.
+    pub(crate) fn access(&self, connection: &Connection, key: ApiKey) -> Option<Access> {
+        let guard = self.guard.as_ref()?;
+        // Without metadata, FollowMetadata only reveals that there is none. That is how founders learn that their cluster is new.
+        let is_loaded = key == ApiKey::FollowMetadata || self.newest.is_loaded();
+        let guard = if is_loaded { Arc::clone(guard) } else { guard.before_acls_are_loaded() };
+        Some(Access::new(guard, self.newest.image(), connection, key, false))
+    }
+
+    /// The host and port of a listener of another controller. `controller.quorum.voters` names only one listener of each; its
+    /// registration has all.
+    pub(crate) fn address_of(&self, id: i32, listener: &str) -> Option<(String, u16)> {
+        let (_, endpoints) = self.controller.voters().into_iter().find(|(voter, _)| *voter == id)?;
+        if let Some(endpoint) = endpoints.0.into_iter().find(|endpoint| endpoint.listener == listener) {
+            return Some((endpoint.host, endpoint.port));
+        }
+        let image = self.controller.image();
+        let endpoint = image.controller(id)?.endpoints.iter().find(|it| it.name == listener && !it.host.is_empty())?;
+        Some((endpoint.host.clone(), endpoint.port))
+    }
+
+    /// Names the active controller to a client of `listener`, which could not speak the protocol of another listener.
+    pub(crate) fn inactive(&self, listener: &str) -> Responder {
+        Responder::Inactive(match &self.config.controller_listeners[..] {
+            [_] => self.controller.other_controller(),
+            _ => {
+                let active = self.controller.active_controller().filter(|id| *id != self.config.node_id.0);
+                active.and_then(|id| self.address_of(id, listener))
+            }
+        })
+    }
+
+    /// The active controller, if a request failed because this node is not the active one, or no longer part of the quorum.
+    pub(crate) fn redirection(&self, listener: &str, error: Option<&QuorumError>) -> Option<Responder> {
+        let goes_elsewhere = matches!(error, Some(QuorumError::NotController { .. } | QuorumError::Stopped));
+        goes_elsewhere.then(|| self.inactive(listener))
+    }
+}

@@ -1,0 +1,112 @@
+//! What the listeners of brokers serve: the requests of clients, and of other brokers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dohle_network::Outcome;
+use dohle_protocol::header::Sender;
+use dohle_protocol::{ApiKey, DecodeError, VersionRange};
+use dohle_security::Operation;
+use tokio::time::sleep;
+
+use crate::authorization::access::Access;
+use crate::dispatch::dispatcher::{Offer, Request};
+use crate::handlers::produce::{self, ProduceTurn};
+use crate::handlers::{self, fetch};
+use crate::request::context::RequestContext;
+use crate::request::metering::Meter;
+use crate::state::BrokerState;
+
+/// How much later than a client this broker may notice that another broker's process has died.
+const FIRST_SIGN_MAX: Duration = Duration::from_millis(5);
+
+/// Answers the requests on a broker's listeners.
+#[derive(Debug)]
+pub(crate) struct BrokerService(pub(crate) Arc<BrokerState>);
+
+impl Offer for BrokerService {
+    type Turn = ProduceTurn;
+
+    fn versions(&self, key: ApiKey) -> Option<VersionRange> {
+        Some(handlers::with_unstable(key, handlers::served_versions(key)?, &self.0.config))
+    }
+
+    async fn serve(&self, request: Request<'_>, turn: &mut ProduceTurn) -> Result<Outcome, DecodeError> {
+        let Request { connection, header, sender, key, body, size_bytes } = request;
+        let image = self.0.image.load_full();
+        let access = self.0.guard.as_ref().map(|guard| {
+            let creates_topics = self.0.config.auto_create_topics_enable;
+            Access::new(Arc::clone(guard), Arc::clone(&image), connection, key, creates_topics)
+        });
+        // Quotas must not hold up replication or transactions. Nodes never produce.
+        let is_from_node = || {
+            matches!(sender, Sender::Node(_))
+                && key != ApiKey::Produce
+                && access.as_ref().is_none_or(|access| access.cluster_includes(Operation::ClusterAction))
+        };
+        let is_metered = image.accounts().quota_table().limits_clients() && !is_from_node();
+        let meter = if is_metered { self.0.ledgers.meter(&image, connection, header) } else { Meter::default() };
+        let context = RequestContext { broker: &self.0, connection, header, size_bytes, image, access, meter };
+        if context.meter.is_timed() {
+            // Boxed, so that connections without this quota have a smaller task.
+            return Box::pin(context.meter.time_request(dispatch(&context, key, &body, turn))).await;
+        }
+        dispatch(&context, key, &body, turn).await
+    }
+
+    fn end_turn(&self, turn: ProduceTurn) {
+        turn.finish();
+    }
+
+    fn overlaps(&self, api_key: i16) -> bool {
+        api_key == ApiKey::Produce.code()
+    }
+}
+
+/// Runs stage one of a request.
+async fn dispatch(
+    context: &RequestContext<'_>,
+    key: ApiKey,
+    body: &Bytes,
+    turn: &mut ProduceTurn,
+) -> Result<Outcome, DecodeError> {
+    match key {
+        ApiKey::Produce => match produce::handle(context, body, turn)? {
+            produce::Handling::Done(outcome) => Ok(outcome),
+            produce::Handling::Checking(checking) => Ok(checking.await),
+        },
+        ApiKey::Fetch => fetch::handle(context, body),
+        ApiKey::Metadata | ApiKey::FindCoordinator if has_peers(context) => {
+            Box::pin(dispatch_after_election(context, key, body)).await
+        }
+        // Boxed. Otherwise, the task of every connection would be as large as the largest of these futures.
+        _ => Box::pin(handlers::handle(context, key, body)).await,
+    }
+}
+
+/// Whether the cluster has other live brokers.
+fn has_peers(context: &RequestContext<'_>) -> bool {
+    context.image.brokers().any(|broker| !broker.fenced && broker.id != context.broker.node_id)
+}
+
+/// Waits for the controller's decision about brokers that seem to be gone, so that the response does not name them.
+///
+/// When a process dies, the system closes its connections one after the other, so a client may notice the death before this
+/// broker does. Such a client interrupts its Produce or Fetch requests to ask for other leaders, and only that request waits for a
+/// first sign. Clients that bootstrap, admin clients and tools are answered at once, and so is a client that asks again.
+async fn dispatch_after_election(
+    context: &RequestContext<'_>,
+    key: ApiKey,
+    body: &Bytes,
+) -> Result<Outcome, DecodeError> {
+    let broker = context.broker;
+    let previous = context.connection.previous_api_key().and_then(ApiKey::from_code);
+    if broker.suspected.is_empty() && matches!(previous, Some(ApiKey::Produce | ApiKey::Fetch)) {
+        sleep(FIRST_SIGN_MAX).await;
+    }
+    broker.suspected.settled(&broker.image, broker.published.clone()).await;
+    let (access, meter) = (context.access.clone(), context.meter.clone());
+    let context = RequestContext { image: broker.image.load_full(), access, meter, ..*context };
+    handlers::handle(&context, key, body).await
+}

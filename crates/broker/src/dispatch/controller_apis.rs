@@ -1,0 +1,219 @@
+//! What the listeners of controllers serve: the requests of nodes, and of tools that connect with `--bootstrap-controller`.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock};
+
+use dohle_controller::Requester;
+use dohle_network::{Connection, Outcome};
+use dohle_protocol::header::{RequestHeader, Sender};
+use dohle_protocol::messages::{
+    AddRaftVoterRequest, AllocateProducerIdsRequest, AlterClientQuotasRequest, AlterConfigsRequest,
+    AlterPartitionReassignmentsRequest, AlterPartitionRequest, AlterUserScramCredentialsRequest, ApiVersionsRequest,
+    AssignReplicasToDirsRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest, ConsensusRequest,
+    ControllerRegistrationRequest, CreateAclsRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest,
+    DeleteTopicsRequest, DescribeAclsRequest, DescribeClusterRequest, DescribeConfigsRequest, DescribeQuorumRequest,
+    ElectLeadersRequest, FollowMetadataRequest, IncrementalAlterConfigsRequest, ListPartitionReassignmentsRequest,
+    RemoveRaftVoterRequest, SaslAuthenticateRequest, SaslHandshakeRequest, UnregisterBrokerRequest,
+    UpdateFeaturesRequest, UpdateRaftVoterRequest,
+};
+use dohle_protocol::{ApiKey, DecodeError, Request as _, VersionRange};
+use dohle_security::{InvalidIdentity, Operation};
+
+use crate::authorization::access::Access;
+use crate::controller_state::ControllerState;
+use crate::dispatch::dispatcher::{Offer, Request};
+use crate::handlers::api_versions;
+use crate::handlers::controller::{brokers, decide, describing, quorum};
+use crate::request::api::Api;
+use crate::request::context::client_identity;
+use crate::request::controller_context::Call;
+use crate::request::metering::Meter;
+use crate::request::response::malformed_header;
+
+/// Answers the requests on a controller's listeners.
+#[derive(Clone, Debug)]
+pub(crate) struct ControllerService(pub(crate) Arc<ControllerState>);
+
+/// Declares what is served. Requests that the controller decides are decoded, handed to it, and answered with its decision.
+macro_rules! served {
+    (decided { $($request:ident,)* } answered { $($other:ident => $handle:path,)* }) => {
+        /// Every API served on the listeners of controllers, by key.
+        static SERVED: LazyLock<BTreeMap<ApiKey, VersionRange>> = LazyLock::new(|| {
+            BTreeMap::from([
+                $(($request::KEY, $request::VERSIONS),)*
+                $(($other::KEY, $other::VERSIONS),)*
+            ])
+        });
+
+        async fn dispatch(call: Call<'_>) -> Result<Outcome, DecodeError> {
+            match call.key {
+                $($request::KEY => decide::<$request>(call).await,)*
+                $($other::KEY => $handle(call).await,)*
+                _ => unreachable!("checked against the table of what is served"),
+            }
+        }
+    };
+}
+
+served! {
+    decided {
+        CreateTopicsRequest,
+        DeleteTopicsRequest,
+        CreatePartitionsRequest,
+        ElectLeadersRequest,
+        AlterPartitionReassignmentsRequest,
+        UpdateFeaturesRequest,
+        UnregisterBrokerRequest,
+        AllocateProducerIdsRequest,
+        AlterPartitionRequest,
+        AssignReplicasToDirsRequest,
+        AlterConfigsRequest,
+        IncrementalAlterConfigsRequest,
+        CreateAclsRequest,
+        DeleteAclsRequest,
+        AlterUserScramCredentialsRequest,
+        AlterClientQuotasRequest,
+        ControllerRegistrationRequest,
+    }
+    answered {
+        ApiVersionsRequest => describe_apis,
+        BrokerRegistrationRequest => brokers::register,
+        BrokerHeartbeatRequest => brokers::heartbeat,
+        FollowMetadataRequest => quorum::follow_metadata,
+        ConsensusRequest => quorum::exchange,
+        AddRaftVoterRequest => quorum::change_voters::<AddRaftVoterRequest>,
+        RemoveRaftVoterRequest => quorum::change_voters::<RemoveRaftVoterRequest>,
+        UpdateRaftVoterRequest => quorum::change_voters::<UpdateRaftVoterRequest>,
+        DescribeAclsRequest => describing::access_rules,
+        DescribeClusterRequest => describing::cluster,
+        DescribeQuorumRequest => describing::quorum,
+        DescribeConfigsRequest => describing::configs,
+        ListPartitionReassignmentsRequest => describing::reassignments,
+    }
+}
+
+impl Offer for ControllerService {
+    type Turn = ();
+
+    fn versions(&self, key: ApiKey) -> Option<VersionRange> {
+        SERVED.get(&key).copied()
+    }
+
+    async fn serve(&self, request: Request<'_>, (): &mut ()) -> Result<Outcome, DecodeError> {
+        let Request { connection, header, sender, key, body, .. } = request;
+        let access = self.0.access(connection, key);
+        let precedes_metadata = access.as_ref().is_some_and(Access::lacks_metadata);
+        let is_for_active = matches!(sender, Sender::Node(_)) && key != ApiKey::Consensus;
+        let is_node = access.as_ref().is_none_or(|access| access.cluster_includes(Operation::ClusterAction));
+        let requester = match requester(connection, header, sender, is_node) {
+            Ok(requester) => requester,
+            Err(error) => return Ok(malformed_header(&error)),
+        };
+        let is_direct = matches!(requester, Requester::Client { is_forwarded: false, .. });
+        let access = match &requester {
+            Requester::Client { is_forwarded: false, .. } => access,
+            Requester::Client { client, is_forwarded: true } => {
+                self.0.guard.clone().map(|guard| Access::at_controller(guard, self.0.controller.image(), client, key))
+            }
+            Requester::Node | Requester::ThisProcess => None,
+        };
+        let meter = is_direct.then(|| self.0.ledgers.meter(&self.0.controller.image(), connection, header));
+        let timing = meter.clone().filter(Meter::is_timed);
+        let RequestHeader { api_version: version, correlation_id, .. } = *header;
+        let call = Call {
+            state: &self.0,
+            connection,
+            requester,
+            is_for_active,
+            access,
+            precedes_metadata,
+            meter,
+            key,
+            version,
+            correlation_id,
+            body,
+        };
+        let stage_one = Box::pin(dispatch(call));
+        match timing {
+            Some(meter) => meter.time_request(stage_one).await,
+            None => stage_one.await,
+        }
+    }
+
+    fn end_turn(&self, (): ()) {}
+
+    /// Requests reach the controller's mailbox in stage one, and so in order; their answers need not wait for each other.
+    fn overlaps(&self, _api_key: i16) -> bool {
+        true
+    }
+}
+
+/// On whose behalf a request is made. A header that names a node is believed only if the connection's principal may act as one; the
+/// listener does not matter, or a cluster could not change its listeners one node at a time.
+fn requester(
+    connection: &Connection,
+    header: &RequestHeader,
+    sender: Sender,
+    acts_as_node: bool,
+) -> Result<Requester, InvalidIdentity> {
+    Ok(match sender {
+        Sender::Node(None) if acts_as_node => Requester::Node,
+        Sender::Node(Some(client)) if acts_as_node => {
+            Requester::Client { client: client.try_into()?, is_forwarded: true }
+        }
+        Sender::Client | Sender::Node(_) => {
+            Requester::Client { client: client_identity(connection, header), is_forwarded: false }
+        }
+    })
+}
+
+async fn describe_apis(call: Call<'_>) -> Result<Outcome, DecodeError> {
+    let image = call.state.controller.image();
+    // Messages of our own are between our own nodes.
+    let is_ours = |key: ApiKey| matches!(key, ApiKey::FollowMetadata | ApiKey::Consensus);
+    let mut apis = SERVED.clone();
+    apis.retain(|key, _| !is_ours(*key));
+    // The entrance serves these.
+    if call.state.config.protocol_of(call.connection.listener_name()).has_sasl() {
+        apis.insert(ApiKey::SaslHandshake, SaslHandshakeRequest::VERSIONS);
+        apis.insert(ApiKey::SaslAuthenticate, SaslAuthenticateRequest::VERSIONS);
+    }
+    let response = api_versions::describe(apis.into_iter(), &image, &call.state.config, call.version);
+    Ok(call.answer_now(response))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, SocketAddr};
+
+    use dohle_protocol::header::ForwardedClient;
+    use dohle_security::{ClientIdentity, Principal};
+
+    use super::*;
+
+    #[test]
+    fn request_belongs_to_the_client_and_not_to_the_broker_that_forwards_it() {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 9093));
+        let connection = Connection::new(1, "CONTROLLER".into(), address, address);
+        let client_id = Some("sender".to_owned());
+        let header = RequestHeader { api_key: 0, api_version: 0, correlation_id: 0, client_id: client_id.clone() };
+        let requester = |sender| requester(&connection, &header, sender, true);
+
+        assert_eq!(requester(Sender::Node(None)), Ok(Requester::Node));
+        let client = ClientIdentity {
+            principal: Principal::anonymous(),
+            address: address.ip(),
+            client_id,
+            knows_quota_errors: true,
+        };
+        assert_eq!(requester(Sender::Client), Ok(Requester::Client { client: client.clone(), is_forwarded: false }));
+        let other = ClientIdentity { principal: Principal::new("Team", "a"), ..client };
+        let forwarded = ForwardedClient::from(&other);
+        assert_eq!(
+            requester(Sender::Node(Some(forwarded.clone()))),
+            Ok(Requester::Client { client: other, is_forwarded: true })
+        );
+        let nowhere = ForwardedClient { address: String::new(), ..forwarded };
+        assert!(requester(Sender::Node(Some(nowhere))).is_err());
+    }
+}

@@ -1,0 +1,105 @@
+//! The context of a request on the listener of a controller.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dohle_controller::Requester;
+use dohle_network::{Connection, Outcome, Response};
+use dohle_protocol::header::{Responder, encode_response_header_of};
+use dohle_protocol::{ApiKey, DecodeError, Message, Reader};
+use futures_util::future::BoxFuture;
+
+use crate::authorization::access::Access;
+use crate::controller_state::ControllerState;
+use crate::request::api::{Api, Completion, Screening};
+use crate::request::metering::Meter;
+
+/// A response, and what its header says about this node.
+pub(crate) type Answered<R> = (R, Responder);
+
+/// Says nothing about this node.
+pub(crate) const PLAIN: Responder = Responder::Competent { metadata_offset: None };
+
+/// A request of which something is allowed and the function that completes its response, or the answer to one that is denied.
+pub(crate) type Admission<Q> = Result<(Q, Completion<<Q as dohle_protocol::Request>::Response>), Outcome>;
+
+/// One request, before its body is decoded.
+pub(crate) struct Call<'a> {
+    pub(crate) state: &'a Arc<ControllerState>,
+    pub(crate) connection: &'a Connection,
+    pub(crate) requester: Requester,
+    /// Whether the sender is looking for the active controller, and follows a redirection.
+    pub(crate) is_for_active: bool,
+    /// What the requester may do. `None` if it may do everything, such as another node.
+    pub(crate) access: Option<Access>,
+    /// Whether an authorizer has judged the request before this node had any metadata.
+    pub(crate) precedes_metadata: bool,
+    /// `None` on the connection of a node, which is never muted: the client's broker passes on the delay in a response.
+    pub(crate) meter: Option<Meter>,
+    pub(crate) key: ApiKey,
+    pub(crate) version: i16,
+    pub(crate) correlation_id: i32,
+    pub(crate) body: Bytes,
+}
+
+impl Call<'_> {
+    /// Returns the function that counts, throttles and encodes the response.
+    pub(crate) fn encoder<R: Message>(&self) -> impl FnOnce(Answered<R>) -> Response + use<R> {
+        let Self { key, version, correlation_id, .. } = *self;
+        let (errors, meter) = (Arc::clone(&self.state.request_errors), self.meter.clone());
+        move |(mut response, responder)| {
+            errors.count_all(key, &response);
+            let delay = meter.map(|meter| meter.throttle(&mut response)).unwrap_or_default();
+            let mut writer = Response::writer();
+            encode_response_header_of(&mut writer, key, version, correlation_id, &responder);
+            response.encode(&mut writer, version);
+            Response::from_writer(writer).with_throttle(delay)
+        }
+    }
+
+    /// Decodes the request, and takes out what the requester may not do. The function that comes with it completes the response.
+    pub(crate) fn admit<Q: Api>(&self) -> Result<Admission<Q>, DecodeError> {
+        // Bytes left over are ignored, as Kafka does.
+        let mut request = Q::decode(&mut Reader::new(&self.body), self.version)?;
+        let screening = match &self.access {
+            None => Screening::Allowed,
+            Some(access) => request.screen(access, self.version),
+        };
+        Ok(match screening {
+            Screening::Allowed => Ok((request, Box::new(|_: &mut Q::Response| {}))),
+            Screening::Partly(complete) => Ok((request, complete)),
+            // The ACLs of another controller than the active one may be out of date, too.
+            Screening::Refused(response) if self.is_for_active => Err(self.answer_as_controller(response)),
+            Screening::Refused(response) => Err(self.answer_now(response)),
+        })
+    }
+
+    pub(crate) fn is_forwarded(&self) -> bool {
+        matches!(self.requester, Requester::Client { is_forwarded: true, .. })
+    }
+
+    pub(crate) fn answer_now<R: Message>(&self, response: R) -> Outcome {
+        Outcome::Now(self.encoder()((response, PLAIN)))
+    }
+
+    /// Answers a request that only the active controller can answer fully, which another controller says.
+    pub(crate) fn answer_as_controller<R: Message>(&self, response: R) -> Outcome {
+        let controller = &self.state.controller;
+        let responder =
+            if controller.is_active() { PLAIN } else { self.state.inactive(self.connection.listener_name()) };
+        Outcome::Now(self.encoder()((response, responder)))
+    }
+
+    /// Answers with what `response` resolves to. It is polled once before the connection's next request is taken.
+    pub(crate) async fn answer<R: Message + Send + 'static>(
+        &self,
+        response: BoxFuture<'static, Answered<R>>,
+    ) -> Outcome {
+        let encode = self.encoder();
+        let mut response = response;
+        match futures_util::poll!(&mut response) {
+            std::task::Poll::Ready(response) => Outcome::Now(encode(response)),
+            std::task::Poll::Pending => Outcome::Later(Box::pin(async move { encode(response.await) })),
+        }
+    }
+}

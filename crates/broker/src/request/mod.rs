@@ -1,0 +1,8 @@
+//! What handlers work with: the declaration of an API, the context of a request, its quotas, and its response.
+
+pub(crate) mod api;
+pub(crate) mod context;
+pub(crate) mod controller_context;
+pub(crate) mod errors;
+pub(crate) mod metering;
+pub(crate) mod response;
