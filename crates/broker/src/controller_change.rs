@@ -17,7 +17,7 @@ use crate::request::response::Answer;
 use crate::state::BrokerState;
 
 /// How long a request waits for the registrations of controllers, and the pause between its attempts. In a new cluster they may
-/// arrive just after the brokers are ready, which is when scripts create the first rules and users.
+/// arrive just after the brokers are ready, which is when scripts create the first ACLs and users.
 const REGISTRATIONS_WAIT: Duration = Duration::from_secs(3);
 const REGISTRATIONS_PAUSE: Duration = Duration::from_millis(50);
 

@@ -10,7 +10,7 @@ pub(crate) const STANDARD: &str = "org.apache.kafka.metadata.authorizer.Standard
 pub(crate) const CLASS: &str = "authorizer.class.name";
 pub(crate) const SUPER_USERS: &str = "super.users";
 pub(crate) const AUDIT_LOG: &str = "audit.log.file";
-const ALLOWS_WITHOUT_RULES: &str = "allow.everyone.if.no.acl.found";
+const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 
 /// The settings of `StandardAuthorizer`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub struct AuthorizerSettings {
     /// `super.users`: the types and names of principals that may do everything.
     pub super_users: Vec<(String, String)>,
     /// `allow.everyone.if.no.acl.found`
-    pub allows_without_rules: bool,
+    pub allow_everyone_if_no_acl_found: bool,
     /// `audit.log.file`: the file for decisions about access.
     pub audit_log: Option<PathBuf>,
 }
@@ -44,7 +44,7 @@ impl ServerConfig {
         Some(AuthorizerSettings {
             // Checked at start.
             super_users: parse_super_users(text(SUPER_USERS)).unwrap_or_default(),
-            allows_without_rules: text(ALLOWS_WITHOUT_RULES).eq_ignore_ascii_case("true"),
+            allow_everyone_if_no_acl_found: text(ALLOW_EVERYONE).eq_ignore_ascii_case("true"),
             audit_log: Some(text(AUDIT_LOG)).filter(|path| !path.is_empty()).map(PathBuf::from),
         })
     }

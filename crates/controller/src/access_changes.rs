@@ -1,4 +1,4 @@
-//! CreateAcls and DeleteAcls: changes of the access rules.
+//! CreateAcls and DeleteAcls: changes of the ACLs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,13 +12,13 @@ use dohle_protocol::messages::{CreateAclsRequest, CreateAclsResponse, DeleteAcls
 use dohle_protocol::records::metadata::{AccessControlEntryRecord, MetadataRecord, RemoveAccessControlEntryRecord};
 use dohle_seams::RandomnessExt;
 use dohle_security::{
-    AccessFilter, AccessRule, CLUSTER_NAME, Operation, PatternKind, Permission, ResourceKind, is_network,
+    Acl, AclBindingFilter, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType, is_network,
 };
 
 use crate::decision::{ApiError, Context, Decision, RECORDS_MAX, TOO_MANY_RECORDS};
 use crate::readable_records;
 
-/// Kafka's names for the codes that no rule can have.
+/// Kafka's names for the codes that no ACL can have.
 fn unusable(code: i8) -> &'static str {
     match code {
         1 => "ANY",
@@ -27,13 +27,13 @@ fn unusable(code: i8) -> &'static str {
     }
 }
 
-/// Adds rules. Those that exist already are reported as created.
+/// Adds ACLs. Those that exist already are reported as created.
 pub(crate) fn create_acls(context: &Context<'_>, request: &CreateAclsRequest) -> Decision<CreateAclsResponse> {
     let refused = readable_records::check(context).err();
     let (mut records, mut new) = (Vec::<MetadataRecord>::new(), BTreeSet::new());
     let mut create = |creation: &AclCreation| -> Result<(), ApiError> {
-        let rule = rule(creation)?;
-        if context.image.access_rules().contains(&rule) || new.contains(&rule) {
+        let acl = acl(creation)?;
+        if context.image.acls().contains(&acl) || new.contains(&acl) {
             return Ok(());
         }
         if let Some(refused) = &refused {
@@ -44,20 +44,20 @@ pub(crate) fn create_acls(context: &Context<'_>, request: &CreateAclsRequest) ->
         }
         let record = AccessControlEntryRecord {
             id: context.randomness.uuid(),
-            resource_type: rule.resource.code(),
-            resource_name: rule.name.clone(),
-            pattern_type: rule.pattern.code(),
-            principal: rule.principal.clone(),
-            host: rule.host.clone(),
-            operation: rule.operation.code(),
-            permission_type: rule.permission.code(),
+            resource_type: acl.resource.code(),
+            resource_name: acl.name.clone(),
+            pattern_type: acl.pattern.code(),
+            principal: acl.principal.clone(),
+            host: acl.host.clone(),
+            operation: acl.operation.code(),
+            permission_type: acl.permission.code(),
         };
         tracing::info!(
-            permission = %rule.permission, principal = rule.principal, host = rule.host, operation = %rule.operation,
-            resource = %rule.resource, pattern = %rule.pattern, name = rule.name, "adding an access rule"
+            permission = %acl.permission, principal = acl.principal, host = acl.host, operation = %acl.operation,
+            resource = %acl.resource, pattern = %acl.pattern, name = acl.name, "adding an ACL"
         );
         records.push(record.into());
-        new.insert(rule);
+        new.insert(acl);
         Ok(())
     };
     let results = request.creations.iter().map(|creation| {
@@ -72,8 +72,8 @@ pub(crate) fn create_acls(context: &Context<'_>, request: &CreateAclsRequest) ->
     Decision { records, response }
 }
 
-/// Checks a rule in Kafka's order.
-fn rule(creation: &AclCreation) -> Result<AccessRule, ApiError> {
+/// Checks an ACL in Kafka's order.
+fn acl(creation: &AclCreation) -> Result<Acl, ApiError> {
     let invalid = |message: String| ApiError::new(ErrorCode::InvalidRequest, message);
     let AclCreation {
         resource_type,
@@ -84,17 +84,17 @@ fn rule(creation: &AclCreation) -> Result<AccessRule, ApiError> {
         operation,
         permission_type,
     } = creation;
-    let resource = ResourceKind::from_code(*resource_type);
-    if resource == Some(ResourceKind::Cluster) && resource_name != CLUSTER_NAME {
+    let resource = ResourceType::from_code(*resource_type);
+    if resource == Some(ResourceType::Cluster) && resource_name != CLUSTER_NAME {
         return Err(invalid(format!("The only valid name for the CLUSTER resource is {CLUSTER_NAME}")));
     }
     if resource_name.is_empty() {
         return Err(invalid("Invalid empty resource name".to_owned()));
     }
     let wrong = |what: &str, code: i8| invalid(format!("Invalid {what} {}", unusable(code)));
-    let rule = AccessRule {
+    let acl = Acl {
         resource: resource.ok_or_else(|| wrong("resourceType", *resource_type))?,
-        pattern: PatternKind::from_code(*resource_pattern_type)
+        pattern: PatternType::from_code(*resource_pattern_type)
             .ok_or_else(|| wrong("patternType", *resource_pattern_type))?,
         name: resource_name.clone(),
         principal: principal.clone(),
@@ -108,7 +108,7 @@ fn rule(creation: &AclCreation) -> Result<AccessRule, ApiError> {
              principal name)"
         )));
     }
-    // Both as in Kafka 4.4. Earlier releases store such a rule, which then allows and denies nothing.
+    // Both as in Kafka 4.4. Earlier releases store such an ACL, which then allows and denies nothing.
     if host.is_empty() {
         return Err(invalid("Host pattern cannot be null or empty".to_owned()));
     }
@@ -116,18 +116,18 @@ fn rule(creation: &AclCreation) -> Result<AccessRule, ApiError> {
         let message = "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.";
         return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
     }
-    Ok(rule)
+    Ok(acl)
 }
 
-/// Removes the rules that the filters select. Either all of them are removed, or none.
+/// Removes the ACLs that the filters select. Either all of them are removed, or none.
 pub(crate) fn delete_acls(context: &Context<'_>, request: &DeleteAclsRequest) -> Decision<DeleteAclsResponse> {
-    let rules = context.image.access_rules();
-    let mut removed: BTreeMap<Uuid, &AccessRule> = BTreeMap::new();
+    let acls = context.image.acls();
+    let mut removed: BTreeMap<Uuid, &Acl> = BTreeMap::new();
     let mut results = Vec::with_capacity(request.filters.len());
     for filter in &request.filters {
-        let filter = access_filter(filter);
-        let selected: Vec<(Uuid, &AccessRule)> = rules.iter().filter(|(_, rule)| filter.matches(rule)).collect();
-        let matching_acls = selected.iter().map(|(_, rule)| described(rule)).collect();
+        let filter = acl_filter(filter);
+        let selected: Vec<(Uuid, &Acl)> = acls.iter().filter(|(_, acl)| filter.matches(acl)).collect();
+        let matching_acls = selected.iter().map(|(_, acl)| described(acl)).collect();
         removed.extend(selected);
         results.push(DeleteAclsFilterResult { error_code: ErrorCode::None.code(), error_message: None, matching_acls });
     }
@@ -141,18 +141,18 @@ pub(crate) fn delete_acls(context: &Context<'_>, request: &DeleteAclsRequest) ->
         let filter_results = vec![refused; request.filters.len()];
         return Decision::unchanged(DeleteAclsResponse { filter_results, ..Default::default() });
     }
-    for rule in removed.values() {
+    for acl in removed.values() {
         tracing::info!(
-            permission = %rule.permission, principal = rule.principal, host = rule.host, operation = %rule.operation,
-            resource = %rule.resource, pattern = %rule.pattern, name = rule.name, "removing an access rule"
+            permission = %acl.permission, principal = acl.principal, host = acl.host, operation = %acl.operation,
+            resource = %acl.resource, pattern = %acl.pattern, name = acl.name, "removing an ACL"
         );
     }
     let records = removed.into_keys().map(|id| RemoveAccessControlEntryRecord { id }.into()).collect();
     Decision { records, response: DeleteAclsResponse { filter_results: results, ..Default::default() } }
 }
 
-fn access_filter(filter: &DeleteAclsFilter) -> AccessFilter {
-    AccessFilter {
+fn acl_filter(filter: &DeleteAclsFilter) -> AclBindingFilter {
+    AclBindingFilter {
         resource: filter.resource_type_filter,
         name: filter.resource_name_filter.clone(),
         pattern: filter.pattern_type_filter,
@@ -163,15 +163,15 @@ fn access_filter(filter: &DeleteAclsFilter) -> AccessFilter {
     }
 }
 
-fn described(rule: &AccessRule) -> DeleteAclsMatchingAcl {
+fn described(acl: &Acl) -> DeleteAclsMatchingAcl {
     DeleteAclsMatchingAcl {
-        resource_type: rule.resource.code(),
-        resource_name: rule.name.clone(),
-        pattern_type: rule.pattern.code(),
-        principal: rule.principal.clone(),
-        host: rule.host.clone(),
-        operation: rule.operation.code(),
-        permission_type: rule.permission.code(),
+        resource_type: acl.resource.code(),
+        resource_name: acl.name.clone(),
+        pattern_type: acl.pattern.code(),
+        principal: acl.principal.clone(),
+        host: acl.host.clone(),
+        operation: acl.operation.code(),
+        permission_type: acl.permission.code(),
         error_code: ErrorCode::None.code(),
         error_message: None,
     }

@@ -9,7 +9,7 @@ use dohle_protocol::records::metadata::MetadataRecord;
 
 use crate::decision::{ApiError, Context};
 
-/// The level of access rules, credentials, quotas and delegation tokens.
+/// The level of ACLs, credentials, quotas and delegation tokens.
 const SECURITY: i16 = 1;
 
 /// Checks that every node can read records about access and accounts. Nodes that are down count, too. The first release has no
@@ -34,7 +34,7 @@ pub(crate) fn check(context: &Context<'_>) -> Result<(), ApiError> {
         Some(node) => Err(ApiError::new(
             ErrorCode::UnsupportedVersion,
             format!(
-                "The metadata cannot contain access rules, users or quotas yet: {node} runs an earlier release, or has not \
+                "The metadata cannot contain ACLs, users or quotas yet: {node} runs an earlier release, or has not \
                  registered since it was upgraded. Upgrade it, or unregister it if it is gone."
             ),
         )),
@@ -45,16 +45,14 @@ pub(crate) fn check(context: &Context<'_>) -> Result<(), ApiError> {
 pub(crate) fn announce(context: &Context<'_>, records: &[MetadataRecord]) {
     if !records.is_empty() && suits_first_release(context.image) {
         tracing::info!(
-            "the metadata gets its first access rule or account: nodes cannot return to an earlier release any more"
+            "the metadata gets its first ACL or account: nodes cannot return to an earlier release any more"
         );
     }
 }
 
 /// Whether a node of the first release could replay the metadata. It stops at `group.version`, with which new clusters begin.
 fn suits_first_release(image: &Image) -> bool {
-    image.feature_level(GROUP_VERSION).is_none()
-        && image.access_rules().is_empty()
-        && *image.accounts() == Accounts::default()
+    image.feature_level(GROUP_VERSION).is_none() && image.acls().is_empty() && *image.accounts() == Accounts::default()
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ pub struct Touched {
     pub(crate) controllers: BTreeSet<i32>,
     pub(crate) features: BTreeSet<String>,
     pub(crate) producer_ids: bool,
-    pub(crate) access_rules: bool,
+    pub(crate) acls: bool,
     pub(crate) accounts: bool,
 }
 
@@ -74,10 +74,10 @@ impl Touched {
         self.producer_ids
     }
 
-    /// Whether access rules were added or removed.
+    /// Whether ACLs were added or removed.
     #[must_use]
-    pub fn access_rules(&self) -> bool {
-        self.access_rules
+    pub fn acls(&self) -> bool {
+        self.acls
     }
 
     /// Whether credentials, quotas or delegation tokens were set or removed.
@@ -100,7 +100,7 @@ impl Touched {
             controllers: image.controllers.keys().copied().collect(),
             features: image.features.keys().cloned().collect(),
             producer_ids: image.next_producer_id > 0,
-            access_rules: !image.access_rules.is_empty(),
+            acls: !image.acls.is_empty(),
             accounts: image.accounts != Accounts::default(),
             ..Self::default()
         };
@@ -126,7 +126,7 @@ impl Touched {
             controllers,
             features,
             producer_ids,
-            access_rules,
+            acls,
             accounts,
         } = other;
         self.topics.extend(topics);
@@ -138,7 +138,7 @@ impl Touched {
         self.controllers.extend(controllers);
         self.features.extend(features);
         self.producer_ids |= producer_ids;
-        self.access_rules |= access_rules;
+        self.acls |= acls;
         self.accounts |= accounts;
     }
 }

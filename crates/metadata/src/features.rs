@@ -71,7 +71,7 @@ pub const SUPPORTED: [(&str, FeatureRange); 4] = [
 ];
 
 /// The kinds of metadata records that a node can read beyond those of the first release, as a feature in its registration. Level 1:
-/// access rules, credentials, quotas and delegation tokens. Clients never see it.
+/// ACLs, credentials, quotas and delegation tokens. Clients never see it.
 pub const READABLE_RECORDS: (&str, FeatureRange) = ("dohle.readable.records", FeatureRange { min: 0, max: 1 });
 
 /// The levels at which a new cluster starts, unless it is formatted with others. Existing clusters keep theirs.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dohle_model::{BrokerId, PartitionIndex, TopicId, TopicName, colliding_name};
-use dohle_security::AccessRules;
+use dohle_security::Acls;
 use rpds::RedBlackTreeMapSync;
 
 use crate::accounts::Accounts;
@@ -26,7 +26,7 @@ pub struct Image {
     /// Topic names that contain `.` or `_`, by the form in which they collide.
     pub(crate) colliding_names: RedBlackTreeMapSync<String, Vec<TopicName>>,
     pub(crate) configs: RedBlackTreeMapSync<ConfigResource, RedBlackTreeMapSync<String, String>>,
-    pub(crate) access_rules: AccessRules,
+    pub(crate) acls: Acls,
     pub(crate) accounts: Accounts,
     pub(crate) next_producer_id: i64,
     pub(crate) next_broker_epoch: i64,
@@ -44,7 +44,7 @@ impl Default for Image {
             topic_names: RedBlackTreeMapSync::new_sync(),
             colliding_names: RedBlackTreeMapSync::new_sync(),
             configs: RedBlackTreeMapSync::new_sync(),
-            access_rules: AccessRules::default(),
+            acls: Acls::default(),
             accounts: Accounts::default(),
             next_producer_id: 0,
             next_broker_epoch: 0,
@@ -181,10 +181,10 @@ impl Image {
         self.features.iter().map(|(name, level)| (name.as_str(), *level))
     }
 
-    /// The access rules (ACLs).
+    /// The ACLs.
     #[must_use]
-    pub fn access_rules(&self) -> &AccessRules {
-        &self.access_rules
+    pub fn acls(&self) -> &Acls {
+        &self.acls
     }
 
     /// The users' credentials, quotas and delegation tokens.

@@ -100,8 +100,8 @@ impl Replay {
             MetadataRecord::BeginTransaction(_) => not_served("BeginTransactionRecord", "metadata transactions"),
             MetadataRecord::EndTransaction(_) => not_served("EndTransactionRecord", "metadata transactions"),
             MetadataRecord::AbortTransaction(_) => not_served("AbortTransactionRecord", "metadata transactions"),
-            MetadataRecord::AccessControlEntry(record) => self.add_access_rule(record),
-            MetadataRecord::RemoveAccessControlEntry(record) => self.remove_access_rule(record),
+            MetadataRecord::AccessControlEntry(record) => self.add_acl(record),
+            MetadataRecord::RemoveAccessControlEntry(record) => self.remove_acl(record),
             MetadataRecord::UserScramCredential(record) => {
                 self.set_credential(record);
                 Ok(())

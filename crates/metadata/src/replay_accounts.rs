@@ -1,38 +1,38 @@
-//! Replay of the records about access rules and accounts.
+//! Replay of the records about ACLs and accounts.
 
 use dohle_protocol::records::metadata::{
     AccessControlEntryRecord, ClientQuotaRecord, DelegationTokenRecord, RemoveAccessControlEntryRecord,
     RemoveDelegationTokenRecord, RemoveUserScramCredentialRecord, UserScramCredentialRecord,
 };
-use dohle_security::{AccessRule, Operation, PatternKind, Permission, ResourceKind};
+use dohle_security::{Acl, Operation, PatternType, Permission, ResourceType};
 
 use crate::accounts::ScramCredential;
 use crate::replay::Replay;
 use crate::replay_error::ReplayError;
 
 impl Replay {
-    pub(crate) fn add_access_rule(&mut self, record: &AccessControlEntryRecord) -> Result<(), ReplayError> {
+    pub(crate) fn add_acl(&mut self, record: &AccessControlEntryRecord) -> Result<(), ReplayError> {
         let impossible = |field| ReplayError::ImpossibleField { record: "AccessControlEntryRecord", field };
-        let rule = AccessRule {
-            resource: ResourceKind::from_code(record.resource_type).ok_or_else(|| impossible("ResourceType"))?,
-            pattern: PatternKind::from_code(record.pattern_type).ok_or_else(|| impossible("PatternType"))?,
+        let acl = Acl {
+            resource: ResourceType::from_code(record.resource_type).ok_or_else(|| impossible("ResourceType"))?,
+            pattern: PatternType::from_code(record.pattern_type).ok_or_else(|| impossible("PatternType"))?,
             name: record.resource_name.clone(),
             principal: record.principal.clone(),
             host: record.host.clone(),
             operation: Operation::from_code(record.operation).ok_or_else(|| impossible("Operation"))?,
             permission: Permission::from_code(record.permission_type).ok_or_else(|| impossible("PermissionType"))?,
         };
-        if !self.to.access_rules.insert(record.id, rule) {
+        if !self.to.acls.insert(record.id, acl) {
             return Err(impossible("Id"));
         }
-        self.touched.access_rules = true;
+        self.touched.acls = true;
         Ok(())
     }
 
-    pub(crate) fn remove_access_rule(&mut self, record: &RemoveAccessControlEntryRecord) -> Result<(), ReplayError> {
-        let removed = self.to.access_rules.remove(record.id);
+    pub(crate) fn remove_acl(&mut self, record: &RemoveAccessControlEntryRecord) -> Result<(), ReplayError> {
+        let removed = self.to.acls.remove(record.id);
         removed.ok_or(ReplayError::ImpossibleField { record: "RemoveAccessControlEntryRecord", field: "Id" })?;
-        self.touched.access_rules = true;
+        self.touched.acls = true;
         Ok(())
     }
 

@@ -69,18 +69,18 @@ impl Image {
         Ok(replay.image().clone())
     }
 
-    /// The records of access rules and accounts.
+    /// The records of ACLs and accounts.
     fn access_records(&self, records: &mut Vec<MetadataRecord>) {
-        records.extend(self.access_rules.iter().map(|(id, rule)| {
+        records.extend(self.acls.iter().map(|(id, acl)| {
             MetadataRecord::from(AccessControlEntryRecord {
                 id,
-                resource_type: rule.resource.code(),
-                resource_name: rule.name.clone(),
-                pattern_type: rule.pattern.code(),
-                principal: rule.principal.clone(),
-                host: rule.host.clone(),
-                operation: rule.operation.code(),
-                permission_type: rule.permission.code(),
+                resource_type: acl.resource.code(),
+                resource_name: acl.name.clone(),
+                pattern_type: acl.pattern.code(),
+                principal: acl.principal.clone(),
+                host: acl.host.clone(),
+                operation: acl.operation.code(),
+                permission_type: acl.permission.code(),
             })
         }));
         records.extend(self.accounts.credentials().map(|(name, mechanism, credential)| {

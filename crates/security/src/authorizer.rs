@@ -3,102 +3,105 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use crate::access_rules::ANY;
-use crate::{AccessRule, AccessRules, Operation, PatternKind, Permission, Principal, ResourceKind};
+use crate::acls::ANY;
+use crate::{Acl, Acls, Operation, PatternType, Permission, Principal, ResourceType};
 
-/// The settings of the authorizer. The rules are in the cluster's metadata.
+/// The settings of the authorizer. The ACLs are in the cluster's metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Authorizer {
-    /// `super.users`: principals that may do everything, whatever the rules say.
+    /// `super.users`: principals that may do everything, whatever the ACLs say.
     pub super_users: BTreeSet<Principal>,
-    /// `allow.everyone.if.no.acl.found`: whether everyone may do everything with a resource that no rule matches.
-    pub allows_without_rules: bool,
+    /// `allow.everyone.if.no.acl.found`: whether everyone may do everything with a resource that no ACL matches.
+    pub allow_everyone_if_no_acl_found: bool,
 }
 
 /// The reason for a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Grounds<'a> {
+pub enum Reason<'a> {
     /// The client is a super user.
     SuperUser,
-    /// A rule.
-    Rule(&'a AccessRule),
-    /// No rule allows or denies it.
+    /// This ACL allows or denies the operation.
+    MatchingAcl(&'a Acl),
+    /// No ACL allows or denies it.
     Default,
 }
 
 /// A decision, with its reason for the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Verdict<'a> {
+pub struct AuthorizationResult<'a> {
     /// Whether the operation is allowed.
     pub is_allowed: bool,
     /// The reason.
-    pub grounds: Grounds<'a>,
+    pub reason: Reason<'a>,
 }
 
 impl Authorizer {
     /// Decides about an operation on one resource.
     #[must_use]
-    pub fn decide<'a>(
+    pub fn authorize<'a>(
         &self,
-        rules: &'a AccessRules,
+        acls: &'a Acls,
         (principal, host): (&Principal, IpAddr),
         operation: Operation,
-        (resource, name): (ResourceKind, &'a str),
-    ) -> Verdict<'a> {
+        (resource, name): (ResourceType, &'a str),
+    ) -> AuthorizationResult<'a> {
         if self.super_users.contains(principal) {
-            return Verdict { is_allowed: true, grounds: Grounds::SuperUser };
+            return AuthorizationResult { is_allowed: true, reason: Reason::SuperUser };
         }
         let (mut allowing, mut is_mentioned) = (None, false);
-        let matching = rules.matching(resource, name).inspect(|_| is_mentioned = true);
-        for rule in matching.flat_map(|rules| rules.of_client((principal, host))) {
-            match rule.permission {
-                Permission::Deny if denies(rule, operation) => {
-                    return Verdict { is_allowed: false, grounds: Grounds::Rule(rule) };
+        let matching = acls.matching(resource, name).inspect(|_| is_mentioned = true);
+        for acl in matching.flat_map(|acls| acls.of_client((principal, host))) {
+            match acl.permission {
+                Permission::Deny if denies(acl, operation) => {
+                    return AuthorizationResult { is_allowed: false, reason: Reason::MatchingAcl(acl) };
                 }
-                Permission::Allow if rule.operation.implies(operation) => allowing = allowing.or(Some(rule)),
+                Permission::Allow if acl.operation.implies(operation) => allowing = allowing.or(Some(acl)),
                 Permission::Deny | Permission::Allow => {}
             }
         }
         match allowing {
-            Some(rule) => Verdict { is_allowed: true, grounds: Grounds::Rule(rule) },
-            None => Verdict { is_allowed: self.allows_without_rules && !is_mentioned, grounds: Grounds::Default },
+            Some(acl) => AuthorizationResult { is_allowed: true, reason: Reason::MatchingAcl(acl) },
+            None => AuthorizationResult {
+                is_allowed: self.allow_everyone_if_no_acl_found && !is_mentioned,
+                reason: Reason::Default,
+            },
         }
     }
 
-    /// Decides whether the client may do something with at least one resource of a kind, which need not exist.
+    /// Decides whether the client may do something with at least one resource of a type, which need not exist.
     #[must_use]
-    pub fn decide_for_any(
+    pub fn authorize_by_resource_type(
         &self,
-        rules: &AccessRules,
+        acls: &Acls,
         client: (&Principal, IpAddr),
         operation: Operation,
-        resource: ResourceKind,
+        resource: ResourceType,
     ) -> bool {
-        /// A name that only rules for all resources match, as in Kafka.
-        const NOBODYS: &str = "hardcode";
-        if self.decide(rules, client, operation, (resource, NOBODYS)).is_allowed {
+        /// A name that only ACLs for all resources match, as in Kafka.
+        const UNUSED_NAME: &str = "hardcode";
+        if self.authorize(acls, client, operation, (resource, UNUSED_NAME)).is_allowed {
             return true;
         }
-        let of_client = rules.of_kind(resource).flat_map(|rules| rules.of_client(client));
-        let concerned = |rule: &&AccessRule| rule.operation == operation || rule.operation == Operation::All;
+        let of_client = acls.of_type(resource).flat_map(|acls| acls.of_client(client));
+        let concerned = |acl: &&Acl| acl.operation == operation || acl.operation == Operation::All;
         let (denying, allowing): (Vec<_>, Vec<_>) =
-            of_client.filter(concerned).partition(|rule| rule.permission == Permission::Deny);
-        let is_any = |rule: &&AccessRule| rule.pattern == PatternKind::Literal && rule.name == ANY;
+            of_client.filter(concerned).partition(|acl| acl.permission == Permission::Deny);
+        let is_any = |acl: &&Acl| acl.pattern == PatternType::Literal && acl.name == ANY;
         if denying.iter().any(is_any) {
             return false;
         }
-        let is_outdone = |allowing: &AccessRule| {
+        let is_denied = |allowing: &Acl| {
             denying.iter().any(|denying| match denying.pattern {
-                PatternKind::Prefixed => allowing.name.starts_with(&denying.name),
-                PatternKind::Literal => allowing.pattern == PatternKind::Literal && allowing.name == denying.name,
+                PatternType::Prefixed => allowing.name.starts_with(&denying.name),
+                PatternType::Literal => allowing.pattern == PatternType::Literal && allowing.name == denying.name,
             })
         };
-        allowing.iter().any(|rule| is_any(rule) || !is_outdone(rule))
+        allowing.iter().any(|acl| is_any(acl) || !is_denied(acl))
     }
 }
 
-fn denies(rule: &AccessRule, operation: Operation) -> bool {
-    rule.operation == Operation::All || rule.operation == operation
+fn denies(acl: &Acl, operation: Operation) -> bool {
+    acl.operation == Operation::All || acl.operation == operation
 }
 
 #[cfg(test)]
@@ -111,9 +114,9 @@ mod tests {
 
     const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-    /// Reads rules such as `allow User:alice from * to READ on a*`, where a final `*` after other characters is a prefix.
-    fn rules(lines: &[&str]) -> AccessRules {
-        let mut rules = AccessRules::default();
+    /// Reads ACLs such as `allow User:alice from * to READ on a*`, where a final `*` after other characters is a prefix.
+    fn acls(lines: &[&str]) -> Acls {
+        let mut acls = Acls::default();
         for (number, line) in lines.iter().enumerate() {
             let words: Vec<&str> = line.split(' ').collect();
             let [permission, principal, "from", host, "to", operation, "on", name] = words[..] else {
@@ -121,83 +124,88 @@ mod tests {
             };
             let prefix = name.strip_suffix('*').filter(|prefix| !prefix.is_empty());
             let operation = (0..16).filter_map(Operation::from_code).find(|known| known.to_string() == operation);
-            let rule = AccessRule {
-                resource: ResourceKind::Topic,
-                pattern: if prefix.is_some() { PatternKind::Prefixed } else { PatternKind::Literal },
+            let acl = Acl {
+                resource: ResourceType::Topic,
+                pattern: if prefix.is_some() { PatternType::Prefixed } else { PatternType::Literal },
                 name: prefix.unwrap_or(name).to_owned(),
                 principal: principal.to_owned(),
                 host: host.to_owned(),
                 operation: operation.unwrap(),
                 permission: if permission == "deny" { Permission::Deny } else { Permission::Allow },
             };
-            assert!(rules.insert(Uuid([number as u8; 16]), rule));
+            assert!(acls.insert(Uuid([number as u8; 16]), acl));
         }
-        rules
+        acls
     }
 
     fn alice() -> Principal {
         Principal::new("User", "alice")
     }
 
-    fn may(rules: &AccessRules, operation: Operation, topic: &str) -> bool {
-        Authorizer::default().decide(rules, (&alice(), HERE), operation, (ResourceKind::Topic, topic)).is_allowed
+    fn may(acls: &Acls, operation: Operation, topic: &str) -> bool {
+        Authorizer::default().authorize(acls, (&alice(), HERE), operation, (ResourceType::Topic, topic)).is_allowed
     }
 
     #[test]
     fn denial_counts_more_than_permission() {
-        let rules = rules(&[
+        let acls = acls(&[
             "allow User:alice from * to ALL on *",
             "deny User:* from * to WRITE on pay*",
             "deny User:bob from * to READ on orders",
             "deny Team:alice from * to READ on orders",
             "deny User:alice from 10.0.0.1 to READ on orders",
         ]);
-        assert!(may(&rules, Operation::Write, "orders") && may(&rules, Operation::Read, "payments"));
-        assert!(!may(&rules, Operation::Write, "payments"));
-        assert!(may(&rules, Operation::Read, "orders") && may(&rules, Operation::Describe, "payments"));
+        assert!(may(&acls, Operation::Write, "orders") && may(&acls, Operation::Read, "payments"));
+        assert!(!may(&acls, Operation::Write, "payments"));
+        assert!(may(&acls, Operation::Read, "orders") && may(&acls, Operation::Describe, "payments"));
     }
 
     #[test]
     fn permission_implies_description_and_denial_does_not() {
-        let allowed = rules(&["allow User:alice from * to READ on a", "allow User:alice from * to ALTER_CONFIGS on b"]);
+        let allowed = acls(&["allow User:alice from * to READ on a", "allow User:alice from * to ALTER_CONFIGS on b"]);
         assert!(may(&allowed, Operation::Describe, "a") && may(&allowed, Operation::DescribeConfigs, "b"));
         assert!(!may(&allowed, Operation::DescribeConfigs, "a") && !may(&allowed, Operation::Describe, "b"));
-        let denied = rules(&["allow User:alice from * to ALL on a", "deny User:alice from * to READ on a"]);
+        let denied = acls(&["allow User:alice from * to ALL on a", "deny User:alice from * to READ on a"]);
         assert!(may(&denied, Operation::Describe, "a") && !may(&denied, Operation::Read, "a"));
     }
 
     #[test]
     fn hosts_are_compared_as_addresses() {
-        let rules = rules(&[
+        let acls = acls(&[
             "allow User:alice from 0:0:0:0:0:0:0:1 to READ on a",
             "allow User:alice from 127.0.0.1 to READ on b",
         ]);
         let may = |host, topic| {
             let authorizer = Authorizer::default();
-            authorizer.decide(&rules, (&alice(), host), Operation::Read, (ResourceKind::Topic, topic)).is_allowed
+            authorizer.authorize(&acls, (&alice(), host), Operation::Read, (ResourceType::Topic, topic)).is_allowed
         };
         assert!(may(Ipv6Addr::LOCALHOST.into(), "a") && !may(HERE, "a"));
         assert!(may(Ipv4Addr::LOCALHOST.to_ipv6_mapped().into(), "b"));
     }
 
     #[test]
-    fn resources_without_rules_are_open_only_if_configured() {
-        let rules = rules(&["allow User:bob from * to READ on a"]);
-        let open = Authorizer { allows_without_rules: true, ..Default::default() };
-        let topic = |name| (ResourceKind::Topic, name);
-        assert!(open.decide(&rules, (&alice(), HERE), Operation::Read, topic("b")).is_allowed);
-        assert!(!open.decide(&rules, (&alice(), HERE), Operation::Read, topic("a")).is_allowed, "a rule mentions it");
-        assert!(!may(&rules, Operation::Read, "b"));
+    fn resources_without_acls_are_open_only_if_configured() {
+        let acls = acls(&["allow User:bob from * to READ on a"]);
+        let open = Authorizer { allow_everyone_if_no_acl_found: true, ..Default::default() };
+        let topic = |name| (ResourceType::Topic, name);
+        assert!(open.authorize(&acls, (&alice(), HERE), Operation::Read, topic("b")).is_allowed);
+        assert!(!open.authorize(&acls, (&alice(), HERE), Operation::Read, topic("a")).is_allowed, "an ACL mentions it");
+        assert!(!may(&acls, Operation::Read, "b"));
         let trusting = Authorizer { super_users: BTreeSet::from([alice()]), ..Default::default() };
-        let verdict = trusting.decide(&rules, (&alice(), HERE), Operation::Read, topic("a"));
-        assert_eq!(verdict, Verdict { is_allowed: true, grounds: Grounds::SuperUser });
+        let result = trusting.authorize(&acls, (&alice(), HERE), Operation::Read, topic("a"));
+        assert_eq!(result, AuthorizationResult { is_allowed: true, reason: Reason::SuperUser });
     }
 
     #[test]
     fn any_resource_counts_unless_denied() {
         let may = |lines: &[&str]| {
-            let rules = rules(lines);
-            Authorizer::default().decide_for_any(&rules, (&alice(), HERE), Operation::Write, ResourceKind::Topic)
+            let acls = acls(lines);
+            Authorizer::default().authorize_by_resource_type(
+                &acls,
+                (&alice(), HERE),
+                Operation::Write,
+                ResourceType::Topic,
+            )
         };
         assert!(!may(&[]) && !may(&["allow User:alice from * to READ on a"]));
         assert!(may(&["allow User:alice from * to WRITE on a"]) && may(&["allow User:* from * to ALL on *"]));

@@ -1,24 +1,24 @@
-//! Principals, the sessions of connections, the clients on whose behalf requests are made, and the rules that decide what they may
+//! Principals, the sessions of connections, the clients on whose behalf requests are made, and the ACLs that decide what they may
 //! do. Pure: nothing here reads a file or a socket.
 
-mod access_filter;
-mod access_kinds;
-mod access_rules;
+mod acl_codes;
+mod acl_filter;
+mod acls;
 mod authorizer;
 mod client_identity;
 pub mod jaas;
 pub mod login;
 mod principal;
-mod resource_rules;
+mod resource_acls;
 pub mod scram;
 mod scram_decoy;
 mod secrets;
 mod session;
 
-pub use access_filter::AccessFilter;
-pub use access_kinds::{CLUSTER_NAME, Operation, PatternKind, Permission, ResourceKind};
-pub use access_rules::{AccessRule, AccessRules, is_network};
-pub use authorizer::{Authorizer, Grounds, Verdict};
+pub use acl_codes::{CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
+pub use acl_filter::AclBindingFilter;
+pub use acls::{Acl, Acls, is_network};
+pub use authorizer::{AuthorizationResult, Authorizer, Reason};
 pub use client_identity::{ClientIdentity, InvalidIdentity};
 pub use principal::Principal;
 pub use session::Session;

@@ -1,4 +1,4 @@
-//! Distinguished names as Java writes them in the form of RFC 2253. Access rules and mapping rules contain these texts.
+//! Distinguished names as Java writes them in the form of RFC 2253. ACLs and mapping rules contain these texts.
 //! Certificates refer to each other by a second, canonical form.
 
 use x509_parser::asn1_rs::{Any, Tag, ToDer};

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use dohle_client::admin::{AccessControlEntry, AclFilter, Acls, PatternType, ResourcePattern, all, resource_type_name};
 use dohle_client::{Admin, Cluster};
-use dohle_security::{Operation, Permission, ResourceKind};
+use dohle_security::{Operation, Permission, ResourceType};
 
 use crate::options::{BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::tool::{Ended, Failure, Output, block_on, command_config, warn};
@@ -108,11 +108,11 @@ fn patterns(options: &Options) -> Result<BTreeSet<ResourcePattern>, Failure> {
     };
     let mut patterns = BTreeSet::new();
     for (option, resource_type) in [
-        ("topic", ResourceKind::Topic),
-        ("group", ResourceKind::Group),
-        ("transactional-id", ResourceKind::TransactionalId),
-        ("delegation-token", ResourceKind::DelegationToken),
-        ("user-principal", ResourceKind::User),
+        ("topic", ResourceType::Topic),
+        ("group", ResourceType::Group),
+        ("transactional-id", ResourceType::TransactionalId),
+        ("delegation-token", ResourceType::DelegationToken),
+        ("user-principal", ResourceType::User),
     ] {
         patterns.extend(options.values(option).map(|name| ResourcePattern {
             resource_type,
@@ -137,22 +137,22 @@ fn described(options: &Options) -> Result<Acls, Failure> {
         ));
     }
     let mut acls = Acls::new();
-    let mut add = |resource: ResourceKind, operations: &[Operation]| -> Result<(), Failure> {
+    let mut add = |resource: ResourceType, operations: &[Operation]| -> Result<(), Failure> {
         for pattern in patterns.iter().filter(|pattern| pattern.resource_type == resource) {
             acls.entry(pattern.clone()).or_default().extend(entries_for(options, operations)?);
         }
         Ok(())
     };
     if options.has("producer") {
-        add(ResourceKind::Topic, &[Write, Describe, Create])?;
-        add(ResourceKind::TransactionalId, &[Write, Describe])?;
+        add(ResourceType::Topic, &[Write, Describe, Create])?;
+        add(ResourceType::TransactionalId, &[Write, Describe])?;
         if options.has("idempotent") {
-            add(ResourceKind::Cluster, &[IdempotentWrite])?;
+            add(ResourceType::Cluster, &[IdempotentWrite])?;
         }
     }
     if options.has("consumer") {
-        add(ResourceKind::Topic, &[Read, Describe])?;
-        add(ResourceKind::Group, &[Read])?;
+        add(ResourceType::Topic, &[Read, Describe])?;
+        add(ResourceType::Group, &[Read])?;
     }
     if !options.has("producer") && !options.has("consumer") {
         let named: Vec<&str> = options.values("operation").map(str::trim).collect();

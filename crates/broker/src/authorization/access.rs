@@ -12,7 +12,9 @@ use dohle_model::{TopicId, Uuid};
 use dohle_network::Connection;
 use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_seams::Environment;
-use dohle_security::{Authorizer, CLUSTER_NAME, ClientIdentity, Grounds, Operation, Principal, ResourceKind, Verdict};
+use dohle_security::{
+    AuthorizationResult, Authorizer, CLUSTER_NAME, ClientIdentity, Operation, Principal, Reason, ResourceType,
+};
 
 use crate::authorization::audit_log::{AuditLog, Decision};
 
@@ -34,14 +36,15 @@ impl Guard {
     pub(crate) fn new(config: &ServerConfig, environment: &Environment) -> Option<Arc<Self>> {
         let settings = config.authorizer()?;
         let super_users = settings.super_users.iter().map(|(kind, name)| Principal::new(kind, name)).collect();
-        let authorizer = Authorizer { super_users, allows_without_rules: settings.allows_without_rules };
+        let authorizer =
+            Authorizer { super_users, allow_everyone_if_no_acl_found: settings.allow_everyone_if_no_acl_found };
         let audit_log = settings.audit_log.map(|path| AuditLog::new(path, environment));
         Some(Arc::new(Self { authorizer, audit_log }))
     }
 
     /// The guard of a node that does not know the ACLs yet. As in Kafka, it admits only super users.
     pub(crate) fn before_acls_are_loaded(&self) -> Arc<Self> {
-        let authorizer = Authorizer { allows_without_rules: false, ..self.authorizer.clone() };
+        let authorizer = Authorizer { allow_everyone_if_no_acl_found: false, ..self.authorizer.clone() };
         Arc::new(Self { authorizer, audit_log: self.audit_log.clone() })
     }
 }
@@ -50,7 +53,7 @@ impl Guard {
 #[derive(Clone, Debug)]
 pub(crate) struct Access {
     guard: Arc<Guard>,
-    /// The metadata at the start of the request, with the rules.
+    /// The metadata at the start of the request, with the ACLs.
     image: Arc<Image>,
     principal: Principal,
     host: IpAddr,
@@ -87,15 +90,15 @@ impl Access {
         Self { guard, image, principal, host, api, creates_topics: false, is_second_check: true }
     }
 
-    /// The topics that the client may see under the rules of the moment, for a request that waits for a long time.
+    /// The topics that the client may see under the ACLs of the moment, for a request that waits for a long time.
     pub(crate) fn visible_topics(&self, image: &Arc<ArcSwap<Image>>) -> TopicFilter {
         let (access, image) = (self.clone(), Arc::clone(image));
         TopicFilter::new(move |name| {
-            Self { image: image.load_full(), ..access.clone() }.includes(Operation::Describe, ResourceKind::Topic, name)
+            Self { image: image.load_full(), ..access.clone() }.includes(Operation::Describe, ResourceType::Topic, name)
         })
     }
 
-    /// Whether the node had no metadata, and so no rules, at the start of the request.
+    /// Whether the node had no metadata, and so no ACLs, at the start of the request.
     pub(crate) fn lacks_metadata(&self) -> bool {
         self.image.is_empty()
     }
@@ -108,32 +111,27 @@ impl Access {
     /// The names of the topics with which the client may do something.
     pub(crate) fn topics_included(&self, operation: Operation) -> impl Iterator<Item = &str> {
         let names = self.image.topics().map(|topic| topic.name.as_str());
-        names.filter(move |name| self.includes(operation, ResourceKind::Topic, name))
+        names.filter(move |name| self.includes(operation, ResourceType::Topic, name))
     }
 
-    fn verdict<'a>(&'a self, operation: Operation, resource: ResourceKind, name: &'a str) -> Verdict<'a> {
-        self.guard.authorizer.decide(
-            self.image.access_rules(),
-            (&self.principal, self.host),
-            operation,
-            (resource, name),
-        )
+    fn authorize<'a>(&'a self, operation: Operation, resource: ResourceType, name: &'a str) -> AuthorizationResult<'a> {
+        self.guard.authorizer.authorize(self.image.acls(), (&self.principal, self.host), operation, (resource, name))
     }
 
     /// Whether the client may do what it has asked for. A denial is logged as in Kafka.
-    fn may(&self, operation: Operation, resource: ResourceKind, name: &str) -> bool {
-        let verdict = self.verdict(operation, resource, name);
-        if verdict.is_allowed {
-            tracing::debug!(target: LOGGER, "{}", self.describe(&verdict, operation, resource, name));
+    fn may(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
+        let result = self.authorize(operation, resource, name);
+        if result.is_allowed {
+            tracing::debug!(target: LOGGER, "{}", self.describe(&result, operation, resource, name));
         } else {
-            tracing::info!(target: LOGGER, "{}", self.describe(&verdict, operation, resource, name));
+            tracing::info!(target: LOGGER, "{}", self.describe(&result, operation, resource, name));
         }
-        self.record(verdict.is_allowed, operation, resource, name);
-        verdict.is_allowed
+        self.record(result.is_allowed, operation, resource, name);
+        result.is_allowed
     }
 
     /// Adds a decision to the audit log, unless it only allows to look or to use.
-    pub(crate) fn record(&self, allowed: bool, operation: Operation, resource: ResourceKind, name: &str) {
+    pub(crate) fn record(&self, allowed: bool, operation: Operation, resource: ResourceType, name: &str) {
         if let Some(log) = &self.guard.audit_log
             && (!allowed || (CHANGES.contains(&operation) && !self.is_second_check))
         {
@@ -149,21 +147,27 @@ impl Access {
         }
     }
 
-    fn describe(&self, verdict: &Verdict<'_>, operation: Operation, resource: ResourceKind, name: &str) -> String {
-        let (outcome, api) = (if verdict.is_allowed { "Allowed" } else { "Denied" }, self.api.name());
-        let rule = match verdict.grounds {
-            Grounds::SuperUser => "SuperUser".to_owned(),
-            Grounds::Default => format!("Default{}", if verdict.is_allowed { "Allow" } else { "Deny" }),
-            Grounds::Rule(rule) => format!(
+    fn describe(
+        &self,
+        result: &AuthorizationResult<'_>,
+        operation: Operation,
+        resource: ResourceType,
+        name: &str,
+    ) -> String {
+        let (outcome, api) = (if result.is_allowed { "Allowed" } else { "Denied" }, self.api.name());
+        let rule = match result.reason {
+            Reason::SuperUser => "SuperUser".to_owned(),
+            Reason::Default => format!("Default{}", if result.is_allowed { "Allow" } else { "Deny" }),
+            Reason::MatchingAcl(acl) => format!(
                 "MatchingAcl(acl=StandardAcl(resourceType={}, resourceName={}, patternType={}, principal={}, host={}, \
                  operation={}, permissionType={}))",
-                rule.resource.to_string().to_uppercase(),
-                rule.name,
-                rule.pattern,
-                rule.principal,
-                rule.host,
-                rule.operation,
-                rule.permission
+                acl.resource.to_string().to_uppercase(),
+                acl.name,
+                acl.pattern,
+                acl.principal,
+                acl.host,
+                acl.operation,
+                acl.permission
             ),
         };
         format!(
@@ -175,10 +179,10 @@ impl Access {
 
     /// Whether the client may use a topic, which need not exist.
     pub(crate) fn topic(&self, operation: Operation, name: &str) -> bool {
-        self.may(operation, ResourceKind::Topic, name)
+        self.may(operation, ResourceType::Topic, name)
     }
 
-    /// Like [`topic`](Self::topic), for a topic with a name or an id. An unknown id has no name to decide about, and reveals nothing.
+    /// Like [`topic`](Self::topic), for a topic with a name or an id. An unknown id has no name to check, and reveals nothing.
     /// It passes, so the caller must not find the topic in newer metadata.
     pub(crate) fn topic_or_id(&self, operation: Operation, name: &str, id: Uuid) -> bool {
         if id.is_zero() { self.topic(operation, name) } else { self.topic_id(operation, id) }
@@ -201,37 +205,42 @@ impl Access {
 
     /// Whether the client may use a group.
     pub(crate) fn group(&self, operation: Operation, id: &str) -> bool {
-        self.may(operation, ResourceKind::Group, id)
+        self.may(operation, ResourceType::Group, id)
     }
 
     /// Whether the client may use a transactional id.
     pub(crate) fn transactional_id(&self, operation: Operation, id: &str) -> bool {
-        self.may(operation, ResourceKind::TransactionalId, id)
+        self.may(operation, ResourceType::TransactionalId, id)
     }
 
     /// Whether the client may do something with the cluster.
     pub(crate) fn cluster(&self, operation: Operation) -> bool {
-        self.may(operation, ResourceKind::Cluster, CLUSTER_NAME)
+        self.may(operation, ResourceType::Cluster, CLUSTER_NAME)
     }
 
     /// Whether the client may do something with a resource that it has not asked for by name. Denials are not logged.
-    pub(crate) fn includes(&self, operation: Operation, resource: ResourceKind, name: &str) -> bool {
-        self.verdict(operation, resource, name).is_allowed
+    pub(crate) fn includes(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
+        self.authorize(operation, resource, name).is_allowed
     }
 
     /// Like [`includes`](Self::includes), for the cluster.
     pub(crate) fn cluster_includes(&self, operation: Operation) -> bool {
-        self.includes(operation, ResourceKind::Cluster, CLUSTER_NAME)
+        self.includes(operation, ResourceType::Cluster, CLUSTER_NAME)
     }
 
     /// Whether the client may write to any topic.
     pub(crate) fn writes_any_topic(&self) -> bool {
         let client = (&self.principal, self.host);
-        self.guard.authorizer.decide_for_any(self.image.access_rules(), client, Operation::Write, ResourceKind::Topic)
+        self.guard.authorizer.authorize_by_resource_type(
+            self.image.acls(),
+            client,
+            Operation::Write,
+            ResourceType::Topic,
+        )
     }
 
     /// Those of `operations`, a bit field of codes, that the client may do with a resource (KIP-430).
-    pub(crate) fn operations(&self, operations: i32, resource: ResourceKind, name: &str) -> i32 {
+    pub(crate) fn operations(&self, operations: i32, resource: ResourceType, name: &str) -> i32 {
         let is_allowed = |code: &i8| {
             operations & (1 << code) != 0
                 && Operation::from_code(*code).is_some_and(|operation| self.includes(operation, resource, name))

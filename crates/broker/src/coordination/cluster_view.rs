@@ -53,7 +53,7 @@ pub(crate) fn change_for_groups(Delta { from, to, touched, .. }: &Delta) -> Opti
     let change = MetadataChange {
         topics: topics.map(|topic| topic.name.clone()).collect(),
         racks: touched.brokers().any(|id| rack(from, id) != rack(to, id)),
-        acls: touched.access_rules(),
+        acls: touched.acls(),
     };
     let has_other_settings = touched.group_configs().next().is_some() || touched.broker_configs().next().is_some();
     (has_other_settings || change != MetadataChange::default()).then_some(change)

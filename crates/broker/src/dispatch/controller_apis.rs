@@ -84,7 +84,7 @@ served! {
         AddRaftVoterRequest => quorum::change_voters::<AddRaftVoterRequest>,
         RemoveRaftVoterRequest => quorum::change_voters::<RemoveRaftVoterRequest>,
         UpdateRaftVoterRequest => quorum::change_voters::<UpdateRaftVoterRequest>,
-        DescribeAclsRequest => describing::access_rules,
+        DescribeAclsRequest => describing::acls,
         DescribeClusterRequest => describing::cluster,
         DescribeQuorumRequest => describing::quorum,
         DescribeConfigsRequest => describing::configs,

@@ -1,7 +1,7 @@
 //! The operations that a caller is authorized for, as bit fields of ACL operation codes (KIP-430). Without an
 //! authorizer, these are all operations.
 
-use dohle_security::{CLUSTER_NAME, Operation, ResourceKind};
+use dohle_security::{CLUSTER_NAME, Operation, ResourceType};
 
 use crate::authorization::access::Access;
 
@@ -32,5 +32,5 @@ pub(crate) fn cluster_operations(access: &Access) -> i32 {
     if !access.cluster_includes(Operation::Describe) {
         return 0;
     }
-    access.operations(CLUSTER_OPERATIONS, ResourceKind::Cluster, CLUSTER_NAME)
+    access.operations(CLUSTER_OPERATIONS, ResourceType::Cluster, CLUSTER_NAME)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use dohle_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
-use dohle_security::{Operation, ResourceKind};
+use dohle_security::{Operation, ResourceType};
 
 use super::authorized_operations::GROUP_OPERATIONS;
 use super::{Answer, RequestContext};
@@ -36,7 +36,7 @@ fn restrict(group: &mut DescribedGroup, access: &Access) {
         group.error_message =
             Some("The group has described topic(s) that the client is not authorized to describe.".to_owned());
     } else if group.authorized_operations != i32::MIN {
-        group.authorized_operations = access.operations(GROUP_OPERATIONS, ResourceKind::Group, &group.group_id);
+        group.authorized_operations = access.operations(GROUP_OPERATIONS, ResourceType::Group, &group.group_id);
     }
 }
 

@@ -1,4 +1,4 @@
-//! CreateAcls (API key 30). Forwarded to the controller, unless there is no authorizer that would enforce the rules.
+//! CreateAcls (API key 30). Forwarded to the controller, unless there is no authorizer that would enforce the ACLs.
 
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::create_acls_request::AclCreation;
@@ -28,7 +28,7 @@ impl Api for CreateAclsRequest {
     }
 }
 
-/// Responds once this broker applies the new rules.
+/// Responds once this broker applies the new ACLs.
 pub(crate) async fn handle(context: &RequestContext<'_>, request: CreateAclsRequest) -> Answer<CreateAclsResponse> {
     let is_unknown = |acl: &AclCreation| {
         [acl.resource_type, acl.resource_pattern_type, acl.operation, acl.permission_type].contains(&UNKNOWN)

@@ -6,7 +6,7 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::create_topics_request::CreatableTopic;
 use dohle_protocol::messages::create_topics_response::CreatableTopicResult;
 use dohle_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
-use dohle_security::{Operation, ResourceKind};
+use dohle_security::{Operation, ResourceType};
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
@@ -22,14 +22,14 @@ impl Api for CreateTopicsRequest {
         // As in Kafka, a repeated name is an error of its own.
         let is_denied = |topic: &mut CreatableTopic| {
             if creates_any {
-                access.record(true, Operation::Create, ResourceKind::Topic, &topic.name);
+                access.record(true, Operation::Create, ResourceType::Topic, &topic.name);
             }
             !creates_any && !repeated.contains(&topic.name) && !access.topic(Operation::Create, &topic.name)
         };
         let denied: Vec<CreatableTopic> = self.topics.extract_if(.., is_denied).collect();
         let access = access.clone();
         Screening::partly(move |response: &mut CreateTopicsResponse| {
-            let shows = |name: &str| access.includes(Operation::DescribeConfigs, ResourceKind::Topic, name);
+            let shows = |name: &str| access.includes(Operation::DescribeConfigs, ResourceType::Topic, name);
             for topic in response.topics.iter_mut().filter(|topic| topic.error_code == 0 && !shows(&topic.name)) {
                 topic.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
                 (topic.num_partitions, topic.replication_factor, topic.configs) = (-1, -1, None);

@@ -29,7 +29,7 @@ impl Api for DeleteAclsRequest {
     }
 }
 
-/// Responds once this broker no longer applies the rules.
+/// Responds once this broker no longer applies the ACLs.
 pub(crate) async fn handle(context: &RequestContext<'_>, request: DeleteAclsRequest) -> Answer<DeleteAclsResponse> {
     let is_unknown = |filter: &DeleteAclsFilter| {
         let elements =

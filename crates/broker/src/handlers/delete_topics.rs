@@ -6,7 +6,7 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::delete_topics_request::DeleteTopicState;
 use dohle_protocol::messages::delete_topics_response::DeletableTopicResult;
 use dohle_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
-use dohle_security::{Operation, ResourceKind};
+use dohle_security::{Operation, ResourceType};
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};
@@ -16,7 +16,7 @@ use crate::request::api::{Api, Screening};
 impl Api for DeleteTopicsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<DeleteTopicsResponse> {
         if access.cluster_includes(Operation::Delete) {
-            let record = |name: &str| access.record(true, Operation::Delete, ResourceKind::Topic, name);
+            let record = |name: &str| access.record(true, Operation::Delete, ResourceType::Topic, name);
             self.topic_names.iter().for_each(|name| record(name));
             for topic in &self.topics {
                 topic.name.as_deref().or_else(|| access.name_of(topic.topic_id)).into_iter().for_each(record);
@@ -45,7 +45,7 @@ fn refusal(access: &Access, name: Option<&str>, topic_id: Uuid) -> Option<Deleta
         // The controller refuses an entry with neither name nor id.
         return (!topic_id.is_zero()).then(|| result(None, ErrorCode::UnknownTopicId, Some(text)));
     };
-    let may = |operation| access.includes(operation, ResourceKind::Topic, known);
+    let may = |operation| access.includes(operation, ResourceType::Topic, known);
     if may(Operation::Describe) && !may(Operation::Delete) && !access.has_topic(known) {
         let text = "This server does not host this topic-partition.".to_owned();
         // It also refuses one with both.

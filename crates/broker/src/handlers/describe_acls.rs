@@ -1,11 +1,11 @@
-//! DescribeAcls (API key 29): the access rules that a filter selects.
+//! DescribeAcls (API key 29): the ACLs that a filter selects.
 
 use dohle_metadata::Image;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use dohle_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use dohle_security::Operation;
-use dohle_security::{AccessFilter, AccessRule};
+use dohle_security::{Acl, AclBindingFilter};
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};
@@ -32,7 +32,7 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: DescribeAclsRe
     }
 }
 
-/// Returns the selected rules, with those of one resource together.
+/// Returns the selected ACLs, with those of one resource together.
 ///
 /// # Errors
 /// Why the request is malformed.
@@ -41,7 +41,7 @@ pub(crate) fn respond(
     has_authorizer: bool,
     request: DescribeAclsRequest,
 ) -> Result<DescribeAclsResponse, &'static str> {
-    let filter = AccessFilter {
+    let filter = AclBindingFilter {
         resource: request.resource_type_filter,
         name: request.resource_name_filter,
         pattern: request.pattern_type_filter,
@@ -60,21 +60,20 @@ pub(crate) fn respond(
             ..Default::default()
         });
     }
-    let mut rules: Vec<&AccessRule> =
-        image.access_rules().iter().map(|(_, rule)| rule).filter(|rule| filter.matches(rule)).collect();
-    rules.sort_unstable();
-    let resource = |rule: &AccessRule| (rule.resource, rule.pattern, rule.name.clone());
-    let resources = rules.chunk_by(|a, b| resource(a) == resource(b)).map(|rules| DescribeAclsResource {
-        resource_type: rules[0].resource.code(),
-        resource_name: rules[0].name.clone(),
-        pattern_type: rules[0].pattern.code(),
-        acls: rules
+    let mut acls: Vec<&Acl> = image.acls().iter().map(|(_, acl)| acl).filter(|acl| filter.matches(acl)).collect();
+    acls.sort_unstable();
+    let resource = |acl: &Acl| (acl.resource, acl.pattern, acl.name.clone());
+    let resources = acls.chunk_by(|a, b| resource(a) == resource(b)).map(|acls| DescribeAclsResource {
+        resource_type: acls[0].resource.code(),
+        resource_name: acls[0].name.clone(),
+        pattern_type: acls[0].pattern.code(),
+        acls: acls
             .iter()
-            .map(|rule| AclDescription {
-                principal: rule.principal.clone(),
-                host: rule.host.clone(),
-                operation: rule.operation.code(),
-                permission_type: rule.permission.code(),
+            .map(|acl| AclDescription {
+                principal: acl.principal.clone(),
+                host: acl.host.clone(),
+                operation: acl.operation.code(),
+                permission_type: acl.permission.code(),
             })
             .collect(),
     });

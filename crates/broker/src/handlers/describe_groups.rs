@@ -3,7 +3,7 @@
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_groups_response::DescribedGroup;
 use dohle_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
-use dohle_security::{Operation, ResourceKind};
+use dohle_security::{Operation, ResourceType};
 
 use super::authorized_operations::GROUP_OPERATIONS;
 use super::{Answer, RequestContext};
@@ -17,7 +17,7 @@ impl Api for DescribeGroupsRequest {
         Screening::partly(move |response: &mut DescribeGroupsResponse| {
             for group in response.groups.iter_mut().filter(|group| group.authorized_operations != i32::MIN) {
                 group.authorized_operations =
-                    access.operations(group.authorized_operations, ResourceKind::Group, &group.group_id);
+                    access.operations(group.authorized_operations, ResourceType::Group, &group.group_id);
             }
             response.groups.extend(denied.into_iter().map(|group_id| DescribedGroup {
                 group_id,

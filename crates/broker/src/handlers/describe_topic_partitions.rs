@@ -10,7 +10,7 @@ use dohle_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
 use dohle_protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
-use dohle_security::{Operation, ResourceKind};
+use dohle_security::{Operation, ResourceType};
 
 use super::authorized_operations::TOPIC_OPERATIONS;
 use super::{Answer, RequestContext};
@@ -167,7 +167,7 @@ fn screen_topics(
     Screening::partly(move |response: &mut DescribeTopicPartitionsResponse| {
         for topic in &mut response.topics {
             let name = topic.name.as_deref().unwrap_or_default();
-            topic.topic_authorized_operations = access.operations(TOPIC_OPERATIONS, ResourceKind::Topic, name);
+            topic.topic_authorized_operations = access.operations(TOPIC_OPERATIONS, ResourceType::Topic, name);
         }
         response.topics.extend(refused);
     })

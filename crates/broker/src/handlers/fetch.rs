@@ -218,7 +218,7 @@ fn find_partitions(
     for FetchTarget { topic, partition, position } in targets {
         let index = PartitionIndex(*partition);
         if last.as_ref().is_none_or(|(key, _)| *key != topic) {
-            // Checked each time: any connection may continue any session, and the rules may have changed.
+            // Checked each time: any connection may continue any session, and the ACLs may have changed.
             is_denied = access.is_some_and(|access| !may_read(access, topic));
             let hosted = match topic {
                 FetchTopicKey::Name(name) => replicas.topic(name),

@@ -1,7 +1,7 @@
 //! ListGroups (API key 16): lists the groups coordinated by this broker.
 
 use dohle_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
-use dohle_security::{Operation, ResourceKind};
+use dohle_security::{Operation, ResourceType};
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
@@ -14,7 +14,7 @@ impl Api for ListGroupsRequest {
         }
         let access = access.clone();
         Screening::partly(move |response: &mut ListGroupsResponse| {
-            response.groups.retain(|group| access.includes(Operation::Describe, ResourceKind::Group, &group.group_id));
+            response.groups.retain(|group| access.includes(Operation::Describe, ResourceType::Group, &group.group_id));
         })
     }
 }

@@ -1,7 +1,7 @@
 //! ListTransactions (API key 66): the transactional ids that this broker coordinates (KIP-664).
 
 use dohle_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
-use dohle_security::{Operation, ResourceKind};
+use dohle_security::{Operation, ResourceType};
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
@@ -11,7 +11,7 @@ impl Api for ListTransactionsRequest {
     fn screen(&mut self, access: &Access, _: i16) -> Screening<ListTransactionsResponse> {
         let access = access.clone();
         Screening::partly(move |response: &mut ListTransactionsResponse| {
-            let shows = |id: &str| access.includes(Operation::Describe, ResourceKind::TransactionalId, id);
+            let shows = |id: &str| access.includes(Operation::Describe, ResourceType::TransactionalId, id);
             response.transaction_states.retain(|state| shows(&state.transactional_id));
         })
     }

@@ -10,7 +10,7 @@ use dohle_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use dohle_protocol::messages::{MetadataRequest, MetadataResponse};
-use dohle_security::{Operation, ResourceKind};
+use dohle_security::{Operation, ResourceType};
 
 use super::authorized_operations::{CLUSTER_OPERATIONS, TOPIC_OPERATIONS, cluster_operations};
 use super::{Answer, RequestContext};
@@ -252,11 +252,11 @@ fn screen_topics(request: &mut MetadataRequest, access: &Access, version: i16) -
         if is_nothing_left {
             response.topics.clear();
         }
-        let shows = |name: &str| access.includes(Operation::Describe, ResourceKind::Topic, name);
+        let shows = |name: &str| access.includes(Operation::Describe, ResourceType::Topic, name);
         response.topics.retain(|topic| !wants_all || topic.name.as_deref().is_some_and(shows));
         for topic in response.topics.iter_mut().filter(|topic| topic.topic_authorized_operations != i32::MIN) {
             let name = topic.name.as_deref().unwrap_or_default();
-            topic.topic_authorized_operations = access.operations(TOPIC_OPERATIONS, ResourceKind::Topic, name);
+            topic.topic_authorized_operations = access.operations(TOPIC_OPERATIONS, ResourceType::Topic, name);
         }
         if response.cluster_authorized_operations != i32::MIN {
             response.cluster_authorized_operations = cluster_operations(&access);

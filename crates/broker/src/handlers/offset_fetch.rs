@@ -8,7 +8,7 @@ use dohle_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseTopics,
 };
 use dohle_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
-use dohle_security::{Operation, ResourceKind};
+use dohle_security::{Operation, ResourceType};
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
@@ -82,7 +82,7 @@ fn screen_groups(request: &mut OffsetFetchRequest, access: &Access, version: i16
 
 fn is_shown(access: &Access, name: &str, id: Uuid) -> bool {
     let name = if id.is_zero() { Some(name) } else { access.name_of(id) };
-    name.is_some_and(|name| access.includes(Operation::Describe, ResourceKind::Topic, name))
+    name.is_some_and(|name| access.includes(Operation::Describe, ResourceType::Topic, name))
 }
 
 fn screen_single(request: &mut OffsetFetchRequest, access: &Access, version: i16) -> Screening<OffsetFetchResponse> {

@@ -119,7 +119,7 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Finds a hosted topic by its id. A new topic is hosted before it is in the image, where the rules find its name. With an
+    /// Finds a hosted topic by its id. A new topic is hosted before it is in the image, where the ACLs find its name. With an
     /// authorizer it is unknown until then.
     pub(crate) fn hosted_by_id(&self, id: TopicId) -> Option<Arc<HostedTopic>> {
         let is_decided = self.access.is_none() || self.image.topic_by_id(id).is_some();

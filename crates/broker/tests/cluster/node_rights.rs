@@ -13,7 +13,7 @@ use dohle_protocol::messages::{
 };
 use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::scram::ScramHash;
-use dohle_security::{CLUSTER_NAME, Operation, PatternKind, Permission, ResourceKind};
+use dohle_security::{CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
 use tokio::time::sleep;
 
 use crate::client::Client;
@@ -71,9 +71,9 @@ fn set_password(cluster: &mut Cluster, password: &str) {
 /// Allows ClusterAction to a principal on these hosts.
 fn allow_cluster_action(cluster: &mut Cluster, principal: &str, hosts: &[&str]) {
     let acl = |host: &&str| AclCreation {
-        resource_type: ResourceKind::Cluster.code(),
+        resource_type: ResourceType::Cluster.code(),
         resource_name: CLUSTER_NAME.to_owned(),
-        resource_pattern_type: PatternKind::Literal.code(),
+        resource_pattern_type: PatternType::Literal.code(),
         principal: principal.to_owned(),
         host: (*host).to_owned(),
         operation: Operation::ClusterAction.code(),

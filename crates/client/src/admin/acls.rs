@@ -6,7 +6,7 @@ use std::fmt;
 use dohle_protocol::messages::create_acls_request::AclCreation;
 use dohle_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use dohle_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
-use dohle_security::{CLUSTER_NAME, Operation, Permission, ResourceKind};
+use dohle_security::{CLUSTER_NAME, Operation, Permission, ResourceType};
 
 use super::{Admin, Results};
 use crate::cluster::Route;
@@ -51,7 +51,7 @@ impl PatternType {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ResourcePattern {
     /// The type of the resources.
-    pub resource_type: ResourceKind,
+    pub resource_type: ResourceType,
     /// The name, or its beginning.
     pub name: String,
     /// How the name is compared.
@@ -62,7 +62,7 @@ impl ResourcePattern {
     /// The cluster as a resource.
     #[must_use]
     pub fn cluster() -> Self {
-        Self { resource_type: ResourceKind::Cluster, name: CLUSTER_NAME.to_owned(), pattern_type: PatternType::Literal }
+        Self { resource_type: ResourceType::Cluster, name: CLUSTER_NAME.to_owned(), pattern_type: PatternType::Literal }
     }
 
     /// Whether this pattern, used as a filter, selects the pattern of an ACL.
@@ -87,14 +87,14 @@ impl fmt::Display for ResourcePattern {
 
 /// The name of a type of resource in Kafka, such as `TRANSACTIONAL_ID`.
 #[must_use]
-pub fn resource_type_name(resource: ResourceKind) -> &'static str {
+pub fn resource_type_name(resource: ResourceType) -> &'static str {
     match resource {
-        ResourceKind::Topic => "TOPIC",
-        ResourceKind::Group => "GROUP",
-        ResourceKind::Cluster => "CLUSTER",
-        ResourceKind::TransactionalId => "TRANSACTIONAL_ID",
-        ResourceKind::DelegationToken => "DELEGATION_TOKEN",
-        ResourceKind::User => "USER",
+        ResourceType::Topic => "TOPIC",
+        ResourceType::Group => "GROUP",
+        ResourceType::Cluster => "CLUSTER",
+        ResourceType::TransactionalId => "TRANSACTIONAL_ID",
+        ResourceType::DelegationToken => "DELEGATION_TOKEN",
+        ResourceType::User => "USER",
     }
 }
 
@@ -154,7 +154,7 @@ impl Admin {
         ClientError::check(found.error_code, found.error_message.as_deref())?;
         let mut acls = Acls::new();
         for resource in found.resources {
-            let Some(resource_type) = ResourceKind::from_code(resource.resource_type) else { continue };
+            let Some(resource_type) = ResourceType::from_code(resource.resource_type) else { continue };
             let known = PatternType::KNOWN.into_iter().find(|known| *known as i8 == resource.pattern_type);
             let pattern_type = known.unwrap_or(PatternType::Unknown);
             let pattern = ResourcePattern { resource_type, name: resource.resource_name, pattern_type };
@@ -229,13 +229,13 @@ mod tests {
     use super::*;
 
     fn topic(name: &str, pattern_type: PatternType) -> ResourcePattern {
-        ResourcePattern { resource_type: ResourceKind::Topic, name: name.to_owned(), pattern_type }
+        ResourcePattern { resource_type: ResourceType::Topic, name: name.to_owned(), pattern_type }
     }
 
     #[test]
     fn texts_are_kafkas() {
         let pattern =
-            ResourcePattern { resource_type: ResourceKind::TransactionalId, ..topic("a", PatternType::Prefixed) };
+            ResourcePattern { resource_type: ResourceType::TransactionalId, ..topic("a", PatternType::Prefixed) };
         assert_eq!(pattern.to_string(), "ResourcePattern(resourceType=TRANSACTIONAL_ID, name=a, patternType=PREFIXED)");
         let entry = AccessControlEntry {
             principal: "User:a".to_owned(),
@@ -249,7 +249,7 @@ mod tests {
     #[test]
     fn filters_select_as_brokers_do() {
         use PatternType::{Any, Literal, Match, Prefixed};
-        let group = ResourcePattern { resource_type: ResourceKind::Group, ..topic("ab", Literal) };
+        let group = ResourcePattern { resource_type: ResourceType::Group, ..topic("ab", Literal) };
         let stored = [topic("ab", Literal), topic("ab", Prefixed), topic("a", Prefixed), topic("*", Literal), group];
         for (filter, expected) in [(Literal, &[0][..]), (Prefixed, &[1]), (Any, &[0, 1]), (Match, &[0, 1, 2, 3])] {
             let selected: Vec<_> = (0..stored.len()).filter(|at| topic("ab", filter).selects(&stored[*at])).collect();

@@ -50,7 +50,7 @@ fn rules_are_added_once_and_removed_by_filter() {
         assert!(result.error_message.is_none() && result.matching_acls.iter().all(|acl| acl.error_message.is_none()));
     }
     assert_eq!(cluster.commit().len(), 2, "each rule is removed once");
-    assert!(cluster.committed.access_rules().is_empty());
+    assert!(cluster.committed.acls().is_empty());
 }
 
 /// The messages are those of Kafka 4.3.1.

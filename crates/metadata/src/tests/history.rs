@@ -35,7 +35,7 @@ pub(super) enum Step {
     SetTopicConfig { topic: u8, name: u8, value: Option<u8> },
     SetBrokerConfig { broker: Option<i32>, name: u8, value: Option<u8> },
     SetOtherConfig { group: bool, resource: u8, name: u8, value: Option<u8> },
-    ChangeAccessRule { id: u8, pattern: i8, name: u8 },
+    ChangeAcl { id: u8, pattern: i8, name: u8 },
     ChangeCredential { user: u8, mechanism: i8 },
     SetQuota { entity: Option<u8>, value: Option<u8> },
     ChangeToken(u8),
@@ -103,7 +103,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => (flag, 0..2u8, 0..3u8, prop::option::of(0..3u8)).prop_map(|(group, resource, name, value)| {
             Step::SetOtherConfig { group, resource, name, value }
         }),
-        2 => (0..4u8, 3..5i8, 0..3u8).prop_map(|(id, pattern, name)| Step::ChangeAccessRule { id, pattern, name }),
+        2 => (0..4u8, 3..5i8, 0..3u8).prop_map(|(id, pattern, name)| Step::ChangeAcl { id, pattern, name }),
         1 => (0..3u8, 1..3i8).prop_map(|(user, mechanism)| Step::ChangeCredential { user, mechanism }),
         1 => (prop::option::of(0..2u8), prop::option::of(0..3u8)).prop_map(|(entity, value)| {
             Step::SetQuota { entity, value }
@@ -266,10 +266,10 @@ pub(super) fn record(image: &Image, step: &Step) -> Option<MetadataRecord> {
             config(if *group { 32 } else { 16 }, format!("resource{resource}"), name, value).into()
         }
         // What exists is removed.
-        Step::ChangeAccessRule { id, .. } if image.access_rules().iter().any(|(known, _)| known == uuid(5, *id)) => {
+        Step::ChangeAcl { id, .. } if image.acls().iter().any(|(known, _)| known == uuid(5, *id)) => {
             RemoveAccessControlEntryRecord { id: uuid(5, *id) }.into()
         }
-        Step::ChangeAccessRule { id, pattern, name } => AccessControlEntryRecord {
+        Step::ChangeAcl { id, pattern, name } => AccessControlEntryRecord {
             id: uuid(5, *id),
             resource_type: 2,
             resource_name: format!("name{name}"),

@@ -52,7 +52,7 @@ fn check_touched(delta: &Delta) {
         assert!(!groups || delta.touched.group_configs().any(|touched| touched == name));
     }
     assert!(delta.from.next_producer_id() == delta.to.next_producer_id() || delta.touched.producer_ids());
-    assert!(delta.from.access_rules() == delta.to.access_rules() || delta.touched.access_rules());
+    assert!(delta.from.acls() == delta.to.acls() || delta.touched.acls());
     assert!(delta.from.accounts() == delta.to.accounts() || delta.touched.accounts());
     assert!(delta.from.features().eq(delta.to.features()) || delta.touched.features().count() > 0);
     assert!(delta.from.controllers().eq(delta.to.controllers()) || delta.touched.controllers().count() > 0);

@@ -160,7 +160,7 @@ fn partitions() {
 }
 
 #[test]
-fn access_rules_and_credentials() {
+fn acls_and_credentials() {
     let rule = AccessControlEntryRecord {
         id: Uuid([8; 16]),
         resource_type: 2,

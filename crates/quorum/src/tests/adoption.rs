@@ -286,7 +286,7 @@ fn snapshot_name(end: u64) -> PathBuf {
 }
 
 #[test]
-fn access_rules_and_accounts_are_kept() {
+fn acls_and_accounts_are_kept() {
     let rule = AccessControlEntryRecord {
         id: Uuid([8; 16]),
         resource_type: 2,
@@ -314,7 +314,7 @@ fn access_rules_and_accounts_are_kept() {
     let found = plan(&disk).unwrap().found().unwrap();
     assert_eq!(found.without_effect, ["the delegation token t-1"]);
     let image = kafkas_image(&disk).unwrap();
-    assert!(image.access_rules().len() == 1 && image.accounts().credential("bob", 1).is_some());
+    assert!(image.acls().len() == 1 && image.accounts().credential("bob", 1).is_some());
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The names of pattern types, operations and principals on the command line.
 
 use dohle_client::admin::PatternType;
-use dohle_security::{Operation, ResourceKind};
+use dohle_security::{Operation, ResourceType};
 
 /// Reads the name of a type of pattern, in any case.
 pub(super) fn pattern_type(name: &str) -> Option<PatternType> {
@@ -23,20 +23,20 @@ pub(super) fn operation_name(operation: Operation) -> String {
 }
 
 /// The operations that ACLs for a resource can have.
-pub(super) fn operations(resource: ResourceKind) -> &'static [Operation] {
+pub(super) fn operations(resource: ResourceType) -> &'static [Operation] {
     use Operation::{
         All, Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe, DescribeConfigs,
         DescribeTokens, IdempotentWrite, Read, TwoPhaseCommit, Write,
     };
     match resource {
-        ResourceKind::Topic => &[All, Read, Write, Create, Describe, Delete, Alter, DescribeConfigs, AlterConfigs],
-        ResourceKind::Group => &[All, Read, Describe, Delete, DescribeConfigs, AlterConfigs],
-        ResourceKind::Cluster => {
+        ResourceType::Topic => &[All, Read, Write, Create, Describe, Delete, Alter, DescribeConfigs, AlterConfigs],
+        ResourceType::Group => &[All, Read, Describe, Delete, DescribeConfigs, AlterConfigs],
+        ResourceType::Cluster => {
             &[All, Create, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite, Alter, Describe]
         }
-        ResourceKind::TransactionalId => &[All, Describe, Write, TwoPhaseCommit],
-        ResourceKind::DelegationToken => &[All, Describe],
-        ResourceKind::User => &[All, CreateTokens, DescribeTokens],
+        ResourceType::TransactionalId => &[All, Describe, Write, TwoPhaseCommit],
+        ResourceType::DelegationToken => &[All, Describe],
+        ResourceType::User => &[All, CreateTokens, DescribeTokens],
     }
 }
 

@@ -11,7 +11,7 @@ use dohle_metadata::{
     TopicImage, config_resource_type,
 };
 use dohle_protocol::records::metadata::{AccessControlEntryRecord, DelegationTokenRecord};
-use dohle_security::{Operation, PatternKind, Permission, ResourceKind};
+use dohle_security::{Operation, PatternType, Permission, ResourceType};
 
 use super::snapshot::Snapshot;
 use super::tree::Node;
@@ -169,9 +169,9 @@ fn supported(features: &BTreeMap<String, FeatureRange>) -> String {
 fn rule(it: &AccessControlEntryRecord) -> Node {
     Node::Text(format!(
         "StandardAcl[resourceType={}, resourceName={}, patternType={}, principal={}, host={}, operation={}, permissionType={}]",
-        known(ResourceKind::from_code(it.resource_type).map(resource_type_name)),
+        known(ResourceType::from_code(it.resource_type).map(resource_type_name)),
         it.resource_name,
-        known(PatternKind::from_code(it.pattern_type)),
+        known(PatternType::from_code(it.pattern_type)),
         it.principal,
         it.host,
         known(Operation::from_code(it.operation)),

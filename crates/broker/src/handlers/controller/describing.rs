@@ -83,7 +83,7 @@ pub(crate) async fn cluster(call: Call<'_>) -> Result<Outcome, DecodeError> {
     Ok(call.answer_now(response))
 }
 
-pub(crate) async fn access_rules(call: Call<'_>) -> Result<Outcome, DecodeError> {
+pub(crate) async fn acls(call: Call<'_>) -> Result<Outcome, DecodeError> {
     let (request, complete) = match call.admit::<DescribeAclsRequest>()? {
         Ok(admitted) => admitted,
         Err(refusal) => return Ok(refusal),

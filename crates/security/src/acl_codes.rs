@@ -1,4 +1,4 @@
-//! The codes of access rules (ACLs) in requests and metadata records.
+//! The codes of ACLs in requests and metadata records.
 
 use std::fmt;
 
@@ -41,7 +41,7 @@ macro_rules! coded {
 }
 
 coded! {
-    /// An operation that a rule allows or denies.
+    /// An operation that an ACL allows or denies.
     Operation {
         /// Every operation.
         All = 2, "ALL";
@@ -75,8 +75,8 @@ coded! {
 }
 
 coded! {
-    /// A kind of resource.
-    ResourceKind {
+    /// A type of resource.
+    ResourceType {
         /// Topics.
         Topic = 2, "Topic";
         /// Consumer groups and others.
@@ -93,21 +93,21 @@ coded! {
 }
 
 coded! {
-    /// How the name in a rule is compared with that of a resource.
-    PatternKind {
-        /// The names are equal, or the rule's is `*`.
+    /// How the name in an ACL is compared with that of a resource.
+    PatternType {
+        /// The names are equal, or the ACL's is `*`.
         Literal = 3, "LITERAL";
-        /// The rule's name is the beginning.
+        /// The ACL's name is a prefix.
         Prefixed = 4, "PREFIXED";
     }
 }
 
 coded! {
-    /// The effect of a rule.
+    /// The effect of an ACL.
     Permission {
-        /// Denies, whatever other rules allow.
+        /// Denies, whatever other ACLs allow.
         Deny = 2, "DENY";
-        /// Allows, unless another rule denies.
+        /// Allows, unless another ACL denies.
         Allow = 3, "ALLOW";
     }
 }
@@ -116,7 +116,7 @@ coded! {
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 
 impl Operation {
-    /// Whether a rule that allows this operation also allows `other`.
+    /// Whether an ACL that allows this operation also allows `other`.
     pub(crate) fn implies(self, other: Self) -> bool {
         match other {
             _ if self == other || self == Self::All => true,
