@@ -18,7 +18,7 @@ use crate::node::loggers::{LogLevel, Loggers, ROOT};
 use crate::state::BrokerState;
 
 /// Error code and message. The message is `None` if Kafka has none.
-pub(crate) type Refusal = (ErrorCode, Option<String>);
+pub(crate) type AlterConfigError = (ErrorCode, Option<String>);
 
 /// The remaining work for a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,12 +29,12 @@ pub(crate) enum Step {
     Done,
 }
 
-fn invalid(message: impl Into<String>) -> Refusal {
+fn invalid(message: impl Into<String>) -> AlterConfigError {
     (ErrorCode::InvalidRequest, Some(message.into()))
 }
 
 /// The error if a client may not change the settings of a resource.
-pub(crate) fn refusal_of_change(access: &Access, resource_type: i8, name: &str) -> Option<ErrorCode> {
+pub(crate) fn authorization_error(access: &Access, resource_type: i8, name: &str) -> Option<ErrorCode> {
     let (is_allowed, error) = match resource_type {
         TOPIC => (access.topic(Operation::AlterConfigs, name), ErrorCode::TopicAuthorizationFailed),
         GROUP => (access.group(Operation::AlterConfigs, name), ErrorCode::GroupAuthorizationFailed),
@@ -44,11 +44,11 @@ pub(crate) fn refusal_of_change(access: &Access, resource_type: i8, name: &str) 
 }
 
 /// Checks the resources of a request in order. Every occurrence of a repeated resource is rejected.
-pub(crate) async fn preprocess<'r, R, F: Future<Output = Result<Step, Refusal>>>(
+pub(crate) async fn preprocess<'r, R, F: Future<Output = Result<Step, AlterConfigError>>>(
     resources: &'r [R],
     key: impl for<'a> Fn(&'a R) -> (i8, &'a str),
     mut check: impl FnMut(&'r R) -> F,
-) -> Vec<Result<Step, Refusal>> {
+) -> Vec<Result<Step, AlterConfigError>> {
     let mut times: BTreeMap<(i8, &str), usize> = BTreeMap::new();
     for resource in resources {
         *times.entry(key(resource)).or_default() += 1;
@@ -64,13 +64,13 @@ pub(crate) async fn preprocess<'r, R, F: Future<Output = Result<Step, Refusal>>>
 }
 
 /// The controller's results: type and name of each resource, with error code and message.
-pub(crate) type Decided = BTreeMap<(i8, String), (i16, Option<String>)>;
+pub(crate) type ControllerResults = BTreeMap<(i8, String), (i16, Option<String>)>;
 
 /// Returns one result per resource, from this broker or from the controller.
 pub(crate) fn results(
     keys: Vec<(i8, String)>,
-    outcomes: Vec<Result<Step, Refusal>>,
-    decided: &Decided,
+    outcomes: Vec<Result<Step, AlterConfigError>>,
+    decided: &ControllerResults,
 ) -> impl Iterator<Item = ((i8, String), (i16, Option<String>))> {
     keys.into_iter().zip(outcomes).map(|(key, outcome)| {
         let result = match outcome {
@@ -89,7 +89,7 @@ pub(crate) fn results(
 pub(crate) fn check_entries<'a>(
     names: impl Iterator<Item = &'a str>,
     without_value: impl Iterator<Item = &'a str>,
-) -> Result<(), Refusal> {
+) -> Result<(), AlterConfigError> {
     let mut seen = BTreeSet::new();
     for name in names {
         if !seen.insert(name) {
@@ -101,12 +101,12 @@ pub(crate) fn check_entries<'a>(
 }
 
 /// Kafka's error for an unknown resource type, or one that the request does not support.
-pub(crate) fn unknown_resource_type(resource_type: i8) -> Refusal {
+pub(crate) fn unknown_resource_type(resource_type: i8) -> AlterConfigError {
     invalid(format!("Unknown resource type {resource_type}"))
 }
 
 /// Returns which settings a request of type BROKER refers to: the defaults of all brokers, or those of this one.
-pub(crate) fn layer_of(node_id: BrokerId, name: &str) -> Result<Layer, Refusal> {
+pub(crate) fn layer_of(node_id: BrokerId, name: &str) -> Result<Layer, AlterConfigError> {
     if name.is_empty() {
         return Ok(Layer::Default);
     }
@@ -123,13 +123,17 @@ pub(crate) fn check_broker_settings(
     effective: &ServerConfig,
     layer: Layer,
     settings: &BTreeMap<String, String>,
-) -> Result<ServerConfig, Refusal> {
+) -> Result<ServerConfig, AlterConfigError> {
     validate_dynamic_settings(effective, layer, settings).map_err(invalid)
 }
 
 /// Tries the key and trust stores of a configuration that a change of `layer` would lead to. A broken file that only the settings
 /// file names prevents no change.
-pub(crate) async fn check_stores(broker: &BrokerState, layer: Layer, changed: ServerConfig) -> Result<(), Refusal> {
+pub(crate) async fn check_stores(
+    broker: &BrokerState,
+    layer: Layer,
+    changed: ServerConfig,
+) -> Result<(), AlterConfigError> {
     let has_tls = |config: &ServerConfig| config.layers().layer(layer).keys().any(|name| name.contains("ssl."));
     if !has_tls(&changed) && !has_tls(&broker.effective.load()) {
         return Ok(());
@@ -143,7 +147,7 @@ pub(crate) fn check_broker_changes(
     image: &Image,
     layer: Layer,
     changes: &[AlterableConfig],
-) -> Result<ServerConfig, Refusal> {
+) -> Result<ServerConfig, AlterConfigError> {
     let mut operations = Vec::with_capacity(changes.len());
     for change in changes {
         let operation = ConfigOperation::from_code(change.config_operation)
@@ -168,7 +172,7 @@ pub(crate) fn change_loggers(
     name: &str,
     changes: &[AlterableConfig],
     validate_only: bool,
-) -> Result<(), Refusal> {
+) -> Result<(), AlterConfigError> {
     let id: i32 = name.parse().map_err(|_| invalid(format!("Node id must be an integer, but it is: {name}")))?;
     if id != node_id.0 {
         return Err(invalid(format!("Unexpected node id. Expected {node_id}, but received {id}")));
@@ -194,7 +198,7 @@ pub(crate) fn change_loggers(
 }
 
 /// Returns the logger's new level, or `None` if it inherits one.
-fn new_level(loggers: &dyn Loggers, change: &AlterableConfig) -> Result<Option<LogLevel>, Refusal> {
+fn new_level(loggers: &dyn Loggers, change: &AlterableConfig) -> Result<Option<LogLevel>, AlterConfigError> {
     let logger = change.name.as_str();
     let exists = || match loggers.exists(logger) {
         true => Ok(()),

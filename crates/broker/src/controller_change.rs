@@ -10,8 +10,8 @@ use dohle_quorum::{ControllerHandle, ControllerRequest, Decide, Decided, QuorumE
 use dohle_security::ClientIdentity;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::authorization::access::{self, Access, Guard};
-use crate::request::api::{Api, Screening};
+use crate::authorization::access::{self, Access, AuditedAuthorizer};
+use crate::request::api::{Api, Authorization};
 use crate::request::context::RequestContext;
 use crate::request::response::Answer;
 use crate::state::BrokerState;
@@ -22,7 +22,7 @@ const REGISTRATIONS_WAIT: Duration = Duration::from_secs(3);
 const REGISTRATIONS_PAUSE: Duration = Duration::from_millis(50);
 
 /// Converts the error of a request that the controller did not answer into a response.
-pub(crate) type Refusal<R> = Box<dyn FnOnce(&QuorumError) -> R + Send>;
+pub(crate) type ErrorResponse<R> = Box<dyn FnOnce(&QuorumError) -> R + Send>;
 
 /// A client request that brokers and controllers forward to the active controller.
 pub(crate) trait Forwarded: ControllerRequest + Api {
@@ -38,7 +38,7 @@ pub(crate) trait Forwarded: ControllerRequest + Api {
     }
 
     /// Returns the response for the case that the controller does not answer. Called before the request is sent.
-    fn refusal(&self) -> Refusal<Self::Response>;
+    fn error_response(&self) -> ErrorResponse<Self::Response>;
 
     /// Converts a response of the newest version to the form of `version`.
     fn in_form_of(response: Self::Response, version: i16) -> Self::Response {
@@ -49,17 +49,17 @@ pub(crate) trait Forwarded: ControllerRequest + Api {
 
 /// Has the controller decide what the client may do of a request, by the ACLs that result from all its earlier decisions. So a right
 /// whose removal has been answered is gone, whichever broker the client asks.
-pub(crate) fn if_authorized<Q: Forwarded>(guard: Option<Arc<Guard>>) -> impl Decide<Q> {
+pub(crate) fn if_authorized<Q: Forwarded>(authorizer: Option<Arc<AuditedAuthorizer>>) -> impl Decide<Q> {
     move |request: &Q, controller: &mut Controller, requester: &Requester, now: Duration| {
-        let (Some(guard), Requester::Client { client, .. }) = (guard, requester) else {
+        let (Some(authorizer), Requester::Client { client, .. }) = (authorizer, requester) else {
             return request.decide(controller, requester, now);
         };
-        let access = Access::at_controller(guard, Arc::new(controller.image().clone()), client, Q::KEY);
+        let access = Access::at_controller(authorizer, Arc::new(controller.image().clone()), client, Q::KEY);
         let mut allowed = request.clone();
-        match allowed.screen(&access, Q::MAX_VERSION) {
-            Screening::Allowed => allowed.decide(controller, requester, now),
-            Screening::Refused(response) => response,
-            Screening::Partly(complete) => {
+        match allowed.authorize(&access, Q::MAX_VERSION) {
+            Authorization::Allowed => allowed.decide(controller, requester, now),
+            Authorization::Denied(response) => response,
+            Authorization::Partial(complete) => {
                 let mut response = allowed.decide(controller, requester, now);
                 complete(&mut response);
                 response
@@ -72,11 +72,11 @@ pub(crate) fn if_authorized<Q: Forwarded>(guard: Option<Arc<Guard>>) -> impl Dec
 /// its ACLs may be newer than those that the broker has published. Returns the response if the request is denied.
 pub(crate) fn denial_by_own_controller<Q: Api>(context: &RequestContext<'_>, request: &mut Q) -> Option<Q::Response> {
     let controller = &context.broker.controller;
-    let guard = context.broker.guard.clone().filter(|_| controller.link().is_none())?;
-    let access = Access::at_controller(guard, controller.image(), &context.client(), Q::KEY);
-    match request.screen(&access, context.header.api_version) {
-        Screening::Refused(response) => Some(response),
-        Screening::Allowed | Screening::Partly(_) => None,
+    let authorizer = context.broker.authorizer.clone().filter(|_| controller.link().is_none())?;
+    let access = Access::at_controller(authorizer, controller.image(), &context.client(), Q::KEY);
+    match request.authorize(&access, context.header.api_version) {
+        Authorization::Denied(response) => Some(response),
+        Authorization::Allowed | Authorization::Partial(_) => None,
     }
 }
 
@@ -85,12 +85,12 @@ pub(crate) fn forward<Q: Forwarded>(context: &RequestContext<'_>, request: Q) ->
     let (broker, version, client) = (context.broker.clone(), context.header.api_version, context.client());
     let request = request.in_newest_form(version);
     Answer::Later(Box::pin(async move {
-        let refusal = request.refusal();
+        let error_response = request.error_response();
         let response = match request.needs_registrations() {
             true => after_registrations(&broker, request, client).await,
             false => after_change(&broker, request, client).await,
         };
-        Q::in_form_of(response.unwrap_or_else(|error| refusal(&error)), version)
+        Q::in_form_of(response.unwrap_or_else(|error| error_response(&error)), version)
     }))
 }
 
@@ -124,7 +124,7 @@ pub(crate) async fn after_change<Q: Forwarded>(
     client: ClientIdentity,
 ) -> Result<Q::Response, QuorumError> {
     let deadline = Instant::now() + broker.controller.time_for(&request);
-    let decide = if_authorized(broker.guard.clone());
+    let decide = if_authorized(broker.authorizer.clone());
     let Decided { response, metadata_offset } = broker.controller.forward(request, client, decide).await?;
     let visible = async {
         let committed = match metadata_offset {
@@ -161,14 +161,14 @@ pub(crate) async fn change_voters<Q: VoterRequest>(
     client: Option<ClientIdentity>,
 ) -> Q::Response {
     controller.change_voters(&request, client).await.unwrap_or_else(|error| {
-        let (error_code, error_message) = as_refusal(&error);
+        let (error_code, error_message) = error_fields(&error);
         Q::response(error_code, error_message)
     })
 }
 
 /// Returns the error code and message for a request that the controller did not answer. As in Kafka, a timeout has no
 /// message: clients use their own text for the code.
-pub(crate) fn as_refusal(error: &QuorumError) -> (i16, Option<String>) {
+pub(crate) fn error_fields(error: &QuorumError) -> (i16, Option<String>) {
     let message = match error {
         QuorumError::TimedOut => None,
         QuorumError::Refused(code) => Some(access::message(*code).unwrap_or_else(|| error.to_string())),

@@ -10,12 +10,12 @@ use dohle_protocol::messages::broker_registration_request;
 use dohle_quorum::{ControllerHandle, MetadataFeed, QuorumError, ReplicaService};
 use dohle_seams::Environment;
 
-use crate::authorization::access::{Access, Guard};
+use crate::authorization::access::{Access, AuditedAuthorizer};
 use crate::node::loggers::Loggers;
 use crate::node::newest_metadata::NewestMetadata;
 use crate::outbound::lost_brokers::LostBrokers;
 use crate::request::errors::RequestErrors;
-use crate::request::metering::ClientLedgers;
+use crate::request::metering::ClientQuotaManager;
 
 /// The parts of a controller that its requests use.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub(crate) struct ControllerState {
     pub(crate) config: Arc<ServerConfig>,
     pub(crate) environment: Environment,
     /// Decides what clients may do. `None` if everyone may do everything.
-    pub(crate) guard: Option<Arc<Guard>>,
+    pub(crate) authorizer: Option<Arc<AuditedAuthorizer>>,
     pub(crate) controller: ControllerHandle,
     /// The source of the ACLs.
     pub(crate) newest: NewestMetadata,
@@ -32,7 +32,7 @@ pub(crate) struct ControllerState {
     pub(crate) replica: ReplicaService,
     pub(crate) lost_brokers: Arc<LostBrokers>,
     /// The use of quotas on this node.
-    pub(crate) ledgers: Arc<ClientLedgers>,
+    pub(crate) quota_manager: Arc<ClientQuotaManager>,
     pub(crate) request_errors: Arc<RequestErrors>,
     pub(crate) loggers: Arc<dyn Loggers>,
     /// The advertised addresses of the listeners.
@@ -42,11 +42,11 @@ pub(crate) struct ControllerState {
 impl ControllerState {
     /// What the principal of a connection may do. `None` without an authorizer.
     pub(crate) fn access(&self, connection: &Connection, key: ApiKey) -> Option<Access> {
-        let guard = self.guard.as_ref()?;
+        let authorizer = self.authorizer.as_ref()?;
         // Without metadata, FollowMetadata only reveals that there is none. That is how founders learn that their cluster is new.
         let is_loaded = key == ApiKey::FollowMetadata || self.newest.is_loaded();
-        let guard = if is_loaded { Arc::clone(guard) } else { guard.before_acls_are_loaded() };
-        Some(Access::new(guard, self.newest.image(), connection, key, false))
+        let authorizer = if is_loaded { Arc::clone(authorizer) } else { authorizer.before_acls_are_loaded() };
+        Some(Access::new(authorizer, self.newest.image(), connection, key, false))
     }
 
     /// The host and port of a listener of another controller. `controller.quorum.voters` names only one listener of each; its
@@ -62,7 +62,7 @@ impl ControllerState {
     }
 
     /// Names the active controller to a client of `listener`, which could not speak the protocol of another listener.
-    pub(crate) fn inactive(&self, listener: &str) -> Responder {
+    pub(crate) fn redirect(&self, listener: &str) -> Responder {
         Responder::Inactive(match &self.config.controller_listeners[..] {
             [_] => self.controller.other_controller(),
             _ => {
@@ -72,9 +72,9 @@ impl ControllerState {
         })
     }
 
-    /// The active controller, if a request failed because this node is not the active one, or no longer part of the quorum.
+    /// Names the active controller if a request failed because this node is not the active one, or no longer part of the quorum.
     pub(crate) fn redirection(&self, listener: &str, error: Option<&QuorumError>) -> Option<Responder> {
         let goes_elsewhere = matches!(error, Some(QuorumError::NotController { .. } | QuorumError::Stopped));
-        goes_elsewhere.then(|| self.inactive(listener))
+        goes_elsewhere.then(|| self.redirect(listener))
     }
 }

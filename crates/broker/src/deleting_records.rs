@@ -8,7 +8,7 @@ use dohle_protocol::ErrorCode;
 use dohle_replication::{AwaitedEnd, Partition, run_by_directory};
 use tokio::time::{Instant, timeout_at};
 
-use crate::fetching::watching::Watching;
+use crate::fetching::watch::PartitionWatch;
 use crate::state::BrokerState;
 
 /// The low watermark if it is unknown.
@@ -16,20 +16,20 @@ const UNKNOWN: i64 = -1;
 
 /// The result for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Deleted {
+pub(crate) struct DeletionResult {
     pub(crate) error: ErrorCode,
     /// No live replica has records below this offset. -1 if unknown.
     pub(crate) low_watermark: i64,
 }
 
-impl Deleted {
+impl DeletionResult {
     pub(crate) fn refused(error: ErrorCode) -> Self {
         Self { error, low_watermark: UNKNOWN }
     }
 }
 
 /// A partition whose followers have not deleted the records yet.
-struct Pending {
+struct PendingDeletion {
     index: usize,
     partition: Arc<Partition>,
     /// The offset that the low watermark must reach.
@@ -42,7 +42,7 @@ pub(crate) async fn delete_records(
     broker: &Arc<BrokerState>,
     asked: Vec<(Arc<Partition>, Option<Offset>)>,
     deadline: Instant,
-) -> Vec<Deleted> {
+) -> Vec<DeletionResult> {
     let partitions: Vec<_> = asked.iter().map(|(partition, _)| Arc::clone(partition)).collect();
     let delete = |(partition, before): (Arc<Partition>, Option<Offset>)| partition.delete_records(before);
     let outcomes = run_by_directory(asked, |(partition, _)| Some(partition), |pools| &pools.upkeep, delete).await;
@@ -54,33 +54,37 @@ pub(crate) async fn delete_records(
             Ok(required) => {
                 let answer = check(broker, &partition, required);
                 if answer.error == ErrorCode::RequestTimedOut {
-                    pending.push(Pending { index, partition, required });
+                    pending.push(PendingDeletion { index, partition, required });
                 }
                 answer
             }
             Err(error) => {
                 tracing::debug!(topic_partition = %partition.topic_partition(), %error, "cannot delete records");
-                Deleted::refused(error.error_code())
+                DeletionResult::refused(error.error_code())
             }
         });
     }
     if !pending.is_empty() {
         // After a timeout, the results of the remaining partitions are already set.
-        let _ = timeout_at(deadline, settle(broker, pending, &mut answers)).await;
+        let _ = timeout_at(deadline, wait_for_replicas(broker, pending, &mut answers)).await;
     }
     answers
 }
 
 /// Waits until all pending partitions have a final result.
-async fn settle(broker: &Arc<BrokerState>, mut pending: Vec<Pending>, answers: &mut [Deleted]) {
-    let watching = Watching::new(
+async fn wait_for_replicas(
+    broker: &Arc<BrokerState>,
+    mut pending: Vec<PendingDeletion>,
+    answers: &mut [DeletionResult],
+) {
+    let watch = PartitionWatch::new(
         pending.iter().map(|pending| Arc::clone(&pending.partition)).collect(),
         AwaitedEnd::HighWatermark,
     );
     // Replicas that are no longer live are not waited for.
     let mut metadata = broker.published.clone();
     loop {
-        pending.retain(|Pending { index, partition, required }| {
+        pending.retain(|PendingDeletion { index, partition, required }| {
             let answer = check(broker, partition, *required);
             let is_final = answer.error != ErrorCode::RequestTimedOut;
             if is_final {
@@ -92,7 +96,7 @@ async fn settle(broker: &Arc<BrokerState>, mut pending: Vec<Pending>, answers: &
             return;
         }
         tokio::select! {
-            () = watching.woken() => {}
+            () = watch.woken() => {}
             changed = metadata.changed() => {
                 if changed.is_err() {
                     // The node is stopping.
@@ -104,14 +108,14 @@ async fn settle(broker: &Arc<BrokerState>, mut pending: Vec<Pending>, answers: &
 }
 
 /// Returns the current result: a timeout until the low watermark has reached `required`.
-fn check(broker: &BrokerState, partition: &Partition, required: Offset) -> Deleted {
+fn check(broker: &BrokerState, partition: &Partition, required: Offset) -> DeletionResult {
     let image = broker.image.load();
     let is_live = |id: BrokerId| image.broker(id).is_some_and(|broker| !broker.fenced);
     match partition.low_watermark(is_live) {
-        Ok(low) => Deleted {
+        Ok(low) => DeletionResult {
             error: if low >= Some(required) { ErrorCode::None } else { ErrorCode::RequestTimedOut },
             low_watermark: low.map_or(UNKNOWN, |low| low.0),
         },
-        Err(error) => Deleted::refused(error.error_code()),
+        Err(error) => DeletionResult::refused(error.error_code()),
     }
 }

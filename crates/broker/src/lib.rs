@@ -16,7 +16,7 @@ mod deleting_records;
 mod dispatch;
 mod fetching;
 mod handlers;
-mod large_checks;
+mod large_batches;
 pub mod metrics;
 mod node;
 mod outbound;
@@ -24,7 +24,7 @@ mod request;
 mod state;
 mod topic_creation;
 
-pub use authentication::LoginError;
+pub use authentication::SaslConfigError;
 pub use dohle_replication::reserve_bytes;
 pub use node::broker_role::BrokerError;
 pub use node::connection_settings::SettingError;

@@ -10,18 +10,18 @@ use dohle_quorum::ControllerHandle;
 use dohle_replication::ReplicaManager;
 use dohle_seams::Environment;
 
-use crate::authorization::access::Guard;
+use crate::authorization::access::AuditedAuthorizer;
 use crate::coordination::coordinators::Coordinators;
 use crate::coordination::producer_ids::ProducerIds;
 use crate::coordination::transaction_inquiries::TransactionInquiries;
 use crate::fetching::sessions::FetchSessions;
-use crate::large_checks::LargeChecks;
+use crate::large_batches::LargeBatchValidator;
 use crate::node::listeners::Listen;
 use crate::node::loggers::Loggers;
 use crate::outbound::peers::BrokerConnections;
 use crate::outbound::suspected_brokers::SuspectedBrokers;
 use crate::request::errors::RequestErrors;
-use crate::request::metering::ClientLedgers;
+use crate::request::metering::ClientQuotaManager;
 use crate::topic_creation::TopicCreation;
 
 /// The components used by handlers. Cheap to share; each component owns its own state.
@@ -36,7 +36,7 @@ pub(crate) struct BrokerState {
     /// Has the key and trust stores, and resolves the names of hosts.
     pub(crate) network: Arc<dyn Listen>,
     /// Decides what clients may do. `None` if everyone may do everything.
-    pub(crate) guard: Option<Arc<Guard>>,
+    pub(crate) authorizer: Option<Arc<AuditedAuthorizer>>,
     pub(crate) loggers: Arc<dyn Loggers>,
     pub(crate) environment: Environment,
     /// The metadata visible to requests. Published once its new partitions can be served.
@@ -49,9 +49,9 @@ pub(crate) struct BrokerState {
     pub(crate) inquiries: TransactionInquiries,
     pub(crate) topic_creation: TopicCreation,
     pub(crate) fetch_sessions: FetchSessions,
-    pub(crate) large_checks: LargeChecks,
+    pub(crate) large_batches: LargeBatchValidator,
     /// The use of quotas on this node.
-    pub(crate) ledgers: Arc<ClientLedgers>,
+    pub(crate) quota_manager: Arc<ClientQuotaManager>,
     pub(crate) request_errors: Arc<RequestErrors>,
     pub(crate) suspected: Arc<SuspectedBrokers>,
     /// The offset of the published image. Lets requests wait until their own change is visible.

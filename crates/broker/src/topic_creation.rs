@@ -13,35 +13,35 @@ use dohle_quorum::ControllerHandle;
 use dohle_security::ClientIdentity;
 use parking_lot::Mutex;
 
-use crate::authorization::access::Guard;
+use crate::authorization::access::AuditedAuthorizer;
 use crate::controller_change::if_authorized;
 use crate::coordination::internal_topics;
 
 /// Maximum number of topics being created at a time. Clients that exceed it have to ask again, as they do for any topic
 /// that does not exist yet.
-const UNDER_WAY_MAX: usize = 10_000;
+const IN_FLIGHT_MAX: usize = 10_000;
 
 /// Creates the topics requested by clients, each only once regardless of the number of concurrent requests.
 #[derive(Debug)]
 pub(crate) struct TopicCreation {
     config: Arc<ServerConfig>,
     controller: ControllerHandle,
-    guard: Option<Arc<Guard>>,
+    authorizer: Option<Arc<AuditedAuthorizer>>,
     runtime: tokio::runtime::Handle,
-    under_way: UnderWay,
-    refusals: Refusals,
+    in_flight: InFlightTopics,
+    failures: LoggedFailures,
 }
 
 /// The reasons that are in the log already. Clients ask again every 100 ms.
 #[derive(Clone, Debug, Default)]
-struct Refusals(Arc<Mutex<BTreeMap<TopicName, String>>>);
+struct LoggedFailures(Arc<Mutex<BTreeMap<TopicName, String>>>);
 
-impl Refusals {
+impl LoggedFailures {
     /// Whether the reason why a topic cannot be created is not in the log yet.
     fn is_new(&self, topic: &str, reason: &str) -> bool {
         let mut known = self.0.lock();
         let is_known = known.get(topic).is_some_and(|known| known == reason);
-        if !is_known && known.len() >= UNDER_WAY_MAX {
+        if !is_known && known.len() >= IN_FLIGHT_MAX {
             known.clear();
         }
         if !is_known {
@@ -57,21 +57,21 @@ impl Refusals {
 
 /// The topics requested from the controller without a response yet.
 #[derive(Clone, Debug, Default)]
-struct UnderWay(Arc<Mutex<BTreeSet<TopicName>>>);
+struct InFlightTopics(Arc<Mutex<BTreeSet<TopicName>>>);
 
-impl UnderWay {
+impl InFlightTopics {
     /// Returns those of `topics` that are not being created yet, up to the limit.
     fn begin(&self, topics: Vec<CreatableTopic>) -> Vec<CreatableTopic> {
-        let mut under_way = self.0.lock();
+        let mut in_flight = self.0.lock();
         let mut is_new =
-            |topic: &CreatableTopic| under_way.len() < UNDER_WAY_MAX && under_way.insert(topic.name.as_str().into());
+            |topic: &CreatableTopic| in_flight.len() < IN_FLIGHT_MAX && in_flight.insert(topic.name.as_str().into());
         topics.into_iter().filter(|topic| is_new(topic)).collect()
     }
 
     fn end(&self, names: &[TopicName]) {
-        let mut under_way = self.0.lock();
+        let mut in_flight = self.0.lock();
         for name in names {
-            under_way.remove(name);
+            in_flight.remove(name);
         }
     }
 }
@@ -80,10 +80,17 @@ impl TopicCreation {
     pub(crate) fn new(
         config: Arc<ServerConfig>,
         controller: ControllerHandle,
-        guard: Option<Arc<Guard>>,
+        authorizer: Option<Arc<AuditedAuthorizer>>,
         runtime: tokio::runtime::Handle,
     ) -> Self {
-        Self { config, controller, guard, runtime, under_way: UnderWay::default(), refusals: Refusals::default() }
+        Self {
+            config,
+            controller,
+            authorizer,
+            runtime,
+            in_flight: InFlightTopics::default(),
+            failures: LoggedFailures::default(),
+        }
     }
 
     /// Starts creating the topics requested by a client, all in one request to the controller. As in Kafka, the numbers of
@@ -108,12 +115,12 @@ impl TopicCreation {
     }
 
     fn create(&self, topics: Vec<CreatableTopic>, client: Option<ClientIdentity>) {
-        let topics = self.under_way.begin(topics);
+        let topics = self.in_flight.begin(topics);
         if topics.is_empty() {
             return;
         }
-        let (controller, decide) = (self.controller.clone(), if_authorized(self.guard.clone()));
-        let (under_way, refusals) = (self.under_way.clone(), self.refusals.clone());
+        let (controller, decide) = (self.controller.clone(), if_authorized(self.authorizer.clone()));
+        let (in_flight, failures) = (self.in_flight.clone(), self.failures.clone());
         self.runtime.spawn(async move {
             let names: Vec<TopicName> = topics.iter().map(|topic| topic.name.as_str().into()).collect();
             let request = CreateTopicsRequest { topics, timeout_ms: 30_000, ..CreateTopicsRequest::default() };
@@ -122,25 +129,25 @@ impl TopicCreation {
                 None => controller.ask(request).await,
             };
             match answer {
-                Ok(response) => response.topics.iter().for_each(|result| tell(result, &refusals)),
+                Ok(response) => response.topics.iter().for_each(|result| log_result(result, &failures)),
                 Err(error) => tracing::warn!(?names, %error, "cannot create topics on first use"),
             }
-            under_way.end(&names);
+            in_flight.end(&names);
         });
     }
 }
 
 /// Logs the result for a topic.
-fn tell(result: &CreatableTopicResult, refusals: &Refusals) {
+fn log_result(result: &CreatableTopicResult, failures: &LoggedFailures) {
     let (topic, message) = (result.name.as_str(), result.error_message.as_deref().unwrap_or_default());
     match ErrorCode::from_code(result.error_code) {
         Some(ErrorCode::None) => {
-            refusals.forget(topic);
+            failures.forget(topic);
             tracing::info!(topic, "created a topic on first use");
         }
         // Requested again before the new topic was visible on this broker.
         Some(ErrorCode::TopicAlreadyExists) => {}
-        error if refusals.is_new(topic, message) => {
+        error if failures.is_new(topic, message) => {
             tracing::warn!(topic, ?error, message, "cannot create a topic on first use");
         }
         error => tracing::debug!(topic, ?error, message, "still cannot create a topic on first use"),
@@ -157,30 +164,30 @@ mod tests {
 
     #[test]
     fn topic_is_requested_once_until_there_is_a_response() {
-        let under_way = UnderWay::default();
-        assert_eq!(under_way.begin(topics(0..3)), topics(0..3));
-        assert_eq!(under_way.begin(topics(1..5)), topics(3..5));
-        under_way.end(&["t1".into(), "t4".into()]);
-        let again: Vec<_> = under_way.begin(topics(0..5)).into_iter().map(|topic| topic.name).collect();
+        let in_flight = InFlightTopics::default();
+        assert_eq!(in_flight.begin(topics(0..3)), topics(0..3));
+        assert_eq!(in_flight.begin(topics(1..5)), topics(3..5));
+        in_flight.end(&["t1".into(), "t4".into()]);
+        let again: Vec<_> = in_flight.begin(topics(0..5)).into_iter().map(|topic| topic.name).collect();
         assert_eq!(again, ["t1", "t4"]);
     }
 
     #[test]
     fn each_reason_is_logged_once() {
-        let refusals = Refusals::default();
-        let told = ["few brokers", "few brokers", "no disk", "few brokers"].map(|why| refusals.is_new("t", why));
-        assert_eq!(told, [true, false, true, true]);
-        assert!(refusals.is_new("u", "few brokers"));
-        refusals.forget("t");
-        assert!(refusals.is_new("t", "few brokers"));
+        let failures = LoggedFailures::default();
+        let logged = ["few brokers", "few brokers", "no disk", "few brokers"].map(|why| failures.is_new("t", why));
+        assert_eq!(logged, [true, false, true, true]);
+        assert!(failures.is_new("u", "few brokers"));
+        failures.forget("t");
+        assert!(failures.is_new("t", "few brokers"));
     }
 
     #[test]
     fn number_of_pending_topics_is_limited() {
-        let under_way = UnderWay::default();
-        assert_eq!(under_way.begin(topics(0..UNDER_WAY_MAX + 5)), topics(0..UNDER_WAY_MAX));
-        assert_eq!(under_way.begin(topics(UNDER_WAY_MAX..UNDER_WAY_MAX + 1)), []);
-        under_way.end(&["t7".into()]);
-        assert_eq!(under_way.begin(topics(UNDER_WAY_MAX..UNDER_WAY_MAX + 2)).len(), 1);
+        let in_flight = InFlightTopics::default();
+        assert_eq!(in_flight.begin(topics(0..IN_FLIGHT_MAX + 5)), topics(0..IN_FLIGHT_MAX));
+        assert_eq!(in_flight.begin(topics(IN_FLIGHT_MAX..IN_FLIGHT_MAX + 1)), []);
+        in_flight.end(&["t7".into()]);
+        assert_eq!(in_flight.begin(topics(IN_FLIGHT_MAX..IN_FLIGHT_MAX + 2)).len(), 1);
     }
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use dohle_network::{ByteStream, Connect};
-use dohle_oauth::{Outside, TokenSource};
+use dohle_oauth::{OAuthContext, TokenSource};
 use dohle_seams::Environment;
 use dohle_security::login::Exchange;
 use futures_util::future::BoxFuture;
@@ -26,7 +26,7 @@ impl Connect for Tcp {
 /// # Errors
 /// The reason why there is none.
 pub(crate) async fn begin(source: &TokenSource) -> Result<Exchange, String> {
-    let outside =
-        Outside { network: Arc::new(Tcp), environment: Environment::live(Handle::current(), Handle::current()) };
-    source.message(&outside).await.map(Exchange::of_bearer)
+    let oauth =
+        OAuthContext { network: Arc::new(Tcp), environment: Environment::live(Handle::current(), Handle::current()) };
+    source.message(&oauth).await.map(Exchange::of_bearer)
 }

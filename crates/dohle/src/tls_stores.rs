@@ -21,21 +21,21 @@ const READING_MAX: Duration = Duration::from_secs(2);
 
 /// The settings of a listener's stores, with the times at which their files were written.
 #[derive(Clone, Debug, PartialEq)]
-struct Version {
+struct StoreVersion {
     options: TlsOptions,
     written: [Option<SystemTime>; 2],
 }
 
 /// The users of one listener's stores.
 #[derive(Clone, Debug)]
-struct Ends {
-    version: Version,
+struct ListenerTls {
+    version: StoreVersion,
     /// The listener itself.
     server: Option<ServerTls>,
     /// Connections to this listener of other nodes.
     client: Option<ClientTls>,
     /// The last reason against newer stores, which the log has already.
-    refusal: Option<String>,
+    logged_error: Option<String>,
 }
 
 /// The stores of all listeners.
@@ -44,7 +44,7 @@ pub(crate) struct TlsStores {
     environment: Environment,
     config: Mutex<Arc<ServerConfig>>,
     /// By listener. Not locked while a file is read, because every new connection to another node needs it.
-    ends: Mutex<BTreeMap<String, Ends>>,
+    tls: Mutex<BTreeMap<String, ListenerTls>>,
     /// Locked while files are read, so that older stores never replace newer ones.
     reading: Mutex<()>,
     watching: Once,
@@ -55,7 +55,7 @@ impl TlsStores {
         Arc::new(Self {
             environment: environment.clone(),
             config: Mutex::new(Arc::new(config.clone())),
-            ends: Mutex::default(),
+            tls: Mutex::default(),
             reading: Mutex::default(),
             watching: Once::new(),
         })
@@ -67,9 +67,9 @@ impl TlsStores {
     /// If its settings or stores cannot be used.
     pub(crate) async fn server(self: &Arc<Self>, listener: &str) -> Result<ServerTls> {
         let rules = principal_rules(&self.config.lock(), listener)?;
-        self.open(listener, |ends| {
-            let server = ServerTls::new(&ends.version.options)?.with_rules(rules);
-            Ok(ends.server.insert(server).clone())
+        self.open(listener, |tls| {
+            let server = ServerTls::new(&tls.version.options)?.with_rules(rules);
+            Ok(tls.server.insert(server).clone())
         })
         .await
     }
@@ -79,12 +79,12 @@ impl TlsStores {
     /// # Errors
     /// If its settings or stores cannot be used.
     pub(crate) async fn client(self: &Arc<Self>, listener: &str) -> Result<ClientTls> {
-        if let Some(client) = self.ends.lock().get(listener).and_then(|ends| ends.client.clone()) {
+        if let Some(client) = self.tls.lock().get(listener).and_then(|tls| tls.client.clone()) {
             return Ok(client);
         }
-        self.open(listener, |ends| match &ends.client {
+        self.open(listener, |tls| match &tls.client {
             Some(client) => Ok(client.clone()),
-            None => Ok(ends.client.insert(ClientTls::new(&ends.version.options)?).clone()),
+            None => Ok(tls.client.insert(ClientTls::new(&tls.version.options)?).clone()),
         })
         .await
     }
@@ -95,8 +95,8 @@ impl TlsStores {
     /// The reason why those of a listener could not replace the ones in use.
     pub(crate) async fn check(self: &Arc<Self>, changed: ServerConfig) -> Result<()> {
         self.read(move |stores, _| {
-            stores.in_use().iter().try_for_each(|(listener, ends)| {
-                let checked = stores.check_listener(&changed, listener, ends);
+            stores.in_use().iter().try_for_each(|(listener, tls)| {
+                let checked = stores.check_listener(&changed, listener, tls);
                 checked.with_context(|| format!("listener {listener} cannot use the new settings of TLS"))
             })
         })
@@ -129,17 +129,22 @@ impl TlsStores {
     async fn open<T: Send + 'static>(
         self: &Arc<Self>,
         listener: &str,
-        add: impl FnOnce(&mut Ends) -> Result<T> + Send + 'static,
+        add: impl FnOnce(&mut ListenerTls) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         self.watching.call_once(|| drop(self.environment.data_runtime.spawn(Arc::clone(self).watch())));
         let listener = listener.to_owned();
         self.read(move |stores, config| {
-            let mut ends = match stores.in_use().remove(&listener) {
-                Some(ends) => ends,
-                None => Ends { version: stores.version(config, &listener)?, server: None, client: None, refusal: None },
+            let mut tls = match stores.in_use().remove(&listener) {
+                Some(tls) => tls,
+                None => ListenerTls {
+                    version: stores.version(config, &listener)?,
+                    server: None,
+                    client: None,
+                    logged_error: None,
+                },
             };
-            let added = add(&mut ends)?;
-            stores.ends.lock().insert(listener, ends);
+            let added = add(&mut tls)?;
+            stores.tls.lock().insert(listener, tls);
             Ok(added)
         })
         .await
@@ -152,29 +157,29 @@ impl TlsStores {
         }
     }
 
-    fn in_use(&self) -> BTreeMap<String, Ends> {
-        self.ends.lock().clone()
+    fn in_use(&self) -> BTreeMap<String, ListenerTls> {
+        self.tls.lock().clone()
     }
 
-    fn version(&self, config: &ServerConfig, listener: &str) -> Result<Version> {
+    fn version(&self, config: &ServerConfig, listener: &str) -> Result<StoreVersion> {
         let options = options(config, listener, &Surroundings(&*self.environment.disk))?;
         let written = [&options.keys, &options.trust].map(|store| match store {
             Some(Store::File { path, .. }) => std::fs::metadata(path).and_then(|facts| facts.modified()).ok(),
             _ => None,
         });
-        Ok(Version { options, written })
+        Ok(StoreVersion { options, written })
     }
 
-    fn check_listener(&self, config: &ServerConfig, listener: &str, ends: &Ends) -> Result<()> {
+    fn check_listener(&self, config: &ServerConfig, listener: &str, tls: &ListenerTls) -> Result<()> {
         let version = self.version(config, listener)?;
-        if version == ends.version {
+        if version == tls.version {
             return Ok(());
         }
-        let (old, new) = (&ends.version.options, &version.options);
-        if let Some(server) = &ends.server {
+        let (old, new) = (&tls.version.options, &version.options);
+        if let Some(server) = &tls.server {
             server.check_within(new, name_changes(config))?;
         }
-        if ends.client.is_some() || listener == config.inter_broker_listener_name {
+        if tls.client.is_some() || listener == config.inter_broker_listener_name {
             ClientTls::new(new)?;
             // The other nodes probably have stores like the old ones. A node that they refuse could not even undo the change.
             if try_handshake(old, old).is_ok() {
@@ -186,25 +191,25 @@ impl TlsStores {
     }
 
     fn renew(&self, config: &ServerConfig) {
-        for (listener, mut ends) in self.in_use() {
-            let refusal = self.renew_listener(config, &listener, &mut ends).err().map(|error| error.to_string());
-            if let Some(error) = refusal.as_ref().filter(|_| refusal != ends.refusal) {
+        for (listener, mut tls) in self.in_use() {
+            let logged_error = self.renew_listener(config, &listener, &mut tls).err().map(|error| error.to_string());
+            if let Some(error) = logged_error.as_ref().filter(|_| logged_error != tls.logged_error) {
                 tracing::error!(listener, error, "the changed certificates cannot be used; the former ones stay");
             }
-            self.ends.lock().insert(listener, Ends { refusal, ..ends });
+            self.tls.lock().insert(listener, ListenerTls { logged_error, ..tls });
         }
     }
 
-    fn renew_listener(&self, config: &ServerConfig, listener: &str, ends: &mut Ends) -> Result<()> {
+    fn renew_listener(&self, config: &ServerConfig, listener: &str, tls: &mut ListenerTls) -> Result<()> {
         let version = self.version(config, listener)?;
-        if version != ends.version {
-            if let Some(server) = &ends.server {
+        if version != tls.version {
+            if let Some(server) = &tls.server {
                 server.reload_within(&version.options, name_changes(config))?;
             }
-            if let Some(client) = &ends.client {
+            if let Some(client) = &tls.client {
                 client.reload(&version.options)?;
             }
-            ends.version = version;
+            tls.version = version;
             tracing::info!(listener, "new connections use the renewed certificates");
         }
         Ok(())

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use dohle_network::{ByteStream, Connect};
-use dohle_oauth::{Outside, Settings, Validator};
+use dohle_oauth::{OAuthContext, Settings, Validator};
 use dohle_seams::simulated::{SimulatedDisk, world};
 use dohle_security::jaas::parse_module;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
@@ -39,8 +39,8 @@ fn key(owner: u8) -> Ed25519KeyPair {
 }
 
 fn validator(keys: &[u8]) -> Validator {
-    let outside = Outside { network: Arc::new(NoNetwork), environment: world(1, SimulatedDisk::new(1)) };
-    let disk = &outside.environment.disk;
+    let oauth = OAuthContext { network: Arc::new(NoNetwork), environment: world(1, SimulatedDisk::new(1)) };
+    let disk = &oauth.environment.disk;
     let saved = disk.create_directories(Path::new(FOLDER)).and_then(|()| disk.replace_file(Path::new(KEYS_FILE), keys));
     saved.expect("the disk has no faults");
     let property = |name: &str| match name {
@@ -52,7 +52,7 @@ fn validator(keys: &[u8]) -> Validator {
         _ => None,
     };
     let module = parse_module("OAuthBearerLoginModule required;").expect("the module is valid");
-    Validator::start(&Settings { property: &property, module: &module }, &outside).expect("the settings are valid")
+    Validator::start(&Settings { property: &property, module: &module }, &oauth).expect("the settings are valid")
 }
 
 /// Whether the token is accepted with the signature of the issuer, and with that of a stranger. The lines of `data` are header,

@@ -28,9 +28,9 @@ const TIMEOUT_DEFAULT_MS: u64 = 10_000;
 /// As many as Java follows.
 const REDIRECTIONS_MAX: usize = 20;
 
-/// The way to files and services.
+/// The network and the environment with which keys and tokens are fetched.
 #[derive(Clone, Debug)]
-pub struct Outside {
+pub struct OAuthContext {
     /// Opens connections.
     pub network: Arc<dyn Connect>,
     /// The disk, the clock, and the runtime for fetches.
@@ -97,13 +97,13 @@ impl Endpoint {
     }
 
     /// Returns the text without a byte order mark and surrounding white space.
-    pub(crate) async fn fetch(&self, outside: &Outside, form: Option<&Form>) -> Result<String, String> {
+    pub(crate) async fn fetch(&self, oauth: &OAuthContext, form: Option<&Form>) -> Result<String, String> {
         let bytes = match self {
             Self::File(path) => {
-                let (disk, path) = (Arc::clone(&outside.environment.disk), path.clone());
-                outside.environment.offload.run(move || disk.read_to_end(&path)).await
+                let (disk, path) = (Arc::clone(&oauth.environment.disk), path.clone());
+                oauth.environment.offload.run(move || disk.read_to_end(&path)).await
             }
-            Self::Service(service) => service.ask(outside, form).await,
+            Self::Service(service) => service.ask(oauth, form).await,
         };
         let text = String::from_utf8(bytes.map_err(|error| error.to_string())?).map_err(|_| "the text is not UTF-8")?;
         Ok(text.trim_start_matches('\u{feff}').trim().to_owned())
@@ -116,10 +116,10 @@ fn is_usable(url: &Uri) -> bool {
 
 impl Service {
     /// Follows redirections, and returns the body of the last response.
-    async fn ask(&self, outside: &Outside, form: Option<&Form>) -> io::Result<Vec<u8>> {
+    async fn ask(&self, oauth: &OAuthContext, form: Option<&Form>) -> io::Result<Vec<u8>> {
         let mut url = self.url.clone();
         for _ in 0..=REDIRECTIONS_MAX {
-            let response = self.exchange(outside, &url, form).await?;
+            let response = self.exchange(oauth, &url, form).await?;
             let status = response.status();
             if status.is_success() {
                 return Ok(response.into_body().into());
@@ -137,7 +137,7 @@ impl Service {
         Err(io::Error::other(format!("the service redirects more than {REDIRECTIONS_MAX} times")))
     }
 
-    async fn exchange(&self, outside: &Outside, url: &Uri, form: Option<&Form>) -> io::Result<Response<Bytes>> {
+    async fn exchange(&self, oauth: &OAuthContext, url: &Uri, form: Option<&Form>) -> io::Result<Response<Bytes>> {
         self.proxy.iter().try_for_each(|proxy| proxy.check_supported(url)).map_err(io::Error::other)?;
         let proxy = self.proxy.as_ref().filter(|proxy| proxy.serves(url));
         // A proxy passes requests in plain text on by their URL. Encrypted ones go through a tunnel.
@@ -157,22 +157,22 @@ impl Service {
                 .body(body.clone()),
         };
         let request = request.map_err(io::Error::other)?;
-        let stream = timeout(self.connect_timeout, self.connect(outside, url, proxy)).await??;
+        let stream = timeout(self.connect_timeout, self.connect(oauth, url, proxy)).await??;
         timeout(self.read_timeout, http::exchange(stream, request)).await?
     }
 
-    async fn connect(&self, outside: &Outside, url: &Uri, proxy: Option<&Proxy>) -> io::Result<Box<dyn ByteStream>> {
+    async fn connect(&self, oauth: &OAuthContext, url: &Uri, proxy: Option<&Proxy>) -> io::Result<Box<dyn ByteStream>> {
         let host = url.host().unwrap_or_default();
         let mut stream = match proxy {
-            None => outside.network.connect(host.trim_matches(['[', ']']), port(url)).await?,
-            Some(Proxy { host, port, .. }) => (outside.network.connect(host, *port).await)
+            None => oauth.network.connect(host.trim_matches(['[', ']']), port(url)).await?,
+            Some(Proxy { host, port, .. }) => (oauth.network.connect(host, *port).await)
                 .map_err(|error| io::Error::other(format!("cannot reach the proxy {host}:{port}: {error}")))?,
         };
         if let Some(options) = self.tls.clone() {
             if proxy.is_some() {
                 stream = http::tunnel(stream, &format!("{host}:{}", port(url))).await?;
             }
-            let tls = outside.environment.offload.run(move || ClientTls::new(&options)).await;
+            let tls = oauth.environment.offload.run(move || ClientTls::new(&options)).await;
             stream = tls.and_then(|tls| tls.connect(host, stream)).map_err(io::Error::other)?;
             poll_fn(|context| stream.poll_established(context)).await?;
         }

@@ -22,7 +22,7 @@ mod unsigned;
 mod validator;
 
 pub use claims::{Bearer, Rejection};
-pub use endpoint::Outside;
+pub use endpoint::OAuthContext;
 pub use settings::Settings;
 pub use token_source::TokenSource;
 pub use validator::Validator;

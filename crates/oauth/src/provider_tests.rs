@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use crate::endpoint::{Endpoint, Form};
 use crate::jwt::{Jwt, encode};
 use crate::keys::KeySet;
-use crate::{Outside, Settings};
+use crate::{OAuthContext, Settings};
 
 /// Plays every server and proxy. The path `/STATUS?LOCATION` is answered with a redirection, and any other with `found`.
 #[derive(Debug)]
@@ -90,12 +90,12 @@ async fn fetch(url: &str, java_options: &str, has_form: bool) -> String {
     let tls = ServerTls::new(&TlsOptions { keys: Some(Store::Pem { certificates, key }), ..TlsOptions::default() });
     let (requests, received) = mpsc::channel();
     let network = Arc::new(Servers { tls: tls.unwrap(), requests });
-    let outside = Outside { network, environment: world(1, SimulatedDisk::new(1)) };
+    let oauth = OAuthContext { network, environment: world(1, SimulatedDisk::new(1)) };
     let property = |name: &str| (name == "url").then(|| url.to_owned());
     let settings = Settings { property: &property, module: &parse_module(&module).unwrap() };
     let form = has_form.then(|| Form { authorization: "Basic secret".to_owned(), body: String::new() });
     let fetched = match Endpoint::with_options(&settings, "url", JavaOptions(java_options)) {
-        Ok(endpoint) => endpoint.fetch(&outside, form.as_ref()).await,
+        Ok(endpoint) => endpoint.fetch(&oauth, form.as_ref()).await,
         Err(error) => Err(error),
     };
     fetched.map_or_else(

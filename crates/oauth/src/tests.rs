@@ -51,12 +51,12 @@ fn key(number: u8) -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&[number; 32]).unwrap()
 }
 
-impl Outside {
+impl OAuthContext {
     fn with_key(number: u8) -> Self {
-        let outside = Self { network: Arc::new(Silence), environment: world(1, SimulatedDisk::new(1)) };
-        outside.environment.disk.create_directories(Path::new("/etc")).unwrap();
-        outside.publish(number);
-        outside
+        let oauth = Self { network: Arc::new(Silence), environment: world(1, SimulatedDisk::new(1)) };
+        oauth.environment.disk.create_directories(Path::new("/etc")).unwrap();
+        oauth.publish(number);
+        oauth
     }
 
     /// As an editor on Windows would.
@@ -99,7 +99,7 @@ async fn verdict(validator: &Validator, message: &[u8]) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn claims_decide_about_the_user_and_the_session() {
-    let outside = Outside::with_key(1);
+    let oauth = OAuthContext::with_key(1);
     for (setting, changes, expected) in [
         ("", json!({}), "alice for 100 s"),
         ("", json!({"exp": -10, "nbf": 20}), "alice for 20 s"),
@@ -117,26 +117,26 @@ async fn claims_decide_about_the_user_and_the_session() {
         ("expected.issuer=us", json!({"iss": "us"}), "alice for"),
         ("expected.issuer=us", json!({"iss": "them"}), "claim iss"),
     ] {
-        let validator = outside.validator(&[SIGNED, KEYS_IN_FILE, &format!("oauthbearer.{setting}")]).unwrap();
-        let found = verdict(&validator, &outside.login(1, &changes)).await;
+        let validator = oauth.validator(&[SIGNED, KEYS_IN_FILE, &format!("oauthbearer.{setting}")]).unwrap();
+        let found = verdict(&validator, &oauth.login(1, &changes)).await;
         assert!(found.contains(expected), "{setting} {changes}: {found}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn only_an_intact_token_of_the_issuer_passes() {
-    let outside = Outside::with_key(1);
-    let validator = outside.validator(&[SIGNED, KEYS_IN_FILE]).unwrap();
+    let oauth = OAuthContext::with_key(1);
+    let validator = oauth.validator(&[SIGNED, KEYS_IN_FILE]).unwrap();
     let lasting = json!({"exp": 1e6});
     let headers = ["none", "HS256", "ES256"].map(|name| json!({"alg": name})).into_iter();
     let headers = headers.chain([json!({"alg": "EdDSA", "crit": ["x"]}), json!({"alg": "EdDSA", "kid": "other"})]);
-    let mut forged: Vec<_> = headers.map(|header| sasl::encode(&outside.token(1, &header, &lasting), &[])).collect();
-    let valid = outside.login(1, &lasting);
-    forged.extend([outside.login(2, &lasting), [b"n,a=bob", &valid[2..]].concat()]);
+    let mut forged: Vec<_> = headers.map(|header| sasl::encode(&oauth.token(1, &header, &lasting), &[])).collect();
+    let valid = oauth.login(1, &lasting);
+    forged.extend([oauth.login(2, &lasting), [b"n,a=bob", &valid[2..]].concat()]);
     forged.extend((0..valid.len() - 1).map(|size| valid[..size].to_vec()));
     for position in ("n,,.auth=Bearer ".len()..valid.len() - 2).cycle().take(3000) {
         let mut changed = valid.clone();
-        changed[position] ^= 1 + outside.environment.randomness.below(127) as u8;
+        changed[position] ^= 1 + oauth.environment.randomness.below(127) as u8;
         forged.push(changed);
     }
     for message in forged {
@@ -147,26 +147,26 @@ async fn only_an_intact_token_of_the_issuer_passes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_key_counts_at_once_and_known_ones_outlast_a_failure() {
-    let outside = Outside::with_key(1);
-    let validator = outside.validator(&[SIGNED, KEYS_IN_FILE]).unwrap();
-    let with_key = async |number| verdict(&validator, &outside.login(number, &json!({}))).await;
+    let oauth = OAuthContext::with_key(1);
+    let validator = oauth.validator(&[SIGNED, KEYS_IN_FILE]).unwrap();
+    let with_key = async |number| verdict(&validator, &oauth.login(number, &json!({}))).await;
     assert!(with_key(1).await.starts_with("alice"));
-    outside.publish(2);
+    oauth.publish(2);
     assert!(with_key(2).await.starts_with("alice") && with_key(1).await.starts_with("invalid"));
-    outside.save("/etc/the keys", "{");
+    oauth.save("/etc/the keys", "{");
     sleep(Duration::from_secs(60)).await;
     assert!(with_key(3).await.starts_with("undecided: cannot get the keys from /etc/the keys: the keys are not JSON"));
     assert!(with_key(2).await.starts_with("alice"));
-    outside.publish(3);
+    oauth.publish(3);
     sleep(Duration::from_secs(11)).await;
     assert!(with_key(2).await.starts_with("invalid"));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_login_waits_five_seconds_for_a_silent_service() {
-    let (outside, started) = (Outside::with_key(1), Instant::now());
-    let validator = outside.validator(&[SIGNED, "oauthbearer.jwks.endpoint.url=http://localhost/keys"]).unwrap();
-    assert!(verdict(&validator, &outside.login(1, &json!({}))).await.starts_with("undecided"));
+    let (oauth, started) = (OAuthContext::with_key(1), Instant::now());
+    let validator = oauth.validator(&[SIGNED, "oauthbearer.jwks.endpoint.url=http://localhost/keys"]).unwrap();
+    assert!(verdict(&validator, &oauth.login(1, &json!({}))).await.starts_with("undecided"));
     assert_eq!(started.elapsed().as_secs(), 5);
 }
 
@@ -185,10 +185,10 @@ async fn requests_cause_one_fetch_a_second_at_most() {
 
 #[tokio::test(start_paused = true)]
 async fn unsigned_tokens_need_their_handler_and_are_renewed() {
-    let outside = Outside::with_key(1);
-    assert!(outside.validator(&[KEYS_IN_FILE]).unwrap_err().contains("handler.class is missing"));
-    assert!(outside.validator(&[SIGNED]).unwrap_err().contains("jwks.endpoint.url is missing"));
-    assert!(outside.validator(&[SIGNED, KEYS_IN_FILE, "oauthbearer.jwt.validator.class=@ClientJwtValidator"]).is_err());
+    let oauth = OAuthContext::with_key(1);
+    assert!(oauth.validator(&[KEYS_IN_FILE]).unwrap_err().contains("handler.class is missing"));
+    assert!(oauth.validator(&[SIGNED]).unwrap_err().contains("jwks.endpoint.url is missing"));
+    assert!(oauth.validator(&[SIGNED, KEYS_IN_FILE, "oauthbearer.jwt.validator.class=@ClientJwtValidator"]).is_err());
     let options = r#"unsecuredLoginStringClaim_sub="bob" unsecuredLoginListClaim_scope="|read|write""#;
     let source = with_settings(&[], options, TokenSource::new).unwrap();
     for (lines, scope, expected) in [
@@ -197,8 +197,8 @@ async fn unsigned_tokens_need_their_handler_and_are_renewed() {
         (&[SIGNED, KEYS_IN_FILE], "write", "invalid: the algorithm"),
     ] {
         let options = format!("unsecuredValidatorRequiredScope={scope}");
-        let validator = with_settings(lines, &options, |settings| Validator::start(settings, &outside)).unwrap();
-        let found = verdict(&validator, &source.message(&outside).await.unwrap()).await;
+        let validator = with_settings(lines, &options, |settings| Validator::start(settings, &oauth)).unwrap();
+        let found = verdict(&validator, &source.message(&oauth).await.unwrap()).await;
         assert!(found.starts_with(expected), "{found}");
         sleep(Duration::from_secs(5000)).await;
     }
@@ -206,18 +206,18 @@ async fn unsigned_tokens_need_their_handler_and_are_renewed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_token_is_used_until_it_expires_if_there_is_no_newer_one() {
-    let outside = Outside::with_key(1);
+    let oauth = OAuthContext::with_key(1);
     let lines = [
         "login.callback.handler.class=@OAuthBearerLoginCallbackHandler",
         "oauthbearer.token.endpoint.url=file:/etc/token",
     ];
     let source = with_settings(&lines, "", TokenSource::new).unwrap();
-    let expected = outside.login(1, &json!({}));
-    outside.save("/etc/token", sasl::decode(&expected).unwrap().0);
+    let expected = oauth.login(1, &json!({}));
+    oauth.save("/etc/token", sasl::decode(&expected).unwrap().0);
     for _ in 0..2 {
-        assert_eq!(source.message(&outside).await.as_ref(), Ok(&expected));
-        outside.save("/etc/token", "nonsense");
+        assert_eq!(source.message(&oauth).await.as_ref(), Ok(&expected));
+        oauth.save("/etc/token", "nonsense");
         sleep(Duration::from_secs(99)).await;
     }
-    assert!(source.message(&outside).await.unwrap_err().contains("is no JWT"));
+    assert!(source.message(&oauth).await.unwrap_err().contains("is no JWT"));
 }

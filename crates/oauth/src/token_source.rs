@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use dohle_seams::RandomnessExt as _;
 use serde_json::Value;
 
-use crate::endpoint::{Endpoint, Form, Outside};
+use crate::endpoint::{Endpoint, Form, OAuthContext};
 use crate::jwt::Jwt;
 use crate::refreshed::{Backoff, Refreshed};
 use crate::sasl;
@@ -91,14 +91,14 @@ impl TokenSource {
     ///
     /// # Errors
     /// Why there is no token.
-    pub async fn message(&self, outside: &Outside) -> Result<Vec<u8>, String> {
+    pub async fn message(&self, oauth: &OAuthContext) -> Result<Vec<u8>, String> {
         let current = self.current.get_or_init(|| {
-            let (origin, schedule, own) = (Arc::clone(&self.origin), self.schedule, outside.clone());
-            Refreshed::start(&outside.environment.control_runtime, self.backoff, move || {
+            let (origin, schedule, own) = (Arc::clone(&self.origin), self.schedule, oauth.clone());
+            Refreshed::start(&oauth.environment.control_runtime, self.backoff, move || {
                 next_token(Arc::clone(&origin), schedule, own.clone())
             })
         });
-        let token = current.suitable(|token| token.expires_ms > outside.environment.clock.now_ms()).await?;
+        let token = current.suitable(|token| token.expires_ms > oauth.environment.clock.now_ms()).await?;
         Ok(sasl::encode(&token.ok_or("the new token has expired already")?.text, &self.extensions))
     }
 
@@ -108,12 +108,12 @@ impl TokenSource {
     }
 }
 
-async fn next_token(origin: Arc<Origin>, schedule: Schedule, outside: Outside) -> Result<(Token, Duration), String> {
-    let clock = &outside.environment.clock;
+async fn next_token(origin: Arc<Origin>, schedule: Schedule, oauth: OAuthContext) -> Result<(Token, Duration), String> {
+    let clock = &oauth.environment.clock;
     let text = match &*origin {
         Origin::Unsigned(template) => template.token(clock.now_ms()),
         Origin::Endpoint(endpoint, form) => {
-            let text = endpoint.fetch(&outside, form.as_ref()).await;
+            let text = endpoint.fetch(&oauth, form.as_ref()).await;
             let text = text.and_then(|text| if form.is_some() { token_in(&text) } else { Ok(text) });
             text.map_err(|error| format!("cannot get a token from {endpoint}: {error}"))?
         }
@@ -122,7 +122,7 @@ async fn next_token(origin: Arc<Origin>, schedule: Schedule, outside: Outside) -
     let expires_ms = expires_ms.ok_or_else(|| format!("the token from {URL} is no JWT with a claim exp"))?;
     let left_ms = u64::try_from(expires_ms.saturating_sub(clock.now_ms()));
     let left = Duration::from_millis(left_ms.map_err(|_| format!("the token from {URL} has expired"))?);
-    let chance = outside.environment.randomness.below(1000) as f64 / 1000.0;
+    let chance = oauth.environment.randomness.below(1000) as f64 / 1000.0;
     let mut due = left.mul_f64(schedule.factor + schedule.jitter * chance).min(left);
     if schedule.period_min + schedule.buffer <= left {
         due = due.clamp(schedule.period_min, left - schedule.buffer);

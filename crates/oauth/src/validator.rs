@@ -8,7 +8,7 @@ use dohle_seams::WallClock;
 use tokio::time::timeout;
 
 use crate::claims::{Bearer, ClaimRules, Rejection, invalid};
-use crate::endpoint::{Endpoint, Outside};
+use crate::endpoint::{Endpoint, OAuthContext};
 use crate::jwt::Jwt;
 use crate::keys::{ALGORITHMS, KeySet};
 use crate::refreshed::Refreshed;
@@ -44,7 +44,7 @@ impl Validator {
     ///
     /// # Errors
     /// If a setting is invalid, or if signatures would go unchecked although the handler for unsigned tokens is not named.
-    pub fn start(settings: &Settings<'_>, outside: &Outside) -> Result<Self, String> {
+    pub fn start(settings: &Settings<'_>, oauth: &OAuthContext) -> Result<Self, String> {
         let (rules, keys) = match settings.class(HANDLER, &[SIGNED, UNSIGNED])? {
             Some(UNSIGNED) => {
                 tracing::warn!("a listener accepts unsigned tokens: its clients can log in under any name");
@@ -53,7 +53,7 @@ impl Validator {
             Some(_) => {
                 settings
                     .class("sasl.oauthbearer.jwt.validator.class", &["DefaultJwtValidator", "BrokerJwtValidator"])?;
-                (ClaimRules::for_signed(settings)?, Some(follow_keys(settings, outside)?))
+                (ClaimRules::for_signed(settings)?, Some(follow_keys(settings, oauth)?))
             }
             None => {
                 return Err(format!(
@@ -62,7 +62,7 @@ impl Validator {
                 ));
             }
         };
-        Ok(Self { rules, keys, clock: Arc::clone(&outside.environment.clock) })
+        Ok(Self { rules, keys, clock: Arc::clone(&oauth.environment.clock) })
     }
 
     /// Checks a client's first message. If no known key has signed its token, waits up to 5 seconds for the current keys.
@@ -107,18 +107,18 @@ impl Validator {
     }
 }
 
-fn follow_keys(settings: &Settings<'_>, outside: &Outside) -> Result<Refreshed<KeySet>, String> {
+fn follow_keys(settings: &Settings<'_>, oauth: &OAuthContext) -> Result<Refreshed<KeySet>, String> {
     let endpoint = Endpoint::new(settings, &format!("{KEYS}.url"))?;
     let interval = match endpoint {
         Endpoint::File(_) => FILE_INTERVAL,
         Endpoint::Service(_) => settings.milliseconds(&format!("{KEYS}.refresh.ms"), 3_600_000)?,
     };
-    let shared = Arc::new((endpoint, outside.clone()));
-    Ok(Refreshed::start(&outside.environment.data_runtime, settings.backoff(KEYS)?, move || {
+    let shared = Arc::new((endpoint, oauth.clone()));
+    Ok(Refreshed::start(&oauth.environment.data_runtime, settings.backoff(KEYS)?, move || {
         let shared = Arc::clone(&shared);
         async move {
-            let (endpoint, outside) = &*shared;
-            let keys = endpoint.fetch(outside, None).await.and_then(|text| KeySet::parse(&text));
+            let (endpoint, oauth) = &*shared;
+            let keys = endpoint.fetch(oauth, None).await.and_then(|text| KeySet::parse(&text));
             Ok((keys.map_err(|error| format!("cannot get the keys from {endpoint}: {error}"))?, interval))
         }
     }))

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dohle_config::{Listener, ServerConfig};
 use dohle_network::{CloseReason, Connection, Outcome, Response};
-use dohle_oauth::Outside;
+use dohle_oauth::OAuthContext;
 use dohle_protocol::header::RequestHeader;
 use dohle_protocol::messages::{
     ApiVersionsRequest, ApiVersionsResponse, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
@@ -19,7 +19,7 @@ use dohle_security::{Principal, Session};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use crate::authentication::mechanisms::{Exchange, LoginError, Mechanism, Step, mechanism};
+use crate::authentication::mechanisms::{Exchange, Mechanism, SaslConfigError, Step, mechanism};
 use crate::authentication::scram_users::ScramUsers;
 use crate::request::response::encode;
 
@@ -29,7 +29,7 @@ const FRAMED_FROM: i16 = 1;
 
 /// What the clients of one listener log in with.
 #[derive(Debug)]
-pub(crate) struct Gate {
+pub(crate) struct Authenticator {
     mechanisms: Vec<Mechanism>,
     users: ScramUsers,
     randomness: Arc<dyn Randomness>,
@@ -41,9 +41,9 @@ pub(crate) struct Gate {
     receive_max: usize,
 }
 
-/// The gates of the listeners with SASL, by name.
+/// The authenticators of the listeners with SASL, by name.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Gates(Arc<BTreeMap<String, Arc<Gate>>>);
+pub(crate) struct Authenticators(Arc<BTreeMap<String, Arc<Authenticator>>>);
 
 /// How far a connection has come.
 #[derive(Debug, Default)]
@@ -81,10 +81,10 @@ impl Stage {
     }
 }
 
-/// What the gate remembers about a connection. `None` on a listener without SASL.
-type Progress = Option<(Arc<Gate>, Mutex<Stage>)>;
+/// What the authenticator remembers about a connection. `None` on a listener without SASL.
+type Progress = Option<(Arc<Authenticator>, Mutex<Stage>)>;
 
-impl Gates {
+impl Authenticators {
     /// Reads the login settings of the listeners with SASL.
     ///
     /// # Errors
@@ -93,14 +93,14 @@ impl Gates {
         listeners: &[Listener],
         config: &ServerConfig,
         users: &ScramUsers,
-        outside: &Outside,
-    ) -> Result<Self, LoginError> {
+        oauth: &OAuthContext,
+    ) -> Result<Self, SaslConfigError> {
         let secured = listeners.iter().filter(|listener| listener.protocol.has_sasl());
-        let gates = secured.map(|listener| {
-            let gate = Gate::new(&listener.name, config, users.clone(), outside)?;
-            Ok((listener.name.clone(), Arc::new(gate)))
+        let authenticators = secured.map(|listener| {
+            let authenticator = Authenticator::new(&listener.name, config, users.clone(), oauth)?;
+            Ok((listener.name.clone(), Arc::new(authenticator)))
         });
-        Ok(Self(Arc::new(gates.collect::<Result<_, LoginError>>()?)))
+        Ok(Self(Arc::new(authenticators.collect::<Result<_, SaslConfigError>>()?)))
     }
 
     /// Whether there is any listener with SASL.
@@ -110,23 +110,25 @@ impl Gates {
 
     /// The size of the largest frame that is received, unless the client has logged in.
     pub(crate) fn receive_max(&self, connection: &Connection) -> Option<usize> {
-        let (gate, stage) = self.progress(connection)?.as_ref()?;
-        (!matches!(*stage.lock(), Stage::In(_) | Stage::Renewing { .. })).then_some(gate.receive_max)
+        let (authenticator, stage) = self.progress(connection)?.as_ref()?;
+        (!matches!(*stage.lock(), Stage::In(_) | Stage::Renewing { .. })).then_some(authenticator.receive_max)
     }
 
     fn progress<'a>(&self, connection: &'a Connection) -> Option<&'a Progress> {
-        let gate_of = || self.0.get(connection.listener_name()).map(|gate| (Arc::clone(gate), Mutex::default()));
+        let gate_of = || {
+            self.0.get(connection.listener_name()).map(|authenticator| (Arc::clone(authenticator), Mutex::default()))
+        };
         self.are_closed().then(|| connection.remember(gate_of))
     }
 
     /// Handles a frame that belongs to a login, or comes before it. Returns `None` if the request may be served.
     pub(crate) async fn receive(&self, connection: &Connection, frame: &Bytes) -> Option<Outcome> {
-        let (gate, stage) = self.progress(connection)?.as_ref()?;
-        gate.judge(stage, frame).await;
-        let (outcome, delay) = gate.receive(connection, &mut stage.lock(), frame)?;
+        let (authenticator, stage) = self.progress(connection)?.as_ref()?;
+        authenticator.judge(stage, frame).await;
+        let (outcome, delay) = authenticator.receive(connection, &mut stage.lock(), frame)?;
         if delay {
             tracing::info!(listener = connection.listener_name(), peer = %connection.peer_address().ip(), "failed authentication");
-            sleep(gate.failure_delay).await;
+            sleep(authenticator.failure_delay).await;
         }
         Some(outcome)
     }
@@ -136,12 +138,17 @@ fn close(reason: &str) -> Option<(Outcome, bool)> {
     Some((Outcome::Close { reason: CloseReason::NotAuthenticated(reason.to_owned()) }, false))
 }
 
-impl Gate {
-    fn new(listener: &str, config: &ServerConfig, users: ScramUsers, outside: &Outside) -> Result<Self, LoginError> {
+impl Authenticator {
+    fn new(
+        listener: &str,
+        config: &ServerConfig,
+        users: ScramUsers,
+        oauth: &OAuthContext,
+    ) -> Result<Self, SaslConfigError> {
         let mechanisms = config.list_of_listener(listener, "sasl.enabled.mechanisms");
         let mechanisms = mechanisms
             .iter()
-            .map(|name| mechanism(config, listener, name, &users, outside))
+            .map(|name| mechanism(config, listener, name, &users, oauth))
             .collect::<Result<Vec<_>, _>>()?;
         let milliseconds =
             |text: Option<String>| text?.parse().ok().filter(|value| *value > 0).map(Duration::from_millis);
@@ -151,7 +158,7 @@ impl Gate {
             session_max: mechanisms.iter().map(session_max).collect(),
             mechanisms,
             users,
-            randomness: Arc::clone(&outside.environment.randomness),
+            randomness: Arc::clone(&oauth.environment.randomness),
             failure_delay: milliseconds(config.text_of_listener(listener, "connection.failed.authentication.delay.ms"))
                 .unwrap_or_default(),
             receive_max: config

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
-use dohle_oauth::{Bearer, Outside, Rejection, Settings, Validator};
+use dohle_oauth::{Bearer, OAuthContext, Rejection, Settings, Validator};
 use dohle_seams::Randomness;
 use dohle_security::jaas::{LoginModule, parse_module};
 use dohle_security::scram::{ScramError, ScramHash, ScramKeys, ScramServer};
@@ -39,7 +39,7 @@ pub(super) enum Step {
 /// A setting with which nobody could log in.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct LoginError(pub(crate) String);
+pub struct SaslConfigError(pub(crate) String);
 
 /// A mechanism that a listener offers.
 #[derive(Debug)]
@@ -161,13 +161,17 @@ pub(crate) fn nonce(randomness: &dyn Randomness) -> String {
 }
 
 /// The login module of a mechanism on a listener.
-pub(crate) fn login_module(config: &ServerConfig, listener: &str, mechanism: &str) -> Result<LoginModule, LoginError> {
+pub(crate) fn login_module(
+    config: &ServerConfig,
+    listener: &str,
+    mechanism: &str,
+) -> Result<LoginModule, SaslConfigError> {
     let property =
         format!("listener.name.{}.{}.sasl.jaas.config", listener.to_ascii_lowercase(), mechanism.to_ascii_lowercase());
     let text = config
         .jaas_of_listener(listener, mechanism)
-        .ok_or_else(|| LoginError(format!("listener {listener} uses {mechanism}, but {property} is missing")))?;
-    parse_module(text).map_err(|error| LoginError(format!("{property}: {error}")))
+        .ok_or_else(|| SaslConfigError(format!("listener {listener} uses {mechanism}, but {property} is missing")))?;
+    parse_module(text).map_err(|error| SaslConfigError(format!("{property}: {error}")))
 }
 
 /// Reads the settings of OAUTHBEARER on a listener.
@@ -175,11 +179,12 @@ pub(crate) fn with_oauth_settings<T>(
     config: &ServerConfig,
     listener: &str,
     read: impl FnOnce(&Settings<'_>) -> Result<T, String>,
-) -> Result<T, LoginError> {
+) -> Result<T, SaslConfigError> {
     let module = login_module(config, listener, dohle_oauth::MECHANISM)?;
     let property = |name: &str| config.text_of_mechanism(listener, dohle_oauth::MECHANISM, name);
-    read(&Settings { property: &property, module: &module })
-        .map_err(|error| LoginError(format!("listener.name.{}.oauthbearer: {error}", listener.to_ascii_lowercase())))
+    read(&Settings { property: &property, module: &module }).map_err(|error| {
+        SaslConfigError(format!("listener.name.{}.oauthbearer: {error}", listener.to_ascii_lowercase()))
+    })
 }
 
 pub(super) fn mechanism(
@@ -187,10 +192,10 @@ pub(super) fn mechanism(
     listener: &str,
     name: &str,
     users: &ScramUsers,
-    outside: &Outside,
-) -> Result<Mechanism, LoginError> {
+    oauth: &OAuthContext,
+) -> Result<Mechanism, SaslConfigError> {
     if name == dohle_oauth::MECHANISM {
-        return with_oauth_settings(config, listener, |it| Validator::start(it, outside)).map(Mechanism::Bearer);
+        return with_oauth_settings(config, listener, |it| Validator::start(it, oauth)).map(Mechanism::Bearer);
     }
     if name == PLAIN {
         let module = login_module(config, listener, name)?;
@@ -198,7 +203,7 @@ pub(super) fn mechanism(
         return Ok(Mechanism::Plain(module));
     }
     let Some(hash) = ScramHash::ALL.into_iter().find(|hash| hash.mechanism() == name) else {
-        return Err(LoginError(format!(
+        return Err(SaslConfigError(format!(
             "listener {listener}: the SASL mechanism {name} is not supported. Set sasl.enabled.mechanisms to SCRAM-SHA-512, \
              SCRAM-SHA-256, PLAIN or OAUTHBEARER"
         )));

@@ -5,7 +5,7 @@ mod empty_passwords;
 mod mechanisms;
 mod scram_users;
 
-pub(crate) use authenticator::Gates;
-pub use mechanisms::LoginError;
+pub(crate) use authenticator::Authenticators;
+pub use mechanisms::SaslConfigError;
 pub(crate) use mechanisms::{login_module, nonce, with_oauth_settings};
 pub(crate) use scram_users::ScramUsers;

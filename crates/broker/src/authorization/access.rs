@@ -26,33 +26,33 @@ const CHANGES: [Operation; 4] = [Operation::Create, Operation::Delete, Operation
 
 /// A node's authorizer, and the log of its decisions.
 #[derive(Debug)]
-pub(crate) struct Guard {
-    authorizer: Authorizer,
+pub(crate) struct AuditedAuthorizer {
+    standard: Authorizer,
     audit_log: Option<Arc<AuditLog>>,
 }
 
-impl Guard {
-    /// The guard for a node's settings, or `None` if everyone may do everything.
+impl AuditedAuthorizer {
+    /// Returns the authorizer for a node's settings, or `None` if everyone may do everything.
     pub(crate) fn new(config: &ServerConfig, environment: &Environment) -> Option<Arc<Self>> {
         let settings = config.authorizer()?;
         let super_users = settings.super_users.iter().map(|(kind, name)| Principal::new(kind, name)).collect();
-        let authorizer =
+        let standard =
             Authorizer { super_users, allow_everyone_if_no_acl_found: settings.allow_everyone_if_no_acl_found };
         let audit_log = settings.audit_log.map(|path| AuditLog::new(path, environment));
-        Some(Arc::new(Self { authorizer, audit_log }))
+        Some(Arc::new(Self { standard, audit_log }))
     }
 
-    /// The guard of a node that does not know the ACLs yet. As in Kafka, it admits only super users.
+    /// Returns the authorizer for a node that does not know the ACLs yet. As in Kafka, it admits only super users.
     pub(crate) fn before_acls_are_loaded(&self) -> Arc<Self> {
-        let authorizer = Authorizer { allow_everyone_if_no_acl_found: false, ..self.authorizer.clone() };
-        Arc::new(Self { authorizer, audit_log: self.audit_log.clone() })
+        let standard = Authorizer { allow_everyone_if_no_acl_found: false, ..self.standard.clone() };
+        Arc::new(Self { standard, audit_log: self.audit_log.clone() })
     }
 }
 
 /// What one request may do. Exists only if the node has an authorizer.
 #[derive(Clone, Debug)]
 pub(crate) struct Access {
-    guard: Arc<Guard>,
+    authorizer: Arc<AuditedAuthorizer>,
     /// The metadata at the start of the request, with the ACLs.
     image: Arc<Image>,
     principal: Principal,
@@ -66,7 +66,7 @@ pub(crate) struct Access {
 impl Access {
     /// `creates_topics` says whether this node creates topics on first use.
     pub(crate) fn new(
-        guard: Arc<Guard>,
+        authorizer: Arc<AuditedAuthorizer>,
         image: Arc<Image>,
         connection: &Connection,
         api: ApiKey,
@@ -74,7 +74,7 @@ impl Access {
     ) -> Self {
         let principal = connection.session().principal().clone();
         Self {
-            guard,
+            authorizer,
             image,
             principal,
             host: connection.peer_address().ip(),
@@ -85,16 +85,21 @@ impl Access {
     }
 
     /// What a client may do according to the controller, after the node that it is connected to has allowed its request.
-    pub(crate) fn at_controller(guard: Arc<Guard>, image: Arc<Image>, client: &ClientIdentity, api: ApiKey) -> Self {
+    pub(crate) fn at_controller(
+        authorizer: Arc<AuditedAuthorizer>,
+        image: Arc<Image>,
+        client: &ClientIdentity,
+        api: ApiKey,
+    ) -> Self {
         let (principal, host) = (client.principal.clone(), client.address);
-        Self { guard, image, principal, host, api, creates_topics: false, is_second_check: true }
+        Self { authorizer, image, principal, host, api, creates_topics: false, is_second_check: true }
     }
 
     /// The topics that the client may see under the ACLs of the moment, for a request that waits for a long time.
     pub(crate) fn visible_topics(&self, image: &Arc<ArcSwap<Image>>) -> TopicFilter {
         let (access, image) = (self.clone(), Arc::clone(image));
         TopicFilter::new(move |name| {
-            Self { image: image.load_full(), ..access.clone() }.includes(Operation::Describe, ResourceType::Topic, name)
+            Self { image: image.load_full(), ..access.clone() }.permits(Operation::Describe, ResourceType::Topic, name)
         })
     }
 
@@ -108,14 +113,14 @@ impl Access {
         self.creates_topics
     }
 
-    /// The names of the topics with which the client may do something.
-    pub(crate) fn topics_included(&self, operation: Operation) -> impl Iterator<Item = &str> {
+    /// The names of the topics for which the client is allowed an operation.
+    pub(crate) fn permitted_topics(&self, operation: Operation) -> impl Iterator<Item = &str> {
         let names = self.image.topics().map(|topic| topic.name.as_str());
-        names.filter(move |name| self.includes(operation, ResourceType::Topic, name))
+        names.filter(move |name| self.permits(operation, ResourceType::Topic, name))
     }
 
     fn authorize<'a>(&'a self, operation: Operation, resource: ResourceType, name: &'a str) -> AuthorizationResult<'a> {
-        self.guard.authorizer.authorize(self.image.acls(), (&self.principal, self.host), operation, (resource, name))
+        self.authorizer.standard.authorize(self.image.acls(), (&self.principal, self.host), operation, (resource, name))
     }
 
     /// Whether the client may do what it has asked for. A denial is logged as in Kafka.
@@ -130,12 +135,12 @@ impl Access {
         result.is_allowed
     }
 
-    /// Adds a decision to the audit log, unless it only allows to look or to use.
+    /// Adds a decision to the audit log, unless it allows an operation that changes nothing in the metadata.
     pub(crate) fn record(&self, allowed: bool, operation: Operation, resource: ResourceType, name: &str) {
-        if let Some(log) = &self.guard.audit_log
+        if let Some(log) = &self.authorizer.audit_log
             && (!allowed || (CHANGES.contains(&operation) && !self.is_second_check))
         {
-            log.note(&Decision {
+            log.record(&Decision {
                 allowed,
                 principal: self.principal.to_string(),
                 host: self.host,
@@ -219,19 +224,19 @@ impl Access {
     }
 
     /// Whether the client may do something with a resource that it has not asked for by name. Denials are not logged.
-    pub(crate) fn includes(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
+    pub(crate) fn permits(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
         self.authorize(operation, resource, name).is_allowed
     }
 
-    /// Like [`includes`](Self::includes), for the cluster.
-    pub(crate) fn cluster_includes(&self, operation: Operation) -> bool {
-        self.includes(operation, ResourceType::Cluster, CLUSTER_NAME)
+    /// Like [`permits`](Self::permits), for the cluster.
+    pub(crate) fn permits_on_cluster(&self, operation: Operation) -> bool {
+        self.permits(operation, ResourceType::Cluster, CLUSTER_NAME)
     }
 
     /// Whether the client may write to any topic.
     pub(crate) fn writes_any_topic(&self) -> bool {
         let client = (&self.principal, self.host);
-        self.guard.authorizer.authorize_by_resource_type(
+        self.authorizer.standard.authorize_by_resource_type(
             self.image.acls(),
             client,
             Operation::Write,
@@ -243,7 +248,7 @@ impl Access {
     pub(crate) fn operations(&self, operations: i32, resource: ResourceType, name: &str) -> i32 {
         let is_allowed = |code: &i8| {
             operations & (1 << code) != 0
-                && Operation::from_code(*code).is_some_and(|operation| self.includes(operation, resource, name))
+                && Operation::from_code(*code).is_some_and(|operation| self.permits(operation, resource, name))
         };
         (0..31).filter(is_allowed).fold(0, |field, code| field | (1 << code))
     }

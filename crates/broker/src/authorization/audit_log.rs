@@ -34,16 +34,17 @@ pub(crate) struct Decision<'a> {
 }
 
 #[derive(Debug, Default)]
-struct Pending {
+struct PendingLines {
     lines: Vec<u8>,
-    is_written: bool,
+    /// Whether a task is writing lines, and will write these, too.
+    is_writing: bool,
     /// Decisions without a line, because the disk was too slow.
     lost: u64,
     /// When each recent decision got its line, and how often it was repeated since.
     recent: HashMap<String, (i64, u64)>,
 }
 
-impl Pending {
+impl PendingLines {
     /// Adds a decision, given as a JSON object.
     fn add(&mut self, decision: String, now_ms: i64) {
         let mut repeated = 0;
@@ -76,7 +77,7 @@ pub(crate) struct AuditLog {
     path: PathBuf,
     environment: Environment,
     writing: Arc<dyn Offload>,
-    pending: Mutex<Pending>,
+    pending: Mutex<PendingLines>,
 }
 
 impl AuditLog {
@@ -86,12 +87,12 @@ impl AuditLog {
     }
 
     /// Adds a decision. Does not wait for the disk.
-    pub(crate) fn note(self: &Arc<Self>, decision: &Decision<'_>) {
+    pub(crate) fn record(self: &Arc<Self>, decision: &Decision<'_>) {
         let Ok(text) = serde_json::to_string(decision) else { return };
         let mut pending = self.pending.lock();
         pending.add(text, self.environment.clock.now_ms());
-        if !pending.is_written && !pending.lines.is_empty() {
-            pending.is_written = true;
+        if !pending.is_writing && !pending.lines.is_empty() {
+            pending.is_writing = true;
             let log = Arc::clone(self);
             self.writing.spawn(Box::new(move || log.write()));
         }
@@ -101,7 +102,7 @@ impl AuditLog {
         loop {
             let lines = {
                 let mut pending = self.pending.lock();
-                pending.is_written = !pending.lines.is_empty();
+                pending.is_writing = !pending.lines.is_empty();
                 std::mem::take(&mut pending.lines)
             };
             if lines.is_empty() {
@@ -137,7 +138,7 @@ mod tests {
 
     #[test]
     fn repeated_decisions_are_counted() {
-        let mut pending = Pending::default();
+        let mut pending = PendingLines::default();
         for second in 0..12 {
             pending.add("{\"name\":\"a\"}".to_owned(), second * 1000);
         }

@@ -11,7 +11,7 @@ use dohle_security::Operation;
 use tokio::time::sleep;
 
 use crate::authorization::access::Access;
-use crate::dispatch::dispatcher::{Offer, Request};
+use crate::dispatch::dispatcher::{Apis, Request};
 use crate::handlers::produce::{self, ProduceTurn};
 use crate::handlers::{self, fetch};
 use crate::request::context::RequestContext;
@@ -23,9 +23,9 @@ const FIRST_SIGN_MAX: Duration = Duration::from_millis(5);
 
 /// Answers the requests on a broker's listeners.
 #[derive(Debug)]
-pub(crate) struct BrokerService(pub(crate) Arc<BrokerState>);
+pub(crate) struct BrokerApis(pub(crate) Arc<BrokerState>);
 
-impl Offer for BrokerService {
+impl Apis for BrokerApis {
     type Turn = ProduceTurn;
 
     fn versions(&self, key: ApiKey) -> Option<VersionRange> {
@@ -35,18 +35,18 @@ impl Offer for BrokerService {
     async fn serve(&self, request: Request<'_>, turn: &mut ProduceTurn) -> Result<Outcome, DecodeError> {
         let Request { connection, header, sender, key, body, size_bytes } = request;
         let image = self.0.image.load_full();
-        let access = self.0.guard.as_ref().map(|guard| {
+        let access = self.0.authorizer.as_ref().map(|authorizer| {
             let creates_topics = self.0.config.auto_create_topics_enable;
-            Access::new(Arc::clone(guard), Arc::clone(&image), connection, key, creates_topics)
+            Access::new(Arc::clone(authorizer), Arc::clone(&image), connection, key, creates_topics)
         });
         // Quotas must not hold up replication or transactions. Nodes never produce.
         let is_from_node = || {
             matches!(sender, Sender::Node(_))
                 && key != ApiKey::Produce
-                && access.as_ref().is_none_or(|access| access.cluster_includes(Operation::ClusterAction))
+                && access.as_ref().is_none_or(|access| access.permits_on_cluster(Operation::ClusterAction))
         };
         let is_metered = image.accounts().quota_table().limits_clients() && !is_from_node();
-        let meter = if is_metered { self.0.ledgers.meter(&image, connection, header) } else { Meter::default() };
+        let meter = if is_metered { self.0.quota_manager.meter(&image, connection, header) } else { Meter::default() };
         let context = RequestContext { broker: &self.0, connection, header, size_bytes, image, access, meter };
         if context.meter.is_timed() {
             // Boxed, so that connections without this quota have a smaller task.
@@ -73,8 +73,8 @@ async fn dispatch(
 ) -> Result<Outcome, DecodeError> {
     match key {
         ApiKey::Produce => match produce::handle(context, body, turn)? {
-            produce::Handling::Done(outcome) => Ok(outcome),
-            produce::Handling::Checking(checking) => Ok(checking.await),
+            produce::Validation::Done(outcome) => Ok(outcome),
+            produce::Validation::Pending(validation) => Ok(validation.await),
         },
         ApiKey::Fetch => fetch::handle(context, body),
         ApiKey::Metadata | ApiKey::FindCoordinator if has_peers(context) => {

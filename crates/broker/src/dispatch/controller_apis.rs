@@ -21,18 +21,18 @@ use dohle_security::{InvalidIdentity, Operation};
 
 use crate::authorization::access::Access;
 use crate::controller_state::ControllerState;
-use crate::dispatch::dispatcher::{Offer, Request};
+use crate::dispatch::dispatcher::{Apis, Request};
 use crate::handlers::api_versions;
 use crate::handlers::controller::{brokers, decide, describing, quorum};
 use crate::request::api::Api;
 use crate::request::context::client_identity;
-use crate::request::controller_context::Call;
+use crate::request::controller_context::ControllerContext;
 use crate::request::metering::Meter;
 use crate::request::response::malformed_header;
 
 /// Answers the requests on a controller's listeners.
 #[derive(Clone, Debug)]
-pub(crate) struct ControllerService(pub(crate) Arc<ControllerState>);
+pub(crate) struct ControllerApis(pub(crate) Arc<ControllerState>);
 
 /// Declares what is served. Requests that the controller decides are decoded, handed to it, and answered with its decision.
 macro_rules! served {
@@ -45,10 +45,10 @@ macro_rules! served {
             ])
         });
 
-        async fn dispatch(call: Call<'_>) -> Result<Outcome, DecodeError> {
-            match call.key {
-                $($request::KEY => decide::<$request>(call).await,)*
-                $($other::KEY => $handle(call).await,)*
+        async fn dispatch(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
+            match context.key {
+                $($request::KEY => decide::<$request>(context).await,)*
+                $($other::KEY => $handle(context).await,)*
                 _ => unreachable!("checked against the table of what is served"),
             }
         }
@@ -92,7 +92,7 @@ served! {
     }
 }
 
-impl Offer for ControllerService {
+impl Apis for ControllerApis {
     type Turn = ();
 
     fn versions(&self, key: ApiKey) -> Option<VersionRange> {
@@ -104,7 +104,7 @@ impl Offer for ControllerService {
         let access = self.0.access(connection, key);
         let precedes_metadata = access.as_ref().is_some_and(Access::lacks_metadata);
         let is_for_active = matches!(sender, Sender::Node(_)) && key != ApiKey::Consensus;
-        let is_node = access.as_ref().is_none_or(|access| access.cluster_includes(Operation::ClusterAction));
+        let is_node = access.as_ref().is_none_or(|access| access.permits_on_cluster(Operation::ClusterAction));
         let requester = match requester(connection, header, sender, is_node) {
             Ok(requester) => requester,
             Err(error) => return Ok(malformed_header(&error)),
@@ -112,15 +112,17 @@ impl Offer for ControllerService {
         let is_direct = matches!(requester, Requester::Client { is_forwarded: false, .. });
         let access = match &requester {
             Requester::Client { is_forwarded: false, .. } => access,
-            Requester::Client { client, is_forwarded: true } => {
-                self.0.guard.clone().map(|guard| Access::at_controller(guard, self.0.controller.image(), client, key))
-            }
+            Requester::Client { client, is_forwarded: true } => self
+                .0
+                .authorizer
+                .clone()
+                .map(|authorizer| Access::at_controller(authorizer, self.0.controller.image(), client, key)),
             Requester::Node | Requester::ThisProcess => None,
         };
-        let meter = is_direct.then(|| self.0.ledgers.meter(&self.0.controller.image(), connection, header));
+        let meter = is_direct.then(|| self.0.quota_manager.meter(&self.0.controller.image(), connection, header));
         let timing = meter.clone().filter(Meter::is_timed);
         let RequestHeader { api_version: version, correlation_id, .. } = *header;
-        let call = Call {
+        let context = ControllerContext {
             state: &self.0,
             connection,
             requester,
@@ -133,7 +135,7 @@ impl Offer for ControllerService {
             correlation_id,
             body,
         };
-        let stage_one = Box::pin(dispatch(call));
+        let stage_one = Box::pin(dispatch(context));
         match timing {
             Some(meter) => meter.time_request(stage_one).await,
             None => stage_one.await,
@@ -148,7 +150,7 @@ impl Offer for ControllerService {
     }
 }
 
-/// On whose behalf a request is made. A header that names a node is believed only if the connection's principal may act as one; the
+/// Finds out on whose behalf a request is made. A header that names a node is believed only if the connection's principal may act as one; the
 /// listener does not matter, or a cluster could not change its listeners one node at a time.
 fn requester(
     connection: &Connection,
@@ -167,19 +169,19 @@ fn requester(
     })
 }
 
-async fn describe_apis(call: Call<'_>) -> Result<Outcome, DecodeError> {
-    let image = call.state.controller.image();
+async fn describe_apis(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
+    let image = context.state.controller.image();
     // Messages of our own are between our own nodes.
     let is_ours = |key: ApiKey| matches!(key, ApiKey::FollowMetadata | ApiKey::Consensus);
     let mut apis = SERVED.clone();
     apis.retain(|key, _| !is_ours(*key));
-    // The entrance serves these.
-    if call.state.config.protocol_of(call.connection.listener_name()).has_sasl() {
+    // The authenticator serves these.
+    if context.state.config.protocol_of(context.connection.listener_name()).has_sasl() {
         apis.insert(ApiKey::SaslHandshake, SaslHandshakeRequest::VERSIONS);
         apis.insert(ApiKey::SaslAuthenticate, SaslAuthenticateRequest::VERSIONS);
     }
-    let response = api_versions::describe(apis.into_iter(), &image, &call.state.config, call.version);
-    Ok(call.answer_now(response))
+    let response = api_versions::describe(apis.into_iter(), &image, &context.state.config, context.version);
+    Ok(context.answer_now(response))
 }
 
 #[cfg(test)]

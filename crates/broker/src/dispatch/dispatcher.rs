@@ -1,4 +1,4 @@
-//! The entrance of all listeners. Every request passes here, those of clients and of nodes, Produce and Fetch included.
+//! Receives the frames of all listeners. Every request of clients and of nodes passes here, including Produce and Fetch.
 
 use std::fmt::Debug;
 
@@ -7,7 +7,7 @@ use dohle_network::{CloseReason, Connection, Outcome, Service};
 use dohle_protocol::header::{RequestHeader, Sender};
 use dohle_protocol::{ApiKey, DecodeError, Reader, VersionRange};
 
-use crate::authentication::Gates;
+use crate::authentication::Authenticators;
 use crate::handlers::api_versions;
 use crate::request::response::{encode, malformed, malformed_header};
 
@@ -23,8 +23,8 @@ pub(crate) struct Request<'a> {
     pub(crate) size_bytes: usize,
 }
 
-/// What a kind of listener serves.
-pub(crate) trait Offer: Debug + Send + Sync + 'static {
+/// The APIs that a kind of listener serves.
+pub(crate) trait Apis: Debug + Send + Sync + 'static {
     /// See [`Service::Turn`].
     type Turn: Default + Send;
 
@@ -47,20 +47,19 @@ pub(crate) trait Offer: Debug + Send + Sync + 'static {
 
 /// Receives the frames of all connections to one kind of listener.
 #[derive(Clone, Debug)]
-pub(crate) struct Entrance<O> {
-    /// What is served.
-    pub(crate) offer: O,
-    /// Where clients log in first.
-    pub(crate) gates: Gates,
+pub(crate) struct Dispatcher<A> {
+    pub(crate) apis: A,
+    /// Clients of listeners with SASL must log in first.
+    pub(crate) authenticators: Authenticators,
 }
 
-impl<O: Offer> Service for Entrance<O> {
-    type Turn = O::Turn;
+impl<A: Apis> Service for Dispatcher<A> {
+    type Turn = A::Turn;
 
-    async fn call(&self, connection: &Connection, frame: Bytes, turn: &mut O::Turn) -> Outcome {
+    async fn call(&self, connection: &Connection, frame: Bytes, turn: &mut A::Turn) -> Outcome {
         // Boxed, so that connections without a login have a smaller task.
-        if self.gates.are_closed()
-            && let Some(outcome) = Box::pin(self.gates.receive(connection, &frame)).await
+        if self.authenticators.are_closed()
+            && let Some(outcome) = Box::pin(self.authenticators.receive(connection, &frame)).await
         {
             return outcome;
         }
@@ -72,8 +71,8 @@ impl<O: Offer> Service for Entrance<O> {
         let (api_key, version) = (header.api_key, header.api_version);
         let listener = connection.listener_name();
         tracing::trace!(api_key, version, correlation_id = header.correlation_id, listener, "request");
-        let offered = ApiKey::from_code(api_key).and_then(|key| Some((key, self.offer.versions(key)?)));
-        let key = match offered {
+        let served = ApiKey::from_code(api_key).and_then(|key| Some((key, self.apis.versions(key)?)));
+        let key = match served {
             Some((key, versions)) if versions.contains(version) => key,
             // Clients ask for the newest version first, and then for one that the response names.
             Some((ApiKey::ApiVersions, _)) => {
@@ -84,19 +83,19 @@ impl<O: Offer> Service for Entrance<O> {
         };
         let body = frame.slice(reader.position()..);
         let request = Request { connection, header: &header, sender, key, body, size_bytes: frame.len() };
-        self.offer.serve(request, turn).await.unwrap_or_else(|error| malformed(&header, key, &error))
+        self.apis.serve(request, turn).await.unwrap_or_else(|error| malformed(&header, key, &error))
     }
 
     fn receive_max(&self, connection: &Connection) -> Option<usize> {
-        self.gates.receive_max(connection)
+        self.authenticators.receive_max(connection)
     }
 
-    fn end_turn(&self, turn: O::Turn) {
-        self.offer.end_turn(turn);
+    fn end_turn(&self, turn: A::Turn) {
+        self.apis.end_turn(turn);
     }
 
     fn overlaps(&self, api_key: i16) -> bool {
-        self.offer.overlaps(api_key)
+        self.apis.overlaps(api_key)
     }
 }
 

@@ -3,4 +3,4 @@
 pub(crate) mod leader_hints;
 pub(crate) mod reading;
 pub(crate) mod sessions;
-pub(crate) mod watching;
+pub(crate) mod watch;

@@ -17,8 +17,8 @@ use dohle_replication::{
 };
 use tokio::time::{Instant, timeout_at};
 
-use crate::fetching::sessions::{FetchContext, FetchTarget, FetchTopicKey, Found};
-use crate::fetching::watching::Watching;
+use crate::fetching::sessions::{FetchContext, FetchTarget, FetchTopicKey, ReadSummary};
+use crate::fetching::watch::PartitionWatch;
 
 /// The limits of a whole request.
 #[derive(Clone, Copy, Debug)]
@@ -53,7 +53,7 @@ pub(crate) struct Follower {
 
 /// The result of reading a partition.
 #[derive(Clone, Debug)]
-pub(crate) struct Reading {
+pub(crate) struct ReadResult {
     pub(crate) head: FetchPartitionHead,
     pub(crate) records: Option<LogSlice>,
     /// Whether the response must be sent without waiting.
@@ -64,7 +64,7 @@ pub(crate) struct Reading {
     is_unread: bool,
 }
 
-impl Reading {
+impl ReadResult {
     fn failed(index: i32, error: ErrorCode, is_urgent: bool) -> Self {
         let head = FetchPartitionHead::failed(index, error.code());
         Self { head, records: None, is_urgent, has_new_high_watermark: false, is_unread: false }
@@ -76,8 +76,8 @@ impl Reading {
     }
 
     /// Returns the result in the form needed by the session.
-    pub(crate) fn found(&self) -> Found {
-        Found {
+    pub(crate) fn summary(&self) -> ReadSummary {
+        ReadSummary {
             has_records: self.size_bytes() > 0,
             is_irregular: self.head.error_code != ErrorCode::None.code()
                 || self.head.diverging_epoch.is_some()
@@ -90,7 +90,7 @@ impl Reading {
 
 /// The state of a partition when it was read. While it is unchanged, another read returns the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Stand {
+struct LogSnapshot {
     end: Offset,
     log_start_offset: Offset,
     leader_epoch: Option<LeaderEpoch>,
@@ -100,7 +100,7 @@ struct Stand {
 
 /// What remains of the request's limits after the previous partitions.
 #[derive(Clone, Copy, Debug)]
-struct Room {
+struct RemainingLimits {
     bytes: usize,
     /// The number of files that may still be opened.
     files: usize,
@@ -110,25 +110,25 @@ struct Room {
 
 /// A request in progress.
 #[derive(Clone, Debug)]
-pub(crate) struct Fetching {
+pub(crate) struct FetchOperation {
     pub(crate) context: FetchContext,
     /// The result for each target, in the same order.
-    pub(crate) readings: Vec<Reading>,
+    pub(crate) results: Vec<ReadResult>,
     /// The hosted partition of each target, if there is one.
     partitions: Vec<Option<Arc<Partition>>>,
-    stands: Vec<Option<Stand>>,
+    snapshots: Vec<Option<LogSnapshot>>,
     pub(crate) limits: FetchLimits,
     /// Other brokers in the consumer's rack, from which it should read if possible (KIP-392).
     nearby: Vec<BrokerId>,
     /// The limit for followers outside the ISR, if there is one.
     throttle: Option<Arc<Throttle>>,
     /// The log directories that have not answered in time. Their partitions return no records.
-    passed_over: Vec<Arc<HostedDirectory>>,
+    skipped_directories: Vec<Arc<HostedDirectory>>,
     readable_bytes: usize,
     is_urgent: bool,
 }
 
-impl Fetching {
+impl FetchOperation {
     /// Reads the available records, except where that requires waiting for the disk. `partitions` contains the
     /// partition of each target, or the error if there is none.
     pub(crate) fn start(
@@ -139,19 +139,19 @@ impl Fetching {
         throttle: Option<Arc<Throttle>>,
     ) -> Self {
         let count = context.targets.len();
-        let mut fetching = Self {
+        let mut operation = Self {
             context,
-            readings: Vec::with_capacity(count),
+            results: Vec::with_capacity(count),
             partitions: Vec::with_capacity(count),
-            stands: vec![None; count],
+            snapshots: vec![None; count],
             limits,
             nearby,
             throttle,
-            passed_over: Vec::new(),
+            skipped_directories: Vec::new(),
             readable_bytes: 0,
             is_urgent: false,
         };
-        for (target, partition) in fetching.context.targets.iter().zip(partitions) {
+        for (target, partition) in operation.context.targets.iter().zip(partitions) {
             let error = partition.as_ref().err().copied().unwrap_or(ErrorCode::None);
             // As in Kafka, an unknown or denied partition does not end the wait for the others.
             let is_urgent = !matches!(
@@ -161,18 +161,18 @@ impl Fetching {
                     | ErrorCode::UnknownTopicOrPartition
                     | ErrorCode::TopicAuthorizationFailed
             );
-            let mut reading = Reading::failed(target.partition, error, is_urgent);
+            let mut result = ReadResult::failed(target.partition, error, is_urgent);
             // Kafka includes an empty list of aborted transactions if there is no log.
-            reading.head.aborted_transactions = (!is_urgent).then(Vec::new);
-            fetching.readings.push(reading);
-            fetching.partitions.push(partition.ok());
+            result.head.aborted_transactions = (!is_urgent).then(Vec::new);
+            operation.results.push(result);
+            operation.partitions.push(partition.ok());
         }
-        fetching.read(None);
-        fetching
+        operation.read(None);
+        operation
     }
 
     fn has_unread(&self) -> bool {
-        self.readings.iter().any(|reading| reading.is_unread)
+        self.results.iter().any(|result| result.is_unread)
     }
 
     /// Whether there is enough data for a response.
@@ -186,7 +186,7 @@ impl Fetching {
     /// Waits until there is enough data, until the disk is needed, or until the deadline.
     pub(crate) async fn wait(&mut self) {
         let awaited = if self.limits.follower.is_some() { AwaitedEnd::Log } else { AwaitedEnd::HighWatermark };
-        let watching = Watching::new(self.partitions.iter().flatten().cloned().collect(), awaited);
+        let watch = PartitionWatch::new(self.partitions.iter().flatten().cloned().collect(), awaited);
         loop {
             // Checked again after registering, because earlier changes do not wake this request.
             if self.has_moved() {
@@ -195,13 +195,13 @@ impl Fetching {
             if self.is_ready() || self.has_unread() {
                 return;
             }
-            if timeout_at(self.limits.deadline, watching.woken()).await.is_err() {
+            if timeout_at(self.limits.deadline, watch.woken()).await.is_err() {
                 return;
             }
         }
     }
 
-    fn stand(&self, partition: &Partition) -> Stand {
+    fn snapshot(&self, partition: &Partition) -> LogSnapshot {
         let end = match self.limits.follower {
             Some(_) => partition.reader().log_end_offset(),
             None if self.limits.read_committed => partition.last_stable_offset(),
@@ -209,14 +209,14 @@ impl Fetching {
         };
         let log_start_offset = partition.reader().log_start_offset();
         let high_watermark = self.limits.follower.map(|_| partition.high_watermark());
-        Stand { end, log_start_offset, leader_epoch: partition.leader_epoch(), high_watermark }
+        LogSnapshot { end, log_start_offset, leader_epoch: partition.leader_epoch(), high_watermark }
     }
 
     fn has_moved(&self) -> bool {
-        let pairs = self.partitions.iter().zip(&self.stands);
-        pairs
-            .into_iter()
-            .any(|(partition, stand)| partition.as_ref().is_some_and(|partition| *stand != Some(self.stand(partition))))
+        let pairs = self.partitions.iter().zip(&self.snapshots);
+        pairs.into_iter().any(|(partition, snapshot)| {
+            partition.as_ref().is_some_and(|partition| *snapshot != Some(self.snapshot(partition)))
+        })
     }
 
     /// Reads all partitions in order, without waiting for a disk. With `directory`, waits for its disk instead, and touches no
@@ -226,38 +226,39 @@ impl Fetching {
         let mut files_left = self.limits.files_max;
         self.readable_bytes = 0;
         self.is_urgent = false;
-        for index in 0..self.readings.len() {
-            let room = Room { bytes: bytes_left, files: files_left, is_first: self.readable_bytes == 0 };
+        for index in 0..self.results.len() {
+            let remaining =
+                RemainingLimits { bytes: bytes_left, files: files_left, is_first: self.readable_bytes == 0 };
             match &self.partitions[index] {
                 Some(partition) if directory.is_none_or(|directory| Arc::ptr_eq(partition.directory(), directory)) => {
-                    let stand = self.stand(partition);
+                    let snapshot = self.snapshot(partition);
                     let target = &self.context.targets[index];
                     let waiting = if directory.is_some() { Waiting::ForDisk } else { Waiting::Never };
                     let _reading = directory.map(|directory| directory.reading());
-                    let reading = self.read_partition(partition, target, stand.end, room, waiting);
+                    let result = self.read_partition(partition, target, snapshot.end, remaining, waiting);
                     let by_id = matches!(target.topic, FetchTopicKey::Id(_));
-                    let failed = |error| Reading::failed(target.partition, error_code(&error, by_id), true);
-                    self.readings[index] = reading.unwrap_or_else(failed);
-                    self.stands[index] = Some(stand);
+                    let failed = |error| ReadResult::failed(target.partition, error_code(&error, by_id), true);
+                    self.results[index] = result.unwrap_or_else(failed);
+                    self.snapshots[index] = Some(snapshot);
                 }
                 _ => {
-                    let reading = &mut self.readings[index];
-                    if !room.is_first && (reading.size_bytes() > room.bytes || room.files == 0) {
-                        reading.records = None;
+                    let result = &mut self.results[index];
+                    if !remaining.is_first && (result.size_bytes() > remaining.bytes || remaining.files == 0) {
+                        result.records = None;
                     }
                 }
             }
-            let reading = &self.readings[index];
-            let size_bytes = reading.size_bytes();
+            let result = &self.results[index];
+            let size_bytes = result.size_bytes();
             self.readable_bytes += size_bytes;
-            self.is_urgent |= reading.is_urgent;
+            self.is_urgent |= result.is_urgent;
             bytes_left = bytes_left.saturating_sub(size_bytes);
             files_left = files_left.saturating_sub(usize::from(size_bytes > 0));
         }
         // A follower should soon have the current high watermark, in case it becomes the leader.
         if let Some(follower) = self.limits.follower
             && self.readable_bytes < self.limits.min_bytes
-            && self.readings.iter().any(|reading| reading.has_new_high_watermark)
+            && self.results.iter().any(|result| result.has_new_high_watermark)
         {
             self.limits.deadline = self.limits.deadline.min(Instant::now() + follower.high_watermark_delay);
         }
@@ -268,9 +269,9 @@ impl Fetching {
         partition: &Partition,
         target: &FetchTarget,
         end: Offset,
-        room: Room,
+        remaining: RemainingLimits,
         waiting: Waiting,
-    ) -> Result<Reading, PartitionError> {
+    ) -> Result<ReadResult, PartitionError> {
         let position = &target.position;
         let known_epoch = (position.current_leader_epoch >= 0).then_some(LeaderEpoch(position.current_leader_epoch));
         let current = if self.limits.reads_followers {
@@ -291,7 +292,7 @@ impl Fetching {
         let high_watermark = partition.high_watermark();
         let reader = partition.reader();
         let log_start_offset = reader.log_start_offset();
-        let mut reading = Reading {
+        let mut result = ReadResult {
             head: FetchPartitionHead {
                 high_watermark: high_watermark.0,
                 last_stable_offset: partition.last_stable_offset().0,
@@ -313,40 +314,42 @@ impl Fetching {
                 _ => return Err(out_of_range(offset, log_start_offset, end)),
             };
             if epoch < last_fetched || epoch_end < offset {
-                reading.head.diverging_epoch = Some((epoch.0, epoch_end.0));
-                reading.is_urgent = true;
-                return Ok(reading);
+                result.head.diverging_epoch = Some((epoch.0, epoch_end.0));
+                result.is_urgent = true;
+                return Ok(result);
             }
         }
         if !self.nearby.is_empty()
             && let Some(replica) = partition.nearest_replica(&self.nearby, offset)
         {
-            reading.head.preferred_read_replica = Some(replica.0);
-            reading.is_urgent = true;
-            return Ok(reading);
+            result.head.preferred_read_replica = Some(replica.0);
+            result.is_urgent = true;
+            return Ok(result);
         }
         if self.is_throttled(partition) {
             // The high watermark alone is no reason to respond: a follower that lags would ask again at once, without end.
-            reading.has_new_high_watermark = false;
-            return Ok(reading);
+            result.has_new_high_watermark = false;
+            return Ok(result);
         }
         // The client usually has all records already.
-        if offset == end || self.passed_over.iter().any(|directory| Arc::ptr_eq(directory, partition.directory())) {
-            return Ok(reading);
+        if offset == end
+            || self.skipped_directories.iter().any(|directory| Arc::ptr_eq(directory, partition.directory()))
+        {
+            return Ok(result);
         }
-        if room.files == 0 {
+        if remaining.files == 0 {
             // For the next request, which the client should send at once.
-            reading.is_urgent = true;
-            return Ok(reading);
+            result.is_urgent = true;
+            return Ok(result);
         }
-        let max_bytes = usize::try_from(position.max_bytes).unwrap_or(0).min(room.bytes);
+        let max_bytes = usize::try_from(position.max_bytes).unwrap_or(0).min(remaining.bytes);
         let mut read = || {
             if !reads_committed {
-                return reader.read(offset, max_bytes, end, room.is_first, waiting);
+                return reader.read(offset, max_bytes, end, remaining.is_first, waiting);
             }
-            let (slice, aborted) = reader.read_committed(offset, max_bytes, end, room.is_first, waiting)?;
+            let (slice, aborted) = reader.read_committed(offset, max_bytes, end, remaining.is_first, waiting)?;
             let aborted = aborted.iter().map(|it| (it.producer_id.0, it.first_offset.0));
-            reading.head.aborted_transactions = Some(aborted.collect());
+            result.head.aborted_transactions = Some(aborted.collect());
             Ok(slice)
         };
         let read = match waiting {
@@ -355,13 +358,13 @@ impl Fetching {
         };
         match read {
             Ok(slice) => {
-                reading.is_urgent |= slice.size_bytes > 0 && slice.more_follows;
-                reading.records = Some(slice).filter(|slice| slice.size_bytes > 0);
+                result.is_urgent |= slice.size_bytes > 0 && slice.more_follows;
+                result.records = Some(slice).filter(|slice| slice.size_bytes > 0);
             }
-            Err(ReadError::NotInMemory) => reading.is_unread = true,
+            Err(ReadError::NotInMemory) => result.is_unread = true,
             Err(error) => return Err(partition.read_error(error)),
         }
-        Ok(reading)
+        Ok(result)
     }
 
     /// Whether a follower has to wait for the partition's records, because they exceed the rate of throttled replicas.
@@ -373,10 +376,10 @@ impl Fetching {
     /// Counts the records of throttled replicas, which are about to be sent.
     pub(crate) fn count_throttled(&self) {
         let Some(throttle) = &self.throttle else { return };
-        let throttled = self.partitions.iter().zip(&self.readings).filter(|(partition, reading)| {
-            reading.size_bytes() > 0 && partition.as_ref().is_some_and(|partition| throttle.covers(partition))
+        let throttled = self.partitions.iter().zip(&self.results).filter(|(partition, result)| {
+            result.size_bytes() > 0 && partition.as_ref().is_some_and(|partition| throttle.covers(partition))
         });
-        throttle.record(throttled.map(|(_, reading)| reading.size_bytes()).sum());
+        throttle.record(throttled.map(|(_, result)| result.size_bytes()).sum());
     }
 
     /// Counts the records that are about to be sent, and the request, by topic.
@@ -385,15 +388,15 @@ impl Fetching {
             Some(_) => TopicCount::ReplicationBytesOut,
             None => TopicCount::BytesOut,
         };
-        let found = self.partitions.iter().zip(&self.readings);
-        let mut found = found.filter_map(|(partition, reading)| Some((partition.as_ref()?, reading))).peekable();
-        while let Some((partition, reading)) = found.next() {
+        let found = self.partitions.iter().zip(&self.results);
+        let mut found = found.filter_map(|(partition, result)| Some((partition.as_ref()?, result))).peekable();
+        while let Some((partition, result)) = found.next() {
             // The partitions of a topic usually follow each other.
             let traffic = partition.traffic();
-            let (mut requests, mut bytes) = (1, reading.size_bytes());
-            while let Some((_, reading)) = found.next_if(|(next, _)| Arc::ptr_eq(next.traffic(), traffic)) {
+            let (mut requests, mut bytes) = (1, result.size_bytes());
+            while let Some((_, result)) = found.next_if(|(next, _)| Arc::ptr_eq(next.traffic(), traffic)) {
                 requests += 1;
-                bytes += reading.size_bytes();
+                bytes += result.size_bytes();
             }
             traffic.add(TopicCount::FetchRequests, requests);
             if bytes > 0 {
@@ -412,9 +415,9 @@ impl Fetching {
     /// Updates the position of the requesting follower, if any, which the leader derives from the requested offsets.
     pub(crate) fn note_follower(&self, replicas: &ReplicaManager) {
         let Some(Follower { id, epoch, is_eligible, .. }) = self.limits.follower else { return };
-        for ((target, partition), reading) in self.context.targets.iter().zip(&self.partitions).zip(&self.readings) {
+        for ((target, partition), result) in self.context.targets.iter().zip(&self.partitions).zip(&self.results) {
             if let Some(partition) = partition
-                && !reading.found().is_irregular
+                && !result.summary().is_irregular
             {
                 let log_start_offset = target.position.log_start_offset;
                 let followed_epoch = target.position.current_leader_epoch;

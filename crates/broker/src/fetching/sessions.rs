@@ -40,7 +40,7 @@ pub(crate) struct FetchPosition {
     pub(crate) log_start_offset: i64,
     /// The high watermark that a follower knows; the largest number for anybody else.
     pub(crate) high_watermark: i64,
-    /// At most so many bytes.
+    /// The maximum size of the records in bytes.
     pub(crate) max_bytes: i32,
     /// The leader epoch known to the client, or -1.
     pub(crate) current_leader_epoch: i32,
@@ -72,7 +72,7 @@ pub(crate) struct SessionRequest {
 
 /// The result of reading a partition, as far as it matters for sessions.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Found {
+pub(crate) struct ReadSummary {
     pub(crate) has_records: bool,
     /// Whether there is an error or a divergence. It is always reported, and so is the first regular state afterwards.
     pub(crate) is_irregular: bool,
@@ -84,21 +84,21 @@ pub(crate) struct Found {
 #[derive(Clone, Debug)]
 pub(crate) struct FetchContext {
     pub(crate) targets: Vec<FetchTarget>,
-    kind: Kind,
+    kind: FetchKind,
 }
 
 impl FetchContext {
     /// The session id for a response without partitions, which leaves an existing session as it is and creates none.
     pub(crate) fn existing_session_id(&self) -> i32 {
         match &self.kind {
-            Kind::Sessionless | Kind::Full { .. } => NO_SESSION,
-            Kind::Incremental { session, .. } => session.lock().id,
+            FetchKind::Sessionless | FetchKind::Full { .. } => NO_SESSION,
+            FetchKind::Incremental { session, .. } => session.lock().id,
         }
     }
 }
 
 #[derive(Clone, Debug)]
-enum Kind {
+enum FetchKind {
     Sessionless,
     /// Creates a session.
     Full {
@@ -116,23 +116,23 @@ enum Kind {
 
 /// The session-related part of a response.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct SessionAnswer {
+pub(crate) struct SessionResponse {
     /// An error of the whole response, which then contains no partitions.
     pub(crate) error: ErrorCode,
     pub(crate) session_id: i32,
     /// Which targets are included. `None` for all.
-    pub(crate) told: Option<Vec<bool>>,
+    pub(crate) included: Option<Vec<bool>>,
 }
 
-impl SessionAnswer {
-    fn told(&self, index: usize) -> bool {
-        self.told.as_ref().is_none_or(|told| told[index])
+impl SessionResponse {
+    fn included(&self, index: usize) -> bool {
+        self.included.as_ref().is_none_or(|included| included[index])
     }
 
     /// Returns the items whose targets are included. `items` has one for each target.
     pub(crate) fn filter<'a, T>(&'a self, items: &'a [T]) -> impl Iterator<Item = &'a T> + Clone {
-        let told = self.error == ErrorCode::None;
-        items.iter().enumerate().filter(move |(index, _)| told && self.told(*index)).map(|(_, item)| item)
+        let is_valid = self.error == ErrorCode::None;
+        items.iter().enumerate().filter(move |(index, _)| is_valid && self.included(*index)).map(|(_, item)| item)
     }
 }
 
@@ -156,9 +156,9 @@ impl FetchSessions {
                 self.0.lock().sessions.remove(&request.session_id);
             }
             let kind = if request.session_epoch == FINAL_EPOCH {
-                Kind::Sessionless
+                FetchKind::Sessionless
             } else {
-                Kind::Full { by_id: request.by_id, privileged: request.from_follower }
+                FetchKind::Full { by_id: request.by_id, privileged: request.from_follower }
             };
             return Ok(FetchContext { targets: request.targets, kind });
         }
@@ -174,7 +174,7 @@ impl FetchSessions {
         let mut cache = self.0.lock();
         if locked.is_empty() {
             cache.sessions.remove(&locked.id);
-            return Ok(FetchContext { targets: Vec::new(), kind: Kind::Sessionless });
+            return Ok(FetchContext { targets: Vec::new(), kind: FetchKind::Sessionless });
         }
         if !cache.touch(locked.id, locked.size(), now_ms) {
             cache.sessions.remove(&locked.id);
@@ -185,7 +185,7 @@ impl FetchSessions {
         let epoch = locked.epoch;
         let (places, targets) = locked.targets().unzip();
         drop(locked);
-        Ok(FetchContext { targets, kind: Kind::Incremental { session, epoch, places } })
+        Ok(FetchContext { targets, kind: FetchKind::Incremental { session, epoch, places } })
     }
 
     /// Returns what to include in the response, given the result for each target. `random_id` generates ids for new
@@ -193,14 +193,14 @@ impl FetchSessions {
     pub(crate) fn finish(
         &self,
         context: &FetchContext,
-        found: &[Found],
+        found: &[ReadSummary],
         now_ms: i64,
         random_id: impl FnMut() -> i32,
-    ) -> SessionAnswer {
-        let all = |session_id| SessionAnswer { error: ErrorCode::None, session_id, told: None };
+    ) -> SessionResponse {
+        let all = |session_id| SessionResponse { error: ErrorCode::None, session_id, included: None };
         match &context.kind {
-            Kind::Sessionless => all(NO_SESSION),
-            Kind::Full { by_id, privileged } => {
+            FetchKind::Sessionless => all(NO_SESSION),
+            FetchKind::Full { by_id, privileged } => {
                 let mut cache = self.0.lock();
                 let size = context.targets.len();
                 let Some(id) = cache.make_room(*privileged, size, now_ms, random_id) else { return all(NO_SESSION) };
@@ -208,15 +208,16 @@ impl FetchSessions {
                 cache.insert(session, *privileged, now_ms);
                 all(id)
             }
-            Kind::Incremental { session, epoch, places } => {
+            FetchKind::Incremental { session, epoch, places } => {
                 let mut session = session.lock();
                 if session.epoch != *epoch {
                     // A newer request of the session has been received.
                     let error = ErrorCode::InvalidFetchSessionEpoch;
-                    return SessionAnswer { error, session_id: session.id, told: None };
+                    return SessionResponse { error, session_id: session.id, included: None };
                 }
-                let told = places.iter().zip(found).map(|(place, found)| session.tell(*place, found)).collect();
-                SessionAnswer { error: ErrorCode::None, session_id: session.id, told: Some(told) }
+                let included =
+                    places.iter().zip(found).map(|(place, found)| session.must_respond(*place, found)).collect();
+                SessionResponse { error: ErrorCode::None, session_id: session.id, included: Some(included) }
             }
         }
     }
@@ -249,7 +250,7 @@ struct FetchSession {
 }
 
 impl FetchSession {
-    fn new(id: i32, by_id: bool, targets: &[FetchTarget], found: &[Found]) -> Self {
+    fn new(id: i32, by_id: bool, targets: &[FetchTarget], found: &[ReadSummary]) -> Self {
         let mut session = Self {
             id,
             by_id,
@@ -307,9 +308,9 @@ impl FetchSession {
     }
 
     /// Returns whether to include the partition at `place` in the response, and remembers its state.
-    fn tell(&mut self, place: u64, found: &Found) -> bool {
+    fn must_respond(&mut self, place: u64, found: &ReadSummary) -> bool {
         let Some(cached) = self.partitions.get_mut(&place) else { return false };
-        let told = found.has_records
+        let included = found.has_records
             || found.is_irregular
             || cached.high_watermark != found.high_watermark
             || cached.log_start_offset != found.log_start_offset;
@@ -321,12 +322,12 @@ impl FetchSession {
             self.partitions.insert(self.next_place, cached);
             self.next_place += 1;
         }
-        told
+        included
     }
 }
 
 impl CachedPartition {
-    fn remember(&mut self, found: &Found) {
+    fn remember(&mut self, found: &ReadSummary) {
         self.high_watermark = if found.is_irregular { -1 } else { found.high_watermark };
         self.log_start_offset = found.log_start_offset;
     }
@@ -344,15 +345,15 @@ struct Slot {
 
 /// The value of a session when slots are scarce. Sessions of followers are worth more than those of consumers, and
 /// larger ones more than smaller ones.
-type Worth = (bool, usize, i32);
+type EvictableKey = (bool, usize, i32);
 
 impl Slot {
-    fn worth(&self, id: i32) -> Worth {
+    fn evictable_key(&self, id: i32) -> EvictableKey {
         (self.privileged, self.size, id)
     }
 
     /// Whether a new session may replace this one, provided that it is worth more.
-    fn may_go_for(&self, privileged: bool) -> bool {
+    fn is_evictable_for(&self, privileged: bool) -> bool {
         let settled = self.last_used_ms - self.created_ms > EVICTION_MS;
         settled || (privileged && !self.privileged)
     }
@@ -428,9 +429,9 @@ impl Cache {
         if now_ms - slot.last_used_ms > EVICTION_MS {
             return Some(*stalest);
         }
-        let may_go = self.sessions.iter().filter(|(_, slot)| slot.may_go_for(privileged));
-        let least = may_go.map(|(id, slot)| slot.worth(*id)).min()?;
-        let new: Worth = (privileged, size, 0);
+        let evictable = self.sessions.iter().filter(|(_, slot)| slot.is_evictable_for(privileged));
+        let least = evictable.map(|(id, slot)| slot.evictable_key(*id)).min()?;
+        let new: EvictableKey = (privileged, size, 0);
         (new >= least).then_some(least.2)
     }
 }
@@ -455,12 +456,12 @@ mod tests {
         SessionRequest { session_id, session_epoch, by_id: false, from_follower: false, targets, forgotten: Vec::new() }
     }
 
-    fn quiet(high_watermark: i64) -> Found {
-        Found { has_records: false, is_irregular: false, high_watermark, log_start_offset: 0 }
+    fn quiet(high_watermark: i64) -> ReadSummary {
+        ReadSummary { has_records: false, is_irregular: false, high_watermark, log_start_offset: 0 }
     }
 
-    fn records(high_watermark: i64) -> Found {
-        Found { has_records: true, ..quiet(high_watermark) }
+    fn records(high_watermark: i64) -> ReadSummary {
+        ReadSummary { has_records: true, ..quiet(high_watermark) }
     }
 
     fn ids() -> impl FnMut() -> i32 {
@@ -490,14 +491,14 @@ mod tests {
         let id = open(&sessions, 3, false, 0);
         let context = sessions.begin(request(id, 1, vec![]), 1).unwrap();
         assert_eq!(order(&context), [0, 1, 2]);
-        let error = Found { is_irregular: true, high_watermark: -1, log_start_offset: -1, has_records: false };
+        let error = ReadSummary { is_irregular: true, high_watermark: -1, log_start_offset: -1, has_records: false };
         let answer = sessions.finish(&context, &[records(11), quiet(10), error], 1, ids());
-        assert_eq!(answer.told, Some(vec![true, false, true]));
+        assert_eq!(answer.included, Some(vec![true, false, true]));
         // Partitions that had records come last. One that had an error is included again once it has recovered.
         let context = sessions.begin(request(id, 2, vec![]), 1).unwrap();
         assert_eq!(order(&context), [1, 2, 0]);
         let answer = sessions.finish(&context, &[quiet(12), quiet(10), quiet(11)], 1, ids());
-        assert_eq!((answer.session_id, answer.told), (id, Some(vec![true, true, false])));
+        assert_eq!((answer.session_id, answer.included), (id, Some(vec![true, true, false])));
     }
 
     #[test]
@@ -511,7 +512,7 @@ mod tests {
         let context = sessions.begin(changed, 1).unwrap();
         assert_eq!(context.targets, [target(1, 7), target(5, 8)]);
         let answer = sessions.finish(&context, &[quiet(10), quiet(0)], 1, ids());
-        assert_eq!(answer.told, Some(vec![false, true]), "a new partition is always included");
+        assert_eq!(answer.included, Some(vec![false, true]), "a new partition is always included");
     }
 
     #[test]

@@ -9,18 +9,18 @@ use super::add_partitions_to_txn::for_version;
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
 use crate::coordination::internal_topics::CONSUMER_OFFSETS;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for AddOffsetsToTxnRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<AddOffsetsToTxnResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<AddOffsetsToTxnResponse> {
         let error = if !access.transactional_id(Operation::Write, &self.transactional_id) {
             ErrorCode::TransactionalIdAuthorizationFailed
         } else if !access.group(Operation::Read, &self.group_id) {
             ErrorCode::GroupAuthorizationFailed
         } else {
-            return Screening::Allowed;
+            return Authorization::Allowed;
         };
-        Screening::Refused(AddOffsetsToTxnResponse { error_code: error.code(), ..Default::default() })
+        Authorization::Denied(AddOffsetsToTxnResponse { error_code: error.code(), ..Default::default() })
     }
 }
 

@@ -14,12 +14,12 @@ use futures_util::future::join_all;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for AddPartitionsToTxnRequest {
-    fn screen(&mut self, access: &Access, version: i16) -> Screening<AddPartitionsToTxnResponse> {
+    fn authorize(&mut self, access: &Access, version: i16) -> Authorization<AddPartitionsToTxnResponse> {
         if version >= SEVERAL_FROM {
-            return Screening::all_or_nothing(access.cluster(Operation::ClusterAction), || {
+            return Authorization::all_or_nothing(access.cluster(Operation::ClusterAction), || {
                 AddPartitionsToTxnResponse {
                     error_code: ErrorCode::ClusterAuthorizationFailed.code(),
                     ..Default::default()
@@ -34,7 +34,7 @@ impl Api for AddPartitionsToTxnRequest {
         };
         let errors: Vec<ErrorCode> = self.v3_and_below_topics.iter().map(error_of).collect();
         if errors.iter().all(|error| *error == ErrorCode::OperationNotAttempted) {
-            return Screening::Allowed;
+            return Authorization::Allowed;
         }
         // One denied partition keeps all others out of the transaction.
         let results = std::mem::take(&mut self.v3_and_below_topics).into_iter().zip(errors).map(|(topic, error)| {
@@ -48,7 +48,7 @@ impl Api for AddPartitionsToTxnRequest {
             }
         });
         let results_by_topic_v3_and_below = results.collect();
-        Screening::Refused(AddPartitionsToTxnResponse { results_by_topic_v3_and_below, ..Default::default() })
+        Authorization::Denied(AddPartitionsToTxnResponse { results_by_topic_v3_and_below, ..Default::default() })
     }
 }
 

@@ -7,11 +7,11 @@ use dohle_security::Operation;
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};
 use crate::controller_change::forward_voter_change;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for AddRaftVoterRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<AddRaftVoterResponse> {
-        Screening::all_or_nothing(access.cluster(Operation::Alter), || AddRaftVoterResponse {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<AddRaftVoterResponse> {
+        Authorization::all_or_nothing(access.cluster(Operation::Alter), || AddRaftVoterResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed.code(),
             error_message: message(ErrorCode::ClusterAuthorizationFailed),
             ..Default::default()

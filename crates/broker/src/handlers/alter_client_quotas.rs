@@ -9,16 +9,16 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};
-use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
+use crate::controller_change::{ErrorResponse, Forwarded, error_fields, forward};
 use crate::node::address_quotas::addresses_of;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for AlterClientQuotasRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<AlterClientQuotasResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<AlterClientQuotasResponse> {
         if access.cluster(Operation::AlterConfigs) {
-            return Screening::Allowed;
+            return Authorization::Allowed;
         }
-        Screening::Refused(refuse(
+        Authorization::Denied(refuse(
             std::mem::take(&mut self.entries),
             ErrorCode::ClusterAuthorizationFailed.code(),
             message(ErrorCode::ClusterAuthorizationFailed),
@@ -56,10 +56,10 @@ impl Forwarded for AlterClientQuotasRequest {
         true
     }
 
-    fn refusal(&self) -> Refusal<AlterClientQuotasResponse> {
+    fn error_response(&self) -> ErrorResponse<AlterClientQuotasResponse> {
         let entries = self.entries.clone();
         Box::new(|error| {
-            let (error_code, message) = as_refusal(error);
+            let (error_code, message) = error_fields(error);
             refuse(entries, error_code, message)
         })
     }

@@ -10,17 +10,17 @@ use dohle_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};
 use crate::config_requests::{
-    Decided, Refusal, Step, check_broker_settings, check_entries, check_stores, layer_of, preprocess,
-    refusal_of_change, results, unknown_resource_type,
+    AlterConfigError, ControllerResults, Step, authorization_error, check_broker_settings, check_entries, check_stores,
+    layer_of, preprocess, results, unknown_resource_type,
 };
-use crate::controller_change::{self, Forwarded, after_change, as_refusal};
-use crate::request::api::{Api, Screening};
+use crate::controller_change::{ErrorResponse, Forwarded, after_change, error_fields};
+use crate::request::api::{Api, Authorization};
 
 impl Api for AlterConfigsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<AlterConfigsResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<AlterConfigsResponse> {
         let mut refused = Vec::new();
         self.resources.retain(|resource| {
-            let error = refusal_of_change(access, resource.resource_type, &resource.resource_name);
+            let error = authorization_error(access, resource.resource_type, &resource.resource_name);
             refused.extend(error.map(|error| AlterConfigsResourceResponse {
                 error_code: error.code(),
                 error_message: message(error),
@@ -29,15 +29,15 @@ impl Api for AlterConfigsRequest {
             }));
             error.is_none()
         });
-        Screening::partly(move |response: &mut AlterConfigsResponse| response.responses.extend(refused))
+        Authorization::partial(move |response: &mut AlterConfigsResponse| response.responses.extend(refused))
     }
 }
 
 impl Forwarded for AlterConfigsRequest {
-    fn refusal(&self) -> controller_change::Refusal<AlterConfigsResponse> {
+    fn error_response(&self) -> ErrorResponse<AlterConfigsResponse> {
         let resources: Vec<_> = self.resources.iter().map(|it| (it.resource_type, it.resource_name.clone())).collect();
         Box::new(move |error| {
-            let (error_code, error_message) = as_refusal(error);
+            let (error_code, error_message) = error_fields(error);
             let result = |(resource_type, resource_name)| AlterConfigsResourceResponse {
                 error_code,
                 error_message: error_message.clone(),
@@ -59,25 +59,25 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: AlterConfigsRe
     let left = resources.into_iter().zip(&outcomes).filter(|(_, outcome)| **outcome == Ok(Step::Forward));
     let left: Vec<_> = left.map(|(resource, _)| resource).collect();
     if left.is_empty() {
-        return Answer::Now(answer(keys, outcomes, &Decided::new()));
+        return Answer::Now(answer(keys, outcomes, &ControllerResults::new()));
     }
     let (broker, client) = (Arc::clone(context.broker), context.client());
     Answer::Later(Box::pin(async move {
         let left_keys: Vec<_> = left.iter().map(key).collect();
         let change = AlterConfigsRequest { resources: left, validate_only };
-        let decided: Decided = match after_change(&broker, change, client).await {
+        let decided: ControllerResults = match after_change(&broker, change, client).await {
             Ok(response) => response
                 .responses
                 .into_iter()
                 .map(|it| ((it.resource_type, it.resource_name), (it.error_code, it.error_message)))
                 .collect(),
-            Err(error) => left_keys.into_iter().map(|key| (key, as_refusal(&error))).collect(),
+            Err(error) => left_keys.into_iter().map(|key| (key, error_fields(&error))).collect(),
         };
         answer(keys, outcomes, &decided)
     }))
 }
 
-async fn check(context: &RequestContext<'_>, resource: &AlterConfigsResource) -> Result<Step, Refusal> {
+async fn check(context: &RequestContext<'_>, resource: &AlterConfigsResource) -> Result<Step, AlterConfigError> {
     let configs = &resource.configs;
     let has_no_value = configs.iter().filter(|it| it.value.is_none()).map(|it| it.name.as_str());
     check_entries(configs.iter().map(|it| it.name.as_str()), has_no_value)?;
@@ -95,7 +95,11 @@ async fn check(context: &RequestContext<'_>, resource: &AlterConfigsResource) ->
     }
 }
 
-fn answer(keys: Vec<(i8, String)>, outcomes: Vec<Result<Step, Refusal>>, decided: &Decided) -> AlterConfigsResponse {
+fn answer(
+    keys: Vec<(i8, String)>,
+    outcomes: Vec<Result<Step, AlterConfigError>>,
+    decided: &ControllerResults,
+) -> AlterConfigsResponse {
     let responses = results(keys, outcomes, decided)
         .map(|((resource_type, resource_name), (error_code, error_message))| AlterConfigsResourceResponse {
             error_code,

@@ -11,13 +11,13 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
-use crate::request::api::{Api, Screening};
+use crate::controller_change::{ErrorResponse, Forwarded, error_fields, forward};
+use crate::request::api::{Api, Authorization};
 
 impl Api for AlterPartitionReassignmentsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<AlterPartitionReassignmentsResponse> {
-        Screening::all_or_nothing(access.cluster(Operation::Alter), || {
-            self.refusal()(&QuorumError::Refused(ErrorCode::ClusterAuthorizationFailed))
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<AlterPartitionReassignmentsResponse> {
+        Authorization::all_or_nothing(access.cluster(Operation::Alter), || {
+            self.error_response()(&QuorumError::Refused(ErrorCode::ClusterAuthorizationFailed))
         })
     }
 }
@@ -31,10 +31,10 @@ pub(crate) async fn handle(
 }
 
 impl Forwarded for AlterPartitionReassignmentsRequest {
-    fn refusal(&self) -> Refusal<AlterPartitionReassignmentsResponse> {
+    fn error_response(&self) -> ErrorResponse<AlterPartitionReassignmentsResponse> {
         let asked = self.topics.clone();
         Box::new(move |error| {
-            let (error_code, error_message) = as_refusal(error);
+            let (error_code, error_message) = error_fields(error);
             let refuse = |partition_index| ReassignablePartitionResponse {
                 partition_index,
                 error_code,

@@ -16,12 +16,12 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for AlterReplicaLogDirsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<AlterReplicaLogDirsResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<AlterReplicaLogDirsResponse> {
         if access.cluster(Operation::Alter) {
-            return Screening::Allowed;
+            return Authorization::Allowed;
         }
         let refuse = |partition_index| AlterReplicaLogDirPartitionResult {
             partition_index,
@@ -32,7 +32,7 @@ impl Api for AlterReplicaLogDirsRequest {
             topic_name: topic.name,
             partitions: topic.partitions.into_iter().map(refuse).collect(),
         });
-        Screening::Refused(AlterReplicaLogDirsResponse { results: results.collect(), ..Default::default() })
+        Authorization::Denied(AlterReplicaLogDirsResponse { results: results.collect(), ..Default::default() })
     }
 }
 

@@ -6,14 +6,16 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext, UNSUPPORTED_VERSION};
 use crate::authorization::access::{Access, message};
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for AlterShareGroupOffsetsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<AlterShareGroupOffsetsResponse> {
-        Screening::all_or_nothing(access.group(Operation::Read, &self.group_id), || AlterShareGroupOffsetsResponse {
-            error_code: ErrorCode::GroupAuthorizationFailed.code(),
-            error_message: message(ErrorCode::GroupAuthorizationFailed),
-            ..Default::default()
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<AlterShareGroupOffsetsResponse> {
+        Authorization::all_or_nothing(access.group(Operation::Read, &self.group_id), || {
+            AlterShareGroupOffsetsResponse {
+                error_code: ErrorCode::GroupAuthorizationFailed.code(),
+                error_message: message(ErrorCode::GroupAuthorizationFailed),
+                ..Default::default()
+            }
         })
     }
 }

@@ -9,13 +9,13 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};
-use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
-use crate::request::api::{Api, Screening};
+use crate::controller_change::{ErrorResponse, Forwarded, error_fields, forward};
+use crate::request::api::{Api, Authorization};
 
 impl Api for AlterUserScramCredentialsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<AlterUserScramCredentialsResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<AlterUserScramCredentialsResponse> {
         let error = ErrorCode::ClusterAuthorizationFailed;
-        Screening::all_or_nothing(access.cluster(Operation::Alter), || refuse(self, (error.code(), message(error))))
+        Authorization::all_or_nothing(access.cluster(Operation::Alter), || refuse(self, (error.code(), message(error))))
     }
 }
 
@@ -46,8 +46,8 @@ impl Forwarded for AlterUserScramCredentialsRequest {
         true
     }
 
-    fn refusal(&self) -> Refusal<AlterUserScramCredentialsResponse> {
+    fn error_response(&self) -> ErrorResponse<AlterUserScramCredentialsResponse> {
         let request = self.clone();
-        Box::new(move |error| refuse(&request, as_refusal(error)))
+        Box::new(move |error| refuse(&request, error_fields(error)))
     }
 }

@@ -8,11 +8,11 @@ use dohle_protocol::{ApiKey, ErrorCode, VersionRange};
 
 use super::{Answer, RequestContext, advertised_apis, with_unstable};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for ApiVersionsRequest {
-    fn screen(&mut self, _: &Access, _: i16) -> Screening<ApiVersionsResponse> {
-        Screening::Allowed
+    fn authorize(&mut self, _: &Access, _: i16) -> Authorization<ApiVersionsResponse> {
+        Authorization::Allowed
     }
 }
 

@@ -27,9 +27,9 @@ pub(crate) const TOPIC_OPERATIONS: i32 =
 /// Every operation on a group.
 pub(crate) const GROUP_OPERATIONS: i32 = READ | DELETE | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
 
-/// Those that a client may do with the cluster: none if it may not even see it.
+/// The operations on the cluster that a client is allowed. There are none if it may not describe the cluster.
 pub(crate) fn cluster_operations(access: &Access) -> i32 {
-    if !access.cluster_includes(Operation::Describe) {
+    if !access.permits_on_cluster(Operation::Describe) {
         return 0;
     }
     access.operations(CLUSTER_OPERATIONS, ResourceType::Cluster, CLUSTER_NAME)

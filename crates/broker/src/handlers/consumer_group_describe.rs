@@ -10,13 +10,13 @@ use dohle_security::{Operation, ResourceType};
 use super::authorized_operations::GROUP_OPERATIONS;
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for ConsumerGroupDescribeRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<ConsumerGroupDescribeResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<ConsumerGroupDescribeResponse> {
         let denied: Vec<String> = self.group_ids.extract_if(.., |id| !access.group(Operation::Describe, id)).collect();
         let access = access.clone();
-        Screening::partly(move |response: &mut ConsumerGroupDescribeResponse| {
+        Authorization::partial(move |response: &mut ConsumerGroupDescribeResponse| {
             response.groups.iter_mut().for_each(|group| restrict(group, &access));
             response.groups.splice(..0, denied.into_iter().map(|id| refusal(id, ErrorCode::GroupAuthorizationFailed)));
         })

@@ -6,15 +6,15 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for ConsumerGroupHeartbeatRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<ConsumerGroupHeartbeatResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<ConsumerGroupHeartbeatResponse> {
         if !access.group(Operation::Read, &self.group_id) {
-            return Screening::Refused(refusal(ErrorCode::GroupAuthorizationFailed));
+            return Authorization::Denied(refusal(ErrorCode::GroupAuthorizationFailed));
         }
         let sees_all = self.subscribed_topic_names.iter().flatten().all(|name| access.topic(Operation::Describe, name));
-        Screening::all_or_nothing(sees_all, || refusal(ErrorCode::TopicAuthorizationFailed))
+        Authorization::all_or_nothing(sees_all, || refusal(ErrorCode::TopicAuthorizationFailed))
     }
 }
 

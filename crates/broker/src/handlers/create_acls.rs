@@ -9,13 +9,13 @@ use dohle_security::{Operation, is_network};
 use super::describe_acls::UNKNOWN;
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};
-use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
-use crate::request::api::{Api, Screening};
+use crate::controller_change::{ErrorResponse, Forwarded, error_fields, forward};
+use crate::request::api::{Api, Authorization};
 
 impl Api for CreateAclsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<CreateAclsResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<CreateAclsResponse> {
         let count = self.creations.len();
-        Screening::all_or_nothing(access.cluster(Operation::Alter), || CreateAclsResponse {
+        Authorization::all_or_nothing(access.cluster(Operation::Alter), || CreateAclsResponse {
             results: vec![
                 AclCreationResult {
                     error_code: ErrorCode::ClusterAuthorizationFailed.code(),
@@ -48,13 +48,13 @@ fn refuse(count: usize, (error_code, error_message): (i16, Option<String>)) -> C
 }
 
 impl Forwarded for CreateAclsRequest {
-    /// The ACL for a network gets the same error, for good.
+    /// An ACL for a network gets the same error, but permanently, so it must not wait.
     fn needs_registrations(&self) -> bool {
         !self.creations.iter().all(|creation| is_network(&creation.host))
     }
 
-    fn refusal(&self) -> Refusal<CreateAclsResponse> {
+    fn error_response(&self) -> ErrorResponse<CreateAclsResponse> {
         let count = self.creations.len();
-        Box::new(move |error| refuse(count, as_refusal(error)))
+        Box::new(move |error| refuse(count, error_fields(error)))
     }
 }

@@ -8,13 +8,13 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
-use crate::request::api::{Api, Screening};
+use crate::controller_change::{ErrorResponse, Forwarded, error_fields, forward};
+use crate::request::api::{Api, Authorization};
 
 impl Api for CreatePartitionsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<CreatePartitionsResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<CreatePartitionsResponse> {
         let denied: Vec<_> = self.topics.extract_if(.., |topic| !access.topic(Operation::Alter, &topic.name)).collect();
-        Screening::partly(move |response: &mut CreatePartitionsResponse| {
+        Authorization::partial(move |response: &mut CreatePartitionsResponse| {
             response.results.extend(denied.into_iter().map(|topic| CreatePartitionsTopicResult {
                 name: topic.name,
                 error_code: ErrorCode::TopicAuthorizationFailed.code(),
@@ -33,10 +33,10 @@ pub(crate) async fn handle(
 }
 
 impl Forwarded for CreatePartitionsRequest {
-    fn refusal(&self) -> Refusal<CreatePartitionsResponse> {
+    fn error_response(&self) -> ErrorResponse<CreatePartitionsResponse> {
         let names: Vec<String> = self.topics.iter().map(|topic| topic.name.clone()).collect();
         Box::new(move |error| {
-            let (error_code, error_message) = as_refusal(error);
+            let (error_code, error_message) = error_fields(error);
             let refuse = |name| CreatePartitionsTopicResult { name, error_code, error_message: error_message.clone() };
             CreatePartitionsResponse { results: names.into_iter().map(refuse).collect(), ..Default::default() }
         })

@@ -10,15 +10,15 @@ use dohle_security::{Operation, ResourceType};
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
-use crate::request::api::{Api, Screening};
+use crate::controller_change::{ErrorResponse, Forwarded, error_fields, forward};
+use crate::request::api::{Api, Authorization};
 
 impl Api for CreateTopicsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<CreateTopicsResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<CreateTopicsResponse> {
         let mut seen = BTreeSet::new();
         let names = self.topics.iter().map(|topic| topic.name.as_str());
         let repeated: BTreeSet<String> = names.filter(|name| !seen.insert(*name)).map(str::to_owned).collect();
-        let creates_any = access.cluster_includes(Operation::Create);
+        let creates_any = access.permits_on_cluster(Operation::Create);
         // As in Kafka, a repeated name is an error of its own.
         let is_denied = |topic: &mut CreatableTopic| {
             if creates_any {
@@ -28,8 +28,8 @@ impl Api for CreateTopicsRequest {
         };
         let denied: Vec<CreatableTopic> = self.topics.extract_if(.., is_denied).collect();
         let access = access.clone();
-        Screening::partly(move |response: &mut CreateTopicsResponse| {
-            let shows = |name: &str| access.includes(Operation::DescribeConfigs, ResourceType::Topic, name);
+        Authorization::partial(move |response: &mut CreateTopicsResponse| {
+            let shows = |name: &str| access.permits(Operation::DescribeConfigs, ResourceType::Topic, name);
             for topic in response.topics.iter_mut().filter(|topic| topic.error_code == 0 && !shows(&topic.name)) {
                 topic.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
                 (topic.num_partitions, topic.replication_factor, topic.configs) = (-1, -1, None);
@@ -50,10 +50,10 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: CreateTopicsRe
 }
 
 impl Forwarded for CreateTopicsRequest {
-    fn refusal(&self) -> Refusal<CreateTopicsResponse> {
+    fn error_response(&self) -> ErrorResponse<CreateTopicsResponse> {
         let names: Vec<String> = self.topics.iter().map(|topic| topic.name.clone()).collect();
         Box::new(move |error| {
-            let (error_code, error_message) = as_refusal(error);
+            let (error_code, error_message) = error_fields(error);
             let refuse = |name| CreatableTopicResult {
                 name,
                 error_code,

@@ -9,13 +9,13 @@ use dohle_security::Operation;
 use super::describe_acls::UNKNOWN;
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};
-use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
-use crate::request::api::{Api, Screening};
+use crate::controller_change::{ErrorResponse, Forwarded, error_fields, forward};
+use crate::request::api::{Api, Authorization};
 
 impl Api for DeleteAclsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<DeleteAclsResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DeleteAclsResponse> {
         let count = self.filters.len();
-        Screening::all_or_nothing(access.cluster(Operation::Alter), || DeleteAclsResponse {
+        Authorization::all_or_nothing(access.cluster(Operation::Alter), || DeleteAclsResponse {
             filter_results: vec![
                 DeleteAclsFilterResult {
                     error_code: ErrorCode::ClusterAuthorizationFailed.code(),
@@ -52,8 +52,8 @@ fn refuse(count: usize, (error_code, error_message): (i16, Option<String>)) -> D
 }
 
 impl Forwarded for DeleteAclsRequest {
-    fn refusal(&self) -> Refusal<DeleteAclsResponse> {
+    fn error_response(&self) -> ErrorResponse<DeleteAclsResponse> {
         let count = self.filters.len();
-        Box::new(move |error| refuse(count, as_refusal(error)))
+        Box::new(move |error| refuse(count, error_fields(error)))
     }
 }

@@ -7,12 +7,12 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for DeleteGroupsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<DeleteGroupsResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DeleteGroupsResponse> {
         let denied: Vec<String> = self.groups_names.extract_if(.., |id| !access.group(Operation::Delete, id)).collect();
-        Screening::partly(move |response: &mut DeleteGroupsResponse| {
+        Authorization::partial(move |response: &mut DeleteGroupsResponse| {
             let error_code = ErrorCode::GroupAuthorizationFailed.code();
             response.results.extend(denied.into_iter().map(|group_id| DeletableGroupResult { group_id, error_code }));
         })

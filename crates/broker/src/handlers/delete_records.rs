@@ -14,14 +14,14 @@ use tokio::time::Instant;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::deleting_records::{Deleted, delete_records};
-use crate::request::api::{Api, Screening};
+use crate::deleting_records::{DeletionResult, delete_records};
+use crate::request::api::{Api, Authorization};
 
 impl Api for DeleteRecordsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<DeleteRecordsResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DeleteRecordsResponse> {
         let denied: Vec<_> =
             self.topics.extract_if(.., |topic| !access.topic(Operation::Delete, &topic.name)).collect();
-        Screening::partly(move |response: &mut DeleteRecordsResponse| {
+        Authorization::partial(move |response: &mut DeleteRecordsResponse| {
             let refuse = |partition_index| DeleteRecordsPartitionResult {
                 partition_index,
                 low_watermark: -1,
@@ -39,7 +39,7 @@ impl Api for DeleteRecordsRequest {
 const HIGH_WATERMARK: i64 = -1;
 
 /// A partition by topic and index.
-type Key = (String, i32);
+type PartitionKey = (String, i32);
 
 /// Returns one result per partition. If a partition is named more than once, the last offset counts. Responds when all
 /// live replicas have deleted the records, or after the request's timeout.
@@ -54,13 +54,13 @@ pub(crate) async fn handle(
             offsets.insert((topic.name.clone(), partition.partition_index), partition.offset);
         }
     }
-    let mut answers: BTreeMap<Key, Deleted> = BTreeMap::new();
+    let mut answers: BTreeMap<PartitionKey, DeletionResult> = BTreeMap::new();
     let mut deletable = Vec::new();
     for (key, offset) in offsets {
         match find(context, &key) {
             Ok(partition) => deletable.push((key, partition, (offset != HIGH_WATERMARK).then_some(Offset(offset)))),
             Err(error) => {
-                answers.insert(key, Deleted::refused(error));
+                answers.insert(key, DeletionResult::refused(error));
             }
         }
     }
@@ -69,7 +69,7 @@ pub(crate) async fn handle(
     }
     let broker = Arc::clone(context.broker);
     Answer::Later(Box::pin(async move {
-        let (keys, asked): (Vec<Key>, Vec<_>) =
+        let (keys, asked): (Vec<PartitionKey>, Vec<_>) =
             deletable.into_iter().map(|(key, partition, before)| (key, (partition, before))).unzip();
         let deleted = delete_records(&broker, asked, deadline).await;
         answers.extend(keys.into_iter().zip(deleted));
@@ -77,7 +77,7 @@ pub(crate) async fn handle(
     }))
 }
 
-fn find(context: &RequestContext<'_>, (topic, index): &Key) -> Result<Arc<Partition>, ErrorCode> {
+fn find(context: &RequestContext<'_>, (topic, index): &PartitionKey) -> Result<Arc<Partition>, ErrorCode> {
     let index = PartitionIndex(*index);
     if context.image.topic(topic).and_then(|topic| topic.partition(index)).is_none() {
         return Err(ErrorCode::UnknownTopicOrPartition);
@@ -88,9 +88,9 @@ fn find(context: &RequestContext<'_>, (topic, index): &Key) -> Result<Arc<Partit
     context.partition(topic, index)
 }
 
-fn respond(answers: BTreeMap<Key, Deleted>) -> DeleteRecordsResponse {
+fn respond(answers: BTreeMap<PartitionKey, DeletionResult>) -> DeleteRecordsResponse {
     let mut topics: Vec<DeleteRecordsTopicResult> = Vec::new();
-    for ((topic, partition_index), Deleted { error, low_watermark }) in answers {
+    for ((topic, partition_index), DeletionResult { error, low_watermark }) in answers {
         let partition = DeleteRecordsPartitionResult { partition_index, low_watermark, error_code: error.code() };
         match topics.last_mut().filter(|last| last.name == topic) {
             Some(last) => last.partitions.push(partition),

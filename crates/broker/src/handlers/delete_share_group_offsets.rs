@@ -6,14 +6,16 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext, UNSUPPORTED_VERSION};
 use crate::authorization::access::{Access, message};
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for DeleteShareGroupOffsetsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<DeleteShareGroupOffsetsResponse> {
-        Screening::all_or_nothing(access.group(Operation::Delete, &self.group_id), || DeleteShareGroupOffsetsResponse {
-            error_code: ErrorCode::GroupAuthorizationFailed.code(),
-            error_message: message(ErrorCode::GroupAuthorizationFailed),
-            ..Default::default()
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DeleteShareGroupOffsetsResponse> {
+        Authorization::all_or_nothing(access.group(Operation::Delete, &self.group_id), || {
+            DeleteShareGroupOffsetsResponse {
+                error_code: ErrorCode::GroupAuthorizationFailed.code(),
+                error_message: message(ErrorCode::GroupAuthorizationFailed),
+                ..Default::default()
+            }
         })
     }
 }

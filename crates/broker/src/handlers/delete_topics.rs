@@ -10,30 +10,30 @@ use dohle_security::{Operation, ResourceType};
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};
-use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
-use crate::request::api::{Api, Screening};
+use crate::controller_change::{ErrorResponse, Forwarded, error_fields, forward};
+use crate::request::api::{Api, Authorization};
 
 impl Api for DeleteTopicsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<DeleteTopicsResponse> {
-        if access.cluster_includes(Operation::Delete) {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DeleteTopicsResponse> {
+        if access.permits_on_cluster(Operation::Delete) {
             let record = |name: &str| access.record(true, Operation::Delete, ResourceType::Topic, name);
             self.topic_names.iter().for_each(|name| record(name));
             for topic in &self.topics {
                 topic.name.as_deref().or_else(|| access.name_of(topic.topic_id)).into_iter().for_each(record);
             }
-            return Screening::Allowed;
+            return Authorization::Allowed;
         }
         let mut refused = Vec::new();
-        let mut passes = |name: Option<&str>, id| refusal(access, name, id).map(|it| refused.push(it)).is_none();
+        let mut passes = |name: Option<&str>, id| denial(access, name, id).map(|it| refused.push(it)).is_none();
         self.topic_names.retain(|name| passes(Some(name), Uuid::ZERO));
         self.topics.retain(|topic| passes(topic.name.as_deref(), topic.topic_id));
-        Screening::partly(move |response: &mut DeleteTopicsResponse| response.responses.extend(refused))
+        Authorization::partial(move |response: &mut DeleteTopicsResponse| response.responses.extend(refused))
     }
 }
 
 /// The result for an entry that must not reach the controller. That includes topics that are missing here, unless the client may delete
 /// them: the controller may have created one that this node has not seen yet.
-fn refusal(access: &Access, name: Option<&str>, topic_id: Uuid) -> Option<DeletableTopicResult> {
+fn denial(access: &Access, name: Option<&str>, topic_id: Uuid) -> Option<DeletableTopicResult> {
     let result = |name: Option<&str>, error: ErrorCode, error_message| DeletableTopicResult {
         name: name.map(str::to_owned),
         topic_id,
@@ -45,7 +45,7 @@ fn refusal(access: &Access, name: Option<&str>, topic_id: Uuid) -> Option<Deleta
         // The controller refuses an entry with neither name nor id.
         return (!topic_id.is_zero()).then(|| result(None, ErrorCode::UnknownTopicId, Some(text)));
     };
-    let may = |operation| access.includes(operation, ResourceType::Topic, known);
+    let may = |operation| access.permits(operation, ResourceType::Topic, known);
     if may(Operation::Describe) && !may(Operation::Delete) && !access.has_topic(known) {
         let text = "This server does not host this topic-partition.".to_owned();
         // It also refuses one with both.
@@ -76,9 +76,9 @@ impl Forwarded for DeleteTopicsRequest {
         Self { topics, timeout_ms, ..Self::default() }
     }
 
-    fn refusal(&self) -> Refusal<DeleteTopicsResponse> {
+    fn error_response(&self) -> ErrorResponse<DeleteTopicsResponse> {
         let asked = self.topics.clone();
-        Box::new(|error| refuse_all(asked, as_refusal(error)))
+        Box::new(|error| refuse_all(asked, error_fields(error)))
     }
 }
 

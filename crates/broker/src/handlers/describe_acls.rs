@@ -9,11 +9,11 @@ use dohle_security::{Acl, AclBindingFilter};
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for DescribeAclsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeAclsResponse> {
-        Screening::all_or_nothing(access.cluster(Operation::Describe), || DescribeAclsResponse {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeAclsResponse> {
+        Authorization::all_or_nothing(access.cluster(Operation::Describe), || DescribeAclsResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed.code(),
             error_message: message(ErrorCode::ClusterAuthorizationFailed),
             ..Default::default()

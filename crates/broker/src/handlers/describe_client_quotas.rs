@@ -12,11 +12,11 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for DescribeClientQuotasRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeClientQuotasResponse> {
-        Screening::all_or_nothing(access.cluster(Operation::DescribeConfigs), || DescribeClientQuotasResponse {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeClientQuotasResponse> {
+        Authorization::all_or_nothing(access.cluster(Operation::DescribeConfigs), || DescribeClientQuotasResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed.code(),
             error_message: None,
             entries: None,

@@ -8,19 +8,19 @@ use dohle_security::Operation;
 use super::authorized_operations::{CLUSTER_OPERATIONS, cluster_operations};
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for DescribeClusterRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeClusterResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeClusterResponse> {
         if self.endpoint_type == ENDPOINT_CONTROLLERS && !access.cluster(Operation::Alter) {
-            return Screening::Refused(DescribeClusterResponse {
+            return Authorization::Denied(DescribeClusterResponse {
                 error_code: ErrorCode::ClusterAuthorizationFailed.code(),
                 error_message: message(ErrorCode::ClusterAuthorizationFailed),
                 ..Default::default()
             });
         }
         let access = access.clone();
-        Screening::partly(move |response: &mut DescribeClusterResponse| {
+        Authorization::partial(move |response: &mut DescribeClusterResponse| {
             if response.cluster_authorized_operations != i32::MIN {
                 response.cluster_authorized_operations = cluster_operations(&access);
             }

@@ -19,10 +19,10 @@ use dohle_security::Operation;
 use super::{Answer, INVALID_REQUEST, RequestContext};
 use crate::authorization::access::{Access, message};
 use crate::node::loggers::{LogLevel, Loggers};
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for DescribeConfigsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeConfigsResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeConfigsResponse> {
         let error_of = |resource: &DescribeConfigsResource| match resource.resource_type {
             TOPIC if !access.topic(Operation::DescribeConfigs, &resource.resource_name) => {
                 Some(ErrorCode::TopicAuthorizationFailed)
@@ -45,15 +45,15 @@ impl Api for DescribeConfigsRequest {
             }));
             error.is_none()
         });
-        Screening::partly(move |response: &mut DescribeConfigsResponse| response.results.extend(refused))
+        Authorization::partial(move |response: &mut DescribeConfigsResponse| response.results.extend(refused))
     }
 }
 
 /// The reason why a resource is not described.
-type Refusal = (ErrorCode, String);
+type DescribeConfigError = (ErrorCode, String);
 
 /// The settings that a node can describe.
-pub(crate) struct Described<'a> {
+pub(crate) struct ConfigSources<'a> {
     pub(crate) node_id: BrokerId,
     /// The settings in effect on the node.
     pub(crate) config: &'a ServerConfig,
@@ -68,11 +68,11 @@ pub(crate) async fn handle(
 ) -> Answer<DescribeConfigsResponse> {
     let broker = context.broker;
     let (config, loggers) = (&broker.effective.load(), &*broker.loggers);
-    Answer::Now(respond(&Described { node_id: broker.node_id, config, image: &context.image, loggers }, request))
+    Answer::Now(respond(&ConfigSources { node_id: broker.node_id, config, image: &context.image, loggers }, request))
 }
 
 /// Returns a separate result for each resource. If any resource type is unknown, all resources are rejected.
-pub(crate) fn respond(node: &Described<'_>, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
+pub(crate) fn respond(node: &ConfigSources<'_>, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
     let (synonyms, documentation) = (request.include_synonyms, request.include_documentation);
     let is_known = |it: &DescribeConfigsResource| {
         matches!(it.resource_type, TOPIC | BROKER | BROKER_LOGGER | CLIENT_METRICS | GROUP)
@@ -85,7 +85,7 @@ pub(crate) fn respond(node: &Described<'_>, request: DescribeConfigsRequest) -> 
         };
         let (described, (error, error_message)) = match described {
             Ok(described) => (described, (ErrorCode::None, String::new())),
-            Err(refusal) => (Vec::new(), refusal),
+            Err(error) => (Vec::new(), error),
         };
         DescribeConfigsResult {
             error_code: error.code(),
@@ -102,12 +102,12 @@ pub(crate) fn respond(node: &Described<'_>, request: DescribeConfigsRequest) -> 
 }
 
 fn describe(
-    node: &Described<'_>,
+    node: &ConfigSources<'_>,
     resource: &DescribeConfigsResource,
     synonyms: bool,
     documentation: bool,
-) -> Result<Vec<DescribedConfig>, Refusal> {
-    let Described { node_id: own, config, image, loggers } = *node;
+) -> Result<Vec<DescribedConfig>, DescribeConfigError> {
+    let ConfigSources { node_id: own, config, image, loggers } = *node;
     let name = resource.resource_name.as_str();
     let keys = wanted(resource.configuration_keys.as_deref());
     match resource.resource_type {
@@ -145,7 +145,7 @@ fn describe(
     }
 }
 
-fn broker_id(name: &str) -> Result<i32, Refusal> {
+fn broker_id(name: &str) -> Result<i32, DescribeConfigError> {
     name.parse().map_err(|_| invalid(format!("Broker id must be an integer, but it is: {name}")))
 }
 
@@ -172,7 +172,7 @@ fn wanted(keys: Option<&[String]>) -> Option<&[String]> {
     keys.filter(|keys| !keys.is_empty())
 }
 
-fn invalid(message: String) -> Refusal {
+fn invalid(message: String) -> DescribeConfigError {
     (ErrorCode::InvalidRequest, message)
 }
 

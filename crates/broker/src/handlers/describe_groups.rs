@@ -8,13 +8,13 @@ use dohle_security::{Operation, ResourceType};
 use super::authorized_operations::GROUP_OPERATIONS;
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for DescribeGroupsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeGroupsResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeGroupsResponse> {
         let denied: Vec<String> = self.groups.extract_if(.., |id| !access.group(Operation::Describe, id)).collect();
         let access = access.clone();
-        Screening::partly(move |response: &mut DescribeGroupsResponse| {
+        Authorization::partial(move |response: &mut DescribeGroupsResponse| {
             for group in response.groups.iter_mut().filter(|group| group.authorized_operations != i32::MIN) {
                 group.authorized_operations =
                     access.operations(group.authorized_operations, ResourceType::Group, &group.group_id);

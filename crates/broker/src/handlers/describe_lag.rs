@@ -8,11 +8,11 @@ use dohle_security::Operation;
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
 use crate::coordination::lag;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for DescribeLagRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeLagResponse> {
-        Screening::all_or_nothing(access.cluster(Operation::ClusterAction), DescribeLagResponse::default)
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeLagResponse> {
+        Authorization::all_or_nothing(access.cluster(Operation::ClusterAction), DescribeLagResponse::default)
     }
 }
 

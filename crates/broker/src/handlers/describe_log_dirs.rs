@@ -16,11 +16,11 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for DescribeLogDirsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeLogDirsResponse> {
-        Screening::all_or_nothing(access.cluster(Operation::Describe), || DescribeLogDirsResponse {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeLogDirsResponse> {
+        Authorization::all_or_nothing(access.cluster(Operation::Describe), || DescribeLogDirsResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed.code(),
             ..Default::default()
         })
@@ -28,14 +28,14 @@ impl Api for DescribeLogDirsRequest {
 }
 
 /// The requested partitions. `None` for all.
-type Wanted = Option<BTreeSet<(String, PartitionIndex)>>;
+type RequestedPartitions = Option<BTreeSet<(String, PartitionIndex)>>;
 
 /// Describes every directory, but only the requested replicas.
 pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: DescribeLogDirsRequest,
 ) -> Answer<DescribeLogDirsResponse> {
-    let wanted: Wanted = request.topics.map(|topics| {
+    let wanted: RequestedPartitions = request.topics.map(|topics| {
         let partitions = topics.into_iter().flat_map(|topic| {
             topic.partitions.into_iter().map(move |index| (topic.topic.clone(), PartitionIndex(index)))
         });
@@ -51,7 +51,7 @@ pub(crate) async fn handle(
     }))
 }
 
-fn result(directory: DirectoryDescription, wanted: &Wanted) -> DescribeLogDirsResult {
+fn result(directory: DirectoryDescription, wanted: &RequestedPartitions) -> DescribeLogDirsResult {
     let log_dir = text(&directory.path);
     match directory.content {
         Ok(DirectoryContent { space, replicas }) => DescribeLogDirsResult {
@@ -73,7 +73,7 @@ fn result(directory: DirectoryDescription, wanted: &Wanted) -> DescribeLogDirsRe
     }
 }
 
-fn topics(replicas: Vec<ReplicaDescription>, wanted: &Wanted) -> Vec<DescribeLogDirsTopic> {
+fn topics(replicas: Vec<ReplicaDescription>, wanted: &RequestedPartitions) -> Vec<DescribeLogDirsTopic> {
     let mut topics: Vec<DescribeLogDirsTopic> = Vec::new();
     for ReplicaDescription { topic_partition, size_bytes, offset_lag, is_future } in replicas {
         let name = topic_partition.topic.as_str();

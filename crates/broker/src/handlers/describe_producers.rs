@@ -15,12 +15,12 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for DescribeProducersRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeProducersResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeProducersResponse> {
         let denied: Vec<_> = self.topics.extract_if(.., |topic| !access.topic(Operation::Read, &topic.name)).collect();
-        Screening::partly(move |response: &mut DescribeProducersResponse| {
+        Authorization::partial(move |response: &mut DescribeProducersResponse| {
             let refuse = |partition_index| PartitionResponse {
                 partition_index,
                 error_code: ErrorCode::TopicAuthorizationFailed.code(),
@@ -39,16 +39,17 @@ impl Api for DescribeProducersRequest {
 const NOT_HOSTED: &str = "This server does not host this topic-partition.";
 
 /// A requested partition, or the reason why it is unavailable.
-type Asked = (i32, Result<Arc<Partition>, Refusal>);
+type RequestedPartition = (i32, Result<Arc<Partition>, PartitionLookupError>);
 /// Error code and message.
-type Refusal = (ErrorCode, Option<String>);
+type PartitionLookupError = (ErrorCode, Option<String>);
 
 /// Returns a separate result for each partition, regardless of its leader.
 pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: DescribeProducersRequest,
 ) -> Answer<DescribeProducersResponse> {
-    let asked: Vec<(String, Vec<Asked>)> = request.topics.into_iter().map(|topic| find(context, topic)).collect();
+    let asked: Vec<(String, Vec<RequestedPartition>)> =
+        request.topics.into_iter().map(|topic| find(context, topic)).collect();
     Answer::Later(Box::pin(async move {
         // Waits for the locks of logs that are being written.
         let described = run_for_topics(asked, |(_, found)| found.as_ref().ok(), |pools| &pools.reads, describe).await;
@@ -57,15 +58,15 @@ pub(crate) async fn handle(
     }))
 }
 
-fn find(context: &RequestContext<'_>, topic: TopicRequest) -> (String, Vec<Asked>) {
-    let refusal =
+fn find(context: &RequestContext<'_>, topic: TopicRequest) -> (String, Vec<RequestedPartition>) {
+    let topic_error =
         context.image.topic(&topic.name).is_none().then(|| match TopicName::from(topic.name.as_str()).validate() {
             Ok(()) => (ErrorCode::UnknownTopicOrPartition, Some(NOT_HOSTED.to_owned())),
             Err(error) => (ErrorCode::InvalidTopicException, Some(error.to_string())),
         });
     let partition = |index: i32| {
-        let found = match &refusal {
-            Some(refusal) => Err(refusal.clone()),
+        let found = match &topic_error {
+            Some(topic_error) => Err(topic_error.clone()),
             None => context.partition(&topic.name, PartitionIndex(index)).map_err(|error| (error, None)),
         };
         (index, found)
@@ -74,11 +75,11 @@ fn find(context: &RequestContext<'_>, topic: TopicRequest) -> (String, Vec<Asked
     (topic.name, partitions)
 }
 
-fn describe((partition_index, found): Asked) -> PartitionResponse {
+fn describe((partition_index, found): RequestedPartition) -> PartitionResponse {
     let producers = found.and_then(|partition| partition.producers().map_err(|error| (error.error_code(), None)));
     let (producers, (error, error_message)) = match producers {
         Ok(producers) => (producers, (ErrorCode::None, None)),
-        Err(refusal) => (Vec::new(), refusal),
+        Err(error) => (Vec::new(), error),
     };
     PartitionResponse {
         partition_index,

@@ -14,11 +14,11 @@ use dohle_security::Operation;
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};
 use crate::controller_change::denial_by_own_controller;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for DescribeQuorumRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeQuorumResponse> {
-        Screening::all_or_nothing(access.cluster(Operation::Describe), || DescribeQuorumResponse {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeQuorumResponse> {
+        Authorization::all_or_nothing(access.cluster(Operation::Describe), || DescribeQuorumResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed.code(),
             error_message: message(ErrorCode::ClusterAuthorizationFailed),
             ..Default::default()

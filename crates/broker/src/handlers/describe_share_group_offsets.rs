@@ -7,13 +7,13 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for DescribeShareGroupOffsetsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeShareGroupOffsetsResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeShareGroupOffsetsResponse> {
         let denied: Vec<_> =
             self.groups.extract_if(.., |group| !access.group(Operation::Describe, &group.group_id)).collect();
-        Screening::partly(move |response: &mut DescribeShareGroupOffsetsResponse| {
+        Authorization::partial(move |response: &mut DescribeShareGroupOffsetsResponse| {
             response.groups.extend(denied.into_iter().map(|group| DescribeShareGroupOffsetsResponseGroup {
                 group_id: group.group_id,
                 error_code: ErrorCode::GroupAuthorizationFailed.code(),

@@ -15,11 +15,11 @@ use dohle_security::{Operation, ResourceType};
 use super::authorized_operations::TOPIC_OPERATIONS;
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for DescribeTopicPartitionsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeTopicPartitionsResponse> {
-        screen_topics(self, access)
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeTopicPartitionsResponse> {
+        authorize_topics(self, access)
     }
 }
 
@@ -133,19 +133,19 @@ fn failed(error: ErrorCode, name: String) -> DescribeTopicPartitionsResponseTopi
     }
 }
 
-/// Takes out the topics that the client may not see. A request for all topics becomes one for those that it may see, so that no cursor
+/// Removes the topics that the client may not see. A request for all topics becomes one for those that it may see, so that no cursor
 /// names another.
-fn screen_topics(
+fn authorize_topics(
     request: &mut DescribeTopicPartitionsRequest,
     access: &Access,
-) -> Screening<DescribeTopicPartitionsResponse> {
+) -> Authorization<DescribeTopicPartitionsResponse> {
     let mut denied = Vec::new();
     if request.topics.is_empty() {
-        let names: BTreeSet<String> = access.topics_included(Operation::Describe).map(str::to_owned).collect();
+        let names: BTreeSet<String> = access.permitted_topics(Operation::Describe).map(str::to_owned).collect();
         // The topic of the cursor may be gone, or hidden by now.
         if let Some(cursor) = request.cursor.as_mut().filter(|cursor| !names.contains(&cursor.topic_name)) {
             let next = names.range(cursor.topic_name.clone()..).next();
-            let Some(next) = next else { return Screening::Refused(DescribeTopicPartitionsResponse::default()) };
+            let Some(next) = next else { return Authorization::Denied(DescribeTopicPartitionsResponse::default()) };
             *cursor = Default::default();
             cursor.topic_name.clone_from(next);
         }
@@ -161,10 +161,10 @@ fn screen_topics(
     });
     let refused: Vec<_> = refused.collect();
     if request.topics.is_empty() {
-        return Screening::Refused(DescribeTopicPartitionsResponse { topics: refused, ..Default::default() });
+        return Authorization::Denied(DescribeTopicPartitionsResponse { topics: refused, ..Default::default() });
     }
     let access = access.clone();
-    Screening::partly(move |response: &mut DescribeTopicPartitionsResponse| {
+    Authorization::partial(move |response: &mut DescribeTopicPartitionsResponse| {
         for topic in &mut response.topics {
             let name = topic.name.as_deref().unwrap_or_default();
             topic.topic_authorized_operations = access.operations(TOPIC_OPERATIONS, ResourceType::Topic, name);

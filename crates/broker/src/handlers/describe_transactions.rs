@@ -7,14 +7,14 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for DescribeTransactionsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeTransactionsResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeTransactionsResponse> {
         let is_denied = |id: &mut String| !access.transactional_id(Operation::Describe, id);
         let denied: Vec<String> = self.transactional_ids.extract_if(.., is_denied).collect();
         let access = access.clone();
-        Screening::partly(move |response: &mut DescribeTransactionsResponse| {
+        Authorization::partial(move |response: &mut DescribeTransactionsResponse| {
             for state in &mut response.transaction_states {
                 state.topics.retain(|topic| access.topic(Operation::Describe, &topic.topic));
             }

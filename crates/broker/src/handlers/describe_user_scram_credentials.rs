@@ -13,15 +13,15 @@ use dohle_security::scram::ScramHash;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for DescribeUserScramCredentialsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<DescribeUserScramCredentialsResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeUserScramCredentialsResponse> {
         let error_code = ErrorCode::ClusterAuthorizationFailed.code();
         // As in Kafka, the results do not name the users.
         let refuse =
             |_: &UserName| DescribeUserScramCredentialsResult { error_code, error_message: None, ..Default::default() };
-        Screening::all_or_nothing(access.cluster(Operation::Describe), || DescribeUserScramCredentialsResponse {
+        Authorization::all_or_nothing(access.cluster(Operation::Describe), || DescribeUserScramCredentialsResponse {
             error_code,
             error_message: None,
             results: self.users.iter().flatten().map(refuse).collect(),

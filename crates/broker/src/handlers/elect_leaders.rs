@@ -8,13 +8,13 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
-use crate::request::api::{Api, Screening};
+use crate::controller_change::{ErrorResponse, Forwarded, error_fields, forward};
+use crate::request::api::{Api, Authorization};
 
 impl Api for ElectLeadersRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<ElectLeadersResponse> {
-        Screening::all_or_nothing(access.cluster(Operation::Alter), || {
-            self.refusal()(&QuorumError::Refused(ErrorCode::ClusterAuthorizationFailed))
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<ElectLeadersResponse> {
+        Authorization::all_or_nothing(access.cluster(Operation::Alter), || {
+            self.error_response()(&QuorumError::Refused(ErrorCode::ClusterAuthorizationFailed))
         })
     }
 }
@@ -25,10 +25,10 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: ElectLeadersRe
 }
 
 impl Forwarded for ElectLeadersRequest {
-    fn refusal(&self) -> Refusal<ElectLeadersResponse> {
+    fn error_response(&self) -> ErrorResponse<ElectLeadersResponse> {
         let asked = self.topic_partitions.clone().unwrap_or_default();
         Box::new(move |error| {
-            let (error_code, error_message) = as_refusal(error);
+            let (error_code, error_message) = error_fields(error);
             let refuse =
                 |partition_id| PartitionResult { partition_id, error_code, error_message: error_message.clone() };
             let results = asked.into_iter().map(|asked| ReplicaElectionResult {

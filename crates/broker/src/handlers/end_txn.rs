@@ -7,11 +7,11 @@ use dohle_security::Operation;
 use super::add_partitions_to_txn::for_version;
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for EndTxnRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<EndTxnResponse> {
-        Screening::all_or_nothing(access.transactional_id(Operation::Write, &self.transactional_id), || {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<EndTxnResponse> {
+        Authorization::all_or_nothing(access.transactional_id(Operation::Write, &self.transactional_id), || {
             EndTxnResponse { error_code: ErrorCode::TransactionalIdAuthorizationFailed.code(), ..Default::default() }
         })
     }

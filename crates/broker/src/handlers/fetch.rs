@@ -22,8 +22,8 @@ use tokio::time::Instant;
 use super::{RequestContext, decode, response_writer};
 use crate::authorization::access::Access;
 use crate::fetching::leader_hints::LeaderHints;
-use crate::fetching::reading::{FetchLimits, Fetching, Follower, Reading};
-use crate::fetching::sessions::{FetchPosition, FetchTarget, FetchTopicKey, Found, SessionRequest};
+use crate::fetching::reading::{FetchLimits, FetchOperation, Follower, ReadResult};
+use crate::fetching::sessions::{FetchPosition, FetchTarget, FetchTopicKey, ReadSummary, SessionRequest};
 use crate::request::context::ClientListener;
 use crate::request::metering::Meter;
 use crate::state::BrokerState;
@@ -48,7 +48,7 @@ const READ_COMMITTED: i8 = 1;
 pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outcome, DecodeError> {
     let request: FetchRequest = decode(context, body)?;
     let broker = context.broker;
-    let mut answering = Answering {
+    let mut pending = PendingResponse {
         meter: context.meter.clone(),
         broker: Arc::clone(broker),
         listener: context.listener(),
@@ -57,7 +57,7 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
     };
     if !matches!(request.isolation_level, READ_UNCOMMITTED | READ_COMMITTED) {
         // Kafka fails with an unexpected exception.
-        return Ok(Outcome::Now(answering.refuse_each(&request, ErrorCode::UnknownServerError)));
+        return Ok(Outcome::Now(pending.refuse_each(&request, ErrorCode::UnknownServerError)));
     }
     let mut limits = limits(context, &request);
     // A denied follower must not move the high watermark.
@@ -69,37 +69,37 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
     }
     if limits.follower.is_some() {
         // Replication has throttles of its own.
-        answering.meter = Meter::default();
+        pending.meter = Meter::default();
     }
-    limits.max_bytes = limits.max_bytes.min(answering.meter.fetch_max_bytes());
+    limits.max_bytes = limits.max_bytes.min(pending.meter.fetch_max_bytes());
     limits.min_bytes = limits.min_bytes.min(limits.max_bytes);
-    let has_room = request.max_bytes >= 0;
+    let has_valid_limit = request.max_bytes >= 0;
     let nearby = if limits.reads_followers { nearby(context, &request.rack_id) } else { Vec::new() };
-    let session = session_request(request, answering.version, limits.follower.is_some());
+    let session = session_request(request, pending.version, limits.follower.is_some());
     let fetch = match broker.fetch_sessions.begin(session, broker.environment.clock.now_ms()) {
         Ok(fetch) => fetch,
-        Err(error) => return Ok(Outcome::Now(answering.refuse(error))),
+        Err(error) => return Ok(Outcome::Now(pending.refuse(error))),
     };
     let partitions = if is_denied {
         vec![Err(ErrorCode::TopicAuthorizationFailed); fetch.targets.len()]
     } else {
         // A follower needs no right to read.
         let access = context.access.as_ref().filter(|_| !is_follower);
-        find_partitions(context, access, &fetch.targets, has_room)
+        find_partitions(context, access, &fetch.targets, has_valid_limit)
     };
     let throttle = broker.replicas.leader_throttle();
     let throttle = (limits.follower.is_some() && throttle.is_limited()).then(|| Arc::clone(throttle));
-    let mut fetching = Fetching::start(fetch, partitions, limits, nearby, throttle);
-    fetching.note_follower(&broker.replicas);
-    if fetching.is_ready() && !fetching.needs_disk() {
-        return Ok(Outcome::Now(answering.respond(&mut fetching)));
+    let mut operation = FetchOperation::start(fetch, partitions, limits, nearby, throttle);
+    operation.note_follower(&broker.replicas);
+    if operation.is_ready() && !operation.needs_disk() {
+        return Ok(Outcome::Now(pending.respond(&mut operation)));
     }
     Ok(Outcome::Later(Box::pin(async move {
         loop {
-            fetching.wait().await;
-            fetching.load().await;
-            if fetching.is_ready() {
-                return answering.respond(&mut fetching);
+            operation.wait().await;
+            operation.load().await;
+            if operation.is_ready() {
+                return pending.respond(&mut operation);
             }
         }
     })))
@@ -167,7 +167,7 @@ fn session_request(request: FetchRequest, version: i16, from_follower: bool) -> 
             },
         }));
     }
-    let targets = each_once(targets);
+    let targets = without_duplicates(targets);
     let mut forgotten = Vec::new();
     for topic in request.forgotten_topics_data {
         let key = key(topic.topic, topic.topic_id);
@@ -184,7 +184,7 @@ fn session_request(request: FetchRequest, version: i16, from_follower: bool) -> 
 }
 
 /// Removes duplicate partitions. Each keeps its first place in the order, with the values given last.
-fn each_once(targets: Vec<FetchTarget>) -> Vec<FetchTarget> {
+fn without_duplicates(targets: Vec<FetchTarget>) -> Vec<FetchTarget> {
     let follows = |pair: &[FetchTarget]| (&pair[0].topic, pair[0].partition) < (&pair[1].topic, pair[1].partition);
     if targets.windows(2).all(follows) {
         return targets;
@@ -204,12 +204,12 @@ fn each_once(targets: Vec<FetchTarget>) -> Vec<FetchTarget> {
 }
 
 /// Finds the hosted partition of each target. Consecutive targets usually have the same topic, which is only looked up
-/// once. Negative limits result in Kafka's unknown error; `has_room` is false if the request's own limit is negative.
+/// once. Negative limits result in Kafka's unknown error; `has_valid_limit` is false if the request's own limit is negative.
 fn find_partitions(
     context: &RequestContext<'_>,
     access: Option<&Access>,
     targets: &[FetchTarget],
-    has_room: bool,
+    has_valid_limit: bool,
 ) -> Vec<Result<Arc<Partition>, ErrorCode>> {
     let replicas = &context.broker.replicas;
     let mut last: Option<(&FetchTopicKey, Option<Arc<HostedTopic>>)> = None;
@@ -238,8 +238,10 @@ fn find_partitions(
             (None, FetchTopicKey::Name(name)) => context.partition(name, index),
             (None, FetchTopicKey::Id(id)) => context.partition_by_id(*id, index),
         };
-        let has_room = has_room && position.max_bytes >= 0;
-        found.push(partition.and_then(|partition| has_room.then_some(partition).ok_or(ErrorCode::UnknownServerError)));
+        let has_valid_limit = has_valid_limit && position.max_bytes >= 0;
+        found.push(
+            partition.and_then(|partition| has_valid_limit.then_some(partition).ok_or(ErrorCode::UnknownServerError)),
+        );
     }
     found
 }
@@ -252,7 +254,7 @@ fn may_read(access: &Access, topic: &FetchTopicKey) -> bool {
 }
 
 /// Everything needed to respond, now or later.
-struct Answering {
+struct PendingResponse {
     broker: Arc<BrokerState>,
     listener: ClientListener,
     version: i16,
@@ -260,7 +262,7 @@ struct Answering {
     meter: Meter,
 }
 
-impl Answering {
+impl PendingResponse {
     /// Rejects a request that does not match its session.
     fn refuse(&self, error: ErrorCode) -> Response {
         self.broker.request_errors.count(ApiKey::Fetch, error.code());
@@ -305,39 +307,39 @@ impl Answering {
         Response::from_writer(writer).with_throttle(delay)
     }
 
-    fn respond(&self, fetching: &mut Fetching) -> Response {
-        let records_bytes = |readings: &[Reading]| readings.iter().map(Reading::size_bytes).sum::<usize>();
-        // Before the session takes note of news that the client would not get.
-        if let Err(delay) = self.meter.admit_fetched(|| records_bytes(&fetching.readings)) {
-            return self.empty(ErrorCode::None, fetching.context.existing_session_id(), delay);
+    fn respond(&self, operation: &mut FetchOperation) -> Response {
+        let records_bytes = |results: &[ReadResult]| results.iter().map(ReadResult::size_bytes).sum::<usize>();
+        // This must happen before the session records changes that the client would not receive.
+        if let Err(delay) = self.meter.admit_fetched(|| records_bytes(&operation.results)) {
+            return self.empty(ErrorCode::None, operation.context.existing_session_id(), delay);
         }
-        fetching.count_throttled();
-        fetching.count_traffic();
+        operation.count_throttled();
+        operation.count_traffic();
         let image = self.broker.image.load();
         let mut hints = LeaderHints::new(&self.broker, &self.listener, &image);
-        for index in 0..fetching.readings.len() {
-            let (target, reading) = (&fetching.context.targets[index], &mut fetching.readings[index]);
-            if reading.head.error_code != ErrorCode::None.code() {
+        for index in 0..operation.results.len() {
+            let (target, result) = (&operation.context.targets[index], &mut operation.results[index]);
+            if result.head.error_code != ErrorCode::None.code() {
                 let topic = match &target.topic {
                     FetchTopicKey::Name(name) => image.topic(name),
                     FetchTopicKey::Id(id) => image.topic_by_id(*id),
                 };
-                self.complete_error(reading, topic.map(|topic| &**topic), &mut hints);
-                let code = reading.head.error_code;
+                self.complete_error(result, topic.map(|topic| &**topic), &mut hints);
+                let code = result.head.error_code;
                 self.broker.request_errors.count(ApiKey::Fetch, code);
                 if code == ErrorCode::UnknownServerError.code() {
-                    fetching.count_failure(index);
+                    operation.count_failure(index);
                 }
             }
         }
-        let found: Vec<Found> = fetching.readings.iter().map(Reading::found).collect();
+        let found: Vec<ReadSummary> = operation.results.iter().map(ReadResult::summary).collect();
         let environment = &self.broker.environment;
         let random_id = || 1 + i32::try_from(environment.randomness.below(i32::MAX as u64 - 1)).unwrap_or(0);
         let answer =
-            self.broker.fetch_sessions.finish(&fetching.context, &found, environment.clock.now_ms(), random_id);
+            self.broker.fetch_sessions.finish(&operation.context, &found, environment.clock.now_ms(), random_id);
 
-        let targets: Vec<&FetchTarget> = answer.filter(&fetching.context.targets).collect();
-        let mut readings = answer.filter(&fetching.readings);
+        let targets: Vec<&FetchTarget> = answer.filter(&operation.context.targets).collect();
+        let mut results = answer.filter(&operation.results);
         let (encoder, delay) = self.encoder(Duration::ZERO);
         let mut builder =
             ResponseBuilder::from_writer(response_writer(ApiKey::Fetch, self.version, self.correlation_id));
@@ -348,7 +350,7 @@ impl Answering {
                 FetchTopicKey::Name(name) => encoder.topic(builder.writer(), name, Uuid::ZERO, partitions.len()),
                 FetchTopicKey::Id(id) => encoder.topic(builder.writer(), "", id.0, partitions.len()),
             }
-            for Reading { head, records, .. } in readings.by_ref().take(partitions.len()) {
+            for ReadResult { head, records, .. } in results.by_ref().take(partitions.len()) {
                 encoder.partition_head(builder.writer(), head, records.as_ref().map_or(0, |slice| slice.size_bytes));
                 if let Some(slice) = records {
                     builder.region(Arc::clone(&slice.file), slice.position, slice.size_bytes);
@@ -358,16 +360,16 @@ impl Answering {
             encoder.topic_end(builder.writer());
         }
         // Followers already know the endpoints of other brokers.
-        let endpoints = if fetching.limits.follower.is_some() { &[] } else { hints.endpoints() };
+        let endpoints = if operation.limits.follower.is_some() { &[] } else { hints.endpoints() };
         encoder.end(builder.writer(), endpoints);
         let response = builder.finish().with_throttle(delay);
-        self.meter.count_fetched(|| response.size_bytes().saturating_sub(records_bytes(&fetching.readings)));
-        if fetching.limits.follower.is_some() { response.for_replication() } else { response }
+        self.meter.count_fetched(|| response.size_bytes().saturating_sub(records_bytes(&operation.results)));
+        if operation.limits.follower.is_some() { response.for_replication() } else { response }
     }
 
     /// Converts an error to one that this version supports, and adds the leader if the client should contact it.
-    fn complete_error(&self, reading: &mut Reading, topic: Option<&TopicImage>, hints: &mut LeaderHints<'_>) {
-        let head = &mut reading.head;
+    fn complete_error(&self, result: &mut ReadResult, topic: Option<&TopicImage>, hints: &mut LeaderHints<'_>) {
+        let head = &mut result.head;
         let is = |error: ErrorCode| head.error_code == error.code();
         if is(ErrorCode::KafkaStorageError) && self.version < STORAGE_ERROR_FROM {
             head.error_code = ErrorCode::NotLeaderOrFollower.code();
@@ -399,9 +401,9 @@ mod tests {
             },
         };
         let in_order = vec![target("a", 0, 1), target("a", 1, 2), target("b", 0, 3)];
-        assert_eq!(each_once(in_order.clone()), in_order);
+        assert_eq!(without_duplicates(in_order.clone()), in_order);
         let named = vec![target("b", 1, 1), target("a", 0, 2), target("b", 1, 3), target("b", 0, 4)];
-        assert_eq!(each_once(named), [target("b", 1, 3), target("a", 0, 2), target("b", 0, 4)]);
+        assert_eq!(without_duplicates(named), [target("b", 1, 3), target("a", 0, 2), target("b", 0, 4)]);
     }
 
     #[test]

@@ -8,10 +8,10 @@ use dohle_security::Operation;
 use super::{Answer, INVALID_REQUEST, RequestContext};
 use crate::authorization::access::{Access, message};
 use crate::coordination::internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for FindCoordinatorRequest {
-    fn screen(&mut self, access: &Access, version: i16) -> Screening<FindCoordinatorResponse> {
+    fn authorize(&mut self, access: &Access, version: i16) -> Authorization<FindCoordinatorResponse> {
         let (key_type, error) = (self.key_type, denial(self.key_type));
         let may_find = |key: &str| match key_type {
             GROUP => access.group(Operation::Describe, key),
@@ -20,7 +20,7 @@ impl Api for FindCoordinatorRequest {
             _ => true,
         };
         if version < SEVERAL_FROM {
-            return Screening::all_or_nothing(may_find(&self.key), || FindCoordinatorResponse {
+            return Authorization::all_or_nothing(may_find(&self.key), || FindCoordinatorResponse {
                 error_code: error.code(),
                 error_message: message(error),
                 node_id: -1,
@@ -29,7 +29,7 @@ impl Api for FindCoordinatorRequest {
             });
         }
         let denied: Vec<String> = self.coordinator_keys.extract_if(.., |key| !may_find(key)).collect();
-        Screening::partly(move |response: &mut FindCoordinatorResponse| {
+        Authorization::partial(move |response: &mut FindCoordinatorResponse| {
             response.coordinators.extend(denied.into_iter().map(|key| Coordinator {
                 key,
                 node_id: -1,

@@ -6,11 +6,11 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for HeartbeatRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<HeartbeatResponse> {
-        Screening::all_or_nothing(access.group(Operation::Read, &self.group_id), || HeartbeatResponse {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<HeartbeatResponse> {
+        Authorization::all_or_nothing(access.group(Operation::Read, &self.group_id), || HeartbeatResponse {
             error_code: ErrorCode::GroupAuthorizationFailed.code(),
             ..Default::default()
         })

@@ -10,17 +10,17 @@ use dohle_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterC
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};
 use crate::config_requests::{
-    Decided, Refusal, Step, change_loggers, check_broker_changes, check_entries, check_stores, layer_of, preprocess,
-    refusal_of_change, results, unknown_resource_type,
+    AlterConfigError, ControllerResults, Step, authorization_error, change_loggers, check_broker_changes,
+    check_entries, check_stores, layer_of, preprocess, results, unknown_resource_type,
 };
-use crate::controller_change::{self, Forwarded, after_change, as_refusal};
-use crate::request::api::{Api, Screening};
+use crate::controller_change::{ErrorResponse, Forwarded, after_change, error_fields};
+use crate::request::api::{Api, Authorization};
 
 impl Api for IncrementalAlterConfigsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<IncrementalAlterConfigsResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<IncrementalAlterConfigsResponse> {
         let mut refused = Vec::new();
         self.resources.retain(|resource| {
-            let error = refusal_of_change(access, resource.resource_type, &resource.resource_name);
+            let error = authorization_error(access, resource.resource_type, &resource.resource_name);
             refused.extend(error.map(|error| AlterConfigsResourceResponse {
                 error_code: error.code(),
                 // As in Kafka, whose brokers decide about loggers themselves.
@@ -30,15 +30,15 @@ impl Api for IncrementalAlterConfigsRequest {
             }));
             error.is_none()
         });
-        Screening::partly(move |response: &mut IncrementalAlterConfigsResponse| response.responses.extend(refused))
+        Authorization::partial(move |response: &mut IncrementalAlterConfigsResponse| response.responses.extend(refused))
     }
 }
 
 impl Forwarded for IncrementalAlterConfigsRequest {
-    fn refusal(&self) -> controller_change::Refusal<IncrementalAlterConfigsResponse> {
+    fn error_response(&self) -> ErrorResponse<IncrementalAlterConfigsResponse> {
         let resources: Vec<_> = self.resources.iter().map(|it| (it.resource_type, it.resource_name.clone())).collect();
         Box::new(move |error| {
-            let (error_code, error_message) = as_refusal(error);
+            let (error_code, error_message) = error_fields(error);
             let result = |(resource_type, resource_name)| AlterConfigsResourceResponse {
                 error_code,
                 error_message: error_message.clone(),
@@ -70,19 +70,19 @@ pub(crate) async fn handle(
     let left = resources.into_iter().zip(&outcomes).filter(|(_, outcome)| **outcome == Ok(Step::Forward));
     let left: Vec<_> = left.map(|(resource, _)| resource).collect();
     if left.is_empty() {
-        return Answer::Now(answer(keys, outcomes, &Decided::new()));
+        return Answer::Now(answer(keys, outcomes, &ControllerResults::new()));
     }
     let (broker, client) = (Arc::clone(context.broker), context.client());
     Answer::Later(Box::pin(async move {
         let left_keys: Vec<_> = left.iter().map(key).collect();
         let change = IncrementalAlterConfigsRequest { resources: left, validate_only };
-        let decided: Decided = match after_change(&broker, change, client).await {
+        let decided: ControllerResults = match after_change(&broker, change, client).await {
             Ok(response) => response
                 .responses
                 .into_iter()
                 .map(|it| ((it.resource_type, it.resource_name), (it.error_code, it.error_message)))
                 .collect(),
-            Err(error) => left_keys.into_iter().map(|key| (key, as_refusal(&error))).collect(),
+            Err(error) => left_keys.into_iter().map(|key| (key, error_fields(&error))).collect(),
         };
         answer(keys, outcomes, &decided)
     }))
@@ -92,7 +92,7 @@ async fn check(
     context: &RequestContext<'_>,
     resource: &AlterConfigsResource,
     validate_only: bool,
-) -> Result<Step, Refusal> {
+) -> Result<Step, AlterConfigError> {
     let changes = &resource.configs;
     let has_no_value = changes.iter().filter(|it| it.config_operation != DELETE && it.value.is_none());
     check_entries(changes.iter().map(|it| it.name.as_str()), has_no_value.map(|it| it.name.as_str()))?;
@@ -116,8 +116,8 @@ async fn check(
 /// Returns one result per resource, from the controller or from this broker.
 fn answer(
     keys: Vec<(i8, String)>,
-    outcomes: Vec<Result<Step, Refusal>>,
-    decided: &Decided,
+    outcomes: Vec<Result<Step, AlterConfigError>>,
+    decided: &ControllerResults,
 ) -> IncrementalAlterConfigsResponse {
     let responses = results(keys, outcomes, decided)
         .map(|((resource_type, resource_name), (error_code, error_message))| AlterConfigsResourceResponse {

@@ -6,12 +6,12 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for InitProducerIdRequest {
     const VERSIONS: VersionRange = VersionRange::new(Self::MIN_VERSION, UNSTABLE_VERSION - 1);
 
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<InitProducerIdResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<InitProducerIdResponse> {
         let error = match &self.transactional_id {
             Some(id) => {
                 let needs_both = self.enable2_pc && !access.transactional_id(Operation::TwoPhaseCommit, id);
@@ -19,13 +19,13 @@ impl Api for InitProducerIdRequest {
                 is_denied.then_some(ErrorCode::TransactionalIdAuthorizationFailed)
             }
             None => {
-                let is_allowed = access.cluster_includes(Operation::IdempotentWrite) || access.writes_any_topic();
+                let is_allowed = access.permits_on_cluster(Operation::IdempotentWrite) || access.writes_any_topic();
                 (!is_allowed).then_some(ErrorCode::ClusterAuthorizationFailed)
             }
         };
         match error {
-            None => Screening::Allowed,
-            Some(error) => Screening::Refused(InitProducerIdResponse {
+            None => Authorization::Allowed,
+            Some(error) => Authorization::Denied(InitProducerIdResponse {
                 error_code: error.code(),
                 producer_epoch: -1,
                 ..Default::default()
@@ -61,7 +61,7 @@ pub(crate) async fn handle(
     }
     if let Some(transactional_id) = request.transactional_id.clone() {
         if request.enable2_pc && !transactional_id.is_empty() {
-            // As by a Kafka that does not permit it.
+            // A Kafka that has two-phase commit disabled responds in the same way.
             return refuse(ErrorCode::TransactionalIdAuthorizationFailed);
         }
         if request.keep_prepared_txn && !transactional_id.is_empty() {

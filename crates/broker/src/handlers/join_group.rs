@@ -6,15 +6,15 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 /// The first version whose responses may have no protocol name.
 const NULL_PROTOCOL_FROM: i16 = 7;
 
 impl Api for JoinGroupRequest {
-    fn screen(&mut self, access: &Access, version: i16) -> Screening<JoinGroupResponse> {
+    fn authorize(&mut self, access: &Access, version: i16) -> Authorization<JoinGroupResponse> {
         let protocol_name = (version < NULL_PROTOCOL_FROM).then(String::new);
-        Screening::all_or_nothing(access.group(Operation::Read, &self.group_id), || JoinGroupResponse {
+        Authorization::all_or_nothing(access.group(Operation::Read, &self.group_id), || JoinGroupResponse {
             error_code: ErrorCode::GroupAuthorizationFailed.code(),
             protocol_name,
             ..Default::default()

@@ -6,11 +6,11 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for LeaveGroupRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<LeaveGroupResponse> {
-        Screening::all_or_nothing(access.group(Operation::Read, &self.group_id), || LeaveGroupResponse {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<LeaveGroupResponse> {
+        Authorization::all_or_nothing(access.group(Operation::Read, &self.group_id), || LeaveGroupResponse {
             error_code: ErrorCode::GroupAuthorizationFailed.code(),
             ..Default::default()
         })

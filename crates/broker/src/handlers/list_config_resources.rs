@@ -10,11 +10,11 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for ListConfigResourcesRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<ListConfigResourcesResponse> {
-        Screening::all_or_nothing(access.cluster(Operation::DescribeConfigs), || ListConfigResourcesResponse {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<ListConfigResourcesResponse> {
+        Authorization::all_or_nothing(access.cluster(Operation::DescribeConfigs), || ListConfigResourcesResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed.code(),
             ..Default::default()
         })

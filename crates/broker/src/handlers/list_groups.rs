@@ -5,16 +5,16 @@ use dohle_security::{Operation, ResourceType};
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for ListGroupsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<ListGroupsResponse> {
-        if access.cluster_includes(Operation::Describe) {
-            return Screening::Allowed;
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<ListGroupsResponse> {
+        if access.permits_on_cluster(Operation::Describe) {
+            return Authorization::Allowed;
         }
         let access = access.clone();
-        Screening::partly(move |response: &mut ListGroupsResponse| {
-            response.groups.retain(|group| access.includes(Operation::Describe, ResourceType::Group, &group.group_id));
+        Authorization::partial(move |response: &mut ListGroupsResponse| {
+            response.groups.retain(|group| access.permits(Operation::Describe, ResourceType::Group, &group.group_id));
         })
     }
 }

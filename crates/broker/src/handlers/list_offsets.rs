@@ -13,17 +13,17 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for ListOffsetsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<ListOffsetsResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<ListOffsetsResponse> {
         // A follower asks where the log begins or ends. It may fetch all of it, so it needs no right to describe the topic.
-        if self.replica_id >= 0 && access.cluster_includes(Operation::ClusterAction) {
-            return Screening::Allowed;
+        if self.replica_id >= 0 && access.permits_on_cluster(Operation::ClusterAction) {
+            return Authorization::Allowed;
         }
         let denied: Vec<_> =
             self.topics.extract_if(.., |topic| !access.topic(Operation::Describe, &topic.name)).collect();
-        Screening::partly(move |response: &mut ListOffsetsResponse| {
+        Authorization::partial(move |response: &mut ListOffsetsResponse| {
             let refused = denied.into_iter().map(|topic| ListOffsetsTopicResponse {
                 name: topic.name,
                 partitions: topic
@@ -70,7 +70,7 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: ListOffsetsReq
     }
     let duplicates = duplicates(&request);
     let mut refused = BTreeSet::new();
-    let mut topics: Vec<(String, Vec<AskedPartition>)> = Vec::with_capacity(request.topics.len());
+    let mut topics: Vec<(String, Vec<RequestedPartition>)> = Vec::with_capacity(request.topics.len());
     let mut places = BTreeMap::new();
     for topic in &request.topics {
         let place = *places.entry(topic.name.as_str()).or_insert_with(|| {
@@ -94,16 +94,16 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: ListOffsetsReq
     }
     topics.retain(|(_, partitions)| !partitions.is_empty());
     let reader = match request.isolation_level {
-        _ if request.replica_id != CONSUMER => Reader::Replica,
-        READ_COMMITTED => Reader::OfCommitted,
-        _ => Reader::OfAll,
+        _ if request.replica_id != CONSUMER => FetchIsolation::Replica,
+        READ_COMMITTED => FetchIsolation::OfCommitted,
+        _ => FetchIsolation::OfAll,
     };
-    let respond = move |(asked, partition): AskedPartition| {
+    let respond = move |(asked, partition): RequestedPartition| {
         let answer = partition.and_then(|partition| lookup(&partition, &asked, version, reader));
         respond(asked.partition_index, answer)
     };
     if !request.topics.iter().flat_map(|topic| &topic.partitions).any(|asked| is_looked_up(asked.timestamp)) {
-        let answer = |(name, partitions): (String, Vec<AskedPartition>)| ListOffsetsTopicResponse {
+        let answer = |(name, partitions): (String, Vec<RequestedPartition>)| ListOffsetsTopicResponse {
             name,
             partitions: partitions.into_iter().map(&respond).collect(),
         };
@@ -119,11 +119,11 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: ListOffsetsReq
 }
 
 /// A requested partition, and either the hosted partition or an error.
-type AskedPartition = (ListOffsetsPartition, Result<Arc<Partition>, ErrorCode>);
+type RequestedPartition = (ListOffsetsPartition, Result<Arc<Partition>, ErrorCode>);
 
 /// The kind of reader that asks, which decides where the log ends for it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Reader {
+enum FetchIsolation {
     /// A consumer of all committed records.
     OfAll,
     /// A consumer with `read_committed`, which does not see open transactions.
@@ -162,13 +162,13 @@ fn duplicates(request: &ListOffsetsRequest) -> BTreeSet<(&str, i32)> {
 }
 
 /// An offset, with the timestamp and leader epoch of its record if there is one.
-struct Found {
+struct TimestampAndOffset {
     offset: Option<Offset>,
     timestamp: i64,
     leader_epoch: Option<LeaderEpoch>,
 }
 
-impl Found {
+impl TimestampAndOffset {
     const NOTHING: Self = Self { offset: None, timestamp: -1, leader_epoch: None };
 }
 
@@ -181,38 +181,42 @@ fn lookup(
     partition: &Partition,
     asked: &ListOffsetsPartition,
     version: i16,
-    asker: Reader,
-) -> Result<Found, ErrorCode> {
+    asker: FetchIsolation,
+) -> Result<TimestampAndOffset, ErrorCode> {
     let requested = Some(asked.current_leader_epoch).filter(|epoch| *epoch != NO_LEADER_EPOCH).map(LeaderEpoch);
     let leader_epoch = partition.check_leadership(requested).map_err(|error| error.error_code())?;
     let reader = partition.reader();
     let end = match asker {
-        Reader::OfAll => partition.high_watermark(),
-        Reader::OfCommitted => partition.last_stable_offset(),
-        Reader::Replica => reader.log_end_offset(),
+        FetchIsolation::OfAll => partition.high_watermark(),
+        FetchIsolation::OfCommitted => partition.last_stable_offset(),
+        FetchIsolation::Replica => reader.log_end_offset(),
     };
     let failed = |error| partition.read_error(error).error_code();
     let found = match asked.timestamp {
         EARLIEST | EARLIEST_LOCAL => {
             let start = reader.log_start_offset();
-            return Ok(Found { offset: Some(start), timestamp: -1, leader_epoch: reader.leader_epoch_at(start) });
+            return Ok(TimestampAndOffset {
+                offset: Some(start),
+                timestamp: -1,
+                leader_epoch: reader.leader_epoch_at(start),
+            });
         }
         // There is no tiered storage. Kafka without it has no such offset either.
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return Ok(Found::NOTHING),
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return Ok(TimestampAndOffset::NOTHING),
         LATEST => {
             check_progress(partition, leader_epoch, version, asker)?;
-            return Ok(Found { offset: Some(end), timestamp: -1, leader_epoch: Some(leader_epoch) });
+            return Ok(TimestampAndOffset { offset: Some(end), timestamp: -1, leader_epoch: Some(leader_epoch) });
         }
         MAX_TIMESTAMP => reader.max_timestamp(end).map_err(failed)?,
         timestamp => reader.offset_for_timestamp(timestamp, end).map_err(failed)?,
     };
     match found {
         Some((offset, timestamp, leader_epoch)) => {
-            Ok(Found { offset: Some(offset), timestamp, leader_epoch: Some(leader_epoch) })
+            Ok(TimestampAndOffset { offset: Some(offset), timestamp, leader_epoch: Some(leader_epoch) })
         }
         None => {
             check_progress(partition, leader_epoch, version, asker)?;
-            Ok(Found::NOTHING)
+            Ok(TimestampAndOffset::NOTHING)
         }
     }
 }
@@ -223,12 +227,12 @@ fn check_progress(
     partition: &Partition,
     leader_epoch: LeaderEpoch,
     version: i16,
-    asker: Reader,
+    asker: FetchIsolation,
 ) -> Result<(), ErrorCode> {
     let before = LeaderEpoch(leader_epoch.0 - 1);
     let epoch_start = partition.reader().end_offset_for_epoch(before).map(|(_, end)| end);
     let is_behind = epoch_start.is_some_and(|start| partition.high_watermark() < start);
-    if !is_behind || asker == Reader::Replica {
+    if !is_behind || asker == FetchIsolation::Replica {
         return Ok(());
     }
     Err(if version >= OFFSET_NOT_AVAILABLE_FROM {
@@ -238,7 +242,7 @@ fn check_progress(
     })
 }
 
-fn respond(partition_index: i32, answer: Result<Found, ErrorCode>) -> ListOffsetsPartitionResponse {
+fn respond(partition_index: i32, answer: Result<TimestampAndOffset, ErrorCode>) -> ListOffsetsPartitionResponse {
     match answer {
         Ok(found) => ListOffsetsPartitionResponse {
             partition_index,

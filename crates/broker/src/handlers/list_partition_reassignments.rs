@@ -11,11 +11,11 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for ListPartitionReassignmentsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<ListPartitionReassignmentsResponse> {
-        Screening::all_or_nothing(access.cluster(Operation::Describe), || ListPartitionReassignmentsResponse {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<ListPartitionReassignmentsResponse> {
+        Authorization::all_or_nothing(access.cluster(Operation::Describe), || ListPartitionReassignmentsResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed.code(),
             error_message: message(ErrorCode::ClusterAuthorizationFailed),
             ..Default::default()

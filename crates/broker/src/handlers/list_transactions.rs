@@ -5,13 +5,13 @@ use dohle_security::{Operation, ResourceType};
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for ListTransactionsRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<ListTransactionsResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<ListTransactionsResponse> {
         let access = access.clone();
-        Screening::partly(move |response: &mut ListTransactionsResponse| {
-            let shows = |id: &str| access.includes(Operation::Describe, ResourceType::TransactionalId, id);
+        Authorization::partial(move |response: &mut ListTransactionsResponse| {
+            let shows = |id: &str| access.permits(Operation::Describe, ResourceType::TransactionalId, id);
             response.transaction_states.retain(|state| shows(&state.transactional_id));
         })
     }

@@ -15,11 +15,11 @@ use dohle_security::{Operation, ResourceType};
 use super::authorized_operations::{CLUSTER_OPERATIONS, TOPIC_OPERATIONS, cluster_operations};
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for MetadataRequest {
-    fn screen(&mut self, access: &Access, version: i16) -> Screening<MetadataResponse> {
-        screen_topics(self, access, version)
+    fn authorize(&mut self, access: &Access, version: i16) -> Authorization<MetadataResponse> {
+        authorize_topics(self, access, version)
     }
 }
 
@@ -214,13 +214,13 @@ fn describe_partition(
     }
 }
 
-/// Takes out the topics that the client may not see or create, and hides such topics where it asks for all.
-fn screen_topics(request: &mut MetadataRequest, access: &Access, version: i16) -> Screening<MetadataResponse> {
+/// Removes the topics that the client may not see or create, and hides such topics where it asks for all.
+fn authorize_topics(request: &mut MetadataRequest, access: &Access, version: i16) -> Authorization<MetadataResponse> {
     if let Some(topics) = request.topics.take_if(|topics| has_early_ids(topics, version)) {
-        return Screening::Refused(refuse(topics, ErrorCode::InvalidRequest));
+        return Authorization::Denied(refuse(topics, ErrorCode::InvalidRequest));
     }
     let creates = access.creates_topics() && (version < AUTO_CREATION_CHOICE_FROM || request.allow_auto_topic_creation);
-    let creates_any = access.cluster_includes(Operation::Create);
+    let creates_any = access.permits_on_cluster(Operation::Create);
     let is_denied = |name: &str| {
         let would_create = creates && !creates_any && !access.has_topic(name);
         !access.topic(Operation::Describe, name) || (would_create && !access.topic(Operation::Create, name))
@@ -248,11 +248,11 @@ fn screen_topics(request: &mut MetadataRequest, access: &Access, version: i16) -
     // Version 0 takes an empty list for all topics.
     let is_nothing_left = !wants_all && request.topics.as_ref().is_some_and(Vec::is_empty);
     let access = access.clone();
-    Screening::partly(move |response: &mut MetadataResponse| {
+    Authorization::partial(move |response: &mut MetadataResponse| {
         if is_nothing_left {
             response.topics.clear();
         }
-        let shows = |name: &str| access.includes(Operation::Describe, ResourceType::Topic, name);
+        let shows = |name: &str| access.permits(Operation::Describe, ResourceType::Topic, name);
         response.topics.retain(|topic| !wants_all || topic.name.as_deref().is_some_and(shows));
         for topic in response.topics.iter_mut().filter(|topic| topic.topic_authorized_operations != i32::MIN) {
             let name = topic.name.as_deref().unwrap_or_default();

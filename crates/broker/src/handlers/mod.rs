@@ -97,7 +97,7 @@ use dohle_protocol::messages::{
 };
 use dohle_protocol::{ApiKey, DecodeError, Message, Reader, Request as _, VersionRange};
 
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 use crate::request::context::RequestContext;
 use crate::request::response::{Answer, encode, malformed, response_writer};
 
@@ -144,10 +144,10 @@ macro_rules! handlers {
             match key {
                 $($request::KEY => {
                     let mut request: $request = decode(context, body)?;
-                    let answer = match context.screen(&mut request) {
-                        Screening::Allowed => $module::handle(context, request).await,
-                        Screening::Partly(complete) => $module::handle(context, request).await.completed(complete),
-                        Screening::Refused(response) => Answer::Now(response),
+                    let answer = match context.authorize(&mut request) {
+                        Authorization::Allowed => $module::handle(context, request).await,
+                        Authorization::Partial(complete) => $module::handle(context, request).await.completed(complete),
+                        Authorization::Denied(response) => Answer::Now(response),
                     };
                     Ok(finish(context, key, answer))
                 })*

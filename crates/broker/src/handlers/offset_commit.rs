@@ -9,10 +9,10 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for OffsetCommitRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<OffsetCommitResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<OffsetCommitResponse> {
         let denied_all = !access.group(Operation::Read, &self.group_id);
         let is_denied = |topic: &mut OffsetCommitRequestTopic| {
             denied_all || !access.topic_or_id(Operation::Read, &topic.name, topic.topic_id)
@@ -30,9 +30,9 @@ impl Api for OffsetCommitRequest {
                 .collect(),
         });
         if denied_all {
-            return Screening::Refused(OffsetCommitResponse { topics: refused.collect(), ..Default::default() });
+            return Authorization::Denied(OffsetCommitResponse { topics: refused.collect(), ..Default::default() });
         }
-        Screening::partly(move |response: &mut OffsetCommitResponse| response.topics.extend(refused))
+        Authorization::partial(move |response: &mut OffsetCommitResponse| response.topics.extend(refused))
     }
 }
 

@@ -11,16 +11,16 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for OffsetDeleteRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<OffsetDeleteResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<OffsetDeleteResponse> {
         if !access.group(Operation::Delete, &self.group_id) {
             let error_code = ErrorCode::GroupAuthorizationFailed.code();
-            return Screening::Refused(OffsetDeleteResponse { error_code, ..Default::default() });
+            return Authorization::Denied(OffsetDeleteResponse { error_code, ..Default::default() });
         }
         let denied: Vec<_> = self.topics.extract_if(.., |topic| !access.topic(Operation::Read, &topic.name)).collect();
-        Screening::partly(move |response: &mut OffsetDeleteResponse| {
+        Authorization::partial(move |response: &mut OffsetDeleteResponse| {
             let error_code = ErrorCode::TopicAuthorizationFailed.code();
             let refuse = |partition_index| OffsetDeleteResponsePartition { partition_index, error_code };
             response.topics.extend(denied.into_iter().map(|topic| OffsetDeleteResponseTopic {

@@ -12,11 +12,11 @@ use dohle_security::{Operation, ResourceType};
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for OffsetFetchRequest {
-    fn screen(&mut self, access: &Access, version: i16) -> Screening<OffsetFetchResponse> {
-        screen_groups(self, access, version)
+    fn authorize(&mut self, access: &Access, version: i16) -> Authorization<OffsetFetchResponse> {
+        authorize_groups(self, access, version)
     }
 }
 
@@ -32,14 +32,18 @@ const SEVERAL_FROM: i16 = 8;
 /// Earlier versions report errors of the group for each partition.
 const GROUP_ERROR_FROM: i16 = 2;
 
-/// Takes out the groups and topics that the client may not see, and hides such topics where it asks for all.
-fn screen_groups(request: &mut OffsetFetchRequest, access: &Access, version: i16) -> Screening<OffsetFetchResponse> {
+/// Removes the groups and topics that the client may not see, and hides such topics where it asks for all.
+fn authorize_groups(
+    request: &mut OffsetFetchRequest,
+    access: &Access,
+    version: i16,
+) -> Authorization<OffsetFetchResponse> {
     if version < SEVERAL_FROM {
-        return screen_single(request, access, version);
+        return authorize_single(request, access, version);
     }
     let denied_groups: Vec<_> =
         request.groups.extract_if(.., |group| !access.group(Operation::Describe, &group.group_id)).collect();
-    // By position, in which the coordinator answers: a group may appear twice, once for all topics and once for some.
+    // The coordinator responds in the same order. The position matters, because a group may appear twice, once for all topics and once for some.
     let mut denied_topics = Vec::with_capacity(request.groups.len());
     for group in &mut request.groups {
         let is_denied = |topic: &mut OffsetFetchRequestTopics| {
@@ -49,7 +53,7 @@ fn screen_groups(request: &mut OffsetFetchRequest, access: &Access, version: i16
         denied_topics.push(denied);
     }
     let access = access.clone();
-    Screening::partly(move |response: &mut OffsetFetchResponse| {
+    Authorization::partial(move |response: &mut OffsetFetchResponse| {
         for (group, denied) in response.groups.iter_mut().zip(denied_topics) {
             match denied {
                 None => group.topics.retain(|topic| is_shown(&access, &topic.name, topic.topic_id)),
@@ -82,10 +86,14 @@ fn screen_groups(request: &mut OffsetFetchRequest, access: &Access, version: i16
 
 fn is_shown(access: &Access, name: &str, id: Uuid) -> bool {
     let name = if id.is_zero() { Some(name) } else { access.name_of(id) };
-    name.is_some_and(|name| access.includes(Operation::Describe, ResourceType::Topic, name))
+    name.is_some_and(|name| access.permits(Operation::Describe, ResourceType::Topic, name))
 }
 
-fn screen_single(request: &mut OffsetFetchRequest, access: &Access, version: i16) -> Screening<OffsetFetchResponse> {
+fn authorize_single(
+    request: &mut OffsetFetchRequest,
+    access: &Access,
+    version: i16,
+) -> Authorization<OffsetFetchResponse> {
     let refuse = |topics: Vec<OffsetFetchRequestTopic>, error: ErrorCode| {
         topics.into_iter().map(move |topic| OffsetFetchResponseTopic {
             name: topic.name,
@@ -106,16 +114,16 @@ fn screen_single(request: &mut OffsetFetchRequest, access: &Access, version: i16
         let error = ErrorCode::GroupAuthorizationFailed;
         let topics = request.topics.take().filter(|_| version < GROUP_ERROR_FROM).unwrap_or_default();
         let topics = refuse(topics, error).collect();
-        return Screening::Refused(OffsetFetchResponse { error_code: error.code(), topics, ..Default::default() });
+        return Authorization::Denied(OffsetFetchResponse { error_code: error.code(), topics, ..Default::default() });
     }
     let Some(topics) = &mut request.topics else {
         let access = access.clone();
-        return Screening::partly(move |response: &mut OffsetFetchResponse| {
+        return Authorization::partial(move |response: &mut OffsetFetchResponse| {
             response.topics.retain(|topic| is_shown(&access, &topic.name, Uuid::ZERO));
         });
     };
     let denied: Vec<_> = topics.extract_if(.., |topic| !access.topic(Operation::Describe, &topic.name)).collect();
-    Screening::partly(move |response: &mut OffsetFetchResponse| {
+    Authorization::partial(move |response: &mut OffsetFetchResponse| {
         response.topics.extend(refuse(denied, ErrorCode::TopicAuthorizationFailed))
     })
 }

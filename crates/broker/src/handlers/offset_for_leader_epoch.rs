@@ -10,16 +10,16 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for OffsetForLeaderEpochRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<OffsetForLeaderEpochResponse> {
-        if access.cluster_includes(Operation::ClusterAction) {
-            return Screening::Allowed;
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<OffsetForLeaderEpochResponse> {
+        if access.permits_on_cluster(Operation::ClusterAction) {
+            return Authorization::Allowed;
         }
         let denied: Vec<_> =
             self.topics.extract_if(.., |topic| !access.topic(Operation::Describe, &topic.topic)).collect();
-        Screening::partly(move |response: &mut OffsetForLeaderEpochResponse| {
+        Authorization::partial(move |response: &mut OffsetForLeaderEpochResponse| {
             let error_code = ErrorCode::TopicAuthorizationFailed.code();
             let refuse = |partition| EpochEndOffset { partition, error_code, ..Default::default() };
             response.topics.extend(denied.into_iter().map(|topic| OffsetForLeaderTopicResult {

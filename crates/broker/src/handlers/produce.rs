@@ -67,32 +67,32 @@ impl ProduceTurn {
 }
 
 /// Compressed records up to this size are validated immediately, which takes a few milliseconds.
-const CHECKED_AT_ONCE_BYTES_MAX: usize = 4 * 1024 * 1024;
+const VALIDATED_AT_ONCE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The state of a request after the first validations.
-pub(crate) enum Handling<'a> {
+pub(crate) enum Validation<'a> {
     /// All batches are validated, and the valid ones are queued.
     Done(Outcome),
     /// A batch takes long to validate. Boxed, so that the task of a connection does not permanently reserve memory for
     /// this.
-    Checking(Pin<Box<dyn Future<Output = Outcome> + Send + 'a>>),
+    Pending(Pin<Box<dyn Future<Output = Outcome> + Send + 'a>>),
 }
 
 /// A batch before or after its validation.
 enum Batch {
-    Checked(ValidatedBatch),
+    Validated(ValidatedBatch),
     Large(Bytes, ValidationRules),
 }
 
 /// The partition and the batch to append, or the error.
-type Check<B> = Result<(Arc<Partition>, B), PartitionOutcome>;
+type BatchResult<B> = Result<(Arc<Partition>, B), PartitionOutcome>;
 
 /// Validates and queues the batches. They are written at the end of the turn.
 pub(crate) fn handle<'a>(
     context: &'a RequestContext<'_>,
     body: &Bytes,
     turn: &'a mut ProduceTurn,
-) -> Result<Handling<'a>, DecodeError> {
+) -> Result<Validation<'a>, DecodeError> {
     let mut view = ProduceView::decode(body, context.header.api_version)?;
     view.merge_repeated();
     let now_ms = context.broker.environment.clock.now_ms();
@@ -110,37 +110,37 @@ pub(crate) fn handle<'a>(
             });
         }
     }
-    let takes_time = |check: &Check<Batch>| match check {
-        Ok((_, Batch::Checked(batch))) => batch.header.is_transactional(),
+    let takes_time = |check: &BatchResult<Batch>| match check {
+        Ok((_, Batch::Validated(batch))) => batch.header.is_transactional(),
         Ok((_, Batch::Large(..))) => true,
         Err(_) => false,
     };
     if checks.iter().any(takes_time) {
-        return Ok(Handling::Checking(Box::pin(async move {
+        return Ok(Validation::Pending(Box::pin(async move {
             let mut checked = Vec::with_capacity(checks.len());
             for check in checks {
                 checked.push(match check {
                     Err(refused) => Err(refused),
-                    Ok((partition, Batch::Checked(batch))) => Ok((partition, batch)),
+                    Ok((partition, Batch::Validated(batch))) => Ok((partition, batch)),
                     Ok((partition, Batch::Large(records, rules))) => {
-                        match context.broker.large_checks.run(records, rules, now_ms, context.meter.clone()).await {
+                        match context.broker.large_batches.run(records, rules, now_ms, context.meter.clone()).await {
                             Ok(batch) => Ok((partition, batch)),
                             Err(error) => Err(invalid(error, &partition)),
                         }
                     }
                 });
             }
-            admit_transaction(context, view.transactional_id.as_deref(), &mut checked, turn).await;
+            verify_transaction(context, view.transactional_id.as_deref(), &mut checked, turn).await;
             queue(context, view, checked, turn)
         })));
     }
     let checked = checks.into_iter().map(|check| {
         check.map(|(partition, batch)| match batch {
-            Batch::Checked(batch) => (partition, batch),
+            Batch::Validated(batch) => (partition, batch),
             Batch::Large(..) => unreachable!("there are no large batches"),
         })
     });
-    Ok(Handling::Done(queue(context, view, checked.collect(), turn)))
+    Ok(Validation::Done(queue(context, view, checked.collect(), turn)))
 }
 
 /// The error if the client may not write to a topic. Without a name, the id is unknown, which the client learns.
@@ -166,10 +166,10 @@ fn denied_transactional_id(access: &Access, view: &ProduceView) -> Option<ErrorC
 }
 
 /// Makes sure that the transaction of the batches, if any, includes their partitions.
-async fn admit_transaction(
+async fn verify_transaction(
     context: &RequestContext<'_>,
     transactional_id: Option<&str>,
-    checked: &mut [Check<ValidatedBatch>],
+    checked: &mut [BatchResult<ValidatedBatch>],
     turn: &mut ProduceTurn,
 ) {
     let refuse = |error: ErrorCode| PartitionOutcome::failed(error.code(), None);
@@ -206,7 +206,7 @@ async fn admit_transaction(
 }
 
 fn valid_batches(
-    checked: &mut [Check<ValidatedBatch>],
+    checked: &mut [BatchResult<ValidatedBatch>],
 ) -> impl Iterator<Item = (&Arc<Partition>, &mut ValidatedBatch)> {
     checked.iter_mut().flatten().map(|(partition, batch)| (&*partition, batch))
 }
@@ -215,7 +215,7 @@ fn valid_batches(
 fn queue(
     context: &RequestContext<'_>,
     view: ProduceView,
-    mut checked: Vec<Check<ValidatedBatch>>,
+    mut checked: Vec<BatchResult<ValidatedBatch>>,
     turn: &mut ProduceTurn,
 ) -> Outcome {
     let ProduceView { acks, timeout_ms, topics, partitions, .. } = view;
@@ -243,7 +243,7 @@ fn queue(
     // As in Kafka, request time does not delay a producer that gets no responses.
     let for_time = if acks == NO_ACKS { Duration::ZERO } else { context.meter.delay_for_time() };
     let delay = context.meter.charge_produced(context.size_bytes).max(for_time);
-    let answering = Answering {
+    let response = PendingResponse {
         throttle_time_ms: throttle_time_ms(delay),
         broker: Arc::clone(context.broker),
         listener: context.listener(),
@@ -256,9 +256,9 @@ fn queue(
     };
     if queued == 0 {
         let outcome = match acks {
-            NO_ACKS if answering.appends.is_empty() => Outcome::NoResponse,
+            NO_ACKS if response.appends.is_empty() => Outcome::NoResponse,
             NO_ACKS => Outcome::Close { reason: CloseReason::UnansweredFailure },
-            _ => Outcome::Now(answering.respond(&completion)),
+            _ => Outcome::Now(response.respond(&completion)),
         };
         return outcome.with_throttle(delay);
     }
@@ -276,7 +276,7 @@ fn queue(
                 RequiredAcks::Leader | RequiredAcks::AllToldEarly => completion.wait().await,
             }
         }
-        answering.respond(&completion)
+        response.respond(&completion)
     }))
     .with_throttle(delay)
 }
@@ -287,7 +287,7 @@ fn check(
     topic: &ProduceTopic,
     asked: &mut ProducePartition,
     now_ms: i64,
-) -> Check<Batch> {
+) -> BatchResult<Batch> {
     let version = context.header.api_version;
     let refuse = |error: ErrorCode| PartitionOutcome::failed(error.code(), None);
     let index = PartitionIndex(asked.index);
@@ -308,8 +308,8 @@ fn check(
     // Missing records are treated like an empty batch.
     let records = asked.records.take().unwrap_or_default();
     let rules = rules(partition.topic_partition(), &partition.config(), version);
-    match validate_small(&records, &rules, now_ms, CHECKED_AT_ONCE_BYTES_MAX) {
-        Some(Ok(batch)) => Ok((partition, Batch::Checked(batch))),
+    match validate_small(&records, &rules, now_ms, VALIDATED_AT_ONCE_BYTES_MAX) {
+        Some(Ok(batch)) => Ok((partition, Batch::Validated(batch))),
         Some(Err(error)) => Err(invalid(error, &partition)),
         None => Ok((partition, Batch::Large(records, rules))),
     }
@@ -393,7 +393,7 @@ fn appended_outcome(appended: &Appended) -> PartitionOutcome {
 }
 
 /// Everything needed to respond, now or later.
-struct Answering {
+struct PendingResponse {
     broker: Arc<BrokerState>,
     listener: ClientListener,
     version: i16,
@@ -406,7 +406,7 @@ struct Answering {
     appends: Vec<Result<Arc<Partition>, PartitionOutcome>>,
 }
 
-impl Answering {
+impl PendingResponse {
     /// Creates the response after all appends are complete. Without acks, a failure closes the connection, so that the
     /// client looks up the current leaders.
     fn respond(self, completion: &AppendCompletion) -> Response {
@@ -436,7 +436,7 @@ impl Answering {
         let image = self.broker.image.load();
         let mut hints = LeaderHints::new(&self.broker, &self.listener, &image);
         if version >= LEADER_HINTS_FROM {
-            point_at_leaders(&self.topics, &self.partitions, &mut outcomes, &image, &mut hints);
+            add_current_leaders(&self.topics, &self.partitions, &mut outcomes, &image, &mut hints);
         }
         let mut writer = response_writer(ApiKey::Produce, version, self.correlation_id);
         encode_response(
@@ -452,7 +452,7 @@ impl Answering {
     }
 }
 
-fn point_at_leaders(
+fn add_current_leaders(
     topics: &[ProduceTopic],
     partitions: &[ProducePartition],
     outcomes: &mut [PartitionOutcome],

@@ -1,4 +1,4 @@
-//! RemoveRaftVoter (API key 81): takes the vote of a controller in the metadata quorum (KIP-853).
+//! RemoveRaftVoter (API key 81): removes a controller from the voters of the metadata quorum (KIP-853).
 
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
@@ -7,11 +7,11 @@ use dohle_security::Operation;
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};
 use crate::controller_change::forward_voter_change;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for RemoveRaftVoterRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<RemoveRaftVoterResponse> {
-        Screening::all_or_nothing(access.cluster(Operation::Alter), || RemoveRaftVoterResponse {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<RemoveRaftVoterResponse> {
+        Authorization::all_or_nothing(access.cluster(Operation::Alter), || RemoveRaftVoterResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed.code(),
             error_message: message(ErrorCode::ClusterAuthorizationFailed),
             ..Default::default()

@@ -5,11 +5,11 @@ use dohle_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for SaslAuthenticateRequest {
-    fn screen(&mut self, _: &Access, _: i16) -> Screening<SaslAuthenticateResponse> {
-        Screening::Allowed
+    fn authorize(&mut self, _: &Access, _: i16) -> Authorization<SaslAuthenticateResponse> {
+        Authorization::Allowed
     }
 }
 

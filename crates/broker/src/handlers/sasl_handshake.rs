@@ -6,11 +6,11 @@ use dohle_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for SaslHandshakeRequest {
-    fn screen(&mut self, _: &Access, _: i16) -> Screening<SaslHandshakeResponse> {
-        Screening::Allowed
+    fn authorize(&mut self, _: &Access, _: i16) -> Authorization<SaslHandshakeResponse> {
+        Authorization::Allowed
     }
 }
 

@@ -6,17 +6,18 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for ShareAcknowledgeRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<ShareAcknowledgeResponse> {
-        Screening::all_or_nothing(access.group(Operation::Read, self.group_id.as_deref().unwrap_or_default()), || {
-            ShareAcknowledgeResponse {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<ShareAcknowledgeResponse> {
+        Authorization::all_or_nothing(
+            access.group(Operation::Read, self.group_id.as_deref().unwrap_or_default()),
+            || ShareAcknowledgeResponse {
                 error_code: ErrorCode::GroupAuthorizationFailed.code(),
                 error_message: message(ErrorCode::GroupAuthorizationFailed),
                 ..Default::default()
-            }
-        })
+            },
+        )
     }
 }
 

@@ -6,17 +6,18 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for ShareFetchRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<ShareFetchResponse> {
-        Screening::all_or_nothing(access.group(Operation::Read, self.group_id.as_deref().unwrap_or_default()), || {
-            ShareFetchResponse {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<ShareFetchResponse> {
+        Authorization::all_or_nothing(
+            access.group(Operation::Read, self.group_id.as_deref().unwrap_or_default()),
+            || ShareFetchResponse {
                 error_code: ErrorCode::GroupAuthorizationFailed.code(),
                 error_message: message(ErrorCode::GroupAuthorizationFailed),
                 ..Default::default()
-            }
-        })
+            },
+        )
     }
 }
 

@@ -7,12 +7,12 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for ShareGroupDescribeRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<ShareGroupDescribeResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<ShareGroupDescribeResponse> {
         let denied: Vec<String> = self.group_ids.extract_if(.., |id| !access.group(Operation::Describe, id)).collect();
-        Screening::partly(move |response: &mut ShareGroupDescribeResponse| {
+        Authorization::partial(move |response: &mut ShareGroupDescribeResponse| {
             response.groups.extend(denied.into_iter().map(|group_id| DescribedGroup {
                 group_id,
                 error_code: ErrorCode::GroupAuthorizationFailed.code(),

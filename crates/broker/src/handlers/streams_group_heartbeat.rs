@@ -6,11 +6,11 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for StreamsGroupHeartbeatRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<StreamsGroupHeartbeatResponse> {
-        Screening::all_or_nothing(access.group(Operation::Read, &self.group_id), || StreamsGroupHeartbeatResponse {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<StreamsGroupHeartbeatResponse> {
+        Authorization::all_or_nothing(access.group(Operation::Read, &self.group_id), || StreamsGroupHeartbeatResponse {
             error_code: ErrorCode::GroupAuthorizationFailed.code(),
             error_message: message(ErrorCode::GroupAuthorizationFailed),
             ..Default::default()

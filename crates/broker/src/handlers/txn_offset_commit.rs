@@ -16,10 +16,10 @@ use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
 use crate::coordination::internal_topics::CONSUMER_OFFSETS;
 use crate::coordination::transaction_inquiries::{self, ClientKind};
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for TxnOffsetCommitRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<TxnOffsetCommitResponse> {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<TxnOffsetCommitResponse> {
         let error = if !access.transactional_id(Operation::Write, &self.transactional_id) {
             Some(ErrorCode::TransactionalIdAuthorizationFailed)
         } else if !access.group(Operation::Read, &self.group_id) {
@@ -37,9 +37,9 @@ impl Api for TxnOffsetCommitRequest {
             partitions: topic.partitions.into_iter().map(|asked| refuse(asked.partition_index)).collect(),
         });
         if error.is_some() || self.topics.is_empty() {
-            return Screening::Refused(TxnOffsetCommitResponse { topics: refused.collect(), ..Default::default() });
+            return Authorization::Denied(TxnOffsetCommitResponse { topics: refused.collect(), ..Default::default() });
         }
-        Screening::partly(move |response: &mut TxnOffsetCommitResponse| response.topics.extend(refused))
+        Authorization::partial(move |response: &mut TxnOffsetCommitResponse| response.topics.extend(refused))
     }
 }
 
@@ -56,7 +56,7 @@ pub(crate) async fn handle(
     request: TxnOffsetCommitRequest,
 ) -> Answer<TxnOffsetCommitResponse> {
     let version = context.header.api_version;
-    let check = match admit(context, &request).await {
+    let check = match verify_transaction(context, &request).await {
         Ok(check) => check,
         Err(error) => return Answer::Now(refuse(context, request, error)),
     };
@@ -72,7 +72,10 @@ pub(crate) async fn handle(
     }))
 }
 
-async fn admit(context: &RequestContext<'_>, request: &TxnOffsetCommitRequest) -> Result<TransactionCheck, ErrorCode> {
+async fn verify_transaction(
+    context: &RequestContext<'_>,
+    request: &TxnOffsetCommitRequest,
+) -> Result<TransactionCheck, ErrorCode> {
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }

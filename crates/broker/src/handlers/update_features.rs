@@ -8,13 +8,13 @@ use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
-use crate::controller_change::{Forwarded, Refusal, as_refusal, forward};
-use crate::request::api::{Api, Screening};
+use crate::controller_change::{ErrorResponse, Forwarded, error_fields, forward};
+use crate::request::api::{Api, Authorization};
 
 impl Api for UpdateFeaturesRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<UpdateFeaturesResponse> {
-        Screening::all_or_nothing(access.cluster(Operation::Alter), || {
-            self.refusal()(&QuorumError::Refused(ErrorCode::ClusterAuthorizationFailed))
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<UpdateFeaturesResponse> {
+        Authorization::all_or_nothing(access.cluster(Operation::Alter), || {
+            self.error_response()(&QuorumError::Refused(ErrorCode::ClusterAuthorizationFailed))
         })
     }
 }
@@ -31,9 +31,9 @@ pub(crate) async fn handle(
 }
 
 impl Forwarded for UpdateFeaturesRequest {
-    fn refusal(&self) -> Refusal<UpdateFeaturesResponse> {
+    fn error_response(&self) -> ErrorResponse<UpdateFeaturesResponse> {
         Box::new(|error| {
-            let (error_code, error_message) = as_refusal(error);
+            let (error_code, error_message) = error_fields(error);
             UpdateFeaturesResponse { error_code, error_message, ..Default::default() }
         })
     }

@@ -13,12 +13,12 @@ use dohle_security::Operation;
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
 use crate::coordination::transaction_markers;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 
 impl Api for WriteTxnMarkersRequest {
-    fn screen(&mut self, access: &Access, _: i16) -> Screening<WriteTxnMarkersResponse> {
-        if access.cluster_includes(Operation::Alter) || access.cluster(Operation::ClusterAction) {
-            return Screening::Allowed;
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<WriteTxnMarkersResponse> {
+        if access.permits_on_cluster(Operation::Alter) || access.cluster(Operation::ClusterAction) {
+            return Authorization::Allowed;
         }
         let refuse = |partition_index| WritableTxnMarkerPartitionResult {
             partition_index,
@@ -35,7 +35,7 @@ impl Api for WriteTxnMarkersRequest {
                 })
                 .collect(),
         });
-        Screening::Refused(WriteTxnMarkersResponse { markers: markers.collect() })
+        Authorization::Denied(WriteTxnMarkersResponse { markers: markers.collect() })
     }
 }
 

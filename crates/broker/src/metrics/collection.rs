@@ -17,7 +17,7 @@ use super::recent::Recent;
 use super::*;
 use crate::outbound::replica_connections::ReplicaTraffic;
 use crate::request::errors::RequestErrors;
-use crate::request::metering::ClientLedgers;
+use crate::request::metering::ClientQuotaManager;
 use crate::state::BrokerState;
 
 /// How long a scrape waits for a controller that is busy or cannot commit.
@@ -34,7 +34,7 @@ pub(crate) struct Sources {
     pub(crate) broker: Option<Weak<BrokerState>>,
     pub(crate) servers: Vec<ServerMonitor>,
     pub(crate) errors: Arc<RequestErrors>,
-    pub(crate) ledgers: Arc<ClientLedgers>,
+    pub(crate) quota_manager: Arc<ClientQuotaManager>,
 }
 
 /// The counters of which metrics show recent changes.
@@ -66,7 +66,7 @@ impl NodeMonitor {
     /// Checks whether the node does its work: a broker serves clients, a controller knows the active one.
     ///
     /// # Errors
-    /// Says what is missing.
+    /// Returns what is missing.
     pub fn check_ready(&self) -> Result<(), &'static str> {
         if let Some(broker) = &self.sources.broker {
             let broker = broker.upgrade().ok_or("the broker has stopped")?;
@@ -91,7 +91,7 @@ impl NodeMonitor {
         // Reads the state of thousands of partitions.
         let read = move || {
             monitor.read(&mut values, broker.as_deref());
-            used.extend(monitor.sources.ledgers.usage());
+            used.extend(monitor.sources.quota_manager.usage());
             used.extend(monitor.sources.servers.iter().flat_map(ServerMonitor::address_usage));
             quotas::quotas(&mut values, &used);
             values.0

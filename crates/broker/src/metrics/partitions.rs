@@ -10,7 +10,7 @@ use dohle_replication::{HostedDirectory, Partition, ReplicaManager, TopicCount};
 use super::*;
 
 /// A partition as its leader sees it.
-struct Led {
+struct LeaderPartition {
     leader: BrokerId,
     is_preferred: bool,
     replicas: usize,
@@ -19,7 +19,7 @@ struct Led {
     is_reassigning: bool,
 }
 
-impl Led {
+impl LeaderPartition {
     fn new(partition: &PartitionImage, min_insync_replicas: i32) -> Self {
         // While a partition is moved, its new replicas do not count until they are in sync.
         let replicas = partition.replicas.len() - partition.adding_replicas.len();
@@ -61,19 +61,24 @@ pub(super) fn partitions(values: &mut Values, image: &Image, replicas: &ReplicaM
             let labels: Arc<[String]> = [topic.name.to_string(), partition.index().to_string()].into();
             logs.push((Arc::clone(&labels), Arc::clone(partition)));
             if let Some(placed) = topic.partition(partition.index()).filter(|placed| placed.leader == Some(own)) {
-                led.push((labels, Led::new(placed, partition.config().min_insync_replicas), Arc::clone(partition)));
+                led.push((
+                    labels,
+                    LeaderPartition::new(placed, partition.config().min_insync_replicas),
+                    Arc::clone(partition),
+                ));
             }
         }
     }
-    let count = |is_counted: fn(&Led) -> bool| led.iter().filter(|(_, partition, _)| is_counted(partition)).count();
+    let count =
+        |is_counted: fn(&LeaderPartition) -> bool| led.iter().filter(|(_, partition, _)| is_counted(partition)).count();
     values.set(&LEADERS, led.len());
     values.set(&PARTITIONS, logs.len());
-    values.set(&UNDER_REPLICATED, count(Led::is_under_replicated));
-    values.set(&UNDER_MIN_ISR, count(Led::is_under_min_isr));
-    values.set(&AT_MIN_ISR, count(Led::is_at_min_isr));
+    values.set(&UNDER_REPLICATED, count(LeaderPartition::is_under_replicated));
+    values.set(&UNDER_MIN_ISR, count(LeaderPartition::is_under_min_isr));
+    values.set(&AT_MIN_ISR, count(LeaderPartition::is_at_min_isr));
     values.set(&REASSIGNING, count(|partition| partition.is_reassigning));
 
-    let mut by_leader = |definition, value: fn(&Led, &Partition) -> f64| {
+    let mut by_leader = |definition, value: fn(&LeaderPartition, &Partition) -> f64| {
         values.all(definition, led.iter().map(|(labels, led, partition)| (Arc::clone(labels), value(led, partition))));
     };
     by_leader(&PARTITION_UNDER_REPLICATED, |led, _| led.is_under_replicated().number());

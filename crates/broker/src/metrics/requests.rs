@@ -33,7 +33,7 @@ pub(super) fn requests(
     before: &BTreeMap<RequestKind, RequestStatistics>,
     errors: BTreeMap<(ApiKey, i16), u64>,
 ) {
-    // Kafka has requests of unsupported APIs neither here.
+    // As in Kafka, requests of unsupported APIs are left out.
     let now: Vec<_> = now.iter().filter(|(kind, _)| ApiKey::from_code(kind.api_key).is_some()).collect();
     let by_version = now.iter().flat_map(|(kind, statistics)| {
         statistics.by_version.iter().map(|(version, count)| (vec![name(**kind), version.to_string()], *count))

@@ -27,16 +27,16 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use crate::authentication::{Gates, LoginError, ScramUsers};
-use crate::authorization::access::Guard;
+use crate::authentication::{Authenticators, SaslConfigError, ScramUsers};
+use crate::authorization::access::AuditedAuthorizer;
 use crate::coordination::coordinators::Coordinators;
 use crate::coordination::producer_ids::ProducerIds;
 use crate::coordination::transaction_inquiries::TransactionInquiries;
 use crate::coordination::transaction_markers::{self, Outbox};
-use crate::dispatch::broker_apis::BrokerService;
-use crate::dispatch::dispatcher::Entrance;
+use crate::dispatch::broker_apis::BrokerApis;
+use crate::dispatch::dispatcher::Dispatcher;
 use crate::fetching::sessions::FetchSessions;
-use crate::large_checks::LargeChecks;
+use crate::large_batches::LargeBatchValidator;
 use crate::node::address_quotas;
 use crate::node::connection_settings::FollowedLimits;
 use crate::node::dynamic_settings::DynamicSettings;
@@ -52,7 +52,7 @@ use crate::outbound::dialer::Dialer;
 use crate::outbound::peers::{BrokerConnections, Routes};
 use crate::outbound::suspected_brokers::SuspectedBrokers;
 use crate::request::errors::RequestErrors;
-use crate::request::metering::ClientLedgers;
+use crate::request::metering::ClientQuotaManager;
 use crate::state::BrokerState;
 use crate::topic_creation::TopicCreation;
 
@@ -80,8 +80,8 @@ pub(crate) struct BrokerOptions {
     /// Receives the errors in responses.
     pub(crate) errors: Arc<RequestErrors>,
     /// The use of quotas on this node.
-    pub(crate) ledgers: Arc<ClientLedgers>,
-    pub(crate) guard: Option<Arc<Guard>>,
+    pub(crate) quota_manager: Arc<ClientQuotaManager>,
+    pub(crate) authorizer: Option<Arc<AuditedAuthorizer>>,
 }
 
 /// The reason why a broker did not start.
@@ -98,7 +98,7 @@ pub enum BrokerError {
     Logs(#[from] StartError),
     /// Nobody could log in on a listener.
     #[error(transparent)]
-    Login(#[from] LoginError),
+    Login(#[from] SaslConfigError),
     /// A listener cannot be opened to connections.
     #[error(transparent)]
     Listen(#[from] ListenError),
@@ -138,7 +138,7 @@ impl BrokerRole {
     /// Starts the broker. It serves clients when this function returns.
     pub(crate) async fn start(options: BrokerOptions) -> Result<Self, BrokerError> {
         let registration = registration(&options);
-        let BrokerOptions { environment, config, cluster_id, network, dialer, loggers, controller, guard, .. } =
+        let BrokerOptions { environment, config, cluster_id, network, dialer, loggers, controller, authorizer, .. } =
             options;
         let failures = options.failures;
         let (mut metadata, mut logs) = (options.metadata, options.logs);
@@ -242,13 +242,13 @@ impl BrokerRole {
         tasks.spawn_on(failures.clone().watch(publisher_failed), runtime);
         tasks.spawn_on(failures.clone().watch(directories_failed), runtime);
         let users = ScramUsers::new(&NewestMetadata::of(controller.clone()), &cluster_id, &[]);
-        let gates = Gates::new(&config.listeners, &config, &users, dialer.outside())?;
+        let authenticators = Authenticators::new(&config.listeners, &config, &users, dialer.oauth())?;
         let state = Arc::new(BrokerState {
             node_id: config.node_id,
             cluster_id,
             config: Arc::clone(&config),
             effective,
-            guard: guard.clone(),
+            authorizer: authorizer.clone(),
             loggers,
             network: Arc::clone(&network),
             environment: environment.clone(),
@@ -260,14 +260,14 @@ impl BrokerRole {
             topic_creation: TopicCreation::new(
                 Arc::clone(&config),
                 controller.clone(),
-                guard,
+                authorizer,
                 environment.control_runtime.clone(),
             ),
             fetch_sessions: FetchSessions::new(
                 usize::try_from(config.max_incremental_fetch_session_cache_slots).unwrap_or(0),
             ),
-            large_checks: LargeChecks::new(Arc::clone(&environment.offload)),
-            ledgers: options.ledgers,
+            large_batches: LargeBatchValidator::new(Arc::clone(&environment.offload)),
+            quota_manager: options.quota_manager,
             request_errors: options.errors,
             suspected,
             controller,
@@ -278,7 +278,7 @@ impl BrokerRole {
         lifecycle.want_unfenced();
         unfenced(config.node_id, broker_epoch, &published_image, published.clone()).await;
         let observed = Arc::downgrade(&state);
-        let service = Arc::new(Entrance { offer: BrokerService(state), gates });
+        let service = Arc::new(Dispatcher { apis: BrokerApis(state), authenticators });
         let listeners = options.listeners.listen(&environment.data_runtime)?;
         let server = Server::start(listeners, service, options.limits, &environment.data_runtime);
         followed_limits.begin(server.live_limits()).await;

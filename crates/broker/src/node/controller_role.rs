@@ -17,11 +17,11 @@ use dohle_seams::Environment;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::authentication::{Gates, LoginError, ScramUsers};
-use crate::authorization::access::Guard;
+use crate::authentication::{Authenticators, SaslConfigError, ScramUsers};
+use crate::authorization::access::AuditedAuthorizer;
 use crate::controller_state::ControllerState;
-use crate::dispatch::controller_apis::ControllerService;
-use crate::dispatch::dispatcher::Entrance;
+use crate::dispatch::controller_apis::ControllerApis;
+use crate::dispatch::dispatcher::Dispatcher;
 use crate::node::connection_settings::between_controllers;
 use crate::node::controller_registration::{register, registration};
 use crate::node::dynamic_settings::use_stored_stores;
@@ -32,7 +32,7 @@ use crate::outbound::dialer::Dialer;
 use crate::outbound::lost_brokers::LostBrokers;
 use crate::outbound::reachable_brokers::ReachableBrokers;
 use crate::request::errors::RequestErrors;
-use crate::request::metering::ClientLedgers;
+use crate::request::metering::ClientQuotaManager;
 
 /// The shortest interval between two attempts to elect leaders that may lack records, because each examines all partitions.
 const UNCLEAN_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -54,8 +54,8 @@ pub(crate) struct ControllerOptions {
     /// Receives the errors in responses.
     pub(crate) errors: Arc<RequestErrors>,
     /// The use of quotas on this node.
-    pub(crate) ledgers: Arc<ClientLedgers>,
-    pub(crate) guard: Option<Arc<Guard>>,
+    pub(crate) quota_manager: Arc<ClientQuotaManager>,
+    pub(crate) authorizer: Option<Arc<AuditedAuthorizer>>,
 }
 
 /// The reason why a controller did not start.
@@ -72,7 +72,7 @@ pub enum ControllerError {
     NoAddress,
     /// Nobody could log in on a listener.
     #[error(transparent)]
-    Login(#[from] LoginError),
+    Login(#[from] SaslConfigError),
     /// A listener cannot be opened to connections.
     #[error(transparent)]
     Listen(#[from] ListenError),
@@ -96,7 +96,7 @@ impl ControllerRole {
     /// on another one.
     pub(crate) async fn start(options: ControllerOptions) -> Result<Self, ControllerError> {
         let ControllerOptions { environment, config, cluster_id, directory_id, dialer, listeners, .. } = options;
-        let ControllerOptions { limits, loggers, open_store, replicas, controllers, errors, guard, .. } = options;
+        let ControllerOptions { limits, loggers, open_store, replicas, controllers, errors, authorizer, .. } = options;
         let configured_host = own_host(&config).to_owned();
         let registration =
             registration(config.node_id.0, &*environment.randomness, &listeners.registered(&configured_host));
@@ -150,7 +150,7 @@ impl ControllerRole {
             let checks = Arc::clone(&lost_brokers).check_after_elections(config.node_id, quorum.active_in());
             tasks.spawn_on(checks, &runtime);
             let newest = NewestMetadata::of(controller.clone());
-            if guard.is_some() || config.controller_listeners.iter().any(|listener| listener.protocol.has_sasl()) {
+            if authorizer.is_some() || config.controller_listeners.iter().any(|listener| listener.protocol.has_sasl()) {
                 let fetcher = MetadataFetcher {
                     newest: newest.clone(),
                     config: Arc::clone(&config),
@@ -162,9 +162,9 @@ impl ControllerRole {
                 tasks.spawn_on(fetcher.run(), &runtime);
             }
             let users = ScramUsers::new(&newest, &cluster_id, quorum.first_accounts());
-            let gates = Gates::new(&config.controller_listeners, &config, &users, dialer.outside())?;
+            let authenticators = Authenticators::new(&config.controller_listeners, &config, &users, dialer.oauth())?;
             let state = ControllerState {
-                guard,
+                authorizer,
                 cluster_id,
                 config,
                 environment,
@@ -173,13 +173,13 @@ impl ControllerRole {
                 lost_brokers,
                 controller,
                 newest,
-                ledgers: options.ledgers,
+                quota_manager: options.quota_manager,
                 request_errors: errors,
                 loggers,
                 endpoints: listeners.registered(""),
             };
             // On the control runtime, because heartbeats must not wait for produce requests.
-            let service = Arc::new(Entrance { offer: ControllerService(Arc::new(state)), gates });
+            let service = Arc::new(Dispatcher { apis: ControllerApis(Arc::new(state)), authenticators });
             Some(Server::start(listeners.listen(&runtime)?, service, between_controllers(limits), &runtime))
         };
         quorum.wait_for_leader().await?;

@@ -25,14 +25,14 @@ use std::time::Duration;
 
 use dohle_config::ServerConfig;
 use dohle_log::LogDirectory;
-use dohle_oauth::Outside;
+use dohle_oauth::OAuthContext;
 use dohle_quorum::{MetadataFollower, OpenStore};
 use dohle_seams::Environment;
 use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 
-use crate::authentication::LoginError;
-use crate::authorization::access::Guard;
+use crate::authentication::SaslConfigError;
+use crate::authorization::access::AuditedAuthorizer;
 use crate::authorization::ineffective_acls::warn_of_ineffective_acls;
 use crate::metrics::{NodeMonitor, Sources};
 use crate::node::broker_role::{BrokerError, BrokerOptions, BrokerRole};
@@ -47,7 +47,7 @@ use crate::outbound::controller_connections::ControllerConnections;
 use crate::outbound::dialer::Dialer;
 use crate::outbound::replica_connections::ReplicaConnections;
 use crate::request::errors::RequestErrors;
-use crate::request::metering::ClientLedgers;
+use crate::request::metering::ClientQuotaManager;
 
 /// How long started requests may take during shutdown.
 const STOP_GRACE: Duration = Duration::from_secs(1);
@@ -82,7 +82,7 @@ pub enum NodeError {
     Setting(#[from] SettingError),
     /// This node could not log in at others.
     #[error(transparent)]
-    Login(#[from] LoginError),
+    Login(#[from] SaslConfigError),
     /// The controller did not start.
     #[error(transparent)]
     Controller(#[from] ControllerError),
@@ -136,14 +136,16 @@ impl Node {
         let limits = connection_limits(&config, &*network).await?;
         let failures = Failures::new();
         let errors = Arc::<RequestErrors>::default();
-        let ledgers = Arc::new(ClientLedgers::new(&config));
-        let guard = Guard::new(&config, &environment);
+        let quota_manager = Arc::new(ClientQuotaManager::new(&config));
+        let authorizer = AuditedAuthorizer::new(&config, &environment);
         let mut tasks = JoinSet::new();
 
         let control_runtime = environment.control_runtime.clone();
         let client_id = format!("{}-{}", if config.roles.broker { "broker" } else { "controller" }, config.node_id);
-        let dialer =
-            Dialer::new(Outside { network: Arc::clone(&network) as _, environment: environment.clone() }, &config)?;
+        let dialer = Dialer::new(
+            OAuthContext { network: Arc::clone(&network) as _, environment: environment.clone() },
+            &config,
+        )?;
         let controllers = Arc::new(ControllerConnections::new(
             dialer.clone(),
             config.controller_addresses.clone(),
@@ -167,8 +169,8 @@ impl Node {
                 replicas,
                 controllers,
                 errors: Arc::clone(&errors),
-                ledgers: Arc::clone(&ledgers),
-                guard: guard.clone(),
+                quota_manager: Arc::clone(&quota_manager),
+                authorizer: authorizer.clone(),
             })
             .await?;
             let failed = controller.quorum.failed();
@@ -186,7 +188,7 @@ impl Node {
             Metadata::Controller(role) => (role.quorum.controller(), role.quorum.subscribe(), role.own_host.clone()),
             Metadata::Followed(follower) => (follower.controller(), follower.subscribe(), String::new()),
         };
-        if guard.is_some() {
+        if authorizer.is_some() {
             let acls = match &metadata {
                 Metadata::Controller(role) => role.quorum.subscribe(),
                 Metadata::Followed(follower) => follower.subscribe(),
@@ -214,8 +216,8 @@ impl Node {
                 limits,
                 failures: failures.clone(),
                 errors: Arc::clone(&errors),
-                ledgers: Arc::clone(&ledgers),
-                guard: guard.clone(),
+                quota_manager: Arc::clone(&quota_manager),
+                authorizer: authorizer.clone(),
             });
             // The broker would wait for metadata that never arrives.
             let broker = tokio::select! {
@@ -245,7 +247,7 @@ impl Node {
             broker: broker.as_ref().map(|broker| broker.state.clone()),
             servers: broker.as_ref().map(BrokerRole::server_monitor).into_iter().chain(controller_server).collect(),
             errors,
-            ledgers,
+            quota_manager,
         };
         let monitor = NodeMonitor::new(sources, has_monitoring);
         Ok(Self {

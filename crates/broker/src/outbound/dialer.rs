@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_config::{SecurityProtocol, ServerConfig};
-use dohle_network::{ByteStream, CallError, Client, ClientOptions};
-use dohle_oauth::Outside;
+use dohle_network::{ByteStream, CallError, Client, ClientOptions, Connect};
+use dohle_oauth::OAuthContext;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::authentication::LoginError;
+use crate::authentication::SaslConfigError;
 use crate::outbound::login::Login;
 
 /// How long connecting, the TLS handshake and the login may take together: Kafka's `socket.connection.setup.timeout.ms`.
@@ -42,7 +42,8 @@ impl fmt::Display for Destination {
 /// Connects to other nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Dialer {
-    outside: Outside,
+    network: Arc<dyn Connect>,
+    oauth: OAuthContext,
     /// `None` without the broker role: a controller only probes brokers, and so needs no account for them.
     to_brokers: Option<Arc<Way>>,
     to_controllers: Arc<Way>,
@@ -58,9 +59,14 @@ struct Way {
 
 impl Way {
     /// `mechanism` is the property with the SASL mechanism.
-    fn new(config: &ServerConfig, listener: &str, mechanism: &str, outside: &Outside) -> Result<Arc<Self>, LoginError> {
+    fn new(
+        config: &ServerConfig,
+        listener: &str,
+        mechanism: &str,
+        oauth: &OAuthContext,
+    ) -> Result<Arc<Self>, SaslConfigError> {
         let protocol = config.protocol_of(listener);
-        let login = protocol.has_sasl().then(|| Login::new(config, listener, mechanism, outside)).transpose()?;
+        let login = protocol.has_sasl().then(|| Login::new(config, listener, mechanism, oauth)).transpose()?;
         Ok(Arc::new(Self { listener: listener.to_owned(), protocol, login }))
     }
 }
@@ -70,18 +76,18 @@ impl Dialer {
     ///
     /// # Errors
     /// If a listener needs an account, and there is none.
-    pub(crate) fn new(outside: Outside, config: &ServerConfig) -> Result<Self, LoginError> {
+    pub(crate) fn new(oauth: OAuthContext, config: &ServerConfig) -> Result<Self, SaslConfigError> {
         let controllers = config.controller_listener_names.first().map_or("", String::as_str);
         let brokers = &config.inter_broker_listener_name;
-        let to_brokers = || Way::new(config, brokers, "sasl.mechanism.inter.broker.protocol", &outside);
+        let to_brokers = || Way::new(config, brokers, "sasl.mechanism.inter.broker.protocol", &oauth);
         let to_brokers = config.roles.broker.then(to_brokers).transpose()?;
-        let to_controllers = Way::new(config, controllers, "sasl.mechanism.controller.protocol", &outside)?;
-        Ok(Self { outside, to_brokers, to_controllers })
+        let to_controllers = Way::new(config, controllers, "sasl.mechanism.controller.protocol", &oauth)?;
+        Ok(Self { network: Arc::clone(&oauth.network), oauth, to_brokers, to_controllers })
     }
 
     /// The way to services that are not nodes.
-    pub(crate) fn outside(&self) -> &Outside {
-        &self.outside
+    pub(crate) fn oauth(&self) -> &OAuthContext {
+        &self.oauth
     }
 
     /// Opens a connection for requests, which is served on `runtime`. `client_id` identifies this node in the other one's logs.
@@ -105,7 +111,7 @@ impl Dialer {
         let connecting = async {
             let mut stream = self.connect(host, port).await?;
             if way.protocol.has_tls() {
-                stream = self.outside.network.encrypt(&way.listener, host, stream).await?;
+                stream = self.network.encrypt(&way.listener, host, stream).await?;
             }
             let credentials = way.login.clone().map(|login| Arc::new(login) as _);
             let options = ClientOptions { client_id: client_id.to_owned(), is_node: true, credentials };
@@ -127,7 +133,7 @@ impl Dialer {
     async fn connect(&self, host: &str, port: u16) -> io::Result<Box<dyn ByteStream>> {
         let mut attempts = FuturesUnordered::new();
         loop {
-            attempts.push(self.outside.network.connect(host, port));
+            attempts.push(self.network.connect(host, port));
             if let Ok(Some(outcome)) = timeout(UNTIL_NEXT_ATTEMPT, attempts.next()).await {
                 return outcome;
             }
@@ -140,7 +146,7 @@ impl Dialer {
     /// # Errors
     /// The network's error, or `TimedOut` at the deadline.
     pub(crate) async fn probe(&self, (host, port): (&str, u16), deadline: Instant) -> io::Result<()> {
-        let connecting = timeout_at(deadline, self.outside.network.connect(host, port)).await;
+        let connecting = timeout_at(deadline, self.network.connect(host, port)).await;
         connecting.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map(drop)
     }
 }

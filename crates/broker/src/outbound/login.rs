@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use dohle_config::ServerConfig;
 use dohle_network::Credentials;
-use dohle_oauth::{Outside, TokenSource};
+use dohle_oauth::{OAuthContext, TokenSource};
 use dohle_security::login::{Account, Exchange};
 use dohle_security::scram::ScramHash;
 use futures_util::future::BoxFuture;
 
-use crate::authentication::{LoginError, login_module, nonce, with_oauth_settings};
+use crate::authentication::{SaslConfigError, login_module, nonce, with_oauth_settings};
 
 /// The account of this node.
 #[derive(Clone, Debug)]
 pub(crate) struct Login {
     proof: Proof,
-    outside: Outside,
+    oauth: OAuthContext,
 }
 
 #[derive(Clone, Debug)]
@@ -33,28 +33,28 @@ impl Login {
         config: &ServerConfig,
         listener: &str,
         property: &str,
-        outside: &Outside,
-    ) -> Result<Self, LoginError> {
+        oauth: &OAuthContext,
+    ) -> Result<Self, SaslConfigError> {
         let mechanism = config.value(property).text().unwrap_or_default();
         if mechanism == dohle_oauth::MECHANISM {
             let source = with_oauth_settings(config, listener, TokenSource::new)?;
-            return Ok(Self { proof: Proof::Token(Arc::new(source)), outside: outside.clone() });
+            return Ok(Self { proof: Proof::Token(Arc::new(source)), oauth: oauth.clone() });
         }
         let hash = ScramHash::ALL.into_iter().find(|hash| hash.mechanism() == mechanism);
         if hash.is_none() && mechanism != "PLAIN" {
-            return Err(LoginError(format!(
+            return Err(SaslConfigError(format!(
                 "{property}={mechanism} is not supported: set it to SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER"
             )));
         }
         let module = login_module(config, listener, &mechanism)?;
         let (user, password) = module.login().ok_or_else(|| {
-            LoginError(format!(
+            SaslConfigError(format!(
                 "listener {listener}: the login settings of {mechanism} have no username and password, with which \
                                 this node logs in at others"
             ))
         })?;
         let account = Account { hash, user: user.to_owned(), password: password.to_owned() };
-        Ok(Self { proof: Proof::Password(account), outside: outside.clone() })
+        Ok(Self { proof: Proof::Password(account), oauth: oauth.clone() })
     }
 }
 
@@ -69,8 +69,8 @@ impl Credentials for Login {
     fn begin(&self) -> BoxFuture<'_, Result<Exchange, String>> {
         Box::pin(async move {
             match &self.proof {
-                Proof::Password(account) => Ok(account.begin(&nonce(&*self.outside.environment.randomness))),
-                Proof::Token(source) => source.message(&self.outside).await.map(Exchange::of_bearer),
+                Proof::Password(account) => Ok(account.begin(&nonce(&*self.oauth.environment.randomness))),
+                Proof::Token(source) => source.message(&self.oauth).await.map(Exchange::of_bearer),
             }
         })
     }

@@ -9,31 +9,31 @@ pub(crate) trait Api: Request {
     /// The versions that are served: all that Kafka 4.3 has, unless the API says otherwise.
     const VERSIONS: VersionRange = VersionRange::new(Self::MIN_VERSION, Self::MAX_VERSION);
 
-    /// Takes out of the request what the client may not do, before anything is looked up. Not called without an authorizer.
-    fn screen(&mut self, access: &Access, version: i16) -> Screening<Self::Response>;
+    /// Removes from the request what the client may not do, before anything is looked up. Not called without an authorizer.
+    fn authorize(&mut self, access: &Access, version: i16) -> Authorization<Self::Response>;
 }
 
 /// Completes the response of a handler.
 pub(crate) type Completion<R> = Box<dyn FnOnce(&mut R) + Send>;
 
-/// The outcome of [`Api::screen`].
-pub(crate) enum Screening<R> {
+/// The outcome of [`Api::authorize`].
+pub(crate) enum Authorization<R> {
     /// Everything is allowed.
     Allowed,
-    /// Nothing is left to do: this is the response.
-    Refused(R),
+    /// Nothing is allowed, and this is the response.
+    Denied(R),
     /// The rest is allowed. The function adds what is missing to its response, or hides what the client may not see.
-    Partly(Completion<R>),
+    Partial(Completion<R>),
 }
 
-impl<R> Screening<R> {
-    /// Refuses the whole request unless it is allowed.
-    pub(crate) fn all_or_nothing(is_allowed: bool, refusal: impl FnOnce() -> R) -> Self {
-        if is_allowed { Self::Allowed } else { Self::Refused(refusal()) }
+impl<R> Authorization<R> {
+    /// Denies the whole request unless it is allowed.
+    pub(crate) fn all_or_nothing(is_allowed: bool, denial: impl FnOnce() -> R) -> Self {
+        if is_allowed { Self::Allowed } else { Self::Denied(denial()) }
     }
 
-    /// Completes the response.
-    pub(crate) fn partly(complete: impl FnOnce(&mut R) + Send + 'static) -> Self {
-        Self::Partly(Box::new(complete))
+    /// Allows the rest of the request. `complete` adds the errors of the denied parts to its response.
+    pub(crate) fn partial(complete: impl FnOnce(&mut R) + Send + 'static) -> Self {
+        Self::Partial(Box::new(complete))
     }
 }

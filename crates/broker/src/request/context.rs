@@ -15,7 +15,7 @@ use dohle_replication::{HostedTopic, Partition};
 use dohle_security::ClientIdentity;
 
 use crate::authorization::access::Access;
-use crate::request::api::{Api, Screening};
+use crate::request::api::{Api, Authorization};
 use crate::request::metering::Meter;
 use crate::state::BrokerState;
 
@@ -59,11 +59,11 @@ pub(crate) struct RequestContext<'a> {
 }
 
 impl RequestContext<'_> {
-    /// Takes out of a request what the client may not do.
-    pub(crate) fn screen<Q: Api>(&self, request: &mut Q) -> Screening<Q::Response> {
+    /// Removes from a request what the client may not do.
+    pub(crate) fn authorize<Q: Api>(&self, request: &mut Q) -> Authorization<Q::Response> {
         match &self.access {
-            None => Screening::Allowed,
-            Some(access) => request.screen(access, self.header.api_version),
+            None => Authorization::Allowed,
+            Some(access) => request.authorize(access, self.header.api_version),
         }
     }
 
@@ -122,8 +122,8 @@ impl RequestContext<'_> {
     /// Finds a hosted topic by its id. A new topic is hosted before it is in the image, where the ACLs find its name. With an
     /// authorizer it is unknown until then.
     pub(crate) fn hosted_by_id(&self, id: TopicId) -> Option<Arc<HostedTopic>> {
-        let is_decided = self.access.is_none() || self.image.topic_by_id(id).is_some();
-        self.broker.replicas.topic_by_id(id).filter(|_| is_decided)
+        let is_authorized = self.access.is_none() || self.image.topic_by_id(id).is_some();
+        self.broker.replicas.topic_by_id(id).filter(|_| is_authorized)
     }
 
     /// Finds a hosted partition by topic id.

@@ -11,20 +11,20 @@ use futures_util::future::BoxFuture;
 
 use crate::authorization::access::Access;
 use crate::controller_state::ControllerState;
-use crate::request::api::{Api, Completion, Screening};
+use crate::request::api::{Api, Authorization, Completion};
 use crate::request::metering::Meter;
 
 /// A response, and what its header says about this node.
-pub(crate) type Answered<R> = (R, Responder);
+pub(crate) type ResponseAndResponder<R> = (R, Responder);
 
-/// Says nothing about this node.
-pub(crate) const PLAIN: Responder = Responder::Competent { metadata_offset: None };
+/// The header of a response that points to no other controller and names no offset.
+pub(crate) const NO_REDIRECTION: Responder = Responder::Competent { metadata_offset: None };
 
-/// A request of which something is allowed and the function that completes its response, or the answer to one that is denied.
-pub(crate) type Admission<Q> = Result<(Q, Completion<<Q as dohle_protocol::Request>::Response>), Outcome>;
+/// The allowed part of a request with the function that completes its response, or the response to a denied request.
+pub(crate) type Authorized<Q> = Result<(Q, Completion<<Q as dohle_protocol::Request>::Response>), Outcome>;
 
 /// One request, before its body is decoded.
-pub(crate) struct Call<'a> {
+pub(crate) struct ControllerContext<'a> {
     pub(crate) state: &'a Arc<ControllerState>,
     pub(crate) connection: &'a Connection,
     pub(crate) requester: Requester,
@@ -32,7 +32,7 @@ pub(crate) struct Call<'a> {
     pub(crate) is_for_active: bool,
     /// What the requester may do. `None` if it may do everything, such as another node.
     pub(crate) access: Option<Access>,
-    /// Whether an authorizer has judged the request before this node had any metadata.
+    /// Whether an authorizer has checked the request before this node had any metadata.
     pub(crate) precedes_metadata: bool,
     /// `None` on the connection of a node, which is never muted: the client's broker passes on the delay in a response.
     pub(crate) meter: Option<Meter>,
@@ -42,9 +42,9 @@ pub(crate) struct Call<'a> {
     pub(crate) body: Bytes,
 }
 
-impl Call<'_> {
+impl ControllerContext<'_> {
     /// Returns the function that counts, throttles and encodes the response.
-    pub(crate) fn encoder<R: Message>(&self) -> impl FnOnce(Answered<R>) -> Response + use<R> {
+    pub(crate) fn encoder<R: Message>(&self) -> impl FnOnce(ResponseAndResponder<R>) -> Response + use<R> {
         let Self { key, version, correlation_id, .. } = *self;
         let (errors, meter) = (Arc::clone(&self.state.request_errors), self.meter.clone());
         move |(mut response, responder)| {
@@ -57,20 +57,20 @@ impl Call<'_> {
         }
     }
 
-    /// Decodes the request, and takes out what the requester may not do. The function that comes with it completes the response.
-    pub(crate) fn admit<Q: Api>(&self) -> Result<Admission<Q>, DecodeError> {
+    /// Decodes the request, and removes what the requester may not do. The function that comes with it completes the response.
+    pub(crate) fn decode_authorized<Q: Api>(&self) -> Result<Authorized<Q>, DecodeError> {
         // Bytes left over are ignored, as Kafka does.
         let mut request = Q::decode(&mut Reader::new(&self.body), self.version)?;
-        let screening = match &self.access {
-            None => Screening::Allowed,
-            Some(access) => request.screen(access, self.version),
+        let authorization = match &self.access {
+            None => Authorization::Allowed,
+            Some(access) => request.authorize(access, self.version),
         };
-        Ok(match screening {
-            Screening::Allowed => Ok((request, Box::new(|_: &mut Q::Response| {}))),
-            Screening::Partly(complete) => Ok((request, complete)),
+        Ok(match authorization {
+            Authorization::Allowed => Ok((request, Box::new(|_: &mut Q::Response| {}))),
+            Authorization::Partial(complete) => Ok((request, complete)),
             // The ACLs of another controller than the active one may be out of date, too.
-            Screening::Refused(response) if self.is_for_active => Err(self.answer_as_controller(response)),
-            Screening::Refused(response) => Err(self.answer_now(response)),
+            Authorization::Denied(response) if self.is_for_active => Err(self.answer_as_controller(response)),
+            Authorization::Denied(response) => Err(self.answer_now(response)),
         })
     }
 
@@ -79,21 +79,21 @@ impl Call<'_> {
     }
 
     pub(crate) fn answer_now<R: Message>(&self, response: R) -> Outcome {
-        Outcome::Now(self.encoder()((response, PLAIN)))
+        Outcome::Now(self.encoder()((response, NO_REDIRECTION)))
     }
 
-    /// Answers a request that only the active controller can answer fully, which another controller says.
+    /// Answers a request that only the active controller can answer fully. Any other controller names it in the header.
     pub(crate) fn answer_as_controller<R: Message>(&self, response: R) -> Outcome {
         let controller = &self.state.controller;
         let responder =
-            if controller.is_active() { PLAIN } else { self.state.inactive(self.connection.listener_name()) };
+            if controller.is_active() { NO_REDIRECTION } else { self.state.redirect(self.connection.listener_name()) };
         Outcome::Now(self.encoder()((response, responder)))
     }
 
     /// Answers with what `response` resolves to. It is polled once before the connection's next request is taken.
     pub(crate) async fn answer<R: Message + Send + 'static>(
         &self,
-        response: BoxFuture<'static, Answered<R>>,
+        response: BoxFuture<'static, ResponseAndResponder<R>>,
     ) -> Outcome {
         let encode = self.encoder();
         let mut response = response;

@@ -18,14 +18,14 @@ use tokio::time::Instant;
 
 /// The use of the quotas that each node enforces by itself.
 #[derive(Debug)]
-pub(crate) struct ClientLedgers {
+pub(crate) struct ClientQuotaManager {
     origin: Instant,
     produced: Mutex<Ledger>,
     fetched: Mutex<Ledger>,
     worked: Mutex<Ledger>,
 }
 
-impl ClientLedgers {
+impl ClientQuotaManager {
     pub(crate) fn new(config: &ServerConfig) -> Self {
         let window = QuotaWindow::new(config.quota_window_num, config.quota_window_size_seconds);
         let [produced, fetched, worked] = [QuotaKind::Produce, QuotaKind::Fetch, QuotaKind::Request]
@@ -45,8 +45,9 @@ impl ClientLedgers {
         let time = quota(QuotaKind::Request);
         let is_limited = bytes.is_some() || time.is_some();
         Meter(
-            is_limited
-                .then(|| Arc::new(Quotas { ledgers: Arc::clone(self), connection: connection.id(), bytes, time })),
+            is_limited.then(|| {
+                Arc::new(Quotas { quota_manager: Arc::clone(self), connection: connection.id(), bytes, time })
+            }),
         )
     }
 
@@ -62,7 +63,7 @@ impl ClientLedgers {
 
 /// The quotas of one request.
 struct Quotas {
-    ledgers: Arc<ClientLedgers>,
+    quota_manager: Arc<ClientQuotaManager>,
     connection: u64,
     bytes: Option<Quota>,
     time: Option<Quota>,
@@ -73,12 +74,12 @@ struct Quotas {
 pub(crate) struct Meter(Option<Arc<Quotas>>);
 
 impl Meter {
-    fn bytes(&self) -> Option<(&ClientLedgers, &Quota)> {
-        self.0.as_ref().and_then(|quotas| Some((&*quotas.ledgers, quotas.bytes.as_ref()?)))
+    fn bytes(&self) -> Option<(&ClientQuotaManager, &Quota)> {
+        self.0.as_ref().and_then(|quotas| Some((&*quotas.quota_manager, quotas.bytes.as_ref()?)))
     }
 
-    fn time(&self) -> Option<(&ClientLedgers, &Quota)> {
-        self.0.as_ref().and_then(|quotas| Some((&*quotas.ledgers, quotas.time.as_ref()?)))
+    fn time(&self) -> Option<(&ClientQuotaManager, &Quota)> {
+        self.0.as_ref().and_then(|quotas| Some((&*quotas.quota_manager, quotas.time.as_ref()?)))
     }
 
     /// Whether the client has a quota for request time.
@@ -88,11 +89,11 @@ impl Meter {
 
     /// Runs `work` as request time.
     pub(crate) fn time_work<T>(&self, work: impl FnOnce() -> T) -> T {
-        let Some((ledgers, quota)) = self.time() else { return work() };
-        let began = ledgers.now();
+        let Some((quota_manager, quota)) = self.time() else { return work() };
+        let began = quota_manager.now();
         let result = work();
-        let now = ledgers.now();
-        ledgers.worked.lock().count(quota, now.saturating_sub(began).as_secs_f64() * 100.0, now);
+        let now = quota_manager.now();
+        quota_manager.worked.lock().count(quota, now.saturating_sub(began).as_secs_f64() * 100.0, now);
         result
     }
 
@@ -110,27 +111,31 @@ impl Meter {
 
     /// The delay for the request time so far. The work that is still running counts for the client's next response.
     pub(crate) fn delay_for_time(&self) -> Duration {
-        self.time().map_or(Duration::ZERO, |(ledgers, quota)| ledgers.worked.lock().charge(quota, 0.0, ledgers.now()))
+        self.time().map_or(Duration::ZERO, |(quota_manager, quota)| {
+            quota_manager.worked.lock().charge(quota, 0.0, quota_manager.now())
+        })
     }
 
-    /// Writes the delay into a response, unless the controller has put a longer one there. Returns how long to mute the connection.
+    /// Writes the throttle time into a response, unless the controller has put a longer one there. Returns how long to mute the connection.
     pub(crate) fn throttle(&self, response: &mut impl Message) -> Duration {
         let delay = self.delay_for_time();
-        let Some(told_ms) = response.throttle_time_ms_mut() else { return delay };
-        *told_ms = throttle_time_ms(delay).max(*told_ms);
-        Duration::from_millis(told_ms.unsigned_abs().into())
+        let Some(throttle_ms) = response.throttle_time_ms_mut() else { return delay };
+        *throttle_ms = throttle_time_ms(delay).max(*throttle_ms);
+        Duration::from_millis(throttle_ms.unsigned_abs().into())
     }
 
     /// Counts a produce request, and returns the delay for it.
     pub(crate) fn charge_produced(&self, size_bytes: usize) -> Duration {
-        let Some((ledgers, quota)) = self.bytes() else { return Duration::ZERO };
-        ledgers.produced.lock().charge(quota, size_bytes as f64, ledgers.now())
+        let Some((quota_manager, quota)) = self.bytes() else { return Duration::ZERO };
+        quota_manager.produced.lock().charge(quota, size_bytes as f64, quota_manager.now())
     }
 
     /// The most bytes that the quota lets one fetch have.
     pub(crate) fn fetch_max_bytes(&self) -> usize {
-        let Some(Quotas { ledgers, connection, bytes: Some(quota), .. }) = self.0.as_deref() else { return usize::MAX };
-        ledgers.fetched.lock().share(quota, *connection, ledgers.now()).ceil() as usize
+        let Some(Quotas { quota_manager, connection, bytes: Some(quota), .. }) = self.0.as_deref() else {
+            return usize::MAX;
+        };
+        quota_manager.fetched.lock().share(quota, *connection, quota_manager.now()).ceil() as usize
     }
 
     /// Counts the records of a fetch response if the quota has room for them, and for the fetches that were refused earlier.
@@ -138,16 +143,18 @@ impl Meter {
     /// # Errors
     /// When the client should fetch again.
     pub(crate) fn admit_fetched(&self, size_bytes: impl FnOnce() -> usize) -> Result<(), Duration> {
-        let Some(Quotas { ledgers, connection, bytes: Some(quota), .. }) = self.0.as_deref() else { return Ok(()) };
+        let Some(Quotas { quota_manager, connection, bytes: Some(quota), .. }) = self.0.as_deref() else {
+            return Ok(());
+        };
         let amount = size_bytes() as f64;
-        ledgers.fetched.lock().admit_in_turn(quota, *connection, amount, ledgers.now())
+        quota_manager.fetched.lock().admit_in_turn(quota, *connection, amount, quota_manager.now())
     }
 
     /// Counts the rest of a fetch response, whose size is only known once it is encoded.
     pub(crate) fn count_fetched(&self, size_bytes: impl FnOnce() -> usize) {
-        if let Some((ledgers, quota)) = self.bytes() {
+        if let Some((quota_manager, quota)) = self.bytes() {
             let amount = size_bytes() as f64;
-            ledgers.fetched.lock().count(quota, amount, ledgers.now());
+            quota_manager.fetched.lock().count(quota, amount, quota_manager.now());
         }
     }
 }

@@ -7,34 +7,34 @@ use dohle_model::Offset;
 use dohle_replication::{Fetcher, HostedDirectory, Partition};
 use tokio::time::Instant;
 
-use super::{Fetching, Reading};
+use super::{FetchOperation, ReadResult};
 
-/// How long the partitions of a request wait for a disk that is not theirs and finishes no read.
-const PATIENCE: Duration = Duration::from_millis(250);
+/// How long a disk that finishes no read may delay the request's partitions on other disks.
+const OTHER_DISK_WAIT_MAX: Duration = Duration::from_millis(250);
 
-impl Fetching {
+impl FetchOperation {
     /// Whether a disk must be read before a response can be sent without waiting.
     pub(crate) fn needs_disk(&self) -> bool {
         self.next_disk(&[]).is_some()
     }
 
     /// Reads and loads what needs a disk. Each disk is read once: memory may be too short to keep everything until the response is
-    /// sent. A directory that is offline, or keeps others waiting, is passed over.
+    /// sent. A directory that is offline, or keeps others waiting, is skipped.
     pub(crate) async fn load(&mut self) {
         let fetcher = if self.limits.follower.is_some() { Fetcher::Follower } else { Fetcher::Consumer };
         let mut read = Vec::new();
         while let Some(directory) = self.next_disk(&read) {
             let is_elsewhere = |partition: &Arc<Partition>| !Arc::ptr_eq(partition.directory(), &directory);
-            let patience = self.partitions.iter().flatten().any(is_elsewhere).then_some(PATIENCE);
+            let patience = self.partitions.iter().flatten().any(is_elsewhere).then_some(OTHER_DISK_WAIT_MAX);
             // The thread may never return its copy.
             let (copy, at) = (self.clone(), Arc::clone(&directory));
             if let Some(loaded) = directory.read_for(fetcher, patience, move || copy.wait_for_disk(&at)).await {
                 *self = loaded;
                 read.push(directory);
             } else {
-                self.passed_over.push(directory);
+                self.skipped_directories.push(directory);
                 // The next request asks that disk again.
-                self.limits.deadline = self.limits.deadline.min(Instant::now() + PATIENCE);
+                self.limits.deadline = self.limits.deadline.min(Instant::now() + OTHER_DISK_WAIT_MAX);
                 // Others get the room that its partitions have taken.
                 self.read(None);
                 read.clear();
@@ -44,10 +44,10 @@ impl Fetching {
 
     /// The log directory of the first partition that needs the disk, unless it is one of `read`.
     fn next_disk(&self, read: &[Arc<HostedDirectory>]) -> Option<Arc<HostedDirectory>> {
-        let readings = self.partitions.iter().zip(&self.readings);
-        let mut readings = readings.filter_map(|(partition, reading)| Some((partition.as_ref()?, reading)));
+        let results = self.partitions.iter().zip(&self.results);
+        let mut results = results.filter_map(|(partition, result)| Some((partition.as_ref()?, result)));
         let is_read = |partition: &Partition| read.iter().any(|known| Arc::ptr_eq(known, partition.directory()));
-        let next = readings.find(|(partition, reading)| !is_read(partition) && needs_disk(partition, reading));
+        let next = results.find(|(partition, result)| !is_read(partition) && needs_disk(partition, result));
         next.map(|(partition, _)| Arc::clone(partition.directory()))
     }
 
@@ -56,9 +56,9 @@ impl Fetching {
         if self.has_unread() {
             self.read(Some(directory));
         }
-        for index in 0..self.readings.len() {
+        for index in 0..self.results.len() {
             let partition = self.partitions[index].as_ref().filter(|it| Arc::ptr_eq(it.directory(), directory));
-            let (Some(partition), Some(slice)) = (partition, &self.readings[index].records) else { continue };
+            let (Some(partition), Some(slice)) = (partition, &self.results[index].records) else { continue };
             let _reading = directory.reading();
             // Recent records are only likely to be in memory, and the check of a region leaves out its start.
             if !slice.is_recent && slice.file.is_in_memory(slice.position, slice.size_bytes) {
@@ -68,7 +68,7 @@ impl Fetching {
                 let target = &self.context.targets[index];
                 let error = partition.reader().slice_error(Offset(target.position.offset), error);
                 let error = partition.read_error(error).error_code();
-                self.readings[index] = Reading::failed(target.partition, error, true);
+                self.results[index] = ReadResult::failed(target.partition, error, true);
                 self.is_urgent = true;
             }
         }
@@ -77,7 +77,7 @@ impl Fetching {
 }
 
 /// Whether the records have not been found yet, or sending them would wait for the disk.
-fn needs_disk(partition: &Partition, reading: &Reading) -> bool {
-    let Some(slice) = reading.records.as_ref().filter(|slice| !slice.is_recent) else { return reading.is_unread };
+fn needs_disk(partition: &Partition, result: &ReadResult) -> bool {
+    let Some(slice) = result.records.as_ref().filter(|slice| !slice.is_recent) else { return result.is_unread };
     partition.try_disk(|| slice.file.is_in_memory(slice.position, slice.size_bytes)) != Some(true)
 }

@@ -6,34 +6,35 @@ use dohle_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse, 
 use dohle_protocol::{DecodeError, ErrorCode};
 
 use super::decide_request;
-use crate::controller_change::as_refusal;
-use crate::request::controller_context::{Call, PLAIN};
+use crate::controller_change::error_fields;
+use crate::request::controller_context::{ControllerContext, NO_REDIRECTION};
 
-pub(crate) async fn register(call: Call<'_>) -> Result<Outcome, DecodeError> {
-    let (mut request, complete) = match call.admit::<BrokerRegistrationRequest>()? {
-        Ok(admitted) => admitted,
-        Err(refusal) => return Ok(refusal),
+pub(crate) async fn register(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
+    let (mut request, complete) = match context.decode_authorized::<BrokerRegistrationRequest>()? {
+        Ok(authorized) => authorized,
+        Err(denial) => return Ok(denial),
     };
-    // A listener without a host: the others reach the broker at the address from which it has reached this controller.
+    // If a listener has no host, the others reach the broker at the address from which it has reached this controller.
     for listener in request.listeners.iter_mut().filter(|listener| listener.host.is_empty()) {
-        listener.host = call.connection.peer_address().ip().to_string();
+        listener.host = context.connection.peer_address().ip().to_string();
     }
-    call.state.lost_brokers.on_registration(&request).await;
-    decide_request(call, request, complete).await
+    context.state.lost_brokers.on_registration(&request).await;
+    decide_request(context, request, complete).await
 }
 
-pub(crate) async fn heartbeat(call: Call<'_>) -> Result<Outcome, DecodeError> {
-    let request = match call.admit::<BrokerHeartbeatRequest>()? {
+pub(crate) async fn heartbeat(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
+    let request = match context.decode_authorized::<BrokerHeartbeatRequest>()? {
         Ok((request, _)) => request,
-        Err(refusal) => return Ok(refusal),
+        Err(denial) => return Ok(denial),
     };
     let (broker, epoch) = (BrokerId(request.broker_id), BrokerEpoch(request.broker_epoch));
-    let answer = call.state.controller.ask_here(request, call.requester.clone()).await;
+    let answer = context.state.controller.ask_here(request, context.requester.clone()).await;
     if answer.as_ref().is_ok_and(|answer| answer.error_code == ErrorCode::None.code() && !answer.is_fenced) {
-        call.state.lost_brokers.on_heartbeat(call.connection, broker, epoch);
+        context.state.lost_brokers.on_heartbeat(context.connection, broker, epoch);
     }
-    let responder = call.state.redirection(call.connection.listener_name(), answer.as_ref().err()).unwrap_or(PLAIN);
+    let responder =
+        context.state.redirection(context.connection.listener_name(), answer.as_ref().err()).unwrap_or(NO_REDIRECTION);
     let response = answer
-        .unwrap_or_else(|error| BrokerHeartbeatResponse { error_code: as_refusal(&error).0, ..Default::default() });
-    Ok(Outcome::Now(call.encoder()((response, responder))))
+        .unwrap_or_else(|error| BrokerHeartbeatResponse { error_code: error_fields(&error).0, ..Default::default() });
+    Ok(Outcome::Now(context.encoder()((response, responder))))
 }

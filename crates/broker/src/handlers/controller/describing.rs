@@ -14,18 +14,18 @@ use dohle_protocol::{DecodeError, ErrorCode};
 
 use crate::handlers::authorized_operations::CLUSTER_OPERATIONS;
 use crate::handlers::describe_cluster::{ENDPOINT_BROKERS, ENDPOINT_CONTROLLERS};
-use crate::handlers::describe_configs::Described;
+use crate::handlers::describe_configs::ConfigSources;
 use crate::handlers::{describe_acls, describe_configs, describe_quorum, list_partition_reassignments};
-use crate::request::controller_context::Call;
+use crate::request::controller_context::ControllerContext;
 
 /// Lists the controllers, which are the nodes that a client of this listener can reach.
-pub(crate) async fn cluster(call: Call<'_>) -> Result<Outcome, DecodeError> {
-    let (request, complete) = match call.admit::<DescribeClusterRequest>()? {
-        Ok(admitted) => admitted,
-        Err(refusal) => return Ok(refusal),
+pub(crate) async fn cluster(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
+    let (request, complete) = match context.decode_authorized::<DescribeClusterRequest>()? {
+        Ok(authorized) => authorized,
+        Err(denial) => return Ok(denial),
     };
     let (error, message) = match request.endpoint_type {
-        _ if !features::describes_controllers(&call.state.controller.image()) => {
+        _ if !features::describes_controllers(&context.state.controller.image()) => {
             let message = "Direct-to-controller communication is not supported with the current MetadataVersion.";
             (ErrorCode::UnsupportedVersion, Some(message.to_owned()))
         }
@@ -43,11 +43,11 @@ pub(crate) async fn cluster(call: Call<'_>) -> Result<Outcome, DecodeError> {
             error_message: message,
             ..DescribeClusterResponse::default()
         };
-        return Ok(call.answer_now(response));
+        return Ok(context.answer_now(response));
     }
-    let node_id = call.state.config.node_id.0;
-    let listener = call.connection.listener_name();
-    let endpoint = call.state.endpoints.iter().find(|endpoint| endpoint.name == listener);
+    let node_id = context.state.config.node_id.0;
+    let listener = context.connection.listener_name();
+    let endpoint = context.state.endpoints.iter().find(|endpoint| endpoint.name == listener);
     let described = |broker_id, host, port: u16| DescribeClusterBroker {
         broker_id,
         host,
@@ -57,20 +57,20 @@ pub(crate) async fn cluster(call: Call<'_>) -> Result<Outcome, DecodeError> {
     };
     let own = endpoint.map(|endpoint| {
         let host = match endpoint.host.as_str() {
-            "" => call.connection.local_address().ip().to_string(),
+            "" => context.connection.local_address().ip().to_string(),
             host => host.to_owned(),
         };
         described(node_id, host, endpoint.port)
     });
-    let voters = call.state.controller.voters();
+    let voters = context.state.controller.voters();
     let others = voters.iter().filter(|(id, _)| *id != node_id).filter_map(|(id, _)| {
-        let (host, port) = call.state.address_of(*id, listener)?;
+        let (host, port) = context.state.address_of(*id, listener)?;
         Some(described(*id, host, port))
     });
     let mut response = DescribeClusterResponse {
         endpoint_type: request.endpoint_type,
-        cluster_id: call.state.cluster_id.clone(),
-        controller_id: call.state.controller.active_controller().unwrap_or(-1),
+        cluster_id: context.state.cluster_id.clone(),
+        controller_id: context.state.controller.active_controller().unwrap_or(-1),
         brokers: own.into_iter().chain(others).collect(),
         cluster_authorized_operations: if request.include_cluster_authorized_operations {
             CLUSTER_OPERATIONS
@@ -80,58 +80,58 @@ pub(crate) async fn cluster(call: Call<'_>) -> Result<Outcome, DecodeError> {
         ..DescribeClusterResponse::default()
     };
     complete(&mut response);
-    Ok(call.answer_now(response))
+    Ok(context.answer_now(response))
 }
 
-pub(crate) async fn acls(call: Call<'_>) -> Result<Outcome, DecodeError> {
-    let (request, complete) = match call.admit::<DescribeAclsRequest>()? {
-        Ok(admitted) => admitted,
-        Err(refusal) => return Ok(refusal),
+pub(crate) async fn acls(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
+    let (request, complete) = match context.decode_authorized::<DescribeAclsRequest>()? {
+        Ok(authorized) => authorized,
+        Err(denial) => return Ok(denial),
     };
-    let state = call.state;
-    match describe_acls::respond(&state.controller.image(), state.guard.is_some(), request) {
+    let state = context.state;
+    match describe_acls::respond(&state.controller.image(), state.authorizer.is_some(), request) {
         Ok(mut response) => {
             complete(&mut response);
-            Ok(call.answer_now(response))
+            Ok(context.answer_now(response))
         }
         Err(why) => Ok(Outcome::Close { reason: CloseReason::Malformed(format!("DescribeAcls: {why}")) }),
     }
 }
 
-pub(crate) async fn quorum(call: Call<'_>) -> Result<Outcome, DecodeError> {
-    let (request, complete) = match call.admit::<DescribeQuorumRequest>()? {
-        Ok(admitted) => admitted,
-        Err(refusal) => return Ok(refusal),
+pub(crate) async fn quorum(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
+    let (request, complete) = match context.decode_authorized::<DescribeQuorumRequest>()? {
+        Ok(authorized) => authorized,
+        Err(denial) => return Ok(denial),
     };
-    let now_ms = call.state.environment.clock.now_ms();
-    let state = call.state.controller.quorum_state();
-    let mut response = describe_quorum::respond(&request, state, &call.state.config, now_ms);
+    let now_ms = context.state.environment.clock.now_ms();
+    let state = context.state.controller.quorum_state();
+    let mut response = describe_quorum::respond(&request, state, &context.state.config, now_ms);
     complete(&mut response);
-    Ok(call.answer_as_controller(response))
+    Ok(context.answer_as_controller(response))
 }
 
-pub(crate) async fn configs(call: Call<'_>) -> Result<Outcome, DecodeError> {
-    let (request, complete) = match call.admit::<DescribeConfigsRequest>()? {
-        Ok(admitted) => admitted,
-        Err(refusal) => return Ok(refusal),
+pub(crate) async fn configs(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
+    let (request, complete) = match context.decode_authorized::<DescribeConfigsRequest>()? {
+        Ok(authorized) => authorized,
+        Err(denial) => return Ok(denial),
     };
-    let state = call.state;
+    let state = context.state;
     let (node_id, image, loggers) = (state.config.node_id, &*state.controller.image(), &*state.loggers);
     let mut dynamic = DynamicConfig::new(Arc::clone(&state.config));
     // Settings that contradict each other have no effect. The active controller refuses them where it can.
     let _ = dynamic.update(image.broker_overrides(None), image.broker_overrides(Some(node_id)));
     let mut response =
-        describe_configs::respond(&Described { node_id, config: dynamic.effective(), image, loggers }, request);
+        describe_configs::respond(&ConfigSources { node_id, config: dynamic.effective(), image, loggers }, request);
     complete(&mut response);
-    Ok(call.answer_now(response))
+    Ok(context.answer_now(response))
 }
 
-pub(crate) async fn reassignments(call: Call<'_>) -> Result<Outcome, DecodeError> {
-    let (request, complete) = match call.admit::<ListPartitionReassignmentsRequest>()? {
-        Ok(admitted) => admitted,
-        Err(refusal) => return Ok(refusal),
+pub(crate) async fn reassignments(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
+    let (request, complete) = match context.decode_authorized::<ListPartitionReassignmentsRequest>()? {
+        Ok(authorized) => authorized,
+        Err(denial) => return Ok(denial),
     };
-    let mut response = list_partition_reassignments::respond(&call.state.controller.image(), request);
+    let mut response = list_partition_reassignments::respond(&context.state.controller.image(), request);
     complete(&mut response);
-    Ok(call.answer_now(response))
+    Ok(context.answer_now(response))
 }

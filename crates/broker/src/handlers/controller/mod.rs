@@ -13,40 +13,40 @@ use dohle_protocol::header::Responder;
 
 use crate::controller_change::{Forwarded, if_authorized};
 use crate::request::api::Completion;
-use crate::request::controller_context::Call;
+use crate::request::controller_context::ControllerContext;
 
-pub(crate) async fn decide<Q: Forwarded>(mut call: Call<'_>) -> Result<Outcome, DecodeError> {
-    // Every client is checked as part of the decision. Before that, only those are kept away that no broker has checked.
-    if call.is_forwarded() {
-        call.access = None;
+pub(crate) async fn decide<Q: Forwarded>(mut context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
+    // The decision authorizes every client. An earlier check is only needed for requests that no broker has checked.
+    if context.is_forwarded() {
+        context.access = None;
     }
-    match call.admit::<Q>()? {
-        Ok((request, complete)) => decide_request(call, request, complete).await,
-        Err(refusal) => Ok(refusal),
+    match context.decode_authorized::<Q>()? {
+        Ok((request, complete)) => decide_request(context, request, complete).await,
+        Err(denial) => Ok(denial),
     }
 }
 
 async fn decide_request<Q: Forwarded>(
-    call: Call<'_>,
+    context: ControllerContext<'_>,
     request: Q,
     complete: Completion<Q::Response>,
 ) -> Result<Outcome, DecodeError> {
-    let version = call.version;
+    let version = context.version;
     let request = request.in_newest_form(version);
-    let refusal = request.refusal();
-    let (state, requester) = (Arc::clone(call.state), call.requester.clone());
-    let listener = call.connection.listener_name().to_owned();
+    let error_response = request.error_response();
+    let (state, requester) = (Arc::clone(context.state), context.requester.clone());
+    let listener = context.connection.listener_name().to_owned();
     // The client's broker waits until it has the change itself.
-    let awaits_change = call.is_forwarded();
+    let awaits_change = context.is_forwarded();
     let response = async move {
         let controller = &state.controller;
-        let answer = controller.decide_here(request, requester, if_authorized(state.guard.clone())).await;
+        let answer = controller.decide_here(request, requester, if_authorized(state.authorizer.clone())).await;
         let metadata_offset = awaits_change.then(|| controller.image().metadata_offset());
         let responder =
             state.redirection(&listener, answer.as_ref().err()).unwrap_or(Responder::Competent { metadata_offset });
-        let mut response = Q::in_form_of(answer.unwrap_or_else(|error| refusal(&error)), version);
+        let mut response = Q::in_form_of(answer.unwrap_or_else(|error| error_response(&error)), version);
         complete(&mut response);
         (response, responder)
     };
-    Ok(call.answer(Box::pin(response)).await)
+    Ok(context.answer(Box::pin(response)).await)
 }

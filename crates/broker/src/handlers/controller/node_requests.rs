@@ -11,14 +11,14 @@ use dohle_protocol::messages::{
 use dohle_security::Operation;
 
 use crate::authorization::access::Access;
-use crate::controller_change::{Forwarded, Refusal, as_refusal};
-use crate::request::api::{Api, Screening};
+use crate::controller_change::{ErrorResponse, Forwarded, error_fields};
+use crate::request::api::{Api, Authorization};
 
 macro_rules! between_nodes {
     ($($request:ident -> $response:ident;)*) => {$(
         impl Api for $request {
-            fn screen(&mut self, access: &Access, _: i16) -> Screening<$response> {
-                Screening::all_or_nothing(access.cluster(Operation::ClusterAction), || $response {
+            fn authorize(&mut self, access: &Access, _: i16) -> Authorization<$response> {
+                Authorization::all_or_nothing(access.cluster(Operation::ClusterAction), || $response {
                     error_code: ErrorCode::ClusterAuthorizationFailed.code(),
                     ..Default::default()
                 })
@@ -40,34 +40,34 @@ between_nodes! {
 }
 
 impl Forwarded for BrokerRegistrationRequest {
-    fn refusal(&self) -> Refusal<BrokerRegistrationResponse> {
-        Box::new(|error| BrokerRegistrationResponse { error_code: as_refusal(error).0, ..Default::default() })
+    fn error_response(&self) -> ErrorResponse<BrokerRegistrationResponse> {
+        Box::new(|error| BrokerRegistrationResponse { error_code: error_fields(error).0, ..Default::default() })
     }
 }
 
 impl Forwarded for ControllerRegistrationRequest {
-    fn refusal(&self) -> Refusal<ControllerRegistrationResponse> {
+    fn error_response(&self) -> ErrorResponse<ControllerRegistrationResponse> {
         Box::new(|error| {
-            let (error_code, error_message) = as_refusal(error);
+            let (error_code, error_message) = error_fields(error);
             ControllerRegistrationResponse { error_code, error_message, ..Default::default() }
         })
     }
 }
 
 impl Forwarded for AlterPartitionRequest {
-    fn refusal(&self) -> Refusal<AlterPartitionResponse> {
-        Box::new(|error| AlterPartitionResponse { error_code: as_refusal(error).0, ..Default::default() })
+    fn error_response(&self) -> ErrorResponse<AlterPartitionResponse> {
+        Box::new(|error| AlterPartitionResponse { error_code: error_fields(error).0, ..Default::default() })
     }
 }
 
 impl Forwarded for AssignReplicasToDirsRequest {
-    fn refusal(&self) -> Refusal<AssignReplicasToDirsResponse> {
-        Box::new(|error| AssignReplicasToDirsResponse { error_code: as_refusal(error).0, ..Default::default() })
+    fn error_response(&self) -> ErrorResponse<AssignReplicasToDirsResponse> {
+        Box::new(|error| AssignReplicasToDirsResponse { error_code: error_fields(error).0, ..Default::default() })
     }
 }
 
 impl Forwarded for AllocateProducerIdsRequest {
-    fn refusal(&self) -> Refusal<AllocateProducerIdsResponse> {
-        Box::new(|error| AllocateProducerIdsResponse { error_code: as_refusal(error).0, ..Default::default() })
+    fn error_response(&self) -> ErrorResponse<AllocateProducerIdsResponse> {
+        Box::new(|error| AllocateProducerIdsResponse { error_code: error_fields(error).0, ..Default::default() })
     }
 }

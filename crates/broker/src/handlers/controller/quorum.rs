@@ -9,57 +9,60 @@ use dohle_quorum::{ReplicaService, VoterRequest};
 
 use crate::controller_change;
 use crate::request::api::Api;
-use crate::request::controller_context::{Call, PLAIN};
+use crate::request::controller_context::{ControllerContext, NO_REDIRECTION};
 
-pub(crate) async fn follow_metadata(call: Call<'_>) -> Result<Outcome, DecodeError> {
-    let request = match call.admit::<FollowMetadataRequest>()? {
+pub(crate) async fn follow_metadata(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
+    let request = match context.decode_authorized::<FollowMetadataRequest>()? {
         Ok((request, _)) => request,
-        Err(refusal) => return Ok(refusal),
+        Err(denial) => return Ok(denial),
     };
-    if request.controller_id == call.state.config.node_id.0 {
+    if request.controller_id == context.state.config.node_id.0 {
         // Its own answer must not convince a controller that there is no metadata.
         let error_code = ErrorCode::InvalidRequest.code();
-        return Ok(call.answer_now(FollowMetadataResponse { error_code, ..Default::default() }));
+        return Ok(context.answer_now(FollowMetadataResponse { error_code, ..Default::default() }));
     }
-    if request.controller_id < 0 && !call.state.controller.is_active() {
-        return Ok(call.answer_as_controller(FollowMetadataResponse::default()));
+    if request.controller_id < 0 && !context.state.controller.is_active() {
+        return Ok(context.answer_as_controller(FollowMetadataResponse::default()));
     }
     // Metadata that has arrived since may have ACLs that deny this request. The feed only tells another cluster of its mistake.
-    if call.precedes_metadata && request.cluster_id == call.state.cluster_id {
+    if context.precedes_metadata && request.cluster_id == context.state.cluster_id {
         // A broker tries again after a pause.
-        let responder = if request.controller_id < 0 { Responder::Inactive(None) } else { PLAIN };
-        return Ok(Outcome::Now(call.encoder()((FollowMetadataResponse::default(), responder))));
+        let responder = if request.controller_id < 0 { Responder::Inactive(None) } else { NO_REDIRECTION };
+        return Ok(Outcome::Now(context.encoder()((FollowMetadataResponse::default(), responder))));
     }
-    let feed = call.state.feed.clone();
-    Ok(call.answer(Box::pin(async move { (feed.follow(request).await, PLAIN) })).await)
+    let feed = context.state.feed.clone();
+    Ok(context.answer(Box::pin(async move { (feed.follow(request).await, NO_REDIRECTION) })).await)
 }
 
-pub(crate) async fn exchange(call: Call<'_>) -> Result<Outcome, DecodeError> {
-    let request = match call.admit::<ConsensusRequest>()? {
+pub(crate) async fn exchange(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
+    let request = match context.decode_authorized::<ConsensusRequest>()? {
         Ok((request, _)) => request,
-        Err(refusal) => return Ok(refusal),
+        Err(denial) => return Ok(denial),
     };
-    if ReplicaService::is_for_leader(&request) && !call.state.controller.is_active() {
-        return Ok(call.answer_as_controller(ConsensusResponse::default()));
+    if ReplicaService::is_for_leader(&request) && !context.state.controller.is_active() {
+        return Ok(context.answer_as_controller(ConsensusResponse::default()));
     }
-    let replica = call.state.replica.clone();
-    let peer = call.connection.peer_address().ip();
-    Ok(call.answer(Box::pin(async move { (replica.answer(request, peer).await, PLAIN) })).await)
+    let replica = context.state.replica.clone();
+    let peer = context.connection.peer_address().ip();
+    Ok(context.answer(Box::pin(async move { (replica.answer(request, peer).await, NO_REDIRECTION) })).await)
 }
 
-pub(crate) async fn change_voters<Q: VoterRequest + Api>(call: Call<'_>) -> Result<Outcome, DecodeError> {
-    let request = match call.admit::<Q>()? {
+pub(crate) async fn change_voters<Q: VoterRequest + Api>(
+    context: ControllerContext<'_>,
+) -> Result<Outcome, DecodeError> {
+    let request = match context.decode_authorized::<Q>()? {
         Ok((request, _)) => request,
-        Err(refusal) => return Ok(refusal),
+        Err(denial) => return Ok(denial),
     };
-    let controller = call.state.controller.clone();
+    let controller = context.state.controller.clone();
     if !controller.is_active() {
-        return Ok(call.answer_as_controller(Q::response(ErrorCode::NotLeaderOrFollower.code(), None)));
+        return Ok(context.answer_as_controller(Q::response(ErrorCode::NotLeaderOrFollower.code(), None)));
     }
-    let client = match call.requester.clone() {
+    let client = match context.requester.clone() {
         Requester::Client { client, .. } => Some(client),
         Requester::Node | Requester::ThisProcess => None,
     };
-    let response = async move { (controller_change::change_voters(&controller, request, client).await, PLAIN) };
-    Ok(call.answer(Box::pin(response)).await)
+    let response =
+        async move { (controller_change::change_voters(&controller, request, client).await, NO_REDIRECTION) };
+    Ok(context.answer(Box::pin(response)).await)
 }

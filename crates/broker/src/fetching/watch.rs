@@ -5,12 +5,12 @@ use std::sync::Arc;
 use dohle_replication::{AwaitedEnd, FetchWaiter, Partition};
 
 /// Watches partitions until it is dropped.
-pub(crate) struct Watching {
+pub(crate) struct PartitionWatch {
     partitions: Vec<Arc<Partition>>,
     waiter: Arc<FetchWaiter>,
 }
 
-impl Watching {
+impl PartitionWatch {
     pub(crate) fn new(partitions: Vec<Arc<Partition>>, awaited: AwaitedEnd) -> Self {
         let waiter = FetchWaiter::new(awaited);
         for partition in &partitions {
@@ -25,7 +25,7 @@ impl Watching {
     }
 }
 
-impl Drop for Watching {
+impl Drop for PartitionWatch {
     fn drop(&mut self) {
         for partition in &self.partitions {
             partition.unwatch(&self.waiter);

@@ -10,18 +10,18 @@ use tokio::sync::Semaphore;
 
 use crate::request::metering::Meter;
 
-/// Runs these validations.
+/// Limits the number of these validations that run at a time.
 #[derive(Debug)]
-pub(crate) struct LargeChecks {
+pub(crate) struct LargeBatchValidator {
     offload: Arc<dyn Offload>,
-    places: Semaphore,
+    permits: Semaphore,
 }
 
-impl LargeChecks {
+impl LargeBatchValidator {
     /// Creates a limit of one validation per core, since each may use the memory of a codec's largest window.
     pub(crate) fn new(offload: Arc<dyn Offload>) -> Self {
-        let places = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        Self { offload, places: Semaphore::new(places) }
+        let permits = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+        Self { offload, permits: Semaphore::new(permits) }
     }
 
     /// Runs [`validate`] as soon as the limit permits. The work counts as request time.
@@ -32,7 +32,7 @@ impl LargeChecks {
         now_ms: i64,
         meter: Meter,
     ) -> Result<ValidatedBatch, ValidationError> {
-        let _place = self.places.acquire().await.expect("never closed");
+        let _permit = self.permits.acquire().await.expect("never closed");
         self.offload.run(move || meter.time_work(|| validate(records, &rules, now_ms))).await
     }
 }
