@@ -3,12 +3,10 @@
 use dohle_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use dohle_seams::Randomness;
 use dohle_seams::live::LiveRandomness;
-use dohle_security::scram::ScramHash;
+use dohle_security::scram::{ITERATIONS_MAX, ScramHash};
 
 const NONCE_BYTES: usize = 18;
 const SALT_BYTES: usize = 32;
-/// Brokers refuse credentials with more.
-const ITERATIONS_MAX: u32 = 16_384;
 
 fn random<const SIZE: usize>() -> [u8; SIZE] {
     let mut bytes = [0; SIZE];

@@ -7,6 +7,7 @@ use dohle_config::ReferenceSource;
 use dohle_network::{Credentials, LoginError};
 use dohle_oauth::{Settings, TokenSource};
 use dohle_protocol::ErrorCode;
+use dohle_security::SaslMechanism;
 use dohle_security::jaas::{LoginModule, parse_module};
 use dohle_security::login::{Account, Exchange};
 use dohle_security::scram::ScramHash;
@@ -41,17 +42,18 @@ impl Login {
         properties.refuse_classes(&CLASSES)?;
         // Java's default.
         let mechanism = properties.text(MECHANISM).unwrap_or("GSSAPI");
-        if mechanism == dohle_oauth::MECHANISM {
+        let supported = SaslMechanism::from_name(mechanism);
+        if supported == Some(SaslMechanism::OAuthBearer) {
             return Self::with_token(properties, machine);
         }
         properties.refuse_classes(&["sasl.login.callback.handler.class"])?;
-        let hash = ScramHash::ALL.into_iter().find(|hash| hash.mechanism() == mechanism);
-        if hash.is_none() && mechanism != "PLAIN" {
+        let hash = supported.and_then(SaslMechanism::scram_hash);
+        if supported.is_none() {
             let instead = match properties.text(MECHANISM) {
-                None => "it is the default: set sasl.mechanism=SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER",
-                Some(_) => "set it to SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER",
+                None => format!("it is the default: set sasl.mechanism={}", SaslMechanism::SUPPORTED),
+                Some(_) => format!("set it to {}", SaslMechanism::SUPPORTED),
             };
-            return Err(PropertyError::not_supported(MECHANISM, mechanism, instead));
+            return Err(PropertyError::not_supported(MECHANISM, mechanism, &instead));
         }
         let own = if hash.is_some() { "scram.ScramLoginModule" } else { "plain.PlainLoginModule" };
         let line = format!("org.apache.kafka.common.security.{own} required username=\"USER\" password=\"PASSWORD\";");

@@ -113,7 +113,7 @@ impl Broker {
     }
 
     fn authenticate(&mut self, token: &[u8]) -> Option<Vec<u8>> {
-        let Some(hash) = ScramHash::ALL.into_iter().find(|hash| hash.mechanism() == self.mechanism) else {
+        let Some(hash) = ScramHash::from_mechanism(self.mechanism) else {
             return (token == format!("\0alice\0{PASSWORD}").as_bytes()).then(Vec::new);
         };
         if let Some(exchange) = self.exchange.take() {

@@ -9,12 +9,10 @@ use dohle_protocol::messages::alter_user_scram_credentials_request::{
 use dohle_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use dohle_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
 use dohle_protocol::records::metadata::{MetadataRecord, RemoveUserScramCredentialRecord, UserScramCredentialRecord};
-use dohle_security::scram::{ITERATIONS_MIN, ScramHash};
+use dohle_security::scram::{ITERATIONS_MAX, ITERATIONS_MIN, ScramHash};
 
 use crate::decision::{ApiError, Context, Decision};
 use crate::readable_records;
-
-const ITERATIONS_MAX: i32 = 16_384;
 
 /// Changes the credentials of each user, or of none of them if one has an error of its own.
 pub(crate) fn alter_credentials(
@@ -74,7 +72,7 @@ fn upsert(upsertion: &ScramCredentialUpsertion) -> Result<MetadataRecord, ApiErr
         Ok(iterations) if iterations >= ITERATIONS_MIN => iterations,
         _ => return unacceptable("Too few iterations"),
     };
-    if upsertion.iterations > ITERATIONS_MAX {
+    if iterations > ITERATIONS_MAX {
         return unacceptable("Too many iterations");
     }
     // Everyone could prove to know it.
@@ -97,6 +95,6 @@ fn check(user: &str, mechanism: i8) -> Result<ScramHash, ApiError> {
     if user.is_empty() {
         return Err(ApiError::new(ErrorCode::UnacceptableCredential, "Username must not be empty"));
     }
-    let hash = ScramHash::ALL.into_iter().find(|hash| hash.code() == mechanism);
-    hash.ok_or_else(|| ApiError::new(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism"))
+    ScramHash::from_code(mechanism)
+        .ok_or_else(|| ApiError::new(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism"))
 }

@@ -5,15 +5,14 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use dohle_protocol::records::metadata::UserScramCredentialRecord;
 use dohle_seams::Randomness;
-use dohle_security::scram::{ITERATIONS_MIN, ScramHash};
+use dohle_security::scram::{ITERATIONS_MAX, ITERATIONS_MIN, ScramHash};
 
-const ITERATIONS_MAX: u32 = 16_384;
 const SALT_BYTES: usize = 32;
 
 /// Parses a credential. Instead of the password, `saltedpassword` may be given together with `salt`, both in base64.
 pub(crate) fn parse(text: &str, randomness: &dyn Randomness) -> anyhow::Result<UserScramCredentialRecord> {
     let (mechanism, rest) = text.split_once('=').context("--add-scram: '=' is missing after the mechanism")?;
-    let hash = ScramHash::ALL.into_iter().find(|hash| hash.mechanism() == mechanism.trim());
+    let hash = ScramHash::from_mechanism(mechanism.trim());
     let hash = hash.with_context(|| format!("--add-scram: {mechanism} is neither SCRAM-SHA-256 nor SCRAM-SHA-512"))?;
     let inner = rest.trim().strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     let inner = inner.context("--add-scram: the attributes must be in square brackets")?;

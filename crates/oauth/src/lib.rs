@@ -28,4 +28,4 @@ pub use token_source::TokenSource;
 pub use validator::Validator;
 
 /// The name of the mechanism.
-pub const MECHANISM: &str = "OAUTHBEARER";
+pub const MECHANISM: &str = dohle_security::SaslMechanism::OAuthBearer.name();

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use crate::SaslMechanism;
 use crate::scram::{ScramClient, ScramError, ScramHash};
 
-/// A user, with the way to prove it.
+/// A user name and password, with the mechanism that uses them.
 #[derive(Clone)]
 pub struct Account {
     /// The hash function of SCRAM. `None` for PLAIN.
@@ -29,7 +30,7 @@ impl Account {
     /// The name of the mechanism, for SaslHandshake.
     #[must_use]
     pub fn mechanism(&self) -> &'static str {
-        self.hash.map_or("PLAIN", ScramHash::mechanism)
+        self.hash.map_or(SaslMechanism::Plain, SaslMechanism::Scram).name()
     }
 
     /// Begins a login. `nonce` is a random text without commas, which no other login has.
@@ -37,7 +38,7 @@ impl Account {
     pub fn begin(&self, nonce: &str) -> Exchange {
         let Some(hash) = self.hash else {
             let token = format!("\0{}\0{}", self.user, self.password).into_bytes();
-            return Exchange { token, awaited: Awaited::Consent };
+            return Exchange { token, awaited: Awaited::Success };
         };
         let (client, token) = ScramClient::begin(hash, &self.user, &self.password, nonce);
         Exchange { token, awaited: Awaited::Challenge(client) }
@@ -52,11 +53,11 @@ pub struct Exchange {
 
 /// The server's answer to the token.
 enum Awaited {
-    Consent,
+    Success,
     /// Nothing, or the reason why a bearer token is refused.
-    Verdict,
+    SuccessOrStatus,
     /// An error, after such a reason.
-    Refusal,
+    Failure,
     Challenge(ScramClient),
     Signature(ScramClient),
 }
@@ -65,7 +66,7 @@ impl Exchange {
     /// Begins a login with OAUTHBEARER (RFC 7628), whose first message contains the bearer token.
     #[must_use]
     pub fn of_bearer(message: Vec<u8>) -> Self {
-        Self { token: message, awaited: Awaited::Verdict }
+        Self { token: message, awaited: Awaited::SuccessOrStatus }
     }
 
     /// The content of the next SaslAuthenticate request.
@@ -80,11 +81,11 @@ impl Exchange {
     /// If the token is malformed, or the server does not prove that it knows the user.
     pub fn advance(self, answer: &[u8]) -> Result<Option<Self>, ScramError> {
         match self.awaited {
-            Awaited::Consent => Ok(None),
-            Awaited::Verdict if answer.is_empty() => Ok(None),
+            Awaited::Success => Ok(None),
+            Awaited::SuccessOrStatus if answer.is_empty() => Ok(None),
             // The server ends the login once the client has acknowledged the reason.
-            Awaited::Verdict => Ok(Some(Self { token: vec![1], awaited: Awaited::Refusal })),
-            Awaited::Refusal => Err(ScramError::InvalidCredentials),
+            Awaited::SuccessOrStatus => Ok(Some(Self { token: vec![1], awaited: Awaited::Failure })),
+            Awaited::Failure => Err(ScramError::InvalidCredentials),
             Awaited::Challenge(mut client) => {
                 Ok(Some(Self { token: client.prove(answer)?, awaited: Awaited::Signature(client) }))
             }

@@ -6,12 +6,15 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use ring::{digest, hmac, pbkdf2};
 
+use crate::SaslMechanism;
 use crate::secrets::are_equal;
 
 /// The fewest iterations that a server accepts, as in Kafka.
 pub const ITERATIONS_MIN: u32 = 4096;
+/// The most iterations of a credential that a cluster stores, as in Kafka.
+pub const ITERATIONS_MAX: u32 = 16_384;
 /// The most iterations that a client accepts: a server could otherwise keep it busy.
-const ITERATIONS_MAX: u32 = 1_000_000;
+const CLIENT_ITERATIONS_MAX: u32 = 1_000_000;
 /// The part of the first message before the name: no channel binding.
 const GS2_HEADER: &str = "n,";
 
@@ -65,10 +68,19 @@ impl ScramHash {
     /// The name of the mechanism.
     #[must_use]
     pub fn mechanism(self) -> &'static str {
-        match self {
-            Self::Sha256 => "SCRAM-SHA-256",
-            Self::Sha512 => "SCRAM-SHA-512",
-        }
+        SaslMechanism::Scram(self).name()
+    }
+
+    /// Returns the hash function of the mechanism with this name, or `None` if that is no SCRAM mechanism.
+    #[must_use]
+    pub fn from_mechanism(name: &str) -> Option<Self> {
+        SaslMechanism::from_name(name)?.scram_hash()
+    }
+
+    /// Returns the hash function of the mechanism with this [code](Self::code), or `None` if there is none.
+    #[must_use]
+    pub fn from_code(code: i8) -> Option<Self> {
+        Self::ALL.into_iter().find(|hash| hash.code() == code)
     }
 
     /// Kafka's code of the mechanism in requests and records.
@@ -270,7 +282,7 @@ impl ScramClient {
         let salt = salt.ok_or(ScramError::Malformed("the salt is missing"))?;
         let iterations = attribute(text, 'i').and_then(|count| count.parse().ok());
         let iterations = iterations
-            .filter(|count| (ITERATIONS_MIN..=ITERATIONS_MAX).contains(count))
+            .filter(|count| (ITERATIONS_MIN..=CLIENT_ITERATIONS_MAX).contains(count))
             .ok_or(ScramError::Malformed("the number of iterations is not acceptable"))?;
         let salted = self.hash.salted_password(&self.password, &salt, iterations);
         let client_key = self.hash.hmac(&salted, b"Client Key");

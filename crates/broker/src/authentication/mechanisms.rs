@@ -202,7 +202,7 @@ pub(super) fn mechanism(
         module.users_without_password().for_each(|user| warn_of_empty_password(listener, name, user));
         return Ok(Mechanism::Plain(module));
     }
-    let Some(hash) = ScramHash::ALL.into_iter().find(|hash| hash.mechanism() == name) else {
+    let Some(hash) = ScramHash::from_mechanism(name) else {
         return Err(SaslConfigError(format!(
             "listener {listener}: the SASL mechanism {name} is not supported. Set sasl.enabled.mechanisms to SCRAM-SHA-512, \
              SCRAM-SHA-256, PLAIN or OAUTHBEARER"

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use dohle_config::ServerConfig;
 use dohle_network::Credentials;
 use dohle_oauth::{OAuthContext, TokenSource};
+use dohle_security::SaslMechanism;
 use dohle_security::login::{Account, Exchange};
-use dohle_security::scram::ScramHash;
 use futures_util::future::BoxFuture;
 
 use crate::authentication::{SaslConfigError, login_module, nonce, with_oauth_settings};
@@ -36,15 +36,13 @@ impl Login {
         oauth: &OAuthContext,
     ) -> Result<Self, SaslConfigError> {
         let mechanism = config.value(property).text().unwrap_or_default();
-        if mechanism == dohle_oauth::MECHANISM {
+        let Some(supported) = SaslMechanism::from_name(&mechanism) else {
+            let names = SaslMechanism::SUPPORTED;
+            return Err(SaslConfigError(format!("{property}={mechanism} is not supported: set it to {names}")));
+        };
+        if supported == SaslMechanism::OAuthBearer {
             let source = with_oauth_settings(config, listener, TokenSource::new)?;
             return Ok(Self { proof: Proof::Token(Arc::new(source)), oauth: oauth.clone() });
-        }
-        let hash = ScramHash::ALL.into_iter().find(|hash| hash.mechanism() == mechanism);
-        if hash.is_none() && mechanism != "PLAIN" {
-            return Err(SaslConfigError(format!(
-                "{property}={mechanism} is not supported: set it to SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER"
-            )));
         }
         let module = login_module(config, listener, &mechanism)?;
         let (user, password) = module.login().ok_or_else(|| {
@@ -53,7 +51,7 @@ impl Login {
                                 this node logs in at others"
             ))
         })?;
-        let account = Account { hash, user: user.to_owned(), password: password.to_owned() };
+        let account = Account { hash: supported.scram_hash(), user: user.to_owned(), password: password.to_owned() };
         Ok(Self { proof: Proof::Password(account), oauth: oauth.clone() })
     }
 }

@@ -32,7 +32,7 @@ impl Admin {
         ClientError::check(described.error_code, described.error_message.as_deref())?;
         let results = described.results.into_iter().map(|user| {
             let infos = user.credential_infos.iter().map(|info| ScramCredentialInfo {
-                mechanism: ScramHash::ALL.into_iter().find(|hash| hash.code() == info.mechanism),
+                mechanism: ScramHash::from_code(info.mechanism),
                 iterations: info.iterations,
             });
             (user.user, ClientError::check(user.error_code, user.error_message.as_deref()).map(|()| infos.collect()))

@@ -5,17 +5,15 @@ use std::io::Write;
 use dohle_client::admin::{ScramCredentialUpsertion, only};
 use dohle_client::{Admin, ClientError, ScramHash, exception_name, new_credential};
 use dohle_protocol::ErrorCode;
+use dohle_security::scram::ITERATIONS_MIN;
 
 use super::Changes;
 use crate::java;
 use crate::tool::Failure;
 
-/// The fewest iterations, and those of a credential that names none.
-const ITERATIONS_MIN: u32 = 4096;
-
 /// The mechanism that a setting of a user stands for.
 pub(super) fn hash_of(name: &str) -> Option<ScramHash> {
-    ScramHash::ALL.into_iter().find(|hash| hash.mechanism() == name)
+    ScramHash::from_mechanism(name)
 }
 
 /// Reads `iterations=8192,password=secret`. The password is the rest of the text, and may contain commas. No error contains it.
