@@ -115,7 +115,7 @@ pub(crate) struct ReportOptions {
     /// Results of a later run on the same machine with some of the rows. Can be repeated.
     #[arg(long, value_name = "FILE")]
     pub(crate) add: Vec<PathBuf>,
-    /// Folder in which to write benchmarks.md and the subfolder benchmarks with its charts.
+    /// Folder in which to write benchmarks.md and the subfolder benchmarks with all figures, the charts and the samples.
     #[arg(long, value_name = "FOLDER", default_value = "docs")]
     pub(crate) docs: PathBuf,
     /// A file in which to write the summary, between the lines `<!-- benchmark: begin -->` and `<!-- benchmark: end -->`.

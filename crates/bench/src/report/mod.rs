@@ -1,10 +1,11 @@
-//! Presents the results: a table, charts, and a page for `docs/`.
+//! Presents the results: a table, charts, and pages for `docs/`.
 
 mod bars;
 mod charts;
 mod document;
 mod figures;
 mod lines;
+mod picture;
 mod shortfalls;
 mod summary;
 mod svg;
@@ -20,6 +21,7 @@ use crate::parts::Part;
 use crate::results::{LeftOut, Results};
 use crate::rows::all;
 use crate::rows::spec::Spec;
+use crate::saving::RESULTS;
 
 /// Prints the table and writes the charts to `out`.
 ///
@@ -30,7 +32,8 @@ pub(crate) fn show(results: &Results, out: &Path) -> Result<()> {
     std::io::stdout().write_all(table::table(results).as_bytes()).context("print the table")
 }
 
-/// Writes the page, its charts and the README's summary.
+/// Writes the pages, their charts and the README's summary. The results are saved beside them, so that anybody can check the pages,
+/// and add a part that was measured again.
 ///
 /// # Errors
 /// If the results cannot be read, or the files cannot be written.
@@ -39,18 +42,27 @@ pub(crate) fn write(options: &ReportOptions) -> Result<()> {
     for later in &options.add {
         results.add(Results::load(later)?).with_context(|| later.display().to_string())?;
     }
+    let samples = serde_json::to_string(&results)? + "\n";
     note_missing_cases(&mut results);
     if let Some(path) = &options.readme {
         update_readme(path, &results).with_context(|| format!("update {}", path.display()))?;
     }
-    let folder = options.docs.join("benchmarks");
+    let folder = options.docs.join(document::FOLDER);
     if folder.exists() {
         std::fs::remove_dir_all(&folder)?;
     }
     std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
     let charts = write_charts(&results, &folder)?;
-    let page = options.docs.join("benchmarks.md");
-    std::fs::write(&page, document::document(&results, &charts)).with_context(|| format!("write {}", page.display()))
+    let files = [
+        (folder.join(RESULTS), samples),
+        (folder.join(picture::FILE), picture::picture(&results)),
+        (folder.join(document::DETAILS), document::details(&results, &charts)),
+        (folder.with_extension("md"), document::comparison(&results)),
+    ];
+    for (path, text) in files {
+        std::fs::write(&path, text).with_context(|| format!("write {}", path.display()))?;
+    }
+    Ok(())
 }
 
 /// Results may come from some parts only, or from a run that was interrupted. The page must say what they lack.

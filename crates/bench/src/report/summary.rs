@@ -1,4 +1,4 @@
-//! The short answer to how Dohle compares with Kafka: a table of the headlines, and how it was measured.
+//! The short answer to how Dohle compares with Kafka: a picture and a table of the headlines, and how it was measured.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -6,18 +6,22 @@ use std::fmt::Write as _;
 use anyhow::{Context, Result};
 
 use super::figures::{self, number};
+use super::picture;
 use crate::headlines::{HEADLINES, Headline};
 use crate::results::{CaseResult, Results};
+use crate::rows::spec::Metric;
 use crate::server::Role;
 use crate::server::kafka::VERSION;
+use crate::statistics::Summary;
 use crate::verdict::Judged;
 
 const BEGIN: &str = "<!-- benchmark: begin -->";
 const END: &str = "<!-- benchmark: end -->";
 
-/// The table and the sentences below it.
-pub(super) fn summary(results: &Results) -> String {
-    let mut text = format!("| | Dohle | Apache Kafka {VERSION} | Dohle is |\n| --- | --: | --: | --: |\n");
+/// The picture, the table and the sentences below it. `folder` is the way from the page to the picture.
+pub(super) fn summary(results: &Results, folder: &str) -> String {
+    let mut text = format!("![{}]({folder}/{})\n\n", picture::TITLE, picture::FILE);
+    let _ = writeln!(text, "| | Dohle | Apache Kafka {VERSION} | Dohle is |\n| --- | --: | --: | --: |");
     for line in HEADLINES {
         let cells = cells(results, line).unwrap_or_else(|| "- | - | not measured".to_owned());
         let _ = writeln!(text, "| {} | {cells} |", line.label);
@@ -32,22 +36,28 @@ pub(super) fn summary(results: &Results) -> String {
 pub(super) fn into_readme(readme: &str, results: &Results) -> Result<String> {
     let (before, rest) = readme.split_once(BEGIN).with_context(|| format!("there is no line {BEGIN}"))?;
     let (_, after) = rest.split_once(END).with_context(|| format!("there is no line {END} after {BEGIN}"))?;
-    Ok(format!("{before}{BEGIN}\n\n{}\n{END}{after}", summary(results)))
+    Ok(format!("{before}{BEGIN}\n\n{}\n{END}{after}", summary(results, "docs/benchmarks")))
 }
 
 fn cells(results: &Results, line: Headline) -> Option<String> {
     let case = results.case(line.case)?;
     let metric = case.spec.metric(line.metric)?;
-    let figure = |role| match results.server(role).and_then(|server| case.figures(metric, server)) {
-        None => "-".to_owned(),
-        Some(found) if found.is_unstable() => {
-            format!("{} to {} {}", number(found.low), number(found.high), metric.unit)
-        }
-        Some(found) => format!("{} {}", number(found.median), metric.unit),
+    let figure = |role| {
+        let found = results.server(role).and_then(|server| case.figures(metric, server));
+        found.map_or_else(|| "-".to_owned(), |found| figure(found, metric))
     };
     let comparison = figures::comparison(Judged::new(results, case).times_kafka(metric));
     let mark = if is_warm(case) { "" } else { " †" };
     Some(format!("{} | {}{mark} | {comparison}", figure(Role::Ours), figure(Role::Kafka)))
+}
+
+/// The median with its unit, or the spread if the figure is unstable.
+pub(super) fn figure(found: Summary, metric: &Metric) -> String {
+    if found.is_unstable() {
+        format!("{} to {} {}", number(found.low), number(found.high), metric.unit)
+    } else {
+        format!("{} {}", number(found.median), metric.unit)
+    }
 }
 
 fn is_warm(case: &CaseResult) -> bool {
@@ -83,13 +93,13 @@ fn conditions(results: &Results) -> String {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use crate::results::tests::results;
     use crate::steadiness::WarmUp;
 
     /// Results for the last line, in which Kafka always takes 9.
-    fn failover(ours: [f64; 5]) -> Results {
+    pub(in crate::report) fn failover(ours: [f64; 5]) -> Results {
         let mut results = results(&ours.map(|ours| (1.0, ours, 9.0)));
         let case = &mut results.cases[0];
         case.spec.name = "failover".into();
@@ -108,7 +118,7 @@ mod tests {
             ([9.0; 5], "| 9.00 us | 9.00 us | on a par |"),
             ([1.0, 2.0, 3.0, 4.0, 5.0], "| 2.00 to 4.00 us | 9.00 us | unstable: no claim |"),
         ] {
-            let text = summary(&failover(ours));
+            let text = summary(&failover(ours), ".");
             assert!(text.contains(expected) && text.contains("Medians of 5 rounds"), "{text}");
             assert!(text.contains("CPU | - | - | not measured |"), "{text}");
         }
@@ -118,7 +128,7 @@ mod tests {
     fn kafka_that_was_not_steady_is_named() {
         let mut results = failover([3.0; 5]);
         results.cases[0].warm_ups.insert("kafka".to_owned(), WarmUp::default());
-        let text = summary(&results);
+        let text = summary(&results, ".");
         assert!(
             text.lines().any(|line| line.contains("kill -9") && line.contains("†")) && text.contains("not yet steady")
         );
