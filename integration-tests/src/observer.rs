@@ -218,7 +218,7 @@ impl Observer {
     pub fn watermarks(&self, topic: &str, partition: i32) -> Result<(i64, i64)> {
         let what = format!("offsets of {topic}-{partition}");
         let answer = wait_for(&what, PATIENCE, || match self.consumer.fetch_watermarks(topic, partition, PATIENCE) {
-            Err(error) if is_passing(&error) => {
+            Err(error) if is_transient(&error) => {
                 // The client's metadata is stale: the topic may have gained partitions.
                 self.leaders(topic).err().map(Err)
             }
@@ -316,7 +316,12 @@ impl Observer {
         for partition in 0..self.partitions(topic)? {
             list.add_partition(topic, partition);
         }
-        let list = consumer.committed_offsets(list, PATIENCE).with_context(|| format!("offsets of {group}"))?;
+        let what = format!("offsets of {group}");
+        // librdkafka gives up after two retries, and a Kafka that has just started needs longer to load its groups.
+        let list = wait_for(&what, PATIENCE, || match consumer.committed_offsets(list.clone(), PATIENCE) {
+            Err(error) if is_transient(&error) => None,
+            answer => Some(answer.with_context(|| what.clone())),
+        })??;
         let offsets = list.elements();
         let known = offsets.iter().filter_map(|entry| match entry.offset() {
             Offset::Offset(offset) => Some((entry.partition(), (offset, entry.metadata().to_owned()))),
@@ -364,10 +369,12 @@ impl Observer {
 }
 
 /// Whether the error is transient, as after the start of a broker or a change of a topic.
-fn is_passing(error: &KafkaError) -> bool {
-    use RDKafkaErrorCode::{LeaderNotAvailable, NotLeaderForPartition, UnknownPartition, UnknownTopicOrPartition};
-    let passing = [LeaderNotAvailable, NotLeaderForPartition, UnknownPartition, UnknownTopicOrPartition];
-    error.rdkafka_error_code().is_some_and(|code| passing.contains(&code))
+fn is_transient(error: &KafkaError) -> bool {
+    use RDKafkaErrorCode as Code;
+    let of_partitions =
+        [Code::LeaderNotAvailable, Code::NotLeaderForPartition, Code::UnknownPartition, Code::UnknownTopicOrPartition];
+    let of_groups = [Code::NotCoordinator, Code::CoordinatorNotAvailable, Code::CoordinatorLoadInProgress];
+    error.rdkafka_error_code().is_some_and(|code| of_partitions.contains(&code) || of_groups.contains(&code))
 }
 
 /// Converts a record received from librdkafka.
