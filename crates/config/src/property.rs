@@ -337,6 +337,7 @@ mod tests {
 
 #[cfg(test)]
 mod documentation {
+    use std::collections::{BTreeMap, BTreeSet};
     use std::fmt::Write;
 
     use super::*;
@@ -348,41 +349,69 @@ mod documentation {
         (Scope::Topic, "Topic"),
         (Scope::Group, "Group"),
         (Scope::ClientMetrics, "Client metrics subscription"),
-        (Scope::Dohle, "Node, without a counterpart in Kafka"),
+        (Scope::Dohle, "Node, only in Dohle"),
     ];
 
-    fn tables() -> String {
-        let mut text = String::new();
-        for (scope, heading) in HEADINGS {
-            let _ = write!(
-                text,
-                "\n### {heading}\n\n| Property | Type | Default | Values | May change | Meaning | Effect |\n\
-                 | --- | --- | --- | --- | --- | --- | --- |\n"
+    fn listed(scope: Scope) -> impl Iterator<Item = &'static Property> {
+        properties().of(scope).iter().filter(|property| !property.is_internal)
+    }
+
+    /// The section with the properties of a scope that work; empty if there are none.
+    fn supported(scope: Scope, heading: &str) -> String {
+        let code = |text: &str| if text.is_empty() { String::new() } else { format!("`{text}`") };
+        let mut rows = String::new();
+        for property in listed(scope).filter(|property| property.served == Served::Yes) {
+            let default = match property.default {
+                DefaultValue::Required => "required".to_owned(),
+                DefaultValue::Null => String::new(),
+                DefaultValue::Text(text) => code(text),
+            };
+            let _ = writeln!(
+                rows,
+                "| `{}` | {} | {default} | {} | {} | {} |",
+                property.name,
+                property.sentence,
+                property.config_type.name(),
+                if property.valid_text == "-" { String::new() } else { code(property.valid_text) },
+                property.update_mode.name(),
             );
-            for property in properties().of(scope).iter().filter(|property| !property.is_internal) {
-                let code = |text: &str| if text.is_empty() { String::new() } else { format!("`{text}`") };
-                let default = match property.default {
-                    DefaultValue::Required => "required".to_owned(),
-                    DefaultValue::Null => String::new(),
-                    DefaultValue::Text(text) => code(text),
-                };
-                let effect = match property.served {
-                    Served::Yes => String::new(),
-                    Served::NotYet { why } => why.to_owned(),
-                    Served::Refused { why } => format!("refused: {why}"),
-                };
-                let _ = writeln!(
-                    text,
-                    "| `{}` | {} | {default} | {} | {} | {} | {effect} |",
-                    property.name,
-                    property.config_type.name(),
-                    if property.valid_text == "-" { String::new() } else { code(property.valid_text) },
-                    property.update_mode.name(),
-                    property.sentence,
-                );
+        }
+        if rows.is_empty() {
+            return rows;
+        }
+        format!(
+            "\n### {heading}\n\n| Property | Meaning | Default | Type | Values | Update |\n\
+             | --- | --- | --- | --- | --- | --- |\n{rows}"
+        )
+    }
+
+    /// A table with a row for each reason that `reason_of` gives, and the properties of all scopes that have it.
+    fn by_reason(reason_of: fn(Served) -> Option<&'static str>) -> String {
+        let mut names: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
+        for property in HEADINGS.into_iter().flat_map(|(scope, _)| listed(scope)) {
+            if let Some(reason) = reason_of(property.served) {
+                names.entry(reason).or_default().insert(format!("`{}`", property.name));
             }
         }
-        text
+        let mut table = "| Missing feature or reason | Properties |\n| --- | --- |\n".to_owned();
+        for (reason, names) in names {
+            let _ = writeln!(table, "| {reason} | {} |", Vec::from_iter(names).join(", "));
+        }
+        table
+    }
+
+    fn tables() -> String {
+        let supported: String = HEADINGS.into_iter().map(|(scope, heading)| supported(scope, heading)).collect();
+        let without_effect = by_reason(|served| if let Served::NotYet { why } = served { Some(why) } else { None });
+        let refused = by_reason(|served| if let Served::Refused { why } = served { Some(why) } else { None });
+        format!(
+            "{supported}\n## Properties without effect\n\n\
+             Dohle checks these properties as Kafka does, and then ignores them. A node warns if one of them does not have its\n\
+             default value. Only `remote.storage.enable=true` for a topic is refused.\n\n{without_effect}\n\
+             ## Refused properties\n\n\
+             A node does not start if one of these does not have its default value. The same holds for an `authorizer.class.name`\n\
+             other than `StandardAuthorizer`, and for SASL callback handlers other than Kafka's own for OAUTHBEARER.\n\n{refused}"
+        )
     }
 
     #[test]

@@ -246,7 +246,7 @@ fn settings_without_effect_cause_warnings() {
         [
             "s.properties:1: references such as ${...} in broker.rack are not resolved",
             "s.properties:12: unknown property zzz is ignored",
-            "without effect (further settings of TLS and SASL): ssl.provider",
+            "without effect (Java's security providers): ssl.provider",
             "without effect (settings of single listeners): listener.name.plaintext.num.network.threads",
             "without effect (two-phase commit): transaction.two.phase.commit.enable",
         ]
