@@ -109,8 +109,8 @@ impl Membership {
         }
     }
 
-    /// Completes a change of the voters that an earlier leader has left half done, and removes observers that have gone.
-    /// `observers_since` keeps when this leader first saw each observer.
+    /// Hands over if this leader is no longer a voter, completes a change of the voters that an earlier leader has left half done, and
+    /// removes observers that have gone. `observers_since` keeps when this leader first saw each observer.
     async fn tidy_up(&self, observers_since: &mut BTreeMap<ReplicaKey, Instant>) {
         let observers = self.metrics.observer_keys();
         observers_since.retain(|observer, _| observers.contains(observer));
@@ -118,6 +118,13 @@ impl Membership {
             observers_since.entry(observer).or_insert_with(Instant::now);
         }
         let Ok(_turn) = self.changes.one_at_a_time.try_lock() else { return };
+        // A removed leader resigns (KIP-853). The library would let it lead on, because it remains a member as an observer.
+        if let Some(successor) = self.metrics.successor().filter(|_| self.metrics.has_lost_vote()) {
+            tracing::info!(to = %successor, "handing over the active controller, because this one is no longer a voter");
+            // This fails only if the replica has stopped.
+            let _ = self.changes.raft.trigger().transfer_leader(successor).await;
+            return;
+        }
         let deadline = Instant::now() + REQUEST_MAX;
         let change = if let Some(voters) = self.metrics.unfinished_voters() {
             ChangeMembers::ReplaceAllVoters(voters)

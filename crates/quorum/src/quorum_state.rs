@@ -132,6 +132,13 @@ impl Metrics {
         configs.last().filter(|_| configs.len() > 1).cloned()
     }
 
+    /// Whether a completed change of the voters has left this replica without a vote.
+    pub(crate) fn has_lost_vote(&self) -> bool {
+        let metrics = self.latest.borrow_watched();
+        let is_committed = metrics.membership_config == metrics.committed_membership_config;
+        is_committed && metrics.membership_config.membership().voter_ids().all(|voter| voter != metrics.id)
+    }
+
     /// The members without a vote.
     pub(crate) fn observer_keys(&self) -> BTreeSet<ReplicaKey> {
         self.latest.borrow_watched().membership_config.membership().learner_ids().collect()

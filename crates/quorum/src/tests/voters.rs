@@ -8,8 +8,8 @@ use std::time::Duration;
 use dohle_config::{ServerConfig, Settings};
 use dohle_model::{DirectoryId, Uuid};
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::AddRaftVoterRequest;
 use dohle_protocol::messages::add_raft_voter_request::Listener;
+use dohle_protocol::messages::{AddRaftVoterRequest, RemoveRaftVoterRequest};
 use dohle_seams::simulated::SimulatedDisk;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
@@ -169,6 +169,33 @@ fn planned_stop_hands_over_at_once() {
         assert!(began.elapsed() < Duration::from_millis(100), "took {:?}", began.elapsed());
         stopped.shutdown().await;
     });
+}
+
+/// Twice, so that the second leader leaves a single voter behind.
+#[test]
+fn leader_that_loses_its_vote_hands_over_and_follows_as_an_observer() {
+    for seed in 0..5 {
+        simulate(seed, async {
+            let wire = Arc::<Wire>::default();
+            let mut machines = VOTERS.map(|node| chaos::machine(seed, node, &wire));
+            let quorums = start_all(&mut machines).await;
+            let mut active = leader(&quorums).await;
+            join(&quorums[active].as_ref().unwrap().controller(), 1).await;
+            for topic in ["two-voters", "one-voter"] {
+                let (removed, key) = (quorums[active].as_ref().unwrap(), chaos::founder(VOTERS[active]));
+                let request =
+                    RemoveRaftVoterRequest { cluster_id: None, voter_id: key.id, voter_directory_id: key.directory.0 };
+                assert_eq!(removed.service().changes.respond(&request).await.error_code, 0, "seed {seed}");
+                let mut active_in = removed.active_in();
+                let resigned = timeout(Duration::from_millis(300), active_in.wait_for(Option::is_none)).await.is_ok();
+                assert!(resigned, "seed {seed}: the removed voter still leads");
+
+                active = leader(&quorums).await;
+                create(quorums[active].as_ref(), topic).await;
+                wait_for_equal_images(&quorums).await;
+            }
+        });
+    }
 }
 
 #[test]
