@@ -25,6 +25,7 @@ mod full_disks;
 mod group_members;
 mod group_protocol;
 mod group_takeover;
+mod guides;
 mod hostile_bytes;
 mod kills;
 mod large_records;
@@ -103,6 +104,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(monitoring::trials());
     trials.extend(dashboards::trials());
     trials.extend(packages::trials());
+    trials.extend(guides::trials());
     trials.extend(released_data::trials()?);
     let trials = family_selection::apply(trials, &suite.families, &arguments)?;
     let conclusion = libtest_mimic::run(&arguments, trials);

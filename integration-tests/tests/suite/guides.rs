@@ -1,0 +1,80 @@
+//! The guides of the manual, run as they are printed.
+//!
+//! The `sh` blocks of a page run in order in one bash, without keyboard input, in an empty folder, and with `dohle` on the `PATH`. They
+//! use the printed ports, so each test has a network of its own, which needs root. A test fails at the first command that fails, if a
+//! block prints something else than the page shows ([`page`] has the notation), and if the page leaves a process running.
+//!
+//! Only one printed line is replaced: for `make run`, the Makefile's recipe runs with the binary under test, as in another terminal.
+
+mod page;
+mod terminal;
+
+use std::fs;
+
+use anyhow::{Context, Result, ensure};
+use dohle_integration_tests::checkout::package_folder;
+use dohle_integration_tests::process::said;
+use dohle_integration_tests::requirement::{Missing, skip};
+use libtest_mimic::{Completion, Trial};
+
+use crate::stage::{trial, trial_with_brokers};
+use page::{Step, is_shown_as};
+use terminal::Terminal;
+
+/// A file of the checkout, and the heading of the section to follow, unless it is the whole page.
+type Guide = (&'static str, Option<&'static str>);
+
+const QUICK_START: Guide = ("README.md", Some("Quick start"));
+
+/// Each test follows its guides one after the other in the same folder.
+const TESTS: [(&str, &[Guide]); 4] = [
+    ("quick_start", &[QUICK_START]),
+    ("one_node_becomes_three", &[QUICK_START, ("docs/guides/one-node-to-three.md", None)]),
+    ("secured_cluster", &[("docs/guides/secured-cluster.md", None)]),
+    ("security", &[("docs/security.md", None)]),
+];
+
+pub(crate) fn trials() -> Vec<Trial> {
+    let mut trials = vec![trial("guides::notation_accepts_only_what_is_shown", page::check_notation)];
+    trials.extend(TESTS.map(|(name, guides)| {
+        trial_with_brokers(format!("guides::{name}"), move || {
+            if said("id", &["-u"])?.trim() != "0" {
+                return skip(&Missing("root, needed by the tests of the guides".to_owned()));
+            }
+            let mut terminal = Terminal::open()?;
+            for guide in guides {
+                follow(*guide, &mut terminal).with_context(|| terminal.logs())?;
+            }
+            Ok(Completion::Completed)
+        })
+    }));
+    trials
+}
+
+fn follow((file, section): Guide, terminal: &mut Terminal) -> Result<()> {
+    let text = fs::read_to_string(package_folder().join("..").join(file)).context(file)?;
+    for step in page::steps(&text, section).context(file)? {
+        run(&step, terminal).with_context(|| format!("{file}:{}:\n{}", step.line, step.commands))?;
+    }
+    terminal.stop_make_run()?;
+    let left = terminal.run("jobs -r")?;
+    ensure!(left.is_empty(), "{file} leaves processes running:\n{}", left.join("\n"));
+    Ok(())
+}
+
+fn run(step: &Step, terminal: &mut Terminal) -> Result<()> {
+    let is_make_run = |line: &&str| line.split('#').next().is_some_and(|command| command.trim() == "make run");
+    let lines: Vec<&str> = step.commands.lines().collect();
+    let mut printed = Vec::new();
+    for (index, commands) in lines.split(is_make_run).enumerate() {
+        if index > 0 {
+            terminal.start_make_run()?;
+        }
+        printed.extend(terminal.run(&commands.join("\n"))?);
+    }
+    if let Some(shown) = &step.output {
+        let printed = printed.join("\n");
+        ensure!(is_shown_as(&printed, shown), "the page shows:\n{shown}\nbut the commands print:\n{printed}");
+    }
+    Ok(())
+}
