@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::shard::{EndedTransaction, Mail, NewCoordinator, ShardOptions, ShardStatus, run};
+use crate::shard::{EndedTransaction, NewCoordinator, ShardEvent, ShardOptions, ShardStatus, run};
 use crate::{Coordinator, CoordinatorError, LedPartition, PartitionLogs};
 
 /// Settings of a runtime.
@@ -37,7 +37,7 @@ struct ShardHandle<C: Coordinator> {
     /// The latest epoch of this leadership.
     leader_epoch: i32,
     status: ShardStatus,
-    mailbox: mpsc::Sender<Mail<C>>,
+    mailbox: mpsc::Sender<ShardEvent<C>>,
     /// Dropped to stop the shard.
     _stop: oneshot::Sender<()>,
     task: JoinHandle<()>,
@@ -216,7 +216,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
 
     fn ask(&self, partition: i32, request: C::Request) -> Result<Asked<C::Reply>, CoordinatorError> {
         let (reply, answer) = oneshot::channel();
-        self.send(partition, Mail::Request(request, Instant::now(), reply), answer)
+        self.send(partition, ShardEvent::Request(request, Instant::now(), reply), answer)
     }
 
     /// Writes the marker that ends a transaction in a partition, and applies the outcome to the state. Resolves when the
@@ -226,7 +226,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
     /// See [`CoordinatorError`]. [`CoordinatorError::Refused`] if the producer or the transaction coordinator is fenced.
     pub async fn end_transaction(&self, partition: i32, ended: EndedTransaction) -> Result<(), CoordinatorError> {
         let (reply, answer) = oneshot::channel();
-        match self.send(partition, Mail::EndTransaction(ended, reply), answer)? {
+        match self.send(partition, ShardEvent::EndTransaction(ended, reply), answer)? {
             Asked::Waiting(answer) => answer.await.unwrap_or(Err(CoordinatorError::NotCoordinator)),
             Asked::Sending(sending) => sending.await,
         }
@@ -235,7 +235,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
     fn send<R: Send + 'static>(
         &self,
         partition: i32,
-        mail: Mail<C>,
+        event: ShardEvent<C>,
         answer: oneshot::Receiver<Result<R, CoordinatorError>>,
     ) -> Result<Asked<R>, CoordinatorError> {
         let shards = self.0.shards.read().unwrap_or_else(PoisonError::into_inner);
@@ -244,13 +244,13 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         }
         let shard = shards.led.get(&partition).ok_or(CoordinatorError::NotCoordinator)?;
         shard.status.check()?;
-        match shard.mailbox.try_send(mail) {
+        match shard.mailbox.try_send(event) {
             Ok(()) => Ok(Asked::Waiting(answer)),
             Err(TrySendError::Closed(_)) => Err(CoordinatorError::NotCoordinator),
-            Err(TrySendError::Full(mail)) => {
+            Err(TrySendError::Full(event)) => {
                 let mailbox = shard.mailbox.clone();
                 Ok(Asked::Sending(Box::pin(async move {
-                    mailbox.send(mail).await.map_err(|_| CoordinatorError::NotCoordinator)?;
+                    mailbox.send(event).await.map_err(|_| CoordinatorError::NotCoordinator)?;
                     drop(mailbox);
                     answer.await.unwrap_or(Err(CoordinatorError::NotCoordinator))
                 })))

@@ -43,8 +43,8 @@ pub struct EndedTransaction {
     pub marker: TransactionMarker,
 }
 
-/// A message on its way to the owner.
-pub(crate) enum Mail<C: Coordinator> {
+/// A message in the mailbox of a shard.
+pub(crate) enum ShardEvent<C: Coordinator> {
     /// With the time at which it was sent.
     Request(C::Request, Instant, ReplySender<C::Reply>),
     EndTransaction(EndedTransaction, ReplySender<()>),
@@ -95,24 +95,24 @@ pub(crate) struct ShardOptions {
 }
 
 /// Work that is released once its turn's records are committed.
-enum Waiting<C: Coordinator> {
+enum DeferredEvent<C: Coordinator> {
     Reply(ReplySender<C::Reply>, C::Reply),
     Marker(ReplySender<()>),
     Completion(C::Completion),
 }
 
 /// A turn that is waiting for the high watermark.
-struct Committing<C: Coordinator> {
+struct UncommittedTurn<C: Coordinator> {
     end_offset: i64,
     deadline: Instant,
-    waiting: Vec<Waiting<C>>,
+    waiting: Vec<DeferredEvent<C>>,
 }
 
 /// The turn currently being decided.
 struct Turn<C: Coordinator> {
     batch: BatchBuilder,
     records: Vec<C::Record>,
-    waiting: Vec<Waiting<C>>,
+    waiting: Vec<DeferredEvent<C>>,
     transaction: Option<TransactionalProducer>,
 }
 
@@ -137,7 +137,7 @@ struct Shard<C: Coordinator> {
     parked: BTreeMap<Ticket, ReplySender<C::Reply>>,
     /// Replies that do not wait for the log.
     immediate: Vec<(ReplySender<C::Reply>, C::Reply)>,
-    committing: VecDeque<Committing<C>>,
+    committing: VecDeque<UncommittedTurn<C>>,
     completed: VecDeque<(C::Completion, Result<(), CoordinatorError>)>,
     turn: Turn<C>,
     effects: Effects<C>,
@@ -146,15 +146,15 @@ struct Shard<C: Coordinator> {
     encoded: EncodedRecords,
 }
 
-enum Wake {
+enum Wakeup {
     Stop,
     Committed(Result<(), LogAccessError>),
     Time,
-    Mail(usize),
+    Events(usize),
 }
 
 /// Why a shard no longer serves.
-enum Ended {
+enum StopReason {
     Stopped,
     /// The state must be loaded again.
     Outdated,
@@ -166,7 +166,7 @@ pub(crate) async fn run<C: Coordinator>(
     new_coordinator: NewCoordinator<C>,
     options: ShardOptions,
     status: ShardStatus,
-    mut mailbox: mpsc::Receiver<Mail<C>>,
+    mut mailbox: mpsc::Receiver<ShardEvent<C>>,
     mut stop: oneshot::Receiver<()>,
     predecessor: Option<tokio::task::JoinHandle<()>>,
 ) {
@@ -192,8 +192,8 @@ pub(crate) async fn run<C: Coordinator>(
                 let ended = shard.serve(&*options.logs, &mut mailbox, &mut stop).await;
                 tracing::debug!(%topic, partition = led.partition, "unloaded coordinator partition");
                 match ended {
-                    Ended::Stopped => return,
-                    Ended::Outdated => status.set(ShardStatus::LOADING),
+                    StopReason::Stopped => return,
+                    StopReason::Outdated => status.set(ShardStatus::LOADING),
                 }
                 pause = RELOAD_PAUSE_MIN;
             }
@@ -243,9 +243,9 @@ impl<C: Coordinator> Shard<C> {
     async fn serve(
         &mut self,
         logs: &dyn PartitionLogs,
-        mailbox: &mut mpsc::Receiver<Mail<C>>,
+        mailbox: &mut mpsc::Receiver<ShardEvent<C>>,
         stop: &mut oneshot::Receiver<()>,
-    ) -> Ended {
+    ) -> StopReason {
         let (led, partition) = (self.options.led, self.options.led.partition);
         let limit = self.options.inputs_per_turn_max;
         let mut inbox = Vec::new();
@@ -266,16 +266,16 @@ impl<C: Coordinator> Shard<C> {
             }
             let wake = tokio::select! {
                 biased;
-                _ = &mut *stop => Wake::Stop,
+                _ = &mut *stop => Wakeup::Stop,
                 result = async { watermark.as_mut().expect("checked by the condition").await }, if watermark.is_some() => {
-                    Wake::Committed(result)
+                    Wakeup::Committed(result)
                 }
-                () = &mut sleep, if next_time.is_some() => Wake::Time,
-                count = mailbox.recv_many(&mut inbox, limit) => Wake::Mail(count),
+                () = &mut sleep, if next_time.is_some() => Wakeup::Time,
+                count = mailbox.recv_many(&mut inbox, limit) => Wakeup::Events(count),
             };
             match wake {
-                Wake::Stop | Wake::Mail(0) => return Ended::Stopped,
-                Wake::Mail(_) => {
+                Wakeup::Stop | Wakeup::Events(0) => return StopReason::Stopped,
+                Wakeup::Events(_) => {
                     self.decide_requests(&mut inbox).await;
                     if !self.turn.records.is_empty() {
                         // An append costs more than another pass of the scheduler, so requests that are about to arrive
@@ -284,15 +284,15 @@ impl<C: Coordinator> Shard<C> {
                         self.decide_waiting(mailbox, &mut inbox).await;
                     }
                 }
-                Wake::Time => {
+                Wakeup::Time => {
                     // An append may have taken long. A member whose heartbeat arrived in the meantime is alive.
                     self.decide_waiting(mailbox, &mut inbox).await;
                     let now = Instant::now();
                     self.decide_timers(now).await;
                     self.fail_overdue(now);
                 }
-                Wake::Committed(Ok(())) => watermark = None,
-                Wake::Committed(Err(error)) => {
+                Wakeup::Committed(Ok(())) => watermark = None,
+                Wakeup::Committed(Err(error)) => {
                     watermark = None;
                     tracing::debug!(partition, %error, "failed to wait for the high watermark");
                     self.fail_committing(error.into());
@@ -300,15 +300,15 @@ impl<C: Coordinator> Shard<C> {
             }
             self.finish_turn().await;
         }
-        Ended::Outdated
+        StopReason::Outdated
     }
 
     /// Decides the requests that are already in the mailbox.
-    async fn decide_waiting(&mut self, mailbox: &mut mpsc::Receiver<Mail<C>>, inbox: &mut Vec<Mail<C>>) {
+    async fn decide_waiting(&mut self, mailbox: &mut mpsc::Receiver<ShardEvent<C>>, inbox: &mut Vec<ShardEvent<C>>) {
         while inbox.len() < self.options.inputs_per_turn_max
-            && let Ok(mail) = mailbox.try_recv()
+            && let Ok(event) = mailbox.try_recv()
         {
-            inbox.push(mail);
+            inbox.push(event);
         }
         self.decide_requests(inbox).await;
     }
@@ -329,17 +329,17 @@ impl<C: Coordinator> Shard<C> {
         }
     }
 
-    async fn decide_requests(&mut self, inbox: &mut Vec<Mail<C>>) {
-        for mail in inbox.drain(..) {
-            match mail {
-                Mail::Request(request, sent_at, reply) => {
+    async fn decide_requests(&mut self, inbox: &mut Vec<ShardEvent<C>>) {
+        for event in inbox.drain(..) {
+            match event {
+                ShardEvent::Request(request, sent_at, reply) => {
                     // Requests and timers take effect in the order of their times, however late the shard gets to them.
                     self.decide_timers(sent_at).await;
                     let ticket = Ticket(self.next_ticket);
                     self.next_ticket += 1;
                     self.decide(Input::Request(ticket, request), Some((ticket, reply))).await;
                 }
-                Mail::EndTransaction(ended, reply) => self.end_transaction(ended, reply).await,
+                ShardEvent::EndTransaction(ended, reply) => self.end_transaction(ended, reply).await,
             }
         }
         self.send_immediate();
@@ -366,7 +366,7 @@ impl<C: Coordinator> Shard<C> {
         match self.append(batch, check).await {
             Ok(_) => {
                 self.coordinator.end_transaction(producer_id, ended.marker.is_commit);
-                self.wait_for_commit(vec![Waiting::Marker(reply)]);
+                self.wait_for_commit(vec![DeferredEvent::Marker(reply)]);
             }
             // The caller may have gone, so a failed send is ignored.
             Err(error) => drop(reply.send(Err(error.into()))),
@@ -412,7 +412,7 @@ impl<C: Coordinator> Shard<C> {
             None => self.parked.remove(&ticket),
         };
         for (ticket, reply) in self.effects.replies.drain(..) {
-            waiting.extend(sender_of(ticket).map(|sender| Waiting::Reply(sender, reply)));
+            waiting.extend(sender_of(ticket).map(|sender| DeferredEvent::Reply(sender, reply)));
         }
         for (ticket, reply) in self.effects.immediate_replies.drain(..) {
             self.immediate.extend(sender_of(ticket).map(|sender| (sender, reply)));
@@ -420,7 +420,7 @@ impl<C: Coordinator> Shard<C> {
         if let Some((ticket, sender)) = asker {
             self.parked.insert(ticket, sender);
         }
-        waiting.extend(self.effects.completions.drain(..).map(Waiting::Completion));
+        waiting.extend(self.effects.completions.drain(..).map(DeferredEvent::Completion));
         let mut records = std::mem::take(&mut self.effects.records);
         let may_be_split = std::mem::take(&mut self.effects.may_be_split);
         let transaction = self.effects.transaction.take().filter(|_| !records.is_empty());
@@ -523,13 +523,13 @@ impl<C: Coordinator> Shard<C> {
     }
 
     /// Releases `waiting` once everything in the log is committed.
-    fn wait_for_commit(&mut self, waiting: Vec<Waiting<C>>) {
+    fn wait_for_commit(&mut self, waiting: Vec<DeferredEvent<C>>) {
         if waiting.is_empty() {
             return;
         }
         match self.committing.back_mut() {
             Some(back) if back.end_offset == self.end_offset => back.waiting.extend(waiting),
-            _ => self.committing.push_back(Committing {
+            _ => self.committing.push_back(UncommittedTurn {
                 end_offset: self.end_offset,
                 deadline: Instant::now() + self.options.commit_timeout,
                 waiting,
@@ -563,20 +563,20 @@ impl<C: Coordinator> Shard<C> {
             for waiting in front.waiting {
                 match waiting {
                     // The caller may have gone, so a failed send is ignored.
-                    Waiting::Reply(sender, reply) => drop(sender.send(Ok(reply))),
-                    Waiting::Marker(sender) => drop(sender.send(Ok(()))),
-                    Waiting::Completion(completion) => self.completed.push_back((completion, Ok(()))),
+                    DeferredEvent::Reply(sender, reply) => drop(sender.send(Ok(reply))),
+                    DeferredEvent::Marker(sender) => drop(sender.send(Ok(()))),
+                    DeferredEvent::Completion(completion) => self.completed.push_back((completion, Ok(()))),
                 }
             }
         }
     }
 
-    fn fail(&mut self, waiting: Vec<Waiting<C>>, error: CoordinatorError) {
+    fn fail(&mut self, waiting: Vec<DeferredEvent<C>>, error: CoordinatorError) {
         for waiting in waiting {
             match waiting {
-                Waiting::Reply(sender, _) => drop(sender.send(Err(error))),
-                Waiting::Marker(sender) => drop(sender.send(Err(error))),
-                Waiting::Completion(completion) => self.completed.push_back((completion, Err(error))),
+                DeferredEvent::Reply(sender, _) => drop(sender.send(Err(error))),
+                DeferredEvent::Marker(sender) => drop(sender.send(Err(error))),
+                DeferredEvent::Completion(completion) => self.completed.push_back((completion, Err(error))),
             }
         }
     }

@@ -53,7 +53,7 @@ pub struct GroupCoordinatorConfig {
     pub assignors: Vec<Assignor>,
     /// `group.consumer.migration.policy`.
     pub migration: MigrationPolicy,
-    /// Whether responses to heartbeats wait for news, and waiting members get short intervals
+    /// Whether responses to heartbeats wait for a change of the assignment, and waiting members get short intervals
     /// (`group.consumer.heartbeat.hold.enable`).
     pub holds_heartbeats: bool,
     /// How long a new member may wait in a join phase before it is considered dead. Fixed at 5 minutes; not a property.

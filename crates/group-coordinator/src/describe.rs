@@ -8,7 +8,7 @@ use dohle_protocol::messages::describe_groups_response::{DescribedGroup, Describ
 use dohle_protocol::messages::list_groups_response::ListedGroup;
 
 use crate::classic::group::{ClassicGroup, DEAD, GroupState};
-use crate::group::{Group, why_missing};
+use crate::group::{Group, not_found_message};
 use crate::shard::GroupShard;
 
 impl GroupShard {
@@ -20,7 +20,7 @@ impl GroupShard {
                 Some(Group::Classic(group)) => group.describe(),
                 found if reports_missing_groups => DescribedGroup {
                     error_code: ErrorCode::GroupIdNotFound.code(),
-                    error_message: Some(why_missing(&group_id, "classic", found)),
+                    error_message: Some(not_found_message(&group_id, "classic", found)),
                     group_state: DEAD.to_owned(),
                     group_id,
                     ..DescribedGroup::default()
@@ -35,12 +35,12 @@ impl GroupShard {
         let names = |filter: &[String], name: &str| {
             filter.is_empty() || filter.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(name))
         };
-        let is_listed = |group: &Group| names(types, group.kind()) && names(states, &group.state());
+        let is_listed = |group: &Group| names(types, group.group_type()) && names(states, &group.state());
         let listed = |(id, group): (&Arc<str>, &Group)| ListedGroup {
             group_id: id.as_ref().to_owned(),
             protocol_type: group.protocol_type().to_owned(),
             group_state: group.state(),
-            group_type: group.kind().to_owned(),
+            group_type: group.group_type().to_owned(),
         };
         let mut groups: Vec<_> = self.groups.iter().filter(|(_, group)| is_listed(group)).collect();
         // The protocol leaves the order open, but a test of Kafka expects a consumer group before a classic one.

@@ -6,11 +6,11 @@ use dohle_protocol::ErrorCode;
 
 use crate::classic::group::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, GroupState};
 use crate::consumer::group::ConsumerGroup;
-use crate::consumer::refusal::Refusal;
+use crate::error::GroupError;
 use crate::offsets::CommittedOffset;
 use crate::offsets::commit::Commit;
 use crate::records::GroupRecord;
-use crate::shard::Turn;
+use crate::shard::Context;
 
 /// A group. Its kind decides which rules apply to its members.
 #[derive(Clone, Debug)]
@@ -22,15 +22,15 @@ pub(crate) enum Group {
 }
 
 /// Checks that the group which was `found` under an id is a consumer group.
-pub(crate) fn consumer_group<'a>(id: &str, found: Option<&'a Group>) -> Result<&'a ConsumerGroup, Refusal> {
+pub(crate) fn consumer_group<'a>(id: &str, found: Option<&'a Group>) -> Result<&'a ConsumerGroup, GroupError> {
     match found {
         Some(Group::Consumer(group)) => Ok(group),
-        _ => Err(Refusal::new(ErrorCode::GroupIdNotFound, why_missing(id, "consumer", found))),
+        _ => Err(GroupError::new(ErrorCode::GroupIdNotFound, not_found_message(id, "consumer", found))),
     }
 }
 
 /// Kafka's message for a group that does not exist, or is not of this kind.
-pub(crate) fn why_missing(id: &str, kind: &str, found: Option<&Group>) -> String {
+pub(crate) fn not_found_message(id: &str, kind: &str, found: Option<&Group>) -> String {
     if found.is_some() { format!("Group {id} is not a {kind} group.") } else { format!("Group {id} not found.") }
 }
 
@@ -41,7 +41,7 @@ impl Group {
     }
 
     /// The type that ListGroups reports.
-    pub(crate) fn kind(&self) -> &'static str {
+    pub(crate) fn group_type(&self) -> &'static str {
         match self {
             Self::Classic(_) => "classic",
             Self::Consumer(_) => "consumer",
@@ -103,12 +103,12 @@ impl Group {
         }
     }
 
-    /// Checks that the sender of a commit may change the offsets, and takes it as a sign of life. Returns the group's id.
-    pub(crate) fn admit_commit(&mut self, turn: &mut Turn<'_>, commit: &Commit) -> Result<Arc<str>, ErrorCode> {
+    /// Checks that the sender of a commit may change the offsets, and extends its session. Returns the group's id.
+    pub(crate) fn admit_commit(&mut self, context: &mut Context<'_>, commit: &Commit) -> Result<Arc<str>, ErrorCode> {
         match self {
             Self::Classic(group) => {
                 group.validate_commit(commit)?;
-                group.on_commit(turn, &commit.member_id);
+                group.on_commit(context, &commit.member_id);
                 Ok(Arc::clone(&group.id))
             }
             Self::Consumer(group) => group.validate_commit(commit).map(|()| Arc::clone(&group.id)),

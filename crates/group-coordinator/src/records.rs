@@ -14,8 +14,8 @@ use dohle_protocol::{Message, Reader, Writer};
 use crate::classic::group::ClassicGroup;
 use crate::consumer::group::ConsumerGroup;
 use crate::consumer::records::ConsumerRecord;
-use crate::leftovers::RawRecord;
 use crate::offsets::CommittedOffset;
+use crate::stale_records::RawRecord;
 
 /// The version used to write group metadata.
 const GROUP_METADATA_VERSION: i16 = 3;

@@ -25,19 +25,19 @@ use crate::classic::member::Member;
 use crate::classic::sync::{Sync, sync_error};
 use crate::cluster_view::{ClusterView, MetadataChange};
 use crate::config::GroupCoordinatorConfig;
-use crate::consumer::attendance::Attendance;
 use crate::consumer::group::ConsumerGroup;
 use crate::consumer::heartbeat::{Heartbeat, HeartbeatReply};
 use crate::consumer::metadata_hash::TopicHashes;
 use crate::consumer::records::ConsumerRecord;
-use crate::consumer::refusal::Refusal;
+use crate::consumer::sessions::GroupSessions;
+use crate::error::GroupError;
 use crate::group::Group;
-use crate::leftovers::{Leftovers, RawRecord};
 use crate::offsets::GroupOffsets;
 use crate::offsets::commit::Commit;
 use crate::offsets::fetch::Fetch;
 use crate::offsets::transactions::PendingTransactions;
 use crate::records::GroupRecord;
+use crate::stale_records::{Leftovers, RawRecord};
 use crate::summary::GroupSummary;
 
 /// The requests that a shard accepts.
@@ -77,8 +77,8 @@ pub(crate) enum GroupReply {
     DeleteGroups(Vec<(String, ErrorCode)>),
     DeleteOffsets(OffsetDeleteResponse),
     TopicsDeleted,
-    ConsumerHeartbeat(Result<HeartbeatReply, Refusal>),
-    DescribeConsumerGroup(Result<DescribedConsumerGroup, Refusal>),
+    ConsumerHeartbeat(Result<HeartbeatReply, GroupError>),
+    DescribeConsumerGroup(Result<DescribedConsumerGroup, GroupError>),
     MetadataChanged,
 }
 
@@ -118,9 +118,9 @@ pub(crate) enum GroupTimer {
     /// The time for members to request their assignments is over.
     SyncPhase { group_id: Arc<str> },
     /// A member of a consumer group may have missed a deadline.
-    Presence { group_id: Arc<str>, member_id: Arc<str> },
+    MemberDeadline { group_id: Arc<str>, member_id: Arc<str> },
     /// A consumer group may compute its next target.
-    NextTarget { group_id: Arc<str> },
+    AssignmentInterval { group_id: Arc<str> },
     /// Time to check for expired offsets.
     Expiry,
 }
@@ -132,8 +132,8 @@ pub(crate) enum GroupCompletion {
     Created { group_id: Arc<str> },
     /// The assignment of a generation was written.
     Assigned { group_id: Arc<str>, generation_id: i32, assignments: BTreeMap<Arc<str>, Bytes> },
-    /// A consumer group has taken up the current metadata.
-    MetadataFollowed { group_id: Arc<str> },
+    /// A consumer group has refreshed its metadata.
+    MetadataRefreshed { group_id: Arc<str> },
     /// The new id of a static member was written.
     StaticMemberReplaced { group_id: Arc<str>, former: Box<Member>, new_id: Arc<str> },
 }
@@ -141,13 +141,13 @@ pub(crate) enum GroupCompletion {
 pub(crate) type GroupEffects = Effects<GroupShard>;
 
 /// The inputs and outputs of a group's rules.
-pub(crate) struct Turn<'a> {
+pub(crate) struct Context<'a> {
     pub(crate) config: &'a GroupCoordinatorConfig,
     pub(crate) now: Now,
     pub(crate) effects: &'a mut GroupEffects,
 }
 
-impl Turn<'_> {
+impl Context<'_> {
     /// Answers a request, at once if the reply does not depend on the log.
     pub(crate) fn reply(&mut self, ticket: Ticket, reply: GroupReply) {
         answer(self.effects, ticket, reply);
@@ -171,10 +171,10 @@ pub(crate) struct GroupShard {
     pub(crate) offsets: GroupOffsets,
     pub(crate) transactions: PendingTransactions,
     /// By id of the consumer group.
-    pub(crate) attendances: BTreeMap<Arc<str>, Attendance>,
+    pub(crate) sessions: BTreeMap<Arc<str>, GroupSessions>,
     pub(crate) topic_hashes: TopicHashes,
     /// Only filled while the log is loaded.
-    leftovers: Leftovers,
+    stale_records: Leftovers,
     /// The share and streams groups in the log, with their tombstones.
     unserved: BTreeMap<String, Vec<RawRecord>>,
 }
@@ -187,35 +187,35 @@ impl GroupShard {
             groups: BTreeMap::new(),
             offsets: GroupOffsets::default(),
             transactions: PendingTransactions::default(),
-            attendances: BTreeMap::new(),
+            sessions: BTreeMap::new(),
             topic_hashes: TopicHashes::default(),
-            leftovers: Leftovers::default(),
+            stale_records: Leftovers::default(),
             unserved: BTreeMap::new(),
         }
     }
 
-    /// Returns the groups, and a turn for their rules.
+    /// Returns the groups, and a context for their rules.
     pub(crate) fn split<'a>(
         &'a mut self,
         now: Now,
         effects: &'a mut GroupEffects,
-    ) -> (&'a mut BTreeMap<Arc<str>, Group>, Turn<'a>) {
-        (&mut self.groups, Turn { config: &self.config, now, effects })
+    ) -> (&'a mut BTreeMap<Arc<str>, Group>, Context<'a>) {
+        (&mut self.groups, Context { config: &self.config, now, effects })
     }
 
     fn loaded(&mut self, now: Now, effects: &mut GroupEffects) {
-        // If the append fails, the next load finds the same leftovers.
-        let leftovers = std::mem::take(&mut self.leftovers);
-        for (group_id, repair) in leftovers.repairs() {
+        // If the append fails, the next load finds the same stale records.
+        let stale_records = std::mem::take(&mut self.stale_records);
+        for (group_id, repair) in stale_records.repairs() {
             tracing::info!(group_id, "removing the records of an earlier group with this id");
             effects.records.extend(repair.into_iter().map(GroupRecord::Raw));
             effects.allow_split();
         }
-        self.unserved = leftovers.into_unserved();
+        self.unserved = stale_records.into_unserved();
         for id in self.groups.keys().cloned().collect::<Vec<_>>() {
-            let (groups, mut turn) = self.split(now, effects);
+            let (groups, mut context) = self.split(now, effects);
             match groups.get_mut(&id) {
-                Some(Group::Classic(group)) => group.resume(&mut turn),
+                Some(Group::Classic(group)) => group.resume(&mut context),
                 _ => self.resume_consumer_group(&id, now, effects),
             }
         }
@@ -236,29 +236,31 @@ impl GroupShard {
     }
 
     fn timer_expired(&mut self, timer: GroupTimer, now: Now, effects: &mut GroupEffects) {
-        let (groups, mut turn) = self.split(now, effects);
+        let (groups, mut context) = self.split(now, effects);
         match timer {
             GroupTimer::Session { group_id, member_id } => {
                 if let Some(Group::Classic(group)) = groups.get_mut(&group_id) {
-                    group.session_timer_expired(&mut turn, &member_id);
+                    group.session_timer_expired(&mut context, &member_id);
                 }
             }
             GroupTimer::JoinPhase { group_id } => {
                 if let Some(Group::Classic(group)) = groups.get_mut(&group_id) {
-                    group.join_phase_expired(&mut turn);
+                    group.join_phase_expired(&mut context);
                 }
             }
             GroupTimer::SyncPhase { group_id } => {
                 if let Some(Group::Classic(group)) = groups.get_mut(&group_id) {
-                    group.sync_phase_expired(&mut turn);
+                    group.sync_phase_expired(&mut context);
                 }
             }
-            GroupTimer::Presence { group_id, member_id } => self.check_presence(&group_id, &member_id, now, effects),
-            GroupTimer::NextTarget { group_id } => {
+            GroupTimer::MemberDeadline { group_id, member_id } => {
+                self.check_deadlines(&group_id, &member_id, now, effects)
+            }
+            GroupTimer::AssignmentInterval { group_id } => {
                 if matches!(groups.get(&group_id), Some(Group::Consumer(group)) if group.needs_target())
-                    && let Some(attendance) = self.attendances.get_mut(&group_id)
+                    && let Some(sessions) = self.sessions.get_mut(&group_id)
                 {
-                    attendance.wake_any();
+                    sessions.wake_any();
                 }
             }
             GroupTimer::Expiry => {
@@ -275,7 +277,7 @@ impl GroupShard {
         now: Now,
         effects: &mut GroupEffects,
     ) {
-        let (groups, mut turn) = self.split(now, effects);
+        let (groups, mut context) = self.split(now, effects);
         match completion {
             GroupCompletion::Created { group_id } => {
                 let is_unused = |group: &Group| matches!(group, Group::Classic(group) if group.is_unused());
@@ -288,17 +290,17 @@ impl GroupShard {
             }
             GroupCompletion::Assigned { group_id, generation_id, assignments } => {
                 if let Some(Group::Classic(group)) = groups.get_mut(&group_id) {
-                    group.assignment_stored(&mut turn, generation_id, &assignments, result);
+                    group.assignment_stored(&mut context, generation_id, &assignments, result);
                 }
             }
-            GroupCompletion::MetadataFollowed { group_id } => {
-                if let (Err(_), Some(attendance)) = (result, self.attendances.get_mut(&group_id)) {
-                    attendance.metadata = None;
+            GroupCompletion::MetadataRefreshed { group_id } => {
+                if let (Err(_), Some(sessions)) = (result, self.sessions.get_mut(&group_id)) {
+                    sessions.metadata = None;
                 }
             }
             GroupCompletion::StaticMemberReplaced { group_id, former, new_id } => {
                 if let (Err(_), Some(Group::Classic(group))) = (result, groups.get_mut(&group_id)) {
-                    group.undo_static_replacement(&mut turn, *former, &new_id);
+                    group.undo_static_replacement(&mut context, *former, &new_id);
                 }
             }
         }
@@ -370,7 +372,7 @@ impl Coordinator for GroupShard {
     }
 
     fn replay(&mut self, position: RecordPosition, key: &Bytes, value: Option<&Bytes>) -> Result<(), ReplayError> {
-        self.leftovers.note(key, value);
+        self.stale_records.note(key, value);
         match GroupRecord::decode(key, value)? {
             GroupRecord::Group { group_id, value: Some(value) } => {
                 let group = ClassicGroup::from_value(Arc::clone(&group_id), value);

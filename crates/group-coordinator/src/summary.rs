@@ -33,7 +33,7 @@ impl GroupShard {
         });
         GroupSummary {
             group_id: id.to_owned(),
-            kind: group.kind(),
+            kind: group.group_type(),
             state: group.state(),
             members: group.member_count(),
             last_rebalance: group.last_rebalance(),

@@ -17,7 +17,7 @@ pub struct TransactionCoordinatorConfig {
     pub id_expiration_check_interval: Duration,
     /// How long a request waits for the end of the previous transaction before it is answered with
     /// `CONCURRENT_TRANSACTIONS`. Not a property.
-    pub patience: Duration,
+    pub concurrent_wait_max: Duration,
     /// How long a response may wait for its records to be committed. Not a property.
     pub commit_timeout: Duration,
     /// Bytes per read while loading (`transaction.state.log.load.buffer.size`).
@@ -36,7 +36,7 @@ impl Default for TransactionCoordinatorConfig {
             timeout_check_interval: Duration::from_secs(10),
             id_expiration: Duration::from_secs(7 * 24 * 60 * 60),
             id_expiration_check_interval: Duration::from_secs(60 * 60),
-            patience: Duration::from_millis(100),
+            concurrent_wait_max: Duration::from_millis(100),
             commit_timeout: Duration::from_secs(30),
             load_buffer_bytes: 5 * 1024 * 1024,
             batch_bytes_max: 1_048_588,

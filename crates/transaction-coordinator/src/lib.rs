@@ -21,6 +21,6 @@ mod tests;
 mod transaction;
 
 pub use config::TransactionCoordinatorConfig;
-pub use markers::{Mandate, MarkerOutbox, OutgoingMarkers};
+pub use markers::{MarkerLease, MarkerOutbox, OutgoingMarkers};
 pub use service::{ProducerIdSource, TransactionCoordinator, TransactionDependencies};
 pub use transaction::{Partitions, ProducerEpoch};

@@ -8,15 +8,15 @@ use dohle_protocol::messages::list_transactions_response::TransactionState as Li
 use regex::Regex;
 
 use crate::shard::TransactionShard;
-use crate::transaction::Transaction;
+use crate::transaction::TransactionMetadata;
 
 /// The transactions that a client asks for.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Filter {
-    /// Whether only transactions in certain stages are wanted.
-    pub(crate) has_stages: bool,
-    /// The names of these stages.
-    pub(crate) stages: BTreeSet<String>,
+pub(crate) struct ListFilter {
+    /// Whether only transactions in certain states are wanted.
+    pub(crate) has_states: bool,
+    /// The names of these states.
+    pub(crate) states: BTreeSet<String>,
     /// Empty for all.
     pub(crate) producer_ids: BTreeSet<i64>,
     /// Only transactions that have been running for longer than this, in milliseconds. Negative for all.
@@ -25,9 +25,9 @@ pub(crate) struct Filter {
     pub(crate) pattern: Option<Regex>,
 }
 
-impl Filter {
-    fn matches(&self, transactional_id: &str, transaction: &Transaction, now_ms: i64) -> bool {
-        let is_wanted = (!self.has_stages || self.stages.contains(transaction.stage.name()))
+impl ListFilter {
+    fn matches(&self, transactional_id: &str, transaction: &TransactionMetadata, now_ms: i64) -> bool {
+        let is_wanted = (!self.has_states || self.states.contains(transaction.state.name()))
             && (self.producer_ids.is_empty() || self.producer_ids.contains(&transaction.producer.id));
         let has_duration = self.duration_ms < 0 || now_ms.saturating_sub(transaction.started_ms) > self.duration_ms;
         is_wanted && has_duration && self.pattern.as_ref().is_none_or(|pattern| pattern.is_match(transactional_id))
@@ -35,11 +35,11 @@ impl Filter {
 }
 
 impl TransactionShard {
-    pub(crate) fn list(&self, filter: &Filter, now_ms: i64) -> Vec<ListedTransaction> {
-        let listed = |(id, transaction): (&std::sync::Arc<str>, &Transaction)| ListedTransaction {
+    pub(crate) fn list(&self, filter: &ListFilter, now_ms: i64) -> Vec<ListedTransaction> {
+        let listed = |(id, transaction): (&std::sync::Arc<str>, &TransactionMetadata)| ListedTransaction {
             transactional_id: id.to_string(),
             producer_id: transaction.producer.id,
-            transaction_state: transaction.stage.name().to_owned(),
+            transaction_state: transaction.state.name().to_owned(),
         };
         let matching = self.transactions.iter().filter(|(id, transaction)| filter.matches(id, transaction, now_ms));
         matching.map(listed).collect()
@@ -60,7 +60,7 @@ impl TransactionShard {
         DescribedTransaction {
             error_code: ErrorCode::None.code(),
             transactional_id: transactional_id.to_owned(),
-            transaction_state: transaction.stage.name().to_owned(),
+            transaction_state: transaction.state.name().to_owned(),
             transaction_timeout_ms: transaction.timeout_ms,
             transaction_start_time_ms: transaction.started_ms,
             producer_id: transaction.producer.id,

@@ -7,34 +7,34 @@ use dohle_protocol::transactions::TransactionMarker;
 
 use crate::transaction::{Partitions, ProducerEpoch};
 
-/// Permission to write the markers of one transaction, given by one coordinator.
+/// The right to write the markers of one transaction, which one coordinator has issued.
 ///
 /// It ends with the transaction, and also when this broker stops coordinating it, even if it begins again later: the next
-/// coordinator gives a new one. Producers may use the same epoch for all their transactions, so that only the epoch of the
+/// coordinator issues a new one. Producers may use the same epoch for all their transactions, so that only the epoch of the
 /// coordinator tells a partition that a marker is old. Therefore a transaction is complete once the markers of its *current*
 /// coordinator are written. Those of its predecessors may be on their way still, and could otherwise end the next transaction.
 #[derive(Clone, Debug)]
-pub struct Mandate(Weak<()>);
+pub struct MarkerLease(Weak<()>);
 
-impl Mandate {
-    /// Whether the markers are still needed. Do not send any otherwise.
+impl MarkerLease {
+    /// Whether the markers are still needed. The outbox must not send any otherwise.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         self.0.strong_count() > 0
     }
 }
 
-/// The coordinator's side of a [`Mandate`], which ends when this is dropped.
+/// The coordinator's side of a [`MarkerLease`], which ends when this is dropped.
 #[derive(Debug, Default)]
-pub(crate) struct Mandator(Arc<()>);
+pub(crate) struct MarkerLeaseOwner(Arc<()>);
 
-impl Mandator {
-    pub(crate) fn mandate(&self) -> Mandate {
-        Mandate(Arc::downgrade(&self.0))
+impl MarkerLeaseOwner {
+    pub(crate) fn lease(&self) -> MarkerLease {
+        MarkerLease(Arc::downgrade(&self.0))
     }
 
-    pub(crate) fn has_given(&self, mandate: &Mandate) -> bool {
-        std::ptr::eq(mandate.0.as_ptr(), Arc::as_ptr(&self.0))
+    pub(crate) fn has_issued(&self, lease: &MarkerLease) -> bool {
+        std::ptr::eq(lease.0.as_ptr(), Arc::as_ptr(&self.0))
     }
 }
 
@@ -46,7 +46,7 @@ pub struct OutgoingMarkers {
     /// The partition of `__transaction_state` that holds the transaction.
     pub coordinator_partition: i32,
     /// Ends when nobody needs the markers any more.
-    pub mandate: Mandate,
+    pub lease: MarkerLease,
     /// The producer, with the epoch that the markers carry.
     pub producer: ProducerEpoch,
     /// The outcome, and the epoch of this coordinator.
@@ -57,7 +57,7 @@ pub struct OutgoingMarkers {
     pub partitions: Partitions,
 }
 
-/// Takes markers from the coordinator. It must write them however long that takes, as long as their mandate is valid, and then
+/// Takes markers from the coordinator. It must write them however long that takes, as long as their lease is valid, and then
 /// call [`TransactionCoordinator::markers_written`](crate::TransactionCoordinator::markers_written).
 pub trait MarkerOutbox: Debug + Send + Sync + 'static {
     /// Starts writing markers. Returns at once.

@@ -9,7 +9,7 @@ use dohle_protocol::records::transaction::transaction_log_value::PartitionsSchem
 use dohle_protocol::records::transaction::{TransactionLogKey, TransactionLogValue};
 use dohle_protocol::{DecodeError, Message, Reader, Writer};
 
-use crate::transaction::{ProducerEpoch, Stage, Transaction};
+use crate::transaction::{ProducerEpoch, TransactionMetadata, TransactionState};
 
 /// The version of the key.
 const KEY_VERSION: i16 = 0;
@@ -18,7 +18,7 @@ const KEY_VERSION: i16 = 0;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct TransactionRecord {
     pub(crate) transactional_id: Arc<str>,
-    pub(crate) transaction: Option<Transaction>,
+    pub(crate) transaction: Option<TransactionMetadata>,
     /// The version of the value: 0 as long as `transaction.version` is 0, then 1.
     pub(crate) version: i16,
 }
@@ -41,9 +41,9 @@ impl TransactionRecord {
             producer_epoch: transaction.producer.epoch,
             next_producer_epoch: -1,
             transaction_timeout_ms: transaction.timeout_ms,
-            transaction_status: transaction.stage.code(),
+            transaction_status: transaction.state.code(),
             // As in Kafka.
-            transaction_partitions: (transaction.stage != Stage::Empty).then(|| partitions.collect()),
+            transaction_partitions: (transaction.state != TransactionState::Empty).then(|| partitions.collect()),
             transaction_last_update_timestamp_ms: transaction.updated_ms,
             transaction_start_timestamp_ms: transaction.started_ms,
             client_transaction_version: transaction.client_version,
@@ -67,16 +67,16 @@ impl TransactionRecord {
             Err(DecodeError::Version(version)) => return Err(ReplayError::UnknownType(version)),
             value => value?,
         };
-        let stage = Stage::from_code(value.transaction_status);
-        let stage = stage.ok_or(DecodeError::Malformed("the status of a transaction is unknown"))?;
+        let state = TransactionState::from_code(value.transaction_status);
+        let state = state.ok_or(DecodeError::Malformed("the status of a transaction is unknown"))?;
         let partitions = value.transaction_partitions.unwrap_or_default().into_iter();
-        let transaction = Transaction {
+        let transaction = TransactionMetadata {
             producer: ProducerEpoch { id: value.producer_id, epoch: value.producer_epoch },
             previous_producer_id: value.previous_producer_id,
             next_producer_id: value.next_producer_id,
             last_epoch: -1,
             timeout_ms: value.transaction_timeout_ms,
-            stage,
+            state,
             partitions: partitions.map(|it| (it.topic.into(), it.partition_ids.into_iter().collect())).collect(),
             started_ms: value.transaction_start_timestamp_ms,
             updated_ms: value.transaction_last_update_timestamp_ms,

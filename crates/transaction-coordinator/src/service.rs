@@ -18,11 +18,11 @@ use regex::Regex;
 use tokio::time::sleep;
 
 use crate::config::TransactionCoordinatorConfig;
-use crate::decisions::{Granted, Operation};
-use crate::listing::Filter;
+use crate::decisions::{Operation, OperationResult};
+use crate::listing::ListFilter;
 use crate::markers::{MarkerOutbox, OutgoingMarkers};
 use crate::shard::{TransactionReply, TransactionRequest, TransactionShard};
-use crate::transaction::{EPOCH_PER_TRANSACTION, Partitions, ProducerEpoch, Stage};
+use crate::transaction::{EPOCH_PER_TRANSACTION, Partitions, ProducerEpoch, TransactionState};
 
 /// The topic that stores the state of transactions.
 const TRANSACTION_TOPIC: &str = "__transaction_state";
@@ -162,12 +162,12 @@ impl TransactionCoordinator {
             return Err(ErrorCode::InvalidRequest);
         }
         let id: Arc<str> = transactional_id.into();
-        let mut spare_id = None;
+        let mut new_producer_id = None;
         loop {
-            let request = TransactionRequest::Operate(Arc::clone(&id), operation(spare_id));
+            let request = TransactionRequest::Operate(Arc::clone(&id), operation(new_producer_id));
             match expect_reply!(self.ask(&id, request).await, Operate).map_err(CoordinatorError::error_code)?? {
-                Granted::Producer(producer) => return Ok(producer),
-                Granted::NeedsProducerId => spare_id = Some(self.0.producer_ids.next().await?),
+                OperationResult::Producer(producer) => return Ok(producer),
+                OperationResult::NeedsProducerId => new_producer_id = Some(self.0.producer_ids.next().await?),
             }
         }
     }
@@ -187,7 +187,12 @@ impl TransactionCoordinator {
         } else if timeout_ms <= 0 || timeout_ms > timeout_max {
             Err(ErrorCode::InvalidTransactionTimeout)
         } else {
-            self.operate(transactional_id, |spare_id| Operation::Begin { timeout_ms, expected, spare_id }).await
+            self.operate(transactional_id, |new_producer_id| Operation::InitProducerId {
+                timeout_ms,
+                expected,
+                new_producer_id,
+            })
+            .await
         };
         match begun {
             Ok(producer) => InitProducerIdResponse {
@@ -217,7 +222,7 @@ impl TransactionCoordinator {
         has_own_epoch: bool,
     ) -> Result<(), ErrorCode> {
         let client_version = if has_own_epoch { EPOCH_PER_TRANSACTION } else { 0 };
-        let add = |_| Operation::Add { producer, partitions: partitions.clone(), client_version };
+        let add = |_| Operation::AddPartitions { producer, partitions: partitions.clone(), client_version };
         self.operate(transactional_id, add).await.map(drop)
     }
 
@@ -243,7 +248,12 @@ impl TransactionCoordinator {
         let has_own_epoch = api_version >= NEW_EPOCH_FROM;
         let client_version = if has_own_epoch { EPOCH_PER_TRANSACTION } else { 0 };
         let producer = ProducerEpoch { id: request.producer_id, epoch: request.producer_epoch };
-        let end = |spare_id| Operation::End { producer, is_commit: request.committed, client_version, spare_id };
+        let end = |new_producer_id| Operation::EndTxn {
+            producer,
+            is_commit: request.committed,
+            client_version,
+            new_producer_id,
+        };
         match self.operate(&request.transactional_id, end).await {
             Ok(producer) if has_own_epoch => {
                 EndTxnResponse { producer_id: producer.id, producer_epoch: producer.epoch, ..EndTxnResponse::default() }
@@ -257,12 +267,12 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Completes a transaction: all its partitions have the markers. Does nothing if their mandate has ended, because another
+    /// Completes a transaction: all its partitions have the markers. Does nothing if their lease has ended, because another
     /// coordinator writes the markers again, or has already done so.
     pub async fn markers_written(&self, markers: &OutgoingMarkers) {
-        while markers.mandate.is_valid() {
-            let (transactional_id, mandate) = (Arc::clone(&markers.transactional_id), markers.mandate.clone());
-            let request = TransactionRequest::MarkersWritten { transactional_id, mandate };
+        while markers.lease.is_valid() {
+            let (transactional_id, lease) = (Arc::clone(&markers.transactional_id), markers.lease.clone());
+            let request = TransactionRequest::MarkersWritten { transactional_id, lease };
             match self.0.runtime.request(markers.coordinator_partition, request).await {
                 Ok(_) => return,
                 // The partition sends markers before it accepts requests, and nothing else would complete the transaction.
@@ -309,11 +319,11 @@ impl TransactionCoordinator {
         let Ok(pattern) = pattern.map(|pattern| Regex::new(&format!("^(?:{pattern})$"))).transpose() else {
             return refuse(ErrorCode::InvalidRegularExpression);
         };
-        let (stages, unknown): (BTreeSet<String>, BTreeSet<String>) =
-            request.state_filters.into_iter().partition(|name| Stage::has_name(name));
-        let filter = Filter {
-            has_stages: !stages.is_empty() || !unknown.is_empty(),
-            stages,
+        let (states, unknown): (BTreeSet<String>, BTreeSet<String>) =
+            request.state_filters.into_iter().partition(|name| TransactionState::has_name(name));
+        let filter = ListFilter {
+            has_states: !states.is_empty() || !unknown.is_empty(),
+            states,
             producer_ids: request.producer_id_filters.into_iter().collect(),
             duration_ms: request.duration_filter,
             pattern,

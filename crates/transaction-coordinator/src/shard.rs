@@ -14,11 +14,11 @@ use dohle_protocol::transactions::TransactionMarker;
 use dohle_protocol::{ErrorCode, Writer};
 
 use crate::config::TransactionCoordinatorConfig;
-use crate::decisions::{Granted, Operation, Verdict, check};
-use crate::listing::Filter;
-use crate::markers::{Mandate, Mandator, MarkerOutbox, OutgoingMarkers};
+use crate::decisions::{Decision, Operation, OperationResult, check};
+use crate::listing::ListFilter;
+use crate::markers::{MarkerLease, MarkerLeaseOwner, MarkerOutbox, OutgoingMarkers};
 use crate::records::TransactionRecord;
-use crate::transaction::{Partitions, ProducerEpoch, Stage, Transaction};
+use crate::transaction::{Partitions, ProducerEpoch, TransactionMetadata, TransactionState};
 
 /// The requests that a shard accepts.
 #[derive(Debug)]
@@ -30,19 +30,19 @@ pub(crate) enum TransactionRequest {
         producer: ProducerEpoch,
         partitions: Partitions,
     },
-    /// All partitions have the markers that were sent with this mandate.
+    /// All partitions have the markers that were sent with this lease.
     MarkersWritten {
         transactional_id: Arc<str>,
-        mandate: Mandate,
+        lease: MarkerLease,
     },
     Describe(Arc<str>),
-    List(Filter),
+    List(ListFilter),
 }
 
 /// The replies of a shard.
 #[derive(Debug, PartialEq)]
 pub(crate) enum TransactionReply {
-    Operate(Result<Granted, ErrorCode>),
+    Operate(Result<OperationResult, ErrorCode>),
     /// The partitions that do not belong to the transaction, or an error for all.
     Verify(Result<Partitions, ErrorCode>),
     MarkersWritten,
@@ -54,8 +54,8 @@ pub(crate) enum TransactionReply {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TransactionTimer {
     /// Requests have waited for long enough for the end of a transaction.
-    Patience(Arc<str>),
-    /// Time to store again how far a transaction has ended, because that failed.
+    WaitTimeout(Arc<str>),
+    /// Time to repeat a failed write of a transaction that is ending.
     Resume(Arc<str>),
     /// Time to look for transactions that take too long.
     Timeouts,
@@ -65,7 +65,7 @@ pub(crate) enum TransactionTimer {
 
 /// Work that waits until the state of a transactional id is committed.
 #[derive(Debug)]
-pub(crate) struct Stored {
+pub(crate) struct StateWritten {
     id: Arc<str>,
     /// The write of this state.
     write: WriteNumber,
@@ -79,26 +79,26 @@ const LOADED: WriteNumber = 0;
 
 /// A decided transaction whose end is not in the log yet.
 #[derive(Debug)]
-struct Ending {
+struct PendingCompletion {
     /// The write of the decision.
     decision: WriteNumber,
-    progress: Progress,
+    progress: MarkerProgress,
 }
 
 #[derive(Debug)]
-enum Progress {
+enum MarkerProgress {
     /// No markers were sent, because the decision may still be lost.
     Decided,
-    /// The markers are on their way. There is a single mandate for each transaction, so that no marker remains under way when it
+    /// The markers are on their way. There is a single lease for each transaction, so that no marker remains under way when it
     /// is complete.
-    Marking(Mandator),
+    Sent(MarkerLeaseOwner),
     /// All partitions have the markers.
-    Marked,
+    Written,
 }
 
 pub(crate) type TransactionEffects = Effects<TransactionShard>;
 
-/// The time until another attempt to store how far a transaction has ended.
+/// The pause before a failed write of a transaction that is ending is repeated.
 const RESUME_AFTER: Duration = Duration::from_millis(500);
 
 /// All transactional ids of one partition.
@@ -109,13 +109,13 @@ pub(crate) struct TransactionShard {
     /// The level of the feature `transaction.version`.
     version: Arc<dyn Fn() -> i16 + Send + Sync>,
     /// The state in the log.
-    pub(crate) transactions: BTreeMap<Arc<str>, Transaction>,
+    pub(crate) transactions: BTreeMap<Arc<str>, TransactionMetadata>,
     /// The ids with a record that is not in the log yet, and its write. Another decision would not see it.
     writing: BTreeMap<Arc<str>, WriteNumber>,
     last_write: WriteNumber,
     /// The requests that wait for the end of a transaction, or of a write.
     waiting: BTreeMap<Arc<str>, Vec<(Ticket, Operation)>>,
-    endings: BTreeMap<Arc<str>, Ending>,
+    pending_completions: BTreeMap<Arc<str>, PendingCompletion>,
 }
 
 impl TransactionShard {
@@ -134,18 +134,18 @@ impl TransactionShard {
             writing: BTreeMap::new(),
             last_write: LOADED,
             waiting: BTreeMap::new(),
-            endings: BTreeMap::new(),
+            pending_completions: BTreeMap::new(),
         }
     }
 
     /// Writes the new state of an id.
-    fn write(&mut self, id: &Arc<str>, transaction: Option<Transaction>, effects: &mut TransactionEffects) {
+    fn write(&mut self, id: &Arc<str>, transaction: Option<TransactionMetadata>, effects: &mut TransactionEffects) {
         let version = i16::from((self.version)() > 0);
         effects.append(TransactionRecord { transactional_id: Arc::clone(id), transaction, version });
         self.last_write += 1;
         let unwritten = self.writing.insert(Arc::clone(id), self.last_write);
         assert_eq!(unwritten, None, "a change of {id} was decided without regard to the one before");
-        effects.when_committed(Stored { id: Arc::clone(id), write: self.last_write });
+        effects.when_committed(StateWritten { id: Arc::clone(id), write: self.last_write });
     }
 
     /// Decides operations on one id, in order. Partitions that several brokers add at the same time end up in one record.
@@ -156,7 +156,7 @@ impl TransactionShard {
         now: Now,
         effects: &mut TransactionEffects,
     ) {
-        let mut draft: Option<Transaction> = None;
+        let mut draft: Option<TransactionMetadata> = None;
         let mut must_wait = self.writing.contains_key(id);
         let mut waiting = Vec::new();
         for (ticket, operation) in operations {
@@ -166,67 +166,73 @@ impl TransactionShard {
             }
             let known = draft.as_ref().or_else(|| self.transactions.get(id));
             match operation.decide(known, (self.version)(), now.wall_ms) {
-                Verdict::Grant(granted, next) => {
-                    effects.reply(ticket, TransactionReply::Operate(Ok(granted)));
-                    must_wait = next.is_some() && !matches!(operation, Operation::Add { .. });
+                Decision::Reply(result, next) => {
+                    effects.reply(ticket, TransactionReply::Operate(Ok(result)));
+                    must_wait = next.is_some() && !matches!(operation, Operation::AddPartitions { .. });
                     draft = next.or(draft);
                 }
-                Verdict::Retry(next) => {
+                Decision::Retry(next) => {
                     draft = Some(next);
                     must_wait = true;
                     waiting.push((ticket, operation));
                 }
-                Verdict::Busy => waiting.push((ticket, operation)),
-                Verdict::Refuse(error) => effects.reply(ticket, TransactionReply::Operate(Err(error))),
+                Decision::AwaitCompletion => waiting.push((ticket, operation)),
+                Decision::Fail(error) => effects.reply(ticket, TransactionReply::Operate(Err(error))),
             }
         }
         if draft.is_some() {
             self.write(id, draft, effects);
         }
         if !waiting.is_empty() {
-            effects.set_timer(TransactionTimer::Patience(Arc::clone(id)), now.instant + self.config.patience);
+            effects.set_timer(
+                TransactionTimer::WaitTimeout(Arc::clone(id)),
+                now.instant + self.config.concurrent_wait_max,
+            );
             self.waiting.entry(Arc::clone(id)).or_default().extend(waiting);
         }
     }
 
     /// Decides the operations that have waited for a change of an id.
-    fn serve_waiting(&mut self, id: &Arc<str>, now: Now, effects: &mut TransactionEffects) {
+    fn retry_waiting(&mut self, id: &Arc<str>, now: Now, effects: &mut TransactionEffects) {
         if let Some(waiting) = self.waiting.remove(id) {
-            effects.cancel_timer(TransactionTimer::Patience(Arc::clone(id)));
+            effects.cancel_timer(TransactionTimer::WaitTimeout(Arc::clone(id)));
             self.operate(id, waiting, now, effects);
         }
     }
 
     /// Sends the markers of a transaction whose outcome is committed, unless that has been done.
     fn send_markers(&mut self, id: &Arc<str>, now: Now, effects: &mut TransactionEffects) {
-        let (Some(ending), Some(transaction)) = (self.endings.get_mut(id), self.transactions.get(id)) else { return };
-        if !matches!(ending.progress, Progress::Decided) {
+        let (Some(ending), Some(transaction)) = (self.pending_completions.get_mut(id), self.transactions.get(id))
+        else {
+            return;
+        };
+        if !matches!(ending.progress, MarkerProgress::Decided) {
             return;
         }
         if transaction.partitions.values().all(BTreeSet::is_empty) {
-            ending.progress = Progress::Marked;
+            ending.progress = MarkerProgress::Written;
             self.complete(id, now, effects);
             return;
         }
-        let mandator = Mandator::default();
+        let owner = MarkerLeaseOwner::default();
         self.outbox.send(OutgoingMarkers {
             transactional_id: Arc::clone(id),
             coordinator_partition: self.led.partition,
-            mandate: mandator.mandate(),
+            lease: owner.lease(),
             producer: transaction.producer,
             marker: TransactionMarker {
-                is_commit: transaction.stage == Stage::PrepareCommit,
+                is_commit: transaction.state == TransactionState::PrepareCommit,
                 coordinator_epoch: self.led.leader_epoch,
             },
             transaction_version: i8::try_from(transaction.client_version).unwrap_or(0),
             partitions: transaction.partitions.clone(),
         });
-        ending.progress = Progress::Marking(mandator);
+        ending.progress = MarkerProgress::Sent(owner);
     }
 
     /// Stores that a transaction is complete, once all its partitions have the marker.
     fn complete(&mut self, id: &Arc<str>, now: Now, effects: &mut TransactionEffects) {
-        if self.endings.get(id).is_some_and(|ending| matches!(ending.progress, Progress::Marked))
+        if self.pending_completions.get(id).is_some_and(|ending| matches!(ending.progress, MarkerProgress::Written))
             && !self.writing.contains_key(id)
             && let Some(transaction) = self.transactions.get(id)
         {
@@ -237,7 +243,7 @@ impl TransactionShard {
 
     fn stored(
         &mut self,
-        Stored { id, write }: Stored,
+        StateWritten { id, write }: StateWritten,
         result: Result<(), CoordinatorError>,
         now: Now,
         effects: &mut TransactionEffects,
@@ -247,18 +253,18 @@ impl TransactionShard {
             if self.writing.get(&id) == Some(&write) {
                 self.writing.remove(&id);
             }
-            if self.endings.contains_key(&id) {
+            if self.pending_completions.contains_key(&id) {
                 effects.set_timer(TransactionTimer::Resume(Arc::clone(&id)), now.instant + RESUME_AFTER);
             }
-            return self.dismiss_waiting(&id, effects);
+            return self.fail_waiting(&id, effects);
         }
-        if self.endings.get(&id).is_some_and(|ending| ending.decision == write) {
+        if self.pending_completions.get(&id).is_some_and(|ending| ending.decision == write) {
             self.send_markers(&id, now, effects);
         }
-        self.serve_waiting(&id, now, effects);
+        self.retry_waiting(&id, now, effects);
     }
 
-    fn dismiss_waiting(&mut self, id: &Arc<str>, effects: &mut TransactionEffects) {
+    fn fail_waiting(&mut self, id: &Arc<str>, effects: &mut TransactionEffects) {
         for (ticket, _) in self.waiting.remove(id).unwrap_or_default() {
             effects.reply_at_once(ticket, TransactionReply::Operate(Err(ErrorCode::ConcurrentTransactions)));
         }
@@ -266,23 +272,23 @@ impl TransactionShard {
 
     /// Continues to end a transaction, after its state is known to be committed.
     fn resume(&mut self, id: &Arc<str>, now: Now, effects: &mut TransactionEffects) {
-        match self.endings.get(id) {
-            Some(Ending { progress: Progress::Decided, decision }) => {
-                effects.when_committed(Stored { id: Arc::clone(id), write: *decision });
+        match self.pending_completions.get(id) {
+            Some(PendingCompletion { progress: MarkerProgress::Decided, decision }) => {
+                effects.when_committed(StateWritten { id: Arc::clone(id), write: *decision });
             }
-            Some(Ending { progress: Progress::Marked, .. }) => self.complete(id, now, effects),
-            Some(Ending { progress: Progress::Marking(_), .. }) | None => {}
+            Some(PendingCompletion { progress: MarkerProgress::Written, .. }) => self.complete(id, now, effects),
+            Some(PendingCompletion { progress: MarkerProgress::Sent(_), .. }) | None => {}
         }
     }
 
     fn timer_expired(&mut self, timer: TransactionTimer, now: Now, effects: &mut TransactionEffects) {
         match timer {
-            TransactionTimer::Patience(id) => self.dismiss_waiting(&id, effects),
+            TransactionTimer::WaitTimeout(id) => self.fail_waiting(&id, effects),
             TransactionTimer::Resume(id) => self.resume(&id, now, effects),
             TransactionTimer::Timeouts => {
                 let overdue = self.transactions.iter().filter(|(_, transaction)| transaction.is_overdue(now.wall_ms));
                 let feature_level = (self.version)();
-                let fenced = |known: &Transaction| known.fenced(feature_level, now.wall_ms);
+                let fenced = |known: &TransactionMetadata| known.fenced(feature_level, now.wall_ms);
                 let overdue: Vec<_> = overdue.map(|(id, known)| (Arc::clone(id), fenced(known))).collect();
                 for (id, fenced) in overdue {
                     if !self.writing.contains_key(&id) {
@@ -294,9 +300,9 @@ impl TransactionShard {
             }
             TransactionTimer::Expiry => {
                 let age_max = i64::try_from(self.config.id_expiration.as_millis()).unwrap_or(i64::MAX);
-                let is_unused = |transaction: &Transaction| {
-                    !transaction.stage.is_ending()
-                        && transaction.stage != Stage::Ongoing
+                let is_unused = |transaction: &TransactionMetadata| {
+                    !transaction.state.is_ending()
+                        && transaction.state != TransactionState::Ongoing
                         && now.wall_ms.saturating_sub(transaction.updated_ms) >= age_max
                 };
                 let unused = self.transactions.iter().filter(|(_, transaction)| is_unused(transaction));
@@ -319,7 +325,7 @@ impl TransactionShard {
         mut partitions: Partitions,
     ) -> Result<Partitions, ErrorCode> {
         let known = check(self.transactions.get(transactional_id), producer)?;
-        if known.stage.is_ending() {
+        if known.state.is_ending() {
             return Err(ErrorCode::ConcurrentTransactions);
         }
         partitions.retain(|topic, asked| {
@@ -338,11 +344,11 @@ impl TransactionShard {
                 let reply = self.verify(&transactional_id, producer, partitions);
                 effects.reply(ticket, TransactionReply::Verify(reply));
             }
-            TransactionRequest::MarkersWritten { transactional_id: id, mandate } => {
-                if let Some(ending) = self.endings.get_mut(&id)
-                    && matches!(&ending.progress, Progress::Marking(mandator) if mandator.has_given(&mandate))
+            TransactionRequest::MarkersWritten { transactional_id: id, lease } => {
+                if let Some(ending) = self.pending_completions.get_mut(&id)
+                    && matches!(&ending.progress, MarkerProgress::Sent(owner) if owner.has_issued(&lease))
                 {
-                    ending.progress = Progress::Marked;
+                    ending.progress = MarkerProgress::Written;
                     self.complete(&id, now, effects);
                 }
                 effects.reply(ticket, TransactionReply::MarkersWritten);
@@ -362,7 +368,7 @@ impl Coordinator for TransactionShard {
     type Reply = TransactionReply;
     type Record = TransactionRecord;
     type Timer = TransactionTimer;
-    type Completion = Stored;
+    type Completion = StateWritten;
 
     fn encode(record: &TransactionRecord, key: &mut Writer, value: &mut Writer) -> bool {
         record.encode(key, value)
@@ -384,8 +390,8 @@ impl Coordinator for TransactionShard {
     fn decide(&mut self, input: Input<Self>, now: Now, effects: &mut TransactionEffects) {
         match input {
             Input::Loaded => {
-                for (id, ending) in &self.endings {
-                    effects.when_committed(Stored { id: Arc::clone(id), write: ending.decision });
+                for (id, ending) in &self.pending_completions {
+                    effects.when_committed(StateWritten { id: Arc::clone(id), write: ending.decision });
                 }
                 effects.set_timer(TransactionTimer::Timeouts, now.instant + self.config.timeout_check_interval);
                 effects.set_timer(TransactionTimer::Expiry, now.instant + self.config.id_expiration_check_interval);
@@ -401,15 +407,16 @@ impl Coordinator for TransactionShard {
         let decision = self.writing.remove(&id).unwrap_or(LOADED);
         match record.transaction {
             Some(transaction) => {
-                if transaction.stage.is_ending() {
-                    self.endings.insert(Arc::clone(&id), Ending { decision, progress: Progress::Decided });
+                if transaction.state.is_ending() {
+                    self.pending_completions
+                        .insert(Arc::clone(&id), PendingCompletion { decision, progress: MarkerProgress::Decided });
                 } else {
-                    self.endings.remove(&id);
+                    self.pending_completions.remove(&id);
                 }
                 self.transactions.insert(id, transaction);
             }
             None => {
-                self.endings.remove(&id);
+                self.pending_completions.remove(&id);
                 self.transactions.remove(&id);
             }
         }

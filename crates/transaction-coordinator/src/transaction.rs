@@ -40,9 +40,9 @@ impl ProducerEpoch {
     }
 }
 
-/// How far a transaction is.
+/// The states of a transaction, as in Kafka.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Stage {
+pub(crate) enum TransactionState {
     /// There has been no transaction with this producer.
     Empty,
     Ongoing,
@@ -53,7 +53,7 @@ pub(crate) enum Stage {
     CompleteAbort,
 }
 
-impl Stage {
+impl TransactionState {
     const ALL: [(Self, i8, &'static str); 6] = [
         (Self::Empty, 0, "Empty"),
         (Self::Ongoing, 1, "Ongoing"),
@@ -72,13 +72,13 @@ impl Stage {
         Self::ALL[self as usize].2
     }
 
-    /// Whether Kafka has a stage of this name, including those that only exist in memory there.
+    /// Whether Kafka has a state of this name, including those that only exist in memory there.
     pub(crate) fn has_name(name: &str) -> bool {
         matches!(name, "Dead" | "PrepareEpochFence") || Self::ALL.iter().any(|(_, _, known)| *known == name)
     }
 
     pub(crate) fn from_code(code: i8) -> Option<Self> {
-        Self::ALL.iter().find(|(_, known, _)| *known == code).map(|(stage, ..)| *stage)
+        Self::ALL.iter().find(|(_, known, _)| *known == code).map(|(state, ..)| *state)
     }
 
     /// Whether the outcome is decided and the partitions are being notified.
@@ -94,7 +94,7 @@ impl Stage {
 
 /// The state of a transactional id.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Transaction {
+pub(crate) struct TransactionMetadata {
     pub(crate) producer: ProducerEpoch,
     /// The producer id before the last step.
     pub(crate) previous_producer_id: i64,
@@ -103,7 +103,7 @@ pub(crate) struct Transaction {
     /// The epoch with which a client may repeat the last step, or -1. It is not stored.
     pub(crate) last_epoch: i16,
     pub(crate) timeout_ms: i32,
-    pub(crate) stage: Stage,
+    pub(crate) state: TransactionState,
     pub(crate) partitions: Partitions,
     /// When the current transaction began, or -1.
     pub(crate) started_ms: i64,
@@ -112,7 +112,7 @@ pub(crate) struct Transaction {
     pub(crate) client_version: i16,
 }
 
-impl Transaction {
+impl TransactionMetadata {
     /// The state of a new transactional id.
     pub(crate) fn new(producer_id: i64, timeout_ms: i32, now_ms: i64) -> Self {
         Self {
@@ -121,7 +121,7 @@ impl Transaction {
             next_producer_id: -1,
             last_epoch: -1,
             timeout_ms,
-            stage: Stage::Empty,
+            state: TransactionState::Empty,
             partitions: Partitions::new(),
             started_ms: -1,
             updated_ms: now_ms,
@@ -129,8 +129,8 @@ impl Transaction {
         }
     }
 
-    fn step(&self, stage: Stage, now_ms: i64) -> Self {
-        Self { stage, previous_producer_id: self.producer.id, updated_ms: now_ms, ..self.clone() }
+    fn step(&self, state: TransactionState, now_ms: i64) -> Self {
+        Self { state, previous_producer_id: self.producer.id, updated_ms: now_ms, ..self.clone() }
     }
 
     /// A new instance of the producer has started.
@@ -147,7 +147,7 @@ impl Transaction {
             timeout_ms,
             partitions: Partitions::new(),
             started_ms: -1,
-            ..self.step(Stage::Empty, now_ms)
+            ..self.step(TransactionState::Empty, now_ms)
         }
     }
 
@@ -159,8 +159,8 @@ impl Transaction {
 
     /// Adds partitions to the open transaction, or opens one.
     pub(crate) fn with_partitions(&self, partitions: &Partitions, client_version: i16, now_ms: i64) -> Self {
-        let mut next = self.step(Stage::Ongoing, now_ms);
-        if self.stage != Stage::Ongoing {
+        let mut next = self.step(TransactionState::Ongoing, now_ms);
+        if self.state != TransactionState::Ongoing {
             next.started_ms = now_ms;
         }
         next.client_version = client_version;
@@ -172,8 +172,9 @@ impl Transaction {
 
     /// Decides the outcome. `next_producer_id` is -1 unless the epochs of the current id are used up.
     pub(crate) fn decided(&self, is_commit: bool, client_version: i16, next_producer_id: i64, now_ms: i64) -> Self {
-        let mut next = self.step(if is_commit { Stage::PrepareCommit } else { Stage::PrepareAbort }, now_ms);
-        if self.stage != Stage::Ongoing {
+        let mut next =
+            self.step(if is_commit { TransactionState::PrepareCommit } else { TransactionState::PrepareAbort }, now_ms);
+        if self.state != TransactionState::Ongoing {
             next.started_ms = now_ms;
         }
         if client_version >= EPOCH_PER_TRANSACTION {
@@ -197,7 +198,7 @@ impl Transaction {
 
     /// Replaces a producer id whose reserved epoch has ended the last transaction.
     pub(crate) fn with_new_id(&self, id: i64, now_ms: i64) -> Self {
-        Self { producer: ProducerEpoch { id, epoch: 0 }, ..self.step(self.stage, now_ms) }
+        Self { producer: ProducerEpoch { id, epoch: 0 }, ..self.step(self.state, now_ms) }
     }
 
     /// The producer after a decided transaction, as the client learns it at the decision.
@@ -210,18 +211,22 @@ impl Transaction {
 
     /// All partitions have the marker.
     pub(crate) fn completed(&self, now_ms: i64) -> Self {
-        let stage = if self.stage == Stage::PrepareCommit { Stage::CompleteCommit } else { Stage::CompleteAbort };
+        let state = if self.state == TransactionState::PrepareCommit {
+            TransactionState::CompleteCommit
+        } else {
+            TransactionState::CompleteAbort
+        };
         Self {
             producer: self.producer_afterwards(),
             next_producer_id: -1,
             partitions: Partitions::new(),
-            ..self.step(stage, now_ms)
+            ..self.step(state, now_ms)
         }
     }
 
     /// Whether the open transaction has lasted too long. As in Kafka, the longest timeout stands for none.
     pub(crate) fn is_overdue(&self, now_ms: i64) -> bool {
-        self.stage == Stage::Ongoing
+        self.state == TransactionState::Ongoing
             && self.timeout_ms != i32::MAX
             && self.started_ms.saturating_add(i64::from(self.timeout_ms)) < now_ms
     }

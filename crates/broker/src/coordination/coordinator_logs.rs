@@ -33,12 +33,12 @@ pub(crate) struct CoordinatorLogs {
 }
 
 /// Watches a partition until it is dropped.
-struct Watching<'a> {
+struct PartitionWatch<'a> {
     partition: &'a Partition,
     waiter: Arc<FetchWaiter>,
 }
 
-impl<'a> Watching<'a> {
+impl<'a> PartitionWatch<'a> {
     fn new(partition: &'a Partition) -> Self {
         let waiter = FetchWaiter::new(AwaitedEnd::HighWatermark);
         partition.watch(&waiter);
@@ -46,7 +46,7 @@ impl<'a> Watching<'a> {
     }
 }
 
-impl Drop for Watching<'_> {
+impl Drop for PartitionWatch<'_> {
     fn drop(&mut self) {
         self.partition.unwatch(&self.waiter);
     }
@@ -165,7 +165,7 @@ impl PartitionLogs for CoordinatorLogs {
     fn committed(&self, led: LedPartition, end_offset: i64) -> BoxFuture<'_, Result<(), LogAccessError>> {
         Box::pin(async move {
             let partition = self.partition(led.partition)?;
-            let watching = Watching::new(&partition);
+            let watching = PartitionWatch::new(&partition);
             loop {
                 if committed_in(&partition, led)? >= end_offset {
                     return Ok(());

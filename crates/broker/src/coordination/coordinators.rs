@@ -26,7 +26,7 @@ use crate::coordination::internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use crate::coordination::producer_ids::ProducerIds;
 
 /// How long a shutdown waits for the shards of a coordinator. One cannot end while its append waits for a disk.
-const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(3);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The coordinators of this broker.
 #[derive(Clone, Debug)]
@@ -163,8 +163,8 @@ impl Coordinators {
 
     /// Stops the coordinators for good.
     pub(crate) async fn shutdown(&self) {
-        let transactions = timeout(SHUTDOWN_PATIENCE, self.transactions.shutdown()).await;
-        let groups = timeout(SHUTDOWN_PATIENCE, self.groups.shutdown()).await;
+        let transactions = timeout(SHUTDOWN_TIMEOUT, self.transactions.shutdown()).await;
+        let groups = timeout(SHUTDOWN_TIMEOUT, self.groups.shutdown()).await;
         if transactions.and(groups).is_err() {
             tracing::warn!("a coordinator waits for a disk; shutting down anyway");
         }

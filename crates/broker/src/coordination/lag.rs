@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::state::BrokerState;
 
 /// How long another broker may take. The lag in partitions that it leads is then left out.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of committed offsets whose lag is reported. Groups beyond it are left out, because every one costs the
 /// monitoring system a time series.
 const OFFSETS_MAX: usize = 10_000;
@@ -60,7 +60,7 @@ pub(crate) async fn collect(state: &Arc<BrokerState>, groups: &[GroupSummary]) -
         reported += 1;
     }
     let (groups, omitted) = groups.split_at(reported);
-    let deadline = Instant::now() + ANSWER_MAX;
+    let deadline = Instant::now() + REQUEST_TIMEOUT;
     let requests = requests(&image, groups);
     let answers = requests.into_iter().map(|(leader, request)| async move {
         if leader == state.node_id {
@@ -99,7 +99,7 @@ pub(crate) async fn collect(state: &Arc<BrokerState>, groups: &[GroupSummary]) -
 }
 
 /// The answer for one partition.
-struct Found {
+struct PartitionLag {
     end_offset: i64,
     /// By committed offset. -1 if it is not known.
     ages_ms: BTreeMap<i64, i64>,
@@ -108,13 +108,13 @@ struct Found {
 /// Combines the offsets of a request with the ages in its response, by topic and partition.
 fn results(
     (request, response): (DescribeLagRequest, DescribeLagResponse),
-) -> impl Iterator<Item = ((TopicId, i32), Found)> {
+) -> impl Iterator<Item = ((TopicId, i32), PartitionLag)> {
     request.topics.into_iter().zip(response.topics).flat_map(|(asked, answered)| {
         let topic = TopicId(asked.topic_id);
         let pairs = asked.partitions.into_iter().zip(answered.partitions);
         pairs.filter(|(_, answered)| answered.error_code == ErrorCode::None.code()).map(move |(asked, answered)| {
             let ages_ms = asked.offsets.into_iter().zip(answered.ages_ms).collect();
-            ((topic, asked.partition_index), Found { end_offset: answered.end_offset, ages_ms })
+            ((topic, asked.partition_index), PartitionLag { end_offset: answered.end_offset, ages_ms })
         })
     })
 }
@@ -145,17 +145,17 @@ fn requests(image: &Image, groups: &[GroupSummary]) -> BTreeMap<BrokerId, Descri
 
 /// Answers for the partitions that this broker leads.
 pub(crate) async fn describe(replicas: &Arc<ReplicaManager>, request: &DescribeLagRequest) -> DescribeLagResponse {
-    type Asked = (LagPartition, Option<Arc<Partition>>);
+    type RequestedPartition = (LagPartition, Option<Arc<Partition>>);
     let topic = |asked: &LagTopic| {
         let hosted = replicas.topic_by_id(TopicId(asked.topic_id));
-        let partition = |asked: &LagPartition| -> Asked {
+        let partition = |asked: &LagPartition| -> RequestedPartition {
             let hosted = hosted.as_ref().and_then(|topic| topic.partition(PartitionIndex(asked.partition_index)));
             (asked.clone(), hosted.cloned())
         };
         (asked.topic_id, asked.partitions.iter().map(partition).collect::<Vec<_>>())
     };
     let manager = Arc::clone(replicas);
-    let describe = move |(asked, hosted): Asked| {
+    let describe = move |(asked, hosted): RequestedPartition| {
         let described = match hosted {
             Some(partition) => describe_partition(&manager, &partition, &asked.offsets),
             None => Err(PartitionError::NotHosted),
@@ -166,7 +166,7 @@ pub(crate) async fn describe(replicas: &Arc<ReplicaManager>, request: &DescribeL
             Err(error) => LagPartitionResult { error_code: error.error_code().code(), ..result },
         }
     };
-    let topics: Vec<(_, Vec<Asked>)> = request.topics.iter().map(topic).collect();
+    let topics: Vec<(_, Vec<RequestedPartition>)> = request.topics.iter().map(topic).collect();
     let described = run_for_topics(topics, |(_, hosted)| hosted.as_ref(), |pools| &pools.reads, describe).await;
     let topics = described.into_iter().map(|(topic_id, partitions)| LagTopicResult { topic_id, partitions }).collect();
     DescribeLagResponse { topics }

@@ -1,4 +1,4 @@
-//! The coordinators of groups and transactions on this broker: their logs, what they ask and tell other brokers, and lag.
+//! The coordinators of groups and transactions on this broker: their logs, their requests to other brokers, and the lag of groups.
 
 pub(crate) mod cluster_view;
 pub(crate) mod coordinator_logs;

@@ -25,7 +25,7 @@ use crate::outbound::peers::BrokerConnections;
 use crate::state::BrokerState;
 
 /// How long a coordinator on another broker may take to answer.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a client may be told about its transaction, which depends on the version of its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,7 +118,7 @@ impl TransactionInquiries {
             let peers = Arc::clone(&peers);
             Box::pin(async move {
                 let request = AddPartitionsToTxnRequest { transactions, ..Default::default() };
-                let deadline = Instant::now() + ANSWER_MAX;
+                let deadline = Instant::now() + REQUEST_TIMEOUT;
                 match peers.add_partitions_to_transactions(coordinator, &request, deadline).await {
                     Ok(response) => response.results_by_transaction,
                     Err(error) => {

@@ -17,7 +17,7 @@ use dohle_protocol::messages::write_txn_markers_response::{
 use dohle_protocol::transactions::{TransactionCheck, TransactionMarker};
 use dohle_protocol::validation::ValidatedBatch;
 use dohle_replication::{AppendCompletion, RequiredAcks};
-use dohle_transaction_coordinator::{Mandate, MarkerOutbox, OutgoingMarkers, Partitions};
+use dohle_transaction_coordinator::{MarkerLease, MarkerOutbox, OutgoingMarkers, Partitions};
 use futures_util::future::{BoxFuture, join_all};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -33,7 +33,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// The same if a partition knows a later coordinator, which usually takes over soon.
 const FENCED_RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How long a marker may wait for the in-sync replicas. Then it is sent again, perhaps to another leader.
-const COMMIT_MAX: Duration = Duration::from_secs(5);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The markers that the transaction coordinator wants to be written.
 #[derive(Debug)]
@@ -54,23 +54,23 @@ impl MarkerOutbox for Outbox {
 }
 
 /// A marker that waits to be sent.
-struct Call {
+struct PendingMarker {
     marker: WritableTxnMarker,
-    mandate: Mandate,
+    lease: MarkerLease,
 }
 
-type Calls = GatheredCalls<Call, WritableTxnMarkerResult>;
+type PendingMarkers = GatheredCalls<PendingMarker, WritableTxnMarkerResult>;
 
 /// The latest send of each transactional id. One of the same coordinator epoch waits for its end: after a coordinator has loaded its
 /// partition again, both have the same markers, and a late one could end the next transaction.
 #[derive(Default)]
-struct Sends {
+struct RunningSends {
     latest: BTreeMap<Arc<str>, (i32, JoinHandle<()>)>,
     /// How many may be remembered until those that have ended are forgotten.
     remembered_max: usize,
 }
 
-impl Sends {
+impl RunningSends {
     fn start(
         &mut self,
         runtime: &Handle,
@@ -99,23 +99,23 @@ pub(crate) async fn run(broker: Weak<BrokerState>, mut outbox: mpsc::UnboundedRe
     let Some(runtime) = broker.upgrade().map(|state| state.environment.data_runtime.clone()) else { return };
     let sender = broker.clone();
     let send = move |leader, markers| -> BoxFuture<'static, _> { Box::pin(deliver(sender.clone(), leader, markers)) };
-    let calls = Arc::new(Calls::new(runtime.clone(), send));
-    let mut sends = Sends::default();
+    let calls = Arc::new(PendingMarkers::new(runtime.clone(), send));
+    let mut sends = RunningSends::default();
     while let Some(markers) = outbox.recv().await {
         let (id, coordinator_epoch) = (Arc::clone(&markers.transactional_id), markers.marker.coordinator_epoch);
         sends.start(&runtime, &id, coordinator_epoch, write(broker.clone(), Arc::clone(&calls), markers));
     }
 }
 
-/// Writes the markers of one transaction, however long that takes, and completes it. Ends early if their mandate does.
-async fn write(broker: Weak<BrokerState>, calls: Arc<Calls>, mut markers: OutgoingMarkers) {
+/// Writes the markers of one transaction, however long that takes, and completes it. Ends early if their lease does.
+async fn write(broker: Weak<BrokerState>, calls: Arc<PendingMarkers>, mut markers: OutgoingMarkers) {
     let mut was_fenced = false;
-    while markers.mandate.is_valid() {
+    while markers.lease.is_valid() {
         let Some(state) = broker.upgrade() else { return };
         let image = state.image.load_full();
         drop(state);
         let by_leader = by_leader(&image, &mut markers.partitions).into_iter();
-        let call = |partitions| Call { marker: marker_of(&markers, partitions), mandate: markers.mandate.clone() };
+        let call = |partitions| PendingMarker { marker: marker_of(&markers, partitions), lease: markers.lease.clone() };
         let answers: Vec<_> = by_leader.map(|(leader, partitions)| calls.call(leader, call(partitions))).collect();
         let mut is_fenced = false;
         for topic in join_all(answers).await.into_iter().flatten().flat_map(|result| result.topics) {
@@ -142,7 +142,7 @@ async fn write(broker: Weak<BrokerState>, calls: Arc<Calls>, mut markers: Outgoi
 }
 
 /// Whether a partition needs no further attempt. If the producer is fenced there, the transaction has ended already. A partition that
-/// knows a later coordinator has not taken the marker: usually this broker learns of that coordinator soon, which ends the mandate.
+/// knows a later coordinator has not taken the marker: usually this broker learns of that coordinator soon, which ends the lease.
 fn is_final(error_code: i16) -> bool {
     [ErrorCode::None, ErrorCode::InvalidProducerEpoch].iter().any(|ended| ended.code() == error_code)
 }
@@ -179,13 +179,17 @@ fn marker_of(markers: &OutgoingMarkers, partitions: Partitions) -> WritableTxnMa
 }
 
 /// Sends markers to the leader of their partitions. Without a result, they have to be sent again.
-async fn deliver(broker: Weak<BrokerState>, leader: BrokerId, calls: Vec<Call>) -> Vec<WritableTxnMarkerResult> {
+async fn deliver(
+    broker: Weak<BrokerState>,
+    leader: BrokerId,
+    calls: Vec<PendingMarker>,
+) -> Vec<WritableTxnMarkerResult> {
     let Some(state) = broker.upgrade() else { return Vec::new() };
     // Some may have waited for so long that they are not needed any more. Each of the others has its own producer, by which the
     // response tells them apart.
     let (mut markers, mut producers) = (Vec::new(), Vec::new());
-    for Call { marker, mandate } in calls {
-        let is_needed = mandate.is_valid();
+    for PendingMarker { marker, lease } in calls {
+        let is_needed = lease.is_valid();
         producers.push(is_needed.then_some(marker.producer_id));
         markers.extend(is_needed.then_some(marker));
     }
@@ -204,7 +208,7 @@ async fn deliver(broker: Weak<BrokerState>, leader: BrokerId, calls: Vec<Call>) 
     if leader == state.node_id {
         return in_order(write_here(&state, markers).await);
     }
-    let deadline = Instant::now() + 2 * COMMIT_MAX;
+    let deadline = Instant::now() + 2 * COMMIT_TIMEOUT;
     let request = WriteTxnMarkersRequest { markers };
     tokio::select! {
         written = state.peers.write_markers(leader, &request, deadline) => match written {
@@ -288,7 +292,7 @@ async fn append(
         // Few tasks write the markers of all transactions.
         partition.drain_appends_without_blocking();
     }
-    if timeout(COMMIT_MAX, completion.wait()).await.is_err() {
+    if timeout(COMMIT_TIMEOUT, completion.wait()).await.is_err() {
         completion.expire();
     }
     let mut results = completion.take_results().into_iter();
@@ -316,7 +320,7 @@ mod tests {
 
     #[tokio::test]
     async fn sends_of_one_coordinator_follow_each_other() {
-        let (mut sends, id) = (Sends::default(), Arc::<str>::from("id"));
+        let (mut sends, id) = (RunningSends::default(), Arc::<str>::from("id"));
         let (sent, mut seen) = mpsc::unbounded_channel();
         let send = |name: &'static str, until: Option<oneshot::Receiver<()>>| {
             let sent = sent.clone();

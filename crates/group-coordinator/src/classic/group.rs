@@ -222,10 +222,10 @@ impl ClassicGroup {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
         self.protocol_type.as_deref() == Some(protocol_type)
-            && protocols.iter().any(|protocol| self.speakers_of(&protocol.name) == self.members.len())
+            && protocols.iter().any(|protocol| self.support_count(&protocol.name) == self.members.len())
     }
 
-    fn speakers_of(&self, protocol: &str) -> usize {
+    fn support_count(&self, protocol: &str) -> usize {
         self.protocol_counts.get(protocol).copied().unwrap_or(0)
     }
 
@@ -233,7 +233,7 @@ impl ClassicGroup {
     pub(crate) fn select_protocol(&self) -> Option<String> {
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for member in self.members.values() {
-            let common = |protocol: &&Protocol| self.speakers_of(&protocol.name) == self.members.len();
+            let common = |protocol: &&Protocol| self.support_count(&protocol.name) == self.members.len();
             if let Some(preferred) = member.protocols.iter().find(common) {
                 *votes.entry(&preferred.name).or_default() += 1;
             }

@@ -16,7 +16,7 @@ impl GroupShard {
         now: Now,
         effects: &mut GroupEffects,
     ) -> ErrorCode {
-        let (groups, mut turn) = self.split(now, effects);
+        let (groups, mut context) = self.split(now, effects);
         let Some(Group::Classic(group)) = groups.get_mut(heartbeat.group_id.as_str()) else {
             return ErrorCode::UnknownMemberId;
         };
@@ -26,7 +26,7 @@ impl GroupShard {
         if heartbeat.generation_id != group.generation_id {
             return ErrorCode::IllegalGeneration;
         }
-        group.restart_session(&mut turn, &heartbeat.member_id);
+        group.restart_session(&mut context, &heartbeat.member_id);
         match group.state {
             GroupState::Empty => ErrorCode::UnknownMemberId,
             GroupState::PreparingRebalance => ErrorCode::RebalanceInProgress,

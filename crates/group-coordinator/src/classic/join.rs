@@ -14,7 +14,7 @@ use crate::classic::sync::sync_error;
 use crate::cluster_view::TopicFilter;
 use crate::group::Group;
 use crate::records::GroupRecord;
-use crate::shard::{GroupCompletion, GroupEffects, GroupReply, GroupShard, GroupTimer, Turn};
+use crate::shard::{Context, GroupCompletion, GroupEffects, GroupReply, GroupShard, GroupTimer};
 
 /// Minimum pause before the next attempt when no member has rejoined, whatever rebalance timeout the members request.
 const REJOIN_PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -59,20 +59,20 @@ pub(crate) fn join_error(member_id: &str, code: ErrorCode) -> JoinGroupResponse 
     }
 }
 
-fn refuse(turn: &mut Turn<'_>, ticket: Ticket, member_id: &str, code: ErrorCode) {
-    turn.reply(ticket, GroupReply::Join(join_error(member_id, code)));
+fn refuse(context: &mut Context<'_>, ticket: Ticket, member_id: &str, code: ErrorCode) {
+    context.reply(ticket, GroupReply::Join(join_error(member_id, code)));
 }
 
 impl GroupShard {
     /// Handles a JoinGroup. The reply is immediate only if there is no join phase to wait for.
     pub(crate) fn join(&mut self, ticket: Ticket, join: Join, now: Now, effects: &mut GroupEffects) {
-        let (groups, mut turn) = self.split(now, effects);
+        let (groups, mut context) = self.split(now, effects);
         let is_new_group = !matches!(groups.get(join.group_id.as_str()), Some(Group::Classic(_)));
         // An empty consumer group gives way.
         let mut replaced = None;
         if is_new_group {
             if !join.member_id.is_empty() {
-                refuse(&mut turn, ticket, &join.member_id, ErrorCode::UnknownMemberId);
+                refuse(&mut context, ticket, &join.member_id, ErrorCode::UnknownMemberId);
                 return;
             }
             let id: Arc<str> = join.group_id.as_str().into();
@@ -81,22 +81,22 @@ impl GroupShard {
         let Some(Group::Classic(group)) = groups.get_mut(join.group_id.as_str()) else {
             unreachable!("inserted above if missing")
         };
-        if !group.accepts(&turn, &join.member_id) {
-            group.remove_member(&mut turn, &join.member_id);
-            refuse(&mut turn, ticket, "", ErrorCode::GroupMaxSizeReached);
+        if !group.accepts(&context, &join.member_id) {
+            group.remove_member(&mut context, &join.member_id);
+            refuse(&mut context, ticket, "", ErrorCode::GroupMaxSizeReached);
         } else if !group.supports_protocols(&join.protocol_type, &join.protocols) {
-            refuse(&mut turn, ticket, &join.member_id, ErrorCode::InconsistentGroupProtocol);
+            refuse(&mut context, ticket, &join.member_id, ErrorCode::InconsistentGroupProtocol);
         } else if join.member_id.is_empty() {
-            group.join_new(&mut turn, ticket, &join);
+            group.join_new(&mut context, ticket, &join);
         } else {
-            group.join_existing(&mut turn, ticket, &join);
+            group.join_existing(&mut context, ticket, &join);
         }
         if is_new_group {
             if group.is_unused() {
                 groups.remove(join.group_id.as_str());
                 groups.extend(replaced.map(|replaced| (join.group_id.into(), replaced)));
             } else {
-                turn.effects.records.extend(replaced.iter().flat_map(Group::tombstones));
+                context.effects.records.extend(replaced.iter().flat_map(Group::tombstones));
                 // The log records a group from the start, so that the next coordinator lists it as well.
                 let group_id = Arc::clone(&group.id);
                 let value = Some(ClassicGroup::created_value(now.wall_ms));
@@ -114,8 +114,8 @@ impl ClassicGroup {
     }
 
     /// Whether the group has room for the member (`group.max.size`).
-    fn accepts(&self, turn: &Turn<'_>, member_id: &str) -> bool {
-        let size_max = turn.config.group_size_max;
+    fn accepts(&self, context: &Context<'_>, member_id: &str) -> bool {
+        let size_max = context.config.group_size_max;
         match self.state {
             GroupState::Empty => true,
             // If the limit was lowered below the group's size, the first members to rejoin stay.
@@ -129,55 +129,57 @@ impl ClassicGroup {
         }
     }
 
-    fn join_new(&mut self, turn: &mut Turn<'_>, ticket: Ticket, join: &Join) {
+    fn join_new(&mut self, context: &mut Context<'_>, ticket: Ticket, join: &Join) {
         let new_id = join.new_member_id();
         match &join.instance_id {
             Some(instance_id) => match self.static_members.get(instance_id) {
                 Some(current) => {
                     let current = Arc::clone(current);
                     tracing::info!(group_id = %self.id, instance_id, former = %current, member_id = %new_id, "replacing a static member that rejoined without its id");
-                    self.join_in_place_of(turn, ticket, join, &current, &new_id);
+                    self.join_in_place_of(context, ticket, join, &current, &new_id);
                 }
-                None => self.join_as(turn, ticket, join, new_id),
+                None => self.join_as(context, ticket, join, new_id),
             },
             None if join.requires_known_member_id => {
-                self.await_pending_member(turn, Arc::clone(&new_id), milliseconds(join.session_timeout_ms));
-                refuse(turn, ticket, &new_id, ErrorCode::MemberIdRequired);
+                self.await_pending_member(context, Arc::clone(&new_id), milliseconds(join.session_timeout_ms));
+                refuse(context, ticket, &new_id, ErrorCode::MemberIdRequired);
             }
-            None => self.join_as(turn, ticket, join, new_id),
+            None => self.join_as(context, ticket, join, new_id),
         }
     }
 
-    fn join_existing(&mut self, turn: &mut Turn<'_>, ticket: Ticket, join: &Join) {
+    fn join_existing(&mut self, context: &mut Context<'_>, ticket: Ticket, join: &Join) {
         let member_id = join.member_id.as_str();
         // Only dynamic members are given an id before they join.
         if join.instance_id.is_none()
             && let Some(pending) = self.pending_joins.get(member_id)
         {
             let pending = Arc::clone(pending);
-            self.join_as(turn, ticket, join, pending);
+            self.join_as(context, ticket, join, pending);
             return;
         }
         if let Err(code) = self.validate_member(member_id, join.instance_id.as_deref()) {
-            refuse(turn, ticket, member_id, code);
+            refuse(context, ticket, member_id, code);
             return;
         }
         let unchanged = self.members.get(member_id).is_some_and(|member| member.protocols == join.protocols);
         match self.state {
-            GroupState::PreparingRebalance => self.rejoin(turn, ticket, join, "a member rejoined"),
+            GroupState::PreparingRebalance => self.rejoin(context, ticket, join, "a member rejoined"),
             // The member may have missed the response.
-            GroupState::CompletingRebalance if unchanged => self.reply_generation(turn, ticket, member_id),
-            GroupState::CompletingRebalance => self.rejoin(turn, ticket, join, "a member's metadata changed"),
+            GroupState::CompletingRebalance if unchanged => self.reply_generation(context, ticket, member_id),
+            GroupState::CompletingRebalance => self.rejoin(context, ticket, join, "a member's metadata changed"),
             // A leader rejoins when it notices a change, for instance in the subscribed topics.
-            GroupState::Stable if self.is_leader(member_id) => self.rejoin(turn, ticket, join, "the leader rejoined"),
-            GroupState::Stable if !unchanged => self.rejoin(turn, ticket, join, "a member's metadata changed"),
-            GroupState::Stable => self.reply_generation(turn, ticket, member_id),
-            GroupState::Empty => refuse(turn, ticket, member_id, ErrorCode::UnknownMemberId),
+            GroupState::Stable if self.is_leader(member_id) => {
+                self.rejoin(context, ticket, join, "the leader rejoined")
+            }
+            GroupState::Stable if !unchanged => self.rejoin(context, ticket, join, "a member's metadata changed"),
+            GroupState::Stable => self.reply_generation(context, ticket, member_id),
+            GroupState::Empty => refuse(context, ticket, member_id, ErrorCode::UnknownMemberId),
         }
     }
 
     /// Adds a member that waits for the join phase to end.
-    fn join_as(&mut self, turn: &mut Turn<'_>, ticket: Ticket, join: &Join, member_id: Arc<str>) {
+    fn join_as(&mut self, context: &mut Context<'_>, ticket: Ticket, join: &Join, member_id: Arc<str>) {
         if let Some(delay) = &mut self.initial_delay {
             delay.new_member_added = true;
         }
@@ -185,7 +187,7 @@ impl ClassicGroup {
             self.protocol_type = Some(join.protocol_type.clone());
         }
         if self.pending_joins.contains(&member_id) {
-            turn.effects.cancel_timer(GroupTimer::Session {
+            context.effects.cancel_timer(GroupTimer::Session {
                 group_id: Arc::clone(&self.id),
                 member_id: Arc::clone(&member_id),
             });
@@ -206,17 +208,17 @@ impl ClassicGroup {
         });
         // The member cannot send heartbeats while its join waits, and nothing watches its connection. This timeout
         // removes it if the client is gone.
-        self.restart_session_with(turn, &member_id, turn.config.new_member_join_timeout);
-        self.rebalance_or_complete_join(turn, "a member joined");
+        self.restart_session_with(context, &member_id, context.config.new_member_join_timeout);
+        self.rebalance_or_complete_join(context, "a member joined");
     }
 
-    fn rejoin(&mut self, turn: &mut Turn<'_>, ticket: Ticket, join: &Join, reason: &'static str) {
-        self.update_from(turn, &join.member_id, ticket, join);
-        self.rebalance_or_complete_join(turn, reason);
+    fn rejoin(&mut self, context: &mut Context<'_>, ticket: Ticket, join: &Join, reason: &'static str) {
+        self.update_from(context, &join.member_id, ticket, join);
+        self.rebalance_or_complete_join(context, reason);
     }
 
     /// Updates a rejoining member from its request, and keeps the request waiting.
-    fn update_from(&mut self, turn: &mut Turn<'_>, member_id: &str, ticket: Ticket, join: &Join) {
+    fn update_from(&mut self, context: &mut Context<'_>, member_id: &str, ticket: Ticket, join: &Join) {
         let mut superseded = None;
         self.update(member_id, |member| {
             member.protocols.clone_from(&join.protocols);
@@ -226,14 +228,14 @@ impl ClassicGroup {
         });
         // The client must have given up on the earlier request, since it sent another one.
         if let Some(ticket) = superseded {
-            refuse(turn, ticket, member_id, ErrorCode::RebalanceInProgress);
+            refuse(context, ticket, member_id, ErrorCode::RebalanceInProgress);
         }
     }
 
     /// Handles a static member that has rejoined without its id (KIP-345).
     fn join_in_place_of(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
         ticket: Ticket,
         join: &Join,
         former_id: &Arc<str>,
@@ -241,8 +243,8 @@ impl ClassicGroup {
     ) {
         let leader_before = self.leader.clone();
         let Some(mut former) = self.replace_static_member(former_id, new_id) else { return };
-        self.fence(turn, &mut former);
-        self.restart_session(turn, new_id);
+        self.fence(context, &mut former);
+        self.restart_session(context, new_id);
         match self.state {
             GroupState::Stable => {
                 let offered = |member: &mut Member| {
@@ -252,13 +254,13 @@ impl ClassicGroup {
                 };
                 self.update(new_id, offered);
                 if self.select_protocol() != self.protocol_name {
-                    self.update_from(turn, new_id, ticket, join);
-                    self.rebalance_or_complete_join(turn, "a static member's protocols changed");
+                    self.update_from(context, new_id, ticket, join);
+                    self.rebalance_or_complete_join(context, "a static member's protocols changed");
                     return;
                 }
                 let value = Some(self.to_value(|member| member.assignment.clone()));
-                turn.effects.append(GroupRecord::Group { group_id: Arc::clone(&self.id), value });
-                turn.effects.when_committed(GroupCompletion::StaticMemberReplaced {
+                context.effects.append(GroupRecord::Group { group_id: Arc::clone(&self.id), value });
+                context.effects.when_committed(GroupCompletion::StaticMemberReplaced {
                     group_id: Arc::clone(&self.id),
                     former: Box::new(former),
                     new_id: Arc::clone(new_id),
@@ -274,41 +276,42 @@ impl ClassicGroup {
                     response.members = Vec::new();
                 }
                 // Unlike other ids, the new one is in the log.
-                turn.effects.reply(ticket, GroupReply::Join(response));
+                context.effects.reply(ticket, GroupReply::Join(response));
             }
             GroupState::CompletingRebalance => {
                 // The leader may already be computing an assignment for the former id.
-                self.update_from(turn, new_id, ticket, join);
-                self.prepare_rebalance(turn, "a static member was replaced");
+                self.update_from(context, new_id, ticket, join);
+                self.prepare_rebalance(context, "a static member was replaced");
             }
             GroupState::PreparingRebalance | GroupState::Empty => {
-                self.update_from(turn, new_id, ticket, join);
-                self.maybe_complete_join(turn);
+                self.update_from(context, new_id, ticket, join);
+                self.maybe_complete_join(context);
             }
         }
     }
 
     /// Answers the waiting requests of a replaced static member and cancels its session.
-    fn fence(&self, turn: &mut Turn<'_>, former: &mut Member) {
+    fn fence(&self, context: &mut Context<'_>, former: &mut Member) {
         if let Some(ticket) = former.awaiting_join.take() {
-            refuse(turn, ticket, &former.id, ErrorCode::FencedInstanceId);
+            refuse(context, ticket, &former.id, ErrorCode::FencedInstanceId);
         }
         if let Some(ticket) = former.awaiting_sync.take() {
-            turn.reply(ticket, GroupReply::Sync(sync_error(ErrorCode::FencedInstanceId)));
+            context.reply(ticket, GroupReply::Sync(sync_error(ErrorCode::FencedInstanceId)));
         }
-        turn.effects
+        context
+            .effects
             .cancel_timer(GroupTimer::Session { group_id: Arc::clone(&self.id), member_id: Arc::clone(&former.id) });
     }
 
     /// Restores the former static member after the record of its replacement could not be committed.
-    pub(crate) fn undo_static_replacement(&mut self, turn: &mut Turn<'_>, former: Member, new_id: &Arc<str>) {
+    pub(crate) fn undo_static_replacement(&mut self, context: &mut Context<'_>, former: Member, new_id: &Arc<str>) {
         let former_id = Arc::clone(&former.id);
         let Some(mut replaced) = self.replace_static_member(new_id, &former_id) else { return };
-        self.fence(turn, &mut replaced);
+        self.fence(context, &mut replaced);
         self.update(&former_id, |member| {
             *member = Member { assignment: member.assignment.clone(), session: None, ..former };
         });
-        self.restart_session(turn, &former_id);
+        self.restart_session(context, &former_id);
     }
 
     fn generation_response(&self, member_id: &str) -> JoinGroupResponse {
@@ -325,19 +328,19 @@ impl ClassicGroup {
         }
     }
 
-    fn reply_generation(&self, turn: &mut Turn<'_>, ticket: Ticket, member_id: &str) {
+    fn reply_generation(&self, context: &mut Context<'_>, ticket: Ticket, member_id: &str) {
         let mut response = self.generation_response(member_id);
         if self.state == GroupState::Stable {
             response.members = Vec::new();
         }
-        turn.reply(ticket, GroupReply::Join(response));
+        context.reply(ticket, GroupReply::Join(response));
     }
 
-    fn rebalance_or_complete_join(&mut self, turn: &mut Turn<'_>, reason: &'static str) {
+    fn rebalance_or_complete_join(&mut self, context: &mut Context<'_>, reason: &'static str) {
         if self.state == GroupState::PreparingRebalance {
-            self.maybe_complete_join(turn);
+            self.maybe_complete_join(context);
         } else {
-            self.prepare_rebalance(turn, reason);
+            self.prepare_rebalance(context, reason);
         }
     }
 
@@ -350,38 +353,38 @@ impl ClassicGroup {
     }
 
     /// Starts a join phase. The group must not already be in one.
-    pub(crate) fn prepare_rebalance(&mut self, turn: &mut Turn<'_>, reason: &'static str) {
+    pub(crate) fn prepare_rebalance(&mut self, context: &mut Context<'_>, reason: &'static str) {
         if self.state == GroupState::CompletingRebalance {
-            self.drop_assignments(turn, ErrorCode::RebalanceInProgress);
+            self.drop_assignments(context, ErrorCode::RebalanceInProgress);
         }
         self.pending_syncs.clear();
-        turn.effects.cancel_timer(self.sync_timer());
+        context.effects.cancel_timer(self.sync_timer());
         tracing::info!(group_id = %self.id, state = %self.state, generation_id = self.generation_id, reason, "preparing to rebalance group");
-        self.last_rebalance = Some((reason, turn.now.wall_ms));
+        self.last_rebalance = Some((reason, context.now.wall_ms));
         let was_empty = self.state == GroupState::Empty;
-        self.transition_to(GroupState::PreparingRebalance, turn.now.wall_ms);
+        self.transition_to(GroupState::PreparingRebalance, context.now.wall_ms);
         if was_empty {
-            let delay = turn.config.initial_rebalance_delay;
+            let delay = context.config.initial_rebalance_delay;
             let remaining = self.rebalance_timeout().saturating_sub(delay);
             self.initial_delay = Some(InitialDelay { delay, remaining, new_member_added: false });
-            turn.effects.set_timer(self.join_timer(), turn.now.instant + delay);
+            context.effects.set_timer(self.join_timer(), context.now.instant + delay);
         } else if self.all_members_joined() {
-            self.complete_join(turn);
+            self.complete_join(context);
         } else {
-            turn.effects.set_timer(self.join_timer(), turn.now.instant + self.rebalance_timeout());
+            context.effects.set_timer(self.join_timer(), context.now.instant + self.rebalance_timeout());
         }
     }
 
     /// Ends the join phase if no more members are expected. The first join phase of a group always lasts for its
     /// initial delay.
-    pub(crate) fn maybe_complete_join(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn maybe_complete_join(&mut self, context: &mut Context<'_>) {
         if self.state == GroupState::PreparingRebalance && self.initial_delay.is_none() && self.all_members_joined() {
-            self.complete_join(turn);
+            self.complete_join(context);
         }
     }
 
     /// Handles the end of the initial delay, or of the maximum duration of a join phase.
-    pub(crate) fn join_phase_expired(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn join_phase_expired(&mut self, context: &mut Context<'_>) {
         if self.state != GroupState::PreparingRebalance {
             return;
         }
@@ -389,21 +392,21 @@ impl ClassicGroup {
             && delay.new_member_added
             && !delay.remaining.is_zero()
         {
-            let next = turn.config.initial_rebalance_delay.min(delay.remaining);
+            let next = context.config.initial_rebalance_delay.min(delay.remaining);
             *delay = InitialDelay {
                 delay: next,
                 remaining: delay.remaining.saturating_sub(delay.delay),
                 new_member_added: false,
             };
-            turn.effects.set_timer(self.join_timer(), turn.now.instant + next);
+            context.effects.set_timer(self.join_timer(), context.now.instant + next);
             return;
         }
-        self.complete_join(turn);
+        self.complete_join(context);
     }
 
     /// Ends the join phase with the members that have joined. Static members stay in the group even if they have not.
-    pub(crate) fn complete_join(&mut self, turn: &mut Turn<'_>) {
-        turn.effects.cancel_timer(self.join_timer());
+    pub(crate) fn complete_join(&mut self, context: &mut Context<'_>) {
+        context.effects.cancel_timer(self.join_timer());
         let gone: Vec<Arc<str>> = self
             .members
             .values()
@@ -412,78 +415,78 @@ impl ClassicGroup {
             .collect();
         for member_id in gone {
             tracing::info!(group_id = %self.id, %member_id, "removing a member that did not rejoin");
-            self.remove_member(turn, &member_id);
+            self.remove_member(context, &member_id);
         }
         if !self.elect_joined_leader() && !self.members.is_empty() {
             // All remaining members are static and absent: either their sessions expire or one of them comes back.
             tracing::warn!(group_id = %self.id, "no member rejoined the group");
             let pause = self.rebalance_timeout().max(REJOIN_PAUSE_MIN);
-            turn.effects.set_timer(self.join_timer(), turn.now.instant + pause);
+            context.effects.set_timer(self.join_timer(), context.now.instant + pause);
             return;
         }
         self.initial_delay = None;
-        self.begin_generation(turn.now.wall_ms);
+        self.begin_generation(context.now.wall_ms);
         if self.state == GroupState::Empty {
             tracing::info!(group_id = %self.id, generation_id = self.generation_id, "group is now empty");
             let value = Some(self.to_value(|_| Bytes::new()));
-            turn.effects.append(GroupRecord::Group { group_id: Arc::clone(&self.id), value });
+            context.effects.append(GroupRecord::Group { group_id: Arc::clone(&self.id), value });
             return;
         }
         tracing::info!(group_id = %self.id, generation_id = self.generation_id, members = self.members.len(), "join phase completed");
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {
             if let Some(ticket) = self.take_awaiting_join(&id) {
-                turn.reply(ticket, GroupReply::Join(self.generation_response(&id)));
+                context.reply(ticket, GroupReply::Join(self.generation_response(&id)));
             }
             if let Some(member) = self.members.get_mut(&id) {
                 member.is_new = false;
             }
-            self.restart_session(turn, &id);
+            self.restart_session(context, &id);
             self.pending_syncs.insert(id);
         }
-        turn.effects.set_timer(self.sync_timer(), turn.now.instant + self.rebalance_timeout());
+        context.effects.set_timer(self.sync_timer(), context.now.instant + self.rebalance_timeout());
     }
 
     /// Handles the deadline by which members had to request their assignments: as long as a join phase may last.
-    pub(crate) fn sync_phase_expired(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn sync_phase_expired(&mut self, context: &mut Context<'_>) {
         let in_phase = matches!(self.state, GroupState::CompletingRebalance | GroupState::Stable);
         if !in_phase || self.pending_syncs.is_empty() {
             return;
         }
         for member_id in std::mem::take(&mut self.pending_syncs) {
             tracing::info!(group_id = %self.id, %member_id, "removing a member that did not request its assignment");
-            self.remove_member(turn, &member_id);
+            self.remove_member(context, &member_id);
         }
-        self.prepare_rebalance(turn, "members did not request their assignments");
+        self.prepare_rebalance(context, "members did not request their assignments");
     }
 
     /// Records that a member has requested its assignment.
-    pub(crate) fn synced(&mut self, turn: &mut Turn<'_>, member_id: &str) {
+    pub(crate) fn synced(&mut self, context: &mut Context<'_>, member_id: &str) {
         self.pending_syncs.remove(member_id);
         if self.pending_syncs.is_empty() {
-            turn.effects.cancel_timer(self.sync_timer());
+            context.effects.cancel_timer(self.sync_timer());
         }
     }
 
     /// Answers all waiting requests, because the group becomes a consumer group.
-    pub(crate) fn ask_waiting_members_to_rejoin(&mut self, turn: &mut Turn<'_>) {
-        self.release_syncs(turn, ErrorCode::RebalanceInProgress);
+    pub(crate) fn ask_waiting_members_to_rejoin(&mut self, context: &mut Context<'_>) {
+        self.release_syncs(context, ErrorCode::RebalanceInProgress);
         for id in self.members.keys().cloned().collect::<Vec<_>>() {
             if let Some(ticket) = self.take_awaiting_join(&id) {
-                refuse(turn, ticket, &id, ErrorCode::RebalanceInProgress);
-                self.restart_session(turn, &id);
+                refuse(context, ticket, &id, ErrorCode::RebalanceInProgress);
+                self.restart_session(context, &id);
             }
         }
     }
 
     /// Starts serving a loaded group: all sessions start again.
-    pub(crate) fn resume(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn resume(&mut self, context: &mut Context<'_>) {
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in &ids {
-            self.restart_session(turn, id);
+            self.restart_session(context, id);
         }
-        if self.members.len() > turn.config.group_size_max {
-            self.prepare_rebalance(turn, "the group exceeds its maximum size");
+        if self.members.len() > context.config.group_size_max {
+            self.prepare_rebalance(context, "the group exceeds its maximum size");
         }
     }
 }

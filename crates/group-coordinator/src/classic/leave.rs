@@ -9,7 +9,7 @@ use dohle_protocol::messages::leave_group_response::MemberResponse;
 
 use crate::classic::group::{ClassicGroup, GroupState};
 use crate::group::Group;
-use crate::shard::{GroupEffects, GroupShard, Turn};
+use crate::shard::{Context, GroupEffects, GroupShard};
 
 impl GroupShard {
     /// Handles a LeaveGroup. Returns one result for each member.
@@ -23,7 +23,7 @@ impl GroupShard {
         now: Now,
         effects: &mut GroupEffects,
     ) -> Result<Vec<MemberResponse>, ErrorCode> {
-        let (groups, mut turn) = self.split(now, effects);
+        let (groups, mut context) = self.split(now, effects);
         let Some(Group::Classic(group)) = groups.get_mut(group_id) else { return Err(ErrorCode::UnknownMemberId) };
         let mut responses = Vec::with_capacity(members.len());
         let mut someone_left = false;
@@ -31,7 +31,7 @@ impl GroupShard {
             let code = match group.leaving_member(&identity) {
                 Ok(member_id) => {
                     tracing::info!(group_id, %member_id, reason = identity.reason.as_deref().unwrap_or(""), "member left the group");
-                    group.remove_member(&mut turn, &member_id);
+                    group.remove_member(&mut context, &member_id);
                     someone_left = true;
                     ErrorCode::None
                 }
@@ -44,7 +44,7 @@ impl GroupShard {
             });
         }
         if someone_left {
-            group.after_leave(&mut turn);
+            group.after_leave(&mut context);
         }
         Ok(responses)
     }
@@ -66,12 +66,12 @@ impl ClassicGroup {
         Ok(member_id.into())
     }
 
-    fn after_leave(&mut self, turn: &mut Turn<'_>) {
+    fn after_leave(&mut self, context: &mut Context<'_>) {
         match self.state {
             GroupState::Stable | GroupState::CompletingRebalance => {
-                self.prepare_rebalance(turn, "members left");
+                self.prepare_rebalance(context, "members left");
             }
-            GroupState::PreparingRebalance => self.maybe_complete_join(turn),
+            GroupState::PreparingRebalance => self.maybe_complete_join(context),
             GroupState::Empty => {}
         }
     }

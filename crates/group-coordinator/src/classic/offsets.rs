@@ -1,11 +1,11 @@
-//! What the members of a classic group mean for its offsets: who may commit them, and which are in use.
+//! The rules of a classic group for its offsets: which clients may commit them, and which offsets are in use.
 
 use dohle_protocol::ErrorCode;
 
 use crate::classic::group::{ClassicGroup, GroupState};
 use crate::offsets::CommittedOffset;
 use crate::offsets::commit::Commit;
-use crate::shard::Turn;
+use crate::shard::Context;
 
 impl ClassicGroup {
     /// Whether the sender of a commit may change the offsets.
@@ -30,10 +30,10 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// A commit is a sign of life.
-    pub(crate) fn on_commit(&mut self, turn: &mut Turn<'_>, member_id: &str) {
+    /// A commit extends the member's session like a heartbeat.
+    pub(crate) fn on_commit(&mut self, context: &mut Context<'_>, member_id: &str) {
         if matches!(self.state, GroupState::Stable | GroupState::PreparingRebalance) {
-            self.restart_session(turn, member_id);
+            self.restart_session(context, member_id);
         }
     }
 

@@ -9,7 +9,7 @@ use crate::classic::group::{ClassicGroup, GroupState};
 use crate::classic::join::join_error;
 use crate::classic::member::{Member, SessionDeadline};
 use crate::classic::sync::sync_error;
-use crate::shard::{GroupReply, GroupTimer, Turn};
+use crate::shard::{Context, GroupReply, GroupTimer};
 
 impl ClassicGroup {
     fn session_timer(&self, member_id: &Arc<str>) -> GroupTimer {
@@ -17,57 +17,57 @@ impl ClassicGroup {
     }
 
     /// Restarts a member's session timeout.
-    pub(crate) fn restart_session(&mut self, turn: &mut Turn<'_>, member_id: &str) {
+    pub(crate) fn restart_session(&mut self, context: &mut Context<'_>, member_id: &str) {
         if let Some(member) = self.members.get(member_id) {
-            self.restart_session_with(turn, member_id, member.session_timeout());
+            self.restart_session_with(context, member_id, member.session_timeout());
         }
     }
 
     /// Like [`Self::restart_session`], but with a different timeout this one time.
-    pub(crate) fn restart_session_with(&mut self, turn: &mut Turn<'_>, member_id: &str, timeout: Duration) {
+    pub(crate) fn restart_session_with(&mut self, context: &mut Context<'_>, member_id: &str, timeout: Duration) {
         let Some(member) = self.members.get_mut(member_id) else { return };
-        let at = turn.now.instant + timeout;
+        let at = context.now.instant + timeout;
         let armed = member.session.and_then(|session| session.timer_at).filter(|timer_at| *timer_at <= at);
         let id = Arc::clone(&member.id);
         member.session = Some(SessionDeadline { at, timer_at: Some(armed.unwrap_or(at)) });
         if armed.is_none() {
-            turn.effects.set_timer(self.session_timer(&id), at);
+            context.effects.set_timer(self.session_timer(&id), at);
         }
     }
 
     /// Reserves a member id that was handed out, for the duration of a session.
-    pub(crate) fn await_pending_member(&mut self, turn: &mut Turn<'_>, member_id: Arc<str>, timeout: Duration) {
-        turn.effects.set_timer(self.session_timer(&member_id), turn.now.instant + timeout);
+    pub(crate) fn await_pending_member(&mut self, context: &mut Context<'_>, member_id: Arc<str>, timeout: Duration) {
+        context.effects.set_timer(self.session_timer(&member_id), context.now.instant + timeout);
         self.pending_joins.insert(member_id);
     }
 
     /// Removes a member or a pending member id, answers its waiting requests, and cancels its session.
-    pub(crate) fn remove_member(&mut self, turn: &mut Turn<'_>, member_id: &str) {
+    pub(crate) fn remove_member(&mut self, context: &mut Context<'_>, member_id: &str) {
         let id: Arc<str> = match self.members.get_key_value(member_id) {
             Some((id, _)) => Arc::clone(id),
             None => member_id.into(),
         };
         if let Some(member) = self.remove(member_id) {
-            answer_waiting(turn, &member, ErrorCode::UnknownMemberId);
+            answer_waiting(context, &member, ErrorCode::UnknownMemberId);
         }
-        turn.effects.cancel_timer(self.session_timer(&id));
+        context.effects.cancel_timer(self.session_timer(&id));
     }
 
     /// Handles the expiry of a session timer.
-    pub(crate) fn session_timer_expired(&mut self, turn: &mut Turn<'_>, member_id: &Arc<str>) {
+    pub(crate) fn session_timer_expired(&mut self, context: &mut Context<'_>, member_id: &Arc<str>) {
         if self.pending_joins.contains(member_id) {
             tracing::info!(group_id = %self.id, %member_id, "removing a pending member that never joined");
             self.remove(member_id);
-            self.after_removal_of_pending(turn);
+            self.after_removal_of_pending(context);
             return;
         }
         let timer = self.session_timer(member_id);
         let Some(member) = self.members.get_mut(member_id) else { return };
         if let Some(session) = &mut member.session {
             session.timer_at = None;
-            if session.at > turn.now.instant {
+            if session.at > context.now.instant {
                 session.timer_at = Some(session.at);
-                turn.effects.set_timer(timer, session.at);
+                context.effects.set_timer(timer, session.at);
                 return;
             }
         }
@@ -75,30 +75,30 @@ impl ClassicGroup {
             return;
         }
         tracing::info!(group_id = %self.id, %member_id, "removing a member whose session expired");
-        self.remove_member(turn, member_id);
+        self.remove_member(context, member_id);
         match self.state {
             GroupState::Stable | GroupState::CompletingRebalance => {
-                self.prepare_rebalance(turn, "a member's session expired");
+                self.prepare_rebalance(context, "a member's session expired");
             }
-            GroupState::PreparingRebalance => self.after_removal_of_pending(turn),
+            GroupState::PreparingRebalance => self.after_removal_of_pending(context),
             GroupState::Empty => {}
         }
     }
 
     /// Ends the join phase if it was waiting only for the removed member, even if it is the first one of the group.
-    fn after_removal_of_pending(&mut self, turn: &mut Turn<'_>) {
+    fn after_removal_of_pending(&mut self, context: &mut Context<'_>) {
         if self.state == GroupState::PreparingRebalance && self.all_members_joined() {
-            self.complete_join(turn);
+            self.complete_join(context);
         }
     }
 }
 
 /// Answers the waiting requests of a removed member.
-fn answer_waiting(turn: &mut Turn<'_>, member: &Member, code: ErrorCode) {
+fn answer_waiting(context: &mut Context<'_>, member: &Member, code: ErrorCode) {
     if let Some(ticket) = member.awaiting_join {
-        turn.reply(ticket, GroupReply::Join(join_error("", code)));
+        context.reply(ticket, GroupReply::Join(join_error("", code)));
     }
     if let Some(ticket) = member.awaiting_sync {
-        turn.reply(ticket, GroupReply::Sync(sync_error(code)));
+        context.reply(ticket, GroupReply::Sync(sync_error(code)));
     }
 }

@@ -11,7 +11,7 @@ use dohle_protocol::messages::SyncGroupResponse;
 use crate::classic::group::{ClassicGroup, GroupState};
 use crate::group::Group;
 use crate::records::GroupRecord;
-use crate::shard::{GroupCompletion, GroupEffects, GroupReply, GroupShard, Turn};
+use crate::shard::{Context, GroupCompletion, GroupEffects, GroupReply, GroupShard};
 
 /// A SyncGroup request.
 #[derive(Clone, Debug)]
@@ -34,18 +34,18 @@ pub(crate) fn sync_error(code: ErrorCode) -> SyncGroupResponse {
 impl GroupShard {
     /// Handles a SyncGroup. Followers wait for the leader, and the leader waits for the log.
     pub(crate) fn sync(&mut self, ticket: Ticket, sync: Sync, now: Now, effects: &mut GroupEffects) {
-        let (groups, mut turn) = self.split(now, effects);
+        let (groups, mut context) = self.split(now, effects);
         let code = match groups.get_mut(sync.group_id.as_str()) {
             Some(Group::Classic(group)) => match group.validate_sync(&sync) {
                 Ok(()) => {
-                    group.sync(&mut turn, ticket, sync);
+                    group.sync(&mut context, ticket, sync);
                     return;
                 }
                 Err(code) => code,
             },
             _ => ErrorCode::UnknownMemberId,
         };
-        turn.reply(ticket, GroupReply::Sync(sync_error(code)));
+        context.reply(ticket, GroupReply::Sync(sync_error(code)));
     }
 }
 
@@ -66,17 +66,17 @@ impl ClassicGroup {
         }
     }
 
-    fn sync(&mut self, turn: &mut Turn<'_>, ticket: Ticket, sync: Sync) {
-        self.synced(turn, &sync.member_id);
+    fn sync(&mut self, context: &mut Context<'_>, ticket: Ticket, sync: Sync) {
+        self.synced(context, &sync.member_id);
         if self.state == GroupState::Stable {
             let response = self.assignment_response(&sync.member_id);
-            turn.reply(ticket, GroupReply::Sync(response));
+            context.reply(ticket, GroupReply::Sync(response));
             return;
         }
         let Some(member) = self.members.get_mut(sync.member_id.as_str()) else { return };
         // The client must have given up on the earlier request, since it sent another one.
         if let Some(superseded) = member.awaiting_sync.replace(ticket) {
-            turn.reply(superseded, GroupReply::Sync(sync_error(ErrorCode::RebalanceInProgress)));
+            context.reply(superseded, GroupReply::Sync(sync_error(ErrorCode::RebalanceInProgress)));
         }
         if !self.is_leader(&sync.member_id) {
             return;
@@ -91,8 +91,8 @@ impl ClassicGroup {
             tracing::warn!(group_id = %self.id, generation_id = self.generation_id, "the leader assigned nothing to some members");
         }
         let value = Some(self.to_value(|member| assignments.get(&member.id).cloned().unwrap_or_default()));
-        turn.effects.append(GroupRecord::Group { group_id: Arc::clone(&self.id), value });
-        turn.effects.when_committed(GroupCompletion::Assigned {
+        context.effects.append(GroupRecord::Group { group_id: Arc::clone(&self.id), value });
+        context.effects.when_committed(GroupCompletion::Assigned {
             group_id: Arc::clone(&self.id),
             generation_id: self.generation_id,
             assignments,
@@ -102,7 +102,7 @@ impl ClassicGroup {
     /// Handles the result of storing the leader's assignment. Another join phase may have started in the meantime.
     pub(crate) fn assignment_stored(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
         generation_id: i32,
         assignments: &BTreeMap<Arc<str>, Bytes>,
         result: Result<(), CoordinatorError>,
@@ -115,25 +115,25 @@ impl ClassicGroup {
                 for (id, member) in &mut self.members {
                     member.assignment = assignments.get(id).cloned().unwrap_or_default();
                 }
-                self.transition_to(GroupState::Stable, turn.now.wall_ms);
-                self.release_syncs(turn, ErrorCode::None);
+                self.transition_to(GroupState::Stable, context.now.wall_ms);
+                self.release_syncs(context, ErrorCode::None);
             }
             Err(error) => {
-                self.drop_assignments(turn, error.error_code());
-                self.prepare_rebalance(turn, "the assignment could not be stored");
+                self.drop_assignments(context, error.error_code());
+                self.prepare_rebalance(context, "the assignment could not be stored");
             }
         }
     }
 
     /// Discards the generation's assignment. Members waiting for it receive `code`.
-    pub(crate) fn drop_assignments(&mut self, turn: &mut Turn<'_>, code: ErrorCode) {
+    pub(crate) fn drop_assignments(&mut self, context: &mut Context<'_>, code: ErrorCode) {
         for member in self.members.values_mut() {
             member.assignment = Bytes::new();
         }
-        self.release_syncs(turn, code);
+        self.release_syncs(context, code);
     }
 
-    pub(super) fn release_syncs(&mut self, turn: &mut Turn<'_>, code: ErrorCode) {
+    pub(super) fn release_syncs(&mut self, context: &mut Context<'_>, code: ErrorCode) {
         let waiting: Vec<Arc<str>> = self
             .members
             .values()
@@ -148,9 +148,9 @@ impl ClassicGroup {
                 ErrorCode::None => self.assignment_response(&id),
                 code => sync_error(code),
             };
-            turn.reply(ticket, GroupReply::Sync(response));
+            context.reply(ticket, GroupReply::Sync(response));
             // The session was not monitored while the member was waiting.
-            self.restart_session(turn, &id);
+            self.restart_session(context, &id);
         }
     }
 

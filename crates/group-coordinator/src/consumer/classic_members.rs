@@ -8,11 +8,11 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{HeartbeatRequest, JoinGroupResponse, SyncGroupResponse};
 use dohle_protocol::records::group::consumer_group_member_metadata_value::ClassicProtocol;
 
-use super::attendance::Duty;
+use super::consumer_protocol;
 use super::draft::Draft;
-use super::embedded;
-use super::reconciliation::Progress;
+use super::reconciliation::MemberState;
 use super::records::Member;
+use super::sessions::RebalanceStep;
 use crate::classic::group::CONSUMER_PROTOCOL_TYPE;
 use crate::classic::join::{Join, join_error};
 use crate::classic::member::Protocol;
@@ -36,7 +36,7 @@ impl GroupShard {
         match &join.instance_id {
             None if is_new && join.requires_known_member_id => return Ok(join_error(&id, ErrorCode::MemberIdRequired)),
             None => {}
-            Some(instance_id) if !is_new => drop(draft.group.identify(&id, Some(instance_id))?),
+            Some(instance_id) if !is_new => drop(draft.group.find_member(&id, Some(instance_id))?),
             Some(instance_id) => {
                 if let Some(holder) = draft.group.static_member(instance_id).cloned() {
                     replaced_modern = Some(Arc::clone(&holder)).filter(|holder| !draft.group.is_classic(holder));
@@ -45,10 +45,14 @@ impl GroupShard {
             }
         }
         // Kafka has no better error for it.
-        let subscription = embedded::decode(&protocol.metadata).ok_or(ErrorCode::UnknownServerError)?;
-        let reported = embedded::owned(&subscription, draft.cluster);
-        let member =
-            embedded::classic_member(draft.member(&id), subscription, &join.protocols, join.session_timeout_ms);
+        let subscription = consumer_protocol::decode(&protocol.metadata).ok_or(ErrorCode::UnknownServerError)?;
+        let reported = consumer_protocol::owned(&subscription, draft.cluster);
+        let member = consumer_protocol::classic_member(
+            draft.member(&id),
+            subscription,
+            &join.protocols,
+            join.session_timeout_ms,
+        );
         let member = Member {
             instance_id: join.instance_id.clone().or(member.instance_id),
             client_id: join.client_id.clone(),
@@ -57,7 +61,7 @@ impl GroupShard {
             ..member
         };
         draft.put_member(&id, member)?;
-        draft.follow_metadata();
+        draft.refresh_metadata();
         draft.update_epoch();
         if let Some(gone) = replaced_modern.filter(|_| draft.may_downgrade()) {
             if !draft.group.needs_target() {
@@ -68,11 +72,11 @@ impl GroupShard {
             draft.update_target();
             draft.reconcile(&id, Some(&reported));
             // Each join has the whole timeout for its sync.
-            draft.keep_alive(&id, None, effects);
-            draft.keep_alive(&id, Some(Duty::Sync), effects);
+            draft.restart_session(&id, None, effects);
+            draft.restart_session(&id, Some(RebalanceStep::Sync), effects);
         }
         let response = JoinGroupResponse {
-            generation_id: draft.group.holding(&id).epoch,
+            generation_id: draft.group.current_assignment(&id).epoch,
             protocol_type: Some(CONSUMER_PROTOCOL_TYPE.to_owned()),
             protocol_name: Some(protocol.name.clone()),
             member_id: id.as_ref().to_owned(),
@@ -96,14 +100,19 @@ impl GroupShard {
         {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
-        let holding = draft.group.holding(&id);
+        let current = draft.group.current_assignment(&id);
         // A member that has to revoke partitions learns which from this response.
-        if holding.epoch < draft.group.assignment_epoch() && holding.progress != Progress::Revoking {
-            draft.keep_alive(&id, Some(Duty::Join), effects);
+        if current.epoch < draft.group.assignment_epoch() && current.state != MemberState::UnrevokedPartitions {
+            draft.restart_session(&id, Some(RebalanceStep::Join), effects);
             return Err(ErrorCode::RebalanceInProgress);
         }
-        let assignment = embedded::encode_assignment(holding.assigned.keys(), &protocol.metadata, draft.cluster);
-        draft.keep_alive(&id, draft.duty(&id).filter(|duty| *duty != Duty::Sync), effects);
+        let assignment =
+            consumer_protocol::encode_assignment(current.assigned.keys(), &protocol.metadata, draft.cluster);
+        draft.restart_session(
+            &id,
+            draft.pending_step(&id).filter(|pending_step| *pending_step != RebalanceStep::Sync),
+            effects,
+        );
         let Sync { protocol_type, protocol_name, .. } = sync;
         Ok(SyncGroupResponse { protocol_type, protocol_name, assignment, ..SyncGroupResponse::default() })
     }
@@ -120,18 +129,20 @@ impl GroupShard {
             draft.classic_sender(&request.member_id, request.group_instance_id.as_deref(), request.generation_id)?;
         // No other request would move a group on that the policy keeps from becoming a classic one.
         if !draft.group.has_modern_members() {
-            draft.follow_metadata();
+            draft.refresh_metadata();
             draft.update_epoch();
             draft.update_target();
         }
-        let (group, holding) = (&draft.group, draft.group.holding(&id));
-        let can_move = holding.epoch < group.assignment_epoch()
-            || match holding.progress {
-                Progress::Stable => false,
-                Progress::Revoking => true,
-                Progress::Awaiting => group.missing(&id).all(|partition| group.owner(partition).is_none()),
+        let (group, current) = (&draft.group, draft.group.current_assignment(&id));
+        let can_move = current.epoch < group.assignment_epoch()
+            || match current.state {
+                MemberState::Stable => false,
+                MemberState::UnrevokedPartitions => true,
+                MemberState::UnreleasedPartitions => {
+                    group.missing(&id).all(|partition| group.owner(partition).is_none())
+                }
             };
-        draft.keep_alive(&id, draft.duty(&id).or(can_move.then_some(Duty::Join)), effects);
+        draft.restart_session(&id, draft.pending_step(&id).or(can_move.then_some(RebalanceStep::Join)), effects);
         draft.submit(effects);
         if can_move { Err(ErrorCode::RebalanceInProgress) } else { Ok(()) }
     }
@@ -143,7 +154,7 @@ impl Draft<'_> {
         if !self.config.migration.upgrades && !self.config.migration.downgrades {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
-        self.check_room(&join.member_id)?;
+        self.check_group_size(&join.member_id)?;
         // The members need a common protocol once the group is a classic one again.
         let is_common = |it: &Protocol| self.group.classic_protocols.of(&it.name) == self.group.classic_member_count;
         let fits = join.protocol_type == CONSUMER_PROTOCOL_TYPE && join.protocols.iter().any(is_common);
@@ -157,16 +168,16 @@ impl Draft<'_> {
         instance_id: Option<&str>,
         generation_id: i32,
     ) -> Result<(Arc<str>, &ClassicProtocol), ErrorCode> {
-        let id = self.group.identify(member_id, instance_id)?;
+        let id = self.group.find_member(member_id, instance_id)?;
         let classic = self.group.members[id].classic_member_metadata.as_ref();
         let protocol = classic.and_then(|it| it.supported_protocols.first()).ok_or(ErrorCode::UnknownMemberId)?;
-        if self.group.holding(id).epoch != generation_id {
+        if self.group.current_assignment(id).epoch != generation_id {
             return Err(ErrorCode::IllegalGeneration);
         }
         Ok((Arc::clone(id), protocol))
     }
 
-    fn duty(&self, id: &str) -> Option<Duty> {
-        self.attendances.get(&self.group.id)?.members.get(id)?.duty.map(|(duty, _)| duty)
+    fn pending_step(&self, id: &str) -> Option<RebalanceStep> {
+        self.sessions.get(&self.group.id)?.members.get(id)?.pending_step.map(|(pending_step, _)| pending_step)
     }
 }

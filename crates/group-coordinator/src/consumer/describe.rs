@@ -5,7 +5,7 @@ use dohle_protocol::messages::consumer_group_describe_response::{Assignment, Des
 
 use super::assignors::Assignor;
 use super::partitions::{Partitions, by_topic};
-use super::refusal::Refusal;
+use crate::error::GroupError;
 use crate::group::consumer_group;
 use crate::shard::GroupShard;
 
@@ -14,19 +14,19 @@ impl GroupShard {
     ///
     /// # Errors
     /// `GROUP_ID_NOT_FOUND`, also for a group of another kind.
-    pub(crate) fn describe_consumer_group(&self, group_id: String) -> Result<DescribedGroup, Refusal> {
+    pub(crate) fn describe_consumer_group(&self, group_id: String) -> Result<DescribedGroup, GroupError> {
         let group = consumer_group(&group_id, self.groups.get(group_id.as_str()))?;
         // The protocol leaves the order open, but a test of Kafka relies on that of its hash table.
         let members = group.members.iter().rev().map(|(id, member)| Member {
             member_id: id.as_ref().to_owned(),
             instance_id: member.instance_id.clone(),
             rack_id: member.rack_id.clone(),
-            member_epoch: group.holding(id).epoch,
+            member_epoch: group.current_assignment(id).epoch,
             client_id: member.client_id.clone(),
             client_host: member.client_host.clone(),
             subscribed_topic_names: member.subscribed_topic_names.clone(),
             subscribed_topic_regex: member.subscribed_topic_regex.clone(),
-            assignment: self.with_names(&group.holding(id).partitions().copied().collect()),
+            assignment: self.with_names(&group.current_assignment(id).partitions().copied().collect()),
             target_assignment: self.with_names(group.target(id)),
             member_type: i8::from(member.classic_member_metadata.is_none()),
         });

@@ -1,4 +1,4 @@
-//! A decision about a consumer group in the making, and the steps that decisions share.
+//! The draft of a decision about a consumer group, and the steps that decisions share.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -10,19 +10,19 @@ use dohle_model::{TopicId, Uuid};
 use dohle_protocol::ErrorCode;
 
 use super::assignors::Assignor;
-use super::attendance::{Attendance, Duty};
-use super::group::{ConsumerGroup, pattern_of};
-use super::metadata::MetadataCheck;
+use super::group::{ConsumerGroup, regex_of};
+use super::heartbeat_timing::TARGET_DELAY_MAX;
+use super::metadata::MetadataRefresh;
 use super::metadata_hash::TopicHashes;
-use super::pace::TARGET_DELAY_MAX;
 use super::partitions::{Partition, Partitions};
-use super::patterns;
-use super::reconciliation::{Course, Holding, JOINING, Progress};
-use super::records::{ConsumerRecord, GroupEpoch, Member, TargetEpoch};
-use super::refusal::Refusal;
+use super::reconciliation::{CurrentAssignment, JOIN_EPOCH, MemberState, ReconciliationInput};
+use super::records::{ConsumerRecord, GroupEpoch, Member, TargetAssignmentMetadata};
+use super::regular_expressions;
+use super::sessions::{GroupSessions, RebalanceStep};
 use crate::classic::member::milliseconds;
 use crate::cluster_view::{ClusterView, TopicFilter};
 use crate::config::{GroupCoordinatorConfig, GroupSettings};
+use crate::error::GroupError;
 use crate::group::Group;
 use crate::records::GroupRecord;
 use crate::shard::{GroupCompletion, GroupEffects, GroupShard, GroupTimer};
@@ -41,9 +41,9 @@ pub(super) struct Draft<'a> {
     pub(super) cause: Option<&'static str>,
     /// The topics that the sender may see.
     pub(super) visible: TopicFilter,
-    pub(super) attendances: &'a mut BTreeMap<Arc<str>, Attendance>,
+    pub(super) sessions: &'a mut BTreeMap<Arc<str>, GroupSessions>,
     pub(super) hashes: &'a mut TopicHashes,
-    pub(super) metadata: MetadataCheck,
+    pub(super) metadata: MetadataRefresh,
     /// Whether an expression has matched a topic that the sender may not see.
     pub(super) has_hidden_matches: bool,
     has_other_subscription: bool,
@@ -53,7 +53,7 @@ impl GroupShard {
     /// Starts a decision. If the id has no consumer group, the draft has a new one.
     pub(super) fn draft(&mut self, group_id: &str, now: Now) -> Draft<'_> {
         let former = self.groups.get(group_id);
-        let known = self.attendances.get(group_id).and_then(|it| it.metadata.as_ref()?.current_settings());
+        let known = self.sessions.get(group_id).and_then(|it| it.metadata.as_ref()?.current_settings());
         Draft {
             group: match former {
                 Some(Group::Consumer(group)) => Cow::Borrowed(group),
@@ -67,9 +67,9 @@ impl GroupShard {
             now,
             cause: None,
             visible: TopicFilter::default(),
-            attendances: &mut self.attendances,
+            sessions: &mut self.sessions,
             hashes: &mut self.topic_hashes,
-            metadata: if known.is_some() { MetadataCheck::Needless } else { MetadataCheck::Due },
+            metadata: if known.is_some() { MetadataRefresh::NotNeeded } else { MetadataRefresh::Due },
             has_hidden_matches: false,
             has_other_subscription: false,
         }
@@ -83,13 +83,13 @@ impl Draft<'_> {
     }
 
     /// Checks `group.consumer.max.size`.
-    pub(super) fn check_room(&self, member_id: &str) -> Result<(), Refusal> {
+    pub(super) fn check_group_size(&self, member_id: &str) -> Result<(), GroupError> {
         let size_max = self.config.consumer_group_size_max;
         if self.group.members.size() < size_max || self.group.members.contains_key(member_id) {
             return Ok(());
         }
         let message = format!("The consumer group has reached its maximum capacity of {size_max} members.");
-        Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message))
+        Err(GroupError::new(ErrorCode::GroupMaxSizeReached, message))
     }
 
     /// A copy of a member, or a blank one.
@@ -101,7 +101,7 @@ impl Draft<'_> {
     ///
     /// # Errors
     /// If its regular expression is invalid.
-    pub(super) fn put_member(&mut self, id: &Arc<str>, member: Member) -> Result<(), Refusal> {
+    pub(super) fn put_member(&mut self, id: &Arc<str>, member: Member) -> Result<(), GroupError> {
         let former = self.group.members.get(id).cloned();
         if former.as_deref() == Some(&member) {
             return Ok(());
@@ -110,16 +110,16 @@ impl Draft<'_> {
         let (former, member) = (former.unwrap_or_else(|| Arc::new(blank_member())), Arc::new(member));
         self.write(ConsumerRecord::Member(Arc::clone(id), Some(Arc::clone(&member))));
         let mut is_other = member.subscribed_topic_names != former.subscribed_topic_names;
-        if pattern_of(&member) != pattern_of(&former) {
-            match pattern_of(&member).filter(|pattern| !self.group.matches.contains_key(*pattern)) {
+        if regex_of(&member) != regex_of(&former) {
+            match regex_of(&member).filter(|pattern| !self.group.resolved_regexes.contains_key(*pattern)) {
                 // As in Kafka, a new expression without matches starts no epoch.
                 Some(new) => {
-                    is_other |= self.match_topics(new, &patterns::compile(new)?, None);
+                    is_other |= self.resolve_regex(new, &regular_expressions::compile(new)?, None);
                     is_other |= self.group.subscription(&former) != self.group.subscription(&member);
                 }
                 None => is_other = true,
             }
-            self.drop_unused_pattern(&former);
+            self.remove_unused_regex(&former);
         }
         if is_other {
             self.has_other_subscription = true;
@@ -129,8 +129,8 @@ impl Draft<'_> {
     }
 
     fn erase(&mut self, id: &Arc<str>) {
-        self.write(ConsumerRecord::Holding(Arc::clone(id), None));
-        self.write(ConsumerRecord::Target(Arc::clone(id), None));
+        self.write(ConsumerRecord::CurrentAssignment(Arc::clone(id), None));
+        self.write(ConsumerRecord::TargetAssignment(Arc::clone(id), None));
         self.write(ConsumerRecord::Member(Arc::clone(id), None));
     }
 
@@ -138,7 +138,7 @@ impl Draft<'_> {
     pub(super) fn remove_member(&mut self, id: &Arc<str>, cause: &'static str) {
         if let Some(member) = self.group.members.get(id).cloned() {
             self.erase(id);
-            self.drop_unused_pattern(&member);
+            self.remove_unused_regex(&member);
             self.cause = Some(cause);
         }
     }
@@ -149,25 +149,35 @@ impl Draft<'_> {
             self.remove_member(successor, "a static member was replaced");
         }
         let (member, target) = (self.member(former), self.group.target(former).clone());
-        let holding = Holding { epoch: JOINING, previous_epoch: JOINING, ..self.group.holding(former).clone() };
+        let current = CurrentAssignment {
+            epoch: JOIN_EPOCH,
+            previous_epoch: JOIN_EPOCH,
+            ..self.group.current_assignment(former).clone()
+        };
         self.erase(former);
-        self.write_member(successor, member, target, holding);
+        self.write_member(successor, member, target, current);
     }
 
     /// Writes all records of a member.
-    pub(super) fn write_member(&mut self, id: &Arc<str>, member: Member, target: Partitions, holding: Holding) {
+    pub(super) fn write_member(
+        &mut self,
+        id: &Arc<str>,
+        member: Member,
+        target: Partitions,
+        current: CurrentAssignment,
+    ) {
         self.write(ConsumerRecord::Member(Arc::clone(id), Some(Arc::new(member))));
-        self.write(ConsumerRecord::Target(Arc::clone(id), Some(Arc::new(target))));
-        self.write_holding(id, holding);
+        self.write(ConsumerRecord::TargetAssignment(Arc::clone(id), Some(Arc::new(target))));
+        self.write_current_assignment(id, current);
     }
 
-    pub(super) fn write_holding(&mut self, id: &Arc<str>, holding: Holding) {
-        self.write(ConsumerRecord::Holding(Arc::clone(id), Some(Arc::new(holding))));
+    pub(super) fn write_current_assignment(&mut self, id: &Arc<str>, current: CurrentAssignment) {
+        self.write(ConsumerRecord::CurrentAssignment(Arc::clone(id), Some(Arc::new(current))));
     }
 
-    fn drop_unused_pattern(&mut self, former: &Member) {
-        if let Some(unused) = pattern_of(former).filter(|pattern| self.group.patterns.of(pattern) == 0) {
-            self.write(ConsumerRecord::Pattern(unused.into(), None));
+    fn remove_unused_regex(&mut self, former: &Member) {
+        if let Some(unused) = regex_of(former).filter(|pattern| self.group.regexes.of(pattern) == 0) {
+            self.write(ConsumerRecord::RegularExpression(unused.into(), None));
         }
     }
 
@@ -199,12 +209,13 @@ impl Draft<'_> {
         let assignor = Assignor::elected(&self.config.assignors, &group);
         for (id, target) in group.members.keys().zip(assignor.assign(&group, self.cluster)) {
             if group.stored_target(id).is_none_or(|stored| **stored != target) {
-                self.write(ConsumerRecord::Target(Arc::clone(id), Some(Arc::new(target))));
+                self.write(ConsumerRecord::TargetAssignment(Arc::clone(id), Some(Arc::new(target))));
             }
         }
         // The epoch comes last: a target that is only written in part is computed again.
-        let epoch = TargetEpoch { assignment_epoch: group.epoch.number, assignment_timestamp: self.now.wall_ms };
-        self.write(ConsumerRecord::TargetEpoch(Some(epoch)));
+        let epoch =
+            TargetAssignmentMetadata { assignment_epoch: group.epoch.number, assignment_timestamp: self.now.wall_ms };
+        self.write(ConsumerRecord::TargetAssignmentMetadata(Some(epoch)));
         tracing::info!(
             group_id = %group.id,
             group_epoch = group.epoch.number,
@@ -218,8 +229,8 @@ impl Draft<'_> {
     /// Moves a member towards its target. Returns whether its assignment has changed.
     pub(super) fn reconcile(&mut self, id: &Arc<str>, reported: Option<&Partitions>) -> bool {
         let group = &*self.group;
-        let holding = group.holding(id);
-        if holding.has_reached(group.assignment_epoch()) && !self.has_other_subscription {
+        let current = group.current_assignment(id);
+        if current.has_reached(group.assignment_epoch()) && !self.has_other_subscription {
             return false;
         }
         let subscription = group.subscription(&group.members[id]);
@@ -227,66 +238,72 @@ impl Draft<'_> {
             |name: &str| subscription.iter().any(|it| it.binary_search_by(|it| it.as_str().cmp(name)).is_ok());
         let is_subscribed = |topic: Uuid| self.cluster.topic_by_id(TopicId(topic)).is_some_and(|it| is_named(&it.name));
         let is_free = |partition: &Partition| group.owner(partition).is_none_or(|owner| owner == id);
-        let course = Course {
+        let input = ReconciliationInput {
             target_epoch: group.assignment_epoch(),
             target: group.target(id),
             reported,
             is_subscribed: &is_subscribed,
             is_free: &is_free,
         };
-        let Some(next) = holding.step(&course) else { return false };
-        assert!(next.partitions().all(|it| holding.since(it).is_some() || is_free(it)), "a partition has one owner");
-        let has_changed = !next.assigned.keys().eq(holding.assigned.keys());
-        self.write_holding(id, next);
+        let Some(next) = current.reconcile(&input) else { return false };
+        assert!(next.partitions().all(|it| current.since(it).is_some() || is_free(it)), "a partition has one owner");
+        let has_changed = !next.assigned.keys().eq(current.assigned.keys());
+        self.write_current_assignment(id, next);
         has_changed
     }
 
-    /// Starts a member's session again, and its rebalance timeout if it has a new duty.
-    pub(super) fn keep_alive(&mut self, id: &Arc<str>, duty: Option<Duty>, effects: &mut GroupEffects) {
+    /// Starts a member's session again, and its rebalance timeout if it has a new step to take.
+    pub(super) fn restart_session(
+        &mut self,
+        id: &Arc<str>,
+        pending_step: Option<RebalanceStep>,
+        effects: &mut GroupEffects,
+    ) {
         let (member, now) = (&self.group.members[id], self.now.instant);
-        let presence = self.attendances.entry(Arc::clone(&self.group.id)).or_default().of(id, now);
+        let session = self.sessions.entry(Arc::clone(&self.group.id)).or_default().of(id, now);
         let classic = member.classic_member_metadata.as_ref();
-        presence.session_end =
+        session.expires_at =
             now + classic.map_or(self.settings.session_timeout, |it| milliseconds(it.session_timeout_ms));
-        if presence.duty.map(|(duty, _)| duty) != duty {
-            presence.duty = duty.map(|duty| (duty, now + self.group.rebalance_timeout(id)));
+        if session.pending_step.map(|(pending_step, _)| pending_step) != pending_step {
+            session.pending_step =
+                pending_step.map(|pending_step| (pending_step, now + self.group.rebalance_timeout(id)));
         }
-        presence.arm(&self.group.id, id, effects);
+        session.schedule_timer(&self.group.id, id, effects);
     }
 
     /// Starts the sessions of all members of a group that was loaded or converted.
-    pub(super) fn keep_all_alive(&mut self, effects: &mut GroupEffects) {
+    pub(super) fn restart_all_sessions(&mut self, effects: &mut GroupEffects) {
         for id in self.group.members.clone().keys() {
-            let is_revoking = self.group.holding(id).progress == Progress::Revoking;
-            self.keep_alive(id, is_revoking.then_some(Duty::Revoke), effects);
+            let is_revoking = self.group.current_assignment(id).state == MemberState::UnrevokedPartitions;
+            self.restart_session(id, is_revoking.then_some(RebalanceStep::Revoke), effects);
         }
     }
 
-    /// Passes the records on to the log, and wakes the heartbeats for which they are news. These are decided again after the
+    /// Passes the records on to the log, and wakes the heartbeats that they concern. These are decided again after the
     /// records have been applied.
     pub(super) fn submit(mut self, effects: &mut GroupEffects) {
-        if self.records.is_empty() && self.metadata != MetadataCheck::Done {
+        if self.records.is_empty() && self.metadata != MetadataRefresh::Done {
             return;
         }
         let (next_target, group_id) = (self.next_target(), Arc::clone(&self.group.id));
-        self.note_followed_metadata();
-        if let Some(attendance) = self.attendances.get_mut(&group_id) {
-            attendance.revision += 1;
+        self.remember_metadata();
+        if let Some(sessions) = self.sessions.get_mut(&group_id) {
+            sessions.revision += 1;
             if let Some(Group::Consumer(former)) = self.former {
-                announce(attendance, former, &self.group, &self.records);
+                wake_affected_members(sessions, former, &self.group, &self.records);
                 if let Some(wait) = next_target {
                     // The wall clock counts whole milliseconds.
                     let due = self.now.instant + wait + Duration::from_millis(1);
                     if !former.needs_target() {
-                        attendance.wake_ending_before(due + TARGET_DELAY_MAX);
+                        sessions.wake_ending_before(due + TARGET_DELAY_MAX);
                     }
-                    effects.set_timer(GroupTimer::NextTarget { group_id: Arc::clone(&group_id) }, due);
+                    effects.set_timer(GroupTimer::AssignmentInterval { group_id: Arc::clone(&group_id) }, due);
                 }
             }
         }
         if !self.records.is_empty() {
-            if self.metadata == MetadataCheck::Done {
-                effects.when_committed(GroupCompletion::MetadataFollowed { group_id });
+            if self.metadata == MetadataRefresh::Done {
+                effects.when_committed(GroupCompletion::MetadataRefreshed { group_id });
             }
             // With many members or topics, the records exceed a batch. The next heartbeat completes what is written in part.
             if !self.converts_members() {
@@ -304,15 +321,21 @@ impl Draft<'_> {
     }
 }
 
-fn announce(attendance: &mut Attendance, former: &ConsumerGroup, group: &ConsumerGroup, records: &[GroupRecord]) {
+fn wake_affected_members(
+    sessions: &mut GroupSessions,
+    former: &ConsumerGroup,
+    group: &ConsumerGroup,
+    records: &[GroupRecord],
+) {
     for record in records {
         let GroupRecord::Consumer { record, .. } = record else { continue };
         match record {
-            ConsumerRecord::TargetEpoch(Some(_)) => attendance.target_changed(group),
-            ConsumerRecord::Member(id, None) => attendance.wake(id),
-            ConsumerRecord::Holding(id, _) => {
-                let released = former.holding(id).partitions().filter(|partition| group.owner(partition).is_none());
-                released.for_each(|partition| attendance.released(partition));
+            ConsumerRecord::TargetAssignmentMetadata(Some(_)) => sessions.target_changed(group),
+            ConsumerRecord::Member(id, None) => sessions.wake(id),
+            ConsumerRecord::CurrentAssignment(id, _) => {
+                let released =
+                    former.current_assignment(id).partitions().filter(|partition| group.owner(partition).is_none());
+                released.for_each(|partition| sessions.released(partition));
             }
             _ => {}
         }

@@ -7,18 +7,18 @@ use dohle_protocol::ErrorCode;
 use rpds::RedBlackTreeMapSync as Map;
 
 use super::partitions::{Partition, Partitions};
-use super::reconciliation::{Holding, NEWCOMER};
-use super::records::{ConsumerRecord, GroupEpoch, Matches, Member, TargetEpoch};
-use super::refusal::Refusal;
+use super::reconciliation::{CurrentAssignment, INITIAL_ASSIGNMENT};
+use super::records::{ConsumerRecord, GroupEpoch, Member, ResolvedRegex, TargetAssignmentMetadata};
 use crate::classic::member::milliseconds;
+use crate::error::GroupError;
 
 static NO_PARTITIONS: Partitions = Partitions::new();
 
 /// How often each name occurs.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Tally(Map<String, usize>);
+pub(crate) struct NameCounts(Map<String, usize>);
 
-impl Tally {
+impl NameCounts {
     pub(crate) fn of(&self, name: &str) -> usize {
         self.0.get(name).copied().unwrap_or(0)
     }
@@ -44,24 +44,24 @@ impl Tally {
 pub(crate) struct ConsumerGroup {
     pub(crate) id: Arc<str>,
     pub(crate) epoch: GroupEpoch,
-    pub(crate) target_epoch: TargetEpoch,
+    pub(crate) target_epoch: TargetAssignmentMetadata,
     pub(crate) members: Map<Arc<str>, Arc<Member>>,
-    pub(crate) matches: Map<Arc<str>, Arc<Matches>>,
+    pub(crate) resolved_regexes: Map<Arc<str>, Arc<ResolvedRegex>>,
     targets: Map<Arc<str>, Arc<Partitions>>,
-    holdings: Map<Arc<str>, Arc<Holding>>,
+    current_assignments: Map<Arc<str>, Arc<CurrentAssignment>>,
     owners: Map<Partition, Arc<str>>,
     /// The ids of static members, by instance id.
     instances: Map<String, Arc<str>>,
     /// The topics that members name or match.
-    pub(crate) topics: Tally,
-    pub(crate) patterns: Tally,
+    pub(crate) topics: NameCounts,
+    pub(crate) regexes: NameCounts,
     /// The protocols that classic members support.
-    pub(crate) classic_protocols: Tally,
+    pub(crate) classic_protocols: NameCounts,
     pub(crate) classic_member_count: usize,
 }
 
 /// The regular expression that a member subscribes to.
-pub(crate) fn pattern_of(member: &Member) -> Option<&str> {
+pub(crate) fn regex_of(member: &Member) -> Option<&str> {
     member.subscribed_topic_regex.as_deref().filter(|pattern| !pattern.is_empty())
 }
 
@@ -81,16 +81,16 @@ impl ConsumerGroup {
         Self {
             id,
             epoch: GroupEpoch { number: 1, metadata_hash: 0, cause: None },
-            target_epoch: TargetEpoch { assignment_epoch: 1, assignment_timestamp: 0 },
+            target_epoch: TargetAssignmentMetadata { assignment_epoch: 1, assignment_timestamp: 0 },
             members: Map::default(),
-            matches: Map::default(),
+            resolved_regexes: Map::default(),
             targets: Map::default(),
-            holdings: Map::default(),
+            current_assignments: Map::default(),
             owners: Map::default(),
             instances: Map::default(),
-            topics: Tally::default(),
-            patterns: Tally::default(),
-            classic_protocols: Tally::default(),
+            topics: NameCounts::default(),
+            regexes: NameCounts::default(),
+            classic_protocols: NameCounts::default(),
             classic_member_count: 0,
         }
     }
@@ -98,14 +98,16 @@ impl ConsumerGroup {
     pub(crate) fn apply(&mut self, record: &ConsumerRecord) {
         match record {
             ConsumerRecord::Epoch(Some(epoch)) => self.epoch = *epoch,
-            ConsumerRecord::TargetEpoch(Some(epoch)) => self.target_epoch = epoch.clone(),
+            ConsumerRecord::TargetAssignmentMetadata(Some(epoch)) => self.target_epoch = epoch.clone(),
             // These precede the end of the group.
-            ConsumerRecord::Epoch(None) | ConsumerRecord::TargetEpoch(None) | ConsumerRecord::TopicList => {}
+            ConsumerRecord::Epoch(None)
+            | ConsumerRecord::TargetAssignmentMetadata(None)
+            | ConsumerRecord::PartitionMetadata => {}
             ConsumerRecord::Member(id, member) => self.set_member(id, member.as_ref()),
-            ConsumerRecord::Target(id, target) => drop(replace(&mut self.targets, id, target.as_ref())),
-            ConsumerRecord::Holding(id, holding) => self.set_holding(id, holding.as_ref()),
-            ConsumerRecord::Pattern(pattern, matches) => {
-                let former = replace(&mut self.matches, pattern, matches.as_ref());
+            ConsumerRecord::TargetAssignment(id, target) => drop(replace(&mut self.targets, id, target.as_ref())),
+            ConsumerRecord::CurrentAssignment(id, current) => self.set_current_assignment(id, current.as_ref()),
+            ConsumerRecord::RegularExpression(pattern, matches) => {
+                let former = replace(&mut self.resolved_regexes, pattern, matches.as_ref());
                 self.topics.add(former.iter().flat_map(|former| &former.topics), -1);
                 self.topics.add(matches.iter().flat_map(|matches| &matches.topics), 1);
             }
@@ -129,7 +131,7 @@ impl ConsumerGroup {
 
     fn count(&mut self, member: &Member, change: isize) {
         self.topics.add(&member.subscribed_topic_names, change);
-        self.patterns.add(pattern_of(member), change);
+        self.regexes.add(regex_of(member), change);
         if let Some(classic) = &member.classic_member_metadata {
             self.classic_protocols.add(classic.supported_protocols.iter().map(|protocol| &protocol.name), change);
             self.classic_member_count = self.classic_member_count.saturating_add_signed(change);
@@ -137,14 +139,14 @@ impl ConsumerGroup {
     }
 
     /// In a compacted log, a partition's new owner may appear before the old one has released it. The later record wins.
-    fn set_holding(&mut self, id: &Arc<str>, holding: Option<&Arc<Holding>>) {
-        let former = replace(&mut self.holdings, id, holding);
+    fn set_current_assignment(&mut self, id: &Arc<str>, current: Option<&Arc<CurrentAssignment>>) {
+        let former = replace(&mut self.current_assignments, id, current);
         for partition in former.iter().flat_map(|former| former.partitions()) {
-            if holding.is_none_or(|holding| holding.since(partition).is_none()) && self.owner(partition) == Some(id) {
+            if current.is_none_or(|current| current.since(partition).is_none()) && self.owner(partition) == Some(id) {
                 self.owners.remove_mut(partition);
             }
         }
-        for partition in holding.iter().flat_map(|holding| holding.partitions()) {
+        for partition in current.iter().flat_map(|current| current.partitions()) {
             if self.owner(partition) != Some(id) {
                 self.owners.insert_mut(*partition, Arc::clone(id));
             }
@@ -154,15 +156,17 @@ impl ConsumerGroup {
     /// The tombstones of all records, in an order that Kafka's loader accepts.
     pub(crate) fn tombstones(&self) -> Vec<ConsumerRecord> {
         let mut records = Vec::new();
-        // Kafka expects the tombstone of a holding even for a member that never had one.
-        let without_holding = self.members.keys().filter(|id| !self.holdings.contains_key(*id));
-        let holders = self.holdings.keys().chain(without_holding);
-        records.extend(holders.map(|id| ConsumerRecord::Holding(Arc::clone(id), None)));
-        records.extend(self.targets.keys().map(|id| ConsumerRecord::Target(Arc::clone(id), None)));
-        records.push(ConsumerRecord::TargetEpoch(None));
+        // Kafka expects the tombstone of a current assignment even for a member that never had one.
+        let unassigned = self.members.keys().filter(|id| !self.current_assignments.contains_key(*id));
+        let member_ids = self.current_assignments.keys().chain(unassigned);
+        records.extend(member_ids.map(|id| ConsumerRecord::CurrentAssignment(Arc::clone(id), None)));
+        records.extend(self.targets.keys().map(|id| ConsumerRecord::TargetAssignment(Arc::clone(id), None)));
+        records.push(ConsumerRecord::TargetAssignmentMetadata(None));
         records.extend(self.members.keys().map(|id| ConsumerRecord::Member(Arc::clone(id), None)));
-        records.extend(self.matches.keys().map(|pattern| ConsumerRecord::Pattern(Arc::clone(pattern), None)));
-        records.extend([ConsumerRecord::TopicList, ConsumerRecord::Epoch(None)]);
+        records.extend(
+            self.resolved_regexes.keys().map(|pattern| ConsumerRecord::RegularExpression(Arc::clone(pattern), None)),
+        );
+        records.extend([ConsumerRecord::PartitionMetadata, ConsumerRecord::Epoch(None)]);
         records
     }
 
@@ -188,13 +192,13 @@ impl ConsumerGroup {
         self.targets.get(member_id)
     }
 
-    pub(crate) fn holding(&self, member_id: &str) -> &Holding {
-        self.holdings.get(member_id).map_or(&NEWCOMER, |holding| holding)
+    pub(crate) fn current_assignment(&self, member_id: &str) -> &CurrentAssignment {
+        self.current_assignments.get(member_id).map_or(&INITIAL_ASSIGNMENT, |current| current)
     }
 
     /// The partitions of a member's target that are not assigned to it yet.
     pub(crate) fn missing(&self, member_id: &str) -> impl Iterator<Item = &Partition> {
-        let assigned = &self.holding(member_id).assigned;
+        let assigned = &self.current_assignment(member_id).assigned;
         self.target(member_id).iter().filter(|partition| !assigned.contains_key(partition))
     }
 
@@ -217,20 +221,20 @@ impl ConsumerGroup {
 
     /// The sorted lists of the topics that a member names, and of those that its regular expression matches.
     pub(crate) fn subscription<'a>(&'a self, member: &'a Member) -> [&'a [String]; 2] {
-        let matches = pattern_of(member).and_then(|pattern| self.matches.get(pattern));
+        let matches = regex_of(member).and_then(|pattern| self.resolved_regexes.get(pattern));
         [&member.subscribed_topic_names, matches.map_or(&[], |matches| &matches.topics)]
     }
 
     /// Finds the sender of a request. A static member must be the current holder of its instance id.
-    pub(crate) fn identify(&self, member_id: &str, instance_id: Option<&str>) -> Result<&Arc<str>, Refusal> {
-        let unknown = |message: String| Refusal::new(ErrorCode::UnknownMemberId, message);
+    pub(crate) fn find_member(&self, member_id: &str, instance_id: Option<&str>) -> Result<&Arc<str>, GroupError> {
+        let unknown = |message: String| GroupError::new(ErrorCode::UnknownMemberId, message);
         let Some(instance_id) = instance_id else {
             let found = self.members.get_key_value(member_id).map(|(id, _)| id);
             return found.ok_or_else(|| unknown(format!("Member {member_id} is not a member of group {}.", self.id)));
         };
         match self.static_member(instance_id) {
             Some(id) if **id == *member_id => Ok(id),
-            Some(id) => Err(Refusal::new(
+            Some(id) => Err(GroupError::new(
                 ErrorCode::FencedInstanceId,
                 format!("Static member {member_id} with instance id {instance_id} was fenced by member {id}."),
             )),
@@ -244,7 +248,7 @@ impl ConsumerGroup {
             "Empty"
         } else if self.needs_target() {
             "Assigning"
-        } else if self.members.keys().all(|id| self.holding(id).has_reached(self.assignment_epoch())) {
+        } else if self.members.keys().all(|id| self.current_assignment(id).has_reached(self.assignment_epoch())) {
             "Stable"
         } else {
             "Reconciling"

@@ -11,14 +11,14 @@ use dohle_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeart
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::attendance::{Arrival, Duty};
 use super::draft::Draft;
-use super::pace::{Occasion, Pace};
+use super::heartbeat_timing::{HeartbeatKind, HeartbeatTiming};
 use super::partitions::{Partitions, by_topic, of_topic};
-use super::reconciliation::{ABSENT, Holding, JOINING, Progress};
+use super::reconciliation::{CurrentAssignment, JOIN_EPOCH, MemberState, STATIC_LEAVE_EPOCH};
 use super::records::sorted;
-use super::refusal::Refusal;
+use super::sessions::{HeartbeatArrival, RebalanceStep};
 use crate::cluster_view::TopicFilter;
+use crate::error::GroupError;
 use crate::group::{Group, consumer_group};
 use crate::shard::{GroupEffects, GroupReply, GroupShard};
 
@@ -33,15 +33,15 @@ pub(crate) struct Heartbeat {
     pub(crate) client_address: IpAddr,
     pub(crate) visible: TopicFilter,
     /// Set if this stands for a held heartbeat: when that arrived, and when its hold ends.
-    pub(crate) resumes: Option<(Arrival, Instant)>,
+    pub(crate) resumes: Option<(HeartbeatArrival, Instant)>,
 }
 
-/// The permission to hold a response back.
+/// Tells the connection's task to hold a response back.
 #[derive(Debug)]
 pub(crate) struct Hold {
     pub(crate) until: Instant,
     /// Resolves if the response may be outdated.
-    pub(crate) news: oneshot::Receiver<()>,
+    pub(crate) wakeup: oneshot::Receiver<()>,
     /// The request for a newer response.
     pub(crate) resumption: Box<Heartbeat>,
 }
@@ -61,7 +61,7 @@ impl PartialEq for HeartbeatReply {
 }
 
 /// The effect of a heartbeat on its member.
-struct Outcome {
+struct HeartbeatOutcome {
     id: Arc<str>,
     reported: Option<Partitions>,
     /// Whether the request had all fields.
@@ -81,10 +81,10 @@ impl GroupShard {
         let epoch = heartbeat.request.member_epoch;
         let decided = if let Some(response) = self.extend_session(&mut heartbeat.request, now) {
             Ok(HeartbeatReply { response, hold: None })
-        } else if epoch < JOINING {
-            self.depart(heartbeat.request, now, effects).map(|response| HeartbeatReply { response, hold: None })
+        } else if epoch < JOIN_EPOCH {
+            self.consumer_leave(heartbeat.request, now, effects).map(|response| HeartbeatReply { response, hold: None })
         } else {
-            self.attend(ticket, heartbeat, now, effects)
+            self.full_heartbeat(ticket, heartbeat, now, effects)
         };
         // A response that only repeats the request reveals nothing of the log, so a slow follower need not delay it.
         let repeats =
@@ -106,13 +106,13 @@ impl GroupShard {
         if has_details(request) || request.topic_partitions.is_some() || request.instance_id.is_some() {
             return None;
         }
-        let attendance = self.attendances.get_mut(request.group_id.as_str())?;
-        let settings = attendance.metadata.as_ref()?.current_settings()?;
-        let presence = attendance.members.get_mut(request.member_id.as_str())?;
-        if presence.settled != Some((request.member_epoch, attendance.revision)) {
+        let sessions = self.sessions.get_mut(request.group_id.as_str())?;
+        let settings = sessions.metadata.as_ref()?.current_settings()?;
+        let session = sessions.members.get_mut(request.member_id.as_str())?;
+        if session.settled != Some((request.member_epoch, sessions.revision)) {
             return None;
         }
-        presence.session_end = now.instant + settings.session_timeout;
+        session.expires_at = now.instant + settings.session_timeout;
         Some(ConsumerGroupHeartbeatResponse {
             member_id: Some(std::mem::take(&mut request.member_id)),
             member_epoch: request.member_epoch,
@@ -121,23 +121,23 @@ impl GroupShard {
         })
     }
 
-    fn depart(
+    fn consumer_leave(
         &mut self,
         request: ConsumerGroupHeartbeatRequest,
         now: Now,
         effects: &mut GroupEffects,
-    ) -> Result<ConsumerGroupHeartbeatResponse, Refusal> {
+    ) -> Result<ConsumerGroupHeartbeatResponse, GroupError> {
         let mut draft = self.draft(&request.group_id, now);
         let group = consumer_group(&request.group_id, draft.former)?;
-        let id = group.identify(&request.member_id, request.instance_id.as_deref())?;
-        if request.member_epoch == ABSENT {
-            let mut holding = Holding { epoch: ABSENT, ..group.holding(id).clone() };
-            holding.revoking.clear();
-            holding.assigned.values_mut().for_each(|since| *since = JOINING);
-            draft.write_holding(id, holding);
+        let id = group.find_member(&request.member_id, request.instance_id.as_deref())?;
+        if request.member_epoch == STATIC_LEAVE_EPOCH {
+            let mut current = CurrentAssignment { epoch: STATIC_LEAVE_EPOCH, ..group.current_assignment(id).clone() };
+            current.pending_revocation.clear();
+            current.assigned.values_mut().for_each(|since| *since = JOIN_EPOCH);
+            draft.write_current_assignment(id, current);
             draft.submit(effects);
         } else {
-            draft.dismiss(&[Arc::clone(id)], "members left", effects);
+            draft.remove_members(&[Arc::clone(id)], "members left", effects);
         }
         Ok(ConsumerGroupHeartbeatResponse {
             member_id: Some(request.member_id),
@@ -146,25 +146,25 @@ impl GroupShard {
         })
     }
 
-    fn attend(
+    fn full_heartbeat(
         &mut self,
         ticket: Ticket,
         mut heartbeat: Box<Heartbeat>,
         now: Now,
         effects: &mut GroupEffects,
-    ) -> Result<HeartbeatReply, Refusal> {
+    ) -> Result<HeartbeatReply, GroupError> {
         let mut draft = self.draft(&heartbeat.request.group_id, now);
         draft.visible = heartbeat.visible.clone();
         let outcome = draft.decide(&mut heartbeat)?;
         let converted = matches!(draft.former, Some(Group::Classic(_))).then(|| Arc::clone(&draft.group.id));
         if converted.is_some() {
-            draft.keep_all_alive(effects);
+            draft.restart_all_sessions(effects);
         }
         let reply = draft.respond(ticket, heartbeat, &outcome, effects);
         draft.submit(effects);
-        let (groups, mut turn) = self.split(now, effects);
+        let (groups, mut context) = self.split(now, effects);
         if let Some(Group::Classic(classic)) = converted.and_then(|id| groups.get_mut(&id)) {
-            classic.ask_waiting_members_to_rejoin(&mut turn);
+            classic.ask_waiting_members_to_rejoin(&mut context);
         }
         Ok(reply)
     }
@@ -172,7 +172,7 @@ impl GroupShard {
 
 impl Draft<'_> {
     /// Takes the optional fields out of the request.
-    fn decide(&mut self, heartbeat: &mut Heartbeat) -> Result<Outcome, Refusal> {
+    fn decide(&mut self, heartbeat: &mut Heartbeat) -> Result<HeartbeatOutcome, GroupError> {
         let request = &mut heartbeat.request;
         let reported: Option<Partitions> = (request.topic_partitions.take())
             .map(|topics| topics.iter().flat_map(|topic| of_topic(topic.topic_id, &topic.partitions)).collect());
@@ -180,18 +180,18 @@ impl Draft<'_> {
         let has_subscription = request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
         let has_details = has_details(request);
         let id = match request.member_epoch {
-            JOINING => self.admit(request)?,
-            _ => self.recognize(heartbeat, reported.as_ref())?,
+            JOIN_EPOCH => self.admit_member(request)?,
+            _ => self.validate_member(heartbeat, reported.as_ref())?,
         };
         // A client with a new address has lost its connection, and sends all details again.
         if has_details || (self.group.classic_member_count > 0 && self.group.is_classic(&id)) {
             self.update_member(&id, heartbeat)?;
         }
-        self.follow_metadata();
+        self.refresh_metadata();
         self.update_epoch();
         self.update_target();
         let has_other_assignment = self.reconcile(&id, reported.as_ref());
-        Ok(Outcome {
+        Ok(HeartbeatOutcome {
             id,
             is_complete: has_timeout && has_subscription && reported.is_some(),
             reported,
@@ -199,63 +199,63 @@ impl Draft<'_> {
         })
     }
 
-    fn admit(&mut self, request: &ConsumerGroupHeartbeatRequest) -> Result<Arc<str>, Refusal> {
+    fn admit_member(&mut self, request: &ConsumerGroupHeartbeatRequest) -> Result<Arc<str>, GroupError> {
         if let Some(Group::Classic(classic)) = self.former {
             self.upgrade(classic)?;
         }
-        self.check_room(&request.member_id)?;
+        self.check_group_size(&request.member_id)?;
         let id: Arc<str> = request.member_id.as_str().into();
         if let Some(instance_id) = &request.instance_id
             && let Some(holder) = self.group.static_member(instance_id).cloned()
         {
             // Unlike Kafka, this lets the holder itself join again: the response to its join may have been lost.
-            if self.group.holding(&holder).epoch == ABSENT || self.group.is_classic(&holder) {
+            if self.group.current_assignment(&holder).epoch == STATIC_LEAVE_EPOCH || self.group.is_classic(&holder) {
                 self.replace_member(&holder, &id);
             } else if holder != id {
                 let message = format!(
                     "Static member {id} with instance id {instance_id} cannot join the group because the instance id is \
                      owned by {holder} member."
                 );
-                return Err(Refusal::new(ErrorCode::UnreleasedInstanceId, message));
+                return Err(GroupError::new(ErrorCode::UnreleasedInstanceId, message));
             }
         }
         Ok(id)
     }
 
-    fn recognize(&self, heartbeat: &Heartbeat, reported: Option<&Partitions>) -> Result<Arc<str>, Refusal> {
+    fn validate_member(&self, heartbeat: &Heartbeat, reported: Option<&Partitions>) -> Result<Arc<str>, GroupError> {
         let request = &heartbeat.request;
         if self.former.is_none() {
             let message = format!("Consumer group {} not found.", request.group_id);
-            return Err(Refusal::new(ErrorCode::GroupIdNotFound, message));
+            return Err(GroupError::new(ErrorCode::GroupIdNotFound, message));
         }
         let group = consumer_group(&request.group_id, self.former)?;
-        self.check_room(&request.member_id)?;
-        let id = group.identify(&request.member_id, request.instance_id.as_deref())?;
+        self.check_group_size(&request.member_id)?;
+        let id = group.find_member(&request.member_id, request.instance_id.as_deref())?;
         if let Some((arrival, _)) = heartbeat.resumes {
-            // The client may have sent another heartbeat over a new connection. News on the old one would never reach it.
-            let latest = self.attendances.get(&group.id).and_then(|attendance| attendance.members.get(id)?.latest);
+            // The client may have sent another heartbeat over a new connection. A response on the old one would never reach it.
+            let latest = self.sessions.get(&group.id).and_then(|sessions| sessions.members.get(id)?.latest);
             if latest.is_none_or(|(latest, _)| latest != arrival) {
                 return Err(ErrorCode::CoordinatorLoadInProgress.into());
             }
         }
-        let (holding, sent) = (group.holding(id), request.member_epoch);
+        let (current, sent) = (group.current_assignment(id), request.member_epoch);
         let has_missed_response = || {
-            let is_assigned = |reported: &Partitions| reported.iter().all(|it| holding.assigned.contains_key(it));
-            sent < holding.epoch && sent == holding.previous_epoch && reported.is_some_and(is_assigned)
+            let is_assigned = |reported: &Partitions| reported.iter().all(|it| current.assigned.contains_key(it));
+            sent < current.epoch && sent == current.previous_epoch && reported.is_some_and(is_assigned)
         };
-        if sent == holding.epoch || has_missed_response() {
+        if sent == current.epoch || has_missed_response() {
             return Ok(Arc::clone(id));
         }
         let message = format!(
             "The consumer group member has a {} member epoch ({sent}) than the one known by the group coordinator ({}). \
              The member must abandon all its partitions and rejoin.",
-            if sent > holding.epoch { "greater" } else { "smaller" },
-            holding.epoch
+            if sent > current.epoch { "greater" } else { "smaller" },
+            current.epoch
         );
-        Err(Refusal::new(ErrorCode::FencedMemberEpoch, message))
+        Err(GroupError::new(ErrorCode::FencedMemberEpoch, message))
     }
 
-    fn update_member(&mut self, id: &Arc<str>, heartbeat: &mut Heartbeat) -> Result<(), Refusal> {
+    fn update_member(&mut self, id: &Arc<str>, heartbeat: &mut Heartbeat) -> Result<(), GroupError> {
         let (request, mut member) = (&mut heartbeat.request, self.member(id));
         member.instance_id = request.instance_id.clone().or(member.instance_id);
         member.rack_id = request.rack_id.take().or(member.rack_id);
@@ -277,71 +277,71 @@ impl Draft<'_> {
         &mut self,
         ticket: Ticket,
         mut heartbeat: Box<Heartbeat>,
-        outcome: &Outcome,
+        outcome: &HeartbeatOutcome,
         effects: &mut GroupEffects,
     ) -> HeartbeatReply {
         let (id, now, next_target) = (&outcome.id, self.now.instant, self.next_target());
         let (group, sent_epoch) = (&*self.group, heartbeat.request.member_epoch);
-        let holding = group.holding(id);
-        let attendance = self.attendances.entry(Arc::clone(&group.id)).or_default();
-        let revision = attendance.revision;
-        let presence = attendance.of(id, now);
-        let arrival = heartbeat.resumes.map_or(Arrival { ticket, at: now }, |(arrival, _)| arrival);
+        let current = group.current_assignment(id);
+        let sessions = self.sessions.entry(Arc::clone(&group.id)).or_default();
+        let revision = sessions.revision;
+        let session = sessions.of(id, now);
+        let arrival = heartbeat.resumes.map_or(HeartbeatArrival { ticket, at: now }, |(arrival, _)| arrival);
 
-        presence.session_end = arrival.at + self.settings.session_timeout;
-        if holding.progress != Progress::Revoking {
-            presence.duty = None;
-        } else if outcome.has_other_assignment || presence.duty.is_none() {
-            presence.duty = Some((Duty::Revoke, now + group.rebalance_timeout(id)));
+        session.expires_at = arrival.at + self.settings.session_timeout;
+        if current.state != MemberState::UnrevokedPartitions {
+            session.pending_step = None;
+        } else if outcome.has_other_assignment || session.pending_step.is_none() {
+            session.pending_step = Some((RebalanceStep::Revoke, now + group.rebalance_timeout(id)));
         }
-        presence.arm(&group.id, id, effects);
-        let is_assignment = |reported: &Partitions| reported.iter().eq(holding.assigned.keys());
-        presence.has_acknowledged =
-            !outcome.has_other_assignment && outcome.reported.as_ref().map_or(presence.has_acknowledged, is_assignment);
+        session.schedule_timer(&group.id, id, effects);
+        let is_assignment = |reported: &Partitions| reported.iter().eq(current.assigned.keys());
+        session.has_acknowledged =
+            !outcome.has_other_assignment && outcome.reported.as_ref().map_or(session.has_acknowledged, is_assignment);
 
-        let pace = Pace {
+        let timing = HeartbeatTiming {
             settings: self.settings,
             holds_heartbeats: self.config.holds_heartbeats,
-            occasion: match (heartbeat.resumes, presence.latest) {
-                (Some((_, until)), _) => Occasion::Resumed { remaining: until - now },
-                _ if sent_epoch == JOINING => Occasion::Join,
+            kind: match (heartbeat.resumes, session.latest) {
+                (Some((_, until)), _) => HeartbeatKind::Resumed { remaining: until - now },
+                _ if sent_epoch == JOIN_EPOCH => HeartbeatKind::Join,
                 (_, Some((previous, announced))) if !outcome.is_complete => {
-                    Occasion::Regular { elapsed: now - previous.at, announced }
+                    HeartbeatKind::Regular { elapsed: now - previous.at, announced }
                 }
-                _ => Occasion::Recovery,
+                _ => HeartbeatKind::Recovery,
             },
             next_target,
-            awaits_partitions: holding.progress == Progress::Awaiting,
+            awaits_partitions: current.state == MemberState::UnreleasedPartitions,
             has_classic_members: group.classic_member_count > 0,
         };
-        presence.latest = Some((arrival, pace.interval()));
-        presence.hold = None;
+        session.latest = Some((arrival, timing.interval()));
+        session.hold = None;
         let is_settled =
-            presence.has_acknowledged && next_target.is_none() && holding.has_reached(group.assignment_epoch());
-        presence.settled = (is_settled && !pace.holds_heartbeats).then_some((holding.epoch, revision));
+            session.has_acknowledged && next_target.is_none() && current.has_reached(group.assignment_epoch());
+        session.settled = (is_settled && !timing.holds_heartbeats).then_some((current.epoch, revision));
         let needs_assignment = outcome.is_complete || outcome.has_other_assignment;
-        let sends_assignment = presence.sends_assignment(needs_assignment, pace.interval(), now);
+        let sends_assignment = session.sends_assignment(needs_assignment, timing.interval(), now);
         let response = ConsumerGroupHeartbeatResponse {
             member_id: Some(heartbeat.request.member_id.clone()),
-            member_epoch: holding.epoch,
-            heartbeat_interval_ms: interval_ms(pace.interval()),
-            assignment: sends_assignment.then(|| assignment_of(holding)),
+            member_epoch: current.epoch,
+            heartbeat_interval_ms: interval_ms(timing.interval()),
+            assignment: sends_assignment.then(|| assignment_of(current)),
             ..Default::default()
         };
         // A member needs its epoch to fetch offsets, unless it has no partitions yet.
-        let needs_epoch = holding.epoch != sent_epoch && !(pace.is_waiting() && holding.assigned.is_empty());
-        let may_wait = presence.has_acknowledged && !needs_epoch;
-        let Some(until) = pace.hold().filter(|_| may_wait).map(|hold| now + hold) else {
+        let needs_epoch = current.epoch != sent_epoch && !(timing.is_waiting() && current.assigned.is_empty());
+        let may_wait = session.has_acknowledged && !needs_epoch;
+        let Some(until) = timing.hold().filter(|_| may_wait).map(|hold| now + hold) else {
             return HeartbeatReply { response, hold: None };
         };
-        let (signal, news) = oneshot::channel();
-        presence.hold = Some((until, signal));
-        if pace.awaits_partitions {
-            attendance.await_missing(group, id);
+        let (signal, wakeup) = oneshot::channel();
+        session.hold = Some((until, signal));
+        if timing.awaits_partitions {
+            sessions.await_missing(group, id);
         }
-        heartbeat.request.member_epoch = holding.epoch;
+        heartbeat.request.member_epoch = current.epoch;
         heartbeat.resumes = Some((arrival, until));
-        HeartbeatReply { response, hold: Some(Hold { until, news, resumption: heartbeat }) }
+        HeartbeatReply { response, hold: Some(Hold { until, wakeup, resumption: heartbeat }) }
     }
 }
 
@@ -358,8 +358,8 @@ fn interval_ms(interval: Duration) -> i32 {
     i32::try_from(interval.as_millis()).unwrap_or(i32::MAX)
 }
 
-fn assignment_of(holding: &Holding) -> Assignment {
+fn assignment_of(current: &CurrentAssignment) -> Assignment {
     let topics =
-        by_topic(holding.assigned.keys()).map(|(topic_id, partitions)| TopicPartitions { topic_id, partitions });
+        by_topic(current.assigned.keys()).map(|(topic_id, partitions)| TopicPartitions { topic_id, partitions });
     Assignment { topic_partitions: topics.collect() }
 }

@@ -7,16 +7,16 @@ use std::sync::Arc;
 use regex::Regex;
 
 use super::draft::Draft;
-use super::patterns;
-use super::records::{ConsumerRecord, Matches, sorted};
-use super::refusal::Refusal;
+use super::records::{ConsumerRecord, ResolvedRegex, sorted};
+use super::regular_expressions;
 use crate::cluster_view::MetadataChange;
 use crate::config::GroupSettings;
+use crate::error::GroupError;
 use crate::shard::GroupShard;
 
 /// What a group knows of the metadata, besides its records.
 #[derive(Debug)]
-pub(crate) struct FollowedMetadata {
+pub(crate) struct KnownMetadata {
     settings: GroupSettings,
     /// The changes since then. They do not pile up, because a group without heartbeats loses its members.
     changes: Vec<Arc<MetadataChange>>,
@@ -24,7 +24,7 @@ pub(crate) struct FollowedMetadata {
     has_hidden_matches: bool,
 }
 
-impl FollowedMetadata {
+impl KnownMetadata {
     /// The group's settings, unless anything has changed.
     pub(super) fn current_settings(&self) -> Option<GroupSettings> {
         self.changes.is_empty().then_some(self.settings)
@@ -33,22 +33,22 @@ impl FollowedMetadata {
 
 /// Whether the group of a draft reflects the current metadata.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum MetadataCheck {
-    Needless,
+pub(super) enum MetadataRefresh {
+    NotNeeded,
     Due,
     Done,
 }
 
 impl GroupShard {
-    /// Has every group take up a change at its next heartbeat.
+    /// Notes a change, which each group applies at its next heartbeat.
     pub(crate) fn metadata_changed(&mut self, change: &Arc<MetadataChange>) {
         self.topic_hashes.forget(change);
-        for attendance in self.attendances.values_mut() {
-            if let Some(followed) = &mut attendance.metadata {
-                followed.changes.push(Arc::clone(change));
+        for sessions in self.sessions.values_mut() {
+            if let Some(known) = &mut sessions.metadata {
+                known.changes.push(Arc::clone(change));
             }
             if self.config.holds_heartbeats {
-                attendance.wake_any();
+                sessions.wake_any();
             }
         }
     }
@@ -59,21 +59,21 @@ impl Draft<'_> {
         self.hashes.of_all(self.group.topics.names(), self.cluster)
     }
 
-    /// Takes up the changes of the metadata since the last call for this group.
-    pub(super) fn follow_metadata(&mut self) {
-        if self.metadata != MetadataCheck::Due {
+    /// Applies the changes of the metadata since the last call for this group.
+    pub(super) fn refresh_metadata(&mut self) {
+        if self.metadata != MetadataRefresh::Due {
             return;
         }
-        self.metadata = MetadataCheck::Done;
-        let followed = self.attendances.get(&self.group.id).and_then(|attendance| attendance.metadata.as_ref());
-        let changes = followed.map(|followed| followed.changes.clone());
-        let has_hidden_matches = followed.is_some_and(|followed| followed.has_hidden_matches);
+        self.metadata = MetadataRefresh::Done;
+        let known = self.sessions.get(&self.group.id).and_then(|sessions| sessions.metadata.as_ref());
+        let changes = known.map(|known| known.changes.clone());
+        let has_hidden_matches = known.is_some_and(|known| known.has_hidden_matches);
         let has_changed = match changes {
             Some(changes) if !(has_hidden_matches && changes.iter().any(|change| change.acls)) => {
                 self.has_hidden_matches |= has_hidden_matches;
-                self.follow_changes(&changes)
+                self.apply_metadata_changes(&changes)
             }
-            _ => self.match_patterns(None) || self.has_other_hash(),
+            _ => self.resolve_all_regexes(None) || self.has_other_hash(),
         };
         if has_changed {
             self.cause.get_or_insert("subscribed topics changed");
@@ -81,13 +81,13 @@ impl Draft<'_> {
     }
 
     /// Returns whether the changes concern the group's topics.
-    fn follow_changes(&mut self, changes: &[Arc<MetadataChange>]) -> bool {
+    fn apply_metadata_changes(&mut self, changes: &[Arc<MetadataChange>]) -> bool {
         let topics = || changes.iter().flat_map(|change| &change.topics).map(|name| name.as_str());
         // The sender may have lost the right to see a match.
-        let matches = changes.iter().any(|change| change.acls).then(|| self.group.matches.clone());
+        let matches = changes.iter().any(|change| change.acls).then(|| self.group.resolved_regexes.clone());
         let matched = matches.iter().flat_map(|matches| matches.values()).flat_map(|matches| &matches.topics);
         let names: BTreeSet<&str> = topics().chain(matched.map(String::as_str)).collect();
-        if !names.is_empty() && self.match_patterns(Some(&names)) {
+        if !names.is_empty() && self.resolve_all_regexes(Some(&names)) {
             return true;
         }
         let has_other_racks = changes.iter().any(|change| change.racks);
@@ -98,14 +98,14 @@ impl Draft<'_> {
         self.metadata_hash() != self.group.epoch.metadata_hash
     }
 
-    /// Does [`Self::match_topics`] for all expressions of the group.
-    fn match_patterns(&mut self, changed: Option<&BTreeSet<&str>>) -> bool {
+    /// Does [`Self::resolve_regex`] for all expressions of the group.
+    fn resolve_all_regexes(&mut self, changed: Option<&BTreeSet<&str>>) -> bool {
         let mut is_other = false;
-        for pattern in self.group.patterns.clone().names() {
+        for pattern in self.group.regexes.clone().names() {
             // Compiled expressions are not kept: a short one may take megabytes.
-            match patterns::compile(pattern) {
-                Ok(compiled) => is_other |= self.match_topics(pattern, &compiled, changed),
-                Err(Refusal { message: error, .. }) => {
+            match regular_expressions::compile(pattern) {
+                Ok(compiled) => is_other |= self.resolve_regex(pattern, &compiled, changed),
+                Err(GroupError { message: error, .. }) => {
                     tracing::warn!(group_id = %self.group.id, error, "a stored subscription does not follow new topics");
                 }
             }
@@ -115,8 +115,8 @@ impl Draft<'_> {
 
     /// Matches an expression against the topics that the sender may see: the `changed` ones, or all. Returns whether that changes
     /// any subscription.
-    pub(super) fn match_topics(&mut self, pattern: &str, compiled: &Regex, changed: Option<&BTreeSet<&str>>) -> bool {
-        let known = self.group.matches.get(pattern).map(|known| &known.topics);
+    pub(super) fn resolve_regex(&mut self, pattern: &str, compiled: &Regex, changed: Option<&BTreeSet<&str>>) -> bool {
+        let known = self.group.resolved_regexes.get(pattern).map(|known| &known.topics);
         let scope = known.zip(changed);
         let mut topics = match scope {
             Some((_, changed)) => {
@@ -139,20 +139,20 @@ impl Draft<'_> {
         let is_other = known.map_or(!topics.is_empty(), |known| *known != topics);
         if is_other || known.is_none() {
             // With the lowest version of the metadata, a Kafka that takes the group over matches the expression again.
-            let matches = Matches { topics, version: 0, timestamp: self.now.wall_ms };
-            self.write(ConsumerRecord::Pattern(pattern.into(), Some(Arc::new(matches))));
+            let matches = ResolvedRegex { topics, version: 0, timestamp: self.now.wall_ms };
+            self.write(ConsumerRecord::RegularExpression(pattern.into(), Some(Arc::new(matches))));
         }
         is_other
     }
 
     /// Remembers what the decision has learned of the metadata.
-    pub(super) fn note_followed_metadata(&mut self) {
-        let Some(attendance) = self.attendances.get_mut(&self.group.id) else { return };
+    pub(super) fn remember_metadata(&mut self) {
+        let Some(sessions) = self.sessions.get_mut(&self.group.id) else { return };
         let (settings, has_hidden_matches) = (self.settings, self.has_hidden_matches);
-        if self.metadata == MetadataCheck::Done {
-            attendance.metadata = Some(FollowedMetadata { settings, changes: Vec::new(), has_hidden_matches });
-        } else if let Some(followed) = &mut attendance.metadata {
-            followed.has_hidden_matches |= has_hidden_matches;
+        if self.metadata == MetadataRefresh::Done {
+            sessions.metadata = Some(KnownMetadata { settings, changes: Vec::new(), has_hidden_matches });
+        } else if let Some(known) = &mut sessions.metadata {
+            known.has_hidden_matches |= has_hidden_matches;
         }
     }
 }

@@ -7,16 +7,16 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::records::embedded::ConsumerProtocolAssignment;
 use dohle_protocol::records::group::group_metadata_value::MemberMetadata;
 
+use super::consumer_protocol;
 use super::draft::Draft;
-use super::embedded;
 use super::partitions::Partitions;
-use super::reconciliation::{Holding, NEWCOMER};
-use super::records::{ConsumerRecord, GroupEpoch, Member, TargetEpoch};
-use super::refusal::Refusal;
+use super::reconciliation::{CurrentAssignment, INITIAL_ASSIGNMENT};
+use super::records::{ConsumerRecord, GroupEpoch, Member, TargetAssignmentMetadata};
 use crate::classic::group::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, GroupState};
 use crate::classic::member::{Member as ClassicMember, Protocol};
+use crate::error::GroupError;
 use crate::records::GroupRecord;
-use crate::shard::{GroupEffects, Turn};
+use crate::shard::{Context, GroupEffects};
 
 const CHANGED_PROTOCOL: &str = "the group changed its protocol";
 
@@ -25,7 +25,7 @@ impl Draft<'_> {
     ///
     /// # Errors
     /// `GROUP_ID_NOT_FOUND`, with the obstacle.
-    pub(super) fn upgrade(&mut self, classic: &ClassicGroup) -> Result<(), Refusal> {
+    pub(super) fn upgrade(&mut self, classic: &ClassicGroup) -> Result<(), GroupError> {
         self.records.push(GroupRecord::Group { group_id: Arc::clone(&classic.id), value: None });
         let converted = if classic.state == GroupState::Empty {
             return Ok(());
@@ -40,11 +40,11 @@ impl Draft<'_> {
         };
         converted.map_err(|obstacle| {
             let message = format!("Cannot upgrade classic group {} to consumer group because {obstacle}.", classic.id);
-            Refusal::new(ErrorCode::GroupIdNotFound, message)
+            GroupError::new(ErrorCode::GroupIdNotFound, message)
         })?;
         let (number, metadata_hash) = (classic.generation_id, self.metadata_hash());
         self.write(ConsumerRecord::Epoch(Some(GroupEpoch { number, metadata_hash, cause: classic.last_rebalance })));
-        self.write(ConsumerRecord::TargetEpoch(Some(TargetEpoch {
+        self.write(ConsumerRecord::TargetAssignmentMetadata(Some(TargetAssignmentMetadata {
             assignment_epoch: number,
             assignment_timestamp: 0,
         })));
@@ -64,7 +64,7 @@ impl Draft<'_> {
             let assignment: ConsumerProtocolAssignment = if old.assignment.is_empty() {
                 Default::default()
             } else {
-                embedded::decode(&old.assignment).ok_or(MALFORMED)?
+                consumer_protocol::decode(&old.assignment).ok_or(MALFORMED)?
             };
             if assignment.user_data.as_ref().is_some_and(|data| !data.is_empty()) {
                 return Err(
@@ -74,31 +74,36 @@ impl Draft<'_> {
             }
             let chosen = old.protocols.iter().find(|protocol| Some(&protocol.name) == classic.protocol_name.as_ref());
             let protocol = chosen.or(old.protocols.first()).ok_or(MALFORMED)?;
-            let subscription = embedded::decode(&protocol.metadata).ok_or(MALFORMED)?;
-            claims.push((id, embedded::owned(&subscription, self.cluster)));
+            let subscription = consumer_protocol::decode(&protocol.metadata).ok_or(MALFORMED)?;
+            claims.push((id, consumer_protocol::owned(&subscription, self.cluster)));
             let member = Member {
                 instance_id: old.instance_id.clone(),
                 client_id: old.client_id.clone(),
                 client_host: old.client_host.clone(),
                 rebalance_timeout_ms: old.rebalance_timeout_ms,
-                ..embedded::classic_member(self.member(id), subscription, &old.protocols, old.session_timeout_ms)
+                ..consumer_protocol::classic_member(
+                    self.member(id),
+                    subscription,
+                    &old.protocols,
+                    old.session_timeout_ms,
+                )
             };
-            let target = self.unowned(embedded::assigned(&assignment, self.cluster));
+            let target = self.unowned(consumer_protocol::assigned(&assignment, self.cluster));
             let assigned = target.iter().map(|partition| (*partition, epoch)).collect();
             self.write_member(
                 id,
                 member,
                 target,
-                Holding { epoch, previous_epoch: epoch, assigned, ..NEWCOMER.clone() },
+                CurrentAssignment { epoch, previous_epoch: epoch, assigned, ..INITIAL_ASSIGNMENT.clone() },
             );
         }
         // During a rebalance, a cooperative consumer may still read partitions that are in no assignment.
         for (id, claimed) in claims {
             let claimed = self.unowned(claimed);
             if !claimed.is_empty() {
-                let mut holding = self.group.holding(id).clone();
-                holding.assigned.extend(claimed.into_iter().map(|partition| (partition, epoch)));
-                self.write_holding(id, holding);
+                let mut current = self.group.current_assignment(id).clone();
+                current.assigned.extend(claimed.into_iter().map(|partition| (partition, epoch)));
+                self.write_current_assignment(id, current);
                 self.cause = Some(CHANGED_PROTOCOL);
             }
         }
@@ -127,14 +132,14 @@ impl Draft<'_> {
         }
         classic.start_stable(group.epoch.number);
         let mut value = classic.to_value(|member| member.assignment.clone());
-        let mut turn = Turn { config: self.config, now: self.now, effects };
-        classic.resume(&mut turn);
+        let mut context = Context { config: self.config, now: self.now, effects };
+        classic.resume(&mut context);
         let has_target = |id: &Arc<str>| {
-            let holding = group.holding(id);
-            holding.revoking.is_empty() && holding.assigned.keys().eq(group.target(id))
+            let current = group.current_assignment(id);
+            current.pending_revocation.is_empty() && current.assigned.keys().eq(group.target(id))
         };
         if self.cause.is_some() || group.needs_target() || !group.members.keys().all(has_target) {
-            classic.prepare_rebalance(&mut turn, CHANGED_PROTOCOL);
+            classic.prepare_rebalance(&mut context, CHANGED_PROTOCOL);
             // The record cannot express a rebalance. With a member whose session expires at once, the next coordinator starts
             // one, too, and no partition stays without an owner.
             value.members.push(MemberMetadata {
@@ -154,7 +159,7 @@ impl Draft<'_> {
         let classic = member.classic_member_metadata.clone().expect("only classic members are left");
         let subscription = classic.supported_protocols.first().map(|first| first.metadata.clone()).unwrap_or_default();
         let protocols = classic.supported_protocols.into_iter();
-        let held: Partitions = self.group.holding(id).partitions().copied().collect();
+        let held: Partitions = self.group.current_assignment(id).partitions().copied().collect();
         ClassicMember {
             id: Arc::clone(id),
             instance_id: member.instance_id.clone(),
@@ -165,7 +170,7 @@ impl Draft<'_> {
             protocols: protocols
                 .map(|protocol| Protocol { name: protocol.name, metadata: protocol.metadata })
                 .collect(),
-            assignment: embedded::encode_assignment(&held, &subscription, self.cluster),
+            assignment: consumer_protocol::encode_assignment(&held, &subscription, self.cluster),
             awaiting_join: None,
             awaiting_sync: None,
             is_new: false,

@@ -21,12 +21,12 @@ impl ConsumerGroup {
         if !expects_generations && !commit.knows_member_epochs {
             return Err(ErrorCode::UnsupportedVersion);
         }
-        let holding = self.holding(&commit.member_id);
+        let current = self.current_assignment(&commit.member_id);
         let has_kept = |topic: &CommitTopic| {
             let mut partitions = topic.partitions.iter();
-            partitions.all(|it| holding.since(&(topic.topic_id, it.partition)).is_some_and(|since| since <= epoch))
+            partitions.all(|it| current.since(&(topic.topic_id, it.partition)).is_some_and(|since| since <= epoch))
         };
-        if epoch == holding.epoch || (epoch < holding.epoch && commit.topics.iter().all(has_kept)) {
+        if epoch == current.epoch || (epoch < current.epoch && commit.topics.iter().all(has_kept)) {
             return Ok(());
         }
         Err(if expects_generations { ErrorCode::IllegalGeneration } else { ErrorCode::StaleMemberEpoch })
@@ -37,9 +37,9 @@ impl ConsumerGroup {
         let id = match &fetch.member_id {
             None if fetch.member_epoch < 0 => return Ok(()),
             None => return Err(ErrorCode::UnknownMemberId),
-            Some(member_id) => self.identify(member_id, None)?,
+            Some(member_id) => self.find_member(member_id, None)?,
         };
-        if self.holding(id).epoch == fetch.member_epoch {
+        if self.current_assignment(id).epoch == fetch.member_epoch {
             return Ok(());
         }
         Err(if self.is_classic(id) { ErrorCode::IllegalGeneration } else { ErrorCode::StaleMemberEpoch })

@@ -9,27 +9,27 @@ use dohle_protocol::records::decode_versioned;
 use dohle_protocol::records::group::consumer_group_current_member_assignment_value::TopicPartitions;
 use dohle_protocol::records::group::consumer_group_target_assignment_member_value::TopicPartition;
 use dohle_protocol::records::group::{
-    ConsumerGroupCurrentMemberAssignmentKey as HoldingKey, ConsumerGroupCurrentMemberAssignmentValue as HoldingValue,
-    ConsumerGroupMemberMetadataKey as MemberKey, ConsumerGroupMemberMetadataValue,
-    ConsumerGroupMetadataKey as EpochKey, ConsumerGroupMetadataValue as EpochValue,
-    ConsumerGroupPartitionMetadataKey as TopicListKey, ConsumerGroupRegularExpressionKey as PatternKey,
-    ConsumerGroupRegularExpressionValue, ConsumerGroupTargetAssignmentMemberKey as TargetKey,
-    ConsumerGroupTargetAssignmentMemberValue as TargetValue,
-    ConsumerGroupTargetAssignmentMetadataKey as TargetEpochKey, ConsumerGroupTargetAssignmentMetadataValue,
+    ConsumerGroupCurrentMemberAssignmentKey as CurrentAssignmentKey,
+    ConsumerGroupCurrentMemberAssignmentValue as CurrentAssignmentValue, ConsumerGroupMemberMetadataKey as MemberKey,
+    ConsumerGroupMemberMetadataValue, ConsumerGroupMetadataKey as EpochKey, ConsumerGroupMetadataValue as EpochValue,
+    ConsumerGroupPartitionMetadataKey as PartitionMetadataKey,
+    ConsumerGroupRegularExpressionKey as RegularExpressionKey, ConsumerGroupRegularExpressionValue,
+    ConsumerGroupTargetAssignmentMemberKey as TargetKey, ConsumerGroupTargetAssignmentMemberValue as TargetValue,
+    ConsumerGroupTargetAssignmentMetadataKey as TargetMetadataKey, ConsumerGroupTargetAssignmentMetadataValue,
 };
 use dohle_protocol::{DecodeError, Message, Reader, Writer};
 
 use super::partitions::{Partition, Partitions, by_topic, of_topic};
-use super::reconciliation::{Holding, Progress};
+use super::reconciliation::{CurrentAssignment, MemberState};
 
 /// A member's description of itself. The names of its topics are sorted and distinct.
 pub(crate) type Member = ConsumerGroupMemberMetadataValue;
 
 /// The sorted names of the topics that match a regular expression.
-pub(crate) type Matches = ConsumerGroupRegularExpressionValue;
+pub(crate) type ResolvedRegex = ConsumerGroupRegularExpressionValue;
 
 /// The group epoch for which the target was computed, and when.
-pub(crate) type TargetEpoch = ConsumerGroupTargetAssignmentMetadataValue;
+pub(crate) type TargetAssignmentMetadata = ConsumerGroupTargetAssignmentMetadataValue;
 
 /// The epoch of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,12 +47,12 @@ pub(crate) enum ConsumerRecord {
     /// Its tombstone ends the group.
     Epoch(Option<GroupEpoch>),
     /// Kafka 4.0 stored the topics instead of their hash. The value is never read, and only the tombstone is written.
-    TopicList,
+    PartitionMetadata,
     Member(Arc<str>, Option<Arc<Member>>),
-    TargetEpoch(Option<TargetEpoch>),
-    Target(Arc<str>, Option<Arc<Partitions>>),
-    Holding(Arc<str>, Option<Arc<Holding>>),
-    Pattern(Arc<str>, Option<Arc<Matches>>),
+    TargetAssignmentMetadata(Option<TargetAssignmentMetadata>),
+    TargetAssignment(Arc<str>, Option<Arc<Partitions>>),
+    CurrentAssignment(Arc<str>, Option<Arc<CurrentAssignment>>),
+    RegularExpression(Arc<str>, Option<Arc<ResolvedRegex>>),
 }
 
 impl ConsumerRecord {
@@ -60,12 +60,12 @@ impl ConsumerRecord {
         matches!(
             self,
             Self::Epoch(None)
-                | Self::TopicList
+                | Self::PartitionMetadata
                 | Self::Member(_, None)
-                | Self::TargetEpoch(None)
-                | Self::Target(_, None)
-                | Self::Holding(_, None)
-                | Self::Pattern(_, None)
+                | Self::TargetAssignmentMetadata(None)
+                | Self::TargetAssignment(_, None)
+                | Self::CurrentAssignment(_, None)
+                | Self::RegularExpression(_, None)
         )
     }
 
@@ -76,16 +76,20 @@ impl ConsumerRecord {
                 let stored = epoch.map(|epoch| EpochValue { epoch: epoch.number, metadata_hash: epoch.metadata_hash });
                 (EpochKey::TYPE, None, write(stored.as_ref(), value))
             }
-            Self::TopicList => (TopicListKey::TYPE, None, false),
+            Self::PartitionMetadata => (PartitionMetadataKey::TYPE, None, false),
             Self::Member(id, member) => (MemberKey::TYPE, Some(id), write(member.as_deref(), value)),
-            Self::TargetEpoch(epoch) => (TargetEpochKey::TYPE, None, write(epoch.as_ref(), value)),
-            Self::Target(id, target) => {
+            Self::TargetAssignmentMetadata(epoch) => (TargetMetadataKey::TYPE, None, write(epoch.as_ref(), value)),
+            Self::TargetAssignment(id, target) => {
                 (TargetKey::TYPE, Some(id), write(target.as_deref().map(target_value).as_ref(), value))
             }
-            Self::Holding(id, holding) => {
-                (HoldingKey::TYPE, Some(id), write(holding.as_deref().map(holding_value).as_ref(), value))
+            Self::CurrentAssignment(id, current) => (
+                CurrentAssignmentKey::TYPE,
+                Some(id),
+                write(current.as_deref().map(current_assignment_value).as_ref(), value),
+            ),
+            Self::RegularExpression(pattern, matches) => {
+                (RegularExpressionKey::TYPE, Some(pattern), write(matches.as_deref(), value))
             }
-            Self::Pattern(pattern, matches) => (PatternKey::TYPE, Some(pattern), write(matches.as_deref(), value)),
         };
         key.int16(kind);
         key.string(group_id, false);
@@ -110,24 +114,26 @@ impl ConsumerRecord {
                 };
                 (EpochKey::decode(key, 0)?.group_id, Self::Epoch(read(value)?.map(epoch)))
             }
-            TopicListKey::TYPE => (TopicListKey::decode(key, 0)?.group_id, Self::TopicList),
+            PartitionMetadataKey::TYPE => (PartitionMetadataKey::decode(key, 0)?.group_id, Self::PartitionMetadata),
             MemberKey::TYPE => {
                 let key = MemberKey::decode(key, 0)?;
                 (key.group_id, Self::Member(key.member_id.into(), read(value)?.map(member_of)))
             }
-            TargetEpochKey::TYPE => (TargetEpochKey::decode(key, 0)?.group_id, Self::TargetEpoch(read(value)?)),
+            TargetMetadataKey::TYPE => {
+                (TargetMetadataKey::decode(key, 0)?.group_id, Self::TargetAssignmentMetadata(read(value)?))
+            }
             TargetKey::TYPE => {
                 let key = TargetKey::decode(key, 0)?;
-                (key.group_id, Self::Target(key.member_id.into(), read(value)?.map(target_of)))
+                (key.group_id, Self::TargetAssignment(key.member_id.into(), read(value)?.map(target_of)))
             }
-            HoldingKey::TYPE => {
-                let key = HoldingKey::decode(key, 0)?;
-                (key.group_id, Self::Holding(key.member_id.into(), read(value)?.map(holding_of)))
+            CurrentAssignmentKey::TYPE => {
+                let key = CurrentAssignmentKey::decode(key, 0)?;
+                (key.group_id, Self::CurrentAssignment(key.member_id.into(), read(value)?.map(current_assignment_of)))
             }
-            PatternKey::TYPE => {
-                let key = PatternKey::decode(key, 0)?;
-                let matches = |value: Matches| Arc::new(Matches { topics: sorted(value.topics), ..value });
-                (key.group_id, Self::Pattern(key.regular_expression.into(), read(value)?.map(matches)))
+            RegularExpressionKey::TYPE => {
+                let key = RegularExpressionKey::decode(key, 0)?;
+                let matches = |value: ResolvedRegex| Arc::new(ResolvedRegex { topics: sorted(value.topics), ..value });
+                (key.group_id, Self::RegularExpression(key.regular_expression.into(), read(value)?.map(matches)))
             }
             kind => return Err(ReplayError::UnknownType(kind)),
         })
@@ -170,7 +176,7 @@ fn target_of(value: TargetValue) -> Arc<Partitions> {
     Arc::new(value.topic_partitions.iter().flat_map(|topic| of_topic(topic.topic_id, &topic.partitions)).collect())
 }
 
-fn holding_value(holding: &Holding) -> HoldingValue {
+fn current_assignment_value(current: &CurrentAssignment) -> CurrentAssignmentValue {
     let topics = |held: &BTreeMap<Partition, i32>| {
         let mut epochs = held.values().copied();
         let topics = by_topic(held.keys()).map(|(topic_id, partitions)| TopicPartitions {
@@ -180,16 +186,16 @@ fn holding_value(holding: &Holding) -> HoldingValue {
         });
         topics.collect()
     };
-    HoldingValue {
-        member_epoch: holding.epoch,
-        previous_member_epoch: holding.previous_epoch,
-        state: holding.progress as i8,
-        assigned_partitions: topics(&holding.assigned),
-        partitions_pending_revocation: topics(&holding.revoking),
+    CurrentAssignmentValue {
+        member_epoch: current.epoch,
+        previous_member_epoch: current.previous_epoch,
+        state: current.state as i8,
+        assigned_partitions: topics(&current.assigned),
+        partitions_pending_revocation: topics(&current.pending_revocation),
     }
 }
 
-fn holding_of(value: HoldingValue) -> Arc<Holding> {
+fn current_assignment_of(value: CurrentAssignmentValue) -> Arc<CurrentAssignment> {
     let held = |topics: &[TopicPartitions]| {
         let mut held = BTreeMap::new();
         for topic in topics {
@@ -200,16 +206,16 @@ fn holding_of(value: HoldingValue) -> Arc<Holding> {
         }
         held
     };
-    Arc::new(Holding {
+    Arc::new(CurrentAssignment {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
-        progress: match value.state {
-            0 => Progress::Stable,
-            2 => Progress::Awaiting,
+        state: match value.state {
+            0 => MemberState::Stable,
+            2 => MemberState::UnreleasedPartitions,
             // For an unknown state, this is the careful choice: no partition moves until the member has released it.
-            _ => Progress::Revoking,
+            _ => MemberState::UnrevokedPartitions,
         },
         assigned: held(&value.assigned_partitions),
-        revoking: held(&value.partitions_pending_revocation),
+        pending_revocation: held(&value.partitions_pending_revocation),
     })
 }

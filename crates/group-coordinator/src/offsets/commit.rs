@@ -59,9 +59,9 @@ impl GroupShard {
         now: Now,
         effects: &mut GroupEffects,
     ) -> Result<Vec<(usize, usize, ErrorCode)>, ErrorCode> {
-        let (groups, mut turn) = self.split(now, effects);
+        let (groups, mut context) = self.split(now, effects);
         let group_id = match groups.get_mut(commit.group_id.as_str()) {
-            Some(group) => group.admit_commit(&mut turn, commit)?,
+            Some(group) => group.admit_commit(&mut context, commit)?,
             // A consumer that assigns its own partitions, or an operator: this creates a simple group.
             None if commit.generation_id < 0 => commit.group_id.as_str().into(),
             None if commit.knows_member_epochs => return Err(ErrorCode::GroupIdNotFound),

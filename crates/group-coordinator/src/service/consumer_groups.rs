@@ -15,23 +15,23 @@ use super::{GroupCoordinator, RequestInfo};
 use crate::cluster_view::MetadataChange;
 use crate::consumer::assignors::Assignor;
 use crate::consumer::heartbeat::{Heartbeat, HeartbeatReply, Hold, UNCHANGED_TIMEOUT};
-use crate::consumer::reconciliation::{ABSENT, JOINING};
-use crate::consumer::refusal::Refusal;
+use crate::consumer::reconciliation::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
+use crate::error::GroupError;
 use crate::shard::{GroupReply, GroupRequest};
 
 impl GroupCoordinator {
-    /// ConsumerGroupHeartbeat, versions 0 and 1. If heartbeats are held, a response without news may wait for most of the heartbeat
-    /// interval, until there is news or `interruption` resolves.
+    /// ConsumerGroupHeartbeat, versions 0 and 1. If heartbeats are held, a response that changes nothing may wait for most of the
+    /// heartbeat interval, until the member's assignment changes or `interruption` resolves.
     pub async fn consumer_group_heartbeat(
         self,
         info: RequestInfo,
         mut request: ConsumerGroupHeartbeatRequest,
         interruption: impl Future<Output = ()>,
     ) -> ConsumerGroupHeartbeatResponse {
-        if let Err(refusal) = validate(&request, info.api_version, &self.0.config.assignors) {
-            return refusal.into_response();
+        if let Err(error) = validate(&request, info.api_version, &self.0.config.assignors) {
+            return error.into_response();
         }
-        if request.member_id.is_empty() && request.member_epoch == JOINING {
+        if request.member_id.is_empty() && request.member_epoch == JOIN_EPOCH {
             request.member_id = self.0.randomness.uuid().to_string();
         }
         let partition = self.partition_for(&request.group_id);
@@ -43,14 +43,14 @@ impl GroupCoordinator {
             let reply = self.0.runtime.request(partition, GroupRequest::ConsumerHeartbeat(heartbeat)).await;
             let HeartbeatReply { mut response, hold } = match flatten(expect_reply!(reply, ConsumerHeartbeat)) {
                 Ok(reply) => reply,
-                Err(refusal) => return refusal.into_response(),
+                Err(error) => return error.into_response(),
             };
             response.assignment = response.assignment.or(unsent_assignment);
-            let Some(Hold { until, news, resumption }) = hold else { return response };
+            let Some(Hold { until, wakeup, resumption }) = hold else { return response };
             tokio::select! {
                 biased;
-                // The end of the shard is news as well.
-                _ = news => (heartbeat, unsent_assignment) = (resumption, response.assignment),
+                // The end of the shard wakes the heartbeat as well.
+                _ = wakeup => (heartbeat, unsent_assignment) = (resumption, response.assignment),
                 () = &mut interruption => return response,
                 () = sleep_until(until) => return response,
             }
@@ -68,7 +68,7 @@ impl GroupCoordinator {
                 let reply = self.ask(&group_id, GroupRequest::DescribeConsumerGroup(group_id.clone())).await;
                 flatten(expect_reply!(reply, DescribeConsumerGroup))
             };
-            described.unwrap_or_else(|Refusal { code, message }| DescribedGroup {
+            described.unwrap_or_else(|GroupError { code, message }| DescribedGroup {
                 group_id,
                 error_code: code.code(),
                 error_message: message,
@@ -78,7 +78,7 @@ impl GroupCoordinator {
         join_all(described).await
     }
 
-    /// Reports that topics, racks, access rules or the settings of groups have changed. The future only has to be polled for
+    /// Reports that topics, racks, ACLs or the settings of groups have changed. The future only has to be polled for
     /// shards whose mailboxes are full; all others have the report when this returns.
     pub fn on_metadata_changed(&self, change: MetadataChange) -> impl Future<Output = ()> + Send + use<> {
         let (runtime, change) = (&self.0.runtime, Arc::new(change));
@@ -89,10 +89,10 @@ impl GroupCoordinator {
     }
 }
 
-fn flatten<T>(reply: Result<Result<T, Refusal>, CoordinatorError>) -> Result<T, Refusal> {
+fn flatten<T>(reply: Result<Result<T, GroupError>, CoordinatorError>) -> Result<T, GroupError> {
     reply.unwrap_or_else(|error| match error {
-        // Its error code says nothing.
-        CoordinatorError::RecordsTooLarge => Err(Refusal::new(
+        // The error code alone would not tell the operator what to change.
+        CoordinatorError::RecordsTooLarge => Err(GroupError::new(
             error.error_code(),
             "The records of the group exceed max.message.bytes of __consumer_offsets.",
         )),
@@ -101,13 +101,13 @@ fn flatten<T>(reply: Result<Result<T, Refusal>, CoordinatorError>) -> Result<T, 
 }
 
 /// The checks that do not depend on the group, in Kafka's order and with its messages.
-fn validate(request: &ConsumerGroupHeartbeatRequest, version: i16, assignors: &[Assignor]) -> Result<(), Refusal> {
+fn validate(request: &ConsumerGroupHeartbeatRequest, version: i16, assignors: &[Assignor]) -> Result<(), GroupError> {
     let is_blank = |text: &str| text.bytes().all(|byte| byte <= b' ');
     let epoch = request.member_epoch;
-    let joins = epoch == JOINING;
-    let needs_member_id = version >= 1 || (epoch > ABSENT && !joins);
+    let joins = epoch == JOIN_EPOCH;
+    let needs_member_id = version >= 1 || (epoch > STATIC_LEAVE_EPOCH && !joins);
     let lacks_subscription = request.subscribed_topic_names.is_none() && request.subscribed_topic_regex.is_none();
-    let mistakes = [
+    let checks = [
         (needs_member_id && is_blank(&request.member_id), "MemberId can't be empty."),
         (is_blank(&request.group_id), "GroupId can't be empty."),
         (request.instance_id.as_deref().is_some_and(is_blank), "InstanceId can't be empty."),
@@ -124,11 +124,11 @@ fn validate(request: &ConsumerGroupHeartbeatRequest, version: i16, assignors: &[
             joins && lacks_subscription,
             "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.",
         ),
-        (epoch == ABSENT && request.instance_id.is_none(), "InstanceId can't be null."),
-        (epoch < ABSENT, "MemberEpoch is invalid."),
+        (epoch == STATIC_LEAVE_EPOCH && request.instance_id.is_none(), "InstanceId can't be null."),
+        (epoch < STATIC_LEAVE_EPOCH, "MemberEpoch is invalid."),
     ];
-    if let Some((_, message)) = mistakes.into_iter().find(|(applies, _)| *applies) {
-        return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+    if let Some((_, message)) = checks.into_iter().find(|(applies, _)| *applies) {
+        return Err(GroupError::new(ErrorCode::InvalidRequest, message));
     }
     let names = || assignors.iter().map(|assignor| assignor.name());
     match request.server_assignor.as_ref().filter(|asked| !names().any(|name| name == *asked)) {
@@ -136,7 +136,7 @@ fn validate(request: &ConsumerGroupHeartbeatRequest, version: i16, assignors: &[
         Some(asked) => {
             let supported = names().collect::<Vec<_>>().join(", ");
             let message = format!("ServerAssignor {asked} is not supported. Supported assignors: {supported}.");
-            Err(Refusal::new(ErrorCode::UnsupportedAssignor, message))
+            Err(GroupError::new(ErrorCode::UnsupportedAssignor, message))
         }
     }
 }

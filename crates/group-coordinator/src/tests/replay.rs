@@ -16,7 +16,7 @@ type Members = Vec<(String, Option<String>, Bytes, Bytes)>;
 
 /// The contents of a group's record, except for the timestamp of states that have members.
 #[derive(Debug, PartialEq)]
-struct Picture {
+struct StoredState {
     state: GroupState,
     empty_since: Option<i64>,
     protocol_type: Option<String>,
@@ -26,9 +26,9 @@ struct Picture {
     members: Members,
 }
 
-fn picture(group: &ClassicGroup) -> Picture {
+fn stored_state(group: &ClassicGroup) -> StoredState {
     let protocol = group.protocol_name.clone().unwrap_or_default();
-    Picture {
+    StoredState {
         state: group.state,
         empty_since: group.state_timestamp_ms.filter(|_| group.state == GroupState::Empty && group.generation_id > 0),
         protocol_type: group.protocol_type.clone(),
@@ -52,7 +52,7 @@ fn check(machine: &Machine, seed: u64) {
     assert_eq!((ids(machine), &machine.shard.offsets), (ids(&loaded), &loaded.shard.offsets), "seed {seed}");
     // An ongoing rebalance is not in the log.
     if machine.has_group() && matches!(machine.group().state, GroupState::Stable | GroupState::Empty) {
-        assert_eq!(picture(machine.group()), picture(loaded.group()), "seed {seed}");
+        assert_eq!(stored_state(machine.group()), stored_state(loaded.group()), "seed {seed}");
     }
 }
 

@@ -7,7 +7,7 @@ use dohle_protocol::ErrorCode;
 use super::machine::{ID, Machine, Writes, partitions};
 use crate::decisions::Operation;
 use crate::shard::{TransactionReply, TransactionRequest};
-use crate::transaction::{ProducerEpoch, Stage};
+use crate::transaction::{ProducerEpoch, TransactionState};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -34,7 +34,7 @@ fn transaction_is_decided_first_and_completed_once_its_markers_are_written() {
         assert_eq!((sent[0].marker.is_commit, sent[0].coordinator_partition), (is_commit, 3));
         assert_eq!(machine.add(next, 5, client_version), None, "waits for the end of the transaction");
         machine.markers_written(&sent[0]);
-        assert_eq!(machine.stage(), Some(Stage::Ongoing), "the next transaction has begun");
+        assert_eq!(machine.state(), Some(TransactionState::Ongoing), "the next transaction has begun");
     }
 }
 
@@ -49,7 +49,7 @@ fn repeated_ends_get_the_same_reply_and_contradictory_ones_are_refused() {
         let next = machine.end(first, true, client_version).unwrap().unwrap();
         assert_eq!(machine.end(first, false, client_version), None, "waits, because it may be the next transaction's");
         machine.write_markers();
-        assert_eq!(machine.stage(), Some(Stage::CompleteCommit));
+        assert_eq!(machine.state(), Some(TransactionState::CompleteCommit));
         assert_eq!(machine.end(first, true, client_version), Some(Ok(next)));
         assert_eq!(machine.end(first, false, client_version), refused);
     }
@@ -60,7 +60,7 @@ fn clients_with_an_epoch_for_each_transaction_may_abort_an_empty_one() {
     let mut machine = Machine::new();
     let first = machine.begin(None).unwrap().unwrap();
     let second = machine.end(first, false, 2).unwrap().unwrap();
-    assert_eq!((second, machine.stage()), (producer(101, 1), Some(Stage::CompleteAbort)));
+    assert_eq!((second, machine.state()), (producer(101, 1), Some(TransactionState::CompleteAbort)));
     assert!(machine.outbox.take().is_empty(), "there are no partitions");
     assert_eq!(machine.end(first, false, 2), Some(Ok(second)), "the same request again");
     assert_eq!(machine.end(second, false, 2), Some(Ok(producer(101, 2))));
@@ -72,15 +72,15 @@ fn new_instance_of_a_producer_aborts_the_transaction_of_the_old_one() {
     let mut machine = Machine::new();
     let old = machine.begin(None).unwrap().unwrap();
     machine.add(old, 1, 0);
-    let begin = Operation::Begin { timeout_ms: 60_000, expected: None, spare_id: None };
+    let begin = Operation::InitProducerId { timeout_ms: 60_000, expected: None, new_producer_id: None };
     let ticket = machine.request(TransactionRequest::Operate(ID.into(), begin));
     assert_eq!(machine.reply(ticket), None);
     assert_eq!(machine.end(old, true, 0), Some(Err(ErrorCode::ProducerFenced)));
     let sent = machine.outbox.take();
     assert!(!sent[0].marker.is_commit && sent[0].producer.epoch > old.epoch);
     machine.markers_written(&sent[0]);
-    let Some(TransactionReply::Operate(Ok(granted))) = machine.reply(ticket) else { panic!("no reply") };
-    assert_eq!(granted, crate::decisions::Granted::Producer(producer(101, 2)));
+    let Some(TransactionReply::Operate(Ok(result))) = machine.reply(ticket) else { panic!("no reply") };
+    assert_eq!(result, crate::decisions::OperationResult::Producer(producer(101, 2)));
     assert_eq!(machine.add(old, 1, 0), Some(Err(ErrorCode::ProducerFenced)));
     assert_eq!(machine.add(producer(7, 0), 1, 0), Some(Err(ErrorCode::InvalidProducerIdMapping)));
 }
@@ -124,18 +124,18 @@ fn long_transactions_are_aborted_and_unused_ids_forgotten() {
     let first = machine.begin(None).unwrap().unwrap();
     machine.add(first, 1, 2);
     machine.advance(Duration::from_secs(59));
-    assert_eq!(machine.stage(), Some(Stage::Ongoing));
+    assert_eq!(machine.state(), Some(TransactionState::Ongoing));
     machine.advance(Duration::from_secs(12));
-    assert_eq!(machine.stage(), Some(Stage::PrepareAbort));
+    assert_eq!(machine.state(), Some(TransactionState::PrepareAbort));
     machine.advance(8 * DAY);
-    assert_eq!(machine.stage(), Some(Stage::PrepareAbort), "its partitions do not have the markers yet");
+    assert_eq!(machine.state(), Some(TransactionState::PrepareAbort), "its partitions do not have the markers yet");
     machine.write_markers();
     machine.advance(6 * DAY);
-    assert_eq!(machine.stage(), Some(Stage::CompleteAbort));
+    assert_eq!(machine.state(), Some(TransactionState::CompleteAbort));
     machine.advance(DAY + Duration::from_secs(3600));
-    assert_eq!(machine.stage(), None);
+    assert_eq!(machine.state(), None);
     machine.change_leader();
-    assert_eq!(machine.stage(), None);
+    assert_eq!(machine.state(), None);
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn decision_that_is_committed_late_is_carried_out_once() {
     let sent = machine.outbox.take();
     assert_eq!(sent.len(), 1);
     machine.markers_written(&sent[0]);
-    assert_eq!(machine.stage(), Some(Stage::CompleteCommit));
+    assert_eq!(machine.state(), Some(TransactionState::CompleteCommit));
 }
 
 #[test]
@@ -195,14 +195,18 @@ fn only_the_current_coordinator_completes_a_transaction_with_its_markers() {
     machine.change_leader();
     let new = machine.outbox.take().remove(0);
     assert!(new.marker.coordinator_epoch > old.marker.coordinator_epoch);
-    assert!(new.mandate.is_valid() && !old.mandate.is_valid());
+    assert!(new.lease.is_valid() && !old.lease.is_valid());
     machine.markers_written(&old);
-    assert_eq!(machine.stage(), Some(Stage::PrepareCommit), "partitions do not refuse the old markers yet");
+    assert_eq!(machine.state(), Some(TransactionState::PrepareCommit), "partitions do not refuse the old markers yet");
     machine.markers_written(&new);
-    assert_eq!(machine.stage(), Some(Stage::CompleteCommit));
+    assert_eq!(machine.state(), Some(TransactionState::CompleteCommit));
 
     machine.add(first, 2, 0);
     machine.end(first, false, 0);
     machine.markers_written(&new);
-    assert_eq!(machine.stage(), Some(Stage::PrepareAbort), "they were the markers of the transaction before");
+    assert_eq!(
+        machine.state(),
+        Some(TransactionState::PrepareAbort),
+        "they were the markers of the transaction before"
+    );
 }

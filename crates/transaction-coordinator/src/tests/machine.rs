@@ -13,11 +13,11 @@ use futures_util::lock::Mutex;
 use tokio::time::Instant;
 
 use crate::config::TransactionCoordinatorConfig;
-use crate::decisions::{Granted, Operation};
+use crate::decisions::{Operation, OperationResult};
 use crate::markers::{MarkerOutbox, OutgoingMarkers};
 use crate::records::TransactionRecord;
-use crate::shard::{Stored, TransactionReply, TransactionRequest, TransactionShard, TransactionTimer};
-use crate::transaction::{EPOCH_PER_TRANSACTION, Partitions, ProducerEpoch, Stage, Transaction};
+use crate::shard::{StateWritten, TransactionReply, TransactionRequest, TransactionShard, TransactionTimer};
+use crate::transaction::{EPOCH_PER_TRANSACTION, Partitions, ProducerEpoch, TransactionMetadata, TransactionState};
 
 /// The transactional id for tests with a single one.
 pub(super) const ID: &str = "id";
@@ -53,7 +53,7 @@ pub(super) enum Writes {
 struct Turn {
     records: Vec<TransactionRecord>,
     replies: Vec<(Ticket, TransactionReply)>,
-    completions: Vec<Stored>,
+    completions: Vec<StateWritten>,
 }
 
 pub(super) struct Machine {
@@ -82,7 +82,7 @@ impl Machine {
     }
 
     /// A machine in a cluster with this level of `transaction.version`, which may know the transactional id already.
-    pub(super) fn at(feature_level: i16, known: Option<Transaction>) -> Self {
+    pub(super) fn at(feature_level: i16, known: Option<TransactionMetadata>) -> Self {
         let mut machine = Self {
             shard: shard(&Arc::default(), 0, feature_level),
             outbox: Arc::default(),
@@ -209,15 +209,15 @@ impl Machine {
         &mut self,
         operation: impl Fn(Option<i64>) -> Operation,
     ) -> Option<Result<ProducerEpoch, ErrorCode>> {
-        let mut spare_id = None;
+        let mut new_producer_id = None;
         loop {
-            let ticket = self.request(TransactionRequest::Operate(ID.into(), operation(spare_id)));
+            let ticket = self.request(TransactionRequest::Operate(ID.into(), operation(new_producer_id)));
             match self.reply(ticket)? {
-                TransactionReply::Operate(Ok(Granted::NeedsProducerId)) => {
+                TransactionReply::Operate(Ok(OperationResult::NeedsProducerId)) => {
                     self.next_producer_id += 1;
-                    spare_id = Some(self.next_producer_id);
+                    new_producer_id = Some(self.next_producer_id);
                 }
-                TransactionReply::Operate(Ok(Granted::Producer(producer))) => return Some(Ok(producer)),
+                TransactionReply::Operate(Ok(OperationResult::Producer(producer))) => return Some(Ok(producer)),
                 TransactionReply::Operate(Err(error)) => return Some(Err(error)),
                 other => panic!("{other:?}"),
             }
@@ -225,7 +225,7 @@ impl Machine {
     }
 
     pub(super) fn begin(&mut self, expected: Option<ProducerEpoch>) -> Option<Result<ProducerEpoch, ErrorCode>> {
-        self.operate(|spare_id| Operation::Begin { timeout_ms: 60_000, expected, spare_id })
+        self.operate(|new_producer_id| Operation::InitProducerId { timeout_ms: 60_000, expected, new_producer_id })
     }
 
     pub(super) fn add(
@@ -235,7 +235,7 @@ impl Machine {
         client_version: i16,
     ) -> Option<Result<ProducerEpoch, ErrorCode>> {
         let partitions = partitions(&[partition]);
-        self.operate(|_| Operation::Add { producer, partitions: partitions.clone(), client_version })
+        self.operate(|_| Operation::AddPartitions { producer, partitions: partitions.clone(), client_version })
     }
 
     pub(super) fn end(
@@ -244,13 +244,13 @@ impl Machine {
         is_commit: bool,
         client_version: i16,
     ) -> Option<Result<ProducerEpoch, ErrorCode>> {
-        self.operate(|spare_id| Operation::End { producer, is_commit, client_version, spare_id })
+        self.operate(|new_producer_id| Operation::EndTxn { producer, is_commit, client_version, new_producer_id })
     }
 
     /// Reports that all partitions have these markers.
     pub(super) fn markers_written(&mut self, markers: &OutgoingMarkers) {
-        let (transactional_id, mandate) = (Arc::clone(&markers.transactional_id), markers.mandate.clone());
-        self.request(TransactionRequest::MarkersWritten { transactional_id, mandate });
+        let (transactional_id, lease) = (Arc::clone(&markers.transactional_id), markers.lease.clone());
+        self.request(TransactionRequest::MarkersWritten { transactional_id, lease });
     }
 
     /// Writes all markers that were sent.
@@ -260,8 +260,8 @@ impl Machine {
         }
     }
 
-    pub(super) fn stage(&self) -> Option<Stage> {
-        self.shard.transactions.get(ID).map(|transaction| transaction.stage)
+    pub(super) fn state(&self) -> Option<TransactionState> {
+        self.shard.transactions.get(ID).map(|transaction| transaction.state)
     }
 }
 

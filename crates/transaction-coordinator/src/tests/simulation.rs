@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use super::machine::{ID, Machine, Writes, partitions};
 use crate::markers::OutgoingMarkers;
 use crate::shard::{TransactionReply, TransactionRequest};
-use crate::transaction::{EPOCH_PER_TRANSACTION, ProducerEpoch, Stage, Transaction};
+use crate::transaction::{EPOCH_PER_TRANSACTION, ProducerEpoch, TransactionMetadata, TransactionState};
 
 /// The number of partitions to which clients write.
 const PARTITIONS: i32 = 3;
@@ -141,7 +141,10 @@ struct World {
 impl World {
     /// `epoch` is that of the producer before.
     fn new(feature_level: i16, versions: [i16; 2], epoch: i16) -> Self {
-        let known = Transaction { producer: ProducerEpoch { id: 50, epoch }, ..Transaction::new(50, 60_000, 0) };
+        let known = TransactionMetadata {
+            producer: ProducerEpoch { id: 50, epoch },
+            ..TransactionMetadata::new(50, 60_000, 0)
+        };
         let client = |version: i16| Client {
             version: if feature_level < EPOCH_PER_TRANSACTION { 0 } else { version },
             producer: None,
@@ -294,7 +297,7 @@ impl World {
         let sending = &mut self.sendings[index];
         self.partitions[usize::try_from(partition).unwrap()].mark(&sending.markers);
         // Without an answer, the marker is sent again if its coordinator still needs it.
-        if !is_answered && sending.markers.mandate.is_valid() {
+        if !is_answered && sending.markers.lease.is_valid() {
             return;
         }
         sending.left.remove(&partition);
@@ -320,7 +323,7 @@ impl World {
                 self.collect_markers();
             }
         }
-        assert!(!self.machine.stage().is_some_and(|stage| stage.is_ending() || stage == Stage::Ongoing));
+        assert!(!self.machine.state().is_some_and(|state| state.is_ending() || state == TransactionState::Ongoing));
     }
 
     /// Checks that each transaction has one outcome, the promised one.

@@ -3,8 +3,8 @@
 use dohle_protocol::ErrorCode;
 
 use super::machine::partitions;
-use crate::decisions::{Granted, Operation, Verdict};
-use crate::transaction::{ProducerEpoch, Stage, Transaction};
+use crate::decisions::{Decision, Operation, OperationResult};
+use crate::transaction::{ProducerEpoch, TransactionMetadata, TransactionState};
 
 const ID: i64 = 7;
 const SPARE_ID: i64 = 8;
@@ -14,48 +14,48 @@ const OLDER: ProducerEpoch = ProducerEpoch { id: ID, epoch: 3 };
 const NEWER: ProducerEpoch = ProducerEpoch { id: ID, epoch: 6 };
 const OTHER: ProducerEpoch = ProducerEpoch { id: 6, epoch: 5 };
 
-fn known(stage: Stage, producer: ProducerEpoch) -> Transaction {
-    Transaction {
+fn known(state: TransactionState, producer: ProducerEpoch) -> TransactionMetadata {
+    TransactionMetadata {
         producer,
         last_epoch: producer.epoch - 1,
-        stage,
+        state,
         partitions: partitions(&[1]),
-        ..Transaction::new(producer.id, 1000, 0)
+        ..TransactionMetadata::new(producer.id, 1000, 0)
     }
 }
 
 fn end(producer: ProducerEpoch, is_commit: bool, client_version: i16) -> Operation {
-    Operation::End { producer, is_commit, client_version, spare_id: None }
+    Operation::EndTxn { producer, is_commit, client_version, new_producer_id: None }
 }
 
 fn add(producer: ProducerEpoch) -> Operation {
-    Operation::Add { producer, partitions: partitions(&[1, 2]), client_version: 2 }
+    Operation::AddPartitions { producer, partitions: partitions(&[1, 2]), client_version: 2 }
 }
 
 fn begin(expected: Option<ProducerEpoch>) -> Operation {
-    Operation::Begin { timeout_ms: 1000, expected, spare_id: None }
+    Operation::InitProducerId { timeout_ms: 1000, expected, new_producer_id: None }
 }
 
-/// The verdict in a word: the new stage and epoch, or the error. `Busy` becomes `CONCURRENT_TRANSACTIONS` after a while.
-fn outcome(verdict: Verdict) -> String {
-    let state = |next: &Transaction| format!("{} {}", next.stage.name(), next.producer.epoch);
-    match verdict {
-        Verdict::Grant(Granted::Producer(_), Some(next)) => state(&next),
-        Verdict::Grant(Granted::Producer(producer), None) => format!("epoch {}", producer.epoch),
-        Verdict::Grant(Granted::NeedsProducerId, _) => "new id".to_owned(),
-        Verdict::Retry(next) => format!("{}, again", state(&next)),
-        Verdict::Busy => "busy".to_owned(),
-        Verdict::Refuse(ErrorCode::ProducerFenced) => "fenced".to_owned(),
-        Verdict::Refuse(ErrorCode::InvalidTxnState) => "bad state".to_owned(),
-        Verdict::Refuse(ErrorCode::InvalidProducerIdMapping) => "bad id".to_owned(),
-        Verdict::Refuse(other) => panic!("{other:?}"),
+/// The decision in a word: the new state and epoch, or the error. `AwaitCompletion` becomes `CONCURRENT_TRANSACTIONS` after a while.
+fn outcome(decision: Decision) -> String {
+    let state = |next: &TransactionMetadata| format!("{} {}", next.state.name(), next.producer.epoch);
+    match decision {
+        Decision::Reply(OperationResult::Producer(_), Some(next)) => state(&next),
+        Decision::Reply(OperationResult::Producer(producer), None) => format!("epoch {}", producer.epoch),
+        Decision::Reply(OperationResult::NeedsProducerId, _) => "new id".to_owned(),
+        Decision::Retry(next) => format!("{}, again", state(&next)),
+        Decision::AwaitCompletion => "busy".to_owned(),
+        Decision::Fail(ErrorCode::ProducerFenced) => "fenced".to_owned(),
+        Decision::Fail(ErrorCode::InvalidTxnState) => "bad state".to_owned(),
+        Decision::Fail(ErrorCode::InvalidProducerIdMapping) => "bad id".to_owned(),
+        Decision::Fail(other) => panic!("{other:?}"),
     }
 }
 
 #[test]
 fn every_state_answers_every_request_as_kafka_does() {
-    use Stage::{CompleteAbort, CompleteCommit, Empty, Ongoing, PrepareAbort, PrepareCommit};
-    const STAGES: [Stage; 5] = [Empty, Ongoing, CompleteCommit, CompleteAbort, PrepareCommit];
+    use TransactionState::{CompleteAbort, CompleteCommit, Empty, Ongoing, PrepareAbort, PrepareCommit};
+    const STAGES: [TransactionState; 5] = [Empty, Ongoing, CompleteCommit, CompleteAbort, PrepareCommit];
     // Nobody can tell a late request from an early one while a transaction ends.
     let answers: [(&str, Operation, [&str; 5]); 24] = [
         // Each transaction has an epoch of its own.
@@ -99,7 +99,7 @@ fn every_state_answers_every_request_as_kafka_does() {
         ("continue with another id", begin(Some(OTHER)), ["fenced", "fenced", "fenced", "fenced", "busy"]),
     ];
     for (request, operation, expected) in answers {
-        let decide = |stage| outcome(operation.decide(Some(&known(stage, CURRENT)), 2, 0));
+        let decide = |state| outcome(operation.decide(Some(&known(state, CURRENT)), 2, 0));
         assert_eq!(STAGES.map(decide), expected, "{request} in {STAGES:?}");
         assert_eq!(decide(PrepareAbort), decide(PrepareCommit), "{request}");
     }
@@ -113,16 +113,16 @@ fn unknown_ids_begin_with_a_new_producer_id() {
     assert_eq!(outcome(add(CURRENT).decide(None, 2, 0)), "bad id");
     for expected in [None, Some(CURRENT)] {
         assert_eq!(outcome(begin(expected).decide(None, 2, 0)), "new id");
-        let begin = Operation::Begin { timeout_ms: 1000, expected, spare_id: Some(SPARE_ID) };
+        let begin = Operation::InitProducerId { timeout_ms: 1000, expected, new_producer_id: Some(SPARE_ID) };
         assert_eq!(outcome(begin.decide(None, 2, 0)), "Empty 0");
     }
 }
 
 /// Decides about a request that needs a new producer id, first without and then with one. Returns the new state.
-fn rotate(known: &Transaction, request: impl Fn(Option<i64>) -> Operation) -> Transaction {
+fn rotate(known: &TransactionMetadata, request: impl Fn(Option<i64>) -> Operation) -> TransactionMetadata {
     assert_eq!(outcome(request(None).decide(Some(known), 2, 0)), "new id");
     match request(Some(SPARE_ID)).decide(Some(known), 2, 0) {
-        Verdict::Grant(Granted::Producer(ProducerEpoch { id: SPARE_ID, epoch: 0 }), Some(next)) => next,
+        Decision::Reply(OperationResult::Producer(ProducerEpoch { id: SPARE_ID, epoch: 0 }), Some(next)) => next,
         other => panic!("{other:?}"),
     }
 }
@@ -131,10 +131,12 @@ fn rotate(known: &Transaction, request: impl Fn(Option<i64>) -> Operation) -> Tr
 #[test]
 fn new_id_follows_the_last_epoch() {
     let last = ProducerEpoch { id: ID, epoch: i16::MAX - 1 };
-    let end_last =
-        |is_commit| move |spare_id| Operation::End { producer: last, is_commit, client_version: 2, spare_id };
-    let continued = |spare_id| Operation::Begin { timeout_ms: 1000, expected: Some(last), spare_id };
-    let open = known(Stage::Ongoing, last);
+    let end_last = |is_commit| {
+        move |new_producer_id| Operation::EndTxn { producer: last, is_commit, client_version: 2, new_producer_id }
+    };
+    let continued =
+        |new_producer_id| Operation::InitProducerId { timeout_ms: 1000, expected: Some(last), new_producer_id };
+    let open = known(TransactionState::Ongoing, last);
     for is_commit in [true, false] {
         let decided = rotate(&open, end_last(is_commit));
         assert_eq!(decided.producer, ProducerEpoch { id: ID, epoch: i16::MAX }, "for the markers");
@@ -149,18 +151,22 @@ fn new_id_follows_the_last_epoch() {
     let complete = open.fenced(2, 0).completed(0);
     assert_eq!(complete.producer.epoch, i16::MAX);
     let aborted = rotate(&complete, end_last(false));
-    assert_eq!(aborted.stage, Stage::CompleteAbort);
+    assert_eq!(aborted.state, TransactionState::CompleteAbort);
     assert_eq!(outcome(end_last(false)(None).decide(Some(&aborted), 2, 0)), "epoch 0", "the same request again");
     assert_eq!(outcome(end_last(true)(None).decide(Some(&complete), 2, 0)), "bad state");
     rotate(&complete, continued);
-    rotate(&complete, |spare_id| Operation::Begin { timeout_ms: 1000, expected: None, spare_id });
-    rotate(&known(Stage::Empty, last), continued);
+    rotate(&complete, |new_producer_id| Operation::InitProducerId {
+        timeout_ms: 1000,
+        expected: None,
+        new_producer_id,
+    });
+    rotate(&known(TransactionState::Empty, last), continued);
 }
 
 #[test]
 fn without_epochs_for_each_transaction_a_timeout_fences_the_producer() {
-    let complete = known(Stage::Ongoing, CURRENT).fenced(1, 0).completed(0);
-    assert_eq!((complete.stage, complete.producer), (Stage::CompleteAbort, NEWER));
+    let complete = known(TransactionState::Ongoing, CURRENT).fenced(1, 0).completed(0);
+    assert_eq!((complete.state, complete.producer), (TransactionState::CompleteAbort, NEWER));
     assert_eq!(outcome(end(CURRENT, false, 0).decide(Some(&complete), 1, 0)), "fenced");
     assert_eq!(outcome(begin(Some(CURRENT)).decide(Some(&complete), 1, 0)), "fenced");
     assert_eq!(outcome(begin(None).decide(Some(&complete), 1, 0)), "Empty 7");

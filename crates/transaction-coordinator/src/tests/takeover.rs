@@ -66,7 +66,7 @@ async fn sent(outbox: &Outbox) -> OutgoingMarkers {
     }
 }
 
-async fn stage(coordinator: &TransactionCoordinator) -> String {
+async fn state(coordinator: &TransactionCoordinator) -> String {
     let asked = DescribeTransactionsRequest { transactional_ids: vec![ID.to_owned()] };
     loop {
         let described = coordinator.describe(asked.clone()).await.transaction_states.remove(0);
@@ -105,7 +105,7 @@ async fn transaction_is_completed_although_its_coordinator_is_loading() {
     outbox.0.set(second.clone()).unwrap();
     second.elected(0, 1);
     let completed = async {
-        while stage(&second).await != "CompleteCommit" {
+        while state(&second).await != "CompleteCommit" {
             sleep(Duration::from_millis(1)).await;
         }
     };
@@ -120,15 +120,15 @@ async fn coordinator_that_returns_writes_the_markers_again() {
     commit(&coordinator).await;
     let old = sent(&outbox).await;
     coordinator.resigned(0, Some(1));
-    while old.mandate.is_valid() {
+    while old.lease.is_valid() {
         sleep(Duration::from_millis(1)).await;
     }
     coordinator.elected(0, 2);
     let new = sent(&outbox).await;
     assert_eq!((old.marker.coordinator_epoch, new.marker.coordinator_epoch), (0, 2));
     coordinator.markers_written(&old).await;
-    assert_eq!(stage(&coordinator).await, "PrepareCommit");
+    assert_eq!(state(&coordinator).await, "PrepareCommit");
     coordinator.markers_written(&new).await;
-    assert_eq!(stage(&coordinator).await, "CompleteCommit");
-    assert!(!new.mandate.is_valid());
+    assert_eq!(state(&coordinator).await, "CompleteCommit");
+    assert!(!new.lease.is_valid());
 }

@@ -23,16 +23,16 @@ pub enum Assignor {
 }
 
 /// A member as an assignor sees it.
-struct Candidate<'a> {
+struct MemberSpec<'a> {
     instance_id: Option<&'a str>,
     previous: &'a Partitions,
 }
 
 /// Topics with the same subscribers. Most groups have one pool.
-struct Pool {
+struct TopicPool {
     /// Ids and numbers of partitions.
     topics: Vec<(Uuid, i32)>,
-    /// Indexes of candidates, ascending. Never empty.
+    /// Indexes of members, ascending. Never empty.
     subscribers: Vec<usize>,
 }
 
@@ -52,29 +52,29 @@ impl Assignor {
         [Self::Uniform, Self::Range].into_iter().find(|assignor| assignor.name() == name)
     }
 
-    /// The assignor that most members ask for. Of several, the first in `offered` wins.
-    pub(crate) fn elected(offered: &[Self], group: &ConsumerGroup) -> Self {
+    /// The assignor that most members ask for. Of several, the first in `configured` wins.
+    pub(crate) fn elected(configured: &[Self], group: &ConsumerGroup) -> Self {
         let votes = |assignor: &Self| {
             group.members.values().filter(|member| member.server_assignor.as_deref() == Some(assignor.name())).count()
         };
-        offered.iter().copied().rev().max_by_key(votes).unwrap_or(Self::Uniform)
+        configured.iter().copied().rev().max_by_key(votes).unwrap_or(Self::Uniform)
     }
 
     /// The new target of each member, in the order of their ids.
     pub(crate) fn assign(self, group: &ConsumerGroup, cluster: &dyn ClusterView) -> Vec<Partitions> {
-        let candidates: Vec<_> = (group.members.iter())
-            .map(|(id, member)| Candidate { instance_id: member.instance_id.as_deref(), previous: group.target(id) })
+        let members: Vec<_> = (group.members.iter())
+            .map(|(id, member)| MemberSpec { instance_id: member.instance_id.as_deref(), previous: group.target(id) })
             .collect();
         let pools = pools(group, cluster);
         match self {
-            Self::Uniform => uniform::assign(&candidates, &pools),
-            Self::Range => range::assign(&candidates, &pools),
+            Self::Uniform => uniform::assign(&members, &pools),
+            Self::Range => range::assign(&members, &pools),
         }
     }
 }
 
 /// Members with equal subscriptions form a cohort, so that each subscription is looked at once.
-fn pools(group: &ConsumerGroup, cluster: &dyn ClusterView) -> Vec<Pool> {
+fn pools(group: &ConsumerGroup, cluster: &dyn ClusterView) -> Vec<TopicPool> {
     let mut cohorts = BTreeMap::<_, Vec<usize>>::new();
     for (index, member) in group.members.values().enumerate() {
         cohorts.entry(group.subscription(member)).or_default().push(index);
@@ -95,7 +95,7 @@ fn pools(group: &ConsumerGroup, cluster: &dyn ClusterView) -> Vec<Pool> {
     let pools = topics_of_cohorts.into_iter().map(|(cohorts, topics)| {
         let mut subscribers: Vec<usize> = cohorts.into_iter().flat_map(|cohort| members[cohort]).copied().collect();
         subscribers.sort_unstable();
-        Pool { topics, subscribers }
+        TopicPool { topics, subscribers }
     });
     pools.collect()
 }

@@ -1,14 +1,14 @@
 //! The assignor `range`: cuts each topic into consecutive ranges, for its subscribers in a fixed order.
 
-use super::{Candidate, Pool};
+use super::{MemberSpec, TopicPool};
 use crate::consumer::partitions::Partitions;
 
-pub(super) fn assign(candidates: &[Candidate<'_>], pools: &[Pool]) -> Vec<Partitions> {
-    let mut targets = vec![Partitions::new(); candidates.len()];
+pub(super) fn assign(members: &[MemberSpec<'_>], pools: &[TopicPool]) -> Vec<Partitions> {
+    let mut targets = vec![Partitions::new(); members.len()];
     for pool in pools {
         // Static members keep their places when they return with other member ids.
         let mut order = pool.subscribers.clone();
-        order.sort_by_key(|index| (candidates[*index].instance_id.is_none(), candidates[*index].instance_id));
+        order.sort_by_key(|index| (members[*index].instance_id.is_none(), members[*index].instance_id));
         for (topic, count) in &pool.topics {
             let mut numbers = 0..*count;
             for (place, index) in order.iter().enumerate().take(numbers.len()) {

@@ -6,7 +6,7 @@ use dohle_seams::simulated::SeededRandomness;
 use super::*;
 
 /// Pools, and previous targets that also have partitions which are gone or no longer subscribed.
-fn random_group(seed: u64, is_homogeneous: bool) -> (Vec<Pool>, Vec<Partitions>) {
+fn random_group(seed: u64, is_homogeneous: bool) -> (Vec<TopicPool>, Vec<Partitions>) {
     let random = SeededRandomness::new(seed);
     let below = |bound: usize| usize::try_from(random.below(bound as u64)).unwrap();
     let mut previous = vec![Partitions::new(); 1 + below(9)];
@@ -22,16 +22,16 @@ fn random_group(seed: u64, is_homogeneous: bool) -> (Vec<Pool>, Vec<Partitions>)
         }
         let certain = below(previous.len());
         let subscribers = (0..previous.len()).filter(|index| is_homogeneous || *index == certain || below(2) == 0);
-        pools.push(Pool { topics, subscribers: subscribers.collect() });
+        pools.push(TopicPool { topics, subscribers: subscribers.collect() });
     }
     (pools, previous)
 }
 
-fn candidates(previous: &[Partitions]) -> Vec<Candidate<'_>> {
-    previous.iter().map(|previous| Candidate { instance_id: None, previous }).collect()
+fn members(previous: &[Partitions]) -> Vec<MemberSpec<'_>> {
+    previous.iter().map(|previous| MemberSpec { instance_id: None, previous }).collect()
 }
 
-fn partitions_of(pool: &Pool) -> Partitions {
+fn partitions_of(pool: &TopicPool) -> Partitions {
     pool.topics.iter().flat_map(|(id, count)| (0..*count).map(|number| (*id, number))).collect()
 }
 
@@ -40,7 +40,7 @@ fn every_partition_goes_to_exactly_one_subscriber() {
     for (seed, assign) in (0..600).zip([uniform::assign, range::assign].into_iter().cycle()) {
         let (pools, mut previous) = random_group(seed, false);
         previous[0] = previous.last().unwrap().clone();
-        let targets = assign(&candidates(&previous), &pools);
+        let targets = assign(&members(&previous), &pools);
         for pool in &pools {
             for partition in partitions_of(pool) {
                 assert!(pool.subscribers.iter().any(|index| targets[*index].contains(&partition)), "seed {seed}");
@@ -54,13 +54,13 @@ fn every_partition_goes_to_exactly_one_subscriber() {
 fn uniform_leaves_no_move_that_would_improve_the_balance() {
     for seed in 0..600 {
         let (pools, previous) = random_group(seed, seed % 2 == 0);
-        let targets = uniform::assign(&candidates(&previous), &pools);
+        let targets = uniform::assign(&members(&previous), &pools);
         for pool in &pools {
             let lightest = pool.subscribers.iter().map(|index| targets[*index].len()).min().unwrap();
             let mut owners = targets.iter().filter(|target| !target.is_disjoint(&partitions_of(pool)));
             assert!(owners.all(|target| target.len() <= lightest + 1), "seed {seed}");
         }
-        assert_eq!(uniform::assign(&candidates(&targets), &pools), targets, "seed {seed}");
+        assert_eq!(uniform::assign(&members(&targets), &pools), targets, "seed {seed}");
     }
 }
 
@@ -73,7 +73,7 @@ fn uniform_moves_as_few_partitions_as_possible() {
         let had = || previous.iter().map(|previous| previous.intersection(&all).count());
         let possible =
             had().map(|had| had.min(quota)).sum::<usize>() + had().filter(|had| *had > quota).take(extras).count();
-        let targets = uniform::assign(&candidates(&previous), &pools);
+        let targets = uniform::assign(&members(&previous), &pools);
         let kept: usize = targets.iter().zip(&previous).map(|(now, before)| now.intersection(before).count()).sum();
         assert_eq!(kept, possible, "seed {seed}");
     }
@@ -82,9 +82,9 @@ fn uniform_moves_as_few_partitions_as_possible() {
 #[test]
 fn range_joins_equal_numbers_and_orders_static_members_first() {
     let (left, right, previous) = (Uuid([1; 16]), Uuid([2; 16]), Partitions::new());
-    let members = [None, Some("b"), Some("a")].map(|instance_id| Candidate { instance_id, previous: &previous });
-    let pool = Pool { topics: vec![(left, 7), (right, 7)], subscribers: vec![0, 1, 2] };
+    let specs = [None, Some("b"), Some("a")].map(|instance_id| MemberSpec { instance_id, previous: &previous });
+    let pool = TopicPool { topics: vec![(left, 7), (right, 7)], subscribers: vec![0, 1, 2] };
     let expected =
         [5..7, 3..5, 0..3].map(|numbers| numbers.flat_map(|it| [(left, it), (right, it)]).collect::<Partitions>());
-    assert_eq!(range::assign(&members, &[pool]), expected);
+    assert_eq!(range::assign(&specs, &[pool]), expected);
 }

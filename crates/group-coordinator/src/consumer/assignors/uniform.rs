@@ -7,77 +7,81 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_model::Uuid;
 
-use super::{Candidate, Pool};
+use super::{MemberSpec, TopicPool};
 use crate::consumer::partitions::Partitions;
 
 /// A move in one pool can upset another. This bounds the time for long chains of overlapping subscriptions.
 const PASSES_MAX: usize = 32;
 
 /// The number of a partition, and its topic. In this order, a member gives away a part of each topic, not one topic as a whole.
-type Slot = (i32, Uuid);
+type PartitionKey = (i32, Uuid);
 
 /// The partitions of a pool.
-struct Shares<'a> {
+struct PoolAssignment<'a> {
     subscribers: &'a [usize],
-    /// By index of the candidate. The last partition is the first to move.
-    held: BTreeMap<usize, Vec<Slot>>,
-    free: Vec<Slot>,
+    /// By index of the member. The last partition is the first to move.
+    held: BTreeMap<usize, Vec<PartitionKey>>,
+    free: Vec<PartitionKey>,
 }
 
-pub(super) fn assign(candidates: &[Candidate<'_>], pools: &[Pool]) -> Vec<Partitions> {
-    let mut loads = vec![0; candidates.len()];
-    let mut pools = keep_previous(candidates, pools, &mut loads);
+pub(super) fn assign(members: &[MemberSpec<'_>], pools: &[TopicPool]) -> Vec<Partitions> {
+    let mut loads = vec![0; members.len()];
+    let mut pools = keep_previous(members, pools, &mut loads);
     // Partitions with few possible owners go first, so that the others can fill the gaps.
-    pools.sort_by_key(|shares| shares.subscribers.len());
-    for shares in &mut pools {
-        shares.hand_out_free(&mut loads);
+    pools.sort_by_key(|pool| pool.subscribers.len());
+    for pool in &mut pools {
+        pool.hand_out_free(&mut loads);
     }
     for _ in 0..PASSES_MAX {
-        if pools.iter_mut().map(|shares| shares.level(&mut loads)).sum::<usize>() == 0 {
+        if pools.iter_mut().map(|pool| pool.level(&mut loads)).sum::<usize>() == 0 {
             break;
         }
     }
-    let mut targets = vec![Partitions::new(); candidates.len()];
-    for (index, slots) in pools.into_iter().flat_map(|shares| shares.held) {
+    let mut targets = vec![Partitions::new(); members.len()];
+    for (index, slots) in pools.into_iter().flat_map(|pool| pool.held) {
         targets[index].extend(slots.into_iter().map(|(number, topic)| (topic, number)));
     }
     targets
 }
 
-fn keep_previous<'a>(candidates: &[Candidate<'_>], pools: &'a [Pool], loads: &mut [usize]) -> Vec<Shares<'a>> {
-    let mut shares = Vec::with_capacity(pools.len());
+fn keep_previous<'a>(
+    members: &[MemberSpec<'_>],
+    pools: &'a [TopicPool],
+    loads: &mut [usize],
+) -> Vec<PoolAssignment<'a>> {
+    let mut assignments = Vec::with_capacity(pools.len());
     let mut topics = BTreeMap::new();
     for pool in pools {
-        topics.extend(pool.topics.iter().map(|(id, count)| (*id, (shares.len(), vec![false; (0..*count).len()]))));
-        shares.push(Shares { subscribers: &pool.subscribers, held: BTreeMap::new(), free: Vec::new() });
+        topics.extend(pool.topics.iter().map(|(id, count)| (*id, (assignments.len(), vec![false; (0..*count).len()]))));
+        assignments.push(PoolAssignment { subscribers: &pool.subscribers, held: BTreeMap::new(), free: Vec::new() });
     }
-    for (index, candidate) in candidates.iter().enumerate() {
-        for (topic, number) in candidate.previous {
+    for (index, member) in members.iter().enumerate() {
+        for (topic, number) in member.previous {
             // A target that was only written in part may name a partition twice.
             if let Some((pool, taken)) = topics.get_mut(topic)
                 && let Some(is_taken @ false) = usize::try_from(*number).ok().and_then(|number| taken.get_mut(number))
-                && shares[*pool].subscribers.binary_search(&index).is_ok()
+                && assignments[*pool].subscribers.binary_search(&index).is_ok()
             {
                 *is_taken = true;
-                shares[*pool].held.entry(index).or_default().push((*number, *topic));
+                assignments[*pool].held.entry(index).or_default().push((*number, *topic));
                 loads[index] += 1;
             }
         }
     }
     for (topic, (pool, taken)) in topics {
         let free = (0..).zip(taken).filter(|(_, is_taken)| !is_taken);
-        shares[pool].free.extend(free.map(|(number, _)| (number, topic)));
+        assignments[pool].free.extend(free.map(|(number, _)| (number, topic)));
     }
-    shares.iter_mut().flat_map(|shares| shares.held.values_mut()).for_each(|slots| slots.sort_unstable());
-    shares
+    assignments.iter_mut().flat_map(|pool| pool.held.values_mut()).for_each(|slots| slots.sort_unstable());
+    assignments
 }
 
-impl Shares<'_> {
+impl PoolAssignment<'_> {
     fn by_load(&self, loads: &[usize]) -> BTreeSet<(usize, usize)> {
         self.subscribers.iter().map(|index| (loads[*index], *index)).collect()
     }
 
-    fn give_to_lightest(&mut self, slot: Slot, by_load: &mut BTreeSet<(usize, usize)>, loads: &mut [usize]) {
+    fn give_to_lightest(&mut self, slot: PartitionKey, by_load: &mut BTreeSet<(usize, usize)>, loads: &mut [usize]) {
         let (_, index) = by_load.pop_first().expect("a pool has subscribers");
         self.held.entry(index).or_default().push(slot);
         loads[index] += 1;

@@ -76,7 +76,7 @@ fn an_expression_follows_topics_that_come_and_go_even_if_the_log_fails_at_first(
     assert_eq!(client.held.len(), 3);
     machine.set_topics(&[("toast", Uuid([9; 16]), 2), ("topic", TOPIC_ID, 4)]);
     machine.settle(&mut [&mut client]);
-    assert_eq!(machine.consumers().matches["t.*"].topics, ["toast", "topic"]);
+    assert_eq!(machine.consumers().resolved_regexes["t.*"].topics, ["toast", "topic"]);
     assert_eq!(client.held.len(), 6);
 }
 

@@ -1,11 +1,11 @@
 //! Tests of consumer groups, and the client that they share.
 
+mod held_heartbeats;
 mod histories;
-mod holding;
-mod leftovers;
 mod lost_responses;
 mod metadata;
 mod rules;
+mod stale_records;
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -147,8 +147,8 @@ impl Client {
     }
 
     /// Has the held heartbeat decided again if it was woken, and returns whether it was.
-    fn take_news(&mut self, machine: &mut Machine) -> bool {
-        let woken = self.hold.take_if(|hold| hold.news.try_recv().is_ok());
+    fn resume_if_woken(&mut self, machine: &mut Machine) -> bool {
+        let woken = self.hold.take_if(|hold| hold.wakeup.try_recv().is_ok());
         woken.map(|hold| self.receive(machine.send(hold.resumption))).is_some()
     }
 

@@ -85,7 +85,7 @@ fn an_expiry_is_repeated_until_the_log_takes_it_and_leaves_nothing_behind() {
     machine.advance(SECOND);
     assert_eq!(machine.consumers().state(), "Empty");
     machine.advance(600 * SECOND);
-    assert!(!machine.has_group() && !machine.replayed().has_group() && machine.shard.attendances.is_empty());
+    assert!(!machine.has_group() && !machine.replayed().has_group() && machine.shard.sessions.is_empty());
 }
 
 #[test]
@@ -137,5 +137,5 @@ fn classic_members_take_over_all_partitions_even_if_the_group_may_not_be_downgra
     machine.advance(SECOND);
     assert_eq!(machine.heartbeat(&classic, 3), ErrorCode::RebalanceInProgress);
     machine.join(join_of(&classic, ""));
-    assert_eq!(machine.consumers().holding(&classic).assigned.len(), 4);
+    assert_eq!(machine.consumers().current_assignment(&classic).assigned.len(), 4);
 }

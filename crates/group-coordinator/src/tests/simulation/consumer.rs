@@ -17,7 +17,7 @@ use dohle_protocol::{ErrorCode, Writer};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::{GROUP, Holding, PARTITIONS, TOPIC, World, info};
+use super::{CurrentAssignment, GROUP, PARTITIONS, TOPIC, World, info};
 use crate::GroupCoordinator;
 
 const SESSION_TIMEOUT_MS: i32 = 10_000;
@@ -92,7 +92,7 @@ impl Consumer {
 
     fn lose_all(&mut self) {
         self.owned.clear();
-        self.world.oracle().holdings.remove(&self.number);
+        self.world.oracle().current_assignments.remove(&self.number);
     }
 
     async fn understand(&mut self, code: i16) -> Next {
@@ -189,12 +189,12 @@ impl Consumer {
 
     /// The leader's task: assigns partitions in turn, except for those that another member still owns.
     fn assign(&self, joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
-        let mut holders = BTreeMap::new();
+        let mut member_ids = BTreeMap::new();
         for member in &joined.members {
             // The member's partitions follow the subscription.
             let owned = &member.metadata[2 + 4 + 2 + TOPIC.len() + 4..];
             for partition in owned {
-                holders.insert(i32::from(*partition), member.member_id.as_str());
+                member_ids.insert(i32::from(*partition), member.member_id.as_str());
             }
         }
         let mut parts: BTreeMap<&str, Vec<u8>> = BTreeMap::new();
@@ -202,7 +202,7 @@ impl Consumer {
         for partition in 0..PARTITIONS {
             let index = usize::try_from(partition).unwrap();
             let target = members[index % members.len()];
-            if !self.world.cooperative || holders.get(&partition).is_none_or(|holder| *holder == target) {
+            if !self.world.cooperative || member_ids.get(&partition).is_none_or(|holder| *holder == target) {
                 parts.entry(target).or_default().push(u8::try_from(partition).unwrap());
             }
         }
@@ -251,8 +251,8 @@ impl Consumer {
                 self.owned.remove(partition);
             }
         }
-        let holding = Holding { generation_id: self.generation_id, partitions: partitions.clone() };
-        self.world.oracle().assigned(self.number, &self.owner(), &holding);
+        let current = CurrentAssignment { generation_id: self.generation_id, partitions: partitions.clone() };
+        self.world.oracle().assigned(self.number, &self.owner(), &current);
         let new: BTreeSet<i32> = partitions.into_iter().filter(|new| !self.owned.contains_key(new)).collect();
         if !new.is_empty() {
             for (partition, offset) in self.world.fetch(&new).await {

@@ -49,7 +49,7 @@ fn cluster() -> FixedCluster {
 
 /// The assignment of a consumer.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Holding {
+struct CurrentAssignment {
     generation_id: i32,
     partitions: BTreeSet<i32>,
 }
@@ -62,19 +62,19 @@ struct Oracle {
     generation_id: i32,
     /// The minimum offset that must be found committed for each partition.
     committed: BTreeMap<i32, i64>,
-    holdings: BTreeMap<usize, Holding>,
+    current_assignments: BTreeMap<usize, CurrentAssignment>,
     commits: usize,
     trace: Vec<String>,
 }
 
 impl Oracle {
-    fn assigned(&mut self, consumer: usize, member: &str, holding: &Holding) {
-        for partition in &holding.partitions {
-            let owner = self.owners.entry((holding.generation_id, *partition)).or_insert_with(|| member.to_owned());
-            assert_eq!(owner, member, "two owners of partition {partition} in generation {}", holding.generation_id);
+    fn assigned(&mut self, consumer: usize, member: &str, current: &CurrentAssignment) {
+        for partition in &current.partitions {
+            let owner = self.owners.entry((current.generation_id, *partition)).or_insert_with(|| member.to_owned());
+            assert_eq!(owner, member, "two owners of partition {partition} in generation {}", current.generation_id);
         }
-        self.generation_id = self.generation_id.max(holding.generation_id);
-        self.holdings.insert(consumer, holding.clone());
+        self.generation_id = self.generation_id.max(current.generation_id);
+        self.current_assignments.insert(consumer, current.clone());
     }
 
     fn found(&mut self, partition: i32, offset: i64, at_least: i64) {
@@ -89,10 +89,12 @@ impl Oracle {
 
     /// Whether all consumers are in the same generation and every partition has exactly one owner.
     fn is_whole(&self) -> bool {
-        let generations: BTreeSet<i32> = self.holdings.values().map(|holding| holding.generation_id).collect();
-        let owned: usize = self.holdings.values().map(|holding| holding.partitions.len()).sum();
-        let distinct: BTreeSet<i32> = self.holdings.values().flat_map(|holding| holding.partitions.clone()).collect();
-        self.holdings.len() == CONSUMERS
+        let generations: BTreeSet<i32> =
+            self.current_assignments.values().map(|current| current.generation_id).collect();
+        let owned: usize = self.current_assignments.values().map(|current| current.partitions.len()).sum();
+        let distinct: BTreeSet<i32> =
+            self.current_assignments.values().flat_map(|current| current.partitions.clone()).collect();
+        self.current_assignments.len() == CONSUMERS
             && generations.len() == 1
             && owned == distinct.len()
             && distinct.len() == usize::try_from(PARTITIONS).unwrap()
@@ -318,7 +320,7 @@ async fn make_trouble(world: &Arc<World>, consumers: &mut [Option<Running>]) {
             (0..=4, slot @ None) => *slot = Some(Running::start(world, number)),
             (0..=1, slot @ Some(_)) => {
                 world.note(&format!("consumer {number} is killed"));
-                world.oracle().holdings.remove(&number);
+                world.oracle().current_assignments.remove(&number);
                 if let Some(killed) = slot.take() {
                     killed.task.abort();
                     // Wait until the task has actually ended.
@@ -360,7 +362,7 @@ async fn run(seed: u64) -> Vec<String> {
         let failed = consumers.iter().flatten().find(|consumer| consumer.task.is_finished());
         assert!(failed.is_none(), "seed {seed}: a consumer ended prematurely");
         if healed.elapsed() > RECOVERY_MAX {
-            panic!("seed {seed}: consumers do not form a complete group: {:#?}", world.oracle().holdings);
+            panic!("seed {seed}: consumers do not form a complete group: {:#?}", world.oracle().current_assignments);
         }
     }
     world.note("the group is whole");

@@ -5,7 +5,7 @@
 use dohle_protocol::ErrorCode;
 use regex::{Regex, RegexBuilder};
 
-use super::refusal::Refusal;
+use crate::error::GroupError;
 
 /// RE2's limit for the count of a repetition.
 const COUNT_MAX: u32 = 1000;
@@ -23,18 +23,18 @@ const COMPILED_BYTES_MAX: usize = 2 * 1024 * 1024;
 ///
 /// # Errors
 /// `INVALID_REGULAR_EXPRESSION`.
-pub(crate) fn compile(pattern: &str) -> Result<Regex, Refusal> {
+pub(crate) fn compile(pattern: &str) -> Result<Regex, GroupError> {
     let compiled = translate(pattern).map_err(str::to_owned).and_then(|translated| {
         let whole = format!(r"\A(?:{translated})\z");
         RegexBuilder::new(&whole).size_limit(COMPILED_BYTES_MAX).build().map_err(|error| cause_of(&error))
     });
     compiled.map_err(|cause| {
         let message = format!("SubscribedTopicRegex `{pattern}` is not a valid regular expression: {cause}.");
-        Refusal::new(ErrorCode::InvalidRegularExpression, message)
+        GroupError::new(ErrorCode::InvalidRegularExpression, message)
     })
 }
 
-/// Mistakes have the words that Kafka's users know.
+/// Describes a syntax error in the words of RE2/J, which Kafka's users know.
 fn cause_of(error: &regex::Error) -> String {
     let regex::Error::Syntax(report) = error else { return "expression too large".to_owned() };
     let cause = match report.rsplit("error: ").next().unwrap_or(report) {
@@ -317,7 +317,7 @@ mod tests {
         ];
         for (cause, patterns) in causes {
             for pattern in patterns {
-                let Refusal { code, message } = compile(pattern).unwrap_err();
+                let GroupError { code, message } = compile(pattern).unwrap_err();
                 assert_eq!(code, ErrorCode::InvalidRegularExpression);
                 assert!(message.as_ref().unwrap().ends_with(&format!(": {cause}.")), "{message:?}");
             }

@@ -1,16 +1,16 @@
-//! Refusals of requests for consumer groups.
+//! Errors that have a message for the client.
 
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::ConsumerGroupHeartbeatResponse;
 
 /// An error code with Kafka's message, which clients show to their users.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Refusal {
+pub(crate) struct GroupError {
     pub(crate) code: ErrorCode,
     pub(crate) message: Option<String>,
 }
 
-impl Refusal {
+impl GroupError {
     pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: Some(message.into()) }
     }
@@ -24,14 +24,14 @@ impl Refusal {
     }
 }
 
-impl From<ErrorCode> for Refusal {
+impl From<ErrorCode> for GroupError {
     fn from(code: ErrorCode) -> Self {
         Self { code, message: None }
     }
 }
 
-impl From<Refusal> for ErrorCode {
-    fn from(refusal: Refusal) -> Self {
-        refusal.code
+impl From<GroupError> for ErrorCode {
+    fn from(error: GroupError) -> Self {
+        error.code
     }
 }

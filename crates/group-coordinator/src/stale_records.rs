@@ -14,7 +14,7 @@ pub type RawRecord = (Bytes, Option<Bytes>);
 
 /// The record types of one kind of group.
 #[derive(Debug, PartialEq, Eq)]
-struct Kind {
+struct RecordTypes {
     /// In the order in which Kafka expects tombstones.
     types: &'static [i16],
     /// The epochs of the target and of the group. Kafka only ends a group with both tombstones.
@@ -22,15 +22,15 @@ struct Kind {
     is_served: bool,
 }
 
-const CLASSIC: Kind = Kind { types: &[GroupMetadataKey::TYPE], epochs: &[], is_served: true };
-const CONSUMER: Kind = Kind { types: &[8, 7, 6, 5, 16, 4, 3], epochs: &[6, 3], is_served: true };
-const SHARE: Kind = Kind { types: &[14, 13, 12, 10, 9, 15, 11], epochs: &[12, 11], is_served: false };
-const STREAMS: Kind = Kind { types: &[22, 21, 20, 19, 18, 17, 23], epochs: &[20, 17], is_served: false };
-const KINDS: [&Kind; 4] = [&CLASSIC, &CONSUMER, &SHARE, &STREAMS];
+const CLASSIC: RecordTypes = RecordTypes { types: &[GroupMetadataKey::TYPE], epochs: &[], is_served: true };
+const CONSUMER: RecordTypes = RecordTypes { types: &[8, 7, 6, 5, 16, 4, 3], epochs: &[6, 3], is_served: true };
+const SHARE: RecordTypes = RecordTypes { types: &[14, 13, 12, 10, 9, 15, 11], epochs: &[12, 11], is_served: false };
+const STREAMS: RecordTypes = RecordTypes { types: &[22, 21, 20, 19, 18, 17, 23], epochs: &[20, 17], is_served: false };
+const GROUP_TYPES: [&RecordTypes; 4] = [&CLASSIC, &CONSUMER, &SHARE, &STREAMS];
 
-fn kind_of(key: &[u8]) -> Option<&'static Kind> {
+fn record_types_of(key: &[u8]) -> Option<&'static RecordTypes> {
     let record_type = i16::from_be_bytes(*key.first_chunk()?);
-    KINDS.into_iter().find(|kind| kind.types.contains(&record_type))
+    GROUP_TYPES.into_iter().find(|kind| kind.types.contains(&record_type))
 }
 
 fn key_of(record_type: i16, group_id: &str) -> Bytes {
@@ -46,23 +46,23 @@ struct Records {
     /// The keys and values of the group that has the id now.
     current: BTreeMap<Bytes, Bytes>,
     /// The keys of its predecessors.
-    left_over: BTreeSet<Bytes>,
+    stale: BTreeSet<Bytes>,
 }
 
 impl Records {
-    fn kind(&self) -> Option<&'static Kind> {
-        kind_of(self.current.keys().next()?)
+    fn kind(&self) -> Option<&'static RecordTypes> {
+        record_types_of(self.current.keys().next()?)
     }
 }
 
-/// Finds the leftovers in one partition of `__consumer_offsets`.
+/// Finds the stale records in one partition of `__consumer_offsets`.
 #[derive(Debug, Default)]
 pub struct Leftovers(BTreeMap<String, Records>);
 
 impl Leftovers {
     /// Takes note of the next record of the log. Offsets, unknown types and malformed keys are ignored.
     pub fn note(&mut self, key: &Bytes, value: Option<&Bytes>) {
-        let Some(kind) = kind_of(key) else { return };
+        let Some(kind) = record_types_of(key) else { return };
         // All keys start with the group's id.
         let Ok(GroupMetadataKey { group }) = GroupMetadataKey::decode(&mut Reader::new(&key.slice(2..)), 0) else {
             return;
@@ -70,23 +70,23 @@ impl Leftovers {
         let records = self.0.entry(group.clone()).or_default();
         // The tombstone of a classic group ends a group of any kind.
         if (value.is_some() || *kind == CLASSIC) && records.kind() != Some(kind) {
-            records.left_over.extend(std::mem::take(&mut records.current).into_keys());
+            records.stale.extend(std::mem::take(&mut records.current).into_keys());
         }
-        records.left_over.remove(key);
+        records.stale.remove(key);
         // Copies, because the originals are parts of a large buffer.
         match value {
             Some(value) => records.current.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)),
             None => records.current.remove(key),
         };
-        if records.current.is_empty() && records.left_over.is_empty() {
+        if records.current.is_empty() && records.stale.is_empty() {
             self.0.remove(&group);
         }
     }
 
-    /// The groups that have leftovers, each with the records to append. These leave the current group as it is.
+    /// The groups that have stale records, each with the records to append. These leave the current group as it is.
     pub fn repairs(&self) -> impl Iterator<Item = (&str, Vec<RawRecord>)> {
-        self.0.iter().filter(|(_, records)| !records.left_over.is_empty()).map(|(group_id, records)| {
-            let mut repair = tombstones(group_id, records.left_over.clone());
+        self.0.iter().filter(|(_, records)| !records.stale.is_empty()).map(|(group_id, records)| {
+            let mut repair = tombstones(group_id, records.stale.clone());
             repair.extend(records.current.iter().map(|(key, value)| (key.clone(), Some(value.clone()))));
             (group_id.as_str(), repair)
         })
@@ -107,8 +107,8 @@ impl Leftovers {
 fn tombstones(group_id: &str, mut keys: BTreeSet<Bytes>) -> Vec<RawRecord> {
     keys.insert(key_of(GroupMetadataKey::TYPE, group_id));
     let mut records = Vec::new();
-    for kind in KINDS {
-        if keys.iter().any(|key| kind_of(key) == Some(kind)) {
+    for kind in GROUP_TYPES {
+        if keys.iter().any(|key| record_types_of(key) == Some(kind)) {
             keys.extend(kind.epochs.iter().map(|record_type| key_of(*record_type, group_id)));
         }
         for record_type in kind.types {

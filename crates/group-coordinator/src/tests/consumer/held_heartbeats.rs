@@ -1,4 +1,4 @@
-//! Heartbeats that wait for news.
+//! Heartbeats that wait for a change of their assignment.
 
 use super::*;
 
@@ -21,22 +21,22 @@ fn group_with_held_heartbeat() -> (Machine, Client) {
 fn partitions_move_without_any_wait() {
     let ((mut machine, mut first), mut second) = (group_with_held_heartbeat(), Client::new("second"));
     second.beat(&mut machine).unwrap();
-    assert!(first.take_news(&mut machine) && first.hold.is_none());
-    assert!(!second.take_news(&mut machine), "the first member has not acknowledged yet");
+    assert!(first.resume_if_woken(&mut machine) && first.hold.is_none());
+    assert!(!second.resume_if_woken(&mut machine), "the first member has not acknowledged yet");
     first.beat(&mut machine).unwrap();
-    assert!(second.take_news(&mut machine));
+    assert!(second.resume_if_woken(&mut machine));
     assert_eq!((first.numbers(), second.numbers()), (vec![0, 1], vec![2, 3]));
 }
 
 #[test]
-fn new_partitions_are_news_and_other_topics_are_not() {
+fn new_partitions_end_a_hold_and_other_topics_do_not() {
     let (mut machine, mut first) = group_with_held_heartbeat();
     machine.advance(SECOND);
     machine.set_topics(&[("topic", TOPIC_ID, 4), ("other", OTHER_ID, 1)]);
-    first.take_news(&mut machine);
+    first.resume_if_woken(&mut machine);
     assert_eq!(held_for(&first, &machine), Some(3500));
     machine.set_topics(&[("topic", TOPIC_ID, 6)]);
-    first.take_news(&mut machine);
+    first.resume_if_woken(&mut machine);
     assert_eq!((first.held.len(), held_for(&first, &machine)), (6, None));
 }
 
@@ -63,7 +63,7 @@ fn heartbeats_are_not_held_by_default() {
 }
 
 #[test]
-fn a_heartbeat_on_an_abandoned_connection_does_not_take_the_news() {
+fn a_heartbeat_on_an_abandoned_connection_does_not_receive_the_new_assignment() {
     let (mut machine, mut first) = group_with_held_heartbeat();
     let abandoned = first.hold.take().unwrap();
     first.beat(&mut machine).unwrap();
@@ -78,8 +78,8 @@ fn a_hold_that_would_just_miss_the_next_target_ends_early() {
     let (mut machine, mut first) = group_with_held_heartbeat();
     machine.advance(Duration::from_millis(3490));
     Client { topics: vec!["missing".to_owned()], ..Client::new("second") }.beat(&mut machine).unwrap();
-    assert!(!first.take_news(&mut machine), "a new epoch alone is no news");
+    assert!(!first.resume_if_woken(&mut machine), "a new epoch alone wakes no heartbeat");
     Client::new("third").beat(&mut machine).unwrap();
-    assert!(first.take_news(&mut machine));
+    assert!(first.resume_if_woken(&mut machine));
     assert_eq!((held_for(&first, &machine), first.interval_ms), (None, 1000));
 }

@@ -12,13 +12,13 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::group::ConsumerGroup;
-use super::metadata::FollowedMetadata;
+use super::metadata::KnownMetadata;
 use super::partitions::Partition;
 use crate::shard::{GroupEffects, GroupTimer};
 
 /// Something that a member has to do within its rebalance timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Duty {
+pub(crate) enum RebalanceStep {
     Revoke,
     /// For classic members.
     Join,
@@ -28,37 +28,37 @@ pub(crate) enum Duty {
 
 /// Identifies a heartbeat, also across loads of the shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Arrival {
+pub(crate) struct HeartbeatArrival {
     pub(crate) ticket: Ticket,
     pub(crate) at: Instant,
 }
 
-/// The contact with one member.
+/// The session of one member: its deadlines, and what its heartbeats have shown.
 #[derive(Debug)]
-pub(crate) struct Presence {
-    pub(crate) session_end: Instant,
-    pub(crate) duty: Option<(Duty, Instant)>,
+pub(crate) struct Session {
+    pub(crate) expires_at: Instant,
+    pub(crate) pending_step: Option<(RebalanceStep, Instant)>,
     /// When the member's timer fires. It is only moved to earlier times, so that most heartbeats leave it alone.
     pub(crate) timer_at: Option<Instant>,
     /// The latest heartbeat, and the interval in its response.
-    pub(crate) latest: Option<(Arrival, Duration)>,
+    pub(crate) latest: Option<(HeartbeatArrival, Duration)>,
     /// Whether the member has reported exactly the partitions that are assigned to it.
     pub(crate) has_acknowledged: bool,
     /// When a response last had the member's assignment.
     assignment_sent_at: Option<Instant>,
-    /// The member's epoch, if it had nothing to do at this [`Attendance::revision`].
+    /// The member's epoch, if it had nothing to do at this [`GroupSessions::revision`].
     pub(crate) settled: Option<(i32, u64)>,
     /// Until when the latest heartbeat is held, and the signal to decide it again.
     pub(crate) hold: Option<(Instant, oneshot::Sender<()>)>,
 }
 
-impl Presence {
+impl Session {
     /// Makes sure that the member's timer fires no later than its next deadline.
-    pub(crate) fn arm(&mut self, group_id: &Arc<str>, member_id: &Arc<str>, effects: &mut GroupEffects) {
-        let due = self.duty.map_or(self.session_end, |(_, at)| at.min(self.session_end));
+    pub(crate) fn schedule_timer(&mut self, group_id: &Arc<str>, member_id: &Arc<str>, effects: &mut GroupEffects) {
+        let due = self.pending_step.map_or(self.expires_at, |(_, at)| at.min(self.expires_at));
         if self.timer_at.is_none_or(|at| at > due) {
             self.timer_at = Some(due);
-            let timer = GroupTimer::Presence { group_id: Arc::clone(group_id), member_id: Arc::clone(member_id) };
+            let timer = GroupTimer::MemberDeadline { group_id: Arc::clone(group_id), member_id: Arc::clone(member_id) };
             effects.set_timer(timer, due);
         }
     }
@@ -74,30 +74,30 @@ impl Presence {
         needs || is_missed
     }
 
-    /// Has the held heartbeat decided again. Returns whether one was still waiting.
+    /// Wakes the held heartbeat, which is then decided again. Returns whether one was still waiting.
     pub(crate) fn wake(&mut self) -> bool {
-        self.hold.take().is_some_and(|(_, news)| news.send(()).is_ok())
+        self.hold.take().is_some_and(|(_, wakeup)| wakeup.send(()).is_ok())
     }
 }
 
-/// The contact with all members of a group.
+/// The sessions of all members of a group.
 #[derive(Debug, Default)]
-pub(crate) struct Attendance {
-    pub(crate) members: BTreeMap<Arc<str>, Presence>,
-    /// The metadata that the group has taken up. `None` until it has been compared with all of it.
-    pub(crate) metadata: Option<FollowedMetadata>,
+pub(crate) struct GroupSessions {
+    pub(crate) members: BTreeMap<Arc<str>, Session>,
+    /// What the group knows of the metadata. `None` until its first refresh.
+    pub(crate) metadata: Option<KnownMetadata>,
     /// Counts the decisions that may have changed the group or its settings.
     pub(crate) revision: u64,
     /// The partitions for which held heartbeats wait.
     awaited: BTreeMap<Partition, Arc<str>>,
 }
 
-impl Attendance {
-    /// The presence of a member. The session of a new one ends at `now`, until the caller extends it.
-    pub(crate) fn of(&mut self, member_id: &Arc<str>, now: Instant) -> &mut Presence {
-        self.members.entry(Arc::clone(member_id)).or_insert_with(|| Presence {
-            session_end: now,
-            duty: None,
+impl GroupSessions {
+    /// The session of a member. A new one ends at `now`, until the caller extends it.
+    pub(crate) fn of(&mut self, member_id: &Arc<str>, now: Instant) -> &mut Session {
+        self.members.entry(Arc::clone(member_id)).or_insert_with(|| Session {
+            expires_at: now,
+            pending_step: None,
             timer_at: None,
             latest: None,
             has_acknowledged: false,
@@ -108,19 +108,19 @@ impl Attendance {
     }
 
     pub(crate) fn wake(&mut self, member_id: &str) {
-        self.members.get_mut(member_id).map(Presence::wake);
+        self.members.get_mut(member_id).map(Session::wake);
     }
 
-    /// As in Kafka, only a heartbeat takes up new metadata and computes a target. A held one serves as well as a new one.
+    /// As in Kafka, only a heartbeat refreshes the metadata and computes a target. A held one serves as well as a new one.
     pub(crate) fn wake_any(&mut self) {
-        self.members.values_mut().any(Presence::wake);
+        self.members.values_mut().any(Session::wake);
     }
 
     /// Wakes the heartbeats whose hold ends before a time, so that their members learn when to come back.
     pub(crate) fn wake_ending_before(&mut self, at: Instant) {
-        for presence in self.members.values_mut() {
-            if presence.hold.as_ref().is_some_and(|(until, _)| *until < at) {
-                presence.wake();
+        for session in self.members.values_mut() {
+            if session.hold.as_ref().is_some_and(|(until, _)| *until < at) {
+                session.wake();
             }
         }
     }
@@ -139,10 +139,10 @@ impl Attendance {
     /// Wakes the members whose assignments the new target changes at once. A new epoch alone can wait.
     pub(crate) fn target_changed(&mut self, group: &ConsumerGroup) {
         self.awaited.clear();
-        let held = self.members.iter().filter(|(_, presence)| presence.hold.is_some());
+        let held = self.members.iter().filter(|(_, session)| session.hold.is_some());
         for id in held.map(|(id, _)| Arc::clone(id)).collect::<Vec<_>>() {
             let target = group.target(&id);
-            let loses = group.holding(&id).assigned.keys().any(|partition| !target.contains(partition));
+            let loses = group.current_assignment(&id).assigned.keys().any(|partition| !target.contains(partition));
             if loses || group.missing(&id).any(|partition| group.owner(partition).is_none()) {
                 self.wake(&id);
             } else {

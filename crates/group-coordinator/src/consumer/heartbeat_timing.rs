@@ -18,7 +18,7 @@ pub(crate) const TARGET_DELAY_MAX: Duration = Duration::from_millis(200);
 
 /// The kinds of heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Occasion {
+pub(crate) enum HeartbeatKind {
     Join,
     /// A complete request, as clients send after an error, or the first one at this coordinator. The interval that the client
     /// knows is uncertain, and a repetition must get an equal response.
@@ -36,10 +36,10 @@ pub(crate) enum Occasion {
 
 /// The situation of a member after a heartbeat.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Pace {
+pub(crate) struct HeartbeatTiming {
     pub(crate) settings: GroupSettings,
     pub(crate) holds_heartbeats: bool,
-    pub(crate) occasion: Occasion,
+    pub(crate) kind: HeartbeatKind,
     /// The time until the next target may be computed, if one is needed.
     pub(crate) next_target: Option<Duration>,
     /// Whether other members have to release partitions for this one.
@@ -47,14 +47,14 @@ pub(crate) struct Pace {
     pub(crate) has_classic_members: bool,
 }
 
-impl Pace {
+impl HeartbeatTiming {
     pub(crate) fn is_waiting(&self) -> bool {
         self.awaits_partitions || self.next_target.is_some()
     }
 
     /// Classic members learn of a newcomer only with their next heartbeat, so there is no use in hurrying it.
     fn joins_classic_members(&self) -> bool {
-        self.occasion == Occasion::Join && self.has_classic_members
+        self.kind == HeartbeatKind::Join && self.has_classic_members
     }
 
     /// The interval for the response. Never longer than the configured one.
@@ -64,28 +64,30 @@ impl Pace {
             return configured;
         }
         configured.min(match self.next_target {
-            Some(wait) if self.occasion != Occasion::Recovery && !self.awaits_partitions => wait.max(MARGIN_MIN),
+            Some(wait) if self.kind != HeartbeatKind::Recovery && !self.awaits_partitions => wait.max(MARGIN_MIN),
             _ => WAITING_INTERVAL,
         })
     }
 
-    /// How long a response without news may be held.
+    /// How long a response that changes nothing may be held.
     pub(crate) fn hold(&self) -> Option<Duration> {
-        let limit = match self.occasion {
+        let limit = match self.kind {
             _ if !self.holds_heartbeats => return None,
-            Occasion::Join if self.is_waiting() && !self.joins_classic_members() => JOIN_HOLD,
-            Occasion::Join | Occasion::Recovery => return None,
-            Occasion::Resumed { remaining } => remaining,
+            HeartbeatKind::Join if self.is_waiting() && !self.joins_classic_members() => JOIN_HOLD,
+            HeartbeatKind::Join | HeartbeatKind::Recovery => return None,
+            HeartbeatKind::Resumed { remaining } => remaining,
             // A client that asks early wants an answer.
-            Occasion::Regular { elapsed, announced } if !self.is_waiting() && elapsed < announced / 2 => return None,
-            Occasion::Regular { announced, .. } => announced.saturating_sub(MARGIN_MIN.max(announced / 10)),
+            HeartbeatKind::Regular { elapsed, announced } if !self.is_waiting() && elapsed < announced / 2 => {
+                return None;
+            }
+            HeartbeatKind::Regular { announced, .. } => announced.saturating_sub(MARGIN_MIN.max(announced / 10)),
         };
         // Some clients count the interval from the response, and the session must outlast both.
         let mut hold = limit.min(self.settings.session_timeout.saturating_sub(self.settings.heartbeat_interval) / 2);
-        let until_news = self.next_target.filter(|_| !self.awaits_partitions);
+        let until_change = self.next_target.filter(|_| !self.awaits_partitions);
         if self.is_waiting() {
-            hold = hold.min(until_news.unwrap_or_default() + WAITING_INTERVAL - MARGIN_MIN);
+            hold = hold.min(until_change.unwrap_or_default() + WAITING_INTERVAL - MARGIN_MIN);
         }
-        (hold > until_news.map_or(Duration::ZERO, |wait| wait + TARGET_DELAY_MAX)).then_some(hold)
+        (hold > until_change.map_or(Duration::ZERO, |wait| wait + TARGET_DELAY_MAX)).then_some(hold)
     }
 }
