@@ -6,10 +6,6 @@ use tokio::time::Instant;
 
 use crate::{CoordinatorError, Effects};
 
-/// Identifies a request until it is answered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ticket(pub u64);
-
 /// The time of a decision.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
@@ -24,8 +20,8 @@ pub struct Now {
 pub enum Input<C: Coordinator> {
     /// The log has been replayed and the shard starts serving.
     Loaded,
-    /// A request. Reply with its ticket now or later.
-    Request(Ticket, C::Request),
+    /// A request.
+    Request(C::Request),
     /// A timer expired.
     Timer(C::Timer),
     /// The records of an earlier decision have been committed, or have failed.
@@ -54,10 +50,8 @@ pub enum ReplayError {
 
 /// The state of one shard and the rules for its decisions. It never accesses a log, clock or connection.
 pub trait Coordinator: Sized + Send + 'static {
-    /// The requests that callers send.
+    /// The requests that callers send. Each contains the [`Responder`](crate::Responder) for its reply.
     type Request: Send + 'static;
-    /// The replies to them.
-    type Reply: Send + 'static;
     /// The records written to the log.
     type Record: Send + 'static;
     /// Identifies a timer.

@@ -3,7 +3,7 @@
 use dohle_protocol::transactions::TransactionCheck;
 use tokio::time::Instant;
 
-use crate::{Coordinator, Ticket};
+use crate::{Coordinator, DeferredReply, ImmediateReplies, Responder};
 
 /// A change to the timers of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,9 +20,9 @@ pub struct Effects<C: Coordinator> {
     /// Records to append, in order.
     pub records: Vec<C::Record>,
     /// Replies, sent once everything that the log then contains is committed.
-    pub replies: Vec<(Ticket, C::Reply)>,
+    pub replies: Vec<DeferredReply>,
     /// Replies that do not wait for the log.
-    pub immediate_replies: Vec<(Ticket, C::Reply)>,
+    pub immediate_replies: ImmediateReplies,
     /// Timer changes, which take effect immediately.
     pub timers: Vec<TimerChange<C::Timer>>,
     /// Continuations to run when the records have been committed or have failed.
@@ -51,7 +51,7 @@ impl<C: Coordinator> Default for Effects<C> {
         Self {
             records: Vec::new(),
             replies: Vec::new(),
-            immediate_replies: Vec::new(),
+            immediate_replies: ImmediateReplies::default(),
             timers: Vec::new(),
             completions: Vec::new(),
             may_be_split: false,
@@ -85,14 +85,14 @@ impl<C: Coordinator> Effects<C> {
 
     /// Answers a request, either the current one or one that was kept waiting, once everything that the decision has
     /// seen or written is committed.
-    pub fn reply(&mut self, ticket: Ticket, reply: C::Reply) {
-        self.replies.push((ticket, reply));
+    pub fn reply<T: Send + 'static>(&mut self, responder: Responder<T>, reply: T) {
+        self.replies.push(DeferredReply::new(responder, reply));
     }
 
     /// Answers a request like [`Self::reply`], but without waiting for the log. The reply must neither reveal nor promise
     /// anything that a later coordinator learns from the log.
-    pub fn reply_at_once(&mut self, ticket: Ticket, reply: C::Reply) {
-        self.immediate_replies.push((ticket, reply));
+    pub fn reply_at_once<T: Send + 'static>(&mut self, responder: Responder<T>, reply: T) {
+        self.immediate_replies.push(responder, reply);
     }
 
     /// Sets a timer, replacing any earlier setting.

@@ -41,16 +41,18 @@ mod key_hash;
 mod loader;
 pub mod memory_logs;
 mod partition_logs;
+mod reply;
 mod runtime;
 mod shard;
 #[cfg(test)]
 mod tests;
 mod timers;
 
-pub use coordinator::{Coordinator, Input, Now, RecordPosition, ReplayError, Ticket};
+pub use coordinator::{Coordinator, Input, Now, RecordPosition, ReplayError};
 pub use effects::{Effects, TimerChange, TransactionalProducer};
 pub use error::CoordinatorError;
 pub use key_hash::partition_for;
 pub use partition_logs::{AppendedRange, LedPartition, LogAccessError, LogBounds, PartitionLogs};
+pub use reply::{DeferredReply, ImmediateReplies, ReplyFuture, Responder};
 pub use runtime::{CoordinatorRuntime, RuntimeConfig};
 pub use shard::EndedTransaction;

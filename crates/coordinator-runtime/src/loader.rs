@@ -100,7 +100,6 @@ mod tests {
 
     impl Coordinator for Replayed {
         type Request = ();
-        type Reply = ();
         type Record = ();
         type Timer = ();
         type Completion = ();

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use dohle_seams::Environment;
 use dohle_seams::workers::rescuable;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::join_all;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::shard::{EndedTransaction, NewCoordinator, ShardEvent, ShardOptions, ShardStatus, run};
-use crate::{Coordinator, CoordinatorError, LedPartition, PartitionLogs};
+use crate::{Coordinator, CoordinatorError, LedPartition, PartitionLogs, ReplyFuture, Responder};
 
 /// Settings of a runtime.
 #[derive(Clone, Debug)]
@@ -57,14 +57,6 @@ struct Shared<C: Coordinator> {
     environment: Environment,
     new_coordinator: NewCoordinator<C>,
     shards: RwLock<Shards<C>>,
-}
-
-/// The state of a request.
-enum Asked<R> {
-    /// The shard has received the request.
-    Waiting(oneshot::Receiver<Result<R, CoordinatorError>>),
-    /// The mailbox is full, so the request is waiting to be sent.
-    Sending(BoxFuture<'static, Result<R, CoordinatorError>>),
 }
 
 /// Runs a coordinator for each partition that this broker leads. Cheap to clone; clones share the shards.
@@ -193,30 +185,20 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         shards.led.keys().copied().collect()
     }
 
-    /// Sends a request to a shard. The request has been sent when this function returns, unless the mailbox is full.
+    /// Sends a shard the request that `request` builds. It has been sent when this function returns, unless the mailbox is full.
     /// The future waits for room in the mailbox, for the decision, which may take as long as a rebalance, and until the
     /// state that the decision is based on is committed.
     ///
     /// # Errors
     /// See [`CoordinatorError`].
-    pub fn request(
+    pub fn request<T: Send + 'static>(
         &self,
         partition: i32,
-        request: C::Request,
-    ) -> impl Future<Output = Result<C::Reply, CoordinatorError>> + Send + use<C> {
-        let asked = self.ask(partition, request);
-        // Many callers wait at the same time, so this future is kept small: it does not contain the request.
-        async move {
-            match asked? {
-                Asked::Waiting(answer) => answer.await.unwrap_or(Err(CoordinatorError::NotCoordinator)),
-                Asked::Sending(sending) => sending.await,
-            }
-        }
-    }
-
-    fn ask(&self, partition: i32, request: C::Request) -> Result<Asked<C::Reply>, CoordinatorError> {
-        let (reply, answer) = oneshot::channel();
-        self.send(partition, ShardEvent::Request(request, Instant::now(), reply), answer)
+        request: impl FnOnce(Responder<T>) -> C::Request,
+    ) -> ReplyFuture<T> {
+        let (responder, reply) = Responder::channel();
+        self.send(partition, ShardEvent::Request(request(responder), Instant::now()), reply)
+            .unwrap_or_else(ReplyFuture::failed)
     }
 
     /// Writes the marker that ends a transaction in a partition, and applies the outcome to the state. Resolves when the
@@ -225,19 +207,16 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
     /// # Errors
     /// See [`CoordinatorError`]. [`CoordinatorError::Refused`] if the producer or the transaction coordinator is fenced.
     pub async fn end_transaction(&self, partition: i32, ended: EndedTransaction) -> Result<(), CoordinatorError> {
-        let (reply, answer) = oneshot::channel();
-        match self.send(partition, ShardEvent::EndTransaction(ended, reply), answer)? {
-            Asked::Waiting(answer) => answer.await.unwrap_or(Err(CoordinatorError::NotCoordinator)),
-            Asked::Sending(sending) => sending.await,
-        }
+        let (responder, reply) = Responder::channel();
+        self.send(partition, ShardEvent::EndTransaction(ended, responder), reply)?.await
     }
 
-    fn send<R: Send + 'static>(
+    fn send<T: Send + 'static>(
         &self,
         partition: i32,
         event: ShardEvent<C>,
-        answer: oneshot::Receiver<Result<R, CoordinatorError>>,
-    ) -> Result<Asked<R>, CoordinatorError> {
+        reply: ReplyFuture<T>,
+    ) -> Result<ReplyFuture<T>, CoordinatorError> {
         let shards = self.0.shards.read().unwrap_or_else(PoisonError::into_inner);
         if !shards.open {
             return Err(CoordinatorError::ShuttingDown);
@@ -245,22 +224,22 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         let shard = shards.led.get(&partition).ok_or(CoordinatorError::NotCoordinator)?;
         shard.status.check()?;
         match shard.mailbox.try_send(event) {
-            Ok(()) => Ok(Asked::Waiting(answer)),
+            Ok(()) => Ok(reply),
             Err(TrySendError::Closed(_)) => Err(CoordinatorError::NotCoordinator),
             Err(TrySendError::Full(event)) => {
                 let mailbox = shard.mailbox.clone();
-                Ok(Asked::Sending(Box::pin(async move {
-                    mailbox.send(event).await.map_err(|_| CoordinatorError::NotCoordinator)?;
-                    drop(mailbox);
-                    answer.await.unwrap_or(Err(CoordinatorError::NotCoordinator))
-                })))
+                // If the shard ends first, the event is dropped with its responder, which fails the reply.
+                Ok(reply.after(async move { drop(mailbox.send(event).await) }))
             }
         }
     }
 
     /// Sends a request to every shard of this broker. The replies are in ascending order of partitions.
-    pub async fn request_all(&self, request: impl Fn() -> C::Request) -> Vec<Result<C::Reply, CoordinatorError>> {
+    pub async fn request_all<T: Send + 'static>(
+        &self,
+        request: impl Fn(Responder<T>) -> C::Request,
+    ) -> Vec<Result<T, CoordinatorError>> {
         let partitions = self.partitions();
-        join_all(partitions.into_iter().map(|partition| self.request(partition, request()))).await
+        join_all(partitions.into_iter().map(|partition| self.request(partition, &request))).await
     }
 }

@@ -1,6 +1,6 @@
 //! The owner task of a shard, the only one that accesses its coordinator.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
@@ -18,8 +18,8 @@ use crate::encoding::EncodedRecords;
 use crate::loader::{LoadError, load};
 use crate::timers::Timers;
 use crate::{
-    AppendedRange, Coordinator, CoordinatorError, Effects, Input, LedPartition, LogAccessError, Now, PartitionLogs,
-    RecordPosition, Ticket, TransactionalProducer,
+    AppendedRange, Coordinator, CoordinatorError, DeferredReply, Effects, Input, LedPartition, LogAccessError, Now,
+    PartitionLogs, RecordPosition, Responder, TransactionalProducer,
 };
 
 /// The sequence number of batches that are not sent again.
@@ -31,8 +31,6 @@ const RELOAD_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// Creates the empty state of a partition.
 pub(crate) type NewCoordinator<C> = Arc<dyn Fn(LedPartition) -> C + Send + Sync>;
-
-type ReplySender<R> = oneshot::Sender<Result<R, CoordinatorError>>;
 
 /// The end of a transaction in a partition of the topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,8 +44,8 @@ pub struct EndedTransaction {
 /// A message in the mailbox of a shard.
 pub(crate) enum ShardEvent<C: Coordinator> {
     /// With the time at which it was sent.
-    Request(C::Request, Instant, ReplySender<C::Reply>),
-    EndTransaction(EndedTransaction, ReplySender<()>),
+    Request(C::Request, Instant),
+    EndTransaction(EndedTransaction, Responder<()>),
 }
 
 /// The status of a shard as seen by callers.
@@ -96,8 +94,7 @@ pub(crate) struct ShardOptions {
 
 /// Work that is released once its turn's records are committed.
 enum DeferredEvent<C: Coordinator> {
-    Reply(ReplySender<C::Reply>, C::Reply),
-    Marker(ReplySender<()>),
+    Reply(DeferredReply),
     Completion(C::Completion),
 }
 
@@ -134,14 +131,12 @@ struct Shard<C: Coordinator> {
     /// Whether the log has records that the state lacks.
     is_outdated: bool,
     timers: Timers<C::Timer>,
-    parked: BTreeMap<Ticket, ReplySender<C::Reply>>,
-    /// Replies that do not wait for the log.
-    immediate: Vec<(ReplySender<C::Reply>, C::Reply)>,
     committing: VecDeque<UncommittedTurn<C>>,
     completed: VecDeque<(C::Completion, Result<(), CoordinatorError>)>,
     turn: Turn<C>,
     effects: Effects<C>,
-    next_ticket: u64,
+    /// The replies and completions of the current decision. Empty between decisions, and kept to reuse its buffer.
+    deferred: Vec<DeferredEvent<C>>,
     /// The encoded records of the current decision. Empty between decisions, and kept to reuse its buffers.
     encoded: EncodedRecords,
 }
@@ -186,7 +181,7 @@ pub(crate) async fn run<C: Coordinator>(
         };
         match loaded {
             Ok(mut shard) => {
-                shard.decide(Input::Loaded, None).await;
+                shard.decide(Input::Loaded).await;
                 shard.finish_turn().await;
                 status.set(ShardStatus::ACTIVE);
                 let ended = shard.serve(&*options.logs, &mut mailbox, &mut stop).await;
@@ -229,13 +224,11 @@ impl<C: Coordinator> Shard<C> {
             end_offset,
             is_outdated: false,
             timers: Timers::default(),
-            parked: BTreeMap::new(),
-            immediate: Vec::new(),
             committing: VecDeque::new(),
             completed: VecDeque::new(),
             turn: Turn::new(options.logs.codec(), None),
             effects: Effects::default(),
-            next_ticket: 0,
+            deferred: Vec::new(),
             encoded: EncodedRecords::default(),
         })
     }
@@ -325,21 +318,19 @@ impl<C: Coordinator> Shard<C> {
     /// Decides the timers that were due at `until`.
     async fn decide_timers(&mut self, until: Instant) {
         while let Some(timer) = self.timers.pop_expired(until) {
-            self.decide(Input::Timer(timer), None).await;
+            self.decide(Input::Timer(timer)).await;
         }
     }
 
     async fn decide_requests(&mut self, inbox: &mut Vec<ShardEvent<C>>) {
         for event in inbox.drain(..) {
             match event {
-                ShardEvent::Request(request, sent_at, reply) => {
+                ShardEvent::Request(request, sent_at) => {
                     // Requests and timers take effect in the order of their times, however late the shard gets to them.
                     self.decide_timers(sent_at).await;
-                    let ticket = Ticket(self.next_ticket);
-                    self.next_ticket += 1;
-                    self.decide(Input::Request(ticket, request), Some((ticket, reply))).await;
+                    self.decide(Input::Request(request)).await;
                 }
-                ShardEvent::EndTransaction(ended, reply) => self.end_transaction(ended, reply).await,
+                ShardEvent::EndTransaction(ended, responder) => self.end_transaction(ended, responder).await,
             }
         }
         self.send_immediate();
@@ -347,18 +338,15 @@ impl<C: Coordinator> Shard<C> {
 
     /// Sends the replies that do not wait for the log, unless this leadership has ended.
     fn send_immediate(&mut self) {
-        if self.immediate.is_empty() {
+        if self.effects.immediate_replies.is_empty() {
             return;
         }
         let leads = self.options.logs.high_watermark(self.options.led).is_some();
-        for (sender, reply) in self.immediate.drain(..) {
-            // The caller may have gone, so a failed send is ignored.
-            let _ = sender.send(if leads { Ok(reply) } else { Err(CoordinatorError::NotCoordinator) });
-        }
+        self.effects.immediate_replies.send(if leads { Ok(()) } else { Err(CoordinatorError::NotCoordinator) });
     }
 
     /// Appends the marker of a transaction.
-    async fn end_transaction(&mut self, ended: EndedTransaction, reply: ReplySender<()>) {
+    async fn end_transaction(&mut self, ended: EndedTransaction, responder: Responder<()>) {
         // If the append of what was decided before fails, its callers receive the error.
         let _ = self.append_turn().await;
         let TransactionalProducer { producer_id, producer_epoch, check } = ended.producer;
@@ -366,10 +354,9 @@ impl<C: Coordinator> Shard<C> {
         match self.append(batch, check).await {
             Ok(_) => {
                 self.coordinator.end_transaction(producer_id, ended.marker.is_commit);
-                self.wait_for_commit(vec![DeferredEvent::Marker(reply)]);
+                self.wait_for_commit(vec![DeferredEvent::Reply(DeferredReply::new(responder, ()))]);
             }
-            // The caller may have gone, so a failed send is ignored.
-            Err(error) => drop(reply.send(Err(error.into()))),
+            Err(error) => responder.send(Err(error.into())),
         }
     }
 
@@ -395,7 +382,7 @@ impl<C: Coordinator> Shard<C> {
     }
 
     /// Decides one input and adds its records and replies to the turn.
-    async fn decide(&mut self, input: Input<C>, mut asker: Option<(Ticket, ReplySender<C::Reply>)>) {
+    async fn decide(&mut self, input: Input<C>) {
         let alone = self.coordinator.needs_settled_state(&input);
         if alone {
             // If the append fails, the state is settled as well.
@@ -406,21 +393,8 @@ impl<C: Coordinator> Shard<C> {
         for change in self.effects.timers.drain(..) {
             self.timers.change(change);
         }
-        let mut waiting = Vec::new();
-        let mut sender_of = |ticket| match asker.take_if(|(asked, _)| *asked == ticket) {
-            Some((_, sender)) => Some(sender),
-            None => self.parked.remove(&ticket),
-        };
-        for (ticket, reply) in self.effects.replies.drain(..) {
-            waiting.extend(sender_of(ticket).map(|sender| DeferredEvent::Reply(sender, reply)));
-        }
-        for (ticket, reply) in self.effects.immediate_replies.drain(..) {
-            self.immediate.extend(sender_of(ticket).map(|sender| (sender, reply)));
-        }
-        if let Some((ticket, sender)) = asker {
-            self.parked.insert(ticket, sender);
-        }
-        waiting.extend(self.effects.completions.drain(..).map(DeferredEvent::Completion));
+        self.deferred.extend(self.effects.replies.drain(..).map(DeferredEvent::Reply));
+        self.deferred.extend(self.effects.completions.drain(..).map(DeferredEvent::Completion));
         let mut records = std::mem::take(&mut self.effects.records);
         let may_be_split = std::mem::take(&mut self.effects.may_be_split);
         let transaction = self.effects.transaction.take().filter(|_| !records.is_empty());
@@ -439,10 +413,11 @@ impl<C: Coordinator> Shard<C> {
             if transaction.is_some() {
                 self.turn = Turn::new(self.options.logs.codec(), None);
             }
-            self.fail(waiting, error);
+            let deferred = std::mem::take(&mut self.deferred);
+            self.fail(deferred, error);
             return;
         }
-        self.turn.waiting.append(&mut waiting);
+        self.turn.waiting.append(&mut self.deferred);
         if alone || has_own_batch {
             // A failure is reported to the waiting callers.
             let _ = self.append_turn().await;
@@ -548,7 +523,7 @@ impl<C: Coordinator> Shard<C> {
                 return;
             }
             while let Some((completion, result)) = self.completed.pop_front() {
-                self.decide(Input::Completed(completion, result), None).await;
+                self.decide(Input::Completed(completion, result)).await;
             }
         }
     }
@@ -562,9 +537,7 @@ impl<C: Coordinator> Shard<C> {
         while let Some(front) = self.committing.pop_front_if(|front| front.end_offset <= high_watermark) {
             for waiting in front.waiting {
                 match waiting {
-                    // The caller may have gone, so a failed send is ignored.
-                    DeferredEvent::Reply(sender, reply) => drop(sender.send(Ok(reply))),
-                    DeferredEvent::Marker(sender) => drop(sender.send(Ok(()))),
+                    DeferredEvent::Reply(reply) => reply.send(Ok(())),
                     DeferredEvent::Completion(completion) => self.completed.push_back((completion, Ok(()))),
                 }
             }
@@ -574,8 +547,7 @@ impl<C: Coordinator> Shard<C> {
     fn fail(&mut self, waiting: Vec<DeferredEvent<C>>, error: CoordinatorError) {
         for waiting in waiting {
             match waiting {
-                DeferredEvent::Reply(sender, _) => drop(sender.send(Err(error))),
-                DeferredEvent::Marker(sender) => drop(sender.send(Err(error))),
+                DeferredEvent::Reply(reply) => reply.send(Err(error)),
                 DeferredEvent::Completion(completion) => self.completed.push_back((completion, Err(error))),
             }
         }

@@ -14,7 +14,7 @@ use futures_util::future::{BoxFuture, join_all};
 use crate::memory_logs::MemoryLogs;
 use crate::{
     AppendedRange, Coordinator, CoordinatorError, CoordinatorRuntime, Effects, EndedTransaction, Input, LedPartition,
-    LogAccessError, LogBounds, Now, PartitionLogs, RecordPosition, ReplayError, RuntimeConfig, Ticket,
+    LogAccessError, LogBounds, Now, PartitionLogs, RecordPosition, ReplayError, Responder, RuntimeConfig,
     TransactionalProducer,
 };
 
@@ -26,7 +26,8 @@ struct Counter {
     total: i64,
     pending: i64,
     completions: Vec<Result<(), CoordinatorError>>,
-    last_parked: Option<Ticket>,
+    /// The timer of a parked request is its index.
+    parked: Vec<Option<Responder<Reply>>>,
 }
 
 #[derive(Debug)]
@@ -51,10 +52,9 @@ enum Reply {
 }
 
 impl Coordinator for Counter {
-    type Request = Request;
-    type Reply = Reply;
+    type Request = (Request, Responder<Reply>);
     type Record = i64;
-    type Timer = ParkTimer;
+    type Timer = usize;
     type Completion = ();
 
     fn encode(record: &i64, key: &mut Writer, value: &mut Writer) -> bool {
@@ -79,47 +79,47 @@ impl Coordinator for Counter {
     }
 
     fn needs_settled_state(&self, input: &Input<Self>) -> bool {
-        matches!(input, Input::Request(_, Request::Double))
+        matches!(input, Input::Request((Request::Double, _)))
     }
 
     fn decide(&mut self, input: Input<Self>, now: Now, effects: &mut Effects<Self>) {
         match input {
             Input::Loaded => {}
-            Input::Request(ticket, Request::Add(amount)) => {
+            Input::Request((Request::Add(amount), responder)) => {
                 effects.append(amount);
                 effects.when_committed(());
-                effects.reply(ticket, Reply::Total(amount));
+                effects.reply(responder, Reply::Total(amount));
             }
-            Input::Request(ticket, Request::AddInTransaction(amount)) => {
+            Input::Request((Request::AddInTransaction(amount), responder)) => {
                 effects.append(amount);
                 effects.write_in_transaction(PRODUCER);
-                effects.reply(ticket, Reply::Total(amount));
+                effects.reply(responder, Reply::Total(amount));
             }
-            Input::Request(ticket, Request::AddMany(count, split)) => {
+            Input::Request((Request::AddMany(count, split), responder)) => {
                 (0..count).for_each(|_| effects.append(1));
                 if split {
                     effects.allow_split();
                 }
-                effects.reply(ticket, Reply::Total(count));
+                effects.reply(responder, Reply::Total(count));
             }
-            Input::Request(ticket, Request::Get) => effects.reply(ticket, Reply::Total(self.total)),
-            Input::Request(ticket, Request::Double) => {
+            Input::Request((Request::Get, responder)) => effects.reply(responder, Reply::Total(self.total)),
+            Input::Request((Request::Double, responder)) => {
                 effects.append(self.total);
-                effects.reply(ticket, Reply::Total(self.total * 2));
+                effects.reply(responder, Reply::Total(self.total * 2));
             }
-            Input::Request(ticket, Request::Greet) => effects.reply_at_once(ticket, Reply::Total(0)),
-            Input::Request(ticket, Request::Park(time)) => {
-                self.last_parked = Some(ticket);
-                effects.set_timer(ParkTimer(ticket), now.instant + time);
+            Input::Request((Request::Greet, responder)) => effects.reply_at_once(responder, Reply::Total(0)),
+            Input::Request((Request::Park(time), responder)) => {
+                effects.set_timer(self.parked.len(), now.instant + time);
+                self.parked.push(Some(responder));
             }
-            Input::Request(ticket, Request::Postpone(time)) => {
-                effects.set_timer(ParkTimer(self.last_parked.unwrap()), now.instant + time);
-                effects.reply_at_once(ticket, Reply::Total(0));
+            Input::Request((Request::Postpone(time), responder)) => {
+                effects.set_timer(self.parked.len() - 1, now.instant + time);
+                effects.reply_at_once(responder, Reply::Total(0));
             }
-            Input::Request(ticket, Request::Completions) => {
-                effects.reply(ticket, Reply::Completions(self.completions.clone()));
+            Input::Request((Request::Completions, responder)) => {
+                effects.reply(responder, Reply::Completions(self.completions.clone()));
             }
-            Input::Timer(ParkTimer(ticket)) => effects.reply(ticket, Reply::Total(-1)),
+            Input::Timer(index) => effects.reply(self.parked[index].take().unwrap(), Reply::Total(-1)),
             Input::Completed((), result) => self.completions.push(result),
         }
     }
@@ -131,10 +131,6 @@ impl Coordinator for Counter {
         }
     }
 }
-
-/// Uses the ticket of a parked request as its timer.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct ParkTimer(Ticket);
 
 /// Logs whose leadership and errors a test controls.
 #[derive(Debug, Default)]
@@ -227,12 +223,12 @@ impl Fixture {
     }
 
     async fn ask(&self, request: Request) -> Result<Reply, CoordinatorError> {
-        self.runtime.request(0, request).await
+        self.runtime.request(0, |responder| (request, responder)).await
     }
 
     fn spawn(&self, request: Request) -> tokio::task::JoinHandle<Result<Reply, CoordinatorError>> {
         let runtime = self.runtime.clone();
-        tokio::spawn(async move { runtime.request(0, request).await })
+        tokio::spawn(async move { runtime.request(0, |responder| (request, responder)).await })
     }
 }
 
@@ -263,7 +259,7 @@ async fn request_sent_during_the_next_scheduler_pass_joins_the_batch() {
     let second = tokio::spawn(async move {
         // The spawned task is scheduled after the shard, which has decided the first request by then.
         tokio::spawn(async {}).await.unwrap();
-        runtime.request(0, Request::Add(2)).await
+        runtime.request(0, |responder| (Request::Add(2), responder)).await
     });
     assert_eq!(first.await.unwrap(), Ok(Reply::Total(1)));
     assert_eq!(second.await.unwrap(), Ok(Reply::Total(2)));

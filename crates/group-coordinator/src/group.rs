@@ -6,14 +6,15 @@ use dohle_protocol::ErrorCode;
 
 use crate::classic::group::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, GroupState};
 use crate::consumer::group::ConsumerGroup;
+use crate::context::Context;
 use crate::error::GroupError;
-use crate::offsets::CommittedOffset;
 use crate::offsets::commit::Commit;
+use crate::offsets::fetch::Fetch;
+use crate::offsets::store::CommittedOffset;
 use crate::records::GroupRecord;
-use crate::shard::Context;
 
 /// A group. Its kind decides which rules apply to its members.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) enum Group {
     /// The members compute their assignment. A group without members and protocol type is a *simple* one: it only has offsets.
     Classic(ClassicGroup),
@@ -38,6 +39,13 @@ impl Group {
     /// A group that only has offsets.
     pub(crate) fn simple(id: Arc<str>) -> Self {
         Self::Classic(ClassicGroup::new(id, None))
+    }
+
+    pub(crate) fn id(&self) -> &Arc<str> {
+        match self {
+            Self::Classic(group) => &group.id,
+            Self::Consumer(group) => &group.id,
+        }
     }
 
     /// The type that ListGroups reports.
@@ -112,6 +120,14 @@ impl Group {
                 Ok(Arc::clone(&group.id))
             }
             Self::Consumer(group) => group.validate_commit(commit).map(|()| Arc::clone(&group.id)),
+        }
+    }
+
+    /// Checks that the sender of a fetch may read the offsets.
+    pub(crate) fn validate_fetch(&self, fetch: &Fetch) -> Result<(), ErrorCode> {
+        match self {
+            Self::Classic(_) => Ok(()),
+            Self::Consumer(group) => group.validate_fetch(fetch),
         }
     }
 

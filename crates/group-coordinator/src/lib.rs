@@ -18,9 +18,11 @@ mod classic;
 mod cluster_view;
 mod config;
 mod consumer;
-mod describe;
+mod context;
 mod error;
 mod group;
+mod groups;
+mod inputs;
 mod offsets;
 mod records;
 mod service;
@@ -29,6 +31,7 @@ mod stale_records;
 mod summary;
 #[cfg(test)]
 mod tests;
+mod unserved;
 
 pub use cluster_view::{ClusterView, FixedCluster, KnownTopic, MetadataChange, TopicFilter};
 pub use config::{GroupCoordinatorConfig, GroupSettings, MigrationPolicy};

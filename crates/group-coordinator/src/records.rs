@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dohle_coordinator_runtime::ReplayError;
-use dohle_model::TopicName;
 use dohle_protocol::records::decode_versioned;
 use dohle_protocol::records::group::{
     GroupMetadataKey, GroupMetadataValue, LegacyOffsetCommitKey, OffsetCommitKey, OffsetCommitValue,
@@ -14,7 +13,8 @@ use dohle_protocol::{Message, Reader, Writer};
 use crate::classic::group::ClassicGroup;
 use crate::consumer::group::ConsumerGroup;
 use crate::consumer::records::ConsumerRecord;
-use crate::offsets::CommittedOffset;
+use crate::offsets::OffsetRecord;
+use crate::offsets::store::CommittedOffset;
 use crate::stale_records::RawRecord;
 
 /// The version used to write group metadata.
@@ -25,10 +25,10 @@ const OFFSET_COMMIT_VERSION: i16 = 4;
 const OFFSET_COMMIT_WITH_EXPIRY_VERSION: i16 = 1;
 
 /// A record to write, or one that was read.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Debug)]
 pub(crate) enum GroupRecord {
     /// A committed offset, or its removal.
-    Offset { group_id: Arc<str>, topic: TopicName, partition: i32, committed: Option<CommittedOffset> },
+    Offset(OffsetRecord),
     /// A generation of a group with its members, or the removal of the group.
     Group { group_id: Arc<str>, value: Option<GroupMetadataValue> },
     /// A part of a consumer group.
@@ -63,14 +63,14 @@ impl GroupRecord {
     pub(crate) fn claimed_id(&self) -> Option<&str> {
         match self {
             Self::Group { group_id, .. } | Self::Consumer { group_id, .. } => Some(group_id),
-            Self::Offset { .. } | Self::Downgrade(_) | Self::Raw(_) => None,
+            Self::Offset(_) | Self::Downgrade(_) | Self::Raw(_) => None,
         }
     }
 
     /// Writes the key and the value. Returns `false` for a tombstone.
     pub(crate) fn encode(&self, key: &mut Writer, value: &mut Writer) -> bool {
         match self {
-            Self::Offset { group_id, topic, partition, committed } => {
+            Self::Offset(OffsetRecord { group_id, topic, partition, committed }) => {
                 // Writes the fields of `OffsetCommitKey` without copying the strings into one.
                 key.int16(OffsetCommitKey::TYPE);
                 key.string(group_id, false);
@@ -109,12 +109,12 @@ impl GroupRecord {
                     Some(value) => Some(CommittedOffset::from_value(decode_versioned::<OffsetCommitValue>(value)?)),
                     None => None,
                 };
-                Ok(Self::Offset {
+                Ok(Self::Offset(OffsetRecord {
                     group_id: key.group.into(),
                     topic: key.topic.into(),
                     partition: key.partition,
                     committed,
-                })
+                }))
             }
             GroupMetadataKey::TYPE => {
                 let key = GroupMetadataKey::decode(&mut reader, 0)?;
@@ -134,14 +134,21 @@ mod tests {
     use super::*;
     use dohle_model::Uuid;
 
-    fn encoded(record: &GroupRecord) -> (Bytes, Option<Bytes>) {
+    fn decoded(key: &Bytes, value: Option<&Bytes>) -> OffsetRecord {
+        match GroupRecord::decode(key, value) {
+            Ok(GroupRecord::Offset(record)) => record,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn encoded(record: &OffsetRecord) -> (Bytes, Option<Bytes>) {
         let (mut key, mut value) = (Writer::new(), Writer::new());
-        let has_value = record.encode(&mut key, &mut value);
+        let has_value = GroupRecord::Offset(record.clone()).encode(&mut key, &mut value);
         (key.into_bytes(), has_value.then(|| value.into_bytes()))
     }
 
-    fn offset_record(committed: Option<CommittedOffset>) -> GroupRecord {
-        GroupRecord::Offset { group_id: "g".into(), topic: "t".into(), partition: 3, committed }
+    fn offset_record(committed: Option<CommittedOffset>) -> OffsetRecord {
+        OffsetRecord { group_id: "g".into(), topic: "t".into(), partition: 3, committed }
     }
 
     #[test]
@@ -158,7 +165,7 @@ mod tests {
         assert_eq!(&key[..], [0, 1, 0, 1, b'g', 0, 1, b't', 0, 0, 0, 3]);
         assert_eq!(&value[..2], [0, 4]);
         assert_eq!(&value[value.len() - 19..], [&[1, 0, 16][..], &[7; 16]].concat());
-        assert_eq!(GroupRecord::decode(&key, Some(&value)), Ok(record));
+        assert_eq!(decoded(&key, Some(&value)), record);
     }
 
     #[test]
@@ -166,15 +173,15 @@ mod tests {
         let committed = CommittedOffset { offset: 5, expire_timestamp_ms: Some(77), ..CommittedOffset::default() };
         let (key, value) = encoded(&offset_record(Some(committed.clone())));
         assert_eq!(value.as_ref().unwrap()[..2], [0, 1]);
-        assert_eq!(GroupRecord::decode(&key, value.as_ref()), Ok(offset_record(Some(committed))));
+        assert_eq!(decoded(&key, value.as_ref()), offset_record(Some(committed)));
     }
 
     #[test]
     fn tombstones_and_unknown_types() {
         let (key, value) = encoded(&offset_record(None));
         assert_eq!(value, None);
-        assert_eq!(GroupRecord::decode(&key, None), Ok(offset_record(None)));
+        assert_eq!(decoded(&key, None), offset_record(None));
         let unknown = Bytes::from_static(&[0, 11, 0, 1, b'g']);
-        assert_eq!(GroupRecord::decode(&unknown, None), Err(ReplayError::UnknownType(11)));
+        assert_eq!(GroupRecord::decode(&unknown, None).err(), Some(ReplayError::UnknownType(11)));
     }
 }

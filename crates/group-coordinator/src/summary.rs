@@ -2,8 +2,10 @@
 
 use dohle_model::TopicName;
 
+use crate::cluster_view::ClusterView;
 use crate::group::Group;
-use crate::shard::GroupShard;
+use crate::groups::Groups;
+use crate::offsets::OffsetManager;
 
 /// A group at one point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,22 +24,19 @@ pub struct GroupSummary {
     pub offsets: Vec<(TopicName, i32, i64)>,
 }
 
-impl GroupShard {
-    pub(crate) fn summarize(&self) -> Vec<GroupSummary> {
-        self.groups.iter().map(|(id, group)| self.summarize_group(id, group)).collect()
-    }
-
-    fn summarize_group(&self, id: &str, group: &Group) -> GroupSummary {
-        let offsets = self.offsets_of_existing_topics(id).flat_map(|(topic, partitions)| {
+pub(crate) fn summarize(groups: &Groups, offsets: &OffsetManager, cluster: &dyn ClusterView) -> Vec<GroupSummary> {
+    let summary = |group: &Group| {
+        let offsets = offsets.of_existing_topics(group.id(), cluster).flat_map(|(topic, partitions)| {
             partitions.into_iter().map(|(partition, committed)| (topic.clone(), partition, committed.offset))
         });
         GroupSummary {
-            group_id: id.to_owned(),
+            group_id: group.id().as_ref().to_owned(),
             kind: group.group_type(),
             state: group.state(),
             members: group.member_count(),
             last_rebalance: group.last_rebalance(),
             offsets: offsets.collect(),
         }
-    }
+    };
+    groups.iter().map(summary).collect()
 }

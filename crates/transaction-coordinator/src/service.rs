@@ -5,7 +5,9 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use dohle_coordinator_runtime::{CoordinatorError, CoordinatorRuntime, PartitionLogs, RuntimeConfig, partition_for};
+use dohle_coordinator_runtime::{
+    CoordinatorError, CoordinatorRuntime, PartitionLogs, ReplyFuture, Responder, RuntimeConfig, partition_for,
+};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_transactions_response::TransactionState as DescribedTransaction;
 use dohle_protocol::messages::{
@@ -21,7 +23,7 @@ use crate::config::TransactionCoordinatorConfig;
 use crate::decisions::{Operation, OperationResult};
 use crate::listing::ListFilter;
 use crate::markers::{MarkerOutbox, OutgoingMarkers};
-use crate::shard::{TransactionReply, TransactionRequest, TransactionShard};
+use crate::shard::{TransactionRequest, TransactionShard};
 use crate::transaction::{EPOCH_PER_TRANSACTION, Partitions, ProducerEpoch, TransactionState};
 
 /// The topic that stores the state of transactions.
@@ -75,16 +77,6 @@ impl fmt::Debug for TransactionCoordinator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("TransactionCoordinator").field("runtime", &self.0.runtime).finish_non_exhaustive()
     }
-}
-
-/// Extracts the kind of reply that belongs to the request.
-macro_rules! expect_reply {
-    ($reply:expr, $variant:ident) => {
-        $reply.map(|reply| match reply {
-            TransactionReply::$variant(inner) => inner,
-            other => unreachable!("a {} request was answered with {other:?}", stringify!($variant)),
-        })
-    };
 }
 
 impl TransactionCoordinator {
@@ -144,11 +136,11 @@ impl TransactionCoordinator {
         partition_for(transactional_id, count)
     }
 
-    fn ask(
+    fn request<T: Send + 'static>(
         &self,
         transactional_id: &str,
-        request: TransactionRequest,
-    ) -> impl Future<Output = Result<TransactionReply, CoordinatorError>> + Send + use<> {
+        request: impl FnOnce(Responder<T>) -> TransactionRequest,
+    ) -> ReplyFuture<T> {
         self.0.runtime.request(self.partition_for(transactional_id), request)
     }
 
@@ -164,8 +156,10 @@ impl TransactionCoordinator {
         let id: Arc<str> = transactional_id.into();
         let mut new_producer_id = None;
         loop {
-            let request = TransactionRequest::Operate(Arc::clone(&id), operation(new_producer_id));
-            match expect_reply!(self.ask(&id, request).await, Operate).map_err(CoordinatorError::error_code)?? {
+            let reply = self.request(&id, |responder| {
+                TransactionRequest::Operate(Arc::clone(&id), operation(new_producer_id), responder)
+            });
+            match reply.await.map_err(CoordinatorError::error_code)?? {
                 OperationResult::Producer(producer) => return Ok(producer),
                 OperationResult::NeedsProducerId => new_producer_id = Some(self.0.producer_ids.next().await?),
             }
@@ -239,8 +233,13 @@ impl TransactionCoordinator {
         if transactional_id.is_empty() {
             return Err(ErrorCode::InvalidRequest);
         }
-        let request = TransactionRequest::Verify { transactional_id: transactional_id.into(), producer, partitions };
-        expect_reply!(self.ask(transactional_id, request).await, Verify).map_err(CoordinatorError::error_code)?
+        let request = |responder| TransactionRequest::Verify {
+            transactional_id: transactional_id.into(),
+            producer,
+            partitions,
+            responder,
+        };
+        self.request(transactional_id, request).await.map_err(CoordinatorError::error_code)?
     }
 
     /// EndTxn, versions 0 to 5. Resolves when the outcome is committed.
@@ -272,9 +271,9 @@ impl TransactionCoordinator {
     pub async fn markers_written(&self, markers: &OutgoingMarkers) {
         while markers.lease.is_valid() {
             let (transactional_id, lease) = (Arc::clone(&markers.transactional_id), markers.lease.clone());
-            let request = TransactionRequest::MarkersWritten { transactional_id, lease };
+            let request = |responder| TransactionRequest::MarkersWritten { transactional_id, lease, responder };
             match self.0.runtime.request(markers.coordinator_partition, request).await {
-                Ok(_) => return,
+                Ok(()) => return,
                 // The partition sends markers before it accepts requests, and nothing else would complete the transaction.
                 Err(CoordinatorError::LoadInProgress | CoordinatorError::NotAvailable) => {
                     sleep(COMPLETE_AGAIN_AFTER).await;
@@ -293,9 +292,8 @@ impl TransactionCoordinator {
             let described = if transactional_id.is_empty() {
                 Err(ErrorCode::InvalidRequest)
             } else {
-                let request = TransactionRequest::Describe(transactional_id.as_str().into());
-                expect_reply!(self.ask(&transactional_id, request).await, Describe)
-                    .map_err(CoordinatorError::error_code)
+                let request = |responder| TransactionRequest::Describe(transactional_id.as_str().into(), responder);
+                self.request(&transactional_id, request).await.map_err(CoordinatorError::error_code)
             };
             described.unwrap_or_else(|error| DescribedTransaction {
                 error_code: error.code(),
@@ -330,8 +328,9 @@ impl TransactionCoordinator {
         };
         let mut response =
             ListTransactionsResponse { unknown_state_filters: unknown.into_iter().collect(), ..Default::default() };
-        for listed in self.0.runtime.request_all(|| TransactionRequest::List(filter.clone())).await {
-            match expect_reply!(listed, List) {
+        for listed in self.0.runtime.request_all(|responder| TransactionRequest::List(filter.clone(), responder)).await
+        {
+            match listed {
                 Ok(transactions) => response.transaction_states.extend(transactions),
                 // Led by another broker by now.
                 Err(CoordinatorError::NotCoordinator) => {}

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_coordinator_runtime::{
-    Coordinator, CoordinatorError, Effects, Input, LedPartition, Now, RecordPosition, ReplayError, Ticket,
+    Coordinator, CoordinatorError, Effects, Input, LedPartition, Now, RecordPosition, ReplayError, Responder,
 };
 use dohle_protocol::messages::describe_transactions_response::TransactionState as DescribedTransaction;
 use dohle_protocol::messages::list_transactions_response::TransactionState as ListedTransaction;
@@ -20,34 +20,28 @@ use crate::markers::{MarkerLease, MarkerLeaseOwner, MarkerOutbox, OutgoingMarker
 use crate::records::TransactionRecord;
 use crate::transaction::{Partitions, ProducerEpoch, TransactionMetadata, TransactionState};
 
+/// Answers an [`Operation`].
+pub(crate) type OperationResponder = Responder<Result<OperationResult, ErrorCode>>;
+
 /// The requests that a shard accepts.
 #[derive(Debug)]
 pub(crate) enum TransactionRequest {
-    Operate(Arc<str>, Operation),
-    /// Asks whether partitions belong to a producer's open transaction.
+    Operate(Arc<str>, Operation, OperationResponder),
+    /// Asks whether partitions belong to a producer's open transaction. The reply has those that do not, or an error for all.
     Verify {
         transactional_id: Arc<str>,
         producer: ProducerEpoch,
         partitions: Partitions,
+        responder: Responder<Result<Partitions, ErrorCode>>,
     },
     /// All partitions have the markers that were sent with this lease.
     MarkersWritten {
         transactional_id: Arc<str>,
         lease: MarkerLease,
+        responder: Responder<()>,
     },
-    Describe(Arc<str>),
-    List(ListFilter),
-}
-
-/// The replies of a shard.
-#[derive(Debug, PartialEq)]
-pub(crate) enum TransactionReply {
-    Operate(Result<OperationResult, ErrorCode>),
-    /// The partitions that do not belong to the transaction, or an error for all.
-    Verify(Result<Partitions, ErrorCode>),
-    MarkersWritten,
-    Describe(DescribedTransaction),
-    List(Vec<ListedTransaction>),
+    Describe(Arc<str>, Responder<DescribedTransaction>),
+    List(ListFilter, Responder<Vec<ListedTransaction>>),
 }
 
 /// The timers of a shard.
@@ -114,7 +108,7 @@ pub(crate) struct TransactionShard {
     writing: BTreeMap<Arc<str>, WriteNumber>,
     last_write: WriteNumber,
     /// The requests that wait for the end of a transaction, or of a write.
-    waiting: BTreeMap<Arc<str>, Vec<(Ticket, Operation)>>,
+    waiting: BTreeMap<Arc<str>, Vec<(OperationResponder, Operation)>>,
     pending_completions: BTreeMap<Arc<str>, PendingCompletion>,
 }
 
@@ -152,32 +146,32 @@ impl TransactionShard {
     fn operate(
         &mut self,
         id: &Arc<str>,
-        operations: Vec<(Ticket, Operation)>,
+        operations: Vec<(OperationResponder, Operation)>,
         now: Now,
         effects: &mut TransactionEffects,
     ) {
         let mut draft: Option<TransactionMetadata> = None;
         let mut must_wait = self.writing.contains_key(id);
         let mut waiting = Vec::new();
-        for (ticket, operation) in operations {
+        for (responder, operation) in operations {
             if must_wait {
-                waiting.push((ticket, operation));
+                waiting.push((responder, operation));
                 continue;
             }
             let known = draft.as_ref().or_else(|| self.transactions.get(id));
             match operation.decide(known, (self.version)(), now.wall_ms) {
                 Decision::Reply(result, next) => {
-                    effects.reply(ticket, TransactionReply::Operate(Ok(result)));
+                    effects.reply(responder, Ok(result));
                     must_wait = next.is_some() && !matches!(operation, Operation::AddPartitions { .. });
                     draft = next.or(draft);
                 }
                 Decision::Retry(next) => {
                     draft = Some(next);
                     must_wait = true;
-                    waiting.push((ticket, operation));
+                    waiting.push((responder, operation));
                 }
-                Decision::AwaitCompletion => waiting.push((ticket, operation)),
-                Decision::Fail(error) => effects.reply(ticket, TransactionReply::Operate(Err(error))),
+                Decision::AwaitCompletion => waiting.push((responder, operation)),
+                Decision::Fail(error) => effects.reply(responder, Err(error)),
             }
         }
         if draft.is_some() {
@@ -265,8 +259,8 @@ impl TransactionShard {
     }
 
     fn fail_waiting(&mut self, id: &Arc<str>, effects: &mut TransactionEffects) {
-        for (ticket, _) in self.waiting.remove(id).unwrap_or_default() {
-            effects.reply_at_once(ticket, TransactionReply::Operate(Err(ErrorCode::ConcurrentTransactions)));
+        for (responder, _) in self.waiting.remove(id).unwrap_or_default() {
+            effects.reply_at_once(responder, Err(ErrorCode::ConcurrentTransactions));
         }
     }
 
@@ -337,27 +331,29 @@ impl TransactionShard {
         Ok(partitions)
     }
 
-    fn request(&mut self, ticket: Ticket, request: TransactionRequest, now: Now, effects: &mut TransactionEffects) {
+    fn request(&mut self, request: TransactionRequest, now: Now, effects: &mut TransactionEffects) {
         match request {
-            TransactionRequest::Operate(id, operation) => self.operate(&id, vec![(ticket, operation)], now, effects),
-            TransactionRequest::Verify { transactional_id, producer, partitions } => {
-                let reply = self.verify(&transactional_id, producer, partitions);
-                effects.reply(ticket, TransactionReply::Verify(reply));
+            TransactionRequest::Operate(id, operation, responder) => {
+                self.operate(&id, vec![(responder, operation)], now, effects)
             }
-            TransactionRequest::MarkersWritten { transactional_id: id, lease } => {
+            TransactionRequest::Verify { transactional_id, producer, partitions, responder } => {
+                let reply = self.verify(&transactional_id, producer, partitions);
+                effects.reply(responder, reply);
+            }
+            TransactionRequest::MarkersWritten { transactional_id: id, lease, responder } => {
                 if let Some(ending) = self.pending_completions.get_mut(&id)
                     && matches!(&ending.progress, MarkerProgress::Sent(owner) if owner.has_issued(&lease))
                 {
                     ending.progress = MarkerProgress::Written;
                     self.complete(&id, now, effects);
                 }
-                effects.reply(ticket, TransactionReply::MarkersWritten);
+                effects.reply(responder, ());
             }
-            TransactionRequest::Describe(id) => {
-                effects.reply(ticket, TransactionReply::Describe(self.describe(&id)));
+            TransactionRequest::Describe(id, responder) => {
+                effects.reply(responder, self.describe(&id));
             }
-            TransactionRequest::List(filter) => {
-                effects.reply(ticket, TransactionReply::List(self.list(&filter, now.wall_ms)));
+            TransactionRequest::List(filter, responder) => {
+                effects.reply(responder, self.list(&filter, now.wall_ms));
             }
         }
     }
@@ -365,7 +361,6 @@ impl TransactionShard {
 
 impl Coordinator for TransactionShard {
     type Request = TransactionRequest;
-    type Reply = TransactionReply;
     type Record = TransactionRecord;
     type Timer = TransactionTimer;
     type Completion = StateWritten;
@@ -396,7 +391,7 @@ impl Coordinator for TransactionShard {
                 effects.set_timer(TransactionTimer::Timeouts, now.instant + self.config.timeout_check_interval);
                 effects.set_timer(TransactionTimer::Expiry, now.instant + self.config.id_expiration_check_interval);
             }
-            Input::Request(ticket, request) => self.request(ticket, request, now, effects),
+            Input::Request(request) => self.request(request, now, effects),
             Input::Timer(timer) => self.timer_expired(timer, now, effects),
             Input::Completed(stored, result) => self.stored(stored, result, now, effects),
         }

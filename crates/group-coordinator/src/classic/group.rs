@@ -7,14 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_coordinator_runtime::Ticket;
 use dohle_protocol::messages::join_group_response::JoinGroupResponseMember;
 use dohle_protocol::records::embedded::ConsumerProtocolSubscription;
 use dohle_protocol::records::group::GroupMetadataValue;
 use dohle_protocol::records::group::group_metadata_value::MemberMetadata;
 use dohle_protocol::{ErrorCode, Message, Reader};
 
-use crate::classic::member::{Member, Protocol, milliseconds};
+use crate::classic::member::{JoinResponder, Member, Protocol, milliseconds};
 
 /// The protocol type of consumers, the only one whose metadata the coordinator reads.
 pub(crate) const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
@@ -58,7 +57,7 @@ pub(crate) struct InitialDelay {
 }
 
 /// A group whose members compute their assignment. A *simple* group has no protocol type.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Debug)]
 pub(crate) struct ClassicGroup {
     pub(crate) id: Arc<str>,
     pub(crate) state: GroupState,
@@ -302,10 +301,10 @@ impl ClassicGroup {
     }
 
     /// Takes a member's waiting JoinGroup so that it can be answered.
-    pub(crate) fn take_awaiting_join(&mut self, member_id: &str) -> Option<Ticket> {
-        let ticket = self.members.get_mut(member_id)?.awaiting_join.take()?;
+    pub(crate) fn take_awaiting_join(&mut self, member_id: &str) -> Option<JoinResponder> {
+        let responder = self.members.get_mut(member_id)?.awaiting_join.take()?;
         self.awaiting_join_count -= 1;
-        Some(ticket)
+        Some(responder)
     }
 
     /// Replaces the id of a static member. Returns the member as it was before.
@@ -314,11 +313,16 @@ impl ClassicGroup {
         self.count_out(&old);
         let new = Member {
             id: Arc::clone(new_id),
+            instance_id: old.instance_id.clone(),
+            client_id: old.client_id.clone(),
+            client_host: old.client_host.clone(),
+            protocols: old.protocols.clone(),
+            assignment: old.assignment.clone(),
             awaiting_join: None,
             awaiting_sync: None,
             is_new: false,
             session: None,
-            ..old.clone()
+            ..old
         };
         if self.pending_syncs.remove(old_id) {
             self.pending_syncs.insert(Arc::clone(new_id));

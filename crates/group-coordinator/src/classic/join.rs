@@ -4,17 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_coordinator_runtime::{Now, Ticket};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::JoinGroupResponse;
 
 use crate::classic::group::{ClassicGroup, GroupState, InitialDelay};
-use crate::classic::member::{Member, Protocol, milliseconds};
-use crate::classic::sync::sync_error;
+use crate::classic::member::{JoinResponder, Member, Protocol, milliseconds};
+use crate::classic::sync::{answer_sync, sync_error};
 use crate::cluster_view::TopicFilter;
+use crate::context::Context;
 use crate::group::Group;
+use crate::groups::Groups;
+use crate::inputs::{GroupCompletion, GroupTimer};
 use crate::records::GroupRecord;
-use crate::shard::{Context, GroupCompletion, GroupEffects, GroupReply, GroupShard, GroupTimer};
 
 /// Minimum pause before the next attempt when no member has rejoined, whatever rebalance timeout the members request.
 const REJOIN_PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -59,55 +60,52 @@ pub(crate) fn join_error(member_id: &str, code: ErrorCode) -> JoinGroupResponse 
     }
 }
 
-fn refuse(context: &mut Context<'_>, ticket: Ticket, member_id: &str, code: ErrorCode) {
-    context.reply(ticket, GroupReply::Join(join_error(member_id, code)));
+/// Answers a JoinGroup.
+fn answer_join(context: &mut Context<'_>, responder: JoinResponder, response: JoinGroupResponse) {
+    context.reply_to_member(responder, response.error_code, response);
 }
 
-impl GroupShard {
-    /// Handles a JoinGroup. The reply is immediate only if there is no join phase to wait for.
-    pub(crate) fn join(&mut self, ticket: Ticket, join: Join, now: Now, effects: &mut GroupEffects) {
-        let (groups, mut context) = self.split(now, effects);
-        let is_new_group = !matches!(groups.get(join.group_id.as_str()), Some(Group::Classic(_)));
-        // An empty consumer group gives way.
-        let mut replaced = None;
-        if is_new_group {
-            if !join.member_id.is_empty() {
-                refuse(&mut context, ticket, &join.member_id, ErrorCode::UnknownMemberId);
-                return;
-            }
-            let id: Arc<str> = join.group_id.as_str().into();
-            replaced = groups.insert(Arc::clone(&id), Group::Classic(ClassicGroup::new(id, Some(now.wall_ms))));
-        }
-        let Some(Group::Classic(group)) = groups.get_mut(join.group_id.as_str()) else {
-            unreachable!("inserted above if missing")
-        };
-        if !group.accepts(&context, &join.member_id) {
-            group.remove_member(&mut context, &join.member_id);
-            refuse(&mut context, ticket, "", ErrorCode::GroupMaxSizeReached);
-        } else if !group.supports_protocols(&join.protocol_type, &join.protocols) {
-            refuse(&mut context, ticket, &join.member_id, ErrorCode::InconsistentGroupProtocol);
-        } else if join.member_id.is_empty() {
-            group.join_new(&mut context, ticket, &join);
-        } else {
-            group.join_existing(&mut context, ticket, &join);
-        }
-        if is_new_group {
-            if group.is_unused() {
-                groups.remove(join.group_id.as_str());
-                groups.extend(replaced.map(|replaced| (join.group_id.into(), replaced)));
-            } else {
-                context.effects.records.extend(replaced.iter().flat_map(Group::tombstones));
-                // The log records a group from the start, so that the next coordinator lists it as well.
-                let group_id = Arc::clone(&group.id);
-                let value = Some(ClassicGroup::created_value(now.wall_ms));
-                effects.append(GroupRecord::Group { group_id: Arc::clone(&group_id), value });
-                effects.when_committed(GroupCompletion::Created { group_id });
-            }
-        }
+pub(super) fn refuse_join(context: &mut Context<'_>, responder: JoinResponder, member_id: &str, code: ErrorCode) {
+    answer_join(context, responder, join_error(member_id, code));
+}
+
+/// Handles a JoinGroup. The reply is immediate only if there is no join phase to wait for.
+pub(crate) fn join(groups: &mut Groups, context: &mut Context<'_>, join: &Join, responder: JoinResponder) {
+    if let Some(group) = groups.classic_mut(&join.group_id) {
+        return group.join(context, responder, join);
     }
+    if !join.member_id.is_empty() {
+        return refuse_join(context, responder, &join.member_id, ErrorCode::UnknownMemberId);
+    }
+    let group_id: Arc<str> = join.group_id.as_str().into();
+    let mut group = ClassicGroup::new(Arc::clone(&group_id), Some(context.now.wall_ms));
+    group.join(context, responder, join);
+    if group.is_unused() {
+        return;
+    }
+    // The new group replaces an empty consumer group.
+    context.effects.records.extend(groups.get(&group_id).into_iter().flat_map(Group::tombstones));
+    groups.insert(Group::Classic(group));
+    // The log records a group from the start, so that the next coordinator lists it as well.
+    let value = Some(ClassicGroup::created_value(context.now.wall_ms));
+    context.effects.append(GroupRecord::Group { group_id: Arc::clone(&group_id), value });
+    context.effects.when_committed(GroupCompletion::Created { group_id });
 }
 
 impl ClassicGroup {
+    fn join(&mut self, context: &mut Context<'_>, responder: JoinResponder, join: &Join) {
+        if !self.accepts(context, &join.member_id) {
+            self.remove_member(context, &join.member_id);
+            refuse_join(context, responder, "", ErrorCode::GroupMaxSizeReached);
+        } else if !self.supports_protocols(&join.protocol_type, &join.protocols) {
+            refuse_join(context, responder, &join.member_id, ErrorCode::InconsistentGroupProtocol);
+        } else if join.member_id.is_empty() {
+            self.join_new(context, responder, join);
+        } else {
+            self.join_existing(context, responder, join);
+        }
+    }
+
     /// Whether there is no reason to keep the group, unless it has offsets.
     pub(crate) fn is_unused(&self) -> bool {
         self.state == GroupState::Empty && self.generation_id == 0 && self.pending_joins.is_empty()
@@ -129,57 +127,57 @@ impl ClassicGroup {
         }
     }
 
-    fn join_new(&mut self, context: &mut Context<'_>, ticket: Ticket, join: &Join) {
+    fn join_new(&mut self, context: &mut Context<'_>, responder: JoinResponder, join: &Join) {
         let new_id = join.new_member_id();
         match &join.instance_id {
             Some(instance_id) => match self.static_members.get(instance_id) {
                 Some(current) => {
                     let current = Arc::clone(current);
                     tracing::info!(group_id = %self.id, instance_id, former = %current, member_id = %new_id, "replacing a static member that rejoined without its id");
-                    self.join_in_place_of(context, ticket, join, &current, &new_id);
+                    self.join_in_place_of(context, responder, join, &current, &new_id);
                 }
-                None => self.join_as(context, ticket, join, new_id),
+                None => self.join_as(context, responder, join, new_id),
             },
             None if join.requires_known_member_id => {
                 self.await_pending_member(context, Arc::clone(&new_id), milliseconds(join.session_timeout_ms));
-                refuse(context, ticket, &new_id, ErrorCode::MemberIdRequired);
+                refuse_join(context, responder, &new_id, ErrorCode::MemberIdRequired);
             }
-            None => self.join_as(context, ticket, join, new_id),
+            None => self.join_as(context, responder, join, new_id),
         }
     }
 
-    fn join_existing(&mut self, context: &mut Context<'_>, ticket: Ticket, join: &Join) {
+    fn join_existing(&mut self, context: &mut Context<'_>, responder: JoinResponder, join: &Join) {
         let member_id = join.member_id.as_str();
         // Only dynamic members are given an id before they join.
         if join.instance_id.is_none()
             && let Some(pending) = self.pending_joins.get(member_id)
         {
             let pending = Arc::clone(pending);
-            self.join_as(context, ticket, join, pending);
+            self.join_as(context, responder, join, pending);
             return;
         }
         if let Err(code) = self.validate_member(member_id, join.instance_id.as_deref()) {
-            refuse(context, ticket, member_id, code);
+            refuse_join(context, responder, member_id, code);
             return;
         }
         let unchanged = self.members.get(member_id).is_some_and(|member| member.protocols == join.protocols);
         match self.state {
-            GroupState::PreparingRebalance => self.rejoin(context, ticket, join, "a member rejoined"),
+            GroupState::PreparingRebalance => self.rejoin(context, responder, join, "a member rejoined"),
             // The member may have missed the response.
-            GroupState::CompletingRebalance if unchanged => self.reply_generation(context, ticket, member_id),
-            GroupState::CompletingRebalance => self.rejoin(context, ticket, join, "a member's metadata changed"),
+            GroupState::CompletingRebalance if unchanged => self.reply_generation(context, responder, member_id),
+            GroupState::CompletingRebalance => self.rejoin(context, responder, join, "a member's metadata changed"),
             // A leader rejoins when it notices a change, for instance in the subscribed topics.
             GroupState::Stable if self.is_leader(member_id) => {
-                self.rejoin(context, ticket, join, "the leader rejoined")
+                self.rejoin(context, responder, join, "the leader rejoined")
             }
-            GroupState::Stable if !unchanged => self.rejoin(context, ticket, join, "a member's metadata changed"),
-            GroupState::Stable => self.reply_generation(context, ticket, member_id),
-            GroupState::Empty => refuse(context, ticket, member_id, ErrorCode::UnknownMemberId),
+            GroupState::Stable if !unchanged => self.rejoin(context, responder, join, "a member's metadata changed"),
+            GroupState::Stable => self.reply_generation(context, responder, member_id),
+            GroupState::Empty => refuse_join(context, responder, member_id, ErrorCode::UnknownMemberId),
         }
     }
 
     /// Adds a member that waits for the join phase to end.
-    fn join_as(&mut self, context: &mut Context<'_>, ticket: Ticket, join: &Join, member_id: Arc<str>) {
+    fn join_as(&mut self, context: &mut Context<'_>, responder: JoinResponder, join: &Join, member_id: Arc<str>) {
         if let Some(delay) = &mut self.initial_delay {
             delay.new_member_added = true;
         }
@@ -201,7 +199,7 @@ impl ClassicGroup {
             session_timeout_ms: join.session_timeout_ms,
             protocols: join.protocols.clone(),
             assignment: Bytes::new(),
-            awaiting_join: Some(ticket),
+            awaiting_join: Some(responder),
             awaiting_sync: None,
             is_new: true,
             session: None,
@@ -212,23 +210,23 @@ impl ClassicGroup {
         self.rebalance_or_complete_join(context, "a member joined");
     }
 
-    fn rejoin(&mut self, context: &mut Context<'_>, ticket: Ticket, join: &Join, reason: &'static str) {
-        self.update_from(context, &join.member_id, ticket, join);
+    fn rejoin(&mut self, context: &mut Context<'_>, responder: JoinResponder, join: &Join, reason: &'static str) {
+        self.update_from(context, &join.member_id, responder, join);
         self.rebalance_or_complete_join(context, reason);
     }
 
     /// Updates a rejoining member from its request, and keeps the request waiting.
-    fn update_from(&mut self, context: &mut Context<'_>, member_id: &str, ticket: Ticket, join: &Join) {
+    fn update_from(&mut self, context: &mut Context<'_>, member_id: &str, responder: JoinResponder, join: &Join) {
         let mut superseded = None;
         self.update(member_id, |member| {
             member.protocols.clone_from(&join.protocols);
             member.rebalance_timeout_ms = join.rebalance_timeout_ms;
             member.session_timeout_ms = join.session_timeout_ms;
-            superseded = member.awaiting_join.replace(ticket);
+            superseded = member.awaiting_join.replace(responder);
         });
         // The client must have given up on the earlier request, since it sent another one.
-        if let Some(ticket) = superseded {
-            refuse(context, ticket, member_id, ErrorCode::RebalanceInProgress);
+        if let Some(responder) = superseded {
+            refuse_join(context, responder, member_id, ErrorCode::RebalanceInProgress);
         }
     }
 
@@ -236,7 +234,7 @@ impl ClassicGroup {
     fn join_in_place_of(
         &mut self,
         context: &mut Context<'_>,
-        ticket: Ticket,
+        responder: JoinResponder,
         join: &Join,
         former_id: &Arc<str>,
         new_id: &Arc<str>,
@@ -254,7 +252,7 @@ impl ClassicGroup {
                 };
                 self.update(new_id, offered);
                 if self.select_protocol() != self.protocol_name {
-                    self.update_from(context, new_id, ticket, join);
+                    self.update_from(context, new_id, responder, join);
                     self.rebalance_or_complete_join(context, "a static member's protocols changed");
                     return;
                 }
@@ -276,15 +274,15 @@ impl ClassicGroup {
                     response.members = Vec::new();
                 }
                 // Unlike other ids, the new one is in the log.
-                context.effects.reply(ticket, GroupReply::Join(response));
+                context.effects.reply(responder, response);
             }
             GroupState::CompletingRebalance => {
                 // The leader may already be computing an assignment for the former id.
-                self.update_from(context, new_id, ticket, join);
+                self.update_from(context, new_id, responder, join);
                 self.prepare_rebalance(context, "a static member was replaced");
             }
             GroupState::PreparingRebalance | GroupState::Empty => {
-                self.update_from(context, new_id, ticket, join);
+                self.update_from(context, new_id, responder, join);
                 self.maybe_complete_join(context);
             }
         }
@@ -292,11 +290,11 @@ impl ClassicGroup {
 
     /// Answers the waiting requests of a replaced static member and cancels its session.
     fn fence(&self, context: &mut Context<'_>, former: &mut Member) {
-        if let Some(ticket) = former.awaiting_join.take() {
-            refuse(context, ticket, &former.id, ErrorCode::FencedInstanceId);
+        if let Some(responder) = former.awaiting_join.take() {
+            refuse_join(context, responder, &former.id, ErrorCode::FencedInstanceId);
         }
-        if let Some(ticket) = former.awaiting_sync.take() {
-            context.reply(ticket, GroupReply::Sync(sync_error(ErrorCode::FencedInstanceId)));
+        if let Some(responder) = former.awaiting_sync.take() {
+            answer_sync(context, responder, sync_error(ErrorCode::FencedInstanceId));
         }
         context
             .effects
@@ -328,12 +326,12 @@ impl ClassicGroup {
         }
     }
 
-    fn reply_generation(&self, context: &mut Context<'_>, ticket: Ticket, member_id: &str) {
+    fn reply_generation(&self, context: &mut Context<'_>, responder: JoinResponder, member_id: &str) {
         let mut response = self.generation_response(member_id);
         if self.state == GroupState::Stable {
             response.members = Vec::new();
         }
-        context.reply(ticket, GroupReply::Join(response));
+        answer_join(context, responder, response);
     }
 
     fn rebalance_or_complete_join(&mut self, context: &mut Context<'_>, reason: &'static str) {
@@ -435,8 +433,8 @@ impl ClassicGroup {
         tracing::info!(group_id = %self.id, generation_id = self.generation_id, members = self.members.len(), "join phase completed");
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {
-            if let Some(ticket) = self.take_awaiting_join(&id) {
-                context.reply(ticket, GroupReply::Join(self.generation_response(&id)));
+            if let Some(responder) = self.take_awaiting_join(&id) {
+                answer_join(context, responder, self.generation_response(&id));
             }
             if let Some(member) = self.members.get_mut(&id) {
                 member.is_new = false;
@@ -472,8 +470,8 @@ impl ClassicGroup {
     pub(crate) fn ask_waiting_members_to_rejoin(&mut self, context: &mut Context<'_>) {
         self.release_syncs(context, ErrorCode::RebalanceInProgress);
         for id in self.members.keys().cloned().collect::<Vec<_>>() {
-            if let Some(ticket) = self.take_awaiting_join(&id) {
-                refuse(context, ticket, &id, ErrorCode::RebalanceInProgress);
+            if let Some(responder) = self.take_awaiting_join(&id) {
+                refuse_join(context, responder, &id, ErrorCode::RebalanceInProgress);
                 self.restart_session(context, &id);
             }
         }

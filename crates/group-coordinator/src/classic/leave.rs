@@ -2,52 +2,47 @@
 
 use std::sync::Arc;
 
-use dohle_coordinator_runtime::Now;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::leave_group_request::MemberIdentity;
 use dohle_protocol::messages::leave_group_response::MemberResponse;
 
 use crate::classic::group::{ClassicGroup, GroupState};
-use crate::group::Group;
-use crate::shard::{Context, GroupEffects, GroupShard};
+use crate::context::Context;
+use crate::groups::Groups;
 
-impl GroupShard {
-    /// Handles a LeaveGroup. Returns one result for each member.
-    ///
-    /// # Errors
-    /// `UNKNOWN_MEMBER_ID` if the group does not exist.
-    pub(crate) fn leave(
-        &mut self,
-        group_id: &str,
-        members: Vec<MemberIdentity>,
-        now: Now,
-        effects: &mut GroupEffects,
-    ) -> Result<Vec<MemberResponse>, ErrorCode> {
-        let (groups, mut context) = self.split(now, effects);
-        let Some(Group::Classic(group)) = groups.get_mut(group_id) else { return Err(ErrorCode::UnknownMemberId) };
-        let mut responses = Vec::with_capacity(members.len());
-        let mut someone_left = false;
-        for identity in members {
-            let code = match group.leaving_member(&identity) {
-                Ok(member_id) => {
-                    tracing::info!(group_id, %member_id, reason = identity.reason.as_deref().unwrap_or(""), "member left the group");
-                    group.remove_member(&mut context, &member_id);
-                    someone_left = true;
-                    ErrorCode::None
-                }
-                Err(code) => code,
-            };
-            responses.push(MemberResponse {
-                member_id: identity.member_id,
-                group_instance_id: identity.group_instance_id,
-                error_code: code.code(),
-            });
-        }
-        if someone_left {
-            group.after_leave(&mut context);
-        }
-        Ok(responses)
+/// Handles a LeaveGroup. Returns one result for each member.
+///
+/// # Errors
+/// `UNKNOWN_MEMBER_ID` if the group does not exist.
+pub(crate) fn leave(
+    groups: &mut Groups,
+    context: &mut Context<'_>,
+    group_id: &str,
+    members: Vec<MemberIdentity>,
+) -> Result<Vec<MemberResponse>, ErrorCode> {
+    let group = groups.classic_mut(group_id).ok_or(ErrorCode::UnknownMemberId)?;
+    let mut responses = Vec::with_capacity(members.len());
+    let mut someone_left = false;
+    for identity in members {
+        let code = match group.leaving_member(&identity) {
+            Ok(member_id) => {
+                tracing::info!(group_id, %member_id, reason = identity.reason.as_deref().unwrap_or(""), "member left the group");
+                group.remove_member(context, &member_id);
+                someone_left = true;
+                ErrorCode::None
+            }
+            Err(code) => code,
+        };
+        responses.push(MemberResponse {
+            member_id: identity.member_id,
+            group_instance_id: identity.group_instance_id,
+            error_code: code.code(),
+        });
     }
+    if someone_left {
+        group.after_leave(context);
+    }
+    Ok(responses)
 }
 
 impl ClassicGroup {

@@ -4,8 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_coordinator_runtime::Ticket;
+use dohle_coordinator_runtime::Responder;
+use dohle_protocol::messages::{JoinGroupResponse, SyncGroupResponse};
 use tokio::time::Instant;
+
+pub(crate) type JoinResponder = Responder<JoinGroupResponse>;
+pub(crate) type SyncResponder = Responder<SyncGroupResponse>;
 
 /// A protocol that a member supports, with the member's metadata for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,7 +29,7 @@ pub(crate) struct SessionDeadline {
 }
 
 /// A member and its waiting requests.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) id: Arc<str>,
     /// Set if the member is static (KIP-345).
@@ -38,9 +42,9 @@ pub(crate) struct Member {
     pub(crate) protocols: Vec<Protocol>,
     pub(crate) assignment: Bytes,
     /// The JoinGroup that is waiting for the join phase to end.
-    pub(crate) awaiting_join: Option<Ticket>,
+    pub(crate) awaiting_join: Option<JoinResponder>,
     /// The SyncGroup that is waiting for the assignment.
-    pub(crate) awaiting_sync: Option<Ticket>,
+    pub(crate) awaiting_sync: Option<SyncResponder>,
     /// Whether the member has not been through the end of a join phase yet.
     pub(crate) is_new: bool,
     pub(crate) session: Option<SessionDeadline>,

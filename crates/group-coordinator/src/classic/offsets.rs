@@ -3,9 +3,9 @@
 use dohle_protocol::ErrorCode;
 
 use crate::classic::group::{ClassicGroup, GroupState};
-use crate::offsets::CommittedOffset;
+use crate::context::Context;
 use crate::offsets::commit::Commit;
-use crate::shard::Context;
+use crate::offsets::store::CommittedOffset;
 
 impl ClassicGroup {
     /// Whether the sender of a commit may change the offsets.

@@ -6,10 +6,11 @@ use std::time::Duration;
 use dohle_protocol::ErrorCode;
 
 use crate::classic::group::{ClassicGroup, GroupState};
-use crate::classic::join::join_error;
+use crate::classic::join::refuse_join;
 use crate::classic::member::{Member, SessionDeadline};
-use crate::classic::sync::sync_error;
-use crate::shard::{Context, GroupReply, GroupTimer};
+use crate::classic::sync::{answer_sync, sync_error};
+use crate::context::Context;
+use crate::inputs::GroupTimer;
 
 impl ClassicGroup {
     fn session_timer(&self, member_id: &Arc<str>) -> GroupTimer {
@@ -48,7 +49,7 @@ impl ClassicGroup {
             None => member_id.into(),
         };
         if let Some(member) = self.remove(member_id) {
-            answer_waiting(context, &member, ErrorCode::UnknownMemberId);
+            answer_waiting(context, member, ErrorCode::UnknownMemberId);
         }
         context.effects.cancel_timer(self.session_timer(&id));
     }
@@ -94,11 +95,11 @@ impl ClassicGroup {
 }
 
 /// Answers the waiting requests of a removed member.
-fn answer_waiting(context: &mut Context<'_>, member: &Member, code: ErrorCode) {
-    if let Some(ticket) = member.awaiting_join {
-        context.reply(ticket, GroupReply::Join(join_error("", code)));
+fn answer_waiting(context: &mut Context<'_>, member: Member, code: ErrorCode) {
+    if let Some(responder) = member.awaiting_join {
+        refuse_join(context, responder, "", code);
     }
-    if let Some(ticket) = member.awaiting_sync {
-        context.reply(ticket, GroupReply::Sync(sync_error(code)));
+    if let Some(responder) = member.awaiting_sync {
+        answer_sync(context, responder, sync_error(code));
     }
 }

@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dohle_coordinator_runtime::{CoordinatorError, Now, Ticket};
+use dohle_coordinator_runtime::CoordinatorError;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::SyncGroupResponse;
 
 use crate::classic::group::{ClassicGroup, GroupState};
-use crate::group::Group;
+use crate::classic::member::SyncResponder;
+use crate::context::Context;
+use crate::groups::Groups;
+use crate::inputs::GroupCompletion;
 use crate::records::GroupRecord;
-use crate::shard::{Context, GroupCompletion, GroupEffects, GroupReply, GroupShard};
 
 /// A SyncGroup request.
 #[derive(Clone, Debug)]
@@ -31,21 +33,17 @@ pub(crate) fn sync_error(code: ErrorCode) -> SyncGroupResponse {
     SyncGroupResponse { error_code: code.code(), ..SyncGroupResponse::default() }
 }
 
-impl GroupShard {
-    /// Handles a SyncGroup. Followers wait for the leader, and the leader waits for the log.
-    pub(crate) fn sync(&mut self, ticket: Ticket, sync: Sync, now: Now, effects: &mut GroupEffects) {
-        let (groups, mut context) = self.split(now, effects);
-        let code = match groups.get_mut(sync.group_id.as_str()) {
-            Some(Group::Classic(group)) => match group.validate_sync(&sync) {
-                Ok(()) => {
-                    group.sync(&mut context, ticket, sync);
-                    return;
-                }
-                Err(code) => code,
-            },
-            _ => ErrorCode::UnknownMemberId,
-        };
-        context.reply(ticket, GroupReply::Sync(sync_error(code)));
+/// Answers a SyncGroup.
+pub(super) fn answer_sync(context: &mut Context<'_>, responder: SyncResponder, response: SyncGroupResponse) {
+    context.reply_to_member(responder, response.error_code, response);
+}
+
+/// Handles a SyncGroup. Followers wait for the leader, and the leader waits for the log.
+pub(crate) fn sync(groups: &mut Groups, context: &mut Context<'_>, sync: Sync, responder: SyncResponder) {
+    let group = groups.classic_mut(&sync.group_id).ok_or(ErrorCode::UnknownMemberId);
+    match group.and_then(|group| group.validate_sync(&sync).map(|()| group)) {
+        Ok(group) => group.sync(context, responder, sync),
+        Err(code) => answer_sync(context, responder, sync_error(code)),
     }
 }
 
@@ -66,17 +64,17 @@ impl ClassicGroup {
         }
     }
 
-    fn sync(&mut self, context: &mut Context<'_>, ticket: Ticket, sync: Sync) {
+    fn sync(&mut self, context: &mut Context<'_>, responder: SyncResponder, sync: Sync) {
         self.synced(context, &sync.member_id);
         if self.state == GroupState::Stable {
             let response = self.assignment_response(&sync.member_id);
-            context.reply(ticket, GroupReply::Sync(response));
+            answer_sync(context, responder, response);
             return;
         }
         let Some(member) = self.members.get_mut(sync.member_id.as_str()) else { return };
         // The client must have given up on the earlier request, since it sent another one.
-        if let Some(superseded) = member.awaiting_sync.replace(ticket) {
-            context.reply(superseded, GroupReply::Sync(sync_error(ErrorCode::RebalanceInProgress)));
+        if let Some(superseded) = member.awaiting_sync.replace(responder) {
+            answer_sync(context, superseded, sync_error(ErrorCode::RebalanceInProgress));
         }
         if !self.is_leader(&sync.member_id) {
             return;
@@ -141,14 +139,14 @@ impl ClassicGroup {
             .map(|member| Arc::clone(&member.id))
             .collect();
         for id in waiting {
-            let Some(ticket) = self.members.get_mut(&id).and_then(|member| member.awaiting_sync.take()) else {
+            let Some(responder) = self.members.get_mut(&id).and_then(|member| member.awaiting_sync.take()) else {
                 continue;
             };
             let response = match code {
                 ErrorCode::None => self.assignment_response(&id),
                 code => sync_error(code),
             };
-            context.reply(ticket, GroupReply::Sync(response));
+            answer_sync(context, responder, response);
             // The session was not monitored while the member was waiting.
             self.restart_session(context, &id);
         }

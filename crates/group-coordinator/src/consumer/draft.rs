@@ -22,13 +22,14 @@ use super::sessions::{GroupSessions, RebalanceStep};
 use crate::classic::member::milliseconds;
 use crate::cluster_view::{ClusterView, TopicFilter};
 use crate::config::{GroupCoordinatorConfig, GroupSettings};
+use crate::context::GroupEffects;
 use crate::error::GroupError;
 use crate::group::Group;
+use crate::inputs::{GroupCompletion, GroupTimer};
 use crate::records::GroupRecord;
-use crate::shard::{GroupCompletion, GroupEffects, GroupShard, GroupTimer};
 
 /// The records of a decision, and the group as it will be with them. Nothing takes effect before [`Self::submit`].
-pub(super) struct Draft<'a> {
+pub(crate) struct Draft<'a> {
     pub(super) group: Cow<'a, ConsumerGroup>,
     /// The group that has this id before the decision.
     pub(super) former: Option<&'a Group>,
@@ -46,34 +47,7 @@ pub(super) struct Draft<'a> {
     pub(super) metadata: MetadataRefresh,
     /// Whether an expression has matched a topic that the sender may not see.
     pub(super) has_hidden_matches: bool,
-    has_other_subscription: bool,
-}
-
-impl GroupShard {
-    /// Starts a decision. If the id has no consumer group, the draft has a new one.
-    pub(super) fn draft(&mut self, group_id: &str, now: Now) -> Draft<'_> {
-        let former = self.groups.get(group_id);
-        let known = self.sessions.get(group_id).and_then(|it| it.metadata.as_ref()?.current_settings());
-        Draft {
-            group: match former {
-                Some(Group::Consumer(group)) => Cow::Borrowed(group),
-                _ => Cow::Owned(ConsumerGroup::new(group_id.into())),
-            },
-            former,
-            records: Vec::new(),
-            config: &self.config,
-            cluster: &*self.cluster,
-            settings: known.unwrap_or_else(|| self.cluster.group_settings(group_id)),
-            now,
-            cause: None,
-            visible: TopicFilter::default(),
-            sessions: &mut self.sessions,
-            hashes: &mut self.topic_hashes,
-            metadata: if known.is_some() { MetadataRefresh::NotNeeded } else { MetadataRefresh::Due },
-            has_hidden_matches: false,
-            has_other_subscription: false,
-        }
-    }
+    pub(super) has_other_subscription: bool,
 }
 
 impl Draft<'_> {
@@ -272,7 +246,7 @@ impl Draft<'_> {
     }
 
     /// Starts the sessions of all members of a group that was loaded or converted.
-    pub(super) fn restart_all_sessions(&mut self, effects: &mut GroupEffects) {
+    pub(crate) fn restart_all_sessions(&mut self, effects: &mut GroupEffects) {
         for id in self.group.members.clone().keys() {
             let is_revoking = self.group.current_assignment(id).state == MemberState::UnrevokedPartitions;
             self.restart_session(id, is_revoking.then_some(RebalanceStep::Revoke), effects);

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dohle_coordinator_runtime::{Now, Ticket};
+use dohle_coordinator_runtime::Responder;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use dohle_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
@@ -13,14 +13,16 @@ use tokio::time::Instant;
 
 use super::draft::Draft;
 use super::heartbeat_timing::{HeartbeatKind, HeartbeatTiming};
+use super::manager::ConsumerGroupManager;
 use super::partitions::{Partitions, by_topic, of_topic};
 use super::reconciliation::{CurrentAssignment, JOIN_EPOCH, MemberState, STATIC_LEAVE_EPOCH};
 use super::records::sorted;
 use super::sessions::{HeartbeatArrival, RebalanceStep};
 use crate::cluster_view::TopicFilter;
+use crate::context::{Context, GroupEffects};
 use crate::error::GroupError;
 use crate::group::{Group, consumer_group};
-use crate::shard::{GroupEffects, GroupReply, GroupShard};
+use crate::groups::Groups;
 
 /// The rebalance timeout of a request that does not change it.
 pub(crate) const UNCHANGED_TIMEOUT: i32 = -1;
@@ -53,13 +55,6 @@ pub(crate) struct HeartbeatReply {
     pub(crate) hold: Option<Hold>,
 }
 
-impl PartialEq for HeartbeatReply {
-    fn eq(&self, other: &Self) -> bool {
-        let until = |reply: &Self| reply.hold.as_ref().map(|hold| hold.until);
-        self.response == other.response && until(self) == until(other)
-    }
-}
-
 /// The effect of a heartbeat on its member.
 struct HeartbeatOutcome {
     id: Arc<str>,
@@ -69,105 +64,93 @@ struct HeartbeatOutcome {
     has_other_assignment: bool,
 }
 
-impl GroupShard {
-    /// Handles a ConsumerGroupHeartbeat.
-    pub(crate) fn consumer_heartbeat(
-        &mut self,
-        ticket: Ticket,
-        mut heartbeat: Box<Heartbeat>,
-        now: Now,
-        effects: &mut GroupEffects,
-    ) {
-        let epoch = heartbeat.request.member_epoch;
-        let decided = if let Some(response) = self.extend_session(&mut heartbeat.request, now) {
-            Ok(HeartbeatReply { response, hold: None })
-        } else if epoch < JOIN_EPOCH {
-            self.consumer_leave(heartbeat.request, now, effects).map(|response| HeartbeatReply { response, hold: None })
-        } else {
-            self.full_heartbeat(ticket, heartbeat, now, effects)
-        };
-        // A response that only repeats the request reveals nothing of the log, so a slow follower need not delay it.
-        let repeats =
-            |reply: &HeartbeatReply| reply.response.member_epoch == epoch && reply.response.assignment.is_none();
-        if effects.records.is_empty() && decided.as_ref().is_ok_and(repeats) {
-            effects.reply_at_once(ticket, GroupReply::ConsumerHeartbeat(decided));
-        } else {
-            effects.reply(ticket, GroupReply::ConsumerHeartbeat(decided));
-        }
+/// Handles a ConsumerGroupHeartbeat.
+pub(crate) fn heartbeat(
+    manager: &mut ConsumerGroupManager,
+    groups: &mut Groups,
+    context: &mut Context<'_>,
+    mut heartbeat: Box<Heartbeat>,
+    responder: Responder<Result<HeartbeatReply, GroupError>>,
+) {
+    let epoch = heartbeat.request.member_epoch;
+    let decided = if let Some(response) = extend_session(manager, &mut heartbeat.request, context.now.instant) {
+        Ok(HeartbeatReply { response, hold: None })
+    } else if epoch < JOIN_EPOCH {
+        let draft = manager.draft(groups, context, &heartbeat.request.group_id);
+        leave(draft, heartbeat.request, context.effects).map(|response| HeartbeatReply { response, hold: None })
+    } else {
+        join_or_reconcile(manager, groups, context, heartbeat)
+    };
+    // A response that only repeats the request reveals nothing of the log, so a slow follower need not delay it.
+    let repeats = |reply: &HeartbeatReply| reply.response.member_epoch == epoch && reply.response.assignment.is_none();
+    if context.effects.records.is_empty() && decided.as_ref().is_ok_and(repeats) {
+        context.effects.reply_at_once(responder, decided);
+    } else {
+        context.effects.reply(responder, decided);
     }
+}
 
-    /// Answers the most frequent heartbeat without looking at the group: a plain one of a member that had nothing to do at its previous
-    /// heartbeat, if nothing has changed since.
-    fn extend_session(
-        &mut self,
-        request: &mut ConsumerGroupHeartbeatRequest,
-        now: Now,
-    ) -> Option<ConsumerGroupHeartbeatResponse> {
-        if has_details(request) || request.topic_partitions.is_some() || request.instance_id.is_some() {
-            return None;
-        }
-        let sessions = self.sessions.get_mut(request.group_id.as_str())?;
-        let settings = sessions.metadata.as_ref()?.current_settings()?;
-        let session = sessions.members.get_mut(request.member_id.as_str())?;
-        if session.settled != Some((request.member_epoch, sessions.revision)) {
-            return None;
-        }
-        session.expires_at = now.instant + settings.session_timeout;
-        Some(ConsumerGroupHeartbeatResponse {
-            member_id: Some(std::mem::take(&mut request.member_id)),
-            member_epoch: request.member_epoch,
-            heartbeat_interval_ms: interval_ms(settings.heartbeat_interval),
-            ..Default::default()
-        })
+/// Answers the most frequent heartbeat without a draft: a plain one of a member that has nothing to do.
+fn extend_session(
+    manager: &mut ConsumerGroupManager,
+    request: &mut ConsumerGroupHeartbeatRequest,
+    now: Instant,
+) -> Option<ConsumerGroupHeartbeatResponse> {
+    if has_details(request) || request.topic_partitions.is_some() || request.instance_id.is_some() {
+        return None;
     }
+    let interval = manager.extend_settled_session(&request.group_id, &request.member_id, request.member_epoch, now)?;
+    Some(ConsumerGroupHeartbeatResponse {
+        member_id: Some(std::mem::take(&mut request.member_id)),
+        member_epoch: request.member_epoch,
+        heartbeat_interval_ms: interval_ms(interval),
+        ..Default::default()
+    })
+}
 
-    fn consumer_leave(
-        &mut self,
-        request: ConsumerGroupHeartbeatRequest,
-        now: Now,
-        effects: &mut GroupEffects,
-    ) -> Result<ConsumerGroupHeartbeatResponse, GroupError> {
-        let mut draft = self.draft(&request.group_id, now);
-        let group = consumer_group(&request.group_id, draft.former)?;
-        let id = group.find_member(&request.member_id, request.instance_id.as_deref())?;
-        if request.member_epoch == STATIC_LEAVE_EPOCH {
-            let mut current = CurrentAssignment { epoch: STATIC_LEAVE_EPOCH, ..group.current_assignment(id).clone() };
-            current.pending_revocation.clear();
-            current.assigned.values_mut().for_each(|since| *since = JOIN_EPOCH);
-            draft.write_current_assignment(id, current);
-            draft.submit(effects);
-        } else {
-            draft.remove_members(&[Arc::clone(id)], "members left", effects);
-        }
-        Ok(ConsumerGroupHeartbeatResponse {
-            member_id: Some(request.member_id),
-            member_epoch: request.member_epoch,
-            ..Default::default()
-        })
-    }
-
-    fn full_heartbeat(
-        &mut self,
-        ticket: Ticket,
-        mut heartbeat: Box<Heartbeat>,
-        now: Now,
-        effects: &mut GroupEffects,
-    ) -> Result<HeartbeatReply, GroupError> {
-        let mut draft = self.draft(&heartbeat.request.group_id, now);
-        draft.visible = heartbeat.visible.clone();
-        let outcome = draft.decide(&mut heartbeat)?;
-        let converted = matches!(draft.former, Some(Group::Classic(_))).then(|| Arc::clone(&draft.group.id));
-        if converted.is_some() {
-            draft.restart_all_sessions(effects);
-        }
-        let reply = draft.respond(ticket, heartbeat, &outcome, effects);
+fn leave(
+    mut draft: Draft<'_>,
+    request: ConsumerGroupHeartbeatRequest,
+    effects: &mut GroupEffects,
+) -> Result<ConsumerGroupHeartbeatResponse, GroupError> {
+    let group = consumer_group(&request.group_id, draft.former)?;
+    let id = group.find_member(&request.member_id, request.instance_id.as_deref())?;
+    if request.member_epoch == STATIC_LEAVE_EPOCH {
+        let mut current = CurrentAssignment { epoch: STATIC_LEAVE_EPOCH, ..group.current_assignment(id).clone() };
+        current.pending_revocation.clear();
+        current.assigned.values_mut().for_each(|since| *since = JOIN_EPOCH);
+        draft.write_current_assignment(id, current);
         draft.submit(effects);
-        let (groups, mut context) = self.split(now, effects);
-        if let Some(Group::Classic(classic)) = converted.and_then(|id| groups.get_mut(&id)) {
-            classic.ask_waiting_members_to_rejoin(&mut context);
-        }
-        Ok(reply)
+    } else {
+        draft.remove_members(&[Arc::clone(id)], "members left", effects);
     }
+    Ok(ConsumerGroupHeartbeatResponse {
+        member_id: Some(request.member_id),
+        member_epoch: request.member_epoch,
+        ..Default::default()
+    })
+}
+
+fn join_or_reconcile(
+    manager: &mut ConsumerGroupManager,
+    groups: &mut Groups,
+    context: &mut Context<'_>,
+    mut heartbeat: Box<Heartbeat>,
+) -> Result<HeartbeatReply, GroupError> {
+    let arrival = heartbeat.resumes.map_or_else(|| manager.next_arrival(context.now.instant), |(arrival, _)| arrival);
+    let mut draft = manager.draft(groups, context, &heartbeat.request.group_id);
+    draft.visible = heartbeat.visible.clone();
+    let outcome = draft.decide(&mut heartbeat)?;
+    let converted = matches!(draft.former, Some(Group::Classic(_))).then(|| Arc::clone(&draft.group.id));
+    if converted.is_some() {
+        draft.restart_all_sessions(context.effects);
+    }
+    let reply = draft.respond(arrival, heartbeat, &outcome, context.effects);
+    draft.submit(context.effects);
+    if let Some(classic) = converted.and_then(|id| groups.classic_mut(&id)) {
+        classic.ask_waiting_members_to_rejoin(context);
+    }
+    Ok(reply)
 }
 
 impl Draft<'_> {
@@ -275,7 +258,7 @@ impl Draft<'_> {
 
     fn respond(
         &mut self,
-        ticket: Ticket,
+        arrival: HeartbeatArrival,
         mut heartbeat: Box<Heartbeat>,
         outcome: &HeartbeatOutcome,
         effects: &mut GroupEffects,
@@ -286,7 +269,6 @@ impl Draft<'_> {
         let sessions = self.sessions.entry(Arc::clone(&group.id)).or_default();
         let revision = sessions.revision;
         let session = sessions.of(id, now);
-        let arrival = heartbeat.resumes.map_or(HeartbeatArrival { ticket, at: now }, |(arrival, _)| arrival);
 
         session.expires_at = arrival.at + self.settings.session_timeout;
         if current.state != MemberState::UnrevokedPartitions {

@@ -12,7 +12,6 @@ use super::regular_expressions;
 use crate::cluster_view::MetadataChange;
 use crate::config::GroupSettings;
 use crate::error::GroupError;
-use crate::shard::GroupShard;
 
 /// What a group knows of the metadata, besides its records.
 #[derive(Debug)]
@@ -25,6 +24,11 @@ pub(crate) struct KnownMetadata {
 }
 
 impl KnownMetadata {
+    /// Notes a change, which the group applies at its next heartbeat.
+    pub(super) fn note(&mut self, change: &Arc<MetadataChange>) {
+        self.changes.push(Arc::clone(change));
+    }
+
     /// The group's settings, unless anything has changed.
     pub(super) fn current_settings(&self) -> Option<GroupSettings> {
         self.changes.is_empty().then_some(self.settings)
@@ -37,21 +41,6 @@ pub(super) enum MetadataRefresh {
     NotNeeded,
     Due,
     Done,
-}
-
-impl GroupShard {
-    /// Notes a change, which each group applies at its next heartbeat.
-    pub(crate) fn metadata_changed(&mut self, change: &Arc<MetadataChange>) {
-        self.topic_hashes.forget(change);
-        for sessions in self.sessions.values_mut() {
-            if let Some(known) = &mut sessions.metadata {
-                known.changes.push(Arc::clone(change));
-            }
-            if self.config.holds_heartbeats {
-                sessions.wake_any();
-            }
-        }
-    }
 }
 
 impl Draft<'_> {

@@ -14,9 +14,9 @@ use super::reconciliation::{CurrentAssignment, INITIAL_ASSIGNMENT};
 use super::records::{ConsumerRecord, GroupEpoch, Member, TargetAssignmentMetadata};
 use crate::classic::group::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, GroupState};
 use crate::classic::member::{Member as ClassicMember, Protocol};
+use crate::context::{Context, GroupEffects};
 use crate::error::GroupError;
 use crate::records::GroupRecord;
-use crate::shard::{Context, GroupEffects};
 
 const CHANGED_PROTOCOL: &str = "the group changed its protocol";
 
@@ -132,7 +132,7 @@ impl Draft<'_> {
         }
         classic.start_stable(group.epoch.number);
         let mut value = classic.to_value(|member| member.assignment.clone());
-        let mut context = Context { config: self.config, now: self.now, effects };
+        let mut context = Context { config: self.config, cluster: self.cluster, now: self.now, effects };
         classic.resume(&mut context);
         let has_target = |id: &Arc<str>| {
             let current = group.current_assignment(id);

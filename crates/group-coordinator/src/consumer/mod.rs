@@ -8,13 +8,14 @@
 //! [`sessions::GroupSessions`], which a new coordinator starts afresh.
 
 pub(crate) mod assignors;
-mod classic_members;
+pub(crate) mod classic_members;
 mod consumer_protocol;
-mod describe;
+pub(crate) mod describe;
 mod draft;
 pub(crate) mod group;
 pub(crate) mod heartbeat;
 mod heartbeat_timing;
+pub(crate) mod manager;
 mod metadata;
 pub(crate) mod metadata_hash;
 mod migration;
@@ -23,5 +24,5 @@ pub(crate) mod partitions;
 pub(crate) mod reconciliation;
 pub(crate) mod records;
 mod regular_expressions;
-mod removal;
+pub(crate) mod removal;
 pub(crate) mod sessions;

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dohle_coordinator_runtime::Ticket;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::group::ConsumerGroup;
 use super::metadata::KnownMetadata;
 use super::partitions::Partition;
-use crate::shard::{GroupEffects, GroupTimer};
+use crate::context::GroupEffects;
+use crate::inputs::GroupTimer;
 
 /// Something that a member has to do within its rebalance timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub(crate) enum RebalanceStep {
 /// Identifies a heartbeat, also across loads of the shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct HeartbeatArrival {
-    pub(crate) ticket: Ticket,
+    pub(crate) number: u64,
     pub(crate) at: Instant,
 }
 

@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
-use dohle_coordinator_runtime::{Now, TransactionalProducer};
+use dohle_coordinator_runtime::TransactionalProducer;
 use dohle_model::{TopicName, Uuid};
 use dohle_protocol::ErrorCode;
 
-use crate::offsets::CommittedOffset;
+use crate::context::Context;
+use crate::groups::Groups;
+use crate::offsets::store::CommittedOffset;
+use crate::offsets::{OffsetManager, OffsetRecord};
 use crate::records::GroupRecord;
-use crate::shard::{GroupEffects, GroupShard};
 
 /// An OffsetCommit request whose topics have been resolved.
 #[derive(Clone, Debug)]
@@ -48,30 +50,28 @@ pub(crate) struct CommitPartition {
     pub(crate) metadata: String,
 }
 
-impl GroupShard {
-    /// Handles an OffsetCommit. Returns the refused partitions as indexes of topic and partition.
+/// The refused partitions, as indexes of topic and partition, or an error for the whole request.
+pub(crate) type CommitResult = Result<Vec<(usize, usize, ErrorCode)>, ErrorCode>;
+
+impl OffsetManager {
+    /// Handles an OffsetCommit.
     ///
     /// # Errors
     /// If the caller may not commit for the group.
-    pub(crate) fn commit(
-        &mut self,
-        commit: &Commit,
-        now: Now,
-        effects: &mut GroupEffects,
-    ) -> Result<Vec<(usize, usize, ErrorCode)>, ErrorCode> {
-        let (groups, mut context) = self.split(now, effects);
-        let group_id = match groups.get_mut(commit.group_id.as_str()) {
-            Some(group) => group.admit_commit(&mut context, commit)?,
+    pub(crate) fn commit(&self, groups: &mut Groups, context: &mut Context<'_>, commit: &Commit) -> CommitResult {
+        let group_id = match groups.get_mut(&commit.group_id) {
+            Some(group) => group.admit_commit(context, commit)?,
             // A consumer that assigns its own partitions, or an operator: this creates a simple group.
             None if commit.generation_id < 0 => commit.group_id.as_str().into(),
             None if commit.knows_member_epochs => return Err(ErrorCode::GroupIdNotFound),
             None => return Err(ErrorCode::IllegalGeneration),
         };
+        let Context { config, now, effects, .. } = context;
         if let Some(producer) = commit.transaction {
             effects.write_in_transaction(producer);
         }
-        let metadata_length_max = self.config.offset_metadata_length_max;
-        let offsets = self.offsets.of_group(&group_id);
+        let metadata_length_max = config.offset_metadata_length_max;
+        let offsets = self.committed.of_group(&group_id);
         let mut refused = Vec::new();
         for topic in &commit.topics {
             let stored = offsets.and_then(|offsets| offsets.stored_name(&topic.name));
@@ -81,7 +81,7 @@ impl GroupShard {
                     refused.push((topic.index, partition.index, ErrorCode::OffsetMetadataTooLarge));
                     continue;
                 }
-                effects.append(GroupRecord::Offset {
+                effects.append(GroupRecord::Offset(OffsetRecord {
                     group_id: Arc::clone(&group_id),
                     topic: name.clone(),
                     partition: partition.partition,
@@ -94,7 +94,7 @@ impl GroupShard {
                         topic_id: topic.topic_id,
                         record_offset: -1,
                     }),
-                });
+                }));
             }
         }
         Ok(refused)

@@ -6,9 +6,10 @@ use dohle_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
 };
 
-use crate::group::Group;
-use crate::offsets::CommittedOffset;
-use crate::shard::GroupShard;
+use crate::cluster_view::ClusterView;
+use crate::groups::Groups;
+use crate::offsets::OffsetManager;
+use crate::offsets::store::CommittedOffset;
 
 /// An OffsetFetch request for one group.
 #[derive(Clone, Debug)]
@@ -34,17 +35,17 @@ pub(crate) struct FetchTopic {
     pub(crate) refused: Option<ErrorCode>,
 }
 
-impl GroupShard {
+impl OffsetManager {
     /// Returns the requested offsets. A group, topic or partition without offsets yields -1 and no error.
-    pub(crate) fn fetch(&self, fetch: Fetch) -> OffsetFetchResponseGroup {
-        if let Some(Group::Consumer(group)) = self.groups.get(fetch.group_id.as_str())
+    pub(crate) fn fetch(&self, groups: &Groups, cluster: &dyn ClusterView, fetch: Fetch) -> OffsetFetchResponseGroup {
+        if let Some(group) = groups.get(&fetch.group_id)
             && let Err(code) = group.validate_fetch(&fetch)
         {
             return OffsetFetchResponseGroup { group_id: fetch.group_id, topics: Vec::new(), error_code: code.code() };
         }
-        let offsets = self.offsets.of_group(&fetch.group_id);
+        let offsets = self.committed.of_group(&fetch.group_id);
         let offset_of = |topic: &str, partition: i32, committed: Option<&CommittedOffset>| {
-            if fetch.require_stable && self.transactions.contains(&fetch.group_id, topic, partition) {
+            if fetch.require_stable && self.pending.contains(&fetch.group_id, topic, partition) {
                 partition_without_offset(partition, ErrorCode::UnstableOffsetCommit)
             } else {
                 match committed {
@@ -57,7 +58,8 @@ impl GroupShard {
             Some(topics) => refused_last(topics)
                 .map(|topic| {
                     let stored = offsets.and_then(|offsets| offsets.topic(&topic.name));
-                    let id = if topic.topic_id.is_zero() { self.id_of(&topic.name) } else { Some(topic.topic_id) };
+                    let id =
+                        if topic.topic_id.is_zero() { current_id(cluster, &topic.name) } else { Some(topic.topic_id) };
                     let partitions = topic.partitions.iter().map(|partition| match topic.refused {
                         Some(code) => partition_without_offset(*partition, code),
                         None => {
@@ -72,7 +74,7 @@ impl GroupShard {
                 })
                 .collect(),
             None => self
-                .offsets_of_existing_topics(&fetch.group_id)
+                .of_existing_topics(&fetch.group_id, cluster)
                 .map(|(name, partitions)| OffsetFetchResponseTopics {
                     name: name.as_str().to_owned(),
                     topic_id: Uuid::ZERO,
@@ -86,24 +88,25 @@ impl GroupShard {
         OffsetFetchResponseGroup { group_id: fetch.group_id, topics, error_code: ErrorCode::None.code() }
     }
 
-    /// The id of the topic that has this name now.
-    pub(crate) fn id_of(&self, topic: &str) -> Option<Uuid> {
-        self.cluster.topic(topic).map(|known| known.id.0)
-    }
-
     /// The offsets of a group without those of deleted topics, which may still be in the log if no coordinator was there
     /// when the topic was deleted.
-    pub(crate) fn offsets_of_existing_topics(
+    pub(crate) fn of_existing_topics(
         &self,
         group_id: &str,
+        cluster: &dyn ClusterView,
     ) -> impl Iterator<Item = (&TopicName, Vec<(i32, &CommittedOffset)>)> {
-        self.offsets.topics_of(group_id).filter_map(|(name, partitions)| {
-            let id = self.id_of(name)?;
+        self.committed.topics_of(group_id).filter_map(|(name, partitions)| {
+            let id = current_id(cluster, name)?;
             let current = partitions.iter().filter(|(_, committed)| committed.is_of_topic(id));
             let current: Vec<_> = current.map(|(partition, committed)| (*partition, committed)).collect();
             (!current.is_empty()).then_some((name, current))
         })
     }
+}
+
+/// The id of the topic that has this name now. It tells to which of several topics of one name an offset belongs.
+pub(super) fn current_id(cluster: &dyn ClusterView, topic: &str) -> Option<Uuid> {
+    cluster.topic(topic).map(|known| known.id.0)
 }
 
 /// Keeps the order of the request, but puts refused topics last, as Kafka does.

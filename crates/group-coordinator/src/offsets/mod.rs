@@ -1,158 +1,84 @@
-//! The committed offsets of all groups.
+//! The offsets of all groups: committed ones, and those of open transactions. They change only once their records are in the log.
 
 pub(crate) mod commit;
+mod deletion;
 pub(crate) mod expiry;
 pub(crate) mod fetch;
-pub(crate) mod transactions;
+pub(crate) mod store;
+mod transactions;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dohle_model::{TopicName, Uuid};
-use dohle_protocol::records::group::OffsetCommitValue;
+use dohle_coordinator_runtime::RecordPosition;
+use dohle_model::TopicName;
 
-/// One committed offset.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct CommittedOffset {
-    /// The offset from which to resume.
-    pub(crate) offset: i64,
-    /// The leader epoch of the last record consumed (KIP-320).
-    pub(crate) leader_epoch: Option<i32>,
-    /// Metadata supplied by the client.
-    pub(crate) metadata: String,
-    /// When the offset was committed.
-    pub(crate) commit_timestamp_ms: i64,
-    /// When the offset expires, if the request specified it (OffsetCommit versions 2 to 4).
-    pub(crate) expire_timestamp_ms: Option<i64>,
-    /// The topic's id; zero if unknown.
-    pub(crate) topic_id: Uuid,
-    /// Offset of the record in `__consumer_offsets`; -1 until it is appended.
-    pub(crate) record_offset: i64,
+use self::store::{CommittedOffset, GroupOffsets};
+use self::transactions::PendingTransactions;
+use crate::groups::Groups;
+use crate::records::GroupRecord;
+
+/// A committed offset, or its removal.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct OffsetRecord {
+    pub(crate) group_id: Arc<str>,
+    pub(crate) topic: TopicName,
+    pub(crate) partition: i32,
+    pub(crate) committed: Option<CommittedOffset>,
 }
 
-impl CommittedOffset {
-    /// Whether the offset belongs to the topic with this id, and not to another one that had the same name. An offset
-    /// without an id belongs to any topic of that name.
-    pub(crate) fn is_of_topic(&self, topic_id: Uuid) -> bool {
-        self.topic_id.is_zero() || self.topic_id == topic_id
+fn tombstone(group_id: &Arc<str>, topic: &TopicName, partition: i32) -> GroupRecord {
+    GroupRecord::Offset(OffsetRecord {
+        group_id: Arc::clone(group_id),
+        topic: topic.clone(),
+        partition,
+        committed: None,
+    })
+}
+
+/// Owns the offsets of a shard. Every group that has offsets exists.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct OffsetManager {
+    committed: GroupOffsets,
+    pending: PendingTransactions,
+}
+
+impl OffsetManager {
+    pub(crate) fn has_offsets(&self, group_id: &str) -> bool {
+        self.committed.of_group(group_id).is_some()
     }
 
-    pub(crate) fn to_value(&self) -> OffsetCommitValue {
-        OffsetCommitValue {
-            offset: self.offset,
-            leader_epoch: self.leader_epoch.unwrap_or(-1),
-            metadata: self.metadata.clone(),
-            commit_timestamp: self.commit_timestamp_ms,
-            expire_timestamp: self.expire_timestamp_ms.unwrap_or(-1),
-            topic_id: self.topic_id,
+    /// Applies a record that is in the log. The first offset of a missing group creates a simple group.
+    pub(crate) fn apply(&mut self, groups: &mut Groups, record: OffsetRecord, position: RecordPosition) {
+        let OffsetRecord { group_id, topic, partition, committed } = record;
+        let Some(mut committed) = committed else {
+            self.committed.remove(&group_id, &topic, partition);
+            self.pending.remove(&group_id, &topic, partition);
+            return;
+        };
+        committed.record_offset = position.offset;
+        groups.ensure_exists(&group_id);
+        match position.transactional_producer_id {
+            Some(producer_id) => self.pending.add(producer_id, group_id, topic, partition, committed),
+            None => self.committed.put(&group_id, topic, partition, committed),
         }
     }
 
-    pub(crate) fn from_value(value: OffsetCommitValue) -> Self {
-        Self {
-            offset: value.offset,
-            leader_epoch: leader_epoch(value.leader_epoch),
-            metadata: value.metadata,
-            commit_timestamp_ms: value.commit_timestamp,
-            expire_timestamp_ms: (value.expire_timestamp >= 0).then_some(value.expire_timestamp),
-            topic_id: value.topic_id,
-            record_offset: 0,
-        }
-    }
-}
-
-/// Converts a leader epoch of a request or record: -1 means none. Other negative numbers are kept as they are, as in
-/// Kafka.
-pub(crate) fn leader_epoch(number: i32) -> Option<i32> {
-    Some(number).filter(|epoch| *epoch != -1)
-}
-
-/// The offsets of one group by topic name and partition. A topic without offsets has no entry.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Offsets(BTreeMap<TopicName, BTreeMap<i32, CommittedOffset>>);
-
-impl Offsets {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    pub(crate) fn get(&self, topic: &str, partition: i32) -> Option<&CommittedOffset> {
-        self.0.get(topic)?.get(&partition)
-    }
-
-    pub(crate) fn put(&mut self, topic: TopicName, partition: i32, committed: CommittedOffset) {
-        // Most commits replace an existing offset; avoid storing the key again.
-        match self.0.get_mut(&topic) {
-            Some(partitions) => {
-                partitions.insert(partition, committed);
-            }
-            None => {
-                self.0.insert(topic, BTreeMap::from([(partition, committed)]));
+    /// Commits or discards the offsets of a producer's transaction.
+    pub(crate) fn end_transaction(&mut self, groups: &mut Groups, producer_id: i64, is_commit: bool) {
+        for pending in self.pending.end(producer_id) {
+            groups.ensure_exists(&pending.group_id);
+            // A regular commit may have overtaken the transaction; the later record wins.
+            let current = self.committed.get(&pending.group_id, &pending.topic, pending.partition);
+            if is_commit && current.is_none_or(|current| current.record_offset < pending.committed.record_offset) {
+                self.committed.put(&pending.group_id, pending.topic, pending.partition, pending.committed);
             }
         }
     }
 
-    pub(crate) fn remove(&mut self, topic: &str, partition: i32) {
-        if let Some(partitions) = self.0.get_mut(topic) {
-            partitions.remove(&partition);
-            if partitions.is_empty() {
-                self.0.remove(topic);
-            }
-        }
-    }
-
-    /// The stored instance of a topic's name, if the topic has offsets.
-    pub(crate) fn stored_name(&self, topic: &str) -> Option<&TopicName> {
-        self.0.get_key_value(topic).map(|(name, _)| name)
-    }
-
-    pub(crate) fn topic(&self, topic: &str) -> Option<(&TopicName, &BTreeMap<i32, CommittedOffset>)> {
-        self.0.get_key_value(topic)
-    }
-
-    pub(crate) fn topics(&self) -> impl Iterator<Item = (&TopicName, &BTreeMap<i32, CommittedOffset>)> {
-        self.0.iter()
-    }
-}
-
-/// The offsets of all groups of a shard, by group id. Every group that has offsets also exists. One without any has no entry.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct GroupOffsets(BTreeMap<Arc<str>, Offsets>);
-
-impl GroupOffsets {
-    pub(crate) fn of_group(&self, group_id: &str) -> Option<&Offsets> {
-        self.0.get(group_id)
-    }
-
-    /// The topics for which a group has offsets, with the offsets by partition.
-    pub(crate) fn topics_of(
-        &self,
-        group_id: &str,
-    ) -> impl Iterator<Item = (&TopicName, &BTreeMap<i32, CommittedOffset>)> {
-        self.of_group(group_id).into_iter().flat_map(Offsets::topics)
-    }
-
-    pub(crate) fn groups(&self) -> impl Iterator<Item = (&Arc<str>, &Offsets)> {
-        self.0.iter()
-    }
-
-    pub(crate) fn get(&self, group_id: &str, topic: &str, partition: i32) -> Option<&CommittedOffset> {
-        self.of_group(group_id)?.get(topic, partition)
-    }
-
-    pub(crate) fn put(&mut self, group_id: &Arc<str>, topic: TopicName, partition: i32, committed: CommittedOffset) {
-        match self.0.get_mut(group_id) {
-            Some(offsets) => offsets.put(topic, partition, committed),
-            None => self.0.entry(Arc::clone(group_id)).or_default().put(topic, partition, committed),
-        }
-    }
-
-    pub(crate) fn remove(&mut self, group_id: &str, topic: &str, partition: i32) {
-        if let Some(offsets) = self.0.get_mut(group_id) {
-            offsets.remove(topic, partition);
-            if offsets.is_empty() {
-                self.0.remove(group_id);
-            }
+    /// Lets the offsets of a group that a record may have removed outlive it, in a simple group.
+    pub(crate) fn keep_group(&self, groups: &mut Groups, group_id: &Arc<str>) {
+        if self.has_offsets(group_id) {
+            groups.ensure_exists(group_id);
         }
     }
 }

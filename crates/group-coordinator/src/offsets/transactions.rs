@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use dohle_model::TopicName;
 
-use crate::offsets::CommittedOffset;
+use crate::offsets::store::CommittedOffset;
 
 /// An offset that takes effect when its transaction commits.
 #[derive(Clone, Debug, PartialEq)]

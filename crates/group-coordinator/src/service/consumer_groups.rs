@@ -17,7 +17,7 @@ use crate::consumer::assignors::Assignor;
 use crate::consumer::heartbeat::{Heartbeat, HeartbeatReply, Hold, UNCHANGED_TIMEOUT};
 use crate::consumer::reconciliation::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::error::GroupError;
-use crate::shard::{GroupReply, GroupRequest};
+use crate::inputs::GroupRequest;
 
 impl GroupCoordinator {
     /// ConsumerGroupHeartbeat, versions 0 and 1. If heartbeats are held, a response that changes nothing may wait for most of the
@@ -40,8 +40,12 @@ impl GroupCoordinator {
         let mut interruption = pin!(interruption);
         let mut unsent_assignment = None;
         loop {
-            let reply = self.0.runtime.request(partition, GroupRequest::ConsumerHeartbeat(heartbeat)).await;
-            let HeartbeatReply { mut response, hold } = match flatten(expect_reply!(reply, ConsumerHeartbeat)) {
+            let reply = self
+                .0
+                .runtime
+                .request(partition, |responder| GroupRequest::ConsumerHeartbeat(heartbeat, responder))
+                .await;
+            let HeartbeatReply { mut response, hold } = match flatten(reply) {
                 Ok(reply) => reply,
                 Err(error) => return error.into_response(),
             };
@@ -65,8 +69,10 @@ impl GroupCoordinator {
             let described = if group_id.is_empty() {
                 Err(ErrorCode::InvalidGroupId.into())
             } else {
-                let reply = self.ask(&group_id, GroupRequest::DescribeConsumerGroup(group_id.clone())).await;
-                flatten(expect_reply!(reply, DescribeConsumerGroup))
+                let reply = self
+                    .request(&group_id, |responder| GroupRequest::DescribeConsumerGroup(group_id.clone(), responder))
+                    .await;
+                flatten(reply)
             };
             described.unwrap_or_else(|GroupError { code, message }| DescribedGroup {
                 group_id,
@@ -82,7 +88,9 @@ impl GroupCoordinator {
     /// shards whose mailboxes are full; all others have the report when this returns.
     pub fn on_metadata_changed(&self, change: MetadataChange) -> impl Future<Output = ()> + Send + use<> {
         let (runtime, change) = (&self.0.runtime, Arc::new(change));
-        let report = |partition| runtime.request(partition, GroupRequest::MetadataChanged(Arc::clone(&change)));
+        let report = |partition| {
+            runtime.request(partition, |responder| GroupRequest::MetadataChanged(Arc::clone(&change), responder))
+        };
         let reports: Vec<_> = runtime.partitions().into_iter().map(report).collect();
         // A shard that is loading or gone has nothing that could be outdated.
         async move { drop(join_all(reports).await) }

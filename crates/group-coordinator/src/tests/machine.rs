@@ -1,17 +1,19 @@
 //! A shard without a runtime: tests supply inputs and time by hand, and records are applied immediately.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_coordinator_runtime::{
-    Coordinator as _, CoordinatorError, Effects, Input, Now, RecordPosition, ReplayError, Ticket, TimerChange,
+    Coordinator as _, CoordinatorError, Effects, Input, Now, RecordPosition, ReplayError, ReplyFuture, Responder,
+    TimerChange,
 };
 use dohle_model::{TopicId, Uuid};
 use dohle_protocol::messages::leave_group_request::MemberIdentity;
 use dohle_protocol::messages::{HeartbeatRequest, JoinGroupResponse, SyncGroupResponse};
 use dohle_protocol::{ErrorCode, Writer};
+use futures_util::FutureExt as _;
 use tokio::time::Instant;
 
 use crate::classic::group::ClassicGroup;
@@ -19,11 +21,13 @@ use crate::classic::join::Join;
 use crate::classic::member::Protocol;
 use crate::classic::sync::Sync;
 use crate::config::GroupCoordinatorConfig;
+use crate::context::GroupEffects;
 use crate::group::Group;
-use crate::offsets::commit::{Commit, CommitPartition, CommitTopic};
+use crate::inputs::{GroupRequest, GroupTimer};
+use crate::offsets::commit::{Commit, CommitPartition, CommitResult, CommitTopic};
 use crate::offsets::fetch::{Fetch, FetchTopic};
 use crate::records::GroupRecord;
-use crate::shard::{GroupReply, GroupRequest, GroupShard, GroupTimer};
+use crate::shard::GroupShard;
 use crate::{ClusterView, GroupSettings, KnownTopic, TopicFilter};
 
 /// The group id for tests with a single group.
@@ -59,14 +63,17 @@ impl ClusterView for Topics {
     }
 }
 
+/// Identifies a JoinGroup or SyncGroup, whose reply may come later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Ticket(u64);
+
 pub(crate) struct Machine {
     pub(crate) shard: GroupShard,
     pub(crate) topics: Arc<Topics>,
-    /// The requests whose answers do not wait for the log.
-    pub(crate) answered_at_once: BTreeSet<Ticket>,
     pub(crate) now: Now,
     pub(crate) timers: BTreeMap<GroupTimer, Instant>,
-    replies: BTreeMap<Ticket, GroupReply>,
+    joins: BTreeMap<Ticket, ReplyFuture<JoinGroupResponse>>,
+    syncs: BTreeMap<Ticket, ReplyFuture<SyncGroupResponse>>,
     pub(crate) log: Vec<(Bytes, Option<Bytes>)>,
     /// The result of every append.
     pub(crate) append_result: Result<(), CoordinatorError>,
@@ -83,10 +90,10 @@ impl Machine {
         let mut machine = Self {
             shard: GroupShard::new(Arc::new(config), Arc::clone(&topics) as _),
             topics,
-            answered_at_once: BTreeSet::new(),
             now: Now { instant: Instant::now(), wall_ms: 1_000_000 },
             timers: BTreeMap::new(),
-            replies: BTreeMap::new(),
+            joins: BTreeMap::new(),
+            syncs: BTreeMap::new(),
             log: Vec::new(),
             append_result: Ok(()),
             next_ticket: 0,
@@ -105,7 +112,7 @@ impl Machine {
 
     /// Creates a machine that loads this one's log.
     pub(crate) fn replayed(&self) -> Self {
-        let mut shard = GroupShard::new(Arc::clone(&self.shard.config), Arc::clone(&self.shard.cluster));
+        let mut shard = self.shard.successor();
         for (offset, (key, value)) in (0..).zip(&self.log) {
             let position = RecordPosition { offset, transactional_producer_id: None };
             let replayed = shard.replay(position, key, value.as_ref());
@@ -114,10 +121,10 @@ impl Machine {
         let mut machine = Self {
             shard,
             topics: Arc::clone(&self.topics),
-            answered_at_once: BTreeSet::new(),
             now: self.now,
             timers: BTreeMap::new(),
-            replies: BTreeMap::new(),
+            joins: BTreeMap::new(),
+            syncs: BTreeMap::new(),
             log: self.log.clone(),
             append_result: Ok(()),
             next_ticket: self.next_ticket,
@@ -126,20 +133,28 @@ impl Machine {
         machine
     }
 
-    pub(crate) fn input(&mut self, input: Input<GroupShard>) {
+    fn input(&mut self, input: Input<GroupShard>) {
+        let effects = self.decide(input);
+        self.append(effects);
+    }
+
+    /// Makes a decision, and carries out those of its effects that do not wait for the log.
+    pub(crate) fn decide(&mut self, input: Input<GroupShard>) -> GroupEffects {
         let mut effects = Effects::default();
         self.shard.decide(input, self.now, &mut effects);
-        for change in effects.timers {
+        for change in effects.timers.drain(..) {
             match change {
                 TimerChange::Set(timer, at) => self.timers.insert(timer, at),
                 TimerChange::Cancel(timer) => self.timers.remove(&timer),
             };
         }
-        self.answered_at_once.extend(effects.immediate_replies.iter().map(|(ticket, _)| *ticket));
-        self.replies.extend(effects.immediate_replies);
-        if self.append_result.is_ok() || effects.records.is_empty() {
-            self.replies.extend(effects.replies);
-        }
+        effects.immediate_replies.send(Ok(()));
+        effects
+    }
+
+    fn append(&mut self, effects: GroupEffects) {
+        let outcome = if effects.records.is_empty() { Ok(()) } else { self.append_result };
+        effects.replies.into_iter().for_each(|reply| reply.send(outcome));
         if self.append_result.is_ok() {
             for record in effects.records {
                 let (mut key, mut value) = (Writer::new(), Writer::new());
@@ -176,38 +191,43 @@ impl Machine {
         self.now = Now { instant: end, wall_ms };
     }
 
-    pub(crate) fn request(&mut self, request: GroupRequest) -> Ticket {
-        let ticket = Ticket(self.next_ticket);
+    pub(crate) fn request<T>(&mut self, request: impl FnOnce(Responder<T>) -> GroupRequest) -> ReplyFuture<T> {
+        let (responder, reply) = Responder::channel();
+        self.input(Input::Request(request(responder)));
+        reply
+    }
+
+    pub(crate) fn reply_now<T>(&mut self, request: impl FnOnce(Responder<T>) -> GroupRequest) -> T {
+        self.request(request).now_or_never().expect("the request is answered immediately").unwrap()
+    }
+
+    /// Whether a request is answered only once the log is committed.
+    pub(crate) fn waits_for_log<T>(&mut self, request: impl FnOnce(Responder<T>) -> GroupRequest) -> bool {
+        let (responder, mut reply) = Responder::channel();
+        let effects = self.decide(Input::Request(request(responder)));
+        let waits = (&mut reply).now_or_never().is_none();
+        self.append(effects);
+        assert!(!waits || reply.now_or_never().is_some(), "the request is answered");
+        waits
+    }
+
+    fn ticket(&mut self) -> Ticket {
         self.next_ticket += 1;
-        self.input(Input::Request(ticket, request));
-        ticket
-    }
-
-    pub(crate) fn reply(&mut self, ticket: Ticket) -> Option<GroupReply> {
-        self.replies.remove(&ticket)
-    }
-
-    pub(crate) fn reply_now(&mut self, request: GroupRequest) -> GroupReply {
-        let ticket = self.request(request);
-        self.reply(ticket).expect("the request is answered immediately")
+        Ticket(self.next_ticket)
     }
 
     pub(crate) fn join_reply(&mut self, ticket: Ticket) -> Option<JoinGroupResponse> {
-        self.reply(ticket).map(|reply| match reply {
-            GroupReply::Join(response) => response,
-            other => panic!("{other:?}"),
-        })
+        take_reply(&mut self.joins, ticket)
     }
 
     pub(crate) fn sync_reply(&mut self, ticket: Ticket) -> Option<SyncGroupResponse> {
-        self.reply(ticket).map(|reply| match reply {
-            GroupReply::Sync(response) => response,
-            other => panic!("{other:?}"),
-        })
+        take_reply(&mut self.syncs, ticket)
     }
 
     pub(crate) fn join(&mut self, join: Join) -> Ticket {
-        self.request(GroupRequest::Join(Box::new(join)))
+        let (ticket, reply) = (self.ticket(), self.request(|responder| GroupRequest::Join(Box::new(join), responder)));
+        self.joins.insert(ticket, reply);
+        ticket
     }
 
     /// Joins in the two steps of KIP-394. Returns the new member's id and its waiting request.
@@ -223,12 +243,14 @@ impl Machine {
     /// assignment is its own id.
     pub(crate) fn stable_group(&mut self, suffixes: &[&str]) -> Vec<String> {
         let joins: Vec<(String, Ticket)> = suffixes.iter().map(|suffix| self.join_dynamic(suffix)).collect();
-        while joins.iter().any(|(_, ticket)| !self.replies.contains_key(ticket)) {
-            self.advance(Duration::from_secs(1));
-        }
         let ids: Vec<String> = joins.iter().map(|(id, _)| id.clone()).collect();
         for (id, ticket) in &joins {
-            let response = self.join_reply(*ticket).expect("the join phase has ended");
+            let response = loop {
+                match self.join_reply(*ticket) {
+                    Some(response) => break response,
+                    None => self.advance(Duration::from_secs(1)),
+                }
+            };
             assert_eq!((response.error_code, &response.member_id), (0, id));
         }
         self.sync_all(&ids);
@@ -252,28 +274,20 @@ impl Machine {
     }
 
     pub(crate) fn sync(&mut self, member_id: &str, generation_id: i32, assigned: &[String]) -> Ticket {
-        self.request(GroupRequest::Sync(Box::new(Sync {
-            group_id: GROUP.to_owned(),
-            generation_id,
-            member_id: member_id.to_owned(),
-            instance_id: None,
-            protocol_type: None,
-            protocol_name: None,
-            assignments: assigned.iter().map(|id| (id.clone(), Bytes::from(id.clone()))).collect(),
-        })))
+        let sync = sync_of(member_id, generation_id, assigned);
+        let (ticket, reply) = (self.ticket(), self.request(|responder| GroupRequest::Sync(Box::new(sync), responder)));
+        self.syncs.insert(ticket, reply);
+        ticket
     }
 
     pub(crate) fn heartbeat(&mut self, member_id: &str, generation_id: i32) -> ErrorCode {
-        let request = GroupRequest::Heartbeat(HeartbeatRequest {
+        let request = HeartbeatRequest {
             group_id: GROUP.to_owned(),
             generation_id,
             member_id: member_id.to_owned(),
             group_instance_id: None,
-        });
-        match self.reply_now(request) {
-            GroupReply::Heartbeat(code) => code,
-            other => panic!("{other:?}"),
-        }
+        };
+        self.reply_now(|responder| GroupRequest::Heartbeat(request, responder))
     }
 
     pub(crate) fn leave(&mut self, member_id: &str, instance_id: Option<&str>) -> Result<i16, ErrorCode> {
@@ -282,17 +296,12 @@ impl Machine {
             group_instance_id: instance_id.map(str::to_owned),
             reason: None,
         }];
-        match self.reply_now(GroupRequest::Leave { group_id: GROUP.to_owned(), members }) {
-            GroupReply::Leave(result) => result.map(|members| members[0].error_code),
-            other => panic!("{other:?}"),
-        }
+        let result = self.reply_now(|responder| GroupRequest::Leave { group_id: GROUP.to_owned(), members, responder });
+        result.map(|members| members[0].error_code)
     }
 
-    pub(crate) fn commit(&mut self, commit: Commit) -> Result<Vec<(usize, usize, ErrorCode)>, ErrorCode> {
-        match self.reply_now(GroupRequest::Commit(commit)) {
-            GroupReply::Commit(result) => result,
-            other => panic!("{other:?}"),
-        }
+    pub(crate) fn commit(&mut self, commit: Commit) -> CommitResult {
+        self.reply_now(|responder| GroupRequest::Commit(commit, responder))
     }
 
     /// The committed offset of partition 0 of a topic, or -1 if there is none.
@@ -306,20 +315,24 @@ impl Machine {
             topics: Some(topics),
             require_stable: false,
         };
-        match self.reply_now(GroupRequest::Fetch(fetch)) {
-            GroupReply::Fetch(group) => group.topics[0].partitions[0].committed_offset,
-            other => panic!("{other:?}"),
-        }
+        self.reply_now(|responder| GroupRequest::Fetch(fetch, responder)).topics[0].partitions[0].committed_offset
     }
 
     pub(crate) fn group(&self) -> &ClassicGroup {
-        let Group::Classic(group) = &self.shard.groups[GROUP] else { panic!("not a classic group") };
+        let Some(Group::Classic(group)) = self.shard.groups().get(GROUP) else { panic!("not a classic group") };
         group
     }
 
     pub(crate) fn has_group(&self) -> bool {
-        self.shard.groups.contains_key(GROUP)
+        self.shard.groups().get(GROUP).is_some()
     }
+}
+
+/// Takes a reply, unless its request still waits or has failed.
+fn take_reply<T>(replies: &mut BTreeMap<Ticket, ReplyFuture<T>>, ticket: Ticket) -> Option<T> {
+    let reply = replies.get_mut(&ticket)?.now_or_never()?;
+    replies.remove(&ticket);
+    reply.ok()
 }
 
 /// A subscription to `topics` as encoded by consumers, version 0.
@@ -356,6 +369,19 @@ pub(crate) fn join_of(member_id: &str, suffix: &str) -> Join {
 /// The join of a static member that has no member id.
 pub(crate) fn static_join(instance_id: &str, suffix: &str) -> Join {
     Join { instance_id: Some(instance_id.to_owned()), ..join_of("", suffix) }
+}
+
+/// A SyncGroup that assigns each of the members `assigned` its own id.
+pub(crate) fn sync_of(member_id: &str, generation_id: i32, assigned: &[String]) -> Sync {
+    Sync {
+        group_id: GROUP.to_owned(),
+        generation_id,
+        member_id: member_id.to_owned(),
+        instance_id: None,
+        protocol_type: None,
+        protocol_name: None,
+        assignments: assigned.iter().map(|id| (id.clone(), Bytes::from(id.clone()))).collect(),
+    }
 }
 
 /// A commit of partition 0 of a topic.

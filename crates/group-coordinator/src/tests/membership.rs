@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_coordinator_runtime::{CoordinatorError, Ticket};
+use dohle_coordinator_runtime::CoordinatorError;
 use dohle_protocol::ErrorCode;
 
-use super::machine::{GROUP, Machine, commit_of, join_of, static_join, subscription};
+use super::machine::{GROUP, Machine, commit_of, join_of, static_join, subscription, sync_of};
 use crate::classic::group::GroupState;
 use crate::classic::join::Join;
 use crate::classic::member::Protocol;
 use crate::config::GroupCoordinatorConfig;
-use crate::shard::{GroupReply, GroupRequest};
+use crate::inputs::GroupRequest;
 
 fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
@@ -420,23 +420,22 @@ fn static_member_returning_before_assignment_triggers_rebalance() {
 #[test]
 fn only_what_is_in_the_log_waits_for_it() {
     let mut machine = Machine::new();
-    let waits = |machine: &Machine, ticket: Ticket| !machine.answered_at_once.contains(&ticket);
-    let first = machine.join(join_of("", "1"));
-    assert!(!waits(&machine, first), "the member must learn its id, although the same decision creates the group");
+    let join = |join: Join| |responder| GroupRequest::Join(Box::new(join), responder);
+    let commit = |commit| |responder| GroupRequest::Commit(commit, responder);
+    assert!(
+        !machine.waits_for_log(join(join_of("", "1"))),
+        "the member must learn its id, although the same decision creates the group"
+    );
     let ids = machine.stable_group(&["2"]);
-    let sync = machine.sync(&ids[0], 1, &[]);
-    assert!(!waits(&machine, sync));
-    let commit = machine.request(GroupRequest::Commit(commit_of(&ids[0], 1, "topic", 5)));
-    assert!(waits(&machine, commit));
-    let refused = machine.request(GroupRequest::Commit(commit_of(&ids[0], 0, "topic", 5)));
-    assert!(!waits(&machine, refused));
+    assert!(!machine.waits_for_log(|responder| GroupRequest::Sync(Box::new(sync_of(&ids[0], 1, &[])), responder)));
+    assert!(machine.waits_for_log(commit(commit_of(&ids[0], 1, "topic", 5))));
+    assert!(!machine.waits_for_log(commit(commit_of(&ids[0], 0, "topic", 5))));
 
     let mut machine = Machine::new();
     static_group(&mut machine);
-    let replaced = machine.join(static_join("b", "2"));
-    assert!(waits(&machine, replaced), "the log has the new id");
-    let fenced = machine.join(Join { member_id: "b-1".to_owned(), ..static_join("b", "") });
-    assert!(waits(&machine, fenced), "the former client ends for good");
+    assert!(machine.waits_for_log(join(static_join("b", "2"))), "the log has the new id");
+    let fenced = Join { member_id: "b-1".to_owned(), ..static_join("b", "") };
+    assert!(machine.waits_for_log(join(fenced)), "the former client ends for good");
 }
 
 #[test]
@@ -482,8 +481,7 @@ fn loaded_group_continues_with_restarted_sessions() {
 fn oversized_group_rebalances_after_loading() {
     let mut machine = Machine::new();
     machine.stable_group(&["1", "2", "3"]);
-    machine.shard.config =
-        std::sync::Arc::new(GroupCoordinatorConfig { group_size_max: 2, ..GroupCoordinatorConfig::default() });
+    machine.shard.config_mut().group_size_max = 2;
     assert_eq!(machine.replayed().group().state, GroupState::PreparingRebalance);
 }
 
@@ -491,11 +489,12 @@ fn oversized_group_rebalances_after_loading() {
 fn groups_are_described_and_listed() {
     let mut machine = Machine::new();
     let ids = machine.stable_group(&["1"]);
-    let mut describe = |id: &str, reports_missing_groups| match machine
-        .reply_now(GroupRequest::Describe { group_ids: vec![id.to_owned()], reports_missing_groups })
-    {
-        GroupReply::Describe(mut groups) => groups.remove(0),
-        other => panic!("{other:?}"),
+    let mut describe = |id: &str, reports_missing_group| {
+        machine.reply_now(|responder| GroupRequest::Describe {
+            group_id: id.to_owned(),
+            reports_missing_group,
+            responder,
+        })
     };
     let group = describe(GROUP, true);
     assert_eq!((group.group_state.as_str(), group.protocol_data.as_str()), ("Stable", "range"));
@@ -506,10 +505,7 @@ fn groups_are_described_and_listed() {
     assert_eq!((missing.error_code, missing.group_state.as_str()), (0, "Dead"));
     let mut list = |states: &[&str], types: &[&str]| {
         let own = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-        match machine.reply_now(GroupRequest::List { states: own(states), types: own(types) }) {
-            GroupReply::List(groups) => groups.len(),
-            other => panic!("{other:?}"),
-        }
+        machine.reply_now(|responder| GroupRequest::List { states: own(states), types: own(types), responder }).len()
     };
     assert_eq!([list(&[], &[]), list(&["sTaBLE"], &[]), list(&["Empty"], &[])], [1, 1, 0]);
     assert_eq!([list(&[], &["Classic"]), list(&[], &["consumer"])], [1, 0]);

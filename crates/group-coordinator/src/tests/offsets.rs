@@ -10,9 +10,9 @@ use dohle_protocol::messages::OffsetDeleteRequest;
 use dohle_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
 
 use super::machine::{GROUP, Machine, commit_of, join_of};
+use crate::inputs::GroupRequest;
 use crate::offsets::commit::Commit;
 use crate::offsets::fetch::{Fetch, FetchTopic};
-use crate::shard::{GroupReply, GroupRequest};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -86,10 +86,7 @@ fn offset_of_earlier_topic_with_same_name_is_not_returned() {
             topics: Some(vec![topic]),
             require_stable: true,
         };
-        match machine.reply_now(GroupRequest::Fetch(fetch)) {
-            GroupReply::Fetch(group) => group.topics[0].partitions[0].committed_offset,
-            other => panic!("{other:?}"),
-        }
+        machine.reply_now(|responder| GroupRequest::Fetch(fetch, responder)).topics[0].partitions[0].committed_offset
     };
     assert_eq!([offset_of(Uuid([7; 16])), offset_of(Uuid::ZERO), offset_of(Uuid([8; 16]))], [5, 5, -1]);
 }
@@ -107,10 +104,7 @@ fn offsets_of_deleted_topics_do_not_apply_and_expire() {
             topics: None,
             require_stable: false,
         };
-        match machine.reply_now(GroupRequest::Fetch(fetch)) {
-            GroupReply::Fetch(group) => group.topics.len(),
-            other => panic!("{other:?}"),
-        }
+        machine.reply_now(|responder| GroupRequest::Fetch(fetch, responder)).topics.len()
     };
     for id in [None, Some(Uuid([8; 16]))] {
         machine.topics.0.lock().unwrap().insert("topic".to_owned(), id);
@@ -125,7 +119,7 @@ fn offsets_of_deleted_topics_do_not_apply_and_expire() {
         machine.advance(Duration::from_secs(5));
         machine.heartbeat(&ids[0], 1);
     }
-    assert!(machine.shard.offsets.of_group(GROUP).is_none(), "the group is subscribed to another topic of that name");
+    assert!(!machine.shard.offsets().has_offsets(GROUP), "the group is subscribed to another topic of that name");
 }
 
 #[test]
@@ -145,10 +139,7 @@ fn offsets_are_unstable_until_their_transaction_ends() {
                 topics: None,
                 require_stable: true,
             };
-            match machine.reply_now(GroupRequest::Fetch(fetch)) {
-                GroupReply::Fetch(group) => group.topics[0].partitions[0].clone(),
-                other => panic!("{other:?}"),
-            }
+            machine.reply_now(|responder| GroupRequest::Fetch(fetch, responder)).topics[0].partitions[0].clone()
         };
         assert_eq!(stable(&mut machine).error_code, ErrorCode::UnstableOffsetCommit.code());
         assert_eq!(machine.fetch("topic"), 5, "a fetch that does not require stable offsets returns the old one");
@@ -214,7 +205,8 @@ fn explicit_retention_overrides_default() {
 fn deleting_a_topic_keeps_offsets_of_its_successor() {
     let mut machine = Machine::new();
     machine.commit(commit_of("", -1, "topic", 5)).unwrap();
-    let deleted = |id: u8| GroupRequest::TopicsDeleted(Arc::from([("topic".into(), Uuid([id; 16]))]));
+    let deleted =
+        |id: u8| move |responder| GroupRequest::TopicsDeleted(Arc::from([("topic".into(), Uuid([id; 16]))]), responder);
     machine.reply_now(deleted(8));
     assert_eq!(machine.fetch("topic"), 5, "it was committed for a topic with a different id");
     machine.reply_now(deleted(7));
@@ -231,10 +223,7 @@ fn only_empty_groups_can_be_deleted() {
         if let Some(leaver) = leaver {
             machine.leave(leaver, None).unwrap();
         }
-        match machine.reply_now(GroupRequest::DeleteGroups(vec![id.to_owned()])) {
-            GroupReply::DeleteGroups(results) => results[0].1,
-            other => panic!("{other:?}"),
-        }
+        machine.reply_now(|responder| GroupRequest::DeleteGroup(id.to_owned(), responder))
     };
     assert_eq!(delete("none", None), ErrorCode::GroupIdNotFound);
     assert_eq!(delete(GROUP, None), ErrorCode::NonEmptyGroup);
@@ -254,10 +243,7 @@ fn offsets_of_subscribed_topics_cannot_be_deleted() {
         partitions: vec![OffsetDeleteRequestPartition { partition_index: 0 }],
     });
     let request = OffsetDeleteRequest { group_id: GROUP.to_owned(), topics: topics.to_vec() };
-    let response = match machine.reply_now(GroupRequest::DeleteOffsets(request)) {
-        GroupReply::DeleteOffsets(response) => response,
-        other => panic!("{other:?}"),
-    };
+    let response = machine.reply_now(|responder| GroupRequest::DeleteOffsets(request, responder));
     let codes: Vec<i16> = response.topics.iter().map(|topic| topic.partitions[0].error_code).collect();
     assert_eq!(codes, [ErrorCode::GroupSubscribedToTopic.code(), 0]);
     assert_eq!((machine.fetch("topic"), machine.fetch("other")), (5, -1));

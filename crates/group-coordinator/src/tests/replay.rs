@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_coordinator_runtime::Ticket;
 use dohle_seams::simulated::SeededRandomness;
 
-use super::machine::{GROUP, Machine, commit_of, join_of, static_join, subscription};
+use super::machine::{GROUP, Machine, Ticket, commit_of, join_of, static_join, subscription};
 use crate::classic::group::{ClassicGroup, GroupState};
 use crate::classic::join::Join;
 use crate::classic::member::Protocol;
-use crate::shard::GroupRequest;
+use crate::inputs::GroupRequest;
 
 type Members = Vec<(String, Option<String>, Bytes, Bytes)>;
 
@@ -48,8 +47,8 @@ fn stored_state(group: &ClassicGroup) -> StoredState {
 
 fn check(machine: &Machine, seed: u64) {
     let loaded = machine.replayed();
-    let ids = |machine: &Machine| machine.shard.groups.keys().cloned().collect::<Vec<_>>();
-    assert_eq!((ids(machine), &machine.shard.offsets), (ids(&loaded), &loaded.shard.offsets), "seed {seed}");
+    let ids = |machine: &Machine| machine.shard.groups().iter().map(|group| group.id().clone()).collect::<Vec<_>>();
+    assert_eq!((ids(machine), machine.shard.offsets()), (ids(&loaded), loaded.shard.offsets()), "seed {seed}");
     // An ongoing rebalance is not in the log.
     if machine.has_group() && matches!(machine.group().state, GroupState::Stable | GroupState::Empty) {
         assert_eq!(stored_state(machine.group()), stored_state(loaded.group()), "seed {seed}");
@@ -118,7 +117,7 @@ fn run(seed: u64) -> usize {
             _ => match pick(20) {
                 0 => machine.advance(Duration::from_secs(8 * 24 * 60 * 60)),
                 1 => {
-                    machine.request(GroupRequest::DeleteGroups(vec![GROUP.to_owned()]));
+                    machine.request(|responder| GroupRequest::DeleteGroup(GROUP.to_owned(), responder));
                 }
                 2 => {
                     let _ = machine.commit(commit_of("", -1, "topic", step));

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use dohle_protocol::ErrorCode;
 
-use super::machine::{ID, Machine, Writes, partitions};
+use super::machine::{ID, Machine, Writes, partitions, received};
 use crate::decisions::Operation;
-use crate::shard::{TransactionReply, TransactionRequest};
+use crate::shard::TransactionRequest;
 use crate::transaction::{ProducerEpoch, TransactionState};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -73,13 +73,13 @@ fn new_instance_of_a_producer_aborts_the_transaction_of_the_old_one() {
     let old = machine.begin(None).unwrap().unwrap();
     machine.add(old, 1, 0);
     let begin = Operation::InitProducerId { timeout_ms: 60_000, expected: None, new_producer_id: None };
-    let ticket = machine.request(TransactionRequest::Operate(ID.into(), begin));
-    assert_eq!(machine.reply(ticket), None);
+    let mut reply = machine.request(|responder| TransactionRequest::Operate(ID.into(), begin, responder));
+    assert_eq!(received(&mut reply), None);
     assert_eq!(machine.end(old, true, 0), Some(Err(ErrorCode::ProducerFenced)));
     let sent = machine.outbox.take();
     assert!(!sent[0].marker.is_commit && sent[0].producer.epoch > old.epoch);
     machine.markers_written(&sent[0]);
-    let Some(TransactionReply::Operate(Ok(result))) = machine.reply(ticket) else { panic!("no reply") };
+    let Some(Ok(result)) = received(&mut reply) else { panic!("no reply") };
     assert_eq!(result, crate::decisions::OperationResult::Producer(producer(101, 2)));
     assert_eq!(machine.add(old, 1, 0), Some(Err(ErrorCode::ProducerFenced)));
     assert_eq!(machine.add(producer(7, 0), 1, 0), Some(Err(ErrorCode::InvalidProducerIdMapping)));
@@ -145,12 +145,17 @@ fn verification_names_the_partitions_outside_the_transaction() {
     machine.add(first, 1, 0);
     let mut verify = |producer| {
         let partitions = partitions(&[1, 2]);
-        let ticket = machine.request(TransactionRequest::Verify { transactional_id: ID.into(), producer, partitions });
-        machine.reply(ticket)
+        let mut reply = machine.request(|responder| TransactionRequest::Verify {
+            transactional_id: ID.into(),
+            producer,
+            partitions,
+            responder,
+        });
+        received(&mut reply)
     };
-    assert_eq!(verify(first), Some(TransactionReply::Verify(Ok(partitions(&[2])))));
+    assert_eq!(verify(first), Some(Ok(partitions(&[2]))));
     let fenced = producer(101, 5);
-    assert_eq!(verify(fenced), Some(TransactionReply::Verify(Err(ErrorCode::ProducerFenced))));
+    assert_eq!(verify(fenced), Some(Err(ErrorCode::ProducerFenced)));
 }
 
 /// It must be able to abort, because it has learned nothing of the timeout.

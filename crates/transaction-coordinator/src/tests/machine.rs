@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_coordinator_runtime::{
-    Coordinator as _, CoordinatorError, Effects, Input, LedPartition, Now, RecordPosition, Ticket, TimerChange,
+    Coordinator as _, CoordinatorError, DeferredReply, Effects, Input, LedPartition, Now, RecordPosition, ReplyFuture,
+    Responder, TimerChange,
 };
 use dohle_protocol::{ErrorCode, Writer};
+use futures_util::FutureExt as _;
 use futures_util::lock::Mutex;
 use tokio::time::Instant;
 
@@ -16,7 +18,7 @@ use crate::config::TransactionCoordinatorConfig;
 use crate::decisions::{Operation, OperationResult};
 use crate::markers::{MarkerOutbox, OutgoingMarkers};
 use crate::records::TransactionRecord;
-use crate::shard::{StateWritten, TransactionReply, TransactionRequest, TransactionShard, TransactionTimer};
+use crate::shard::{StateWritten, TransactionRequest, TransactionShard, TransactionTimer};
 use crate::transaction::{EPOCH_PER_TRANSACTION, Partitions, ProducerEpoch, TransactionMetadata, TransactionState};
 
 /// The transactional id for tests with a single one.
@@ -52,7 +54,7 @@ pub(super) enum Writes {
 #[derive(Default)]
 struct Turn {
     records: Vec<TransactionRecord>,
-    replies: Vec<(Ticket, TransactionReply)>,
+    replies: Vec<DeferredReply>,
     completions: Vec<StateWritten>,
 }
 
@@ -61,7 +63,6 @@ pub(super) struct Machine {
     pub(super) outbox: Arc<Outbox>,
     pub(super) now: Now,
     timers: BTreeMap<TransactionTimer, Instant>,
-    replies: BTreeMap<Ticket, TransactionReply>,
     pub(super) log: Vec<(Bytes, Option<Bytes>)>,
     /// How much of the log every coordinator has.
     committed: usize,
@@ -72,7 +73,6 @@ pub(super) struct Machine {
     /// The level of `transaction.version`.
     feature_level: i16,
     leader_epoch: i32,
-    next_ticket: u64,
     next_producer_id: i64,
 }
 
@@ -88,7 +88,6 @@ impl Machine {
             outbox: Arc::default(),
             now: Now { instant: Instant::now(), wall_ms: 1_000_000 },
             timers: BTreeMap::new(),
-            replies: BTreeMap::new(),
             log: Vec::new(),
             committed: 0,
             writes: Writes::Succeed,
@@ -96,7 +95,6 @@ impl Machine {
             turn: Turn::default(),
             feature_level,
             leader_epoch: -1,
-            next_ticket: 0,
             next_producer_id: 100,
         };
         if let Some(transaction) = known {
@@ -139,7 +137,7 @@ impl Machine {
                 TimerChange::Cancel(timer) => self.timers.remove(&timer),
             };
         }
-        self.replies.extend(effects.immediate_replies);
+        effects.immediate_replies.send(Ok(()));
         self.turn.records.extend(effects.records);
         self.turn.replies.extend(effects.replies);
         self.turn.completions.extend(effects.completions);
@@ -162,7 +160,7 @@ impl Machine {
             let is_committed = is_written && self.writes != Writes::TimeOut;
             if is_committed {
                 self.committed = self.log.len();
-                self.replies.extend(replies);
+                replies.into_iter().for_each(|reply| reply.send(Ok(())));
             }
             for completion in completions {
                 let result = if is_committed { Ok(()) } else { Err(CoordinatorError::NotAvailable) };
@@ -193,15 +191,10 @@ impl Machine {
         self.now = Now { instant: until, wall_ms: start.wall_ms + i64::try_from(by.as_millis()).unwrap() };
     }
 
-    pub(super) fn request(&mut self, request: TransactionRequest) -> Ticket {
-        let ticket = Ticket(self.next_ticket);
-        self.next_ticket += 1;
-        self.input(Input::Request(ticket, request));
-        ticket
-    }
-
-    pub(super) fn reply(&mut self, ticket: Ticket) -> Option<TransactionReply> {
-        self.replies.remove(&ticket)
+    pub(super) fn request<T>(&mut self, request: impl FnOnce(Responder<T>) -> TransactionRequest) -> ReplyFuture<T> {
+        let (responder, reply) = Responder::channel();
+        self.input(Input::Request(request(responder)));
+        reply
     }
 
     /// Carries out an operation, with a new producer id if needed. `None` if the operation waits, or its write has failed.
@@ -211,15 +204,15 @@ impl Machine {
     ) -> Option<Result<ProducerEpoch, ErrorCode>> {
         let mut new_producer_id = None;
         loop {
-            let ticket = self.request(TransactionRequest::Operate(ID.into(), operation(new_producer_id)));
-            match self.reply(ticket)? {
-                TransactionReply::Operate(Ok(OperationResult::NeedsProducerId)) => {
+            let mut reply =
+                self.request(|responder| TransactionRequest::Operate(ID.into(), operation(new_producer_id), responder));
+            match received(&mut reply)? {
+                Ok(OperationResult::NeedsProducerId) => {
                     self.next_producer_id += 1;
                     new_producer_id = Some(self.next_producer_id);
                 }
-                TransactionReply::Operate(Ok(OperationResult::Producer(producer))) => return Some(Ok(producer)),
-                TransactionReply::Operate(Err(error)) => return Some(Err(error)),
-                other => panic!("{other:?}"),
+                Ok(OperationResult::Producer(producer)) => return Some(Ok(producer)),
+                Err(error) => return Some(Err(error)),
             }
         }
     }
@@ -250,7 +243,7 @@ impl Machine {
     /// Reports that all partitions have these markers.
     pub(super) fn markers_written(&mut self, markers: &OutgoingMarkers) {
         let (transactional_id, lease) = (Arc::clone(&markers.transactional_id), markers.lease.clone());
-        self.request(TransactionRequest::MarkersWritten { transactional_id, lease });
+        self.request(|responder| TransactionRequest::MarkersWritten { transactional_id, lease, responder });
     }
 
     /// Writes all markers that were sent.
@@ -263,6 +256,11 @@ impl Machine {
     pub(super) fn state(&self) -> Option<TransactionState> {
         self.shard.transactions.get(ID).map(|transaction| transaction.state)
     }
+}
+
+/// The reply, unless the request still waits or has failed.
+pub(super) fn received<T>(reply: &mut ReplyFuture<T>) -> Option<T> {
+    reply.now_or_never()?.ok()
 }
 
 fn shard(outbox: &Arc<Outbox>, leader_epoch: i32, feature_level: i16) -> TransactionShard {

@@ -6,9 +6,9 @@ use std::time::Duration;
 use dohle_protocol::ErrorCode;
 use proptest::prelude::*;
 
-use super::machine::{ID, Machine, Writes, partitions};
+use super::machine::{ID, Machine, Writes, partitions, received};
 use crate::markers::OutgoingMarkers;
-use crate::shard::{TransactionReply, TransactionRequest};
+use crate::shard::TransactionRequest;
 use crate::transaction::{EPOCH_PER_TRANSACTION, ProducerEpoch, TransactionMetadata, TransactionState};
 
 /// The number of partitions to which clients write.
@@ -248,9 +248,13 @@ impl World {
         if !self.partitions[index].has_open_transaction(producer) {
             let belongs = if version < EPOCH_PER_TRANSACTION {
                 let (transactional_id, partitions) = (ID.into(), partitions(&[partition]));
-                let ticket =
-                    self.machine.request(TransactionRequest::Verify { transactional_id, producer, partitions });
-                matches!(self.machine.reply(ticket), Some(TransactionReply::Verify(Ok(missing))) if missing.is_empty())
+                let mut reply = self.machine.request(|responder| TransactionRequest::Verify {
+                    transactional_id,
+                    producer,
+                    partitions,
+                    responder,
+                });
+                matches!(received(&mut reply), Some(Ok(missing)) if missing.is_empty())
             } else {
                 match self.machine.add(producer, partition, version) {
                     Some(Err(error)) => return self.check(client, error, "Produce"),

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use dohle_coordinator_runtime::{Coordinator as _, CoordinatorError, Effects, Input, Ticket};
+use dohle_coordinator_runtime::{CoordinatorError, Input, Responder};
 
 use super::*;
 use crate::GroupSettings;
@@ -46,9 +46,9 @@ fn changes_that_do_not_concern_a_group_make_it_look_at_none_of_the_other_topics(
         id: TopicId(Uuid([number; 16])),
         partition_count: 1,
     };
-    let topics = (10..110).map(topic).chain(machine.shard.cluster.topic("topic")).collect();
+    let topics = (10..110).map(topic).chain(machine.shard.cluster_mut().topic("topic")).collect();
     let cluster = Arc::new(WatchedCluster(FixedCluster(topics), AtomicUsize::new(0)));
-    machine.shard.cluster = Arc::clone(&cluster) as _;
+    *machine.shard.cluster_mut() = Arc::clone(&cluster) as _;
     machine.settle(&mut [&mut client]);
     for (change, looks) in [
         (MetadataChange { topics: vec!["other-10".into()], ..MetadataChange::default() }, 0),
@@ -101,10 +101,7 @@ fn an_expression_follows_the_right_to_see_its_topics() {
 #[test]
 fn a_first_join_may_take_several_batches_and_is_completed_after_any_part() {
     let first_join = |machine: &mut Machine, client: &Client| {
-        let mut effects = Effects::default();
-        let request = GroupRequest::ConsumerHeartbeat(client.heartbeat());
-        machine.shard.decide(Input::Request(Ticket(0), request), machine.now, &mut effects);
-        effects
+        machine.decide(Input::Request(GroupRequest::ConsumerHeartbeat(client.heartbeat(), Responder::channel().0)))
     };
     assert!(first_join(&mut Machine::with_topic(), &subscriber(".*")).may_be_split);
 

@@ -15,13 +15,14 @@ use dohle_model::{TopicId, Uuid};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::ConsumerGroupHeartbeatRequest;
 use dohle_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use futures_util::FutureExt as _;
 
 use super::machine::{GROUP, Machine, TOPIC_ID};
 use crate::consumer::group::ConsumerGroup;
 use crate::consumer::heartbeat::{Heartbeat, HeartbeatReply, Hold};
 use crate::consumer::partitions::{Partitions, by_topic, of_topic};
 use crate::group::consumer_group;
-use crate::shard::{GroupReply, GroupRequest};
+use crate::inputs::GroupRequest;
 use crate::{ClusterView, FixedCluster, KnownTopic, MetadataChange, TopicFilter};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -42,32 +43,28 @@ impl Machine {
             partition_count,
         };
         let cluster = FixedCluster(topics.iter().map(known).collect());
-        let former = &self.shard.cluster;
+        let former = self.shard.cluster_mut();
         let names = former.topic_names(&|_| true).into_iter().chain(cluster.topic_names(&|_| true));
         let topics = names.filter(|name| former.topic(name) != cluster.topic(name)).map(Into::into).collect();
-        self.shard.cluster = Arc::new(cluster);
+        *self.shard.cluster_mut() = Arc::new(cluster);
         self.report(MetadataChange { topics, ..MetadataChange::default() });
     }
 
     fn report(&mut self, change: MetadataChange) {
-        self.request(GroupRequest::MetadataChanged(Arc::new(change)));
+        self.request(|responder| GroupRequest::MetadataChanged(Arc::new(change), responder));
     }
 
     fn hold_heartbeats(&mut self, holds: bool) {
-        Arc::make_mut(&mut self.shard.config).holds_heartbeats = holds;
+        self.shard.config_mut().holds_heartbeats = holds;
     }
 
     fn consumers(&self) -> &ConsumerGroup {
-        consumer_group(GROUP, self.shard.groups.get(GROUP)).unwrap()
+        consumer_group(GROUP, self.shard.groups().get(GROUP)).unwrap()
     }
 
     fn send(&mut self, heartbeat: Box<Heartbeat>) -> Result<HeartbeatReply, ErrorCode> {
-        let ticket = self.request(GroupRequest::ConsumerHeartbeat(heartbeat));
-        match self.reply(ticket) {
-            Some(GroupReply::ConsumerHeartbeat(reply)) => reply.map_err(ErrorCode::from),
-            None => Err(ErrorCode::CoordinatorNotAvailable),
-            other => panic!("{other:?}"),
-        }
+        let reply = self.request(|responder| GroupRequest::ConsumerHeartbeat(heartbeat, responder));
+        reply.now_or_never().unwrap().map_err(|error| error.error_code())?.map_err(ErrorCode::from)
     }
 
     /// Lets members send heartbeats until the group is stable.

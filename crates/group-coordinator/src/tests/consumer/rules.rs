@@ -41,7 +41,10 @@ fn a_member_that_keeps_revoked_partitions_is_removed_after_its_rebalance_timeout
     assert_eq!(machine.send(first.heartbeat()).err(), Some(ErrorCode::UnknownMemberId));
     second.beat(&mut machine).unwrap();
     assert_eq!(second.held.len(), 4);
-    assert_eq!(machine.shard.summarize()[0].last_rebalance.unwrap().0, "a member did not release its partitions");
+    assert_eq!(
+        machine.reply_now(GroupRequest::Summarize)[0].last_rebalance.unwrap().0,
+        "a member did not release its partitions"
+    );
 }
 
 #[test]
@@ -85,7 +88,7 @@ fn an_expiry_is_repeated_until_the_log_takes_it_and_leaves_nothing_behind() {
     machine.advance(SECOND);
     assert_eq!(machine.consumers().state(), "Empty");
     machine.advance(600 * SECOND);
-    assert!(!machine.has_group() && !machine.replayed().has_group() && machine.shard.sessions.is_empty());
+    assert!(!machine.has_group() && !machine.replayed().has_group() && !machine.shard.consumer_groups().has_sessions());
 }
 
 #[test]
@@ -130,7 +133,7 @@ fn the_rebalance_of_a_downgrade_survives_a_change_of_the_coordinator() {
 #[test]
 fn classic_members_take_over_all_partitions_even_if_the_group_may_not_be_downgraded() {
     let (mut machine, mut first) = group_of_one();
-    Arc::make_mut(&mut machine.shard.config).migration.downgrades = false;
+    machine.shard.config_mut().migration.downgrades = false;
     let (classic, _) = machine.join_dynamic("classic");
     first.leave(&mut machine, -1).unwrap();
     machine.join(join_of(&classic, ""));

@@ -1,0 +1,160 @@
+//! The state of a shard's consumer groups that is not in the log. A new coordinator starts without it.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::draft::Draft;
+use super::group::ConsumerGroup;
+use super::metadata::MetadataRefresh;
+use super::metadata_hash::TopicHashes;
+use super::sessions::{GroupSessions, HeartbeatArrival, RebalanceStep};
+use crate::cluster_view::{MetadataChange, TopicFilter};
+use crate::config::GroupCoordinatorConfig;
+use crate::context::Context;
+use crate::group::{Group, consumer_group};
+use crate::groups::Groups;
+use crate::inputs::GroupTimer;
+
+/// The pause before a removal is repeated, in case its records could not be written.
+const REMOVAL_RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// Owns the sessions of the groups and the hashes of their topics, and starts the decisions about them.
+#[derive(Debug, Default)]
+pub(crate) struct ConsumerGroupManager {
+    /// By group id.
+    sessions: BTreeMap<Arc<str>, GroupSessions>,
+    topic_hashes: TopicHashes,
+    heartbeat_count: u64,
+}
+
+impl ConsumerGroupManager {
+    /// Starts a decision. If the id has no group of this type, the draft has a new one.
+    pub(crate) fn draft<'a, 'c: 'a>(
+        &'a mut self,
+        groups: &'a Groups,
+        context: &Context<'c>,
+        group_id: &str,
+    ) -> Draft<'a> {
+        let former = groups.get(group_id);
+        let known = self.sessions.get(group_id).and_then(|it| it.metadata.as_ref()?.current_settings());
+        Draft {
+            group: match former {
+                Some(Group::Consumer(group)) => Cow::Borrowed(group),
+                _ => Cow::Owned(ConsumerGroup::new(group_id.into())),
+            },
+            former,
+            records: Vec::new(),
+            config: context.config,
+            cluster: context.cluster,
+            settings: known.unwrap_or_else(|| context.cluster.group_settings(group_id)),
+            now: context.now,
+            cause: None,
+            visible: TopicFilter::default(),
+            sessions: &mut self.sessions,
+            hashes: &mut self.topic_hashes,
+            metadata: if known.is_some() { MetadataRefresh::NotNeeded } else { MetadataRefresh::Due },
+            has_hidden_matches: false,
+            has_other_subscription: false,
+        }
+    }
+
+    /// Identifies a heartbeat that arrives at `now`.
+    pub(crate) fn next_arrival(&mut self, now: Instant) -> HeartbeatArrival {
+        self.heartbeat_count += 1;
+        HeartbeatArrival { number: self.heartbeat_count, at: now }
+    }
+
+    /// Extends the session of a member that had nothing to do at its previous heartbeat, if nothing has changed since. This does not
+    /// look at the group. Returns the heartbeat interval, or `None` if the heartbeat needs a draft.
+    pub(crate) fn extend_settled_session(
+        &mut self,
+        group_id: &str,
+        member_id: &str,
+        member_epoch: i32,
+        now: Instant,
+    ) -> Option<Duration> {
+        let sessions = self.sessions.get_mut(group_id)?;
+        let settings = sessions.metadata.as_ref()?.current_settings()?;
+        let session = sessions.members.get_mut(member_id)?;
+        if session.settled != Some((member_epoch, sessions.revision)) {
+            return None;
+        }
+        session.expires_at = now + settings.session_timeout;
+        Some(settings.heartbeat_interval)
+    }
+
+    /// Handles the expiry of a member's timer. Returns the reason to remove the member, if it has missed a deadline.
+    pub(crate) fn missed_deadline(
+        &mut self,
+        groups: &Groups,
+        context: &mut Context<'_>,
+        group_id: &Arc<str>,
+        member_id: &Arc<str>,
+    ) -> Option<&'static str> {
+        let (sessions, now) = (self.sessions.get_mut(group_id)?, context.now.instant);
+        let group = consumer_group(group_id, groups.get(group_id)).ok();
+        let Some(group) = group.filter(|group| group.members.contains_key(member_id)) else {
+            sessions.members.remove(member_id);
+            if sessions.members.is_empty() {
+                self.sessions.remove(group_id);
+            }
+            return None;
+        };
+        let session = sessions.of(member_id, now);
+        session.timer_at = None;
+        session.pending_step.take_if(|(step, _)| {
+            *step == RebalanceStep::Revoke && group.current_assignment(member_id).pending_revocation.is_empty()
+        });
+        let reason = match session.pending_step.filter(|(_, at)| *at <= now) {
+            Some((RebalanceStep::Revoke, _)) => "a member did not release its partitions",
+            Some((RebalanceStep::Join, _)) => "a member did not rejoin",
+            Some((RebalanceStep::Sync, _)) => "members did not request their assignments",
+            None if session.expires_at <= now => "a member's session expired",
+            None => {
+                session.schedule_timer(group_id, member_id, context.effects);
+                return None;
+            }
+        };
+        let timer = GroupTimer::MemberDeadline { group_id: Arc::clone(group_id), member_id: Arc::clone(member_id) };
+        context.effects.set_timer(timer, *session.timer_at.insert(now + REMOVAL_RETRY_AFTER));
+        Some(reason)
+    }
+
+    /// Wakes a held heartbeat to compute the target assignment that a group has been waiting for.
+    pub(crate) fn assignment_interval_ended(&mut self, groups: &Groups, group_id: &str) {
+        if matches!(groups.get(group_id), Some(Group::Consumer(group)) if group.needs_target())
+            && let Some(sessions) = self.sessions.get_mut(group_id)
+        {
+            sessions.wake_any();
+        }
+    }
+
+    /// Notes a change, which each group applies at its next heartbeat.
+    pub(crate) fn metadata_changed(&mut self, change: &Arc<MetadataChange>, config: &GroupCoordinatorConfig) {
+        self.topic_hashes.forget(change);
+        for sessions in self.sessions.values_mut() {
+            if let Some(known) = &mut sessions.metadata {
+                known.note(change);
+            }
+            if config.holds_heartbeats {
+                sessions.wake_any();
+            }
+        }
+    }
+
+    /// Makes a group look at all of the metadata again, because the records of its last refresh were not written.
+    pub(crate) fn forget_metadata(&mut self, group_id: &str) {
+        if let Some(sessions) = self.sessions.get_mut(group_id) {
+            sessions.metadata = None;
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn has_sessions(&self) -> bool {
+        !self.sessions.is_empty()
+    }
+}

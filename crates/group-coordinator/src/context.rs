@@ -1,0 +1,34 @@
+//! What every decision about a group receives besides the state that it concerns.
+
+use dohle_coordinator_runtime::{Effects, Now, Responder};
+use dohle_protocol::ErrorCode;
+
+use crate::cluster_view::ClusterView;
+use crate::config::GroupCoordinatorConfig;
+use crate::shard::GroupShard;
+
+/// The records, replies and timers that decisions about groups produce.
+pub(crate) type GroupEffects = Effects<GroupShard>;
+
+/// The surroundings of one decision, and the place for its effects.
+pub(crate) struct Context<'a> {
+    pub(crate) config: &'a GroupCoordinatorConfig,
+    pub(crate) cluster: &'a dyn ClusterView,
+    pub(crate) now: Now,
+    pub(crate) effects: &'a mut GroupEffects,
+}
+
+impl Context<'_> {
+    /// Tells a client about its membership, with a reply that has this error code.
+    ///
+    /// Such a reply need not wait for the log: members join, and generations begin, before any record names them, and assignments are
+    /// committed before they are handed out. Only `FENCED_INSTANCE_ID` waits. It ends a client for good, so the record of its successor
+    /// must be committed.
+    pub(crate) fn reply_to_member<T: Send + 'static>(&mut self, responder: Responder<T>, error_code: i16, reply: T) {
+        if error_code == ErrorCode::FencedInstanceId.code() {
+            self.effects.reply(responder, reply);
+        } else {
+            self.effects.reply_at_once(responder, reply);
+        }
+    }
+}

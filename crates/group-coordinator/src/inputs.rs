@@ -1,0 +1,91 @@
+//! The inputs of a shard: requests, timers, and completions of writes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dohle_coordinator_runtime::Responder;
+use dohle_model::{TopicName, Uuid};
+use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::consumer_group_describe_response::DescribedGroup as DescribedConsumerGroup;
+use dohle_protocol::messages::describe_groups_response::DescribedGroup;
+use dohle_protocol::messages::leave_group_request::MemberIdentity;
+use dohle_protocol::messages::leave_group_response::MemberResponse;
+use dohle_protocol::messages::list_groups_response::ListedGroup;
+use dohle_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
+use dohle_protocol::messages::{
+    HeartbeatRequest, JoinGroupResponse, OffsetDeleteRequest, OffsetDeleteResponse, SyncGroupResponse,
+};
+
+use crate::classic::join::Join;
+use crate::classic::member::Member;
+use crate::classic::sync::Sync;
+use crate::cluster_view::MetadataChange;
+use crate::consumer::heartbeat::{Heartbeat, HeartbeatReply};
+use crate::error::GroupError;
+use crate::offsets::commit::{Commit, CommitResult};
+use crate::offsets::fetch::Fetch;
+use crate::summary::GroupSummary;
+
+/// The requests that a shard accepts, each with the responder for its reply.
+#[derive(Debug)]
+pub(crate) enum GroupRequest {
+    // Boxed because they are rare and larger than the frequent requests.
+    Join(Box<Join>, Responder<JoinGroupResponse>),
+    Sync(Box<Sync>, Responder<SyncGroupResponse>),
+    Heartbeat(HeartbeatRequest, Responder<ErrorCode>),
+    Leave {
+        group_id: String,
+        members: Vec<MemberIdentity>,
+        responder: Responder<Result<Vec<MemberResponse>, ErrorCode>>,
+    },
+    Describe {
+        group_id: String,
+        reports_missing_group: bool,
+        responder: Responder<DescribedGroup>,
+    },
+    ConsumerHeartbeat(Box<Heartbeat>, Responder<Result<HeartbeatReply, GroupError>>),
+    DescribeConsumerGroup(String, Responder<Result<DescribedConsumerGroup, GroupError>>),
+    Commit(Commit, Responder<CommitResult>),
+    Fetch(Fetch, Responder<OffsetFetchResponseGroup>),
+    DeleteOffsets(OffsetDeleteRequest, Responder<OffsetDeleteResponse>),
+    DeleteGroup(String, Responder<ErrorCode>),
+    List {
+        states: Vec<String>,
+        types: Vec<String>,
+        responder: Responder<Vec<ListedGroup>>,
+    },
+    Summarize(Responder<Vec<GroupSummary>>),
+    TopicsDeleted(Arc<[(TopicName, Uuid)]>, Responder<()>),
+    MetadataChanged(Arc<MetadataChange>, Responder<()>),
+}
+
+/// The timers of a shard.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum GroupTimer {
+    /// No request has come from a member, or from the holder of a reserved member id.
+    Session { group_id: Arc<str>, member_id: Arc<str> },
+    /// The join phase has reached its maximum duration.
+    JoinPhase { group_id: Arc<str> },
+    /// The time for members to request their assignments is over.
+    SyncPhase { group_id: Arc<str> },
+    /// A member of a consumer group may have missed a deadline.
+    MemberDeadline { group_id: Arc<str>, member_id: Arc<str> },
+    /// A consumer group may compute its next target.
+    AssignmentInterval { group_id: Arc<str> },
+    /// Time to check for expired offsets.
+    Expiry,
+}
+
+/// Work that waits until records are committed.
+#[derive(Debug)]
+pub(crate) enum GroupCompletion {
+    /// The first record of a group was written.
+    Created { group_id: Arc<str> },
+    /// The assignment of a generation was written.
+    Assigned { group_id: Arc<str>, generation_id: i32, assignments: BTreeMap<Arc<str>, Bytes> },
+    /// A consumer group has refreshed its metadata.
+    MetadataRefreshed { group_id: Arc<str> },
+    /// The new id of a static member was written.
+    StaticMemberReplaced { group_id: Arc<str>, former: Box<Member>, new_id: Arc<str> },
+}

@@ -1,0 +1,78 @@
+//! DescribeGroups, ListGroups, DeleteGroups, and the summaries for metrics.
+
+use std::collections::BTreeSet;
+
+use dohle_coordinator_runtime::CoordinatorError;
+use dohle_protocol::messages::delete_groups_response::DeletableGroupResult;
+use dohle_protocol::messages::describe_groups_response::DescribedGroup;
+use dohle_protocol::messages::{
+    DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse, ListGroupsRequest,
+    ListGroupsResponse,
+};
+use futures_util::future::join_all;
+
+use super::{GroupCoordinator, RequestInfo};
+use crate::inputs::GroupRequest;
+use crate::summary::GroupSummary;
+
+impl GroupCoordinator {
+    /// DescribeGroups, versions 0 to 6. The caller adds the authorized operations.
+    pub async fn describe_groups(&self, info: &RequestInfo, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
+        let reports_missing_group = info.api_version >= 6;
+        let described = request.groups.into_iter().map(|group_id| async move {
+            let describe =
+                |responder| GroupRequest::Describe { group_id: group_id.clone(), reports_missing_group, responder };
+            match self.request(&group_id, describe).await {
+                Ok(group) => group,
+                Err(error) => {
+                    DescribedGroup { group_id, error_code: error.error_code().code(), ..DescribedGroup::default() }
+                }
+            }
+        });
+        let groups = join_all(described).await;
+        DescribeGroupsResponse { groups, ..DescribeGroupsResponse::default() }
+    }
+
+    /// ListGroups, versions 0 to 5: the groups that this broker coordinates. Fails while any of its partitions is still
+    /// loading.
+    pub async fn list_groups(&self, _info: &RequestInfo, request: ListGroupsRequest) -> ListGroupsResponse {
+        let list = |responder| GroupRequest::List {
+            states: request.states_filter.clone(),
+            types: request.types_filter.clone(),
+            responder,
+        };
+        let mut response = ListGroupsResponse::default();
+        for reply in self.0.runtime.request_all(list).await {
+            match reply {
+                Ok(mut groups) => response.groups.append(&mut groups),
+                // The partition has moved away: its new coordinator lists its groups.
+                Err(CoordinatorError::NotCoordinator) => {}
+                Err(error) => {
+                    return ListGroupsResponse {
+                        error_code: error.error_code().code(),
+                        ..ListGroupsResponse::default()
+                    };
+                }
+            }
+        }
+        response
+    }
+
+    /// The groups that this broker coordinates, without those whose partitions are being loaded.
+    pub async fn summaries(&self) -> Vec<GroupSummary> {
+        let replies = self.0.runtime.request_all(GroupRequest::Summarize).await;
+        replies.into_iter().filter_map(Result::ok).flatten().collect()
+    }
+
+    /// DeleteGroups, versions 0 to 2: removes empty groups and their offsets. A group that is named more than once is
+    /// deleted and reported once.
+    pub async fn delete_groups(&self, _info: &RequestInfo, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
+        let group_ids: BTreeSet<String> = request.groups_names.into_iter().collect();
+        let deletions = group_ids.into_iter().map(|group_id| async move {
+            let deletion = |responder| GroupRequest::DeleteGroup(group_id.clone(), responder);
+            let code = self.request(&group_id, deletion).await.unwrap_or_else(CoordinatorError::error_code);
+            DeletableGroupResult { group_id, error_code: code.code() }
+        });
+        DeleteGroupsResponse { results: join_all(deletions).await, ..DeleteGroupsResponse::default() }
+    }
+}
