@@ -7,7 +7,7 @@ use dohle_protocol::ErrorCode;
 use crate::classic::group::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, GroupState};
 use crate::consumer::group::ConsumerGroup;
 use crate::context::Context;
-use crate::error::GroupError;
+use crate::modern::group::ModernGroup as _;
 use crate::offsets::commit::Commit;
 use crate::offsets::fetch::Fetch;
 use crate::offsets::store::CommittedOffset;
@@ -20,14 +20,6 @@ pub(crate) enum Group {
     Classic(ClassicGroup),
     /// The coordinator computes the assignment (KIP-848).
     Consumer(ConsumerGroup),
-}
-
-/// Checks that the group which was `found` under an id is a consumer group.
-pub(crate) fn consumer_group<'a>(id: &str, found: Option<&'a Group>) -> Result<&'a ConsumerGroup, GroupError> {
-    match found {
-        Some(Group::Consumer(group)) => Ok(group),
-        _ => Err(GroupError::new(ErrorCode::GroupIdNotFound, not_found_message(id, "consumer", found))),
-    }
 }
 
 /// Kafka's message for a group that does not exist, or is not of this kind.
@@ -52,7 +44,7 @@ impl Group {
     pub(crate) fn group_type(&self) -> &'static str {
         match self {
             Self::Classic(_) => "classic",
-            Self::Consumer(_) => "consumer",
+            Self::Consumer(_) => ConsumerGroup::TYPE,
         }
     }
 

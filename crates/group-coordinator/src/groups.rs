@@ -9,6 +9,7 @@ use crate::classic::group::ClassicGroup;
 use crate::consumer::group::ConsumerGroup;
 use crate::consumer::records::ConsumerRecord;
 use crate::group::Group;
+use crate::modern::group::ModernGroup as _;
 
 /// The groups by id.
 #[derive(Debug, Default)]

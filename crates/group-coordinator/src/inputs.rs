@@ -69,9 +69,9 @@ pub(crate) enum GroupTimer {
     JoinPhase { group_id: Arc<str> },
     /// The time for members to request their assignments is over.
     SyncPhase { group_id: Arc<str> },
-    /// A member of a consumer group may have missed a deadline.
+    /// A member of a modern group may have missed a deadline.
     MemberDeadline { group_id: Arc<str>, member_id: Arc<str> },
-    /// A consumer group may compute its next target.
+    /// A modern group may compute its next target.
     AssignmentInterval { group_id: Arc<str> },
     /// Time to check for expired offsets.
     Expiry,
@@ -84,7 +84,7 @@ pub(crate) enum GroupCompletion {
     Created { group_id: Arc<str> },
     /// The assignment of a generation was written.
     Assigned { group_id: Arc<str>, generation_id: i32, assignments: BTreeMap<Arc<str>, Bytes> },
-    /// A consumer group has refreshed its metadata.
+    /// A modern group has refreshed its metadata.
     MetadataRefreshed { group_id: Arc<str> },
     /// The new id of a static member was written.
     StaticMemberReplaced { group_id: Arc<str>, former: Box<Member>, new_id: Arc<str> },

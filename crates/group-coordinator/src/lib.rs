@@ -23,6 +23,7 @@ mod error;
 mod group;
 mod groups;
 mod inputs;
+mod modern;
 mod offsets;
 mod records;
 mod service;

@@ -11,12 +11,13 @@ use crate::classic::join::join_error;
 use crate::classic::sync::sync_error;
 use crate::cluster_view::ClusterView;
 use crate::config::GroupCoordinatorConfig;
-use crate::consumer::manager::ConsumerGroupManager;
+use crate::consumer::group::ConsumerGroup;
 use crate::consumer::{classic_members, removal};
 use crate::context::{Context, GroupEffects};
 use crate::group::Group;
 use crate::groups::Groups;
 use crate::inputs::{GroupCompletion, GroupRequest, GroupTimer};
+use crate::modern::manager::ModernGroupManager;
 use crate::offsets::OffsetManager;
 use crate::offsets::expiry::schedule_expiry;
 use crate::records::GroupRecord;
@@ -37,7 +38,7 @@ pub(crate) struct GroupShard {
 struct ShardState {
     groups: Groups,
     offsets: OffsetManager,
-    consumer_groups: ConsumerGroupManager,
+    consumer_groups: ModernGroupManager<ConsumerGroup>,
     /// Only filled while the log is loaded.
     stale_records: Leftovers,
     unserved: UnservedGroups,
@@ -282,7 +283,7 @@ impl GroupShard {
         &self.state.offsets
     }
 
-    pub(crate) fn consumer_groups(&self) -> &ConsumerGroupManager {
+    pub(crate) fn consumer_groups(&self) -> &ModernGroupManager<ConsumerGroup> {
         &self.state.consumer_groups
     }
 

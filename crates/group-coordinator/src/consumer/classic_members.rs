@@ -8,19 +8,20 @@ use dohle_protocol::messages::{HeartbeatRequest, JoinGroupResponse, SyncGroupRes
 use dohle_protocol::records::group::consumer_group_member_metadata_value::ClassicProtocol;
 
 use super::consumer_protocol;
-use super::draft::Draft;
+use super::draft::ConsumerDraft;
 use super::reconciliation::MemberState;
 use super::records::Member;
-use super::sessions::RebalanceStep;
 use crate::classic::group::CONSUMER_PROTOCOL_TYPE;
 use crate::classic::join::{Join, join_error};
 use crate::classic::member::Protocol;
 use crate::classic::sync::Sync;
 use crate::context::GroupEffects;
+use crate::modern::group::ModernGroup as _;
+use crate::modern::sessions::RebalanceStep;
 
 /// Handles a JoinGroup for a consumer group with members.
 pub(crate) fn join(
-    mut draft: Draft<'_>,
+    mut draft: ConsumerDraft<'_>,
     join: &Join,
     effects: &mut GroupEffects,
 ) -> Result<JoinGroupResponse, ErrorCode> {
@@ -80,7 +81,7 @@ pub(crate) fn join(
 
 /// Handles a SyncGroup for a consumer group.
 pub(crate) fn sync(
-    mut draft: Draft<'_>,
+    mut draft: ConsumerDraft<'_>,
     sync: Sync,
     effects: &mut GroupEffects,
 ) -> Result<SyncGroupResponse, ErrorCode> {
@@ -104,7 +105,7 @@ pub(crate) fn sync(
 
 /// Handles a Heartbeat for a consumer group.
 pub(crate) fn heartbeat(
-    mut draft: Draft<'_>,
+    mut draft: ConsumerDraft<'_>,
     request: &HeartbeatRequest,
     effects: &mut GroupEffects,
 ) -> Result<(), ErrorCode> {
@@ -128,7 +129,7 @@ pub(crate) fn heartbeat(
     if can_move { Err(ErrorCode::RebalanceInProgress) } else { Ok(()) }
 }
 
-impl Draft<'_> {
+impl ConsumerDraft<'_> {
     /// Returns the protocol that the member prefers.
     fn check_join<'j>(&self, join: &'j Join) -> Result<&'j Protocol, ErrorCode> {
         if !self.config.migration.upgrades && !self.config.migration.downgrades {
@@ -158,6 +159,6 @@ impl Draft<'_> {
     }
 
     fn pending_step(&self, id: &str) -> Option<RebalanceStep> {
-        self.sessions.get(&self.group.id)?.members.get(id)?.pending_step.map(|(step, _)| step)
+        self.session(id)?.pending_step.map(|(step, _)| step)
     }
 }

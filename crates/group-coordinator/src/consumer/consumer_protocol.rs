@@ -7,10 +7,11 @@ use dohle_protocol::records::embedded::{ConsumerProtocolAssignment, ConsumerProt
 use dohle_protocol::records::group::consumer_group_member_metadata_value::{ClassicMemberMetadata, ClassicProtocol};
 use dohle_protocol::{Message, Reader, Writer};
 
-use super::partitions::{Partition, Partitions, by_topic, of_topic};
-use super::records::{Member, sorted};
+use super::records::Member;
 use crate::classic::member::Protocol;
 use crate::cluster_view::ClusterView;
+use crate::modern::partitions::{Partition, Partitions, by_topic, of_topic};
+use crate::modern::subscriptions::sorted;
 
 /// Returns `None` if the bytes are malformed. Newer versions only add fields at the end.
 pub(super) fn decode<M: Message>(bytes: &Bytes) -> Option<M> {

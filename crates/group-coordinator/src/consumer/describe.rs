@@ -4,19 +4,20 @@ use dohle_model::TopicId;
 use dohle_protocol::messages::consumer_group_describe_response::{Assignment, DescribedGroup, Member, TopicPartitions};
 
 use super::assignors::Assignor;
-use super::partitions::{Partitions, by_topic};
+use super::group::ConsumerGroup;
 use crate::cluster_view::ClusterView;
 use crate::context::Context;
 use crate::error::GroupError;
-use crate::group::consumer_group;
 use crate::groups::Groups;
+use crate::modern::group::ModernGroup as _;
+use crate::modern::partitions::{Partitions, by_topic};
 
 /// Describes a consumer group.
 ///
 /// # Errors
 /// `GROUP_ID_NOT_FOUND`, also for a group of another kind.
 pub(crate) fn describe(groups: &Groups, context: &Context<'_>, group_id: String) -> Result<DescribedGroup, GroupError> {
-    let group = consumer_group(&group_id, groups.get(&group_id))?;
+    let group = ConsumerGroup::require(&group_id, groups.get(&group_id))?;
     // The protocol leaves the order open, but a test of Kafka relies on that of its hash table.
     let members = group.members.iter().rev().map(|(id, member)| Member {
         member_id: id.as_ref().to_owned(),

@@ -1,71 +1,27 @@
-//! The draft of a decision about a consumer group, and the steps that decisions share.
+//! The steps that decisions about a consumer group share: changes of members, a new target assignment, and reconciliation.
 
-use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use dohle_coordinator_runtime::Now;
 use dohle_model::{TopicId, Uuid};
-use dohle_protocol::ErrorCode;
 
 use super::assignors::Assignor;
 use super::group::{ConsumerGroup, regex_of};
-use super::heartbeat_timing::TARGET_DELAY_MAX;
-use super::metadata::MetadataRefresh;
-use super::metadata_hash::TopicHashes;
-use super::partitions::{Partition, Partitions};
-use super::reconciliation::{CurrentAssignment, JOIN_EPOCH, MemberState, ReconciliationInput};
-use super::records::{ConsumerRecord, GroupEpoch, Member, TargetAssignmentMetadata};
+use super::reconciliation::{CurrentAssignment, MemberState, ReconciliationInput};
+use super::records::{ConsumerRecord, Member};
 use super::regular_expressions;
-use super::sessions::{GroupSessions, RebalanceStep};
 use crate::classic::member::milliseconds;
-use crate::cluster_view::{ClusterView, TopicFilter};
-use crate::config::{GroupCoordinatorConfig, GroupSettings};
 use crate::context::GroupEffects;
 use crate::error::GroupError;
-use crate::group::Group;
-use crate::inputs::{GroupCompletion, GroupTimer};
-use crate::records::GroupRecord;
+use crate::modern::draft::Draft;
+use crate::modern::epochs::JOIN_EPOCH;
+use crate::modern::group::ModernGroup as _;
+use crate::modern::partitions::{Partition, Partitions};
+use crate::modern::sessions::RebalanceStep;
 
-/// The records of a decision, and the group as it will be with them. Nothing takes effect before [`Self::submit`].
-pub(crate) struct Draft<'a> {
-    pub(super) group: Cow<'a, ConsumerGroup>,
-    /// The group that has this id before the decision.
-    pub(super) former: Option<&'a Group>,
-    pub(super) records: Vec<GroupRecord>,
-    pub(super) config: &'a GroupCoordinatorConfig,
-    pub(super) cluster: &'a dyn ClusterView,
-    pub(super) settings: GroupSettings,
-    pub(super) now: Now,
-    /// The reason for a new group epoch, which [`Self::update_epoch`] starts.
-    pub(super) cause: Option<&'static str>,
-    /// The topics that the sender may see.
-    pub(super) visible: TopicFilter,
-    pub(super) sessions: &'a mut BTreeMap<Arc<str>, GroupSessions>,
-    pub(super) hashes: &'a mut TopicHashes,
-    pub(super) metadata: MetadataRefresh,
-    /// Whether an expression has matched a topic that the sender may not see.
-    pub(super) has_hidden_matches: bool,
-    pub(super) has_other_subscription: bool,
-}
+/// The draft of a decision about a consumer group.
+pub(crate) type ConsumerDraft<'a> = Draft<'a, ConsumerGroup>;
 
-impl Draft<'_> {
-    pub(super) fn write(&mut self, record: ConsumerRecord) {
-        self.group.to_mut().apply(&record);
-        self.records.push(GroupRecord::Consumer { group_id: Arc::clone(&self.group.id), record });
-    }
-
-    /// Checks `group.consumer.max.size`.
-    pub(super) fn check_group_size(&self, member_id: &str) -> Result<(), GroupError> {
-        let size_max = self.config.consumer_group_size_max;
-        if self.group.members.size() < size_max || self.group.members.contains_key(member_id) {
-            return Ok(());
-        }
-        let message = format!("The consumer group has reached its maximum capacity of {size_max} members.");
-        Err(GroupError::new(ErrorCode::GroupMaxSizeReached, message))
-    }
-
+impl ConsumerDraft<'_> {
     /// A copy of a member, or a blank one.
     pub(super) fn member(&self, id: &str) -> Member {
         self.group.members.get(id).map_or_else(blank_member, |member| Member::clone(member))
@@ -155,41 +111,14 @@ impl Draft<'_> {
         }
     }
 
-    /// Starts one new group epoch for all changes so far, if any of them needs one.
-    pub(super) fn update_epoch(&mut self) {
-        if let Some(reason) = self.cause.take() {
-            let (number, metadata_hash) = (self.group.epoch.number.saturating_add(1), self.metadata_hash());
-            let cause = Some((reason, self.now.wall_ms));
-            self.write(ConsumerRecord::Epoch(Some(GroupEpoch { number, metadata_hash, cause })));
-        }
-    }
-
-    /// The time until the next target may be computed (KIP-1263), or `None` if the group needs none.
-    pub(super) fn next_target(&self) -> Option<Duration> {
-        self.group.needs_target().then(|| {
-            // A clock that was set back must not delay the target.
-            let age_ms = self.now.wall_ms.saturating_sub(self.group.target_epoch.assignment_timestamp);
-            let age = u64::try_from(age_ms).map_or(Duration::MAX, Duration::from_millis);
-            self.settings.assignment_interval.saturating_sub(age)
-        })
-    }
-
     /// Computes a new target if one is due.
     pub(super) fn update_target(&mut self) {
-        if self.next_target() != Some(Duration::ZERO) {
+        if !self.is_target_due() {
             return;
         }
         let group = ConsumerGroup::clone(&self.group);
         let assignor = Assignor::elected(&self.config.assignors, &group);
-        for (id, target) in group.members.keys().zip(assignor.assign(&group, self.cluster)) {
-            if group.stored_target(id).is_none_or(|stored| **stored != target) {
-                self.write(ConsumerRecord::TargetAssignment(Arc::clone(id), Some(Arc::new(target))));
-            }
-        }
-        // The epoch comes last: a target that is only written in part is computed again.
-        let epoch =
-            TargetAssignmentMetadata { assignment_epoch: group.epoch.number, assignment_timestamp: self.now.wall_ms };
-        self.write(ConsumerRecord::TargetAssignmentMetadata(Some(epoch)));
+        self.write_target(group.members.keys().zip(assignor.assign(&group, self.cluster)));
         tracing::info!(
             group_id = %group.id,
             group_epoch = group.epoch.number,
@@ -233,16 +162,9 @@ impl Draft<'_> {
         pending_step: Option<RebalanceStep>,
         effects: &mut GroupEffects,
     ) {
-        let (member, now) = (&self.group.members[id], self.now.instant);
-        let session = self.sessions.entry(Arc::clone(&self.group.id)).or_default().of(id, now);
-        let classic = member.classic_member_metadata.as_ref();
-        session.expires_at =
-            now + classic.map_or(self.settings.session_timeout, |it| milliseconds(it.session_timeout_ms));
-        if session.pending_step.map(|(pending_step, _)| pending_step) != pending_step {
-            session.pending_step =
-                pending_step.map(|pending_step| (pending_step, now + self.group.rebalance_timeout(id)));
-        }
-        session.schedule_timer(&self.group.id, id, effects);
+        let classic = self.group.members[id].classic_member_metadata.as_ref();
+        let timeout = classic.map_or(self.settings.session_timeout, |it| milliseconds(it.session_timeout_ms));
+        self.restart_session_with(id, timeout, pending_step, effects);
     }
 
     /// Starts the sessions of all members of a group that was loaded or converted.
@@ -250,68 +172,6 @@ impl Draft<'_> {
         for id in self.group.members.clone().keys() {
             let is_revoking = self.group.current_assignment(id).state == MemberState::UnrevokedPartitions;
             self.restart_session(id, is_revoking.then_some(RebalanceStep::Revoke), effects);
-        }
-    }
-
-    /// Passes the records on to the log, and wakes the heartbeats that they concern. These are decided again after the
-    /// records have been applied.
-    pub(super) fn submit(mut self, effects: &mut GroupEffects) {
-        if self.records.is_empty() && self.metadata != MetadataRefresh::Done {
-            return;
-        }
-        let (next_target, group_id) = (self.next_target(), Arc::clone(&self.group.id));
-        self.remember_metadata();
-        if let Some(sessions) = self.sessions.get_mut(&group_id) {
-            sessions.revision += 1;
-            if let Some(Group::Consumer(former)) = self.former {
-                wake_affected_members(sessions, former, &self.group, &self.records);
-                if let Some(wait) = next_target {
-                    // The wall clock counts whole milliseconds.
-                    let due = self.now.instant + wait + Duration::from_millis(1);
-                    if !former.needs_target() {
-                        sessions.wake_ending_before(due + TARGET_DELAY_MAX);
-                    }
-                    effects.set_timer(GroupTimer::AssignmentInterval { group_id: Arc::clone(&group_id) }, due);
-                }
-            }
-        }
-        if !self.records.is_empty() {
-            if self.metadata == MetadataRefresh::Done {
-                effects.when_committed(GroupCompletion::MetadataRefreshed { group_id });
-            }
-            // With many members or topics, the records exceed a batch. The next heartbeat completes what is written in part.
-            if !self.converts_members() {
-                effects.allow_split();
-            }
-            effects.records.append(&mut self.records);
-            effects.apply_before_next_input();
-        }
-    }
-
-    /// Whether members move into a group of the other type. A part of that would lose some of them, with the partitions that they read.
-    fn converts_members(&self) -> bool {
-        matches!(self.former, Some(Group::Classic(classic)) if !classic.members.is_empty())
-            || matches!(self.records.last(), Some(GroupRecord::Downgrade(_)))
-    }
-}
-
-fn wake_affected_members(
-    sessions: &mut GroupSessions,
-    former: &ConsumerGroup,
-    group: &ConsumerGroup,
-    records: &[GroupRecord],
-) {
-    for record in records {
-        let GroupRecord::Consumer { record, .. } = record else { continue };
-        match record {
-            ConsumerRecord::TargetAssignmentMetadata(Some(_)) => sessions.target_changed(group),
-            ConsumerRecord::Member(id, None) => sessions.wake(id),
-            ConsumerRecord::CurrentAssignment(id, _) => {
-                let released =
-                    former.current_assignment(id).partitions().filter(|partition| group.owner(partition).is_none());
-                released.for_each(|partition| sessions.released(partition));
-            }
-            _ => {}
         }
     }
 }

@@ -6,48 +6,31 @@ use std::time::Duration;
 use dohle_protocol::ErrorCode;
 use rpds::RedBlackTreeMapSync as Map;
 
-use super::partitions::{Partition, Partitions};
 use super::reconciliation::{CurrentAssignment, INITIAL_ASSIGNMENT};
-use super::records::{ConsumerRecord, GroupEpoch, Member, ResolvedRegex, TargetAssignmentMetadata};
+use super::records::{ConsumerRecord, Member, ResolvedRegex};
 use crate::classic::member::milliseconds;
+use crate::cluster_view::ClusterView;
+use crate::config::{GroupCoordinatorConfig, GroupSettings};
 use crate::error::GroupError;
+use crate::group::Group;
+use crate::modern::epochs::{AssignmentEpoch, GroupEpoch};
+use crate::modern::group::ModernGroup;
+use crate::modern::partitions::{Partition, Partitions};
+use crate::modern::sessions::GroupSessions;
+use crate::modern::subscriptions::NameCounts;
+use crate::modern::target_assignment::TargetAssignment;
+use crate::records::GroupRecord;
 
 static NO_PARTITIONS: Partitions = Partitions::new();
-
-/// How often each name occurs.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct NameCounts(Map<String, usize>);
-
-impl NameCounts {
-    pub(crate) fn of(&self, name: &str) -> usize {
-        self.0.get(name).copied().unwrap_or(0)
-    }
-
-    /// The names that occur, sorted.
-    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.keys().map(String::as_str)
-    }
-
-    fn add(&mut self, names: impl IntoIterator<Item = impl AsRef<str>>, change: isize) {
-        for name in names {
-            let name = name.as_ref();
-            match self.of(name).checked_add_signed(change).expect("only counted names are taken out") {
-                0 => drop(self.0.remove_mut(name)),
-                count => self.0.insert_mut(name.to_owned(), count),
-            }
-        }
-    }
-}
 
 /// A consumer group. Clones share their memory. Records may arrive in any order, and with gaps that compaction has left.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ConsumerGroup {
     pub(crate) id: Arc<str>,
     pub(crate) epoch: GroupEpoch,
-    pub(crate) target_epoch: TargetAssignmentMetadata,
     pub(crate) members: Map<Arc<str>, Arc<Member>>,
     pub(crate) resolved_regexes: Map<Arc<str>, Arc<ResolvedRegex>>,
-    targets: Map<Arc<str>, Arc<Partitions>>,
+    targets: TargetAssignment<Partitions>,
     current_assignments: Map<Arc<str>, Arc<CurrentAssignment>>,
     owners: Map<Partition, Arc<str>>,
     /// The ids of static members, by instance id.
@@ -75,16 +58,18 @@ fn replace<V>(map: &mut Map<Arc<str>, Arc<V>>, key: &Arc<str>, value: Option<&Ar
     former
 }
 
-impl ConsumerGroup {
-    /// A group without records. Its epochs are 1, because members join with 0.
-    pub(crate) fn new(id: Arc<str>) -> Self {
+impl ModernGroup for ConsumerGroup {
+    const TYPE: &'static str = "consumer";
+    type Record = ConsumerRecord;
+    type Assignment = Partitions;
+
+    fn new(id: Arc<str>) -> Self {
         Self {
             id,
-            epoch: GroupEpoch { number: 1, metadata_hash: 0, cause: None },
-            target_epoch: TargetAssignmentMetadata { assignment_epoch: 1, assignment_timestamp: 0 },
+            epoch: GroupEpoch::INITIAL,
             members: Map::default(),
             resolved_regexes: Map::default(),
-            targets: Map::default(),
+            targets: TargetAssignment::new(),
             current_assignments: Map::default(),
             owners: Map::default(),
             instances: Map::default(),
@@ -95,21 +80,114 @@ impl ConsumerGroup {
         }
     }
 
-    pub(crate) fn apply(&mut self, record: &ConsumerRecord) {
+    fn of(group: &Group) -> Option<&Self> {
+        match group {
+            Group::Consumer(group) => Some(group),
+            Group::Classic(_) => None,
+        }
+    }
+
+    fn settings(cluster: &dyn ClusterView, id: &str) -> GroupSettings {
+        cluster.group_settings(id)
+    }
+
+    fn size_max(config: &GroupCoordinatorConfig) -> usize {
+        config.consumer_group_size_max
+    }
+
+    fn id(&self) -> &Arc<str> {
+        &self.id
+    }
+
+    fn epoch(&self) -> GroupEpoch {
+        self.epoch
+    }
+
+    fn target_assignment(&self) -> &TargetAssignment<Partitions> {
+        &self.targets
+    }
+
+    fn subscribed_topics(&self) -> &NameCounts {
+        &self.topics
+    }
+
+    fn member_count(&self) -> usize {
+        self.members.size()
+    }
+
+    fn has_member(&self, member_id: &str) -> bool {
+        self.members.contains_key(member_id)
+    }
+
+    fn has_pending_revocation(&self, member_id: &str) -> bool {
+        !self.current_assignment(member_id).pending_revocation.is_empty()
+    }
+
+    fn epoch_record(epoch: GroupEpoch) -> ConsumerRecord {
+        ConsumerRecord::Epoch(Some(epoch))
+    }
+
+    fn assignment_epoch_record(epoch: AssignmentEpoch) -> ConsumerRecord {
+        ConsumerRecord::TargetAssignmentMetadata(Some(epoch))
+    }
+
+    fn target_record(member_id: Arc<str>, target: Partitions) -> ConsumerRecord {
+        ConsumerRecord::TargetAssignment(member_id, Some(Arc::new(target)))
+    }
+
+    fn log_record(&self, record: ConsumerRecord) -> GroupRecord {
+        GroupRecord::Consumer { group_id: Arc::clone(&self.id), record }
+    }
+
+    fn apply(&mut self, record: &ConsumerRecord) {
         match record {
             ConsumerRecord::Epoch(Some(epoch)) => self.epoch = *epoch,
-            ConsumerRecord::TargetAssignmentMetadata(Some(epoch)) => self.target_epoch = epoch.clone(),
+            ConsumerRecord::TargetAssignmentMetadata(Some(epoch)) => self.targets.epoch = *epoch,
             // These precede the end of the group.
             ConsumerRecord::Epoch(None)
             | ConsumerRecord::TargetAssignmentMetadata(None)
             | ConsumerRecord::PartitionMetadata => {}
             ConsumerRecord::Member(id, member) => self.set_member(id, member.as_ref()),
-            ConsumerRecord::TargetAssignment(id, target) => drop(replace(&mut self.targets, id, target.as_ref())),
+            ConsumerRecord::TargetAssignment(id, target) => self.targets.set(id, target.as_ref()),
             ConsumerRecord::CurrentAssignment(id, current) => self.set_current_assignment(id, current.as_ref()),
             ConsumerRecord::RegularExpression(pattern, matches) => {
                 let former = replace(&mut self.resolved_regexes, pattern, matches.as_ref());
                 self.topics.add(former.iter().flat_map(|former| &former.topics), -1);
                 self.topics.add(matches.iter().flat_map(|matches| &matches.topics), 1);
+            }
+        }
+    }
+
+    fn rebalance_timeout(&self, member_id: &str) -> Duration {
+        milliseconds(self.members.get(member_id).map_or(0, |member| member.rebalance_timeout_ms))
+    }
+
+    fn wake_affected_members(&self, former: &Self, records: &[GroupRecord], sessions: &mut GroupSessions) {
+        for record in records {
+            let GroupRecord::Consumer { record, .. } = record else { continue };
+            match record {
+                ConsumerRecord::TargetAssignmentMetadata(Some(_)) => self.wake_for_new_target(sessions),
+                ConsumerRecord::Member(id, None) => sessions.wake(id),
+                ConsumerRecord::CurrentAssignment(id, _) => {
+                    let released = former.current_assignment(id).partitions().filter(|it| self.owner(it).is_none());
+                    released.for_each(|partition| sessions.released(partition));
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+impl ConsumerGroup {
+    /// Wakes the members whose assignments the new target changes at once. A new epoch alone can wait.
+    fn wake_for_new_target(&self, sessions: &mut GroupSessions) {
+        for id in sessions.reset_waiting() {
+            let target = self.target(&id);
+            let loses = self.current_assignment(&id).assigned.keys().any(|partition| !target.contains(partition));
+            if loses || self.missing(&id).any(|partition| self.owner(partition).is_none()) {
+                sessions.wake(&id);
+            } else {
+                sessions.await_partitions(&id, self.missing(&id));
             }
         }
     }
@@ -160,7 +238,7 @@ impl ConsumerGroup {
         let unassigned = self.members.keys().filter(|id| !self.current_assignments.contains_key(*id));
         let member_ids = self.current_assignments.keys().chain(unassigned);
         records.extend(member_ids.map(|id| ConsumerRecord::CurrentAssignment(Arc::clone(id), None)));
-        records.extend(self.targets.keys().map(|id| ConsumerRecord::TargetAssignment(Arc::clone(id), None)));
+        records.extend(self.targets.member_ids().map(|id| ConsumerRecord::TargetAssignment(Arc::clone(id), None)));
         records.push(ConsumerRecord::TargetAssignmentMetadata(None));
         records.extend(self.members.keys().map(|id| ConsumerRecord::Member(Arc::clone(id), None)));
         records.extend(
@@ -170,26 +248,12 @@ impl ConsumerGroup {
         records
     }
 
-    pub(crate) fn assignment_epoch(&self) -> i32 {
-        self.target_epoch.assignment_epoch
-    }
-
-    /// Whether members or topics have changed since the target was computed.
-    pub(crate) fn needs_target(&self) -> bool {
-        self.assignment_epoch() < self.epoch.number
-    }
-
     pub(crate) fn has_modern_members(&self) -> bool {
         self.classic_member_count < self.members.size()
     }
 
     pub(crate) fn target(&self, member_id: &str) -> &Partitions {
-        self.stored_target(member_id).map_or(&NO_PARTITIONS, |target| target)
-    }
-
-    /// `None` for a member that has joined since the target was computed.
-    pub(crate) fn stored_target(&self, member_id: &str) -> Option<&Arc<Partitions>> {
-        self.targets.get(member_id)
+        self.targets.of(member_id).unwrap_or(&NO_PARTITIONS)
     }
 
     pub(crate) fn current_assignment(&self, member_id: &str) -> &CurrentAssignment {
@@ -209,10 +273,6 @@ impl ConsumerGroup {
 
     pub(crate) fn static_member(&self, instance_id: &str) -> Option<&Arc<str>> {
         self.instances.get(instance_id)
-    }
-
-    pub(crate) fn rebalance_timeout(&self, member_id: &str) -> Duration {
-        milliseconds(self.members.get(member_id).map_or(0, |member| member.rebalance_timeout_ms))
     }
 
     pub(crate) fn is_classic(&self, member_id: &str) -> bool {

@@ -11,18 +11,21 @@ use dohle_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeart
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::draft::Draft;
-use super::heartbeat_timing::{HeartbeatKind, HeartbeatTiming};
-use super::manager::ConsumerGroupManager;
-use super::partitions::{Partitions, by_topic, of_topic};
-use super::reconciliation::{CurrentAssignment, JOIN_EPOCH, MemberState, STATIC_LEAVE_EPOCH};
-use super::records::sorted;
-use super::sessions::{HeartbeatArrival, RebalanceStep};
+use super::draft::ConsumerDraft;
+use super::group::ConsumerGroup;
+use super::reconciliation::{CurrentAssignment, MemberState};
 use crate::cluster_view::TopicFilter;
 use crate::context::{Context, GroupEffects};
 use crate::error::GroupError;
-use crate::group::{Group, consumer_group};
+use crate::group::Group;
 use crate::groups::Groups;
+use crate::modern::epochs::{JOIN_EPOCH, STATIC_LEAVE_EPOCH, validate_member_epoch};
+use crate::modern::group::ModernGroup as _;
+use crate::modern::heartbeat_timing::{HeartbeatKind, HeartbeatTiming};
+use crate::modern::manager::ModernGroupManager;
+use crate::modern::partitions::{Partitions, by_topic, of_topic};
+use crate::modern::sessions::{HeartbeatArrival, RebalanceStep};
+use crate::modern::subscriptions::sorted;
 
 /// The rebalance timeout of a request that does not change it.
 pub(crate) const UNCHANGED_TIMEOUT: i32 = -1;
@@ -66,7 +69,7 @@ struct HeartbeatOutcome {
 
 /// Handles a ConsumerGroupHeartbeat.
 pub(crate) fn heartbeat(
-    manager: &mut ConsumerGroupManager,
+    manager: &mut ModernGroupManager<ConsumerGroup>,
     groups: &mut Groups,
     context: &mut Context<'_>,
     mut heartbeat: Box<Heartbeat>,
@@ -92,7 +95,7 @@ pub(crate) fn heartbeat(
 
 /// Answers the most frequent heartbeat without a draft: a plain one of a member that has nothing to do.
 fn extend_session(
-    manager: &mut ConsumerGroupManager,
+    manager: &mut ModernGroupManager<ConsumerGroup>,
     request: &mut ConsumerGroupHeartbeatRequest,
     now: Instant,
 ) -> Option<ConsumerGroupHeartbeatResponse> {
@@ -109,11 +112,11 @@ fn extend_session(
 }
 
 fn leave(
-    mut draft: Draft<'_>,
+    mut draft: ConsumerDraft<'_>,
     request: ConsumerGroupHeartbeatRequest,
     effects: &mut GroupEffects,
 ) -> Result<ConsumerGroupHeartbeatResponse, GroupError> {
-    let group = consumer_group(&request.group_id, draft.former)?;
+    let group = ConsumerGroup::require(&request.group_id, draft.former)?;
     let id = group.find_member(&request.member_id, request.instance_id.as_deref())?;
     if request.member_epoch == STATIC_LEAVE_EPOCH {
         let mut current = CurrentAssignment { epoch: STATIC_LEAVE_EPOCH, ..group.current_assignment(id).clone() };
@@ -132,7 +135,7 @@ fn leave(
 }
 
 fn join_or_reconcile(
-    manager: &mut ConsumerGroupManager,
+    manager: &mut ModernGroupManager<ConsumerGroup>,
     groups: &mut Groups,
     context: &mut Context<'_>,
     mut heartbeat: Box<Heartbeat>,
@@ -153,7 +156,7 @@ fn join_or_reconcile(
     Ok(reply)
 }
 
-impl Draft<'_> {
+impl ConsumerDraft<'_> {
     /// Takes the optional fields out of the request.
     fn decide(&mut self, heartbeat: &mut Heartbeat) -> Result<HeartbeatOutcome, GroupError> {
         let request = &mut heartbeat.request;
@@ -211,12 +214,12 @@ impl Draft<'_> {
             let message = format!("Consumer group {} not found.", request.group_id);
             return Err(GroupError::new(ErrorCode::GroupIdNotFound, message));
         }
-        let group = consumer_group(&request.group_id, self.former)?;
+        let group = ConsumerGroup::require(&request.group_id, self.former)?;
         self.check_group_size(&request.member_id)?;
         let id = group.find_member(&request.member_id, request.instance_id.as_deref())?;
         if let Some((arrival, _)) = heartbeat.resumes {
             // The client may have sent another heartbeat over a new connection. A response on the old one would never reach it.
-            let latest = self.sessions.get(&group.id).and_then(|sessions| sessions.members.get(id)?.latest);
+            let latest = self.session(id).and_then(|session| session.latest);
             if latest.is_none_or(|(latest, _)| latest != arrival) {
                 return Err(ErrorCode::CoordinatorLoadInProgress.into());
             }
@@ -224,18 +227,10 @@ impl Draft<'_> {
         let (current, sent) = (group.current_assignment(id), request.member_epoch);
         let has_missed_response = || {
             let is_assigned = |reported: &Partitions| reported.iter().all(|it| current.assigned.contains_key(it));
-            sent < current.epoch && sent == current.previous_epoch && reported.is_some_and(is_assigned)
+            sent == current.previous_epoch && reported.is_some_and(is_assigned)
         };
-        if sent == current.epoch || has_missed_response() {
-            return Ok(Arc::clone(id));
-        }
-        let message = format!(
-            "The consumer group member has a {} member epoch ({sent}) than the one known by the group coordinator ({}). \
-             The member must abandon all its partitions and rejoin.",
-            if sent > current.epoch { "greater" } else { "smaller" },
-            current.epoch
-        );
-        Err(GroupError::new(ErrorCode::FencedMemberEpoch, message))
+        validate_member_epoch(ConsumerGroup::TYPE, sent, current.epoch, has_missed_response)?;
+        Ok(Arc::clone(id))
     }
 
     fn update_member(&mut self, id: &Arc<str>, heartbeat: &mut Heartbeat) -> Result<(), GroupError> {
@@ -264,13 +259,14 @@ impl Draft<'_> {
         effects: &mut GroupEffects,
     ) -> HeartbeatReply {
         let (id, now, next_target) = (&outcome.id, self.now.instant, self.next_target());
-        let (group, sent_epoch) = (&*self.group, heartbeat.request.member_epoch);
+        let (settings, holds_heartbeats) = (self.settings, self.config.holds_heartbeats);
+        let sent_epoch = heartbeat.request.member_epoch;
+        let (group, sessions) = self.group_and_sessions();
         let current = group.current_assignment(id);
-        let sessions = self.sessions.entry(Arc::clone(&group.id)).or_default();
         let revision = sessions.revision;
         let session = sessions.of(id, now);
 
-        session.expires_at = arrival.at + self.settings.session_timeout;
+        session.expires_at = arrival.at + settings.session_timeout;
         if current.state != MemberState::UnrevokedPartitions {
             session.pending_step = None;
         } else if outcome.has_other_assignment || session.pending_step.is_none() {
@@ -282,8 +278,8 @@ impl Draft<'_> {
             !outcome.has_other_assignment && outcome.reported.as_ref().map_or(session.has_acknowledged, is_assignment);
 
         let timing = HeartbeatTiming {
-            settings: self.settings,
-            holds_heartbeats: self.config.holds_heartbeats,
+            settings,
+            holds_heartbeats,
             kind: match (heartbeat.resumes, session.latest) {
                 (Some((_, until)), _) => HeartbeatKind::Resumed { remaining: until - now },
                 _ if sent_epoch == JOIN_EPOCH => HeartbeatKind::Join,
@@ -319,7 +315,7 @@ impl Draft<'_> {
         let (signal, wakeup) = oneshot::channel();
         session.hold = Some((until, signal));
         if timing.awaits_partitions {
-            sessions.await_missing(group, id);
+            sessions.await_partitions(id, group.missing(id));
         }
         heartbeat.request.member_epoch = current.epoch;
         heartbeat.resumes = Some((arrival, until));

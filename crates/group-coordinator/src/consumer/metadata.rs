@@ -1,90 +1,34 @@
-//! How a consumer group follows the cluster's metadata. As in Kafka, it does so with a heartbeat. It only looks at the topics that
-//! have changed since the last one, so that a new topic costs the same however many others there are.
+//! Resolves the regular expressions of a consumer group to topics, when members subscribe to them and when the metadata changes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use regex::Regex;
 
-use super::draft::Draft;
-use super::records::{ConsumerRecord, ResolvedRegex, sorted};
+use super::draft::ConsumerDraft;
+use super::records::{ConsumerRecord, ResolvedRegex};
 use super::regular_expressions;
 use crate::cluster_view::MetadataChange;
-use crate::config::GroupSettings;
 use crate::error::GroupError;
+use crate::modern::subscriptions::sorted;
 
-/// What a group knows of the metadata, besides its records.
-#[derive(Debug)]
-pub(crate) struct KnownMetadata {
-    settings: GroupSettings,
-    /// The changes since then. They do not pile up, because a group without heartbeats loses its members.
-    changes: Vec<Arc<MetadataChange>>,
-    /// Whether a change of the ACLs may show further topics that an expression matches.
-    has_hidden_matches: bool,
-}
-
-impl KnownMetadata {
-    /// Notes a change, which the group applies at its next heartbeat.
-    pub(super) fn note(&mut self, change: &Arc<MetadataChange>) {
-        self.changes.push(Arc::clone(change));
-    }
-
-    /// The group's settings, unless anything has changed.
-    pub(super) fn current_settings(&self) -> Option<GroupSettings> {
-        self.changes.is_empty().then_some(self.settings)
-    }
-}
-
-/// Whether the group of a draft reflects the current metadata.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum MetadataRefresh {
-    NotNeeded,
-    Due,
-    Done,
-}
-
-impl Draft<'_> {
-    pub(super) fn metadata_hash(&mut self) -> i64 {
-        self.hashes.of_all(self.group.topics.names(), self.cluster)
-    }
-
+impl ConsumerDraft<'_> {
     /// Applies the changes of the metadata since the last call for this group.
     pub(super) fn refresh_metadata(&mut self) {
-        if self.metadata != MetadataRefresh::Due {
-            return;
-        }
-        self.metadata = MetadataRefresh::Done;
-        let known = self.sessions.get(&self.group.id).and_then(|sessions| sessions.metadata.as_ref());
-        let changes = known.map(|known| known.changes.clone());
-        let has_hidden_matches = known.is_some_and(|known| known.has_hidden_matches);
-        let has_changed = match changes {
-            Some(changes) if !(has_hidden_matches && changes.iter().any(|change| change.acls)) => {
-                self.has_hidden_matches |= has_hidden_matches;
-                self.apply_metadata_changes(&changes)
-            }
-            _ => self.resolve_all_regexes(None) || self.has_other_hash(),
-        };
-        if has_changed {
-            self.cause.get_or_insert("subscribed topics changed");
-        }
+        self.refresh_metadata_with(|draft, changes| match changes {
+            Some(changes) => draft.resolve_changed_topics(changes),
+            None => draft.resolve_all_regexes(None),
+        });
     }
 
-    /// Returns whether the changes concern the group's topics.
-    fn apply_metadata_changes(&mut self, changes: &[Arc<MetadataChange>]) -> bool {
-        let topics = || changes.iter().flat_map(|change| &change.topics).map(|name| name.as_str());
+    /// Matches the expressions against the topics that the changes concern. Returns whether that changes any subscription.
+    fn resolve_changed_topics(&mut self, changes: &[Arc<MetadataChange>]) -> bool {
+        let topics = changes.iter().flat_map(|change| &change.topics).map(|name| name.as_str());
         // The sender may have lost the right to see a match.
-        let matches = changes.iter().any(|change| change.acls).then(|| self.group.resolved_regexes.clone());
-        let matched = matches.iter().flat_map(|matches| matches.values()).flat_map(|matches| &matches.topics);
-        let names: BTreeSet<&str> = topics().chain(matched.map(String::as_str)).collect();
-        if !names.is_empty() && self.resolve_all_regexes(Some(&names)) {
-            return true;
-        }
-        let has_other_racks = changes.iter().any(|change| change.racks);
-        (has_other_racks || topics().any(|name| self.group.topics.of(name) > 0)) && self.has_other_hash()
-    }
-
-    fn has_other_hash(&mut self) -> bool {
-        self.metadata_hash() != self.group.epoch.metadata_hash
+        let resolved = changes.iter().any(|change| change.acls).then(|| self.group.resolved_regexes.clone());
+        let matched = resolved.iter().flat_map(|resolved| resolved.values()).flat_map(|regex| &regex.topics);
+        let names: BTreeSet<&str> = topics.chain(matched.map(String::as_str)).collect();
+        !names.is_empty() && self.resolve_all_regexes(Some(&names))
     }
 
     /// Does [`Self::resolve_regex`] for all expressions of the group.
@@ -132,16 +76,5 @@ impl Draft<'_> {
             self.write(ConsumerRecord::RegularExpression(pattern.into(), Some(Arc::new(matches))));
         }
         is_other
-    }
-
-    /// Remembers what the decision has learned of the metadata.
-    pub(super) fn remember_metadata(&mut self) {
-        let Some(sessions) = self.sessions.get_mut(&self.group.id) else { return };
-        let (settings, has_hidden_matches) = (self.settings, self.has_hidden_matches);
-        if self.metadata == MetadataRefresh::Done {
-            sessions.metadata = Some(KnownMetadata { settings, changes: Vec::new(), has_hidden_matches });
-        } else if let Some(known) = &mut sessions.metadata {
-            known.has_hidden_matches |= has_hidden_matches;
-        }
     }
 }

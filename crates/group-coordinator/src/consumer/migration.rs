@@ -1,4 +1,6 @@
 //! Conversions between classic groups and consumer groups while their members keep reading.
+//!
+//! The records of such a conversion share one batch. A part of them would lose members, with the partitions that they read.
 
 use std::sync::Arc;
 
@@ -8,25 +10,28 @@ use dohle_protocol::records::embedded::ConsumerProtocolAssignment;
 use dohle_protocol::records::group::group_metadata_value::MemberMetadata;
 
 use super::consumer_protocol;
-use super::draft::Draft;
-use super::partitions::Partitions;
+use super::draft::ConsumerDraft;
 use super::reconciliation::{CurrentAssignment, INITIAL_ASSIGNMENT};
-use super::records::{ConsumerRecord, GroupEpoch, Member, TargetAssignmentMetadata};
+use super::records::{ConsumerRecord, Member};
 use crate::classic::group::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, GroupState};
 use crate::classic::member::{Member as ClassicMember, Protocol};
 use crate::context::{Context, GroupEffects};
 use crate::error::GroupError;
+use crate::modern::epochs::{AssignmentEpoch, GroupEpoch};
+use crate::modern::group::ModernGroup as _;
+use crate::modern::partitions::Partitions;
 use crate::records::GroupRecord;
 
 const CHANGED_PROTOCOL: &str = "the group changed its protocol";
 
-impl Draft<'_> {
+impl ConsumerDraft<'_> {
     /// Fills a new consumer group with the members of the classic group that it replaces.
     ///
     /// # Errors
     /// `GROUP_ID_NOT_FOUND`, with the obstacle.
     pub(super) fn upgrade(&mut self, classic: &ClassicGroup) -> Result<(), GroupError> {
         self.records.push(GroupRecord::Group { group_id: Arc::clone(&classic.id), value: None });
+        self.may_be_split = classic.members.is_empty();
         let converted = if classic.state == GroupState::Empty {
             return Ok(());
         } else if !self.config.migration.upgrades {
@@ -44,10 +49,7 @@ impl Draft<'_> {
         })?;
         let (number, metadata_hash) = (classic.generation_id, self.metadata_hash());
         self.write(ConsumerRecord::Epoch(Some(GroupEpoch { number, metadata_hash, cause: classic.last_rebalance })));
-        self.write(ConsumerRecord::TargetAssignmentMetadata(Some(TargetAssignmentMetadata {
-            assignment_epoch: number,
-            assignment_timestamp: 0,
-        })));
+        self.write(ConsumerRecord::TargetAssignmentMetadata(Some(AssignmentEpoch { number, timestamp_ms: 0 })));
         // The assignments of an unfinished rebalance need not cover all partitions.
         if classic.state != GroupState::Stable {
             self.cause = Some(CHANGED_PROTOCOL);
@@ -151,6 +153,7 @@ impl Draft<'_> {
             });
         }
         tracing::info!(group_id = %group.id, "converting a consumer group to a classic group");
+        self.may_be_split = false;
         self.records.extend(GroupRecord::tombstones_of(group));
         self.records.push(GroupRecord::Downgrade(Box::new((classic, value))));
     }

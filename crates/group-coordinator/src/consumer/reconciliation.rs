@@ -4,14 +4,8 @@ use std::collections::BTreeMap;
 
 use dohle_model::Uuid;
 
-use super::partitions::{Partition, Partitions};
-
-/// The epoch with which a member joins.
-pub(crate) const JOIN_EPOCH: i32 = 0;
-/// The epoch with which a member leaves.
-pub(crate) const LEAVE_EPOCH: i32 = -1;
-/// The epoch of a static member that has stopped, and keeps its partitions until it returns or its session expires.
-pub(crate) const STATIC_LEAVE_EPOCH: i32 = -2;
+use crate::modern::epochs::{JOIN_EPOCH, LEAVE_EPOCH};
+use crate::modern::partitions::{Partition, Partitions};
 
 /// How far a member is on the way to its target. The numbers are those of the record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

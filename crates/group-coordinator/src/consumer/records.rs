@@ -15,31 +15,21 @@ use dohle_protocol::records::group::{
     ConsumerGroupPartitionMetadataKey as PartitionMetadataKey,
     ConsumerGroupRegularExpressionKey as RegularExpressionKey, ConsumerGroupRegularExpressionValue,
     ConsumerGroupTargetAssignmentMemberKey as TargetKey, ConsumerGroupTargetAssignmentMemberValue as TargetValue,
-    ConsumerGroupTargetAssignmentMetadataKey as TargetMetadataKey, ConsumerGroupTargetAssignmentMetadataValue,
+    ConsumerGroupTargetAssignmentMetadataKey as TargetMetadataKey,
+    ConsumerGroupTargetAssignmentMetadataValue as TargetMetadataValue,
 };
 use dohle_protocol::{DecodeError, Message, Reader, Writer};
 
-use super::partitions::{Partition, Partitions, by_topic, of_topic};
 use super::reconciliation::{CurrentAssignment, MemberState};
+use crate::modern::epochs::{AssignmentEpoch, GroupEpoch};
+use crate::modern::partitions::{Partition, Partitions, by_topic, of_topic};
+use crate::modern::subscriptions::sorted;
 
 /// A member's description of itself. The names of its topics are sorted and distinct.
 pub(crate) type Member = ConsumerGroupMemberMetadataValue;
 
 /// The sorted names of the topics that match a regular expression.
 pub(crate) type ResolvedRegex = ConsumerGroupRegularExpressionValue;
-
-/// The group epoch for which the target was computed, and when.
-pub(crate) type TargetAssignmentMetadata = ConsumerGroupTargetAssignmentMetadataValue;
-
-/// The epoch of a group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct GroupEpoch {
-    pub(crate) number: i32,
-    /// The hash of the subscribed topics at the start of the epoch.
-    pub(crate) metadata_hash: i64,
-    /// Why the epoch began, and when, in milliseconds since 1970. Not stored in the log.
-    pub(crate) cause: Option<(&'static str, i64)>,
-}
 
 /// A record without the id of its group. `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq)]
@@ -49,7 +39,7 @@ pub(crate) enum ConsumerRecord {
     /// Kafka 4.0 stored the topics instead of their hash. The value is never read, and only the tombstone is written.
     PartitionMetadata,
     Member(Arc<str>, Option<Arc<Member>>),
-    TargetAssignmentMetadata(Option<TargetAssignmentMetadata>),
+    TargetAssignmentMetadata(Option<AssignmentEpoch>),
     TargetAssignment(Arc<str>, Option<Arc<Partitions>>),
     CurrentAssignment(Arc<str>, Option<Arc<CurrentAssignment>>),
     RegularExpression(Arc<str>, Option<Arc<ResolvedRegex>>),
@@ -78,7 +68,13 @@ impl ConsumerRecord {
             }
             Self::PartitionMetadata => (PartitionMetadataKey::TYPE, None, false),
             Self::Member(id, member) => (MemberKey::TYPE, Some(id), write(member.as_deref(), value)),
-            Self::TargetAssignmentMetadata(epoch) => (TargetMetadataKey::TYPE, None, write(epoch.as_ref(), value)),
+            Self::TargetAssignmentMetadata(epoch) => {
+                let stored = epoch.map(|epoch| TargetMetadataValue {
+                    assignment_epoch: epoch.number,
+                    assignment_timestamp: epoch.timestamp_ms,
+                });
+                (TargetMetadataKey::TYPE, None, write(stored.as_ref(), value))
+            }
             Self::TargetAssignment(id, target) => {
                 (TargetKey::TYPE, Some(id), write(target.as_deref().map(target_value).as_ref(), value))
             }
@@ -120,7 +116,11 @@ impl ConsumerRecord {
                 (key.group_id, Self::Member(key.member_id.into(), read(value)?.map(member_of)))
             }
             TargetMetadataKey::TYPE => {
-                (TargetMetadataKey::decode(key, 0)?.group_id, Self::TargetAssignmentMetadata(read(value)?))
+                let epoch = |value: TargetMetadataValue| AssignmentEpoch {
+                    number: value.assignment_epoch,
+                    timestamp_ms: value.assignment_timestamp,
+                };
+                (TargetMetadataKey::decode(key, 0)?.group_id, Self::TargetAssignmentMetadata(read(value)?.map(epoch)))
             }
             TargetKey::TYPE => {
                 let key = TargetKey::decode(key, 0)?;
@@ -138,13 +138,6 @@ impl ConsumerRecord {
             kind => return Err(ReplayError::UnknownType(kind)),
         })
     }
-}
-
-/// Sorts names and removes duplicates.
-pub(crate) fn sorted(mut names: Vec<String>) -> Vec<String> {
-    names.sort_unstable();
-    names.dedup();
-    names
 }
 
 fn write<M: Message>(message: Option<&M>, value: &mut Writer) -> bool {

@@ -6,13 +6,18 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::leave_group_request::MemberIdentity;
 use dohle_protocol::messages::leave_group_response::MemberResponse;
 
-use super::draft::Draft;
-use super::manager::ConsumerGroupManager;
+use super::draft::ConsumerDraft;
+use super::group::ConsumerGroup;
 use crate::context::{Context, GroupEffects};
 use crate::groups::Groups;
+use crate::modern::manager::ModernGroupManager;
 
 /// Handles a LeaveGroup, with which an operator can remove members of both protocols.
-pub(crate) fn leave(draft: Draft<'_>, members: Vec<MemberIdentity>, effects: &mut GroupEffects) -> Vec<MemberResponse> {
+pub(crate) fn leave(
+    draft: ConsumerDraft<'_>,
+    members: Vec<MemberIdentity>,
+    effects: &mut GroupEffects,
+) -> Vec<MemberResponse> {
     let mut leaving = Vec::new();
     let responses = members.into_iter().map(|MemberIdentity { member_id, group_instance_id, .. }| {
         let found = match group_instance_id.as_deref() {
@@ -31,7 +36,7 @@ pub(crate) fn leave(draft: Draft<'_>, members: Vec<MemberIdentity>, effects: &mu
 
 /// Handles the expiry of a member's timer.
 pub(crate) fn check_deadlines(
-    manager: &mut ConsumerGroupManager,
+    manager: &mut ModernGroupManager<ConsumerGroup>,
     groups: &Groups,
     context: &mut Context<'_>,
     group_id: &Arc<str>,
@@ -42,7 +47,7 @@ pub(crate) fn check_deadlines(
     }
 }
 
-impl Draft<'_> {
+impl ConsumerDraft<'_> {
     /// Removes members and completes the decision.
     pub(super) fn remove_members(mut self, members: &[Arc<str>], reason: &'static str, effects: &mut GroupEffects) {
         let Some(first) = members.first() else { return };

@@ -15,9 +15,9 @@ use super::{GroupCoordinator, RequestInfo};
 use crate::cluster_view::MetadataChange;
 use crate::consumer::assignors::Assignor;
 use crate::consumer::heartbeat::{Heartbeat, HeartbeatReply, Hold, UNCHANGED_TIMEOUT};
-use crate::consumer::reconciliation::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::error::GroupError;
 use crate::inputs::GroupRequest;
+use crate::modern::epochs::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
 
 impl GroupCoordinator {
     /// ConsumerGroupHeartbeat, versions 0 and 1. If heartbeats are held, a response that changes nothing may wait for most of the

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use dohle_model::Uuid;
 
 use super::group::ConsumerGroup;
-use super::partitions::Partitions;
 use crate::cluster_view::ClusterView;
+use crate::modern::partitions::Partitions;
 
 /// A server-side assignor (`group.consumer.assignors`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

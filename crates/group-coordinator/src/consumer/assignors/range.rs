@@ -1,7 +1,7 @@
 //! The assignor `range`: cuts each topic into consecutive ranges, for its subscribers in a fixed order.
 
 use super::{MemberSpec, TopicPool};
-use crate::consumer::partitions::Partitions;
+use crate::modern::partitions::Partitions;
 
 pub(super) fn assign(members: &[MemberSpec<'_>], pools: &[TopicPool]) -> Vec<Partitions> {
     let mut targets = vec![Partitions::new(); members.len()];

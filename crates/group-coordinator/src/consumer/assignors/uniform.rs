@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dohle_model::Uuid;
 
 use super::{MemberSpec, TopicPool};
-use crate::consumer::partitions::Partitions;
+use crate::modern::partitions::Partitions;
 
 /// A move in one pool can upset another. This bounds the time for long chains of overlapping subscriptions.
 const PASSES_MAX: usize = 32;

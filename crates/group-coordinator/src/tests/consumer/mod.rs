@@ -20,9 +20,9 @@ use futures_util::FutureExt as _;
 use super::machine::{GROUP, Machine, TOPIC_ID};
 use crate::consumer::group::ConsumerGroup;
 use crate::consumer::heartbeat::{Heartbeat, HeartbeatReply, Hold};
-use crate::consumer::partitions::{Partitions, by_topic, of_topic};
-use crate::group::consumer_group;
 use crate::inputs::GroupRequest;
+use crate::modern::group::ModernGroup as _;
+use crate::modern::partitions::{Partitions, by_topic, of_topic};
 use crate::{ClusterView, FixedCluster, KnownTopic, MetadataChange, TopicFilter};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -59,7 +59,7 @@ impl Machine {
     }
 
     fn consumers(&self) -> &ConsumerGroup {
-        consumer_group(GROUP, self.shard.groups().get(GROUP)).unwrap()
+        ConsumerGroup::require(GROUP, self.shard.groups().get(GROUP)).unwrap()
     }
 
     fn send(&mut self, heartbeat: Box<Heartbeat>) -> Result<HeartbeatReply, ErrorCode> {

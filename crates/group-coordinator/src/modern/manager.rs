@@ -1,56 +1,66 @@
-//! The state of a shard's consumer groups that is not in the log. A new coordinator starts without it.
+//! The state of modern groups that is not in the log. A new coordinator starts without it.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::draft::Draft;
-use super::group::ConsumerGroup;
-use super::metadata::MetadataRefresh;
+use super::group::ModernGroup;
 use super::metadata_hash::TopicHashes;
 use super::sessions::{GroupSessions, HeartbeatArrival, RebalanceStep};
+use super::topic_metadata::MetadataRefresh;
 use crate::cluster_view::{MetadataChange, TopicFilter};
 use crate::config::GroupCoordinatorConfig;
 use crate::context::Context;
-use crate::group::{Group, consumer_group};
 use crate::groups::Groups;
 use crate::inputs::GroupTimer;
 
 /// The pause before a removal is repeated, in case its records could not be written.
 const REMOVAL_RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Owns the sessions of the groups and the hashes of their topics, and starts the decisions about them.
-#[derive(Debug, Default)]
-pub(crate) struct ConsumerGroupManager {
+/// Owns the sessions of a shard's groups of one type and the hashes of their topics, and starts the decisions about them.
+#[derive(Debug)]
+pub(crate) struct ModernGroupManager<G> {
     /// By group id.
     sessions: BTreeMap<Arc<str>, GroupSessions>,
     topic_hashes: TopicHashes,
     heartbeat_count: u64,
+    group_type: PhantomData<G>,
 }
 
-impl ConsumerGroupManager {
+impl<G> Default for ModernGroupManager<G> {
+    fn default() -> Self {
+        Self {
+            sessions: BTreeMap::new(),
+            topic_hashes: TopicHashes::default(),
+            heartbeat_count: 0,
+            group_type: PhantomData,
+        }
+    }
+}
+
+impl<G: ModernGroup> ModernGroupManager<G> {
     /// Starts a decision. If the id has no group of this type, the draft has a new one.
     pub(crate) fn draft<'a, 'c: 'a>(
         &'a mut self,
         groups: &'a Groups,
         context: &Context<'c>,
         group_id: &str,
-    ) -> Draft<'a> {
+    ) -> Draft<'a, G> {
         let former = groups.get(group_id);
         let known = self.sessions.get(group_id).and_then(|it| it.metadata.as_ref()?.current_settings());
         Draft {
-            group: match former {
-                Some(Group::Consumer(group)) => Cow::Borrowed(group),
-                _ => Cow::Owned(ConsumerGroup::new(group_id.into())),
-            },
+            group: former.and_then(G::of).map_or_else(|| Cow::Owned(G::new(group_id.into())), Cow::Borrowed),
             former,
             records: Vec::new(),
+            may_be_split: true,
             config: context.config,
             cluster: context.cluster,
-            settings: known.unwrap_or_else(|| context.cluster.group_settings(group_id)),
+            settings: known.unwrap_or_else(|| G::settings(context.cluster, group_id)),
             now: context.now,
             cause: None,
             visible: TopicFilter::default(),
@@ -96,8 +106,8 @@ impl ConsumerGroupManager {
         member_id: &Arc<str>,
     ) -> Option<&'static str> {
         let (sessions, now) = (self.sessions.get_mut(group_id)?, context.now.instant);
-        let group = consumer_group(group_id, groups.get(group_id)).ok();
-        let Some(group) = group.filter(|group| group.members.contains_key(member_id)) else {
+        let group = groups.get(group_id).and_then(G::of);
+        let Some(group) = group.filter(|group| group.has_member(member_id)) else {
             sessions.members.remove(member_id);
             if sessions.members.is_empty() {
                 self.sessions.remove(group_id);
@@ -106,9 +116,9 @@ impl ConsumerGroupManager {
         };
         let session = sessions.of(member_id, now);
         session.timer_at = None;
-        session.pending_step.take_if(|(step, _)| {
-            *step == RebalanceStep::Revoke && group.current_assignment(member_id).pending_revocation.is_empty()
-        });
+        session
+            .pending_step
+            .take_if(|(step, _)| *step == RebalanceStep::Revoke && !group.has_pending_revocation(member_id));
         let reason = match session.pending_step.filter(|(_, at)| *at <= now) {
             Some((RebalanceStep::Revoke, _)) => "a member did not release its partitions",
             Some((RebalanceStep::Join, _)) => "a member did not rejoin",
@@ -126,7 +136,7 @@ impl ConsumerGroupManager {
 
     /// Wakes a held heartbeat to compute the target assignment that a group has been waiting for.
     pub(crate) fn assignment_interval_ended(&mut self, groups: &Groups, group_id: &str) {
-        if matches!(groups.get(group_id), Some(Group::Consumer(group)) if group.needs_target())
+        if groups.get(group_id).and_then(G::of).is_some_and(G::needs_target)
             && let Some(sessions) = self.sessions.get_mut(group_id)
         {
             sessions.wake_any();

@@ -1,6 +1,6 @@
-//! The state of a consumer group that is not in the log: the deadlines of its members, and their held heartbeats.
+//! The sessions of the members of a group: their deadlines, and their held heartbeats.
 //!
-//! It changes with a decision, whose records may then fail to be written. So it may know members that the group lacks; their
+//! Sessions change with a decision, whose records may then fail to be written. So there may be some of members that the group lacks; their
 //! timers remove them.
 
 use std::collections::BTreeMap;
@@ -10,9 +10,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::group::ConsumerGroup;
-use super::metadata::KnownMetadata;
 use super::partitions::Partition;
+use super::topic_metadata::KnownMetadata;
 use crate::context::GroupEffects;
 use crate::inputs::GroupTimer;
 
@@ -20,9 +19,9 @@ use crate::inputs::GroupTimer;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RebalanceStep {
     Revoke,
-    /// For classic members.
+    /// For the classic members of a consumer group.
     Join,
-    /// For classic members.
+    /// For the classic members of a consumer group.
     Sync,
 }
 
@@ -39,7 +38,7 @@ pub(crate) struct Session {
     pub(crate) expires_at: Instant,
     pub(crate) pending_step: Option<(RebalanceStep, Instant)>,
     /// When the member's timer fires. It is only moved to earlier times, so that most heartbeats leave it alone.
-    pub(crate) timer_at: Option<Instant>,
+    pub(super) timer_at: Option<Instant>,
     /// The latest heartbeat, and the interval in its response.
     pub(crate) latest: Option<(HeartbeatArrival, Duration)>,
     /// Whether the member has reported exactly the partitions that are assigned to it.
@@ -85,7 +84,7 @@ impl Session {
 pub(crate) struct GroupSessions {
     pub(crate) members: BTreeMap<Arc<str>, Session>,
     /// What the group knows of the metadata. `None` until its first refresh.
-    pub(crate) metadata: Option<KnownMetadata>,
+    pub(super) metadata: Option<KnownMetadata>,
     /// Counts the decisions that may have changed the group or its settings.
     pub(crate) revision: u64,
     /// The partitions for which held heartbeats wait.
@@ -125,9 +124,13 @@ impl GroupSessions {
         }
     }
 
-    /// Wakes a member as soon as one of the partitions that it lacks is released.
-    pub(crate) fn await_missing(&mut self, group: &ConsumerGroup, member_id: &Arc<str>) {
-        self.awaited.extend(group.missing(member_id).map(|partition| (*partition, Arc::clone(member_id))));
+    /// Wakes a member as soon as one of these partitions is released.
+    pub(crate) fn await_partitions<'a>(
+        &mut self,
+        member_id: &Arc<str>,
+        partitions: impl Iterator<Item = &'a Partition>,
+    ) {
+        self.awaited.extend(partitions.map(|partition| (*partition, Arc::clone(member_id))));
     }
 
     pub(crate) fn released(&mut self, partition: &Partition) {
@@ -136,18 +139,9 @@ impl GroupSessions {
         }
     }
 
-    /// Wakes the members whose assignments the new target changes at once. A new epoch alone can wait.
-    pub(crate) fn target_changed(&mut self, group: &ConsumerGroup) {
+    /// Forgets which partitions members wait for, after a new target. Returns the members whose heartbeats are held.
+    pub(crate) fn reset_waiting(&mut self) -> Vec<Arc<str>> {
         self.awaited.clear();
-        let held = self.members.iter().filter(|(_, session)| session.hold.is_some());
-        for id in held.map(|(id, _)| Arc::clone(id)).collect::<Vec<_>>() {
-            let target = group.target(&id);
-            let loses = group.current_assignment(&id).assigned.keys().any(|partition| !target.contains(partition));
-            if loses || group.missing(&id).any(|partition| group.owner(partition).is_none()) {
-                self.wake(&id);
-            } else {
-                self.await_missing(group, &id);
-            }
-        }
+        self.members.iter().filter(|(_, session)| session.hold.is_some()).map(|(id, _)| Arc::clone(id)).collect()
     }
 }

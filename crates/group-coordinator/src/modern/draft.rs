@@ -1,0 +1,160 @@
+//! The draft of a decision about a group, and the steps that all types of groups share.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dohle_coordinator_runtime::Now;
+use dohle_protocol::ErrorCode;
+
+use super::epochs::{AssignmentEpoch, GroupEpoch};
+use super::group::ModernGroup;
+use super::heartbeat_timing::TARGET_DELAY_MAX;
+use super::metadata_hash::TopicHashes;
+use super::sessions::{GroupSessions, RebalanceStep, Session};
+use super::topic_metadata::MetadataRefresh;
+use crate::cluster_view::{ClusterView, TopicFilter};
+use crate::config::{GroupCoordinatorConfig, GroupSettings};
+use crate::context::GroupEffects;
+use crate::error::GroupError;
+use crate::group::Group;
+use crate::inputs::{GroupCompletion, GroupTimer};
+use crate::records::GroupRecord;
+
+/// The records of a decision, and the group as it will be with them. No record takes effect before [`Self::submit`].
+pub(crate) struct Draft<'a, G: ModernGroup> {
+    pub(crate) group: Cow<'a, G>,
+    /// The group that has this id before the decision.
+    pub(crate) former: Option<&'a Group>,
+    pub(crate) records: Vec<GroupRecord>,
+    /// Whether the records may take several batches, as they must with many members or topics. The next heartbeat then completes what
+    /// was written in part.
+    pub(crate) may_be_split: bool,
+    pub(crate) config: &'a GroupCoordinatorConfig,
+    pub(crate) cluster: &'a dyn ClusterView,
+    pub(crate) settings: GroupSettings,
+    pub(crate) now: Now,
+    /// The reason for a new group epoch, which [`Self::update_epoch`] starts.
+    pub(crate) cause: Option<&'static str>,
+    /// Whether the sender has changed its subscription.
+    pub(crate) has_other_subscription: bool,
+    /// The topics that the sender may see.
+    pub(crate) visible: TopicFilter,
+    /// Whether a subscription has matched a topic that the sender may not see.
+    pub(crate) has_hidden_matches: bool,
+    pub(super) sessions: &'a mut BTreeMap<Arc<str>, GroupSessions>,
+    pub(super) hashes: &'a mut TopicHashes,
+    pub(super) metadata: MetadataRefresh,
+}
+
+impl<G: ModernGroup> Draft<'_, G> {
+    pub(crate) fn write(&mut self, record: G::Record) {
+        self.group.to_mut().apply(&record);
+        self.records.push(self.group.log_record(record));
+    }
+
+    /// Checks that the group has room for a member.
+    pub(crate) fn check_group_size(&self, member_id: &str) -> Result<(), GroupError> {
+        let size_max = G::size_max(self.config);
+        if self.group.member_count() < size_max || self.group.has_member(member_id) {
+            return Ok(());
+        }
+        let message = format!("The {} group has reached its maximum capacity of {size_max} members.", G::TYPE);
+        Err(GroupError::new(ErrorCode::GroupMaxSizeReached, message))
+    }
+
+    /// Starts one new group epoch for all changes so far, if any of them needs one.
+    pub(crate) fn update_epoch(&mut self) {
+        if let Some(reason) = self.cause.take() {
+            let (number, metadata_hash) = (self.group.epoch().number.saturating_add(1), self.metadata_hash());
+            let cause = Some((reason, self.now.wall_ms));
+            self.write(G::epoch_record(GroupEpoch { number, metadata_hash, cause }));
+        }
+    }
+
+    /// The time until the next target may be computed, or `None` if the group needs none.
+    pub(crate) fn next_target(&self) -> Option<Duration> {
+        let remaining =
+            || self.group.target_assignment().remaining(self.settings.assignment_interval, self.now.wall_ms);
+        self.group.needs_target().then(remaining)
+    }
+
+    pub(crate) fn is_target_due(&self) -> bool {
+        self.next_target() == Some(Duration::ZERO)
+    }
+
+    /// Writes the target assignment for the current group epoch. Members whose target stays the same get no record.
+    pub(crate) fn write_target<'m>(&mut self, targets: impl Iterator<Item = (&'m Arc<str>, G::Assignment)>) {
+        for (id, target) in targets {
+            if self.group.target_assignment().of(id) != Some(&target) {
+                self.write(G::target_record(Arc::clone(id), target));
+            }
+        }
+        // The epoch comes last: a target that is only written in part is computed again.
+        let epoch = AssignmentEpoch { number: self.group.epoch().number, timestamp_ms: self.now.wall_ms };
+        self.write(G::assignment_epoch_record(epoch));
+    }
+
+    /// The session of a member, if it has one.
+    pub(crate) fn session(&self, member_id: &str) -> Option<&Session> {
+        self.sessions.get(self.group.id())?.members.get(member_id)
+    }
+
+    /// The group, and its sessions for a change.
+    pub(crate) fn group_and_sessions(&mut self) -> (&G, &mut GroupSessions) {
+        (&self.group, self.sessions.entry(Arc::clone(self.group.id())).or_default())
+    }
+
+    /// Starts a member's session again, and its rebalance timeout if it has a new step to take.
+    pub(crate) fn restart_session_with(
+        &mut self,
+        id: &Arc<str>,
+        timeout: Duration,
+        step: Option<RebalanceStep>,
+        effects: &mut GroupEffects,
+    ) {
+        let now = self.now.instant;
+        let (group, sessions) = self.group_and_sessions();
+        let session = sessions.of(id, now);
+        session.expires_at = now + timeout;
+        if session.pending_step.map(|(step, _)| step) != step {
+            session.pending_step = step.map(|step| (step, now + group.rebalance_timeout(id)));
+        }
+        session.schedule_timer(group.id(), id, effects);
+    }
+
+    /// Passes the records on to the log, and wakes the heartbeats that they concern. These are decided again after the
+    /// records have been applied.
+    pub(crate) fn submit(mut self, effects: &mut GroupEffects) {
+        if self.records.is_empty() && self.metadata != MetadataRefresh::Done {
+            return;
+        }
+        let (next_target, group_id) = (self.next_target(), Arc::clone(self.group.id()));
+        self.remember_metadata();
+        if let Some(sessions) = self.sessions.get_mut(&group_id) {
+            sessions.revision += 1;
+            if let Some(former) = self.former.and_then(G::of) {
+                self.group.wake_affected_members(former, &self.records, sessions);
+                if let Some(wait) = next_target {
+                    // The wall clock counts whole milliseconds.
+                    let due = self.now.instant + wait + Duration::from_millis(1);
+                    if !former.needs_target() {
+                        sessions.wake_ending_before(due + TARGET_DELAY_MAX);
+                    }
+                    effects.set_timer(GroupTimer::AssignmentInterval { group_id: Arc::clone(&group_id) }, due);
+                }
+            }
+        }
+        if !self.records.is_empty() {
+            if self.metadata == MetadataRefresh::Done {
+                effects.when_committed(GroupCompletion::MetadataRefreshed { group_id });
+            }
+            if self.may_be_split {
+                effects.allow_split();
+            }
+            effects.records.append(&mut self.records);
+            effects.apply_before_next_input();
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! The epochs of a group, of its target assignment and of its members.
+
+use dohle_protocol::ErrorCode;
+
+use crate::error::GroupError;
+
+/// The epoch with which a member joins.
+pub(crate) const JOIN_EPOCH: i32 = 0;
+/// The epoch with which a member leaves.
+pub(crate) const LEAVE_EPOCH: i32 = -1;
+/// The epoch of a static member that has stopped, and keeps its partitions until it returns or its session expires.
+pub(crate) const STATIC_LEAVE_EPOCH: i32 = -2;
+
+/// The epoch of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct GroupEpoch {
+    pub(crate) number: i32,
+    /// The hash of the subscribed topics at the start of the epoch.
+    pub(crate) metadata_hash: i64,
+    /// Why the epoch began, and when, in milliseconds since 1970. Not stored in the log.
+    pub(crate) cause: Option<(&'static str, i64)>,
+}
+
+impl GroupEpoch {
+    /// The epoch of a group without records. It is 1, because members join with 0.
+    pub(crate) const INITIAL: Self = Self { number: 1, metadata_hash: 0, cause: None };
+}
+
+/// The group epoch for which the target assignment was computed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct AssignmentEpoch {
+    pub(crate) number: i32,
+    /// When it was computed, in milliseconds since 1970. With 0, the next target may be computed at once.
+    pub(crate) timestamp_ms: i64,
+}
+
+/// Checks the epoch that a member has `sent` against the `known` one. A smaller one passes if the member `has_missed_response`.
+///
+/// # Errors
+/// `FENCED_MEMBER_EPOCH`, with Kafka's message for this type of group.
+pub(crate) fn validate_member_epoch(
+    group_type: &str,
+    sent: i32,
+    known: i32,
+    has_missed_response: impl FnOnce() -> bool,
+) -> Result<(), GroupError> {
+    if sent == known || (sent < known && has_missed_response()) {
+        return Ok(());
+    }
+    let message = format!(
+        "The {group_type} group member has a {} member epoch ({sent}) than the one known by the group coordinator ({known}). \
+         The member must abandon all its partitions and rejoin.",
+        if sent > known { "greater" } else { "smaller" },
+    );
+    Err(GroupError::new(ErrorCode::FencedMemberEpoch, message))
+}

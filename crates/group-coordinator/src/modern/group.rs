@@ -1,0 +1,75 @@
+//! What drafts and sessions need to know of a group, whatever its type.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dohle_protocol::ErrorCode;
+
+use super::epochs::{AssignmentEpoch, GroupEpoch};
+use super::sessions::GroupSessions;
+use super::subscriptions::NameCounts;
+use super::target_assignment::TargetAssignment;
+use crate::cluster_view::ClusterView;
+use crate::config::{GroupCoordinatorConfig, GroupSettings};
+use crate::error::GroupError;
+use crate::group::{Group, not_found_message};
+use crate::records::GroupRecord;
+
+/// A group whose assignment the coordinator computes. Every draft that changes a group clones it, so a clone must be cheap.
+pub(crate) trait ModernGroup: Clone + 'static {
+    /// The name of the type, as ListGroups and error messages have it.
+    const TYPE: &'static str;
+    /// A record of this type of group, without the group's id.
+    type Record;
+    /// The target of one member.
+    type Assignment: PartialEq;
+
+    /// A group without records.
+    fn new(id: Arc<str>) -> Self;
+    /// The group, if it is of this type.
+    fn of(group: &Group) -> Option<&Self>;
+    /// The effective settings of a group of this type.
+    fn settings(cluster: &dyn ClusterView, id: &str) -> GroupSettings;
+    /// The maximum number of members.
+    fn size_max(config: &GroupCoordinatorConfig) -> usize;
+
+    fn id(&self) -> &Arc<str>;
+    fn epoch(&self) -> GroupEpoch;
+    fn target_assignment(&self) -> &TargetAssignment<Self::Assignment>;
+    /// The topics whose metadata the group follows.
+    fn subscribed_topics(&self) -> &NameCounts;
+    fn member_count(&self) -> usize;
+    fn has_member(&self, member_id: &str) -> bool;
+    /// Whether a member still has to give up a part of its assignment.
+    fn has_pending_revocation(&self, member_id: &str) -> bool;
+
+    fn epoch_record(epoch: GroupEpoch) -> Self::Record;
+    fn assignment_epoch_record(epoch: AssignmentEpoch) -> Self::Record;
+    fn target_record(member_id: Arc<str>, target: Self::Assignment) -> Self::Record;
+    /// Adds the group's id to a record.
+    fn log_record(&self, record: Self::Record) -> GroupRecord;
+    fn apply(&mut self, record: &Self::Record);
+
+    /// The time within which a member has to take a step of a rebalance.
+    fn rebalance_timeout(&self, member_id: &str) -> Duration;
+    /// Wakes the held heartbeats of the members that `records` concern, which have turned `former` into this group.
+    fn wake_affected_members(&self, former: &Self, records: &[GroupRecord], sessions: &mut GroupSessions);
+
+    /// Checks that the group which was `found` under an id is of this type.
+    ///
+    /// # Errors
+    /// `GROUP_ID_NOT_FOUND`.
+    fn require<'a>(id: &str, found: Option<&'a Group>) -> Result<&'a Self, GroupError> {
+        let error = || GroupError::new(ErrorCode::GroupIdNotFound, not_found_message(id, Self::TYPE, found));
+        found.and_then(Self::of).ok_or_else(error)
+    }
+
+    fn assignment_epoch(&self) -> i32 {
+        self.target_assignment().epoch.number
+    }
+
+    /// Whether members or topics have changed since the target was computed.
+    fn needs_target(&self) -> bool {
+        self.assignment_epoch() < self.epoch().number
+    }
+}

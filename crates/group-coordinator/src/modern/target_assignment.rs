@@ -1,0 +1,46 @@
+//! The assignment that the members of a group move towards, and the interval between two of them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rpds::RedBlackTreeMapSync as Map;
+
+use super::epochs::{AssignmentEpoch, GroupEpoch};
+
+/// The target of each member, an `A`. Clones share their memory.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct TargetAssignment<A> {
+    pub(crate) epoch: AssignmentEpoch,
+    members: Map<Arc<str>, Arc<A>>,
+}
+
+impl<A> TargetAssignment<A> {
+    /// The target of a group without records.
+    pub(crate) fn new() -> Self {
+        Self { epoch: AssignmentEpoch { number: GroupEpoch::INITIAL.number, timestamp_ms: 0 }, members: Map::default() }
+    }
+
+    /// `None` for a member that has joined since the target was computed.
+    pub(crate) fn of(&self, member_id: &str) -> Option<&A> {
+        self.members.get(member_id).map(|target| &**target)
+    }
+
+    pub(crate) fn member_ids(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.members.keys()
+    }
+
+    /// Sets or removes the target of a member.
+    pub(crate) fn set(&mut self, member_id: &Arc<str>, target: Option<&Arc<A>>) {
+        match target {
+            Some(target) => self.members.insert_mut(Arc::clone(member_id), Arc::clone(target)),
+            None => drop(self.members.remove_mut(member_id)),
+        }
+    }
+
+    /// The rest of the `interval` that must pass before the next target is computed (KIP-1263).
+    pub(crate) fn remaining(&self, interval: Duration, now_ms: i64) -> Duration {
+        // A clock that was set back must not delay the target.
+        let age_ms = now_ms.saturating_sub(self.epoch.timestamp_ms);
+        interval.saturating_sub(u64::try_from(age_ms).map_or(Duration::MAX, Duration::from_millis))
+    }
+}
