@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dohle_model::{TopicId, Uuid};
+use dohle_model::TopicId;
 
 use super::assignors::Assignor;
 use super::group::{ConsumerGroup, regex_of};
@@ -139,7 +139,7 @@ impl ConsumerDraft<'_> {
         let subscription = group.subscription(&group.members[id]);
         let is_named =
             |name: &str| subscription.iter().any(|it| it.binary_search_by(|it| it.as_str().cmp(name)).is_ok());
-        let is_subscribed = |topic: Uuid| self.cluster.topic_by_id(TopicId(topic)).is_some_and(|it| is_named(&it.name));
+        let is_subscribed = |topic: TopicId| self.cluster.topic_by_id(topic).is_some_and(|it| is_named(&it.name));
         let is_free = |partition: &Partition| group.owner(partition).is_none_or(|owner| owner == id);
         let input = ReconciliationInput {
             target_epoch: group.assignment_epoch(),

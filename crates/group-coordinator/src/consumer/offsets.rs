@@ -1,5 +1,6 @@
 //! The epochs with which members of a consumer group may commit and fetch offsets.
 
+use dohle_model::{PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
 
 use super::group::ConsumerGroup;
@@ -24,7 +25,11 @@ impl ConsumerGroup {
         let current = self.current_assignment(&commit.member_id);
         let has_kept = |topic: &CommitTopic| {
             let mut partitions = topic.partitions.iter();
-            partitions.all(|it| current.since(&(topic.topic_id, it.partition)).is_some_and(|since| since <= epoch))
+            partitions.all(|it| {
+                current
+                    .since(&(TopicId(topic.topic_id), PartitionIndex(it.partition)))
+                    .is_some_and(|since| since <= epoch)
+            })
         };
         if epoch == current.epoch || (epoch < current.epoch && commit.topics.iter().all(has_kept)) {
             return Ok(());

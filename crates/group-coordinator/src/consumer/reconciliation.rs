@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dohle_model::Uuid;
+use dohle_model::TopicId;
 
 use crate::modern::epochs::{JOIN_EPOCH, LEAVE_EPOCH};
 use crate::modern::partitions::{Partition, Partitions};
@@ -45,7 +45,7 @@ pub(crate) struct ReconciliationInput<'a> {
     /// The partitions that the member reports as its own. `None` stands for no change.
     pub(crate) reported: Option<&'a Partitions>,
     /// The target may be older than the member's subscription.
-    pub(crate) is_subscribed: &'a dyn Fn(Uuid) -> bool,
+    pub(crate) is_subscribed: &'a dyn Fn(TopicId) -> bool,
     /// Whether no other member has the partition.
     pub(crate) is_free: &'a dyn Fn(&Partition) -> bool,
 }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use dohle_model::Uuid;
+use dohle_model::{PartitionIndex, TopicId, Uuid};
 
-/// The id of a topic, and the number of one of its partitions.
-pub(crate) type Partition = (Uuid, i32);
+/// The id of a topic, and the index of one of its partitions.
+pub(crate) type Partition = (TopicId, PartitionIndex);
 
 pub(crate) type Partitions = BTreeSet<Partition>;
 
@@ -17,11 +17,11 @@ pub(crate) fn by_topic<'a>(
     std::iter::from_fn(move || {
         let topic = partitions.peek()?.0;
         let numbers = std::iter::from_fn(|| partitions.next_if(|partition| partition.0 == topic));
-        Some((topic, numbers.map(|partition| partition.1).collect()))
+        Some((topic.0, numbers.map(|partition| partition.1.0).collect()))
     })
 }
 
-/// The partitions of one topic.
+/// The partitions of one topic in a message or record.
 pub(crate) fn of_topic(topic: Uuid, numbers: &[i32]) -> impl Iterator<Item = Partition> {
-    numbers.iter().map(move |number| (topic, *number))
+    numbers.iter().map(move |number| (TopicId(topic), PartitionIndex(*number)))
 }

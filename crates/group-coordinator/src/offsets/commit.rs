@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dohle_coordinator_runtime::TransactionalProducer;
-use dohle_model::{TopicName, Uuid};
+use dohle_model::{LeaderEpoch, TopicName, Uuid};
 use dohle_protocol::ErrorCode;
 
 use crate::context::Context;
@@ -46,7 +46,7 @@ pub(crate) struct CommitPartition {
     pub(crate) index: usize,
     pub(crate) partition: i32,
     pub(crate) offset: i64,
-    pub(crate) leader_epoch: Option<i32>,
+    pub(crate) leader_epoch: Option<LeaderEpoch>,
     pub(crate) metadata: String,
 }
 

@@ -119,7 +119,7 @@ fn partition_with_offset(partition: i32, committed: &CommittedOffset) -> OffsetF
     OffsetFetchResponsePartitions {
         partition_index: partition,
         committed_offset: committed.offset,
-        committed_leader_epoch: committed.leader_epoch.unwrap_or(-1),
+        committed_leader_epoch: committed.leader_epoch.map_or(-1, |epoch| epoch.0),
         metadata: Some(committed.metadata.clone()),
         error_code: ErrorCode::None.code(),
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dohle_model::{TopicName, Uuid};
+use dohle_model::{LeaderEpoch, TopicName, Uuid};
 use dohle_protocol::records::group::OffsetCommitValue;
 
 /// One committed offset.
@@ -12,7 +12,7 @@ pub(crate) struct CommittedOffset {
     /// The offset from which to resume.
     pub(crate) offset: i64,
     /// The leader epoch of the last record consumed (KIP-320).
-    pub(crate) leader_epoch: Option<i32>,
+    pub(crate) leader_epoch: Option<LeaderEpoch>,
     /// Metadata supplied by the client.
     pub(crate) metadata: String,
     /// When the offset was committed.
@@ -35,7 +35,7 @@ impl CommittedOffset {
     pub(crate) fn to_value(&self) -> OffsetCommitValue {
         OffsetCommitValue {
             offset: self.offset,
-            leader_epoch: self.leader_epoch.unwrap_or(-1),
+            leader_epoch: self.leader_epoch.map_or(-1, |epoch| epoch.0),
             metadata: self.metadata.clone(),
             commit_timestamp: self.commit_timestamp_ms,
             expire_timestamp: self.expire_timestamp_ms.unwrap_or(-1),
@@ -58,8 +58,8 @@ impl CommittedOffset {
 
 /// Converts a leader epoch of a request or record: -1 means none. Other negative numbers are kept as they are, as in
 /// Kafka.
-pub(crate) fn leader_epoch(number: i32) -> Option<i32> {
-    Some(number).filter(|epoch| *epoch != -1)
+pub(crate) fn leader_epoch(number: i32) -> Option<LeaderEpoch> {
+    (number != -1).then_some(LeaderEpoch(number))
 }
 
 /// The offsets of one group by topic name and partition. A topic without offsets has no entry.

@@ -7,7 +7,7 @@ mod uniform;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dohle_model::Uuid;
+use dohle_model::TopicId;
 
 use super::group::ConsumerGroup;
 use crate::cluster_view::ClusterView;
@@ -31,7 +31,7 @@ struct MemberSpec<'a> {
 /// Topics with the same subscribers. Most groups have one pool.
 struct TopicPool {
     /// Ids and numbers of partitions.
-    topics: Vec<(Uuid, i32)>,
+    topics: Vec<(TopicId, i32)>,
     /// Indexes of members, ascending. Never empty.
     subscribers: Vec<usize>,
 }
@@ -88,7 +88,7 @@ fn pools(group: &ConsumerGroup, cluster: &dyn ClusterView) -> Vec<TopicPool> {
     let mut topics_of_cohorts = BTreeMap::<_, Vec<_>>::new();
     for (name, cohorts) in cohorts_of_topic {
         if let Some(topic) = cluster.topic(name) {
-            topics_of_cohorts.entry(cohorts).or_default().push((topic.id.0, topic.partition_count));
+            topics_of_cohorts.entry(cohorts).or_default().push((topic.id, topic.partition_count));
         }
     }
     let members: Vec<_> = cohorts.values().collect();

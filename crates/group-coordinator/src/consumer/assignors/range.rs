@@ -1,5 +1,7 @@
 //! The assignor `range`: cuts each topic into consecutive ranges, for its subscribers in a fixed order.
 
+use dohle_model::PartitionIndex;
+
 use super::{MemberSpec, TopicPool};
 use crate::modern::partitions::Partitions;
 
@@ -13,7 +15,7 @@ pub(super) fn assign(members: &[MemberSpec<'_>], pools: &[TopicPool]) -> Vec<Par
             let mut numbers = 0..*count;
             for (place, index) in order.iter().enumerate().take(numbers.len()) {
                 let share = numbers.len().div_ceil(order.len() - place);
-                targets[*index].extend(numbers.by_ref().take(share).map(|number| (*topic, number)));
+                targets[*index].extend(numbers.by_ref().take(share).map(|number| (*topic, PartitionIndex(number))));
             }
         }
     }

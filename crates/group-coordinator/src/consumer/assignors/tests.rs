@@ -1,5 +1,6 @@
 //! Properties of the assignors, for random groups.
 
+use dohle_model::{PartitionIndex, Uuid};
 use dohle_seams::RandomnessExt as _;
 use dohle_seams::simulated::SeededRandomness;
 
@@ -13,9 +14,11 @@ fn random_group(seed: u64, is_homogeneous: bool) -> (Vec<TopicPool>, Vec<Partiti
     let veterans = 1 + below(previous.len());
     let mut pools = Vec::new();
     for pool in 0..if is_homogeneous { 1 } else { 4 } {
-        let topics = (0..3).take(1 + below(3)).map(|topic| (Uuid([3 * pool + topic; 16]), 1 + below(15) as i32));
+        let topics =
+            (0..3).take(1 + below(3)).map(|topic| (TopicId(Uuid([3 * pool + topic; 16])), 1 + below(15) as i32));
         let topics: Vec<_> = topics.collect();
-        for partition in topics.iter().flat_map(|(id, count)| (0..=*count).map(|number| (*id, number))) {
+        for partition in topics.iter().flat_map(|(id, count)| (0..=*count).map(|number| (*id, PartitionIndex(number))))
+        {
             if below(4) > 0 {
                 previous[below(veterans)].insert(partition);
             }
@@ -32,7 +35,7 @@ fn members(previous: &[Partitions]) -> Vec<MemberSpec<'_>> {
 }
 
 fn partitions_of(pool: &TopicPool) -> Partitions {
-    pool.topics.iter().flat_map(|(id, count)| (0..*count).map(|number| (*id, number))).collect()
+    pool.topics.iter().flat_map(|(id, count)| (0..*count).map(|number| (*id, PartitionIndex(number)))).collect()
 }
 
 #[test]
@@ -81,10 +84,10 @@ fn uniform_moves_as_few_partitions_as_possible() {
 
 #[test]
 fn range_joins_equal_numbers_and_orders_static_members_first() {
-    let (left, right, previous) = (Uuid([1; 16]), Uuid([2; 16]), Partitions::new());
+    let (left, right, previous) = (TopicId(Uuid([1; 16])), TopicId(Uuid([2; 16])), Partitions::new());
     let specs = [None, Some("b"), Some("a")].map(|instance_id| MemberSpec { instance_id, previous: &previous });
     let pool = TopicPool { topics: vec![(left, 7), (right, 7)], subscribers: vec![0, 1, 2] };
-    let expected =
-        [5..7, 3..5, 0..3].map(|numbers| numbers.flat_map(|it| [(left, it), (right, it)]).collect::<Partitions>());
+    let expected = [5..7, 3..5, 0..3]
+        .map(|numbers| numbers.map(PartitionIndex).flat_map(|it| [(left, it), (right, it)]).collect::<Partitions>());
     assert_eq!(range::assign(&specs, &[pool]), expected);
 }

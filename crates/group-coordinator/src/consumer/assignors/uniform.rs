@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dohle_model::Uuid;
+use dohle_model::{PartitionIndex, TopicId};
 
 use super::{MemberSpec, TopicPool};
 use crate::modern::partitions::Partitions;
@@ -14,7 +14,7 @@ use crate::modern::partitions::Partitions;
 const PASSES_MAX: usize = 32;
 
 /// The number of a partition, and its topic. In this order, a member gives away a part of each topic, not one topic as a whole.
-type PartitionKey = (i32, Uuid);
+type PartitionKey = (PartitionIndex, TopicId);
 
 /// The partitions of a pool.
 struct PoolAssignment<'a> {
@@ -59,7 +59,7 @@ fn keep_previous<'a>(
         for (topic, number) in member.previous {
             // A target that was only written in part may name a partition twice.
             if let Some((pool, taken)) = topics.get_mut(topic)
-                && let Some(is_taken @ false) = usize::try_from(*number).ok().and_then(|number| taken.get_mut(number))
+                && let Some(is_taken @ false) = usize::try_from(number.0).ok().and_then(|number| taken.get_mut(number))
                 && assignments[*pool].subscribers.binary_search(&index).is_ok()
             {
                 *is_taken = true;
@@ -70,7 +70,7 @@ fn keep_previous<'a>(
     }
     for (topic, (pool, taken)) in topics {
         let free = (0..).zip(taken).filter(|(_, is_taken)| !is_taken);
-        assignments[pool].free.extend(free.map(|(number, _)| (number, topic)));
+        assignments[pool].free.extend(free.map(|(number, _)| (PartitionIndex(number), topic)));
     }
     assignments.iter_mut().flat_map(|pool| pool.held.values_mut()).for_each(|slots| slots.sort_unstable());
     assignments

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dohle_coordinator_runtime::CoordinatorError;
+use dohle_model::PartitionIndex;
 use dohle_seams::RandomnessExt as _;
 use dohle_seams::simulated::SeededRandomness;
 
@@ -102,7 +103,8 @@ fn run(seed: u64) {
             || client.pattern.strip_suffix(".*").is_some_and(|it| name.starts_with(it))
     };
     let wanted = topics.iter().filter(|(name, ..)| clients.iter().any(|client| wants(client, name)));
-    let expected: Partitions = wanted.flat_map(|(_, id, count)| (0..*count).map(|number| (*id, number))).collect();
+    let expected: Partitions =
+        wanted.flat_map(|(_, id, count)| (0..*count).map(|number| (TopicId(*id), PartitionIndex(number)))).collect();
     assert_eq!(held_once(&clients, &machine, seed), expected, "seed {seed}");
 }
 

@@ -161,7 +161,7 @@ impl Client {
     }
 
     fn numbers(&self) -> Vec<i32> {
-        self.held.iter().map(|partition| partition.1).collect()
+        self.held.iter().map(|partition| partition.1.0).collect()
     }
 }
 
