@@ -4,6 +4,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.Collection;
 import java.util.List;
 import java.util.Optional;
 import java.util.regex.Pattern;
@@ -13,6 +14,9 @@ import java.util.regex.Pattern;
  * rule per line, and the first match applies. A rule has three fields, separated by tabs: the capability, a pattern for
  * the module and the invocation, and a pattern for the failure and the API keys of the requests sent. Lines that start
  * with {@code #} are comments.
+ *
+ * <p>A rule must not hide the next fault. So it may not match any failure whatever, and if it matches all tests of a
+ * class, it may not match a failure that many causes share.
  */
 final class Capabilities {
     private record Rule(String capability, Pattern test, Pattern failure) {}
@@ -20,23 +24,57 @@ final class Capabilities {
     /** The failure of a test that was not run, for rules that match on the test's name alone. */
     static final String NOT_RUN = "not run yet";
 
+    /** No test has this name, and no failure has this text. */
+    private static final String UNKNOWN = "qzj";
+    /** Failures that say nothing about their cause. */
+    private static final List<String> COMMON_FAILURES = List.of(
+        "timeout given up",
+        "failed AssertionFailedError: expected: <true> but was: <false>",
+        "failed AssertionFailedError: expected: <0> but was: <1>",
+        "failed AssertionFailedError: Condition not met within timeout 15000.",
+        "failed TimeoutException: Timed out waiting for a node assignment.",
+        "failed EOFException: null");
+
     private final List<Rule> rules = new ArrayList<>();
 
     /** Reads the rules in the suite's results folder. */
     static Capabilities recorded() throws IOException {
-        return new Capabilities(Recorded.folder().resolve("capabilities.tsv"));
+        return new Capabilities(Recorded.folder().resolve("capabilities.tsv"), Recorded.read(Peer.KAFKA).keySet());
     }
 
-    Capabilities(Path file) throws IOException {
+    /**
+     * Reads the rules for these tests.
+     *
+     * @throws IOException also if a line is malformed or matches too much
+     */
+    Capabilities(Path file, Collection<Result.Id> tests) throws IOException {
+        List<String> unknownTests = tests.stream()
+            .map(id -> name(new Result.Id(id.module(), id.type(), UNKNOWN, ""))).distinct().toList();
         for (String line : Files.readAllLines(file)) {
             if (!line.isBlank() && !line.startsWith("#")) {
                 String[] fields = line.split("\t");
                 if (fields.length != 3) {
                     throw new IOException(file + ": expected three fields: " + line);
                 }
-                rules.add(new Rule(fields[0], Pattern.compile(fields[1]), Pattern.compile(fields[2])));
+                Rule rule = new Rule(fields[0], Pattern.compile(fields[1]), Pattern.compile(fields[2]));
+                if (matchesFailure(rule, List.of("failed " + UNKNOWN, "timeout " + UNKNOWN))) {
+                    throw new IOException(file + ": name the failure, or the line excuses any: " + line);
+                }
+                if (matchesFailure(rule, COMMON_FAILURES) && unknownTests.stream().anyMatch(rule.test().asPredicate())) {
+                    throw new IOException(file + ": name the methods, or the line excuses a whole class: " + line);
+                }
+                rules.add(rule);
             }
         }
+    }
+
+    /** Whether a rule matches one of these failures in a test that has only sent Metadata and ApiVersions. */
+    private static boolean matchesFailure(Rule rule, List<String> failures) {
+        return failures.stream().map(failure -> failure + " apis=,3,18,").anyMatch(rule.failure().asPredicate());
+    }
+
+    private static String name(Result.Id id) {
+        return id.module() + " " + id;
     }
 
     /**
@@ -44,12 +82,16 @@ final class Capabilities {
      * minutes.
      */
     Optional<String> missing(Result.Id id) {
-        return missing(new Result(id, "-", Result.Outcome.NOT_RUN, 0, "", NOT_RUN));
+        return missing(id, new Result(id, "-", Result.Outcome.NOT_RUN, 0, "", NOT_RUN));
     }
 
-    /** What the test waits for; empty if no rule matches. */
-    Optional<String> missing(Result result) {
-        String test = result.id().module() + " " + result.id();
+    /**
+     * What a test waits for; empty if no rule matches.
+     *
+     * @param result that of the test, or of its method or class if these could not start
+     */
+    Optional<String> missing(Result.Id id, Result result) {
+        String test = name(id);
         String failure = result.outcome().label() + " " + result.reason() + " apis=," + result.apis() + ",";
         return rules.stream().filter(rule -> rule.test().matcher(test).find() && rule.failure().matcher(failure).find())
             .map(Rule::capability).findFirst();

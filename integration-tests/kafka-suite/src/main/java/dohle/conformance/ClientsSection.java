@@ -27,7 +27,7 @@ final class ClientsSection {
             ## Client families
 
             For every change, the project's own tests play these scenarios with each client library. All of them also pass over
-            `SASL_SSL` with SCRAM and over mutual TLS, with access rules: `make test FILTER="::secured-by --include-ignored"`.
+            `SASL_SSL` with SCRAM and over mutual TLS, with ACLs: `make test FILTER="::secured-by --include-ignored"`.
 
             """);
         text.append("| Scenario | ").append(String.join(" | ", families)).append(" |\n| --- |")

@@ -116,6 +116,6 @@ final class Standing {
             String missing = capabilities.missing(id).orElse(Capabilities.NOT_RUN);
             return new Gap(id, Optional.of(missing), Capabilities.NOT_RUN);
         }
-        return new Gap(id, capabilities.missing(onDohle), onDohle.outcome().label() + ": " + onDohle.reason());
+        return new Gap(id, capabilities.missing(id, onDohle), onDohle.outcome().label() + ": " + onDohle.reason());
     }
 }

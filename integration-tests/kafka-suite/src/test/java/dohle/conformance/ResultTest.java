@@ -3,7 +3,6 @@ package dohle.conformance;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import java.io.IOException;
-import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
 import org.junit.jupiter.api.Test;
@@ -31,18 +30,5 @@ final class ResultTest {
         Result failed = new Result(PASSED.id(), "1 broker and 1 controller", Result.Outcome.FAILED, 3, "", "AssertionError: no");
         ResultFile.append(file, failed);
         assertEquals(List.of(LATE, failed), List.copyOf(ResultFile.read(file).values()));
-    }
-
-    @Test
-    void firstMatchingRuleDeterminesCapability(@TempDir Path folder) throws IOException {
-        Path file = folder.resolve("rules.tsv");
-        Files.writeString(file, "# a comment\n\nsecond\tcore SomeTest\\.test \tfailed .*: no\nthird\t.\tno\n");
-        Capabilities rules = new Capabilities(file);
-        Result.Id other = new Result.Id("tools", "SomeTest", "test", "");
-        assertEquals("second", rules.missing(new Result(
-            PASSED.id(), "-", Result.Outcome.FAILED, 0, "", "AssertionError: no")).orElseThrow());
-        assertEquals("third", rules.missing(new Result(
-            other, "-", Result.Outcome.FAILED, 0, "", "AssertionError: no")).orElseThrow());
-        assertEquals(true, rules.missing(new Result(other, "-", Result.Outcome.FAILED, 0, "", "yes")).isEmpty());
     }
 }

@@ -24,7 +24,7 @@ final class StandingTest {
     }
 
     private static Capabilities capabilities(Path folder, String rules) throws IOException {
-        return new Capabilities(Files.writeString(folder.resolve("rules.tsv"), rules));
+        return new Capabilities(Files.writeString(folder.resolve("rules.tsv"), rules), List.of());
     }
 
     @Test
@@ -32,7 +32,7 @@ final class StandingTest {
         Standing standing = new Standing(
             all(result("first", Result.Outcome.PASSED, ""), result("second", Result.Outcome.PASSED, "")),
             all(result("*", Result.Outcome.TIMEOUT, "given up"), result("second", Result.Outcome.PASSED, "")),
-            capabilities(folder, "something\ttools SomeTest\\.\tgiven up\n"));
+            capabilities(folder, "something\ttools SomeTest\\.first\tgiven up\n"));
         assertEquals(new Standing.Count(2, 2, 1), standing.count("tools"));
         assertEquals(List.of("something"),
             standing.gaps("tools").stream().map(gap -> gap.waitsFor().orElseThrow()).toList());
@@ -54,7 +54,7 @@ final class StandingTest {
         Standing standing = new Standing(
             all(result("first", Result.Outcome.PASSED, ""), result("second", Result.Outcome.PASSED, "")),
             all(),
-            capabilities(folder, "something\ttools SomeTest\\.first\t.\n"));
+            capabilities(folder, "something\ttools SomeTest\\.first\t^not-run\n"));
         assertEquals(List.of("something", "not run yet"),
             standing.gaps("tools").stream().map(gap -> gap.waitsFor().orElseThrow()).toList());
     }
