@@ -23,6 +23,9 @@ pub const JVM_OPTIONS: [&str; 5] = [
     "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
 ];
 
+/// All warnings but those about the jars, and about deprecated calls: the same programs run with old and new clients.
+const WARNINGS: &str = "-Xlint:all,-classfile,-path,-deprecation,-removal";
+
 static FREE_JVMS: Mutex<usize> = Mutex::new(JVMS_AT_ONCE);
 static FREED: Condvar = Condvar::new();
 
@@ -80,14 +83,13 @@ pub fn jars(name: &str, pom: &Path, properties: &[String]) -> Result<PathBuf> {
 /// Compiles all `.java` files in `folders` against `jars`, into a folder of the cache.
 ///
 /// # Errors
-/// A file cannot be read or does not compile.
+/// A file cannot be read or does not compile without warnings.
 pub fn classes(name: &str, folders: &[PathBuf], jars: &Path) -> Result<PathBuf> {
     let sources = sources(folders, &[".java"])?;
     let where_jars_are = jars.display().to_string();
     made_once(name, &texts(&sources, &[&where_jars_are]), |folder| {
         let mut compiler = Command::new("javac");
-        // Some of these programs use deprecated calls on purpose.
-        compiler.args(["-Xlint:-options", "-nowarn", "-encoding", "UTF-8", "-d"]).arg(folder);
+        compiler.args([WARNINGS, "-Werror", "-proc:none", "-encoding", "UTF-8", "-d"]).arg(folder);
         compiler.arg("-cp").arg(jars.join("*")).args(sources.iter().map(|source| &source.path));
         run_to_end(compiler)
     })

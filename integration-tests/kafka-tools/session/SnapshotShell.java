@@ -23,7 +23,8 @@ public final class SnapshotShell {
         MetadataDelta delta = new MetadataDelta.Builder().build();
         for (var batch : MemoryRecords.readableRecords(ByteBuffer.wrap(Files.readAllBytes(Path.of(arguments[1])))).batches()) {
             if (!batch.isControlBatch()) {
-                batch.forEach(it -> delta.replay(MetadataRecordSerde.INSTANCE.read(new ByteBufferAccessor(it.value()), it.valueSize()).message()));
+                batch.forEach(it -> delta.replay(
+                    MetadataRecordSerde.INSTANCE.read(new ByteBufferAccessor(it.value()), it.valueSize()).message()));
             }
         }
         MetadataShellState state = new MetadataShellState();

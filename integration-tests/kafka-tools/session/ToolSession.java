@@ -21,6 +21,8 @@ import org.apache.kafka.common.utils.Exit;
 public final class ToolSession {
     /** Unwinds a tool that wants to end the JVM. */
     private static final class Ended extends Error {
+        private static final long serialVersionUID = 1;
+
         Ended() {
             super(null, null, false, false);
         }
