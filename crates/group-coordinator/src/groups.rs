@@ -85,9 +85,6 @@ impl Groups {
             group_state: group.state(),
             group_type: group.group_type().to_owned(),
         };
-        let mut groups: Vec<_> = self.iter().filter(is_listed).collect();
-        // The protocol leaves the order open, but a test of Kafka expects a consumer group before a classic one.
-        groups.sort_by_key(|group| matches!(group, Group::Classic(_)));
-        groups.into_iter().map(listed).collect()
+        self.iter().filter(is_listed).map(listed).collect()
     }
 }

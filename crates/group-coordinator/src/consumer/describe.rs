@@ -18,8 +18,7 @@ use crate::modern::partitions::{Partitions, by_topic};
 /// `GROUP_ID_NOT_FOUND`, also for a group of another kind.
 pub(crate) fn describe(groups: &Groups, context: &Context<'_>, group_id: String) -> Result<DescribedGroup, GroupError> {
     let group = ConsumerGroup::require(&group_id, groups.get(&group_id))?;
-    // The protocol leaves the order open, but a test of Kafka relies on that of its hash table.
-    let members = group.members.iter().rev().map(|(id, member)| Member {
+    let members = group.members.iter().map(|(id, member)| Member {
         member_id: id.as_ref().to_owned(),
         instance_id: member.instance_id.clone(),
         rack_id: member.rack_id.clone(),
