@@ -1,4 +1,4 @@
-//! Appends the tombstones that Apache Kafka needs to the partitions of `__consumer_offsets`: see [`Leftovers`].
+//! Appends the tombstones that Apache Kafka needs to the partitions of `__consumer_offsets`: see [`StaleRecords`].
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use dohle_config::{ServerConfig, TopicConfig};
-use dohle_group_coordinator::{Leftovers, RawRecord};
+use dohle_group_coordinator::{RawRecord, StaleRecords};
 use dohle_log::{LogDirectory, LogReader, OpenFiles, OpenOptions, PartitionLog, Waiting};
 use dohle_model::{Offset, TopicPartition};
 use dohle_protocol::record_batch::{BatchBuilder, BatchHeader, records};
@@ -31,8 +31,8 @@ pub(crate) fn remove(
     let Some(broker_epoch) = directory.clean_broker_epoch() else { return Ok(()) };
     for partition in directory.partitions()?.iter().filter(|it| it.topic.as_str() == "__consumer_offsets") {
         let mut log = open(disk, config, directory, partition).with_context(|| format!("cannot open {partition}"))?;
-        let leftovers = find(&log.reader()).with_context(|| format!("cannot read {partition}"))?;
-        let repairs: Vec<_> = leftovers.repairs().collect();
+        let stale_records = find(&log.reader()).with_context(|| format!("cannot read {partition}"))?;
+        let repairs: Vec<_> = stale_records.repairs().collect();
         // A write that is interrupted must lead to a recovery.
         if !repairs.is_empty() {
             directory.forget_clean_shutdown()?;
@@ -72,13 +72,13 @@ fn open(
     })?)
 }
 
-fn find(log: &LogReader) -> anyhow::Result<Leftovers> {
-    let mut leftovers = Leftovers::default();
+fn find(log: &LogReader) -> anyhow::Result<StaleRecords> {
+    let mut stale_records = StaleRecords::default();
     let mut next = log.log_start_offset();
     loop {
         let slice = log.read(next, READ_BYTES, log.log_end_offset(), true, Waiting::ForDisk)?;
         if slice.size_bytes == 0 {
-            return Ok(leftovers);
+            return Ok(stale_records);
         }
         let (start, mut bytes) = (next, Bytes::from(slice.file.read_region(slice.position, slice.size_bytes)?));
         while let Some(header) = BatchHeader::decode_complete(&bytes)? {
@@ -87,7 +87,7 @@ fn find(log: &LogReader) -> anyhow::Result<Leftovers> {
             // Transactions contain only offsets.
             if !header.is_transactional() {
                 for record in records(&batch)? {
-                    leftovers.note(&record.key.unwrap_or_default(), record.value.as_ref());
+                    stale_records.note(&record.key.unwrap_or_default(), record.value.as_ref());
                 }
             }
         }

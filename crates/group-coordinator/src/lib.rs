@@ -38,5 +38,5 @@ pub use cluster_view::{ClusterView, FixedCluster, KnownTopic, MetadataChange, To
 pub use config::{GroupCoordinatorConfig, GroupSettings, MigrationPolicy};
 pub use consumer::assignors::Assignor;
 pub use service::{GroupCoordinator, RequestInfo};
-pub use stale_records::{Leftovers, RawRecord};
+pub use stale_records::{RawRecord, StaleRecords};
 pub use summary::GroupSummary;

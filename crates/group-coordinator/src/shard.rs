@@ -21,7 +21,7 @@ use crate::modern::manager::ModernGroupManager;
 use crate::offsets::OffsetManager;
 use crate::offsets::expiry::schedule_expiry;
 use crate::records::GroupRecord;
-use crate::stale_records::Leftovers;
+use crate::stale_records::StaleRecords;
 use crate::summary::summarize;
 use crate::unserved::UnservedGroups;
 use crate::{classic, consumer};
@@ -40,7 +40,7 @@ struct ShardState {
     offsets: OffsetManager,
     consumer_groups: ModernGroupManager<ConsumerGroup>,
     /// Only filled while the log is loaded.
-    stale_records: Leftovers,
+    stale_records: StaleRecords,
     unserved: UnservedGroups,
 }
 

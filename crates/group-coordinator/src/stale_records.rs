@@ -57,9 +57,9 @@ impl Records {
 
 /// Finds the stale records in one partition of `__consumer_offsets`.
 #[derive(Debug, Default)]
-pub struct Leftovers(BTreeMap<String, Records>);
+pub struct StaleRecords(BTreeMap<String, Records>);
 
-impl Leftovers {
+impl StaleRecords {
     /// Takes note of the next record of the log. Offsets, unknown types and malformed keys are ignored.
     pub fn note(&mut self, key: &Bytes, value: Option<&Bytes>) {
         let Some(kind) = record_types_of(key) else { return };

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::records::GroupRecord;
-use crate::stale_records::{Leftovers, RawRecord};
+use crate::stale_records::{RawRecord, StaleRecords};
 
 /// The tombstones of each such group, by its id.
 #[derive(Debug, Default)]
 pub(crate) struct UnservedGroups(BTreeMap<String, Vec<RawRecord>>);
 
 impl UnservedGroups {
-    pub(crate) fn new(loaded: Leftovers) -> Self {
+    pub(crate) fn new(loaded: StaleRecords) -> Self {
         Self(loaded.into_unserved())
     }
 

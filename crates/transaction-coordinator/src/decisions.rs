@@ -2,17 +2,19 @@
 
 use dohle_protocol::ErrorCode;
 
-use crate::transaction::{EPOCH_PER_TRANSACTION, Partitions, ProducerEpoch, TransactionMetadata, TransactionState};
+use crate::transaction::{
+    EPOCH_PER_TRANSACTION, Partitions, ProducerIdAndEpoch, TransactionMetadata, TransactionState,
+};
 
 /// A request that may change the state of a transactional id.
 #[derive(Clone, Debug)]
 pub(crate) enum Operation {
     /// InitProducerId: a producer starts, or continues after an error.
-    InitProducerId { timeout_ms: i32, expected: Option<ProducerEpoch>, new_producer_id: Option<i64> },
+    InitProducerId { timeout_ms: i32, expected: Option<ProducerIdAndEpoch>, new_producer_id: Option<i64> },
     /// AddPartitionsToTxn and AddOffsetsToTxn.
-    AddPartitions { producer: ProducerEpoch, partitions: Partitions, client_version: i16 },
+    AddPartitions { producer: ProducerIdAndEpoch, partitions: Partitions, client_version: i16 },
     /// EndTxn.
-    EndTxn { producer: ProducerEpoch, is_commit: bool, client_version: i16, new_producer_id: Option<i64> },
+    EndTxn { producer: ProducerIdAndEpoch, is_commit: bool, client_version: i16, new_producer_id: Option<i64> },
 }
 
 /// The successful reply to an [`Operation`].
@@ -21,7 +23,7 @@ pub(crate) enum OperationResult {
     /// The operation needs a new producer id, and must be repeated with one.
     NeedsProducerId,
     /// The producer that may continue.
-    Producer(ProducerEpoch),
+    Producer(ProducerIdAndEpoch),
 }
 
 /// The decision about an [`Operation`].
@@ -37,7 +39,7 @@ pub(crate) enum Decision {
 }
 
 impl Decision {
-    fn unchanged(producer: ProducerEpoch) -> Self {
+    fn unchanged(producer: ProducerIdAndEpoch) -> Self {
         Self::Reply(OperationResult::Producer(producer), None)
     }
 
@@ -82,7 +84,7 @@ impl Operation {
 /// Checks that a producer is the current one of its transactional id.
 pub(crate) fn check(
     known: Option<&TransactionMetadata>,
-    producer: ProducerEpoch,
+    producer: ProducerIdAndEpoch,
 ) -> Result<&TransactionMetadata, ErrorCode> {
     match known {
         Some(known) if known.producer.id != producer.id => Err(ErrorCode::InvalidProducerIdMapping),
@@ -95,7 +97,7 @@ pub(crate) fn check(
 fn init_producer_id(
     known: &TransactionMetadata,
     timeout_ms: i32,
-    expected: Option<ProducerEpoch>,
+    expected: Option<ProducerIdAndEpoch>,
     new_producer_id: Option<i64>,
     feature_level: i16,
     now_ms: i64,
@@ -104,7 +106,7 @@ fn init_producer_id(
         return Decision::AwaitCompletion;
     }
     let current = known.producer;
-    let is_known = |expected: ProducerEpoch| {
+    let is_known = |expected: ProducerIdAndEpoch| {
         // The client may not have received the new id that follows the last epoch.
         expected.id == current.id || (expected.id == known.previous_producer_id && expected.is_exhausted())
     };
@@ -122,7 +124,7 @@ fn init_producer_id(
     let producer = match new_producer_id {
         _ if is_repeated && !current.is_reserved() => current,
         _ if !current.is_exhausted() => current.next(),
-        Some(id) => ProducerEpoch { id, epoch: 0 },
+        Some(id) => ProducerIdAndEpoch { id, epoch: 0 },
         None => return Decision::Reply(OperationResult::NeedsProducerId, None),
     };
     let last_epoch = expected.map_or(-1, |expected| expected.epoch);
@@ -132,7 +134,7 @@ fn init_producer_id(
 /// Ends a transaction of a client that uses the same epoch for all transactions.
 fn end_with_same_epoch(
     known: Option<&TransactionMetadata>,
-    producer: ProducerEpoch,
+    producer: ProducerIdAndEpoch,
     is_commit: bool,
     now_ms: i64,
 ) -> Decision {
@@ -154,7 +156,7 @@ fn end_with_same_epoch(
 /// Ends a transaction of a client that gets a new epoch for each one. A repeated request thus has the previous epoch.
 fn end(
     known: &TransactionMetadata,
-    producer: ProducerEpoch,
+    producer: ProducerIdAndEpoch,
     is_commit: bool,
     client_version: i16,
     new_producer_id: Option<i64>,

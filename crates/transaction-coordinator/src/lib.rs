@@ -23,4 +23,4 @@ mod transaction;
 pub use config::TransactionCoordinatorConfig;
 pub use markers::{MarkerLease, MarkerOutbox, OutgoingMarkers};
 pub use service::{ProducerIdSource, TransactionCoordinator, TransactionDependencies};
-pub use transaction::{Partitions, ProducerEpoch};
+pub use transaction::{Partitions, ProducerIdAndEpoch};

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use dohle_protocol::transactions::TransactionMarker;
 
-use crate::transaction::{Partitions, ProducerEpoch};
+use crate::transaction::{Partitions, ProducerIdAndEpoch};
 
 /// The right to write the markers of one transaction, which one coordinator has issued.
 ///
@@ -48,7 +48,7 @@ pub struct OutgoingMarkers {
     /// Ends when nobody needs the markers any more.
     pub lease: MarkerLease,
     /// The producer, with the epoch that the markers carry.
-    pub producer: ProducerEpoch,
+    pub producer: ProducerIdAndEpoch,
     /// The outcome, and the epoch of this coordinator.
     pub marker: TransactionMarker,
     /// The level of the feature `transaction.version` that the producer follows.

@@ -9,7 +9,7 @@ use dohle_protocol::records::transaction::transaction_log_value::PartitionsSchem
 use dohle_protocol::records::transaction::{TransactionLogKey, TransactionLogValue};
 use dohle_protocol::{DecodeError, Message, Reader, Writer};
 
-use crate::transaction::{ProducerEpoch, TransactionMetadata, TransactionState};
+use crate::transaction::{ProducerIdAndEpoch, TransactionMetadata, TransactionState};
 
 /// The version of the key.
 const KEY_VERSION: i16 = 0;
@@ -71,7 +71,7 @@ impl TransactionRecord {
         let state = state.ok_or(DecodeError::Malformed("the status of a transaction is unknown"))?;
         let partitions = value.transaction_partitions.unwrap_or_default().into_iter();
         let transaction = TransactionMetadata {
-            producer: ProducerEpoch { id: value.producer_id, epoch: value.producer_epoch },
+            producer: ProducerIdAndEpoch { id: value.producer_id, epoch: value.producer_epoch },
             previous_producer_id: value.previous_producer_id,
             next_producer_id: value.next_producer_id,
             last_epoch: -1,

@@ -24,7 +24,7 @@ use crate::decisions::{Operation, OperationResult};
 use crate::listing::ListFilter;
 use crate::markers::{MarkerOutbox, OutgoingMarkers};
 use crate::shard::{TransactionRequest, TransactionShard};
-use crate::transaction::{EPOCH_PER_TRANSACTION, Partitions, ProducerEpoch, TransactionState};
+use crate::transaction::{EPOCH_PER_TRANSACTION, Partitions, ProducerIdAndEpoch, TransactionState};
 
 /// The topic that stores the state of transactions.
 const TRANSACTION_TOPIC: &str = "__transaction_state";
@@ -149,7 +149,7 @@ impl TransactionCoordinator {
         &self,
         transactional_id: &str,
         operation: impl Fn(Option<i64>) -> Operation,
-    ) -> Result<ProducerEpoch, ErrorCode> {
+    ) -> Result<ProducerIdAndEpoch, ErrorCode> {
         if transactional_id.is_empty() {
             return Err(ErrorCode::InvalidRequest);
         }
@@ -174,7 +174,7 @@ impl TransactionCoordinator {
     ) -> InitProducerIdResponse {
         let timeout_ms = request.transaction_timeout_ms;
         let timeout_max = i32::try_from(self.0.config.timeout_max.as_millis()).unwrap_or(i32::MAX);
-        let expected = ProducerEpoch { id: request.producer_id, epoch: request.producer_epoch };
+        let expected = ProducerIdAndEpoch { id: request.producer_id, epoch: request.producer_epoch };
         let expected = Some(expected).filter(|expected| expected.id >= 0);
         let begun = if transactional_id.is_empty() {
             Err(ErrorCode::InvalidRequest)
@@ -211,7 +211,7 @@ impl TransactionCoordinator {
     pub async fn add_partitions(
         &self,
         transactional_id: &str,
-        producer: ProducerEpoch,
+        producer: ProducerIdAndEpoch,
         partitions: &Partitions,
         has_own_epoch: bool,
     ) -> Result<(), ErrorCode> {
@@ -227,7 +227,7 @@ impl TransactionCoordinator {
     pub async fn missing_partitions(
         &self,
         transactional_id: &str,
-        producer: ProducerEpoch,
+        producer: ProducerIdAndEpoch,
         partitions: Partitions,
     ) -> Result<Partitions, ErrorCode> {
         if transactional_id.is_empty() {
@@ -246,7 +246,7 @@ impl TransactionCoordinator {
     pub async fn end_transaction(&self, api_version: i16, request: &EndTxnRequest) -> EndTxnResponse {
         let has_own_epoch = api_version >= NEW_EPOCH_FROM;
         let client_version = if has_own_epoch { EPOCH_PER_TRANSACTION } else { 0 };
-        let producer = ProducerEpoch { id: request.producer_id, epoch: request.producer_epoch };
+        let producer = ProducerIdAndEpoch { id: request.producer_id, epoch: request.producer_epoch };
         let end = |new_producer_id| Operation::EndTxn {
             producer,
             is_commit: request.committed,

@@ -18,7 +18,7 @@ use crate::decisions::{Decision, Operation, OperationResult, check};
 use crate::listing::ListFilter;
 use crate::markers::{MarkerLease, MarkerLeaseOwner, MarkerOutbox, OutgoingMarkers};
 use crate::records::TransactionRecord;
-use crate::transaction::{Partitions, ProducerEpoch, TransactionMetadata, TransactionState};
+use crate::transaction::{Partitions, ProducerIdAndEpoch, TransactionMetadata, TransactionState};
 
 /// Answers an [`Operation`].
 pub(crate) type OperationResponder = Responder<Result<OperationResult, ErrorCode>>;
@@ -30,7 +30,7 @@ pub(crate) enum TransactionRequest {
     /// Asks whether partitions belong to a producer's open transaction. The reply has those that do not, or an error for all.
     Verify {
         transactional_id: Arc<str>,
-        producer: ProducerEpoch,
+        producer: ProducerIdAndEpoch,
         partitions: Partitions,
         responder: Responder<Result<Partitions, ErrorCode>>,
     },
@@ -315,7 +315,7 @@ impl TransactionShard {
     fn verify(
         &self,
         transactional_id: &str,
-        producer: ProducerEpoch,
+        producer: ProducerIdAndEpoch,
         mut partitions: Partitions,
     ) -> Result<Partitions, ErrorCode> {
         let known = check(self.transactions.get(transactional_id), producer)?;

@@ -12,14 +12,14 @@ pub(crate) const EPOCH_PER_TRANSACTION: i16 = 2;
 
 /// One instance of a producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ProducerEpoch {
+pub struct ProducerIdAndEpoch {
     /// The producer's id.
     pub id: i64,
     /// Its epoch.
     pub epoch: i16,
 }
 
-impl ProducerEpoch {
+impl ProducerIdAndEpoch {
     /// Whether the id has no further epoch for a client.
     pub(crate) fn is_exhausted(self) -> bool {
         self.epoch >= i16::MAX - 1
@@ -95,7 +95,7 @@ impl TransactionState {
 /// The state of a transactional id.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct TransactionMetadata {
-    pub(crate) producer: ProducerEpoch,
+    pub(crate) producer: ProducerIdAndEpoch,
     /// The producer id before the last step.
     pub(crate) previous_producer_id: i64,
     /// The producer id after the current transaction, if the epochs of this one are used up, otherwise -1.
@@ -116,7 +116,7 @@ impl TransactionMetadata {
     /// The state of a new transactional id.
     pub(crate) fn new(producer_id: i64, timeout_ms: i32, now_ms: i64) -> Self {
         Self {
-            producer: ProducerEpoch { id: producer_id, epoch: 0 },
+            producer: ProducerIdAndEpoch { id: producer_id, epoch: 0 },
             previous_producer_id: producer_id,
             next_producer_id: -1,
             last_epoch: -1,
@@ -136,7 +136,7 @@ impl TransactionMetadata {
     /// A new instance of the producer has started.
     pub(crate) fn begin_producer(
         &self,
-        producer: ProducerEpoch,
+        producer: ProducerIdAndEpoch,
         last_epoch: i16,
         timeout_ms: i32,
         now_ms: i64,
@@ -198,14 +198,14 @@ impl TransactionMetadata {
 
     /// Replaces a producer id whose reserved epoch has ended the last transaction.
     pub(crate) fn with_new_id(&self, id: i64, now_ms: i64) -> Self {
-        Self { producer: ProducerEpoch { id, epoch: 0 }, ..self.step(self.state, now_ms) }
+        Self { producer: ProducerIdAndEpoch { id, epoch: 0 }, ..self.step(self.state, now_ms) }
     }
 
     /// The producer after a decided transaction, as the client learns it at the decision.
-    pub(crate) fn producer_afterwards(&self) -> ProducerEpoch {
+    pub(crate) fn producer_afterwards(&self) -> ProducerIdAndEpoch {
         match self.next_producer_id {
             -1 => self.producer,
-            id => ProducerEpoch { id, epoch: 0 },
+            id => ProducerIdAndEpoch { id, epoch: 0 },
         }
     }
 

@@ -14,7 +14,7 @@ use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::transactions::TransactionCheck;
 use dohle_replication::Partition;
 use dohle_seams::OffloadExt;
-use dohle_transaction_coordinator::{Partitions, ProducerEpoch};
+use dohle_transaction_coordinator::{Partitions, ProducerIdAndEpoch};
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -63,7 +63,7 @@ pub(crate) async fn begin(
 pub(crate) async fn ask(
     broker: &Arc<BrokerState>,
     transactional_id: &str,
-    producer: ProducerEpoch,
+    producer: ProducerIdAndEpoch,
     partitions: &[TopicPartition],
     client: ClientKind,
 ) -> Vec<ErrorCode> {
@@ -135,7 +135,7 @@ impl TransactionInquiries {
         &self,
         coordinator: BrokerId,
         transactional_id: &str,
-        producer: ProducerEpoch,
+        producer: ProducerIdAndEpoch,
         partitions: Partitions,
         client: ClientKind,
     ) -> Result<BTreeMap<TopicPartition, ErrorCode>, ErrorCode> {

@@ -7,7 +7,7 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::transactions::TransactionCheck;
 use dohle_protocol::validation::ValidatedBatch;
 use dohle_replication::Partition;
-use dohle_transaction_coordinator::ProducerEpoch;
+use dohle_transaction_coordinator::ProducerIdAndEpoch;
 
 use crate::coordination::transaction_inquiries::{self, ClientKind};
 use crate::state::BrokerState;
@@ -20,7 +20,7 @@ const WRITES_ONLY_FROM: i16 = 12;
 /// The only producer of a request's transactional batches.
 pub(crate) struct TransactionalRequest {
     transactional_id: String,
-    producer: ProducerEpoch,
+    producer: ProducerIdAndEpoch,
     client: ClientKind,
 }
 
@@ -36,7 +36,7 @@ impl TransactionalRequest {
     ) -> Result<Option<Self>, ErrorCode> {
         let mut producers = batches
             .filter(|batch| batch.header.is_transactional())
-            .map(|batch| ProducerEpoch { id: batch.header.producer_id, epoch: batch.header.producer_epoch });
+            .map(|batch| ProducerIdAndEpoch { id: batch.header.producer_id, epoch: batch.header.producer_epoch });
         let Some(producer) = producers.next() else { return Ok(None) };
         let Some(transactional_id) = transactional_id else {
             return Err(ErrorCode::TransactionalIdAuthorizationFailed);

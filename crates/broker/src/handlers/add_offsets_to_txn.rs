@@ -3,7 +3,7 @@
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use dohle_security::Operation;
-use dohle_transaction_coordinator::{Partitions, ProducerEpoch};
+use dohle_transaction_coordinator::{Partitions, ProducerIdAndEpoch};
 
 use super::add_partitions_to_txn::for_version;
 use super::{Answer, RequestContext};
@@ -32,7 +32,7 @@ pub(crate) async fn handle(
     let coordinators = &context.broker.coordinators;
     let partition = coordinators.groups.partition_for(&request.group_id);
     let partitions = Partitions::from([(CONSUMER_OFFSETS.into(), [partition].into())]);
-    let producer = ProducerEpoch { id: request.producer_id, epoch: request.producer_epoch };
+    let producer = ProducerIdAndEpoch { id: request.producer_id, epoch: request.producer_epoch };
     let added = coordinators.transactions.add_partitions(&request.transactional_id, producer, &partitions, false).await;
     let error_code = for_version(added.err().unwrap_or(ErrorCode::None).code(), context.header.api_version);
     Answer::Now(AddOffsetsToTxnResponse { error_code, ..AddOffsetsToTxnResponse::default() })

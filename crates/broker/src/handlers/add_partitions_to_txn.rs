@@ -9,7 +9,7 @@ use dohle_protocol::messages::add_partitions_to_txn_response::{
 };
 use dohle_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 use dohle_security::Operation;
-use dohle_transaction_coordinator::{Partitions, ProducerEpoch};
+use dohle_transaction_coordinator::{Partitions, ProducerIdAndEpoch};
 use futures_util::future::join_all;
 
 use super::{Answer, RequestContext};
@@ -104,7 +104,7 @@ async fn add(
 ) -> AddPartitionsToTxnResult {
     let AddPartitionsToTxnTransaction { transactional_id, producer_id, producer_epoch, verify_only, topics } =
         transaction;
-    let producer = ProducerEpoch { id: producer_id, epoch: producer_epoch };
+    let producer = ProducerIdAndEpoch { id: producer_id, epoch: producer_epoch };
     let check = |topic: &AddPartitionsToTxnTopic, index: i32| {
         if sender == Sender::Client && TopicName::from(topic.name.as_str()).is_internal() {
             // Clients add the offsets of a group with AddOffsetsToTxn.

@@ -10,7 +10,7 @@ use dohle_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 use dohle_protocol::record_batch::{BatchBuilder, BatchHeader};
 use dohle_protocol::transactions::TransactionCheck;
 use dohle_security::Operation;
-use dohle_transaction_coordinator::ProducerEpoch;
+use dohle_transaction_coordinator::ProducerIdAndEpoch;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
@@ -88,7 +88,7 @@ async fn verify_transaction(
         ABORTABLE_FROM.. => ClientKind::AddsPartitions,
         _ => ClientKind::Old,
     };
-    let producer = ProducerEpoch { id: request.producer_id, epoch: request.producer_epoch };
+    let producer = ProducerIdAndEpoch { id: request.producer_id, epoch: request.producer_epoch };
     // The header of the batch that the group coordinator will write.
     let batch = BatchBuilder::default().producer(producer.id, producer.epoch, -1).transactional().build();
     let header = BatchHeader::decode(&batch).expect("built here");

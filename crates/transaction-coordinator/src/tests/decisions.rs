@@ -7,12 +7,12 @@ use dohle_protocol::ErrorCode;
 use super::machine::{ID, Machine, Writes, partitions, received};
 use crate::decisions::Operation;
 use crate::shard::TransactionRequest;
-use crate::transaction::{ProducerEpoch, TransactionState};
+use crate::transaction::{ProducerIdAndEpoch, TransactionState};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-fn producer(id: i64, epoch: i16) -> ProducerEpoch {
-    ProducerEpoch { id, epoch }
+fn producer(id: i64, epoch: i16) -> ProducerIdAndEpoch {
+    ProducerIdAndEpoch { id, epoch }
 }
 
 #[test]

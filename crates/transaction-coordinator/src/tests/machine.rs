@@ -19,7 +19,9 @@ use crate::decisions::{Operation, OperationResult};
 use crate::markers::{MarkerOutbox, OutgoingMarkers};
 use crate::records::TransactionRecord;
 use crate::shard::{StateWritten, TransactionRequest, TransactionShard, TransactionTimer};
-use crate::transaction::{EPOCH_PER_TRANSACTION, Partitions, ProducerEpoch, TransactionMetadata, TransactionState};
+use crate::transaction::{
+    EPOCH_PER_TRANSACTION, Partitions, ProducerIdAndEpoch, TransactionMetadata, TransactionState,
+};
 
 /// The transactional id for tests with a single one.
 pub(super) const ID: &str = "id";
@@ -201,7 +203,7 @@ impl Machine {
     pub(super) fn operate(
         &mut self,
         operation: impl Fn(Option<i64>) -> Operation,
-    ) -> Option<Result<ProducerEpoch, ErrorCode>> {
+    ) -> Option<Result<ProducerIdAndEpoch, ErrorCode>> {
         let mut new_producer_id = None;
         loop {
             let mut reply =
@@ -217,26 +219,29 @@ impl Machine {
         }
     }
 
-    pub(super) fn begin(&mut self, expected: Option<ProducerEpoch>) -> Option<Result<ProducerEpoch, ErrorCode>> {
+    pub(super) fn begin(
+        &mut self,
+        expected: Option<ProducerIdAndEpoch>,
+    ) -> Option<Result<ProducerIdAndEpoch, ErrorCode>> {
         self.operate(|new_producer_id| Operation::InitProducerId { timeout_ms: 60_000, expected, new_producer_id })
     }
 
     pub(super) fn add(
         &mut self,
-        producer: ProducerEpoch,
+        producer: ProducerIdAndEpoch,
         partition: i32,
         client_version: i16,
-    ) -> Option<Result<ProducerEpoch, ErrorCode>> {
+    ) -> Option<Result<ProducerIdAndEpoch, ErrorCode>> {
         let partitions = partitions(&[partition]);
         self.operate(|_| Operation::AddPartitions { producer, partitions: partitions.clone(), client_version })
     }
 
     pub(super) fn end(
         &mut self,
-        producer: ProducerEpoch,
+        producer: ProducerIdAndEpoch,
         is_commit: bool,
         client_version: i16,
-    ) -> Option<Result<ProducerEpoch, ErrorCode>> {
+    ) -> Option<Result<ProducerIdAndEpoch, ErrorCode>> {
         self.operate(|new_producer_id| Operation::EndTxn { producer, is_commit, client_version, new_producer_id })
     }
 

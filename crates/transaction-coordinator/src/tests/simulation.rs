@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use super::machine::{ID, Machine, Writes, partitions, received};
 use crate::markers::OutgoingMarkers;
 use crate::shard::TransactionRequest;
-use crate::transaction::{EPOCH_PER_TRANSACTION, ProducerEpoch, TransactionMetadata, TransactionState};
+use crate::transaction::{EPOCH_PER_TRANSACTION, ProducerIdAndEpoch, TransactionMetadata, TransactionState};
 
 /// The number of partitions to which clients write.
 const PARTITIONS: i32 = 3;
@@ -70,12 +70,12 @@ struct Partition {
 }
 
 impl Partition {
-    fn has_open_transaction(&self, producer: ProducerEpoch) -> bool {
+    fn has_open_transaction(&self, producer: ProducerIdAndEpoch) -> bool {
         self.writers.get(&producer.id).is_some_and(|known| known.epoch == producer.epoch && known.open.is_some())
     }
 
-    fn write(&mut self, producer: ProducerEpoch, number: Number) {
-        let ProducerEpoch { id, epoch } = producer;
+    fn write(&mut self, producer: ProducerIdAndEpoch, number: Number) {
+        let ProducerIdAndEpoch { id, epoch } = producer;
         let writer = self.writers.entry(id).or_insert(Writer { epoch, coordinator_epoch: -1, open: None });
         if epoch < writer.epoch {
             return;
@@ -87,7 +87,7 @@ impl Partition {
     }
 
     fn mark(&mut self, markers: &OutgoingMarkers) {
-        let OutgoingMarkers { producer: ProducerEpoch { id, epoch }, marker, transaction_version, .. } = markers;
+        let OutgoingMarkers { producer: ProducerIdAndEpoch { id, epoch }, marker, transaction_version, .. } = markers;
         let new = Writer { epoch: *epoch, coordinator_epoch: marker.coordinator_epoch, open: None };
         if let Some(known) = self.writers.get(id) {
             let is_strict = i16::from(*transaction_version) >= EPOCH_PER_TRANSACTION;
@@ -113,7 +113,7 @@ struct Client {
     /// The level of `transaction.version` that it follows.
     version: i16,
     /// What it knows about itself.
-    producer: Option<ProducerEpoch>,
+    producer: Option<ProducerIdAndEpoch>,
     transaction: Number,
     /// The partitions that it has added, if it does so itself.
     added: BTreeSet<i32>,
@@ -142,7 +142,7 @@ impl World {
     /// `epoch` is that of the producer before.
     fn new(feature_level: i16, versions: [i16; 2], epoch: i16) -> Self {
         let known = TransactionMetadata {
-            producer: ProducerEpoch { id: 50, epoch },
+            producer: ProducerIdAndEpoch { id: 50, epoch },
             ..TransactionMetadata::new(50, 60_000, 0)
         };
         let client = |version: i16| Client {
@@ -194,7 +194,7 @@ impl World {
         self.clients.iter_mut().for_each(|client| client.may_be_late = true);
     }
 
-    fn next_transaction(&mut self, client: usize, producer: ProducerEpoch) {
+    fn next_transaction(&mut self, client: usize, producer: ProducerIdAndEpoch) {
         assert!(producer.epoch < i16::MAX, "this epoch is reserved");
         self.last_transaction += 1;
         let client = &mut self.clients[client];

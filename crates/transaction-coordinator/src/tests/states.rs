@@ -4,17 +4,17 @@ use dohle_protocol::ErrorCode;
 
 use super::machine::partitions;
 use crate::decisions::{Decision, Operation, OperationResult};
-use crate::transaction::{ProducerEpoch, TransactionMetadata, TransactionState};
+use crate::transaction::{ProducerIdAndEpoch, TransactionMetadata, TransactionState};
 
 const ID: i64 = 7;
 const SPARE_ID: i64 = 8;
-const CURRENT: ProducerEpoch = ProducerEpoch { id: ID, epoch: 5 };
-const PREVIOUS: ProducerEpoch = ProducerEpoch { id: ID, epoch: 4 };
-const OLDER: ProducerEpoch = ProducerEpoch { id: ID, epoch: 3 };
-const NEWER: ProducerEpoch = ProducerEpoch { id: ID, epoch: 6 };
-const OTHER: ProducerEpoch = ProducerEpoch { id: 6, epoch: 5 };
+const CURRENT: ProducerIdAndEpoch = ProducerIdAndEpoch { id: ID, epoch: 5 };
+const PREVIOUS: ProducerIdAndEpoch = ProducerIdAndEpoch { id: ID, epoch: 4 };
+const OLDER: ProducerIdAndEpoch = ProducerIdAndEpoch { id: ID, epoch: 3 };
+const NEWER: ProducerIdAndEpoch = ProducerIdAndEpoch { id: ID, epoch: 6 };
+const OTHER: ProducerIdAndEpoch = ProducerIdAndEpoch { id: 6, epoch: 5 };
 
-fn known(state: TransactionState, producer: ProducerEpoch) -> TransactionMetadata {
+fn known(state: TransactionState, producer: ProducerIdAndEpoch) -> TransactionMetadata {
     TransactionMetadata {
         producer,
         last_epoch: producer.epoch - 1,
@@ -24,15 +24,15 @@ fn known(state: TransactionState, producer: ProducerEpoch) -> TransactionMetadat
     }
 }
 
-fn end(producer: ProducerEpoch, is_commit: bool, client_version: i16) -> Operation {
+fn end(producer: ProducerIdAndEpoch, is_commit: bool, client_version: i16) -> Operation {
     Operation::EndTxn { producer, is_commit, client_version, new_producer_id: None }
 }
 
-fn add(producer: ProducerEpoch) -> Operation {
+fn add(producer: ProducerIdAndEpoch) -> Operation {
     Operation::AddPartitions { producer, partitions: partitions(&[1, 2]), client_version: 2 }
 }
 
-fn begin(expected: Option<ProducerEpoch>) -> Operation {
+fn begin(expected: Option<ProducerIdAndEpoch>) -> Operation {
     Operation::InitProducerId { timeout_ms: 1000, expected, new_producer_id: None }
 }
 
@@ -122,7 +122,7 @@ fn unknown_ids_begin_with_a_new_producer_id() {
 fn rotate(known: &TransactionMetadata, request: impl Fn(Option<i64>) -> Operation) -> TransactionMetadata {
     assert_eq!(outcome(request(None).decide(Some(known), 2, 0)), "new id");
     match request(Some(SPARE_ID)).decide(Some(known), 2, 0) {
-        Decision::Reply(OperationResult::Producer(ProducerEpoch { id: SPARE_ID, epoch: 0 }), Some(next)) => next,
+        Decision::Reply(OperationResult::Producer(ProducerIdAndEpoch { id: SPARE_ID, epoch: 0 }), Some(next)) => next,
         other => panic!("{other:?}"),
     }
 }
@@ -130,7 +130,7 @@ fn rotate(known: &TransactionMetadata, request: impl Fn(Option<i64>) -> Operatio
 /// Clients never get the highest epoch. It serves to end the transaction of the one before.
 #[test]
 fn new_id_follows_the_last_epoch() {
-    let last = ProducerEpoch { id: ID, epoch: i16::MAX - 1 };
+    let last = ProducerIdAndEpoch { id: ID, epoch: i16::MAX - 1 };
     let end_last = |is_commit| {
         move |new_producer_id| Operation::EndTxn { producer: last, is_commit, client_version: 2, new_producer_id }
     };
@@ -139,9 +139,9 @@ fn new_id_follows_the_last_epoch() {
     let open = known(TransactionState::Ongoing, last);
     for is_commit in [true, false] {
         let decided = rotate(&open, end_last(is_commit));
-        assert_eq!(decided.producer, ProducerEpoch { id: ID, epoch: i16::MAX }, "for the markers");
+        assert_eq!(decided.producer, ProducerIdAndEpoch { id: ID, epoch: i16::MAX }, "for the markers");
         let complete = decided.completed(0);
-        assert_eq!(complete.producer, ProducerEpoch { id: SPARE_ID, epoch: 0 });
+        assert_eq!(complete.producer, ProducerIdAndEpoch { id: SPARE_ID, epoch: 0 });
         assert_eq!(outcome(end_last(is_commit)(None).decide(Some(&complete), 2, 0)), "epoch 0");
         assert_eq!(outcome(end_last(!is_commit)(None).decide(Some(&complete), 2, 0)), "bad state");
         assert_eq!(outcome(continued(None).decide(Some(&complete), 2, 0)), "Empty 0");

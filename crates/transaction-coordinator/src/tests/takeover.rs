@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::machine::{ID, Outbox, partitions};
 use crate::{
-    MarkerOutbox, OutgoingMarkers, ProducerEpoch, ProducerIdSource, TransactionCoordinator,
+    MarkerOutbox, OutgoingMarkers, ProducerIdAndEpoch, ProducerIdSource, TransactionCoordinator,
     TransactionCoordinatorConfig, TransactionDependencies,
 };
 
@@ -43,7 +43,7 @@ async fn commit(coordinator: &TransactionCoordinator) {
     let producer = loop {
         let response = coordinator.init_producer_id(ID, &request).await;
         if response.error_code == 0 {
-            break ProducerEpoch { id: response.producer_id, epoch: response.producer_epoch };
+            break ProducerIdAndEpoch { id: response.producer_id, epoch: response.producer_epoch };
         }
         sleep(Duration::from_millis(1)).await;
     };
