@@ -42,10 +42,10 @@ impl Session {
         self.ends_at.is_some()
     }
 
-    /// Whether the session has ended, so that requests may not be served any more.
+    /// Whether the session has ended at `now`, so that requests may not be served any more.
     #[must_use]
-    pub fn has_ended(&self) -> bool {
-        self.ends_at.is_some_and(|end| end <= Instant::now())
+    pub fn has_ended(&self, now: Instant) -> bool {
+        self.ends_at.is_some_and(|end| end <= now)
     }
 }
 
@@ -59,9 +59,9 @@ mod tests {
     fn session_ends_at_its_time() {
         let now = Instant::now();
         let alice = Principal::new(Principal::USER, "alice");
-        assert!(Session::until(alice.clone(), now).has_ended());
-        assert!(!Session::until(alice, now + Duration::from_secs(60)).has_ended());
-        assert!(!Session::anonymous().has_ended());
+        assert!(Session::until(alice.clone(), now).has_ended(now));
+        assert!(!Session::until(alice, now + Duration::from_secs(60)).has_ended(now));
+        assert!(!Session::anonymous().has_ended(now));
         assert_eq!(Session::anonymous().principal().to_string(), "User:ANONYMOUS");
     }
 }

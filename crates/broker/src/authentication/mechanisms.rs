@@ -1,135 +1,195 @@
-//! The SASL mechanisms of listeners: their settings, and their answers to the tokens of clients.
+//! The SASL mechanisms of listeners: they check the tokens of clients. Credentials and randomness are passed in.
 
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
-use dohle_oauth::{Bearer, OAuthContext, Rejection, Settings, Validator};
+use dohle_oauth::{Bearer, OAuthContext, Rejection, Validator};
 use dohle_seams::Randomness;
-use dohle_security::jaas::{LoginModule, parse_module};
+use dohle_security::jaas::LoginModule;
 use dohle_security::scram::{ScramError, ScramHash, ScramKeys, ScramServer};
+use dohle_security::{Principal, SaslMechanism};
 
-use crate::authentication::empty_passwords::EmptyPasswords;
-use crate::authentication::scram_users::ScramUsers;
+use super::empty_passwords::EmptyPasswords;
+use super::settings::{SaslConfigError, login_module, with_oauth_settings};
 
-const PLAIN: &str = "PLAIN";
+/// The SCRAM credentials of a cluster.
+pub(super) trait ScramCredentials: Sync {
+    /// Returns the keys of a user, or `None` if it has none for this mechanism.
+    fn find(&self, user: &str, hash: ScramHash) -> Option<ScramKeys>;
 
-/// The state of a login between two steps.
+    /// Returns the keys to show if the user does not exist.
+    fn decoy(&self, user: &str, hash: ScramHash) -> ScramKeys;
+
+    /// The source of decoys, which all nodes share and strangers do not know.
+    fn secret(&self) -> &[u8];
+}
+
+/// What a mechanism remembers between two tokens.
 #[derive(Debug)]
 pub(super) enum Exchange {
-    Scram(ScramServer),
-    /// The verdict about the bearer token that has just arrived.
-    Judged(Result<Bearer, Rejection>),
-    /// The client has to acknowledge this status of its bearer token.
-    Rejected(String),
+    /// The client has to prove its password.
+    Scram(Box<ScramServer>),
+    /// The client has to acknowledge this status of its bearer token, after which the login fails.
+    InvalidBearerToken(String),
 }
 
 /// The result of one token.
-pub(super) enum Step {
-    /// Another one must follow.
-    Challenge(Vec<u8>, Box<Exchange>),
-    /// The client is this user, for as long as its credentials last.
-    Known { user: String, response: Vec<u8>, lifetime: Option<Duration> },
-    /// The credentials cannot be checked now. Clients give up after a refusal, but not after a closed connection.
-    Undecided,
-    /// Wrong credentials, with the message for the client.
-    Refused(String),
+#[derive(Debug)]
+pub(super) enum Evaluation {
+    /// The client must answer this token with another one.
+    Challenge(Vec<u8>, Exchange),
+    /// The client is this principal, for the lifetime of its credentials if they expire. It gets a last token.
+    Success { principal: Principal, token: Vec<u8>, lifetime: Option<Duration> },
+    /// The credentials are wrong. The message is for the client.
+    Failure(String),
+    /// The credentials cannot be checked now.
+    Unavailable,
 }
 
-/// A setting with which nobody could log in.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct SaslConfigError(pub(crate) String);
+impl Evaluation {
+    fn user(name: &str, token: Vec<u8>, lifetime: Option<Duration>) -> Self {
+        Self::Success { principal: Principal::new(Principal::USER, name), token, lifetime }
+    }
+}
 
-/// A mechanism that a listener offers.
+/// A mechanism that a listener has enabled.
 #[derive(Debug)]
 pub(super) enum Mechanism {
     /// The users are in the settings.
     Plain(LoginModule),
-    /// The users are in the metadata. The account with which this node itself logs in counts, too, unless they have one of this name,
-    /// with whichever mechanism.
-    Scram(ScramHash, Option<(String, ScramKeys)>, EmptyPasswords),
+    /// The users are in the metadata.
+    Scram(ScramMechanism),
     /// An issuer of tokens vouches for the users.
-    Bearer(Validator),
+    OAuthBearer(Validator),
+}
+
+/// SCRAM with one hash function.
+#[derive(Debug)]
+pub(super) struct ScramMechanism {
+    hash: ScramHash,
+    /// The account with which this node itself logs in. It counts unless the metadata has a user of this name, with any mechanism.
+    own_account: Option<(String, ScramKeys)>,
+    empty_passwords: EmptyPasswords,
 }
 
 impl Mechanism {
-    pub(super) fn name(&self) -> &'static str {
-        match self {
-            Self::Plain(_) => PLAIN,
-            Self::Bearer(_) => dohle_oauth::MECHANISM,
-            Self::Scram(hash, ..) => hash.mechanism(),
+    /// Reads the settings of a mechanism on a listener.
+    ///
+    /// # Errors
+    /// If nobody could log in with them.
+    pub(super) fn new(
+        mechanism: SaslMechanism,
+        config: &ServerConfig,
+        listener: &str,
+        users: &dyn ScramCredentials,
+        oauth: &OAuthContext,
+    ) -> Result<Self, SaslConfigError> {
+        let name = mechanism.name();
+        match mechanism {
+            SaslMechanism::OAuthBearer => {
+                with_oauth_settings(config, listener, |settings| Validator::start(settings, oauth))
+                    .map(Self::OAuthBearer)
+            }
+            SaslMechanism::Plain => {
+                let module = login_module(config, listener, name)?;
+                module.users_without_password().for_each(|user| warn_of_empty_password(listener, name, user));
+                Ok(Self::Plain(module))
+            }
+            SaslMechanism::Scram(hash) => {
+                // A server needs no account of its own.
+                let module = login_module(config, listener, name).ok();
+                let mut own_account = module.as_ref().and_then(LoginModule::login);
+                if let Some((user, _)) = own_account.take_if(|(_, password)| password.is_empty()) {
+                    warn_of_empty_password(listener, name, user);
+                }
+                Ok(Self::Scram(ScramMechanism::new(hash, own_account, users)))
+            }
         }
     }
 
-    /// The keys with which a user may log in now.
-    fn scram_keys(&self, user: &str, users: &ScramUsers) -> Option<ScramKeys> {
-        let Self::Scram(hash, own, _) = self else { return None };
-        let is_unknown = || ScramHash::ALL.into_iter().all(|hash| users.find(user, hash).is_none());
-        let own = own.as_ref().filter(|(name, _)| name == user && is_unknown());
-        users.find(user, *hash).or_else(|| own.map(|(_, keys)| keys.clone()))
-    }
-
-    /// Whether a user gets in who has proven to know the password of `keys`. The client decides when it sends its proof, so the password
-    /// may have been replaced or removed since the challenge.
-    fn accepts(&self, user: &str, keys: &ScramKeys, users: &ScramUsers) -> bool {
-        let Self::Scram(hash, _, empty_passwords) = self else { return false };
-        self.scram_keys(user, users).as_ref() == Some(keys) && !empty_passwords.includes(user, *hash, keys)
-    }
-
-    pub(super) fn step(
+    /// Checks the next token of a client. `exchange` is `None` for its first one. Only OAUTHBEARER may wait, for the keys of an issuer.
+    pub(super) async fn evaluate(
         &self,
-        exchange: Option<Box<Exchange>>,
+        exchange: Option<Exchange>,
         token: &[u8],
-        users: &ScramUsers,
+        users: &dyn ScramCredentials,
         randomness: &dyn Randomness,
-    ) -> Step {
-        let known = |user, response| Step::Known { user, response, lifetime: None };
-        let result = match (self, exchange.map(|exchange| *exchange)) {
-            (_, Some(Exchange::Judged(verdict))) => return after_verdict(verdict),
-            (_, Some(Exchange::Rejected(status))) => return Step::Refused(status),
-            (Self::Bearer(_), None) => return Step::Undecided,
-            (Self::Plain(users), None) => {
-                let refused = |why| Step::Refused(format!("Authentication failed: {why}"));
-                return plain(users, token).map_or_else(refused, |user| known(user, Vec::new()));
-            }
-            (_, Some(Exchange::Scram(exchange))) => {
-                let keys = exchange.keys().clone();
-                exchange.finish(token).and_then(|(user, response)| match self.accepts(&user, &keys, users) {
-                    true => Ok(known(user, response)),
-                    false => Err(ScramError::InvalidCredentials),
-                })
-            }
-            (Self::Scram(hash, ..), None) => {
-                let keys_of = |user: &str| {
-                    // Made for every user, so that the time reveals nothing either.
-                    let decoy = users.decoy(user, *hash);
-                    Some(self.scram_keys(user, users).unwrap_or(decoy))
-                };
-                ScramServer::begin(*hash, token, &nonce(randomness), users.secret(), keys_of)
-                    .map(|(exchange, challenge)| Step::Challenge(challenge, Box::new(Exchange::Scram(exchange))))
-            }
-        };
-        result.unwrap_or_else(|error| {
-            tracing::debug!(%error, "a login failed");
-            Step::Refused(format!(
-                "Authentication failed during authentication due to invalid credentials with SASL mechanism {}",
-                self.name()
-            ))
-        })
+    ) -> Evaluation {
+        match (self, exchange) {
+            (Self::Plain(module), _) => match plain(module, token) {
+                Ok(user) => Evaluation::user(&user, Vec::new(), None),
+                Err(reason) => Evaluation::Failure(format!("Authentication failed: {reason}")),
+            },
+            (Self::Scram(scram), Some(Exchange::Scram(server))) => scram.finish(*server, token, users),
+            (Self::Scram(scram), _) => scram.begin(token, users, randomness),
+            (Self::OAuthBearer(_), Some(Exchange::InvalidBearerToken(status))) => Evaluation::Failure(status),
+            (Self::OAuthBearer(validator), _) => bearer(validator.validate(token).await),
+        }
     }
 }
 
-fn after_verdict(verdict: Result<Bearer, Rejection>) -> Step {
-    match verdict {
-        Ok(Bearer { user, lifetime }) => Step::Known { user, response: Vec::new(), lifetime: Some(lifetime) },
+impl ScramMechanism {
+    fn new(hash: ScramHash, own_account: Option<(&str, &str)>, users: &dyn ScramCredentials) -> Self {
+        let own_account = own_account.map(|(user, password)| {
+            let ScramKeys { salt, iterations, .. } = ScramKeys::decoy(hash, users.secret(), user, &[]);
+            (user.to_owned(), hash.keys(&hash.salted_password(password, &salt, iterations), &salt, iterations))
+        });
+        Self { hash, own_account, empty_passwords: EmptyPasswords::default() }
+    }
+
+    /// The keys with which a user may log in now.
+    fn keys(&self, user: &str, users: &dyn ScramCredentials) -> Option<ScramKeys> {
+        let is_unknown = || ScramHash::ALL.into_iter().all(|hash| users.find(user, hash).is_none());
+        let own_account = self.own_account.as_ref().filter(|(name, _)| name == user && is_unknown());
+        users.find(user, self.hash).or_else(|| own_account.map(|(_, keys)| keys.clone()))
+    }
+
+    fn begin(&self, token: &[u8], users: &dyn ScramCredentials, randomness: &dyn Randomness) -> Evaluation {
+        let keys_of = |user: &str| {
+            // Every user gets a decoy, so that the time does not reveal who exists.
+            let decoy = users.decoy(user, self.hash);
+            Some(self.keys(user, users).unwrap_or(decoy))
+        };
+        match ScramServer::begin(self.hash, token, &nonce(randomness), users.secret(), keys_of) {
+            Ok((server, challenge)) => Evaluation::Challenge(challenge, Exchange::Scram(Box::new(server))),
+            Err(error) => self.failure(&error),
+        }
+    }
+
+    fn finish(&self, server: ScramServer, token: &[u8], users: &dyn ScramCredentials) -> Evaluation {
+        let keys = server.keys().clone();
+        // The client decides when it sends its proof, so the password may have been replaced or removed since the challenge.
+        let is_valid = |user: &str| {
+            self.keys(user, users).as_ref() == Some(&keys) && !self.empty_passwords.includes(user, self.hash, &keys)
+        };
+        match server.finish(token) {
+            Ok((user, signature)) if is_valid(&user) => Evaluation::user(&user, signature, None),
+            Ok(_) => self.failure(&ScramError::InvalidCredentials),
+            Err(error) => self.failure(&error),
+        }
+    }
+
+    /// The client gets the same message for every error.
+    fn failure(&self, error: &ScramError) -> Evaluation {
+        tracing::debug!(%error, "a login failed");
+        Evaluation::Failure(format!(
+            "Authentication failed during authentication due to invalid credentials with SASL mechanism {}",
+            self.hash.mechanism()
+        ))
+    }
+}
+
+fn bearer(validation: Result<Bearer, Rejection>) -> Evaluation {
+    match validation {
+        Ok(Bearer { user, lifetime }) => Evaluation::user(&user, Vec::new(), Some(lifetime)),
         Err(Rejection::Invalid { status, reason }) => {
             tracing::info!(reason, "refusing a token");
-            Step::Challenge(status.clone().into_bytes(), Box::new(Exchange::Rejected(status)))
+            Evaluation::Challenge(status.clone().into_bytes(), Exchange::InvalidBearerToken(status))
         }
         Err(Rejection::Undecided(reason)) => {
             tracing::info!(reason, "cannot validate a token");
-            Step::Undecided
+            Evaluation::Unavailable
         }
     }
 }
@@ -160,67 +220,6 @@ pub(crate) fn nonce(randomness: &dyn Randomness) -> String {
     })
 }
 
-/// The login module of a mechanism on a listener.
-pub(crate) fn login_module(
-    config: &ServerConfig,
-    listener: &str,
-    mechanism: &str,
-) -> Result<LoginModule, SaslConfigError> {
-    let property =
-        format!("listener.name.{}.{}.sasl.jaas.config", listener.to_ascii_lowercase(), mechanism.to_ascii_lowercase());
-    let text = config
-        .jaas_of_listener(listener, mechanism)
-        .ok_or_else(|| SaslConfigError(format!("listener {listener} uses {mechanism}, but {property} is missing")))?;
-    parse_module(text).map_err(|error| SaslConfigError(format!("{property}: {error}")))
-}
-
-/// Reads the settings of OAUTHBEARER on a listener.
-pub(crate) fn with_oauth_settings<T>(
-    config: &ServerConfig,
-    listener: &str,
-    read: impl FnOnce(&Settings<'_>) -> Result<T, String>,
-) -> Result<T, SaslConfigError> {
-    let module = login_module(config, listener, dohle_oauth::MECHANISM)?;
-    let property = |name: &str| config.text_of_mechanism(listener, dohle_oauth::MECHANISM, name);
-    read(&Settings { property: &property, module: &module }).map_err(|error| {
-        SaslConfigError(format!("listener.name.{}.oauthbearer: {error}", listener.to_ascii_lowercase()))
-    })
-}
-
-pub(super) fn mechanism(
-    config: &ServerConfig,
-    listener: &str,
-    name: &str,
-    users: &ScramUsers,
-    oauth: &OAuthContext,
-) -> Result<Mechanism, SaslConfigError> {
-    if name == dohle_oauth::MECHANISM {
-        return with_oauth_settings(config, listener, |it| Validator::start(it, oauth)).map(Mechanism::Bearer);
-    }
-    if name == PLAIN {
-        let module = login_module(config, listener, name)?;
-        module.users_without_password().for_each(|user| warn_of_empty_password(listener, name, user));
-        return Ok(Mechanism::Plain(module));
-    }
-    let Some(hash) = ScramHash::from_mechanism(name) else {
-        return Err(SaslConfigError(format!(
-            "listener {listener}: the SASL mechanism {name} is not supported. Set sasl.enabled.mechanisms to SCRAM-SHA-512, \
-             SCRAM-SHA-256, PLAIN or OAUTHBEARER"
-        )));
-    };
-    // A server needs no account of its own.
-    let own = login_module(config, listener, name).ok();
-    let mut own = own.as_ref().and_then(LoginModule::login);
-    if let Some((user, _)) = own.take_if(|(_, password)| password.is_empty()) {
-        warn_of_empty_password(listener, name, user);
-    }
-    let own = own.map(|(user, password)| {
-        let ScramKeys { salt, iterations, .. } = ScramKeys::decoy(hash, users.secret(), user, &[]);
-        (user.to_owned(), hash.keys(&hash.salted_password(password, &salt, iterations), &salt, iterations))
-    });
-    Ok(Mechanism::Scram(hash, own, EmptyPasswords::default()))
-}
-
 fn warn_of_empty_password(listener: &str, mechanism: &str, user: &str) {
     tracing::warn!(
         listener,
@@ -228,4 +227,88 @@ fn warn_of_empty_password(listener: &str, mechanism: &str, user: &str) {
         user,
         "the login settings have an empty password, with which nobody can log in"
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use dohle_seams::live::LiveRandomness;
+    use dohle_security::jaas::parse_module;
+    use dohle_security::login::Account;
+    use dohle_security::scram::ITERATIONS_MIN;
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    const HASH: ScramHash = ScramHash::Sha256;
+
+    /// The only user is alice, with this password if she has one.
+    struct Alice(Option<&'static str>);
+
+    impl ScramCredentials for Alice {
+        fn find(&self, user: &str, hash: ScramHash) -> Option<ScramKeys> {
+            let password = self.0.filter(|_| user == "alice")?;
+            Some(hash.keys(&hash.salted_password(password, b"salt", ITERATIONS_MIN), b"salt", ITERATIONS_MIN))
+        }
+
+        fn decoy(&self, user: &str, hash: ScramHash) -> ScramKeys {
+            ScramKeys::decoy(hash, self.secret(), user, &[])
+        }
+
+        fn secret(&self) -> &[u8] {
+            b"secret"
+        }
+    }
+
+    fn evaluate(mechanism: &Mechanism, exchange: Option<Exchange>, token: &[u8], users: &Alice) -> Evaluation {
+        mechanism.evaluate(exchange, token, users, &LiveRandomness).now_or_never().unwrap()
+    }
+
+    /// Returns the principal or the error message.
+    fn text(evaluation: Evaluation) -> String {
+        match evaluation {
+            Evaluation::Success { principal, .. } => principal.to_string(),
+            Evaluation::Failure(message) => message,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn plain_accepts_only_a_user_who_acts_for_itself() {
+        let mechanism = Mechanism::Plain(parse_module("Module required user_alice=pencil;").unwrap());
+        for (token, expected) in [
+            ("\0alice\0pencil", "User:alice"),
+            ("alice\0alice\0pencil", "User:alice"),
+            ("bob\0alice\0pencil", "different from username"),
+            ("\0alice\0pen", "Invalid username or password"),
+            ("\0alice\0", "password not specified"),
+            ("alice", "Invalid username or password"),
+        ] {
+            let found = text(evaluate(&mechanism, None, token.as_bytes(), &Alice(None)));
+            assert!(found.ends_with(expected), "{token:?}: {found}");
+        }
+    }
+
+    #[test]
+    fn scram_accepts_only_the_password_that_is_valid_at_the_time_of_the_proof() {
+        let mechanism = Mechanism::Scram(ScramMechanism::new(HASH, Some(("alice", "own")), &Alice(None)));
+        for (typed, at_challenge, at_proof, is_accepted) in [
+            ("pencil", Some("pencil"), Some("pencil"), true),
+            ("pen", Some("pencil"), Some("pencil"), false),
+            ("pencil", Some("pencil"), Some("new"), false),
+            ("pencil", Some("pencil"), None, false),
+            ("", Some(""), Some(""), false),
+            ("own", None, None, true),
+            ("own", Some("pencil"), Some("pencil"), false),
+        ] {
+            let client =
+                Account { hash: Some(HASH), user: "alice".to_owned(), password: typed.to_owned() }.begin("nonce");
+            let first = evaluate(&mechanism, None, &client.token(), &Alice(at_challenge));
+            let Evaluation::Challenge(challenge, exchange) = first else { panic!("{first:?}") };
+            let proof = client.advance(&challenge).unwrap().unwrap().token();
+            let found = text(evaluate(&mechanism, Some(exchange), &proof, &Alice(at_proof)));
+            let expected =
+                if is_accepted { "User:alice" } else { "invalid credentials with SASL mechanism SCRAM-SHA-256" };
+            assert!(found.ends_with(expected), "{typed:?} {at_challenge:?} {at_proof:?}: {found}");
+        }
+    }
 }

@@ -1,11 +1,18 @@
 //! The server's side of SASL: listeners find out who their clients are.
+//!
+//! `login` is the state machine of one connection, `mechanisms` checks credentials, and `frames` translates both from and to the
+//! protocol. Only `authenticator` touches the connection and the clock. A new mechanism is a new variant in `mechanisms`.
 
 mod authenticator;
 mod empty_passwords;
+mod frames;
+mod login;
 mod mechanisms;
 mod scram_users;
+mod settings;
 
 pub(crate) use authenticator::Authenticators;
-pub use mechanisms::SaslConfigError;
-pub(crate) use mechanisms::{login_module, nonce, with_oauth_settings};
+pub(crate) use mechanisms::nonce;
 pub(crate) use scram_users::ScramUsers;
+pub use settings::SaslConfigError;
+pub(crate) use settings::{login_module, with_oauth_settings};

@@ -3,6 +3,7 @@
 use dohle_protocol::records::metadata::UserScramCredentialRecord;
 use dohle_security::scram::{ScramHash, ScramKeys};
 
+use super::mechanisms::ScramCredentials;
 use crate::node::newest_metadata::NewestMetadata;
 
 /// The number of credentials among which a decoy chooses its model. Every login reads them.
@@ -14,7 +15,7 @@ pub(crate) struct ScramUsers {
     metadata: NewestMetadata,
     cluster_id: String,
     /// The users in `bootstrap.checkpoint`, with Kafka's code of their mechanism.
-    founders: Vec<(String, i8, ScramKeys)>,
+    bootstrap_users: Vec<(String, i8, ScramKeys)>,
 }
 
 fn keys(salt: &[u8], iterations: i32, stored_key: &[u8], server_key: &[u8]) -> ScramKeys {
@@ -23,33 +24,38 @@ fn keys(salt: &[u8], iterations: i32, stored_key: &[u8], server_key: &[u8]) -> S
 }
 
 impl ScramUsers {
-    /// `founders` count until this node has metadata: controllers need each other to write the first.
-    pub(crate) fn new(metadata: &NewestMetadata, cluster_id: &str, founders: &[UserScramCredentialRecord]) -> Self {
-        let founder = |it: &UserScramCredentialRecord| {
+    /// `bootstrap_users` count until this node has metadata: controllers need each other to write the first.
+    pub(crate) fn new(
+        metadata: &NewestMetadata,
+        cluster_id: &str,
+        bootstrap_users: &[UserScramCredentialRecord],
+    ) -> Self {
+        let bootstrap_user = |it: &UserScramCredentialRecord| {
             (it.name.clone(), it.mechanism, keys(&it.salt, it.iterations, &it.stored_key, &it.server_key))
         };
-        let founders = founders.iter().map(founder).collect();
-        Self { metadata: metadata.clone(), cluster_id: cluster_id.to_owned(), founders }
+        let bootstrap_users = bootstrap_users.iter().map(bootstrap_user).collect();
+        Self { metadata: metadata.clone(), cluster_id: cluster_id.to_owned(), bootstrap_users }
     }
+}
 
-    /// The source of decoys. All nodes know the id of their cluster, and a client learns it only after its login.
-    pub(crate) fn secret(&self) -> &[u8] {
+impl ScramCredentials for ScramUsers {
+    /// All nodes know the id of their cluster, and a client learns it only after its login.
+    fn secret(&self) -> &[u8] {
         self.cluster_id.as_bytes()
     }
 
-    /// The keys of a user that exists.
-    pub(crate) fn find(&self, user: &str, hash: ScramHash) -> Option<ScramKeys> {
+    fn find(&self, user: &str, hash: ScramHash) -> Option<ScramKeys> {
         let image = self.metadata.image();
         if image.is_empty() {
-            let founder = self.founders.iter().find(|(name, code, _)| name == user && *code == hash.code());
-            return founder.map(|(.., keys)| keys.clone());
+            let bootstrap_user =
+                self.bootstrap_users.iter().find(|(name, code, _)| name == user && *code == hash.code());
+            return bootstrap_user.map(|(.., keys)| keys.clone());
         }
         let stored = image.accounts().credential(user, hash.code())?;
         Some(keys(&stored.salt, stored.iterations, &stored.stored_key, &stored.server_key))
     }
 
-    /// The keys to show if the user does not exist.
-    pub(crate) fn decoy(&self, user: &str, hash: ScramHash) -> ScramKeys {
+    fn decoy(&self, user: &str, hash: ScramHash) -> ScramKeys {
         let image = self.metadata.image();
         let models = image.accounts().credentials().take(MODELS_MAX).filter(|(_, code, _)| *code == hash.code());
         let models: Vec<_> = models.map(|(.., it)| (&it.salt[..], it.iterations.unsigned_abs())).collect();

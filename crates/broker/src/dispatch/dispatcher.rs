@@ -57,11 +57,8 @@ impl<A: Apis> Service for Dispatcher<A> {
     type Turn = A::Turn;
 
     async fn call(&self, connection: &Connection, frame: Bytes, turn: &mut A::Turn) -> Outcome {
-        // Boxed, so that connections without a login have a smaller task.
-        if self.authenticators.are_closed()
-            && let Some(outcome) = Box::pin(self.authenticators.receive(connection, &frame)).await
-        {
-            return outcome;
+        if let Some(login_step) = self.authenticators.intercept(connection, &frame) {
+            return login_step.await;
         }
         let mut reader = Reader::new(&frame);
         let (header, sender) = match RequestHeader::decode_with_sender(&mut reader) {

@@ -1,0 +1,37 @@
+//! Reads the SASL settings of listeners, which nodes also use to log in at each other.
+
+use dohle_config::ServerConfig;
+use dohle_oauth::Settings;
+use dohle_security::jaas::{LoginModule, parse_module};
+
+/// A setting with which nobody could log in.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct SaslConfigError(pub(crate) String);
+
+/// The login module of a mechanism on a listener.
+pub(crate) fn login_module(
+    config: &ServerConfig,
+    listener: &str,
+    mechanism: &str,
+) -> Result<LoginModule, SaslConfigError> {
+    let property =
+        format!("listener.name.{}.{}.sasl.jaas.config", listener.to_ascii_lowercase(), mechanism.to_ascii_lowercase());
+    let text = config
+        .jaas_of_listener(listener, mechanism)
+        .ok_or_else(|| SaslConfigError(format!("listener {listener} uses {mechanism}, but {property} is missing")))?;
+    parse_module(text).map_err(|error| SaslConfigError(format!("{property}: {error}")))
+}
+
+/// Reads the settings of OAUTHBEARER on a listener.
+pub(crate) fn with_oauth_settings<T>(
+    config: &ServerConfig,
+    listener: &str,
+    read: impl FnOnce(&Settings<'_>) -> Result<T, String>,
+) -> Result<T, SaslConfigError> {
+    let module = login_module(config, listener, dohle_oauth::MECHANISM)?;
+    let property = |name: &str| config.text_of_mechanism(listener, dohle_oauth::MECHANISM, name);
+    read(&Settings { property: &property, module: &module }).map_err(|error| {
+        SaslConfigError(format!("listener.name.{}.oauthbearer: {error}", listener.to_ascii_lowercase()))
+    })
+}
