@@ -27,7 +27,7 @@ fn options(properties: &Properties) -> Result<TlsOptions, PropertyError> {
         let instead = "use https, or nothing if the certificate need not name the host";
         return Err(PropertyError::not_supported(HOST_CHECK, other, instead));
     }
-    TlsOptions::of_client(&|name| properties.get(name)).map_err(PropertyError::Tls)
+    TlsOptions::of_client(&|name| properties.get(name)).map_err(|error| PropertyError::Tls(error.to_string()))
 }
 
 #[cfg(test)]

@@ -88,7 +88,10 @@ impl Endpoint {
             url.ok_or_else(|| format!("{property} must start with https://, http:// or file:, and name no user"))?;
         let option = |name: &str| settings.module.options.get(name).map(String::as_str);
         Ok(Self::Service(Box::new(Service {
-            tls: (url.scheme_str() == Some("https")).then(|| TlsOptions::of_client(&option)).transpose()?,
+            tls: (url.scheme_str() == Some("https"))
+                .then(|| TlsOptions::of_client(&option))
+                .transpose()
+                .map_err(|error| error.to_string())?,
             proxy: Proxy::of(options, &url)?,
             url,
             connect_timeout: settings.milliseconds("sasl.login.connect.timeout.ms", TIMEOUT_DEFAULT_MS)?,

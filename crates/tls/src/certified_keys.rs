@@ -21,6 +21,7 @@ use crate::error::TlsError;
 use crate::options::{NameChanges, TlsOptions};
 use crate::path::{Purpose, check_end_entity_usage, is_valid_at};
 use crate::signatures::{self, SignatureError};
+use crate::store_error::StoreError;
 use crate::stores::{self, KeyEntry};
 use crate::{distinguished_name, host_name, trust};
 
@@ -113,24 +114,19 @@ impl ResolvesClientCert for CertifiedKeys {
 }
 
 /// Finds the certificate of the key among those in the store, and those of its issuers. Their order in the store does not matter.
-fn certify(entry: KeyEntry, provider: &CryptoProvider) -> Result<CertifiedKey, String> {
+fn certify(entry: KeyEntry, provider: &CryptoProvider) -> Result<CertifiedKey, StoreError> {
     let mut parsed = Vec::new();
     for certificate in &entry.certificates {
-        let content = trust::parse(certificate).map_err(|_| "a certificate is malformed")?;
+        let content = trust::parse(certificate).map_err(|_| StoreError::MalformedCertificate)?;
         parsed.push((certificate, content));
     }
     // The library does not say why it refuses a key.
     let key = load(&entry.key, parsed.iter().map(|(_, content)| content), provider).map_err(|_| {
-        let found = parsed.first().map(|(_, content)| signatures::describe_key(content.public_key()));
-        let found = found.map(|kind| format!(" The certificate has {kind}.")).unwrap_or_default();
-        format!(
-            "the private key is damaged, or of a kind that is not supported.{found} Supported are RSA with 2048 to 4096 bits, EC on \
-             the curves P-256 and P-384, and Ed25519"
-        )
+        StoreError::UnsupportedKey(parsed.first().map(|(_, content)| signatures::describe_key(content.public_key())))
     })?;
-    let own_key = key.public_key().ok_or("the private key is of an unknown kind")?;
+    let own_key = key.public_key().ok_or(StoreError::UnknownKey)?;
     let own = parsed.iter().find(|(_, content)| content.public_key().raw == own_key.as_ref());
-    let mut last = own.ok_or("no certificate belongs to the private key")?;
+    let mut last = own.ok_or(StoreError::KeyWithoutCertificate)?;
     let mut chain: Vec<CertificateDer<'static>> = vec![last.0.clone()];
     let now = UnixTime::now();
     loop {

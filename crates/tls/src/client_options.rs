@@ -2,18 +2,16 @@
 
 use std::path::PathBuf;
 
+use crate::error::TlsError;
 use crate::options::{Store, TlsOptions};
 use crate::stores::system_roots;
-
-const NO_ROOTS: &str = "this system has no list of trusted certificates: set ssl.truststore.location to a store with the \
-                        certificate that has signed those of the servers";
 
 impl TlsOptions {
     /// Reads the options of a client, without opening its stores. `setting` looks up a value by Kafka's name.
     ///
     /// # Errors
     /// If there is no trust store, and the system has none either.
-    pub fn of_client<'a>(setting: &dyn Fn(&str) -> Option<&'a str>) -> Result<Self, String> {
+    pub fn of_client<'a>(setting: &dyn Fn(&str) -> Option<&'a str>) -> Result<Self, TlsError> {
         let text = |name: &str| setting(name).filter(|text| !text.is_empty()).map(str::to_owned);
         let file = |kind: &str| {
             let path = PathBuf::from(text(&format!("{kind}.location"))?);
@@ -36,8 +34,8 @@ impl TlsOptions {
                 .map(str::to_owned)
                 .collect()
         };
-        if trust.is_none() && system_roots().map_err(|error| error.to_string())?.is_empty() {
-            return Err(NO_ROOTS.to_owned());
+        if trust.is_none() && system_roots()?.is_empty() {
+            return Err(TlsError::NoSystemRoots);
         }
         Ok(Self {
             keys,

@@ -3,6 +3,9 @@
 use std::io;
 use std::path::PathBuf;
 
+use crate::principal_rules::MappingRuleError;
+use crate::store_error::StoreError;
+
 /// Why settings cannot be used. The text is meant for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
@@ -20,7 +23,7 @@ pub enum TlsError {
         /// The path of the file, or a description of the text.
         store: String,
         /// The problem.
-        reason: String,
+        reason: StoreError,
     },
     /// A server has no private key.
     #[error("a TLS listener needs a key store")]
@@ -31,6 +34,12 @@ pub enum TlsError {
          those of the clients"
     )]
     NoTrust,
+    /// A client has no trust store, and the system has none either.
+    #[error(
+        "this system has no list of trusted certificates: set ssl.truststore.location to a store with the certificate that has signed \
+         those of the servers"
+    )]
+    NoSystemRoots,
     /// None of the protocol versions is supported, or one is unknown.
     #[error("unsupported TLS protocol: {0}. Supported are TLSv1.2 and TLSv1.3")]
     Protocol(String),
@@ -47,8 +56,13 @@ pub enum TlsError {
     #[error("{0:?} is neither a host name nor an address")]
     Host(String),
     /// A rule of `ssl.principal.mapping.rules` is malformed.
-    #[error("invalid rule for principals: {0}")]
-    Rule(String),
+    #[error("invalid rule for principals: {rules:?}: {reason}")]
+    Rule {
+        /// The text from this rule on.
+        rules: String,
+        /// The problem.
+        reason: MappingRuleError,
+    },
     /// The settings contradict each other.
     #[error("unusable TLS settings: {0}")]
     Unusable(#[from] rustls::Error),

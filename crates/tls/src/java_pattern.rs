@@ -12,6 +12,41 @@ const POSIX_CLASSES: [&str; 13] = [
     "Space",
 ];
 
+/// Why a regular expression in the syntax of Java cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum PatternError {
+    /// A group, class or name lacks this closing character.
+    #[error("a {0} is missing")]
+    Missing(char),
+    /// There are more closing parentheses than opening ones.
+    #[error("a ) closes no group")]
+    UnmatchedParenthesis,
+    /// No number follows an opening brace.
+    #[error("a {{ begins no repetition")]
+    MalformedRepetition,
+    /// A flag has no translation.
+    #[error("the flag {0} is not supported")]
+    UnsupportedFlag(char),
+    /// A class such as `\d` follows the hyphen of a range.
+    #[error("a range ends with a class")]
+    RangeEndsWithClass,
+    /// The pattern ends within an escape sequence.
+    #[error("nothing follows the last backslash")]
+    TrailingBackslash,
+    /// The escape sequence with this letter has no translation.
+    #[error("\\{0} is not supported")]
+    UnsupportedEscape(char),
+    /// The escape sequence with this letter has no valid code.
+    #[error("no character follows \\{0}")]
+    MalformedEscape(char),
+    /// A named class has no translation, or none with the current flags.
+    #[error("\\p{{{0}}} is not supported here")]
+    UnsupportedProperty(String),
+    /// The library refuses the translated pattern.
+    #[error("{0}")]
+    Compilation(Box<dyn std::error::Error + Send + Sync>),
+}
+
 /// Java's flags, which last to the end of their group.
 #[derive(Clone, Copy, Default)]
 struct Flags {
@@ -37,8 +72,8 @@ struct Translation<'a> {
     outer_flags: Vec<Flags>,
 }
 
-/// The pattern in the syntax of `fancy_regex`, with the same groups. An error names what is malformed or not supported.
-pub(crate) fn translate(pattern: &str) -> Result<String, String> {
+/// The pattern in the syntax of `fancy_regex`, with the same groups.
+pub(crate) fn translate(pattern: &str) -> Result<String, PatternError> {
     let pattern = without_quotations(pattern);
     let mut translation = Translation { rest: &pattern, flags: Flags::default(), outer_flags: Vec::new() };
     let mut text = String::new();
@@ -94,9 +129,9 @@ impl<'a> Translation<'a> {
     }
 
     /// Takes the text up to a character, and that character.
-    fn until(&mut self, end: char) -> Result<&'a str, String> {
+    fn until(&mut self, end: char) -> Result<&'a str, PatternError> {
         let text;
-        (text, self.rest) = self.rest.split_once(end).ok_or_else(|| format!("a {end} is missing"))?;
+        (text, self.rest) = self.rest.split_once(end).ok_or(PatternError::Missing(end))?;
         Ok(text)
     }
 
@@ -109,7 +144,7 @@ impl<'a> Translation<'a> {
     }
 
     /// Translates what begins with a character outside of classes.
-    fn element(&mut self, first: char) -> Result<String, String> {
+    fn element(&mut self, first: char) -> Result<String, PatternError> {
         Ok(match first {
             '\\' => match self.assertion_or_reference()? {
                 Some(text) => text,
@@ -124,12 +159,12 @@ impl<'a> Translation<'a> {
             }
             '(' => self.group()?,
             ')' => {
-                self.flags = self.outer_flags.pop().ok_or("a ) closes no group")?;
+                self.flags = self.outer_flags.pop().ok_or(PatternError::UnmatchedParenthesis)?;
                 ")".to_owned()
             }
             '{' => match self.until('}')? {
                 counts if counts.starts_with(|it: char| it.is_ascii_digit()) => format!("{{{counts}}}"),
-                _ => return Err("a { begins no repetition".to_owned()),
+                _ => return Err(PatternError::MalformedRepetition),
             },
             '.' if self.flags.dot_all => "(?s:.)".to_owned(),
             '.' => format!("[^{LINE_ENDS}]"),
@@ -165,7 +200,7 @@ impl<'a> Translation<'a> {
     }
 
     /// Translates what follows an opening parenthesis.
-    fn group(&mut self) -> Result<String, String> {
+    fn group(&mut self) -> Result<String, PatternError> {
         self.outer_flags.push(self.flags);
         if !self.skips("?") {
             return Ok("(".to_owned());
@@ -178,7 +213,7 @@ impl<'a> Translation<'a> {
         }
         let mut is_set = true;
         loop {
-            match self.next().ok_or("a ) is missing")? {
+            match self.next().ok_or(PatternError::Missing(')'))? {
                 '-' => is_set = false,
                 'i' => self.flags.case_insensitive = is_set,
                 'u' => self.flags.unicode_case = is_set,
@@ -191,17 +226,17 @@ impl<'a> Translation<'a> {
                     self.outer_flags.pop();
                     return Ok(String::new());
                 }
-                other => return Err(format!("the flag {other} is not supported")),
+                other => return Err(PatternError::UnsupportedFlag(other)),
             }
         }
     }
 
     /// Translates what follows an opening bracket.
-    fn class(&mut self) -> Result<String, String> {
+    fn class(&mut self) -> Result<String, PatternError> {
         let mut text = if self.skips("^") { "[^" } else { "[" }.to_owned();
         let start = text.len();
         loop {
-            let first = match self.next_significant().ok_or("a ] is missing")? {
+            let first = match self.next_significant().ok_or(PatternError::Missing(']'))? {
                 ']' if text.len() > start => return Ok(text + "]"),
                 '[' => Escaped::Class(self.class()?),
                 '&' if self.skips("&") => Escaped::Class("&&".to_owned()),
@@ -214,11 +249,11 @@ impl<'a> Translation<'a> {
                 Escaped::Class(class) => class,
                 Escaped::Character(first) if is_range => {
                     self.skips("-");
-                    let last = match self.next_significant().ok_or("a ] is missing")? {
+                    let last = match self.next_significant().ok_or(PatternError::Missing(']'))? {
                         '\\' => self.escaped()?,
                         last => Escaped::Character(last),
                     };
-                    let Escaped::Character(last) = last else { return Err("a range ends with a class".to_owned()) };
+                    let Escaped::Character(last) = last else { return Err(PatternError::RangeEndsWithClass) };
                     self.range(first, last)
                 }
                 Escaped::Character(character) => self.range(character, character),
@@ -227,7 +262,7 @@ impl<'a> Translation<'a> {
     }
 
     /// Translates what follows a backslash, if it is one of the sequences that classes cannot have.
-    fn assertion_or_reference(&mut self) -> Result<Option<String>, String> {
+    fn assertion_or_reference(&mut self) -> Result<Option<String>, PatternError> {
         let reference =
             |this: &Self, text: String| if this.flags.case_insensitive { format!("(?i:{text})") } else { text };
         Ok(Some(if self.skips("k<") {
@@ -248,8 +283,8 @@ impl<'a> Translation<'a> {
     }
 
     /// Reads what follows a backslash.
-    fn escaped(&mut self) -> Result<Escaped, String> {
-        let kind = self.next().ok_or("nothing follows the last backslash")?;
+    fn escaped(&mut self) -> Result<Escaped, PatternError> {
+        let kind = self.next().ok_or(PatternError::TrailingBackslash)?;
         let class = |content: &str| {
             Ok(Escaped::Class(format!("[{}{content}]", if kind.is_ascii_uppercase() { "^" } else { "" })))
         };
@@ -277,19 +312,19 @@ impl<'a> Translation<'a> {
             'x' if self.skips("{") => u32::from_str_radix(self.until('}')?, 16).ok(),
             'x' => u32::from_str_radix(self.digits(16, 2), 16).ok(),
             'u' => u32::from_str_radix(self.digits(16, 4), 16).ok(),
-            _ if kind.is_ascii_alphanumeric() => return Err(format!(r"\{kind} is not supported")),
+            _ if kind.is_ascii_alphanumeric() => return Err(PatternError::UnsupportedEscape(kind)),
             _ => Some(kind.into()),
         };
-        code.and_then(char::from_u32).map(Escaped::Character).ok_or_else(|| format!(r"no character follows \{kind}"))
+        code.and_then(char::from_u32).map(Escaped::Character).ok_or(PatternError::MalformedEscape(kind))
     }
 
     /// Translates what follows `\p`, as the content of a class.
-    fn property(&mut self) -> Result<String, String> {
+    fn property(&mut self) -> Result<String, PatternError> {
         let name = if self.skips("{") { self.until('}')?.to_owned() } else { self.next().into_iter().collect() };
         let is_posix = POSIX_CLASSES.contains(&name.as_str());
         Ok(match name.as_str() {
             _ if is_posix && self.flags.unicode_classes || name.starts_with("In") => {
-                return Err(format!(r"\p{{{name}}} is not supported here"));
+                return Err(PatternError::UnsupportedProperty(name));
             }
             "Lower" | "Upper" if self.flags.case_insensitive => "[:alpha:]".to_owned(),
             _ if is_posix => format!("[:{}:]", name.to_ascii_lowercase()),

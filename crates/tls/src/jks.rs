@@ -9,6 +9,7 @@ use pkcs12::pbe_params::EncryptedPrivateKeyInfo;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use sha1::{Digest, Sha1};
 
+use crate::store_error::{JksError, StoreError};
 use crate::stores::KeyEntry;
 
 /// The first bytes of a store.
@@ -20,9 +21,6 @@ const DIGEST_INPUT: &[u8] = b"Mighty Aphrodite";
 const KEY_PROTECTION: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.42.2.17.1.1");
 const DIGEST_BYTES: usize = 20;
 
-const CUT_OFF: &str = "the file is cut off";
-const WRONG_PASSWORD: &str = "the password is wrong, or the file is damaged";
-
 /// An entry, as slices of the file. So a store never needs more memory than its file.
 enum Entry<'a> {
     Key { protected: &'a [u8], chain: Vec<&'a [u8]> },
@@ -33,35 +31,35 @@ enum Entry<'a> {
 struct Input<'a>(&'a [u8]);
 
 impl<'a> Input<'a> {
-    fn bytes(&mut self, count: usize) -> Result<&'a [u8], String> {
-        let (bytes, rest) = self.0.split_at_checked(count).ok_or(CUT_OFF)?;
+    fn bytes(&mut self, count: usize) -> Result<&'a [u8], JksError> {
+        let (bytes, rest) = self.0.split_at_checked(count).ok_or(JksError::Truncated)?;
         self.0 = rest;
         Ok(bytes)
     }
 
-    fn number(&mut self) -> Result<u32, String> {
-        let (bytes, rest) = self.0.split_first_chunk().ok_or(CUT_OFF)?;
+    fn number(&mut self) -> Result<u32, JksError> {
+        let (bytes, rest) = self.0.split_first_chunk().ok_or(JksError::Truncated)?;
         self.0 = rest;
         Ok(u32::from_be_bytes(*bytes))
     }
 
     /// Bytes after their number.
-    fn block(&mut self) -> Result<&'a [u8], String> {
-        let size = usize::try_from(self.number()?).map_err(|_| CUT_OFF)?;
+    fn block(&mut self) -> Result<&'a [u8], JksError> {
+        let size = usize::try_from(self.number()?).map_err(|_| JksError::Truncated)?;
         self.bytes(size)
     }
 
-    fn text(&mut self) -> Result<&'a [u8], String> {
-        let (size, rest) = self.0.split_first_chunk().ok_or(CUT_OFF)?;
+    fn text(&mut self) -> Result<&'a [u8], JksError> {
+        let (size, rest) = self.0.split_first_chunk().ok_or(JksError::Truncated)?;
         self.0 = rest;
         self.bytes(usize::from(u16::from_be_bytes(*size)))
     }
 
-    fn certificate(&mut self, version: u32) -> Result<&'a [u8], String> {
+    fn certificate(&mut self, version: u32) -> Result<&'a [u8], JksError> {
         if version > 1 {
             let kind = self.text()?;
             if !matches!(kind, b"X.509" | b"X509") {
-                return Err(format!("unknown kind of certificate: {}", String::from_utf8_lossy(kind)));
+                return Err(JksError::UnknownCertificateType(String::from_utf8_lossy(kind).into_owned()));
             }
         }
         self.block()
@@ -69,20 +67,20 @@ impl<'a> Input<'a> {
 }
 
 /// Reads all entries. Checks the digest if there is a password, like Java.
-fn entries<'a>(bytes: &'a [u8], password: Option<&str>) -> Result<Vec<Entry<'a>>, String> {
-    let (content, digest) = bytes.split_last_chunk::<DIGEST_BYTES>().ok_or(CUT_OFF)?;
+fn entries<'a>(bytes: &'a [u8], password: Option<&str>) -> Result<Vec<Entry<'a>>, StoreError> {
+    let (content, digest) = bytes.split_last_chunk::<DIGEST_BYTES>().ok_or(JksError::Truncated)?;
     if let Some(password) = password {
         let expected =
             Sha1::new().chain_update(encoded(password)).chain_update(DIGEST_INPUT).chain_update(content).finalize();
         if expected[..] != digest[..] {
-            return Err(WRONG_PASSWORD.to_owned());
+            return Err(StoreError::WrongPassword);
         }
     }
     let mut input = Input(content);
     input.bytes(MAGIC.len())?;
     let version = input.number()?;
     if !matches!(version, 1 | 2) {
-        return Err(format!("unknown version {version} of the JKS format"));
+        return Err(JksError::UnknownVersion(version).into());
     }
     let count = input.number()?;
     let mut entries = Vec::new();
@@ -94,20 +92,24 @@ fn entries<'a>(bytes: &'a [u8], password: Option<&str>) -> Result<Vec<Entry<'a>>
             1 => {
                 let protected = input.block()?;
                 let certificates = input.number()?;
-                let chain = (0..certificates).map(|_| input.certificate(version)).collect::<Result<_, _>>()?;
+                let chain = (0..certificates).map(|_| input.certificate(version)).collect::<Result<_, JksError>>()?;
                 Entry::Key { protected, chain }
             }
             2 => Entry::Certificate(input.certificate(version)?),
-            _ => return Err(format!("unknown kind {tag} of an entry")),
+            _ => return Err(JksError::UnknownEntry(tag).into()),
         });
     }
     Ok(entries)
 }
 
 /// The private keys with their certificates. A key without a password of its own has that of the store.
-pub(crate) fn keys(bytes: &[u8], password: Option<&str>, key_password: Option<&str>) -> Result<Vec<KeyEntry>, String> {
+pub(crate) fn keys(
+    bytes: &[u8],
+    password: Option<&str>,
+    key_password: Option<&str>,
+) -> Result<Vec<KeyEntry>, StoreError> {
     let entries = entries(bytes, password)?;
-    let password = key_password.or(password).ok_or("a JKS store with private keys needs a password")?;
+    let password = key_password.or(password).ok_or(JksError::NoPassword)?;
     let mut keys = Vec::new();
     for entry in entries {
         if let Entry::Key { protected, chain } = entry {
@@ -119,7 +121,7 @@ pub(crate) fn keys(bytes: &[u8], password: Option<&str>, key_password: Option<&s
 }
 
 /// The trusted certificates: those without a key, and the own certificate of each key.
-pub(crate) fn trusted(bytes: &[u8], password: Option<&str>) -> Result<Vec<CertificateDer<'static>>, String> {
+pub(crate) fn trusted(bytes: &[u8], password: Option<&str>) -> Result<Vec<CertificateDer<'static>>, StoreError> {
     let certificates = entries(bytes, password)?.into_iter().filter_map(|entry| match entry {
         Entry::Certificate(bytes) => Some(bytes),
         Entry::Key { chain, .. } => chain.first().copied(),
@@ -132,15 +134,14 @@ fn encoded(password: &str) -> Vec<u8> {
     password.encode_utf16().flat_map(u16::to_be_bytes).collect()
 }
 
-fn decrypt(protected: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, String> {
-    let malformed = || "a private key is malformed".to_owned();
-    let protected = EncryptedPrivateKeyInfo::from_der(protected).map_err(|_| malformed())?;
+fn decrypt(protected: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, JksError> {
+    let protected = EncryptedPrivateKeyInfo::from_der(protected).map_err(|_| JksError::MalformedKey)?;
     if protected.encryption_algorithm.oid != KEY_PROTECTION {
-        return Err("a private key has unknown protection".to_owned());
+        return Err(JksError::UnknownKeyProtection);
     }
     let encrypted = protected.encrypted_data.as_bytes();
-    let (salt, encrypted) = encrypted.split_first_chunk::<DIGEST_BYTES>().ok_or_else(malformed)?;
-    let (encrypted, digest) = encrypted.split_last_chunk::<DIGEST_BYTES>().ok_or_else(malformed)?;
+    let (salt, encrypted) = encrypted.split_first_chunk::<DIGEST_BYTES>().ok_or(JksError::MalformedKey)?;
+    let (encrypted, digest) = encrypted.split_last_chunk::<DIGEST_BYTES>().ok_or(JksError::MalformedKey)?;
     let password = encoded(password);
     let mut last: [u8; DIGEST_BYTES] = *salt;
     let mut key = Vec::with_capacity(encrypted.len());
@@ -149,7 +150,7 @@ fn decrypt(protected: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, S
         key.extend(block.iter().zip(last).map(|(byte, mask)| byte ^ mask));
     }
     if Sha1::new().chain_update(&password).chain_update(&key).finalize()[..] != digest[..] {
-        return Err("the password of a private key is wrong".to_owned());
+        return Err(JksError::WrongKeyPassword);
     }
     Ok(PrivatePkcs8KeyDer::from(key).into())
 }

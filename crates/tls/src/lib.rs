@@ -27,6 +27,7 @@ mod pem;
 mod pkcs12;
 mod principal_rules;
 mod signatures;
+mod store_error;
 mod stores;
 mod stream;
 #[cfg(test)]
@@ -37,5 +38,7 @@ mod verifiers;
 pub use acceptor::TlsAcceptor;
 pub use endpoint::{ClientTls, ServerTls, check_client_certificate, check_server_certificate, try_handshake};
 pub use error::TlsError;
+pub use java_pattern::PatternError;
 pub use options::{ClientAuth, NameChanges, Store, TlsOptions};
-pub use principal_rules::PrincipalRules;
+pub use principal_rules::{MappingRuleError, PrincipalRules};
+pub use store_error::{JksError, PemError, Pkcs12Error, StoreError};

@@ -8,11 +8,11 @@ use pkcs8::EncryptedPrivateKeyInfoRef;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer};
 
 use crate::pkcs12;
+use crate::store_error::PemError;
 use crate::stores::KeyEntry;
 
 const BEGIN: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
-const OLD_ENCRYPTION: &str = "the private key is encrypted in an old format; convert it with `openssl pkcs8 -topk8`";
 
 /// One section, for example a certificate. Everything between sections is ignored.
 struct Section<'a> {
@@ -21,12 +21,12 @@ struct Section<'a> {
 }
 
 impl Section<'_> {
-    fn bytes(&self) -> Result<Vec<u8>, String> {
+    fn bytes(&self) -> Result<Vec<u8>, PemError> {
         if self.body.contains("Proc-Type:") {
-            return Err(OLD_ENCRYPTION.to_owned());
+            return Err(PemError::OldEncryption);
         }
         let text: String = self.body.split_whitespace().collect();
-        STANDARD.decode(text).map_err(|error| format!("malformed {}: {error}", self.label))
+        STANDARD.decode(text).map_err(|error| PemError::MalformedSection(self.label.to_owned(), error.into()))
     }
 }
 
@@ -34,40 +34,36 @@ pub(crate) fn is_pem(bytes: &[u8]) -> bool {
     bytes.windows(BEGIN.len()).any(|window| window == BEGIN.as_bytes())
 }
 
-fn sections(text: &str) -> Result<Vec<Section<'_>>, String> {
+fn sections(text: &str) -> Result<Vec<Section<'_>>, PemError> {
     let mut sections = Vec::new();
     let mut rest = text;
     while let Some((_, after)) = rest.split_once(BEGIN) {
-        let (label, after) = after.split_once(DASHES).ok_or("a section has no end")?;
+        let (label, after) = after.split_once(DASHES).ok_or(PemError::UnterminatedLabel)?;
         let end = format!("{DASHES}END {label}{DASHES}");
-        let (body, after) = after.split_once(&end).ok_or_else(|| format!("{label} has no end"))?;
+        let (body, after) = after.split_once(&end).ok_or_else(|| PemError::UnterminatedSection(label.to_owned()))?;
         sections.push(Section { label, body });
         rest = after;
     }
     Ok(sections)
 }
 
-/// OpenSSL's sections of this kind can restrict or forbid the use of their certificate, so it is not simply trusted.
-const WITH_TRUST_SETTINGS: &str =
-    "sections TRUSTED CERTIFICATE are not supported: convert each with `openssl x509 -in old.pem -out new.pem`";
-
 /// All certificates, in order.
-pub(crate) fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+pub(crate) fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, PemError> {
     let sections = sections(text)?;
     let certificates = sections.iter().filter(|section| matches!(section.label, "CERTIFICATE" | "X509 CERTIFICATE"));
     let certificates: Vec<_> =
         certificates.map(|section| section.bytes().map(CertificateDer::from)).collect::<Result<_, _>>()?;
     if sections.iter().any(|section| section.label == "TRUSTED CERTIFICATE") {
         if certificates.is_empty() {
-            return Err(WITH_TRUST_SETTINGS.to_owned());
+            return Err(PemError::TrustSettings);
         }
-        tracing::warn!("a PEM store has certificates that are left out, because {WITH_TRUST_SETTINGS}");
+        tracing::warn!("a PEM store has certificates that are left out, because {}", PemError::TrustSettings);
     }
     Ok(certificates)
 }
 
 /// The private keys, each with all certificates.
-pub(crate) fn keys(key: &str, certificates: &str, password: Option<&str>) -> Result<Vec<KeyEntry>, String> {
+pub(crate) fn keys(key: &str, certificates: &str, password: Option<&str>) -> Result<Vec<KeyEntry>, PemError> {
     let certificates = self::certificates(certificates)?;
     let mut entries = Vec::new();
     for section in sections(key)? {
@@ -83,18 +79,17 @@ pub(crate) fn keys(key: &str, certificates: &str, password: Option<&str>) -> Res
     Ok(entries)
 }
 
-fn decrypt(bytes: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, String> {
-    let password = password.ok_or("the private key is encrypted, but no password is set")?;
-    let failed = |reason: String| format!("cannot decrypt the private key; the password may be wrong: {reason}");
+fn decrypt(bytes: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, PemError> {
+    let password = password.ok_or(PemError::NoPassword)?;
     if pkcs12::has_encrypted(bytes) {
-        return pkcs12::decrypt_key(bytes, password).map_err(failed);
+        return pkcs12::decrypt_key(bytes, password);
     }
     let encrypted =
-        EncryptedPrivateKeyInfoRef::try_from(bytes).map_err(|error| format!("malformed private key: {error}"))?;
+        EncryptedPrivateKeyInfoRef::try_from(bytes).map_err(|error| PemError::MalformedKey(error.into()))?;
     if encrypted.encryption_algorithm.pbes2().is_none() {
-        return Err(OLD_ENCRYPTION.to_owned());
+        return Err(PemError::OldEncryption);
     }
-    let key = encrypted.decrypt(password).map_err(|error| failed(error.to_string()))?;
+    let key = encrypted.decrypt(password).map_err(|error| PemError::Decryption(error.into()))?;
     Ok(PrivatePkcs8KeyDer::from(key.as_bytes().to_vec()).into())
 }
 
@@ -126,9 +121,9 @@ mod tests {
             ),
             ("-----BEGIN ", "a section has no end"),
         ] {
-            assert!(certificates(text).unwrap_err().contains(reason), "{text}");
+            assert!(certificates(text).unwrap_err().to_string().contains(reason), "{text}");
         }
         let old = "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\n\nAQID\n-----END RSA PRIVATE KEY-----";
-        assert!(keys(old, "", None).unwrap_err().contains("openssl pkcs8 -topk8"));
+        assert!(keys(old, "", None).unwrap_err().to_string().contains("openssl pkcs8 -topk8"));
     }
 }

@@ -11,20 +11,16 @@ use pkcs12::safe_bag::SafeBag;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
 use crate::ber::{self, Data};
+use crate::store_error::{PemError, Pkcs12Error, StoreError};
 use crate::stores::KeyEntry;
 
-fn open(bytes: &[u8], password: Option<&str>, key_password: Option<&str>) -> Result<Pkcs12Archive, String> {
+fn open(bytes: &[u8], password: Option<&str>, key_password: Option<&str>) -> Result<Pkcs12Archive, StoreError> {
     read(bytes, password.unwrap_or_default(), key_password).map_err(|error| match error {
-        Error::MacError(_) if password.is_none() => "a PKCS12 store needs a password".to_owned(),
-        Error::MacError(_) => "the password is wrong, or the file is damaged".to_owned(),
-        Error::Pkcs5Error(_) | Error::UnpadError => {
-            format!("cannot decrypt the PKCS12 store; the password of the store or of its key may be wrong: {error}")
-        }
-        Error::UnsupportedEncryptionScheme | Error::UnsupportedMacAlgorithm => {
-            "the encryption or the MAC of the PKCS12 store is not supported; convert it with `keytool -importkeystore`"
-                .to_owned()
-        }
-        error => format!("cannot read the PKCS12 store: {error}"),
+        Error::MacError(_) if password.is_none() => Pkcs12Error::NoPassword.into(),
+        Error::MacError(_) => StoreError::WrongPassword,
+        Error::Pkcs5Error(_) | Error::UnpadError => Pkcs12Error::Decryption(error.into()).into(),
+        Error::UnsupportedEncryptionScheme | Error::UnsupportedMacAlgorithm => Pkcs12Error::UnsupportedAlgorithm.into(),
+        error => Pkcs12Error::Malformed(error.into()).into(),
     })
 }
 
@@ -64,7 +60,11 @@ fn certificate(bag: &CertificateBag) -> CertificateDer<'static> {
 }
 
 /// The private keys, each with all certificates. Those that the store assigns to the key come first.
-pub(crate) fn keys(bytes: &[u8], password: Option<&str>, key_password: Option<&str>) -> Result<Vec<KeyEntry>, String> {
+pub(crate) fn keys(
+    bytes: &[u8],
+    password: Option<&str>,
+    key_password: Option<&str>,
+) -> Result<Vec<KeyEntry>, StoreError> {
     let archive = open(bytes, password.or(key_password), key_password)?;
     let entry = |key: &p12_keystore::PrivateKeyBag| {
         let id = key.local_key_id.as_ref().map(AsRef::as_ref);
@@ -80,7 +80,7 @@ pub(crate) fn keys(bytes: &[u8], password: Option<&str>, key_password: Option<&s
 
 /// The certificates that Java's tools have marked as trusted, and the own certificate of each key. OpenSSL marks none. So if neither
 /// exists, all certificates are trusted.
-pub(crate) fn trusted(bytes: &[u8], password: Option<&str>) -> Result<Vec<CertificateDer<'static>>, String> {
+pub(crate) fn trusted(bytes: &[u8], password: Option<&str>) -> Result<Vec<CertificateDer<'static>>, StoreError> {
     let archive = open(bytes, password, None)?;
     let is_own = |bag: &CertificateBag| {
         let mut ids = archive.keys.iter().filter_map(|key| key.local_key_id.as_ref());
@@ -101,10 +101,10 @@ pub(crate) fn has_encrypted(key: &[u8]) -> bool {
 }
 
 /// Decrypts such a key. The library does so only within a store, so this builds one around it.
-pub(crate) fn decrypt_key(key: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, String> {
+pub(crate) fn decrypt_key(key: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, PemError> {
     let bag = SafeBag { bag_id: pkcs12::PKCS_12_PKCS8_KEY_BAG_OID, bag_value: key.to_vec(), bag_attributes: None };
-    let store = data(&vec![bag]).and_then(store_of).map_err(|error| error.to_string())?;
-    let archive = Pkcs12Archive::from_pkcs12(&store, password).map_err(|error| error.to_string())?;
-    let key = archive.keys.first().ok_or("it is not a private key")?;
+    let store = data(&vec![bag]).and_then(store_of).map_err(|error| PemError::Decryption(error.into()))?;
+    let archive = Pkcs12Archive::from_pkcs12(&store, password).map_err(|error| PemError::Decryption(error.into()))?;
+    let key = archive.keys.first().ok_or_else(|| PemError::Decryption("it is not a private key".into()))?;
     Ok(PrivatePkcs8KeyDer::from(key.key.as_der().to_vec()).into())
 }

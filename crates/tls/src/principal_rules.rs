@@ -3,7 +3,33 @@
 use fancy_regex::{Captures, Regex};
 
 use crate::error::TlsError;
-use crate::java_pattern;
+use crate::java_pattern::{self, PatternError};
+
+/// Why a rule of `ssl.principal.mapping.rules` is malformed.
+#[derive(Debug, thiserror::Error)]
+pub enum MappingRuleError {
+    /// The rule begins with another word.
+    #[error("expected DEFAULT or RULE:")]
+    UnknownKeyword,
+    /// A slash is missing.
+    #[error("expected RULE:pattern/replacement/")]
+    Incomplete,
+    /// Other text follows the rule.
+    #[error("expected a comma after the rule")]
+    MissingComma,
+    /// The pattern is malformed or not supported.
+    #[error(transparent)]
+    Pattern(#[from] PatternError),
+    /// The replacement names a group that the pattern lacks.
+    #[error("the pattern has no group {0}")]
+    UnknownGroup(String),
+    /// The replacement ends within an escape sequence.
+    #[error("nothing follows the last backslash")]
+    TrailingBackslash,
+    /// Neither a number nor a name follows `$` in the replacement.
+    #[error("no group follows a dollar sign")]
+    MissingGroup,
+}
 
 /// The rules of `ssl.principal.mapping.rules`: `DEFAULT`, or `RULE:pattern/replacement/` with an optional `L` or `U` for lower or
 /// upper case. They use Java's syntax of regular expressions. The first rule whose pattern matches the whole name wins.
@@ -56,14 +82,14 @@ impl PrincipalRules {
         let mut parsed = Vec::new();
         let mut rest = rules.trim();
         while !rest.is_empty() {
-            let invalid = |reason: &str| TlsError::Rule(format!("{rest:?}: {reason}"));
+            let invalid = |reason| TlsError::Rule { rules: rest.to_owned(), reason };
             let after = if rest.starts_with(',') {
                 rest
             } else if let Some(after) = rest.strip_prefix("DEFAULT") {
                 parsed.push(Rule::Default);
                 after
             } else if let Some(rule) = rest.strip_prefix("RULE:") {
-                let incomplete = || invalid("expected RULE:pattern/replacement/");
+                let incomplete = || invalid(MappingRuleError::Incomplete);
                 let (pattern, after) = split_at_slash(rule).ok_or_else(incomplete)?;
                 let (replacement, after) = split_at_slash(after).ok_or_else(incomplete)?;
                 let (case, after) = match after.as_bytes().first() {
@@ -71,17 +97,17 @@ impl PrincipalRules {
                     Some(b'U') => (Case::Upper, &after[1..]),
                     _ => (Case::Kept, after),
                 };
-                let rule = Replacement::new(pattern, replacement, case).map_err(|reason| invalid(&reason))?;
+                let rule = Replacement::new(pattern, replacement, case).map_err(invalid)?;
                 parsed.push(Rule::Replace(Box::new(rule)));
                 after
             } else {
-                return Err(invalid("expected DEFAULT or RULE:"));
+                return Err(invalid(MappingRuleError::UnknownKeyword));
             };
             let after = after.trim_start();
             rest = match after.strip_prefix(',') {
                 Some(next) => next.trim_start(),
                 None if after.is_empty() => after,
-                None => return Err(invalid("expected a comma after the rule")),
+                None => return Err(invalid(MappingRuleError::MissingComma)),
             };
         }
         Ok(Self(parsed))
@@ -113,17 +139,18 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
 }
 
 impl Replacement {
-    fn new(pattern: &str, replacement: &str, case: Case) -> Result<Self, String> {
+    fn new(pattern: &str, replacement: &str, case: Case) -> Result<Self, MappingRuleError> {
         let pattern = &java_pattern::translate(pattern)?;
-        let whole = Regex::new(&format!(r"\A(?:{pattern})\z")).map_err(|error| error.to_string())?;
-        let pattern = Regex::new(pattern).map_err(|error| error.to_string())?;
+        let whole =
+            Regex::new(&format!(r"\A(?:{pattern})\z")).map_err(|error| PatternError::Compilation(error.into()))?;
+        let pattern = Regex::new(pattern).map_err(|error| PatternError::Compilation(error.into()))?;
         let parts = parts(replacement, pattern.captures_len() - 1)?;
         for part in &parts {
             // It would drop out of the principal, so that different clients could get the same one.
             if let Part::NamedGroup(name) = part
                 && !pattern.capture_names().any(|known| known == Some(name))
             {
-                return Err(format!("the pattern has no group {name}"));
+                return Err(MappingRuleError::UnknownGroup(name.clone()));
             }
         }
         Ok(Self { whole, pattern, parts, case })
@@ -168,19 +195,19 @@ impl Part {
 
 /// Splits a replacement into text and groups: `$` begins a group, a backslash makes the next character text. A group that the pattern
 /// does not have is text.
-fn parts(replacement: &str, groups: usize) -> Result<Vec<Part>, String> {
+fn parts(replacement: &str, groups: usize) -> Result<Vec<Part>, MappingRuleError> {
     let mut parts = Vec::new();
     let mut characters = replacement.chars().peekable();
     while let Some(character) = characters.next() {
         match character {
-            '\\' => parts.push(Part::Text(characters.next().ok_or("nothing follows the last backslash")?)),
+            '\\' => parts.push(Part::Text(characters.next().ok_or(MappingRuleError::TrailingBackslash)?)),
             '$' if characters.next_if_eq(&'{').is_some() => {
                 let name: String = characters.by_ref().take_while(|character| *character != '}').collect();
                 parts.push(Part::NamedGroup(name));
             }
             '$' => {
                 let digit = |character: &char| character.to_digit(10).map(|digit| digit as usize);
-                let first = characters.peek().and_then(digit).ok_or("no group follows a dollar sign")?;
+                let first = characters.peek().and_then(digit).ok_or(MappingRuleError::MissingGroup)?;
                 if first > groups {
                     parts.push(Part::Text('$'));
                     continue;

@@ -7,6 +7,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::error::TlsError;
 use crate::options::Store;
+use crate::store_error::StoreError;
 use crate::{jks, pem, pkcs12};
 
 /// A private key, and certificates among which its own is.
@@ -24,7 +25,7 @@ enum Format {
 }
 
 impl Format {
-    fn of(bytes: &[u8]) -> Result<Self, String> {
+    fn of(bytes: &[u8]) -> Result<Self, StoreError> {
         /// Java's format for secret keys.
         const JCEKS_MAGIC: [u8; 4] = [0xCE; 4];
         /// The tag of a sequence, with which everything in DER begins.
@@ -32,13 +33,13 @@ impl Format {
         if bytes.starts_with(&jks::MAGIC) {
             Ok(Self::Jks)
         } else if bytes.starts_with(&JCEKS_MAGIC) {
-            Err("the JCEKS format is not supported; convert the store with `keytool -importkeystore`".to_owned())
+            Err(StoreError::Jceks)
         } else if pem::is_pem(bytes) {
             Ok(Self::Pem(String::from_utf8_lossy(bytes).into_owned()))
         } else if bytes.first() == Some(&SEQUENCE) {
             Ok(Self::Pkcs12)
         } else {
-            Err("neither a PEM, a PKCS12 nor a JKS store".to_owned())
+            Err(StoreError::UnknownFormat)
         }
     }
 }
@@ -60,7 +61,7 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
 }
 
 /// An error that names the store.
-pub(crate) fn bad(store: &Store, reason: String) -> TlsError {
+pub(crate) fn bad(store: &Store, reason: StoreError) -> TlsError {
     let store = match store {
         Store::File { path, .. } => path.display().to_string(),
         Store::Pem { .. } => "PEM text in the configuration".to_owned(),
@@ -69,9 +70,9 @@ pub(crate) fn bad(store: &Store, reason: String) -> TlsError {
 }
 
 /// Refuses an empty store.
-fn filled<T>(store: &Store, content: Result<Vec<T>, String>, missing: &str) -> Result<Vec<T>, TlsError> {
+fn non_empty<T>(store: &Store, content: Result<Vec<T>, StoreError>, missing: StoreError) -> Result<Vec<T>, TlsError> {
     match content {
-        Ok(content) if content.is_empty() => Err(bad(store, missing.to_owned())),
+        Ok(content) if content.is_empty() => Err(bad(store, missing)),
         other => other.map_err(|reason| bad(store, reason)),
     }
 }
@@ -85,12 +86,14 @@ pub(crate) fn keys(store: &Store, key_password: Option<&str>) -> Result<Vec<KeyE
             Format::of(&bytes).and_then(|format| match format {
                 Format::Jks => jks::keys(&bytes, password, key_password),
                 Format::Pkcs12 => pkcs12::keys(&bytes, password, key_password),
-                Format::Pem(text) => pem::keys(&text, &text, key_password.or(password)),
+                Format::Pem(text) => pem::keys(&text, &text, key_password.or(password)).map_err(StoreError::Pem),
             })
         }
-        Store::Pem { certificates, key } => pem::keys(key.as_deref().unwrap_or_default(), certificates, key_password),
+        Store::Pem { certificates, key } => {
+            pem::keys(key.as_deref().unwrap_or_default(), certificates, key_password).map_err(StoreError::Pem)
+        }
     };
-    filled(store, keys, "there is no private key in it")
+    non_empty(store, keys, StoreError::NoPrivateKey)
 }
 
 /// The trusted certificates of a store, at least one.
@@ -102,22 +105,23 @@ pub(crate) fn trusted(store: &Store) -> Result<Vec<CertificateDer<'static>>, Tls
             Format::of(&bytes).and_then(|format| match format {
                 Format::Jks => jks::trusted(&bytes, password),
                 Format::Pkcs12 => pkcs12::trusted(&bytes, password),
-                Format::Pem(text) => pem::certificates(&text),
+                Format::Pem(text) => pem::certificates(&text).map_err(StoreError::Pem),
             })
         }
-        Store::Pem { certificates, .. } => pem::certificates(certificates),
+        Store::Pem { certificates, .. } => pem::certificates(certificates).map_err(StoreError::Pem),
     };
-    filled(store, certificates, "there is no trusted certificate in it")
+    non_empty(store, certificates, StoreError::NoTrustedCertificate)
 }
 
 /// The certificates that the system trusts, which take the place of the `cacerts` of a JVM. A system may have none, but it is an error
 /// if none can be read from where `SSL_CERT_FILE` or `SSL_CERT_DIR` says.
 pub(crate) fn system_roots() -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let roots = rustls_native_certs::load_native_certs();
-    match roots.errors.first() {
-        Some(error) if roots.certs.is_empty() => {
-            Err(TlsError::BadStore { store: "the certificates of the system".to_owned(), reason: error.to_string() })
-        }
+    match roots.errors.into_iter().next() {
+        Some(error) if roots.certs.is_empty() => Err(TlsError::BadStore {
+            store: "the certificates of the system".to_owned(),
+            reason: StoreError::System(error.into()),
+        }),
         _ => Ok(roots.certs),
     }
 }

@@ -12,8 +12,9 @@ use x509_parser::prelude::FromDer;
 
 use crate::error::TlsError;
 use crate::options::Store;
-use crate::path::{PathError, PathValidator, Purpose, TrustAnchor};
-use crate::{distinguished_name, signatures, stores};
+use crate::path::{PathError, PathValidator, Purpose, TrustAnchor, Violation};
+use crate::store_error::StoreError;
+use crate::{signatures, stores};
 
 /// The certificates of a trust store.
 #[derive(Debug)]
@@ -32,7 +33,7 @@ impl Trust {
         let Some(store) = store else { return Ok(Self::new(Vec::new(), provider)) };
         let certificates = stores::trusted(store)?;
         if certificates.iter().any(|certificate| parse(certificate).is_err()) {
-            return Err(stores::bad(store, "a certificate is malformed".to_owned()));
+            return Err(stores::bad(store, StoreError::MalformedCertificate));
         }
         Ok(Self::new(certificates, provider))
     }
@@ -63,11 +64,8 @@ impl Trust {
     ) -> Result<(), Error> {
         let content = parse(certificate)?;
         if signatures::has_unsupported_size(content.public_key()) {
-            let reason = format!("has {}, which is not supported", signatures::describe_key(content.public_key()));
-            return Err(refused(
-                PathError::Unfit { subject: distinguished_name::text(content.subject()), reason },
-                now,
-            ));
+            let violation = Violation::UnsupportedKey(signatures::describe_key(content.public_key()));
+            return Err(refused(PathError::violated_by(&content)(violation), now));
         }
         if self.certificates.iter().any(|trusted| trusted == certificate) {
             return Ok(());

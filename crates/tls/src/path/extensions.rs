@@ -1,4 +1,4 @@
-//! What the extensions of a single certificate permit. Each error continues a sentence that begins with the certificate.
+//! What the extensions of a single certificate permit.
 
 use std::collections::HashSet;
 
@@ -6,6 +6,8 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{KeyUsage, ParsedExtension};
 use x509_parser::oid_registry::{self as ids, Oid};
 use x509_parser::x509::X509Version;
+
+use super::Violation;
 
 /// The extensions that are enforced. Only these may be critical.
 const ENFORCED: [Oid<'static>; 9] = [
@@ -28,35 +30,35 @@ pub(crate) enum Purpose {
 }
 
 /// Refuses a certificate with a restriction that would otherwise go unnoticed.
-pub(super) fn check_understood(certificate: &X509Certificate<'_>) -> Result<(), String> {
+pub(super) fn check_understood(certificate: &X509Certificate<'_>) -> Result<(), Violation> {
     let mut seen = HashSet::new();
     for extension in certificate.extensions() {
         let id = &extension.oid;
         if !seen.insert(id) {
-            return Err(format!("has the extension {id} twice"));
+            return Err(Violation::RepeatedExtension(id.to_string()));
         }
         let is_enforced = ENFORCED.contains(id);
         if extension.critical && !is_enforced {
-            return Err(format!("has the critical extension {id}, which is not supported"));
+            return Err(Violation::UnsupportedCriticalExtension(id.to_string()));
         }
         // Policies only grant, so a certificate gains nothing if they cannot be read.
         let restricts = is_enforced && (extension.critical || *id != ids::OID_X509_EXT_CERTIFICATE_POLICIES);
         let content = extension.parsed_extension();
         if restricts && (content.error().is_some() || content.unsupported()) {
-            return Err(format!("has the malformed extension {id}"));
+            return Err(Violation::MalformedExtension(id.to_string()));
         }
     }
     let has_critical_names = certificate.subject_alternative_name().ok().flatten().is_some_and(|names| names.critical);
     if certificate.subject().iter().next().is_none() && !has_critical_names {
-        return Err("has neither a subject nor a critical subjectAltName".to_owned());
+        return Err(Violation::NoName);
     }
     Ok(())
 }
 
 /// Checks that a peer may use its key in a handshake. All supported cipher suites make it sign.
-pub(crate) fn check_end_entity_usage(certificate: &X509Certificate<'_>, purpose: Purpose) -> Result<(), String> {
+pub(crate) fn check_end_entity_usage(certificate: &X509Certificate<'_>, purpose: Purpose) -> Result<(), Violation> {
     if !has_key_usage(certificate, KeyUsage::digital_signature) {
-        return Err("must not be used for TLS: its key usage lacks digitalSignature".to_owned());
+        return Err(Violation::NoDigitalSignature);
     }
     check_extended_key_usage(certificate, purpose)?;
     let is_of_other_type = certificate.extensions().iter().any(|it| match (it.parsed_extension(), purpose) {
@@ -65,7 +67,7 @@ pub(crate) fn check_end_entity_usage(certificate: &X509Certificate<'_>, purpose:
         _ => it.oid == ids::OID_X509_EXT_CERT_TYPE,
     });
     if is_of_other_type {
-        return Err("has a Netscape certificate type for another purpose".to_owned());
+        return Err(Violation::OtherNetscapeType);
     }
     Ok(())
 }
@@ -75,16 +77,16 @@ pub(super) fn check_authority(
     certificate: &X509Certificate<'_>,
     purpose: Purpose,
     authorities_below: usize,
-) -> Result<(), String> {
+) -> Result<(), Violation> {
     let constraints = certificate.basic_constraints().ok().flatten().map(|extension| extension.value);
     let Some(constraints) = constraints.filter(|it| it.ca && certificate.version() == X509Version::V3) else {
-        return Err("must not issue certificates: it is not that of a CA".to_owned());
+        return Err(Violation::NoAuthority);
     };
     if !may_sign_certificates(certificate) {
-        return Err("must not issue certificates: its key usage lacks keyCertSign".to_owned());
+        return Err(Violation::NoKeyCertSign);
     }
     if let Some(limit) = constraints.path_len_constraint.filter(|limit| authorities_below > *limit as usize) {
-        return Err(format!("has more CAs below it than its path length of {limit} permits"));
+        return Err(Violation::PathLength(limit));
     }
     check_extended_key_usage(certificate, purpose)
 }
@@ -98,16 +100,16 @@ fn has_key_usage(certificate: &X509Certificate<'_>, has: fn(&KeyUsage) -> bool) 
     certificate.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| has(usage.value)))
 }
 
-fn check_extended_key_usage(certificate: &X509Certificate<'_>, purpose: Purpose) -> Result<(), String> {
-    let Some(usage) = certificate.extended_key_usage().map_err(|_| "has a malformed extended key usage")? else {
+fn check_extended_key_usage(certificate: &X509Certificate<'_>, purpose: Purpose) -> Result<(), Violation> {
+    let Some(usage) = certificate.extended_key_usage().map_err(|_| Violation::MalformedExtendedKeyUsage)? else {
         return Ok(());
     };
-    let (is_named, peers, name) = match purpose {
-        Purpose::Server => (usage.value.server_auth, "servers", "serverAuth"),
-        Purpose::Client => (usage.value.client_auth, "clients", "clientAuth"),
+    let (is_named, violation) = match purpose {
+        Purpose::Server => (usage.value.server_auth, Violation::NotForServers),
+        Purpose::Client => (usage.value.client_auth, Violation::NotForClients),
     };
     if is_named || usage.value.any {
         return Ok(());
     }
-    Err(format!("is not for {peers}: its extended key usage lacks {name}"))
+    Err(violation)
 }

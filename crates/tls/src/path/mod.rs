@@ -7,6 +7,7 @@
 mod extensions;
 mod name_constraints;
 mod policies;
+mod violation;
 
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use x509_parser::x509::X509Version;
 pub(crate) use self::extensions::{Purpose, check_end_entity_usage};
 use self::name_constraints::CommonName;
 use self::policies::Policies;
+pub(crate) use self::violation::Violation;
 use crate::distinguished_name::{self, CanonicalName};
 use crate::signatures::{self, SignatureError};
 use crate::trust::parse;
@@ -43,14 +45,13 @@ pub(crate) enum PathError {
     Expired(UnixTime),
     #[error("it is not valid yet")]
     NotValidYet(UnixTime),
-    /// The reason continues a sentence that begins with the certificate.
     #[error("the certificate {subject:?} {reason}")]
-    Unfit { subject: String, reason: String },
+    Violation { subject: String, reason: Violation },
 }
 
 impl PathError {
-    fn unfit(certificate: &X509Certificate<'_>) -> impl FnOnce(String) -> Self {
-        |reason| Self::Unfit { subject: distinguished_name::text(certificate.subject()), reason }
+    pub(crate) fn violated_by(certificate: &X509Certificate<'_>) -> impl FnOnce(Violation) -> Self {
+        |reason| Self::Violation { subject: distinguished_name::text(certificate.subject()), reason }
     }
 
     /// Of several paths that fail, the one that got furthest tells the operator most.
@@ -59,7 +60,7 @@ impl PathError {
             Self::UnknownIssuer => 0,
             Self::TooManyIssuers => 1,
             Self::UnsupportedSignature { .. } => 2,
-            Self::Expired(_) | Self::NotValidYet(_) | Self::Unfit { .. } => 3,
+            Self::Expired(_) | Self::NotValidYet(_) | Self::Violation { .. } => 3,
         }
     }
 }
@@ -172,7 +173,7 @@ impl PathValidator<'_> {
                 }
                 policies.process(certificate, candidate.is_self_issued(), is_end_entity)
             };
-            check().map_err(PathError::unfit(certificate))?;
+            check().map_err(PathError::violated_by(certificate))?;
         }
         Ok(())
     }
@@ -186,15 +187,12 @@ impl PathValidator<'_> {
         }
     }
 
-    fn check_authority_validity(self, certificate: &X509Certificate<'_>) -> Result<(), String> {
+    fn check_authority_validity(self, certificate: &X509Certificate<'_>) -> Result<(), Violation> {
         if is_valid_at(certificate, self.now) {
             return Ok(());
         }
         let validity = certificate.validity();
-        Err(format!(
-            "has expired or is not valid yet: its life is from {} to {}",
-            validity.not_before, validity.not_after
-        ))
+        Err(Violation::AuthorityNotValid { not_before: validity.not_before, not_after: validity.not_after })
     }
 }
 

@@ -8,6 +8,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, NameConstraints, ParsedExtension};
 use x509_parser::oid_registry::OID_X509_EXT_NAME_CONSTRAINTS;
 
+use super::violation::{ConstraintsError, Violation};
 use crate::distinguished_name::{self, CanonicalName};
 use crate::host_name;
 
@@ -22,16 +23,15 @@ pub(super) enum CommonName {
     OfServer,
 }
 
-/// Checks the names in a certificate against the constraints of a CA above it. An error continues a sentence that begins with the
-/// certificate.
+/// Checks the names in a certificate against the constraints of a CA above it.
 pub(super) fn check(
     authority: &X509Certificate<'_>,
     certificate: &X509Certificate<'_>,
     rule: CommonName,
-) -> Result<(), String> {
-    let of_authority = || format!("the name constraints of {:?}", distinguished_name::text(authority.subject()));
-    let constraints =
-        constraints(authority).map_err(|flaw| format!("is subject to {}, which {flaw}", of_authority()))?;
+) -> Result<(), Violation> {
+    let authority_name = || distinguished_name::text(authority.subject());
+    let constraints = constraints(authority)
+        .map_err(|reason| Violation::UnusableNameConstraints { authority: authority_name(), reason })?;
     let Some(NameConstraints { permitted_subtrees, excluded_subtrees }) = constraints else { return Ok(()) };
 
     let (subject, alternatives) = (certificate.subject(), host_name::alternatives(certificate));
@@ -61,27 +61,30 @@ pub(super) fn check(
         let is_permitted = permitted.peek().is_none() || permitted.any(|it| contains(&it.base, name) == Some(true));
         let is_excluded = excluded.any(|it| contains(&it.base, name) != Some(false));
         if !is_permitted || is_excluded || matches!(name, GeneralName::Invalid(..)) {
-            return Err(format!("has the name {:?}, which {} do not permit", name.to_string(), of_authority()));
+            return Err(Violation::ForbiddenName { name: name.to_string(), authority: authority_name() });
         }
     }
     Ok(())
 }
 
-/// The constraints of a CA, if it has any. An error says what is wrong with them.
-fn constraints<'a>(authority: &'a X509Certificate<'_>) -> Result<Option<&'a NameConstraints<'a>>, &'static str> {
-    const MALFORMED: &str = "are malformed";
-    let extension = authority.get_extension_unique(&OID_X509_EXT_NAME_CONSTRAINTS).map_err(|_| MALFORMED)?;
+/// The constraints of a CA, if it has any.
+fn constraints<'a>(authority: &'a X509Certificate<'_>) -> Result<Option<&'a NameConstraints<'a>>, ConstraintsError> {
+    let extension =
+        authority.get_extension_unique(&OID_X509_EXT_NAME_CONSTRAINTS).map_err(|_| ConstraintsError::Malformed)?;
     let Some(extension) = extension else { return Ok(None) };
-    let ParsedExtension::NameConstraints(constraints) = extension.parsed_extension() else { return Err(MALFORMED) };
+    let ParsedExtension::NameConstraints(constraints) = extension.parsed_extension() else {
+        return Err(ConstraintsError::Malformed);
+    };
     // The parser of certificates skips the distances, and whatever it cannot read. This one does neither.
-    let complete = x509_cert::ext::pkix::NameConstraints::from_der(extension.value).map_err(|_| MALFORMED)?;
+    let complete =
+        x509_cert::ext::pkix::NameConstraints::from_der(extension.value).map_err(|_| ConstraintsError::Malformed)?;
     let complete: Vec<_> = complete.permitted_subtrees.iter().chain(&complete.excluded_subtrees).flatten().collect();
     if complete.iter().any(|subtree| subtree.minimum != 0 || subtree.maximum.is_some()) {
-        return Err("have a minimum or a maximum");
+        return Err(ConstraintsError::Distances);
     }
     let subtrees = constraints.permitted_subtrees.iter().chain(&constraints.excluded_subtrees).flatten();
     if subtrees.filter(|subtree| !matches!(subtree.base, GeneralName::Invalid(..))).count() != complete.len() {
-        return Err(MALFORMED);
+        return Err(ConstraintsError::Malformed);
     }
     Ok(Some(constraints))
 }

@@ -8,6 +8,8 @@ use std::collections::BTreeSet;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{ParsedExtension, PolicyMapping};
 
+use super::Violation;
+
 /// The encoded id 2.5.29.32.0.
 const ANY_POLICY: &[u8] = &[0x55, 0x1D, 0x20, 0];
 
@@ -30,13 +32,13 @@ impl<'a> Policies<'a> {
         }
     }
 
-    /// Takes the next certificate, from the anchor down. An error continues a sentence that begins with the certificate.
+    /// Takes the next certificate, from the anchor down.
     pub(super) fn process(
         &mut self,
         certificate: &'a X509Certificate<'_>,
         is_self_issued: bool,
         is_end_entity: bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), Violation> {
         let counts = is_end_entity || !is_self_issued;
         self.continue_with(certificate, self.inhibit_any_policy > 0 || !counts)?;
         let extensions = || certificate.extensions().iter().map(|extension| extension.parsed_extension());
@@ -63,13 +65,13 @@ impl<'a> Policies<'a> {
         }
         // Neither the set nor the counter ever recovers, so one check at the end covers those of the RFC along the way.
         if is_end_entity && self.explicit_policy == 0 && self.expected.is_empty() {
-            return Err("has no certificate policy that its issuers permit, and one of them requires it".to_owned());
+            return Err(Violation::NoPermittedPolicy);
         }
         Ok(())
     }
 
     /// Keeps the expected policies that a certificate has.
-    fn continue_with(&mut self, certificate: &'a X509Certificate<'_>, accepts_any: bool) -> Result<(), String> {
+    fn continue_with(&mut self, certificate: &'a X509Certificate<'_>, accepts_any: bool) -> Result<(), Violation> {
         let mut valid = BTreeSet::new();
         for extension in certificate.extensions().iter().filter(|_| !self.expected.is_empty()) {
             let ParsedExtension::CertificatePolicies(policies) = extension.parsed_extension() else { continue };
@@ -79,7 +81,7 @@ impl<'a> Policies<'a> {
                     valid.extend(self.expected.iter().copied().filter(|_| accepts_any));
                 } else if extension.critical && policy.policy_qualifiers.is_some() {
                     // Java refuses them, too: they are notices that somebody would have to read.
-                    return Err("has critical certificate policies with qualifiers".to_owned());
+                    return Err(Violation::CriticalPolicyQualifiers);
                 } else if self.expected.contains(id) || self.expected.contains(ANY_POLICY) {
                     valid.insert(id);
                 }
@@ -90,11 +92,11 @@ impl<'a> Policies<'a> {
     }
 
     /// Replaces policies by those that stand for them below a CA. Where mapping is inhibited, they end.
-    fn map(&mut self, mappings: &'a [PolicyMapping<'_>]) -> Result<(), String> {
+    fn map(&mut self, mappings: &'a [PolicyMapping<'_>]) -> Result<(), Violation> {
         let pairs =
             || mappings.iter().map(|it| (it.issuer_domain_policy.as_bytes(), it.subject_domain_policy.as_bytes()));
         if pairs().any(|(from, to)| from == ANY_POLICY || to == ANY_POLICY) {
-            return Err("maps anyPolicy, which is not permitted".to_owned());
+            return Err(Violation::MapsAnyPolicy);
         }
         let valid = self.expected.clone();
         for (from, _) in pairs() {

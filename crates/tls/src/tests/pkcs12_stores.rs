@@ -33,7 +33,8 @@ impl Content {
     }
 
     fn is_in(&self, store: &[u8], password: &str, key_password: Option<&str>) -> Result<bool, String> {
-        let entry = crate::pkcs12::keys(store, Some(password), key_password)?.remove(0);
+        let entry =
+            crate::pkcs12::keys(store, Some(password), key_password).map_err(|error| error.to_string())?.remove(0);
         Ok(entry.key.secret_der() == self.0.serialized_der() && entry.certificates == [self.1.der().clone()])
     }
 }
