@@ -28,5 +28,5 @@ impl Connect for Tcp {
 pub(crate) async fn begin(source: &TokenSource) -> Result<Exchange, String> {
     let oauth =
         OAuthContext { network: Arc::new(Tcp), environment: Environment::live(Handle::current(), Handle::current()) };
-    source.message(&oauth).await.map(Exchange::of_bearer)
+    source.message(&oauth).await.map(Exchange::of_bearer).map_err(|error| error.to_string())
 }

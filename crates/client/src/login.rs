@@ -84,7 +84,7 @@ impl Login {
             TokenSource::new(&Settings { property: &|name| properties.get(name).map(str::to_owned), module: &module });
         source
             .map(|source| Self::Token(Arc::new(source)))
-            .map_err(|reason| PropertyError::value(MECHANISM, dohle_oauth::MECHANISM, &reason))
+            .map_err(|reason| PropertyError::value(MECHANISM, dohle_oauth::MECHANISM, &reason.to_string()))
     }
 }
 

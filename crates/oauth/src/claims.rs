@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::error::{RefreshError, SettingsError};
 use crate::jwt::Jwt;
 use crate::settings::Settings;
 
@@ -20,9 +21,10 @@ pub struct Bearer {
 }
 
 /// Why a client is not let in.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum Rejection {
     /// The token is invalid.
+    #[error("{reason}")]
     Invalid {
         /// The JSON text for the client.
         status: String,
@@ -30,7 +32,8 @@ pub enum Rejection {
         reason: String,
     },
     /// The keys cannot be fetched, so the token may be valid. The client should try again.
-    Undecided(String),
+    #[error(transparent)]
+    Undecided(RefreshError),
 }
 
 pub(crate) fn invalid(reason: impl Into<String>) -> Rejection {
@@ -62,7 +65,7 @@ fn list(text: Option<String>, separator: char) -> Vec<String> {
 }
 
 impl ClaimRules {
-    pub(crate) fn for_signed(settings: &Settings<'_>) -> Result<Self, String> {
+    pub(crate) fn for_signed(settings: &Settings<'_>) -> Result<Self, SettingsError> {
         let text = |name: &str| settings.text(&format!("sasl.oauthbearer.{name}"));
         Ok(Self {
             user_claim: text("sub.claim.name").unwrap_or_else(|| "sub".to_owned()),
@@ -75,7 +78,7 @@ impl ClaimRules {
         })
     }
 
-    pub(crate) fn for_unsigned(settings: &Settings<'_>) -> Result<Self, String> {
+    pub(crate) fn for_unsigned(settings: &Settings<'_>) -> Result<Self, SettingsError> {
         let option = |name: &str| settings.option(&format!("unsecuredValidator{name}"));
         Ok(Self {
             user_claim: option("PrincipalClaimName").unwrap_or_else(|| "sub".to_owned()),

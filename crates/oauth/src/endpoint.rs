@@ -19,6 +19,7 @@ use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use tokio::time::timeout;
 
+use crate::error::{FetchError, SettingsError};
 use crate::http;
 use crate::proxies::Proxy;
 use crate::settings::Settings;
@@ -68,7 +69,7 @@ impl fmt::Display for Endpoint {
 
 impl Endpoint {
     /// Reads the URL in a property. As in Kafka, the `ssl.*` settings for HTTPS are options of the login module.
-    pub(crate) fn new(settings: &Settings<'_>, property: &str) -> Result<Self, String> {
+    pub(crate) fn new(settings: &Settings<'_>, property: &str) -> Result<Self, SettingsError> {
         Self::with_options(settings, property, JavaOptions(&std::env::var("KAFKA_OPTS").unwrap_or_default()))
     }
 
@@ -77,21 +78,17 @@ impl Endpoint {
         settings: &Settings<'_>,
         property: &str,
         options: JavaOptions<'_>,
-    ) -> Result<Self, String> {
-        let text = settings.text(property).ok_or_else(|| format!("{property} is missing"))?;
+    ) -> Result<Self, SettingsError> {
+        let text = settings.text(property).ok_or_else(|| SettingsError::Missing(property.to_owned()))?;
         if let Some(path) = text.strip_prefix("file:") {
             let path = percent_decode_str(path.strip_prefix("//").unwrap_or(path)).decode_utf8_lossy();
             return Ok(Self::File(path.into_owned().into()));
         }
         let url = text.parse().ok().filter(is_usable);
-        let url =
-            url.ok_or_else(|| format!("{property} must start with https://, http:// or file:, and name no user"))?;
+        let url = url.ok_or_else(|| SettingsError::InvalidUrl(property.to_owned()))?;
         let option = |name: &str| settings.module.options.get(name).map(String::as_str);
         Ok(Self::Service(Box::new(Service {
-            tls: (url.scheme_str() == Some("https"))
-                .then(|| TlsOptions::of_client(&option))
-                .transpose()
-                .map_err(|error| error.to_string())?,
+            tls: (url.scheme_str() == Some("https")).then(|| TlsOptions::of_client(&option)).transpose()?,
             proxy: Proxy::of(options, &url)?,
             url,
             connect_timeout: settings.milliseconds("sasl.login.connect.timeout.ms", TIMEOUT_DEFAULT_MS)?,
@@ -100,7 +97,7 @@ impl Endpoint {
     }
 
     /// Returns the text without a byte order mark and surrounding white space.
-    pub(crate) async fn fetch(&self, oauth: &OAuthContext, form: Option<&Form>) -> Result<String, String> {
+    pub(crate) async fn fetch(&self, oauth: &OAuthContext, form: Option<&Form>) -> Result<String, FetchError> {
         let bytes = match self {
             Self::File(path) => {
                 let (disk, path) = (Arc::clone(&oauth.environment.disk), path.clone());
@@ -108,7 +105,7 @@ impl Endpoint {
             }
             Self::Service(service) => service.ask(oauth, form).await,
         };
-        let text = String::from_utf8(bytes.map_err(|error| error.to_string())?).map_err(|_| "the text is not UTF-8")?;
+        let text = String::from_utf8(bytes?).map_err(|_| FetchError::NotUtf8)?;
         Ok(text.trim_start_matches('\u{feff}').trim().to_owned())
     }
 }
@@ -187,8 +184,21 @@ fn port(url: &Uri) -> u16 {
     url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 })
 }
 
-/// The URL that a redirection leads to, or why it is not followed. As in Java, the scheme never changes.
-fn redirected(from: &Uri, status: StatusCode, location: &[u8], has_form: bool) -> Result<Uri, String> {
+/// Why a redirection is not followed. The fields are its target, without the query.
+#[derive(Debug, thiserror::Error)]
+enum RedirectionError {
+    #[error("with a location that is no URL for HTTP or HTTPS")]
+    InvalidLocation,
+    #[error("with a redirection to {0}, which has another scheme")]
+    OtherScheme(String),
+    #[error("with a redirection to {0}, another server, which must not get the client's secret")]
+    OtherServer(String),
+    #[error("with a redirection to {0}, which would not get the form")]
+    OtherMethod(String),
+}
+
+/// The URL that a redirection leads to. As in Java, the scheme never changes.
+fn redirected(from: &Uri, status: StatusCode, location: &[u8], has_form: bool) -> Result<Uri, RedirectionError> {
     let resolve = || {
         // The query of the old URL does not carry over, and may be less strictly formed.
         let base = from.to_string();
@@ -196,17 +206,17 @@ fn redirected(from: &Uri, status: StatusCode, location: &[u8], has_form: bool) -
         let location = UriReferenceStr::new(str::from_utf8(location).ok()?).ok()?;
         location.resolve_against(base).to_string().parse().ok().filter(is_usable)
     };
-    let to: Uri = resolve().ok_or("with a location that is no URL for HTTP or HTTPS")?;
+    let to: Uri = resolve().ok_or(RedirectionError::InvalidLocation)?;
     let keeps_method = matches!(status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT);
-    let obstacle = if to.scheme() != from.scheme() {
-        "which has another scheme"
+    let error: fn(String) -> RedirectionError = if to.scheme() != from.scheme() {
+        RedirectionError::OtherScheme
     } else if has_form && (to.host(), port(&to)) != (from.host(), port(from)) {
-        "another server, which must not get the client's secret"
+        RedirectionError::OtherServer
     } else if has_form && !keeps_method {
-        "which would not get the form"
+        RedirectionError::OtherMethod
     } else {
         return Ok(to);
     };
     let shown = to.to_string();
-    Err(format!("with a redirection to {}, {obstacle}", shown.split('?').next().unwrap_or_default()))
+    Err(error(shown.split('?').next().unwrap_or_default().to_owned()))
 }

@@ -3,11 +3,25 @@
 use ring::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value;
 
+use crate::error::FetchError;
 use crate::jwt::{self, Jwt};
 
 /// Shared secrets are left out: in a published set, they would let everyone sign.
 pub(crate) const ALGORITHMS: [&str; 9] =
     ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA"];
+
+/// Why a key of a set cannot be used. The text continues a sentence that begins with the key.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub(crate) enum KeyError {
+    #[error("is not for verifying signatures")]
+    OtherUse,
+    #[error("has a number that is missing or malformed")]
+    MalformedNumber,
+    #[error("is an RSA key with less than 2048 or more than 8192 bits")]
+    RsaSize,
+    #[error("is neither an RSA key nor on one of the curves P-256, P-384 and Ed25519")]
+    UnsupportedType,
+}
 
 #[derive(Debug)]
 enum Material {
@@ -28,15 +42,15 @@ struct Key {
 pub(crate) struct KeySet {
     keys: Vec<Key>,
     /// The others, each with its id and the reason why it cannot be used.
-    skipped: Vec<(Option<String>, &'static str)>,
+    skipped: Vec<(Option<String>, KeyError)>,
 }
 
 impl KeySet {
     /// Skips keys of other kinds and for other uses. A set may be empty: the issuer has then withdrawn all keys.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let set: Value = serde_json::from_str(text).map_err(|error| format!("the keys are not JSON: {error}"))?;
+    pub(crate) fn parse(text: &str) -> Result<Self, FetchError> {
+        let set: Value = serde_json::from_str(text).map_err(FetchError::KeysNotJson)?;
         let (mut keys, mut skipped) = (Vec::new(), Vec::new());
-        for key in set["keys"].as_array().ok_or("the JSON has no list \"keys\"")? {
+        for key in set["keys"].as_array().ok_or(FetchError::NoKeys)? {
             let text = |name: &str| key[name].as_str().map(str::to_owned);
             match Material::parse(key) {
                 Ok(material) => keys.push(Key { id: text("kid"), algorithm: text("alg"), material }),
@@ -58,7 +72,7 @@ impl KeySet {
     }
 
     /// Why a key that the token may refer to was skipped.
-    pub(crate) fn reason_to_skip(&self, token: &Jwt<'_>) -> Option<&'static str> {
+    pub(crate) fn reason_to_skip(&self, token: &Jwt<'_>) -> Option<KeyError> {
         self.skipped.iter().find(|(id, _)| names(token, id)).map(|(_, reason)| *reason)
     }
 }
@@ -69,35 +83,34 @@ fn names(token: &Jwt<'_>, id: &Option<String>) -> bool {
 }
 
 impl Material {
-    /// An error continues a sentence that begins with the key.
-    fn parse(key: &Value) -> Result<Self, &'static str> {
-        const MALFORMED: &str = "has a number that is missing or malformed";
+    fn parse(key: &Value) -> Result<Self, KeyError> {
         let text = |name: &str| key[name].as_str();
         let verifies = key["key_ops"].as_array().is_none_or(|operations| operations.contains(&"verify".into()));
         if !verifies || text("use").is_some_and(|purpose| purpose != "sig") {
-            return Err("is not for verifying signatures");
+            return Err(KeyError::OtherUse);
         }
         // Kafka also reads ordinary base64, with line breaks.
         let bytes = |name| {
             let text = text(name).map(|text| text.replace('+', "-").replace('/', "_").replace(char::is_whitespace, ""));
-            text.and_then(|text| jwt::decode(&text)).ok_or(MALFORMED)
+            text.and_then(|text| jwt::decode(&text)).ok_or(KeyError::MalformedNumber)
         };
         // Services in Java may add a zero for the sign.
         let number = |name| bytes(name).map(|it| it.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<u8>>());
         let padded = |name, size: usize| {
-            number(name).and_then(|it| Ok([vec![0; size.checked_sub(it.len()).ok_or(MALFORMED)?], it].concat()))
+            number(name)
+                .and_then(|it| Ok([vec![0; size.checked_sub(it.len()).ok_or(KeyError::MalformedNumber)?], it].concat()))
         };
-        let point = |size| Ok::<_, &str>([vec![4], padded("x", size)?, padded("y", size)?].concat());
+        let point = |size| Ok::<_, KeyError>([vec![4], padded("x", size)?, padded("y", size)?].concat());
         let on = |name, curve, point| Self::Point(name, UnparsedPublicKey::new(curve, point));
         Ok(match (text("kty"), text("crv")) {
             (Some("RSA"), _) => match number("n")? {
                 n if (2048..=8192).contains(&(n.len() * 8)) => Self::Rsa(RsaPublicKeyComponents { n, e: number("e")? }),
-                _ => return Err("is an RSA key with less than 2048 or more than 8192 bits"),
+                _ => return Err(KeyError::RsaSize),
             },
             (Some("EC"), Some("P-256")) => on("ES256", &signature::ECDSA_P256_SHA256_FIXED, point(32)?),
             (Some("EC"), Some("P-384")) => on("ES384", &signature::ECDSA_P384_SHA384_FIXED, point(48)?),
             (Some("OKP"), Some("Ed25519")) => on("EdDSA", &signature::ED25519, bytes("x")?),
-            _ => return Err("is neither an RSA key nor on one of the curves P-256, P-384 and Ed25519"),
+            _ => return Err(KeyError::UnsupportedType),
         })
     }
 

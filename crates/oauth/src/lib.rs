@@ -6,6 +6,7 @@
 
 mod claims;
 mod endpoint;
+mod error;
 mod http;
 mod jwt;
 mod keys;
@@ -23,6 +24,7 @@ mod validator;
 
 pub use claims::{Bearer, Rejection};
 pub use endpoint::OAuthContext;
+pub use error::{FetchError, RefreshError, SettingsError};
 pub use settings::Settings;
 pub use token_source::TokenSource;
 pub use validator::Validator;

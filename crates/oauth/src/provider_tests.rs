@@ -95,8 +95,8 @@ async fn fetch(url: &str, java_options: &str, has_form: bool) -> String {
     let settings = Settings { property: &property, module: &parse_module(&module).unwrap() };
     let form = has_form.then(|| Form { authorization: "Basic secret".to_owned(), body: String::new() });
     let fetched = match Endpoint::with_options(&settings, "url", JavaOptions(java_options)) {
-        Ok(endpoint) => endpoint.fetch(&oauth, form.as_ref()).await,
-        Err(error) => Err(error),
+        Ok(endpoint) => endpoint.fetch(&oauth, form.as_ref()).await.map_err(|error| error.to_string()),
+        Err(error) => Err(error.to_string()),
     };
     fetched.map_or_else(
         |error| format!("error: {error}"),
@@ -185,8 +185,11 @@ fn keys_count_as_for_kafka_and_skipped_ones_have_a_reason() {
     ] {
         let text = json!({"keys": keys}).to_string();
         let keys = KeySet::parse(&text).unwrap();
-        let found =
-            if keys.has_signed(&token) { "signed" } else { keys.reason_to_skip(&token).unwrap_or("not signed") };
+        let found = if keys.has_signed(&token) {
+            "signed".to_owned()
+        } else {
+            keys.reason_to_skip(&token).map_or("not signed".to_owned(), |it| it.to_string())
+        };
         assert!(found.starts_with(expected), "{text}: {found}");
     }
 }

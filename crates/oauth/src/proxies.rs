@@ -6,6 +6,8 @@
 use dohle_security::jaas::JavaOptions;
 use hyper::Uri;
 
+use crate::error::SettingsError;
+
 /// Java adds these to every list that is not empty.
 const LOCAL_HOSTS: &str = "localhost|127.*|[::1]|0.0.0.0|[::0]";
 const SOCKS_PORT: u16 = 1080;
@@ -25,7 +27,7 @@ impl Proxy {
     ///
     /// # Errors
     /// If its port is invalid, or if the URL would need one for SOCKS.
-    pub(crate) fn of(options: JavaOptions<'_>, url: &Uri) -> Result<Option<Self>, String> {
+    pub(crate) fn of(options: JavaOptions<'_>, url: &Uri) -> Result<Option<Self>, SettingsError> {
         let value = |name: &str| options.property(name).map(|value| value.trim_matches(['"', '\'']));
         let text = |name: &str| value(name).filter(|value| !value.is_empty());
         let (scheme, default_port) = if url.scheme_str() == Some("https") { ("https.", 443) } else { ("http.", 80) };
@@ -42,17 +44,20 @@ impl Proxy {
             return Ok(Some(proxy));
         };
         let port = match text(&format!("{prefix}proxyPort")) {
-            Some(port) => port.parse().map_err(|_| format!("{prefix}proxyPort in KAFKA_OPTS is no port: {port}"))?,
+            Some(port) => port.parse().map_err(|_| SettingsError::InvalidProxyPort {
+                property: format!("{prefix}proxyPort"),
+                value: port.to_owned(),
+            })?,
             None => default_port,
         };
         Ok(Some(Self { host: host.trim_matches(['[', ']']).to_owned(), port, exceptions, is_socks: false }))
     }
 
     /// An error if requests for a URL would need SOCKS.
-    pub(crate) fn check_supported(&self, url: &Uri) -> Result<(), String> {
+    pub(crate) fn check_supported(&self, url: &Uri) -> Result<(), SettingsError> {
         if self.is_socks && self.serves(url) {
             let scheme = url.scheme_str().unwrap_or("http");
-            return Err(format!("socksProxyHost in KAFKA_OPTS is not supported: remove it, or set {scheme}.proxyHost"));
+            return Err(SettingsError::SocksProxy(scheme.to_owned()));
         }
         Ok(())
     }

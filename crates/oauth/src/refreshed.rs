@@ -8,6 +8,8 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::error::RefreshError;
+
 /// Clients that nobody knows yet can ask for a fetch. They must not be able to flood the service.
 const PAUSE_ON_REQUEST: Duration = Duration::from_secs(1);
 const PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -24,7 +26,7 @@ struct State<T> {
     /// The start of the last complete attempt.
     attempted: Option<Instant>,
     /// Its error.
-    error: Option<String>,
+    error: Option<RefreshError>,
 }
 
 /// Dropping it ends the task.
@@ -38,7 +40,7 @@ impl<T: Send + Sync + 'static> Refreshed<T> {
     /// `fetch` returns the value, and the time until the next one is due.
     pub(crate) fn start<F>(runtime: &Handle, backoff: Backoff, fetch: impl Fn() -> F + Send + 'static) -> Self
     where
-        F: Future<Output = Result<(T, Duration), String>> + Send,
+        F: Future<Output = Result<(T, Duration), RefreshError>> + Send,
     {
         let (publisher, state) = watch::channel(State { value: None, attempted: None, error: None });
         let (request, mut task) = (Arc::new(Notify::new()), JoinSet::new());
@@ -68,7 +70,7 @@ impl<T: Send + Sync + 'static> Refreshed<T> {
     ///
     /// # Errors
     /// That of the attempt.
-    pub(crate) async fn suitable(&self, is_good: impl Fn(&T) -> bool) -> Result<Option<Arc<T>>, String> {
+    pub(crate) async fn suitable(&self, is_good: impl Fn(&T) -> bool) -> Result<Option<Arc<T>>, RefreshError> {
         let (asked, mut state) = (Instant::now(), self.state.clone());
         loop {
             let (value, attempted, error) = {
@@ -82,7 +84,7 @@ impl<T: Send + Sync + 'static> Refreshed<T> {
                 None if attempted.is_none() => {}
                 None => self.request(),
             }
-            state.changed().await.map_err(|_| "the process is shutting down")?;
+            state.changed().await.map_err(|_| RefreshError::ShuttingDown)?;
         }
     }
 }
@@ -92,12 +94,12 @@ impl<T> State<T> {
     fn record(
         &mut self,
         started: Instant,
-        fetched: Result<(T, Duration), String>,
+        fetched: Result<(T, Duration), RefreshError>,
         pause: Duration,
         backoff: Backoff,
     ) -> Duration {
         self.attempted = Some(started);
-        let former_error = self.error.take();
+        let former_error = self.error.take().map(|error| error.to_string());
         PAUSE_MIN.max(match fetched {
             Ok((value, due)) => {
                 if former_error.is_some() {
@@ -107,8 +109,9 @@ impl<T> State<T> {
                 due
             }
             Err(error) => {
-                if former_error.as_ref() != Some(&error) {
-                    tracing::warn!(error, "OAuth: a request has failed, and is repeated");
+                let text = error.to_string();
+                if former_error.as_ref() != Some(&text) {
+                    tracing::warn!(error = text, "OAuth: a request has failed, and is repeated");
                 }
                 self.error = Some(error);
                 former_error.map_or(backoff.first, |_| pause.saturating_mul(2)).min(backoff.max)

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dohle_security::jaas::LoginModule;
 
+use crate::error::SettingsError;
 use crate::refreshed::Backoff;
 
 /// The Java package of Kafka's classes for this mechanism.
@@ -18,8 +19,10 @@ pub struct Settings<'a> {
     pub module: &'a LoginModule,
 }
 
-fn parse<T: FromStr>(name: &str, text: Option<String>, default: T) -> Result<T, String> {
-    text.map_or(Ok(default), |text| text.parse().map_err(|_| format!("{name} has the invalid value {text}")))
+fn parse<T: FromStr>(name: &str, text: Option<String>, default: T) -> Result<T, SettingsError> {
+    text.map_or(Ok(default), |text| {
+        text.parse().map_err(|_| SettingsError::InvalidValue { name: name.to_owned(), value: text })
+    })
 }
 
 fn trimmed(text: &str) -> Option<String> {
@@ -31,16 +34,16 @@ impl Settings<'_> {
         trimmed(&(self.property)(name)?)
     }
 
-    pub(crate) fn number<T: FromStr>(&self, name: &str, default: T) -> Result<T, String> {
+    pub(crate) fn number<T: FromStr>(&self, name: &str, default: T) -> Result<T, SettingsError> {
         parse(name, self.text(name), default)
     }
 
-    pub(crate) fn milliseconds(&self, name: &str, default: u64) -> Result<Duration, String> {
+    pub(crate) fn milliseconds(&self, name: &str, default: u64) -> Result<Duration, SettingsError> {
         self.number(name, default).map(Duration::from_millis)
     }
 
     /// Reads `PREFIX.retry.backoff.ms` and its maximum.
-    pub(crate) fn backoff(&self, prefix: &str) -> Result<Backoff, String> {
+    pub(crate) fn backoff(&self, prefix: &str) -> Result<Backoff, SettingsError> {
         Ok(Backoff {
             first: self.milliseconds(&format!("{prefix}.retry.backoff.ms"), 100)?,
             max: self.milliseconds(&format!("{prefix}.retry.backoff.max.ms"), 10_000)?,
@@ -51,7 +54,7 @@ impl Settings<'_> {
         trimmed(self.module.options.get(name)?)
     }
 
-    pub(crate) fn number_option<T: FromStr>(&self, name: &str, default: T) -> Result<T, String> {
+    pub(crate) fn number_option<T: FromStr>(&self, name: &str, default: T) -> Result<T, SettingsError> {
         parse(name, self.option(name), default)
     }
 
@@ -64,13 +67,13 @@ impl Settings<'_> {
     ///
     /// # Errors
     /// For any other class.
-    pub(crate) fn class(&self, name: &str, known: &[&'static str]) -> Result<Option<&'static str>, String> {
+    pub(crate) fn class(&self, name: &str, known: &[&'static str]) -> Result<Option<&'static str>, SettingsError> {
         let Some(class) = self.text(name) else { return Ok(None) };
         // Kafka 3 had some of them in a package of their own.
         let own = class.strip_prefix(PACKAGE).map(|own| own.trim_start_matches("secured."));
         match known.iter().find(|known| Some(**known) == own) {
             Some(known) => Ok(Some(known)),
-            None => Err(format!("{name}={class} is not supported: set it to {PACKAGE}{}", known[0])),
+            None => Err(SettingsError::UnsupportedClass { name: name.to_owned(), class, supported: known[0] }),
         }
     }
 }

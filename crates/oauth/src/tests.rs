@@ -70,7 +70,7 @@ impl OAuthContext {
     }
 
     fn validator(&self, lines: &[&str]) -> Result<Validator, String> {
-        with_settings(lines, "", |settings| Validator::start(settings, self))
+        with_settings(lines, "", |settings| Validator::start(settings, self)).map_err(|error| error.to_string())
     }
 
     /// A token of alice for 100 seconds, with changed claims. Numbers are seconds from now.
@@ -215,9 +215,9 @@ async fn a_token_is_used_until_it_expires_if_there_is_no_newer_one() {
     let expected = oauth.login(1, &json!({}));
     oauth.save("/etc/token", sasl::decode(&expected).unwrap().0);
     for _ in 0..2 {
-        assert_eq!(source.message(&oauth).await.as_ref(), Ok(&expected));
+        assert_eq!(source.message(&oauth).await.unwrap(), expected);
         oauth.save("/etc/token", "nonsense");
         sleep(Duration::from_secs(99)).await;
     }
-    assert!(source.message(&oauth).await.unwrap_err().contains("is no JWT"));
+    assert!(source.message(&oauth).await.unwrap_err().to_string().contains("is no JWT"));
 }

@@ -10,16 +10,17 @@ use dohle_seams::RandomnessExt as _;
 use serde_json::Value;
 
 use crate::endpoint::{Endpoint, Form, OAuthContext};
+use crate::error::{FetchError, RefreshError, SettingsError};
 use crate::jwt::Jwt;
 use crate::refreshed::{Backoff, Refreshed};
 use crate::sasl;
-use crate::settings::{PACKAGE, Settings};
+use crate::settings::Settings;
 use crate::unsigned::Template;
 
-const HANDLER: &str = "sasl.login.callback.handler.class";
-const SIGNED: &str = "OAuthBearerLoginCallbackHandler";
+pub(crate) const HANDLER: &str = "sasl.login.callback.handler.class";
+pub(crate) const SIGNED: &str = "OAuthBearerLoginCallbackHandler";
 const UNSIGNED: &str = "internals.unsecured.OAuthBearerUnsecuredLoginCallbackHandler";
-const URL: &str = "sasl.oauthbearer.token.endpoint.url";
+pub(crate) const URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const RETRIEVERS: [&str; 3] = ["DefaultJwtRetriever", "ClientCredentialsJwtRetriever", "FileJwtRetriever"];
 
 struct Token {
@@ -63,7 +64,7 @@ impl TokenSource {
     ///
     /// # Errors
     /// If one is invalid, or they name no way to get a token.
-    pub fn new(settings: &Settings<'_>) -> Result<Self, String> {
+    pub fn new(settings: &Settings<'_>) -> Result<Self, SettingsError> {
         let extensions = settings.options_with("extension_").chain(settings.options_with("unsecuredLoginExtension_"));
         let seconds = |name, default: u32| settings.number(name, default).map(|it| Duration::from_secs(it.into()));
         let schedule = Schedule {
@@ -73,9 +74,7 @@ impl TokenSource {
             buffer: seconds("sasl.login.refresh.buffer.seconds", 300)?,
         };
         if !(0.5..=1.0).contains(&schedule.factor) || !(0.0..=0.25).contains(&schedule.jitter) {
-            return Err(
-                "sasl.login.refresh.window.factor must be from 0.5 to 1, and its jitter from 0 to 0.25".to_owned()
-            );
+            return Err(SettingsError::InvalidRefreshWindow);
         }
         Ok(Self {
             origin: Arc::new(Origin::new(settings)?),
@@ -91,7 +90,7 @@ impl TokenSource {
     ///
     /// # Errors
     /// Why there is no token.
-    pub async fn message(&self, oauth: &OAuthContext) -> Result<Vec<u8>, String> {
+    pub async fn message(&self, oauth: &OAuthContext) -> Result<Vec<u8>, RefreshError> {
         let current = self.current.get_or_init(|| {
             let (origin, schedule, own) = (Arc::clone(&self.origin), self.schedule, oauth.clone());
             Refreshed::start(&oauth.environment.control_runtime, self.backoff, move || {
@@ -99,7 +98,7 @@ impl TokenSource {
             })
         });
         let token = current.suitable(|token| token.expires_ms > oauth.environment.clock.now_ms()).await?;
-        Ok(sasl::encode(&token.ok_or("the new token has expired already")?.text, &self.extensions))
+        Ok(sasl::encode(&token.ok_or(RefreshError::ExpiredBeforeUse)?.text, &self.extensions))
     }
 
     /// Asks for a new token soon, because a server has refused this one: its key may have been withdrawn.
@@ -108,20 +107,24 @@ impl TokenSource {
     }
 }
 
-async fn next_token(origin: Arc<Origin>, schedule: Schedule, oauth: OAuthContext) -> Result<(Token, Duration), String> {
+async fn next_token(
+    origin: Arc<Origin>,
+    schedule: Schedule,
+    oauth: OAuthContext,
+) -> Result<(Token, Duration), RefreshError> {
     let clock = &oauth.environment.clock;
     let text = match &*origin {
         Origin::Unsigned(template) => template.token(clock.now_ms()),
         Origin::Endpoint(endpoint, form) => {
             let text = endpoint.fetch(&oauth, form.as_ref()).await;
             let text = text.and_then(|text| if form.is_some() { token_in(&text) } else { Ok(text) });
-            text.map_err(|error| format!("cannot get a token from {endpoint}: {error}"))?
+            text.map_err(|error| RefreshError::Token { endpoint: endpoint.to_string(), reason: Arc::new(error) })?
         }
     };
     let expires_ms = Jwt::parse(&text).and_then(|token| token.time_ms("exp"));
-    let expires_ms = expires_ms.ok_or_else(|| format!("the token from {URL} is no JWT with a claim exp"))?;
+    let expires_ms = expires_ms.ok_or(RefreshError::MalformedToken)?;
     let left_ms = u64::try_from(expires_ms.saturating_sub(clock.now_ms()));
-    let left = Duration::from_millis(left_ms.map_err(|_| format!("the token from {URL} has expired"))?);
+    let left = Duration::from_millis(left_ms.map_err(|_| RefreshError::ExpiredToken)?);
     let chance = oauth.environment.randomness.below(1000) as f64 / 1000.0;
     let mut due = left.mul_f64(schedule.factor + schedule.jitter * chance).min(left);
     if schedule.period_min + schedule.buffer <= left {
@@ -130,17 +133,16 @@ async fn next_token(origin: Arc<Origin>, schedule: Schedule, oauth: OAuthContext
     Ok((Token { text, expires_ms }, due))
 }
 
-fn token_in(response: &str) -> Result<String, String> {
-    let response: Value = serde_json::from_str(response).map_err(|_| "the response is not JSON")?;
+fn token_in(response: &str) -> Result<String, FetchError> {
+    let response: Value = serde_json::from_str(response).map_err(|_| FetchError::ResponseNotJson)?;
     let token = response["access_token"].as_str().or(response["id_token"].as_str());
-    Ok(token.ok_or("the response has no access_token")?.trim().to_owned())
+    Ok(token.ok_or(FetchError::NoAccessToken)?.trim().to_owned())
 }
 
 impl Origin {
-    fn new(settings: &Settings<'_>) -> Result<Self, String> {
+    fn new(settings: &Settings<'_>) -> Result<Self, SettingsError> {
         if settings.class(HANDLER, &[SIGNED, UNSIGNED])? != Some(SIGNED) {
-            let missing = || format!("there is no token to log in with: set {HANDLER} to {PACKAGE}{SIGNED}, and {URL}");
-            return Template::new(settings)?.map(Self::Unsigned).ok_or_else(missing);
+            return Template::new(settings)?.map(Self::Unsigned).ok_or(SettingsError::NoTokenSource);
         }
         settings.class("sasl.oauthbearer.jwt.retriever.class", &RETRIEVERS)?;
         let endpoint = Endpoint::new(settings, URL)?;
@@ -150,15 +152,20 @@ impl Origin {
 }
 
 /// The grant `client_credentials` (RFC 6749, section 4.4).
-fn client_credentials(settings: &Settings<'_>) -> Result<Form, String> {
+fn client_credentials(settings: &Settings<'_>) -> Result<Form, SettingsError> {
     let is_encoded =
         settings.text("sasl.oauthbearer.header.urlencode").is_some_and(|it| it.eq_ignore_ascii_case("true"));
-    let credential = |name: &str, option: &str| {
+    let credential = |name: &str, option: &'static str| {
         let property = format!("sasl.oauthbearer.client.credentials.client.{name}");
-        let text = settings.text(&property).or_else(|| settings.option(option)).ok_or_else(|| {
-            format!("{property} is missing, and so is {option} in sasl.jaas.config; assertions are not supported")
-        })?;
-        Ok::<_, String>(if is_encoded { form_urlencoded::byte_serialize(text.as_bytes()).collect() } else { text })
+        let text = settings
+            .text(&property)
+            .or_else(|| settings.option(option))
+            .ok_or(SettingsError::MissingCredential { property, option })?;
+        Ok::<String, SettingsError>(if is_encoded {
+            form_urlencoded::byte_serialize(text.as_bytes()).collect()
+        } else {
+            text
+        })
     };
     let account = format!("{}:{}", credential("id", "clientId")?, credential("secret", "clientSecret")?);
     let scope = settings.text("sasl.oauthbearer.scope").or_else(|| settings.option("scope"));

@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value};
 
+use crate::error::SettingsError;
 use crate::jwt;
 use crate::settings::Settings;
 
@@ -12,13 +13,13 @@ pub(crate) struct Template {
 
 impl Template {
     /// Returns `None` if the options name no user.
-    pub(crate) fn new(settings: &Settings<'_>) -> Result<Option<Self>, String> {
+    pub(crate) fn new(settings: &Settings<'_>) -> Result<Option<Self>, SettingsError> {
         let mut claims = Map::new();
         for (name, text) in settings.options_with("unsecuredLoginStringClaim_") {
             claims.insert(name.to_owned(), text.into());
         }
         for (name, text) in settings.options_with("unsecuredLoginNumberClaim_") {
-            let number: f64 = text.parse().map_err(|_| format!("the claim {name} is not a number"))?;
+            let number: f64 = text.parse().map_err(|_| SettingsError::InvalidNumberClaim(name.to_owned()))?;
             claims.insert(name.to_owned(), number.into());
         }
         // The first character is the separator.

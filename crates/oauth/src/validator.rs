@@ -9,16 +9,17 @@ use tokio::time::timeout;
 
 use crate::claims::{Bearer, ClaimRules, Rejection, invalid};
 use crate::endpoint::{Endpoint, OAuthContext};
+use crate::error::{RefreshError, SettingsError};
 use crate::jwt::Jwt;
 use crate::keys::{ALGORITHMS, KeySet};
 use crate::refreshed::Refreshed;
 use crate::sasl;
-use crate::settings::{PACKAGE, Settings};
+use crate::settings::Settings;
 
-const HANDLER: &str = "sasl.server.callback.handler.class";
-const SIGNED: &str = "OAuthBearerValidatorCallbackHandler";
-const UNSIGNED: &str = "internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
-const KEYS: &str = "sasl.oauthbearer.jwks.endpoint";
+pub(crate) const HANDLER: &str = "sasl.server.callback.handler.class";
+pub(crate) const SIGNED: &str = "OAuthBearerValidatorCallbackHandler";
+pub(crate) const UNSIGNED: &str = "internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
+pub(crate) const KEYS: &str = "sasl.oauthbearer.jwks.endpoint";
 
 /// How long a login waits for keys that are newer than the known ones.
 const KEYS_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -44,7 +45,7 @@ impl Validator {
     ///
     /// # Errors
     /// If a setting is invalid, or if signatures would go unchecked although the handler for unsigned tokens is not named.
-    pub fn start(settings: &Settings<'_>, oauth: &OAuthContext) -> Result<Self, String> {
+    pub fn start(settings: &Settings<'_>, oauth: &OAuthContext) -> Result<Self, SettingsError> {
         let (rules, keys) = match settings.class(HANDLER, &[SIGNED, UNSIGNED])? {
             Some(UNSIGNED) => {
                 tracing::warn!("a listener accepts unsigned tokens: its clients can log in under any name");
@@ -55,12 +56,7 @@ impl Validator {
                     .class("sasl.oauthbearer.jwt.validator.class", &["DefaultJwtValidator", "BrokerJwtValidator"])?;
                 (ClaimRules::for_signed(settings)?, Some(follow_keys(settings, oauth)?))
             }
-            None => {
-                return Err(format!(
-                    "{HANDLER} is missing. Set it to {PACKAGE}{SIGNED}, together with {KEYS}.url. To accept unsigned tokens \
-                     in a test, set it to {PACKAGE}{UNSIGNED}"
-                ));
-            }
+            None => return Err(SettingsError::NoValidator),
         };
         Ok(Self { rules, keys, clock: Arc::clone(&oauth.environment.clock) })
     }
@@ -102,12 +98,12 @@ impl Validator {
                 Err(invalid(format!("no key of the issuer has signed the token{cause}")))
             }
             Ok(Err(error)) => Err(Rejection::Undecided(error)),
-            Err(_) => Err(Rejection::Undecided("the service with the keys does not answer".to_owned())),
+            Err(_) => Err(Rejection::Undecided(RefreshError::KeysTimeout)),
         }
     }
 }
 
-fn follow_keys(settings: &Settings<'_>, oauth: &OAuthContext) -> Result<Refreshed<KeySet>, String> {
+fn follow_keys(settings: &Settings<'_>, oauth: &OAuthContext) -> Result<Refreshed<KeySet>, SettingsError> {
     let endpoint = Endpoint::new(settings, &format!("{KEYS}.url"))?;
     let interval = match endpoint {
         Endpoint::File(_) => FILE_INTERVAL,
@@ -119,7 +115,8 @@ fn follow_keys(settings: &Settings<'_>, oauth: &OAuthContext) -> Result<Refreshe
         async move {
             let (endpoint, oauth) = &*shared;
             let keys = endpoint.fetch(oauth, None).await.and_then(|text| KeySet::parse(&text));
-            Ok((keys.map_err(|error| format!("cannot get the keys from {endpoint}: {error}"))?, interval))
+            let failed = |error| RefreshError::Keys { endpoint: endpoint.to_string(), reason: Arc::new(error) };
+            Ok((keys.map_err(failed)?, interval))
         }
     }))
 }

@@ -188,7 +188,7 @@ fn bearer(validation: Result<Bearer, Rejection>) -> Evaluation {
             Evaluation::Challenge(status.clone().into_bytes(), Exchange::InvalidBearerToken(status))
         }
         Err(Rejection::Undecided(reason)) => {
-            tracing::info!(reason, "cannot validate a token");
+            tracing::info!(reason = reason.to_string(), "cannot validate a token");
             Evaluation::Unavailable
         }
     }

@@ -1,7 +1,7 @@
 //! Reads the SASL settings of listeners, which nodes also use to log in at each other.
 
 use dohle_config::ServerConfig;
-use dohle_oauth::Settings;
+use dohle_oauth::{Settings, SettingsError};
 use dohle_security::jaas::{LoginModule, parse_module};
 
 /// A setting with which nobody could log in.
@@ -27,7 +27,7 @@ pub(crate) fn login_module(
 pub(crate) fn with_oauth_settings<T>(
     config: &ServerConfig,
     listener: &str,
-    read: impl FnOnce(&Settings<'_>) -> Result<T, String>,
+    read: impl FnOnce(&Settings<'_>) -> Result<T, SettingsError>,
 ) -> Result<T, SaslConfigError> {
     let module = login_module(config, listener, dohle_oauth::MECHANISM)?;
     let property = |name: &str| config.text_of_mechanism(listener, dohle_oauth::MECHANISM, name);

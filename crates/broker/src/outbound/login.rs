@@ -68,7 +68,9 @@ impl Credentials for Login {
         Box::pin(async move {
             match &self.proof {
                 Proof::Password(account) => Ok(account.begin(&nonce(&*self.oauth.environment.randomness))),
-                Proof::Token(source) => source.message(&self.oauth).await.map(Exchange::of_bearer),
+                Proof::Token(source) => {
+                    source.message(&self.oauth).await.map(Exchange::of_bearer).map_err(|error| error.to_string())
+                }
             }
         })
     }

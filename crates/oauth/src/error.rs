@@ -1,0 +1,142 @@
+//! Errors in settings, and of attempts to get keys or tokens. No text contains a token or a secret.
+
+use std::io;
+use std::sync::Arc;
+
+use dohle_tls::TlsError;
+
+use crate::settings::PACKAGE;
+use crate::{token_source, validator};
+
+/// Why the settings of a listener or a client cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum SettingsError {
+    /// A property that is needed is not set.
+    #[error("{0} is missing")]
+    Missing(String),
+    /// A number cannot be parsed.
+    #[error("{name} has the invalid value {value}")]
+    InvalidValue {
+        /// The property or option.
+        name: String,
+        /// Its value.
+        value: String,
+    },
+    /// A property names a class that is none of Kafka's own.
+    #[error("{name}={class} is not supported: set it to {PACKAGE}{supported}")]
+    UnsupportedClass {
+        /// The property.
+        name: String,
+        /// Its value.
+        class: String,
+        /// The usual class, without its package.
+        supported: &'static str,
+    },
+    /// A listener does not say whether its tokens are signed.
+    #[error(
+        "{} is missing. Set it to {PACKAGE}{}, together with {}.url. To accept unsigned tokens in a test, set it to {PACKAGE}{}",
+        validator::HANDLER,
+        validator::SIGNED,
+        validator::KEYS,
+        validator::UNSIGNED
+    )]
+    NoValidator,
+    /// A client has neither a service for tokens nor the claims of an unsigned one.
+    #[error(
+        "there is no token to log in with: set {} to {PACKAGE}{}, and {}",
+        token_source::HANDLER,
+        token_source::SIGNED,
+        token_source::URL
+    )]
+    NoTokenSource,
+    /// The id or the secret of a client is not set.
+    #[error("{property} is missing, and so is {option} in sasl.jaas.config; assertions are not supported")]
+    MissingCredential {
+        /// The property.
+        property: String,
+        /// The option of the login module that can take its place.
+        option: &'static str,
+    },
+    /// The URL in this property cannot be used.
+    #[error("{0} must start with https://, http:// or file:, and name no user")]
+    InvalidUrl(String),
+    /// The time for renewing a token is outside of Kafka's limits.
+    #[error("sasl.login.refresh.window.factor must be from 0.5 to 1, and its jitter from 0 to 0.25")]
+    InvalidRefreshWindow,
+    /// This claim for unsigned tokens cannot be parsed.
+    #[error("the claim {0} is not a number")]
+    InvalidNumberClaim(String),
+    /// The port of a proxy cannot be parsed.
+    #[error("{property} in KAFKA_OPTS is no port: {value}")]
+    InvalidProxyPort {
+        /// The system property.
+        property: String,
+        /// Its value.
+        value: String,
+    },
+    /// A URL with this scheme would need a proxy for SOCKS.
+    #[error("socksProxyHost in KAFKA_OPTS is not supported: remove it, or set {0}.proxyHost")]
+    SocksProxy(String),
+    /// The settings for HTTPS cannot be used.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+}
+
+/// Why there are no current keys, or no valid token. The task that fetches them keeps trying.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum RefreshError {
+    /// The keys cannot be fetched.
+    #[error("cannot get the keys from {endpoint}: {reason}")]
+    Keys {
+        /// The path, or the URL without its query.
+        endpoint: String,
+        /// The problem.
+        reason: Arc<FetchError>,
+    },
+    /// A token cannot be fetched.
+    #[error("cannot get a token from {endpoint}: {reason}")]
+    Token {
+        /// The path, or the URL without its query.
+        endpoint: String,
+        /// The problem.
+        reason: Arc<FetchError>,
+    },
+    /// The keys did not arrive while a login could wait for them.
+    #[error("the service with the keys does not answer")]
+    KeysTimeout,
+    /// The time at which a token expires cannot be read.
+    #[error("the token from {} is no JWT with a claim exp", token_source::URL)]
+    MalformedToken,
+    /// A token had expired when it arrived.
+    #[error("the token from {} has expired", token_source::URL)]
+    ExpiredToken,
+    /// A token expired between its arrival and the login.
+    #[error("the new token has expired already")]
+    ExpiredBeforeUse,
+    /// The task that fetches has ended.
+    #[error("the process is shutting down")]
+    ShuttingDown,
+}
+
+/// Why a file or a service has not delivered what was expected.
+#[derive(Debug, thiserror::Error)]
+pub enum FetchError {
+    /// The file cannot be read, or the request has failed.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// The content is no text.
+    #[error("the text is not UTF-8")]
+    NotUtf8,
+    /// A key set cannot be parsed.
+    #[error("the keys are not JSON: {0}")]
+    KeysNotJson(serde_json::Error),
+    /// The content is JSON, but no key set.
+    #[error("the JSON has no list \"keys\"")]
+    NoKeys,
+    /// The response of a token endpoint cannot be parsed.
+    #[error("the response is not JSON")]
+    ResponseNotJson,
+    /// The response of a token endpoint has no token.
+    #[error("the response has no access_token")]
+    NoAccessToken,
+}
