@@ -10,7 +10,7 @@ use rcgen::{
     KeyPair, KeyUsagePurpose, SigningKey, date_time_ymd,
 };
 
-use crate::certificate::{Certificate, day, readable};
+use crate::certificate::{Certificate, ParseError, day, readable};
 use crate::error::CertificatesError;
 use crate::files::{Batch, Readers, create_folder, read};
 use crate::members::{Kind, Member};
@@ -34,6 +34,32 @@ pub(crate) struct Authority {
 pub(crate) struct Credentials {
     pub(crate) key: KeyPair,
     pub(crate) certificate: Certificate,
+}
+
+/// Why the certificates of a CA cannot be used, and what to do. The texts in the fields are subjects.
+#[derive(Debug, thiserror::Error)]
+enum AuthorityError {
+    #[error(transparent)]
+    Parse(#[from] ParseError),
+    #[error(
+        "the certificate does not belong to the key in ca.key. Restore the file that was replaced, or make a new CA in another folder"
+    )]
+    OtherKey,
+    #[error(
+        "the certificate of \"{issuer}\", the issuer of \"{subject}\", is missing. Clients that use OpenSSL need all issuers up to the root: \
+         append them to the file"
+    )]
+    MissingIssuer { issuer: String, subject: String },
+    #[error("the certificate of \"{0}\" must not sign others. Replace it and its key by those of a CA")]
+    NoAuthority(String),
+    #[error("the CA has expired on {}, with \"{name}\". Make a new one in another folder", day(*.end_s))]
+    Expired { name: String, end_s: i64 },
+    #[error("\"{name}\" is not valid before {}. Check the clock of this machine", day(*.start_s))]
+    NotValidYet { name: String, start_s: i64 },
+    #[error("the path length of \"{0}\" does not permit so many CAs below it. Use a CA that is closer to it")]
+    PathLength(String),
+    #[error("the extended key usage of \"{0}\" lacks serverAuth or clientAuth. Nodes need both: use another CA")]
+    NotForTls(String),
 }
 
 impl Authority {
@@ -63,22 +89,11 @@ impl Authority {
     }
 
     fn new(path: &Path, key: KeyPair, pem: Vec<u8>, now_s: i64) -> Result<Self, CertificatesError> {
-        let unusable = |reason: String| CertificatesError::unusable(path, reason);
-        let certificates = Certificate::all(&pem).map_err(unusable)?;
-        let own = certificates.first().ok_or_else(|| unusable("there is no certificate in it".to_owned()))?;
-        if own.public_key != key.public_key_raw() {
-            let reason = "the certificate does not belong to the key in ca.key. Restore the file that was replaced, or make a new CA in \
-                          another folder";
-            return Err(unusable(reason.to_owned()));
-        }
-        check_authority(own, 0, now_s).map_err(unusable)?;
-        let chain = chain(own, &certificates).map_err(unusable)?;
-        for (below, certificate) in chain.iter().enumerate().skip(1) {
-            check_authority(certificate, below, now_s).map_err(unusable)?;
-        }
+        let (certificates, chain) =
+            read_chain(&pem, &key, now_s).map_err(|error| CertificatesError::unusable(path, error.to_string()))?;
         // The name is set when a certificate is signed.
         let mut params = CertificateParams::default();
-        if let Some(id) = &own.key_id {
+        if let Some(id) = &chain[0].key_id {
             params.key_identifier_method = KeyIdMethod::PreSpecified(id.clone());
         }
         Ok(Self { pem, certificates, chain, issuer: Issuer::new(params, key) })
@@ -147,19 +162,30 @@ impl Authority {
     }
 }
 
+/// Returns all certificates in the file of a CA, and its checked chain, which begins with its own certificate.
+fn read_chain(pem: &[u8], key: &KeyPair, now_s: i64) -> Result<(Vec<Certificate>, Vec<Certificate>), AuthorityError> {
+    let certificates = Certificate::all(pem)?;
+    let own = certificates.first().ok_or(ParseError::NoCertificate)?;
+    if own.public_key != key.public_key_raw() {
+        return Err(AuthorityError::OtherKey);
+    }
+    check_authority(own, 0, now_s)?;
+    let chain = chain(own, &certificates)?;
+    for (below, certificate) in chain.iter().enumerate().skip(1) {
+        check_authority(certificate, below, now_s)?;
+    }
+    Ok((certificates, chain))
+}
+
 /// Follows the issuers of a CA to a root. Of a renewed one, it takes the certificate that lasts longest.
-fn chain(own: &Certificate, certificates: &[Certificate]) -> Result<Vec<Certificate>, String> {
+fn chain(own: &Certificate, certificates: &[Certificate]) -> Result<Vec<Certificate>, AuthorityError> {
     let mut chain = vec![own.clone()];
     while let Some(last) = chain.last().filter(|last| !last.refers_to(last)) {
         let issuers =
             certificates.iter().filter(|it| last.refers_to(it) && chain.iter().all(|used| used.der != it.der));
-        let issuer = issuers.max_by_key(|issuer| issuer.life.1).ok_or_else(|| {
-            format!(
-                "the certificate of \"{}\", the issuer of \"{}\", is missing. Clients that use OpenSSL need all issuers up to the root: \
-                 append them to the file",
-                readable(&last.issuer),
-                readable(&last.subject)
-            )
+        let issuer = issuers.max_by_key(|issuer| issuer.life.1).ok_or_else(|| AuthorityError::MissingIssuer {
+            issuer: readable(&last.issuer),
+            subject: readable(&last.subject),
         })?;
         chain.push(issuer.clone());
     }
@@ -167,18 +193,18 @@ fn chain(own: &Certificate, certificates: &[Certificate]) -> Result<Vec<Certific
 }
 
 /// Checks a CA that has a number of others below it. OpenSSL applies these rules to a root, too, whereas a node trusts a root as it is.
-fn check_authority(certificate: &Certificate, below: usize, now_s: i64) -> Result<(), String> {
+fn check_authority(certificate: &Certificate, below: usize, now_s: i64) -> Result<(), AuthorityError> {
     let (name, (start_s, end_s)) = (readable(&certificate.subject), certificate.life);
     Err(if !certificate.is_authority {
-        format!("the certificate of \"{name}\" must not sign others. Replace it and its key by those of a CA")
+        AuthorityError::NoAuthority(name)
     } else if end_s <= now_s {
-        format!("the CA has expired on {}, with \"{name}\". Make a new one in another folder", day(end_s))
+        AuthorityError::Expired { name, end_s }
     } else if now_s < start_s {
-        format!("\"{name}\" is not valid before {}. Check the clock of this machine", day(start_s))
+        AuthorityError::NotValidYet { name, start_s }
     } else if certificate.path_length.is_some_and(|length| below > length as usize) {
-        format!("the path length of \"{name}\" does not permit so many CAs below it. Use a CA that is closer to it")
+        AuthorityError::PathLength(name)
     } else if !certificate.is_for_tls {
-        format!("the extended key usage of \"{name}\" lacks serverAuth or clientAuth. Nodes need both: use another CA")
+        AuthorityError::NotForTls(name)
     } else {
         return Ok(());
     })

@@ -5,11 +5,23 @@ use std::net::IpAddr;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use x509_parser::certificate::X509Certificate;
+use x509_parser::error::{PEMError, X509Error};
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::pem::Pem;
 use x509_parser::prelude::FromDer;
 use x509_parser::time::ASN1Time;
 use x509_parser::x509::X509Name;
+
+/// Why a PEM file does not yield a certificate.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ParseError {
+    #[error("damaged PEM text: {0}")]
+    Pem(PEMError),
+    #[error("damaged certificate: {0}")]
+    Der(x509_parser::nom::Err<X509Error>),
+    #[error("there is no certificate in it")]
+    NoCertificate,
+}
 
 /// A certificate, with the parts that are needed.
 #[derive(Clone, Debug)]
@@ -37,10 +49,10 @@ pub(crate) struct Certificate {
 
 impl Certificate {
     /// Reads all certificates of a PEM file. Other sections are ignored.
-    pub(crate) fn all(pem: &[u8]) -> Result<Vec<Self>, String> {
+    pub(crate) fn all(pem: &[u8]) -> Result<Vec<Self>, ParseError> {
         let mut certificates = Vec::new();
         for section in Pem::iter_from_buffer(pem) {
-            let section = section.map_err(|error| format!("damaged PEM text: {error}"))?;
+            let section = section.map_err(ParseError::Pem)?;
             if section.label == "CERTIFICATE" {
                 certificates.push(Self::parse(section.contents)?);
             }
@@ -49,12 +61,12 @@ impl Certificate {
     }
 
     /// Reads the first certificate of a PEM file.
-    pub(crate) fn first(pem: &[u8]) -> Result<Self, String> {
-        Self::all(pem)?.into_iter().next().ok_or_else(|| "there is no certificate in it".to_owned())
+    pub(crate) fn first(pem: &[u8]) -> Result<Self, ParseError> {
+        Self::all(pem)?.into_iter().next().ok_or(ParseError::NoCertificate)
     }
 
-    pub(crate) fn parse(der: Vec<u8>) -> Result<Self, String> {
-        let (_, parsed) = X509Certificate::from_der(&der).map_err(|error| format!("damaged certificate: {error}"))?;
+    pub(crate) fn parse(der: Vec<u8>) -> Result<Self, ParseError> {
+        let (_, parsed) = X509Certificate::from_der(&der).map_err(ParseError::Der)?;
         let names = parsed.subject_alternative_name().ok().flatten();
         let names = names.map(|names| names.value.general_names.as_slice()).unwrap_or_default();
         let (mut key_id, mut issuer_key_id, mut path_length) = (None, None, None);

@@ -34,9 +34,32 @@ const RESERVED: [&str; 2] = ["ca", "trust"];
 /// The limit of X.509 for common names, in characters.
 const NAME_MAX: usize = 64;
 
+/// Why a node or user cannot have a name.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NameError {
+    #[error("{0:?} is neither a host name nor an address")]
+    InvalidHost(String),
+    #[error("{0:?} is neither a host name nor an address: leave out the port")]
+    HostWithPort(String),
+    #[error("the first name stands for the node, so it cannot be {0}: put the node's own name first")]
+    WildcardFirst(String),
+    #[error("a user needs a name")]
+    Empty,
+    #[error("{0:?} cannot be in the name of a user")]
+    SpecialCharacter(char),
+    #[error("the name of a user cannot begin or end with a blank, or begin with a dot")]
+    InvalidEnds,
+    #[error(
+        "the name is longer than {NAME_MAX} characters, the limit of certificates. For a node, put a shorter one first"
+    )]
+    TooLong,
+    #[error("the folder {0:?} has another use: choose another name")]
+    Reserved(String),
+}
+
 impl Member {
     /// Reads a node's names and addresses, separated by commas.
-    pub(crate) fn node(text: &str) -> Result<Self, String> {
+    pub(crate) fn node(text: &str) -> Result<Self, NameError> {
         let mut hosts = Vec::new();
         for part in text.split(',') {
             let host = host(part.trim())?;
@@ -46,27 +69,25 @@ impl Member {
         }
         let name = hosts[0].clone();
         if name.starts_with('*') {
-            return Err(format!(
-                "the first name stands for the node, so it cannot be {name}: put the node's own name first"
-            ));
+            return Err(NameError::WildcardFirst(name));
         }
         check_name(&name)?;
         Ok(Self { kind: Kind::Node, name, hosts })
     }
 
     /// Reads a user's name.
-    pub(crate) fn user(name: &str) -> Result<Self, String> {
+    pub(crate) fn user(name: &str) -> Result<Self, NameError> {
         if name.trim().is_empty() {
-            return Err("a user needs a name".to_owned());
+            return Err(NameError::Empty);
         }
-        // Java writes most of these with a backslash in principals, where rules and access lists would have to repeat it. The names in
+        // Java writes most of these with a backslash in principals, where mapping rules and ACLs would have to repeat it. The names in
         // PKCS12 stores have characters of 16 bits.
         let special = |c: char| c.is_control() || c > '\u{ffff}' || "/\\,+\"<>;=#".contains(c);
         if let Some(special) = name.chars().find(|c| special(*c)) {
-            return Err(format!("{special:?} cannot be in the name of a user"));
+            return Err(NameError::SpecialCharacter(special));
         }
         if name.trim() != name || name.starts_with('.') {
-            return Err("the name of a user cannot begin or end with a blank, or begin with a dot".to_owned());
+            return Err(NameError::InvalidEnds);
         }
         check_name(name)?;
         Ok(Self { kind: Kind::User, name: name.to_owned(), hosts: Vec::new() })
@@ -78,20 +99,18 @@ impl Member {
     }
 }
 
-fn check_name(name: &str) -> Result<(), String> {
+fn check_name(name: &str) -> Result<(), NameError> {
     if name.chars().count() > NAME_MAX {
-        return Err(format!(
-            "the name is longer than {NAME_MAX} characters, the limit of certificates. For a node, put a shorter one first"
-        ));
+        return Err(NameError::TooLong);
     }
     if RESERVED.contains(&name) {
-        return Err(format!("the folder {name:?} has another use: choose another name"));
+        return Err(NameError::Reserved(name.to_owned()));
     }
     Ok(())
 }
 
 /// Checks the name or address of a host, and returns its usual form.
-fn host(text: &str) -> Result<String, String> {
+fn host(text: &str) -> Result<String, NameError> {
     let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
     if let Ok(address) = bare.parse::<IpAddr>() {
         return Ok(address.to_string());
@@ -111,8 +130,7 @@ fn host(text: &str) -> Result<String, String> {
     }
     let is_with_port =
         text.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
-    let advice = if is_with_port { ": leave out the port" } else { "" };
-    Err(format!("{text:?} is neither a host name nor an address{advice}"))
+    Err(if is_with_port { NameError::HostWithPort(text.to_owned()) } else { NameError::InvalidHost(text.to_owned()) })
 }
 
 /// The nodes and users in the options, and the others that the folder has already. Their order does not depend on the options.
