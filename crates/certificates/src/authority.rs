@@ -12,7 +12,7 @@ use rcgen::{
 
 use crate::certificate::{Certificate, ParseError, day, readable};
 use crate::error::CertificatesError;
-use crate::files::{Batch, Readers, create_folder, read};
+use crate::files::{Batch, FileAccess, create_folder, read};
 use crate::members::{Kind, Member};
 
 const AUTHORITY_DAYS: u32 = 3650;
@@ -79,8 +79,8 @@ impl Authority {
                 let pem = authority_params(now_s).self_signed(&key)?.pem().into_bytes();
                 create_folder(folder)?;
                 let mut batch = Batch::default();
-                batch.add(&key_path, key.serialize_pem().as_bytes(), Readers::Owner)?;
-                batch.add(&path, &pem, Readers::Everyone)?;
+                batch.add(&key_path, key.serialize_pem().as_bytes(), FileAccess::Owner)?;
+                batch.add(&path, &pem, FileAccess::Everyone)?;
                 batch.finish()?;
                 return Ok((Self::new(&path, key, pem, now_s)?, true));
             }

@@ -10,7 +10,7 @@ use crate::error::CertificatesError;
 
 /// The accounts of the system that may read a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Readers {
+pub(crate) enum FileAccess {
     /// Only the owner: for keys and passwords.
     Owner,
     /// Everyone, within the limits of the process's umask.
@@ -27,7 +27,7 @@ pub(crate) struct Batch {
 
 impl Batch {
     /// Adds a file, unless it has this content already.
-    pub(crate) fn add(&mut self, path: &Path, bytes: &[u8], readers: Readers) -> Result<(), CertificatesError> {
+    pub(crate) fn add(&mut self, path: &Path, bytes: &[u8], access: FileAccess) -> Result<(), CertificatesError> {
         if read(path)?.is_some_and(|old| old == bytes) {
             return Ok(());
         }
@@ -35,7 +35,7 @@ impl Batch {
         // An interrupted run may have left one, with other permissions.
         remove(&temporary).map_err(CertificatesError::writing(&temporary))?;
         self.files.push((temporary.clone(), path.to_owned()));
-        let mode = if readers == Readers::Owner { 0o600 } else { 0o644 };
+        let mode = if access == FileAccess::Owner { 0o600 } else { 0o644 };
         let write = || {
             let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
             file.write_all(bytes)?;

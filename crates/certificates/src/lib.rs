@@ -23,7 +23,7 @@ mod properties;
 mod report;
 #[cfg(test)]
 mod tests;
-mod upkeep;
+mod updater;
 mod verification;
 
 use std::io::Write;
@@ -34,12 +34,12 @@ pub use options::CertificatesOptions;
 use crate::authority::Authority;
 use crate::members::Member;
 use crate::report::Report;
-use crate::upkeep::Upkeep;
+use crate::updater::MemberUpdater;
 
 /// Makes or renews the certificates in a folder, and writes a report with the settings of the nodes to `out`. `now_ms` is the time in
 /// milliseconds since 1970, from which new certificates are valid.
 ///
-/// Each certificate is tried as nodes and clients would judge it: before it replaces another, and again from the files.
+/// Each certificate is tried as nodes and clients would validate it: before it replaces another, and again from the files.
 /// An interrupted run leaves no file half written. The next one completes what is missing.
 ///
 /// # Errors
@@ -52,7 +52,7 @@ pub fn run(options: &CertificatesOptions, now_ms: i64, out: &mut dyn Write) -> R
     let _lock = files::Lock::on(&folder)?;
     let members = members::all(&folder, options)?;
     let (authority, is_new) = Authority::open(&folder.join("ca"), now_s)?;
-    let upkeep = Upkeep {
+    let updater = MemberUpdater {
         folder: &folder,
         authority: &authority,
         now_s,
@@ -61,13 +61,12 @@ pub fn run(options: &CertificatesOptions, now_ms: i64, out: &mut dyn Write) -> R
         node_folder: options.node_folder.as_deref(),
         super_users: &properties::super_users(&members),
     };
-    let mut settled = Vec::new();
+    let mut states = Vec::new();
     for member in members {
-        let result = upkeep.settle(&member)?;
-        settled.push((member, result));
+        let result = updater.update(&member)?;
+        states.push((member, result));
     }
-    upkeep.settle(&Member::anyone())?;
-    let report =
-        Report { folder: &folder, authority: &authority, is_new, settled: &settled, days: options.days, now_s };
+    updater.update(&Member::anyone())?;
+    let report = Report { folder: &folder, authority: &authority, is_new, states: &states, days: options.days, now_s };
     report.write(out).map_err(CertificatesError::Report)
 }

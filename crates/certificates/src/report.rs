@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::authority::Authority;
 use crate::certificate::day;
 use crate::members::{Kind, Member};
-use crate::upkeep::Settled;
+use crate::updater::MemberState;
 
 /// The result of a run.
 pub(crate) struct Report<'a> {
@@ -14,7 +14,7 @@ pub(crate) struct Report<'a> {
     pub(crate) authority: &'a Authority,
     /// Whether this run has made the authority.
     pub(crate) is_new: bool,
-    pub(crate) settled: &'a [(Member, Settled)],
+    pub(crate) states: &'a [(Member, MemberState)],
     pub(crate) days: u32,
     pub(crate) now_s: i64,
 }
@@ -22,14 +22,14 @@ pub(crate) struct Report<'a> {
 impl Report<'_> {
     /// Lists the certificates, followed by the settings of nodes that have changed.
     pub(crate) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        let names = self.settled.iter().map(|(member, _)| member.name.chars().count());
+        let names = self.states.iter().map(|(member, _)| member.name.chars().count());
         let width = names.max().unwrap_or_default().max("CA".len());
         let end_s = self.authority.expiry_s();
         let change = if self.is_new { "new" } else { "kept" };
         writeln!(out, "Certificates in {}:", self.folder.display())?;
         writeln!(out, "  {:width$}  valid until {}, {change}", "CA", day(end_s))?;
-        for (member, settled) in self.settled {
-            writeln!(out, "  {:width$}  valid until {}, {}", member.name, day(settled.end_s), settled.change)?;
+        for (member, states) in self.states {
+            writeln!(out, "  {:width$}  valid until {}, {}", member.name, day(states.end_s), states.change)?;
         }
         if self.is_new {
             let key = self.folder.join("ca/ca.key");
@@ -42,14 +42,14 @@ impl Report<'_> {
         if self.authority.shortens(self.now_s, self.days) {
             writeln!(out, "\nThe CA expires on {}, and all certificates with it: replace it in time.", day(end_s))?;
         }
-        for (member, settled) in self.settled {
-            if let Some(settings) = &settled.settings {
+        for (member, states) in self.states {
+            if let Some(settings) = &states.settings {
                 let path = self.folder.join(&member.name).join("tls.properties");
                 write!(out, "\nFor server.properties of {}, also in {}:\n\n{settings}", member.name, path.display())?;
             }
         }
-        let user = self.settled.iter().find(|(member, _)| member.kind == Kind::User);
-        let node = self.settled.iter().find(|(member, _)| member.kind == Kind::Node);
+        let user = self.states.iter().find(|(member, _)| member.kind == Kind::User);
+        let node = self.states.iter().find(|(member, _)| member.kind == Kind::Node);
         if let (true, Some((user, _)), Some((node, _))) = (self.is_new, user, node) {
             let settings = self.folder.join(&user.name).join("client.properties");
             writeln!(out, "\nTo connect as {}:\n", user.name)?;

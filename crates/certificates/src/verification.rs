@@ -1,4 +1,4 @@
-//! Tries certificates with the code by which nodes and clients judge them.
+//! Tries certificates with the code by which nodes and clients validate them.
 
 use std::path::Path;
 use std::time::Duration;

@@ -11,18 +11,18 @@ use crate::settings::Settings;
 /// Clients count the session in nanoseconds, which overflow with a token that is valid for centuries.
 const LIFETIME_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
 
-/// The holder of a valid token.
+/// What a valid token says about its bearer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Bearer {
+pub struct ValidatedToken {
     /// The name of the principal.
     pub user: String,
     /// The time until the token expires. Never zero.
     pub lifetime: Duration,
 }
 
-/// Why a client is not let in.
+/// Why a token is not accepted.
 #[derive(Clone, Debug, thiserror::Error)]
-pub enum Rejection {
+pub enum ValidationError {
     /// The token is invalid.
     #[error("{reason}")]
     Invalid {
@@ -33,14 +33,14 @@ pub enum Rejection {
     },
     /// The keys cannot be fetched, so the token may be valid. The client should try again.
     #[error(transparent)]
-    Undecided(RefreshError),
+    KeysUnavailable(RefreshError),
 }
 
-pub(crate) fn invalid(reason: impl Into<String>) -> Rejection {
-    Rejection::Invalid { status: r#"{"status":"invalid_token"}"#.to_owned(), reason: reason.into() }
+pub(crate) fn invalid(reason: impl Into<String>) -> ValidationError {
+    ValidationError::Invalid { status: r#"{"status":"invalid_token"}"#.to_owned(), reason: reason.into() }
 }
 
-fn require(holds: bool, reason: &str) -> Result<(), Rejection> {
+fn require(holds: bool, reason: &str) -> Result<(), ValidationError> {
     if holds { Ok(()) } else { Err(invalid(reason)) }
 }
 
@@ -50,12 +50,12 @@ pub(crate) struct ClaimRules {
     user_claim: String,
     scope_claim: String,
     skew_ms: i64,
-    demands: Demands,
+    handler_rules: HandlerRules,
 }
 
 /// The rules in which Kafka's two handlers differ.
 #[derive(Debug)]
-enum Demands {
+enum HandlerRules {
     Signed { issuer: Option<String>, audiences: Vec<String> },
     Unsigned { scopes: Vec<String> },
 }
@@ -71,7 +71,7 @@ impl ClaimRules {
             user_claim: text("sub.claim.name").unwrap_or_else(|| "sub".to_owned()),
             scope_claim: text("scope.claim.name").unwrap_or_else(|| "scope".to_owned()),
             skew_ms: 1000 * i64::from(settings.number("sasl.oauthbearer.clock.skew.seconds", 30_u32)?),
-            demands: Demands::Signed {
+            handler_rules: HandlerRules::Signed {
                 issuer: text("expected.issuer"),
                 audiences: list(text("expected.audience"), ','),
             },
@@ -84,11 +84,11 @@ impl ClaimRules {
             user_claim: option("PrincipalClaimName").unwrap_or_else(|| "sub".to_owned()),
             scope_claim: option("ScopeClaimName").unwrap_or_else(|| "scope".to_owned()),
             skew_ms: settings.number_option("unsecuredValidatorAllowableClockSkewMs", 0_u32)?.into(),
-            demands: Demands::Unsigned { scopes: list(option("RequiredScope"), ' ') },
+            handler_rules: HandlerRules::Unsigned { scopes: list(option("RequiredScope"), ' ') },
         })
     }
 
-    pub(crate) fn check(&self, token: &Jwt<'_>, now_ms: i64) -> Result<Bearer, Rejection> {
+    pub(crate) fn check(&self, token: &Jwt<'_>, now_ms: i64) -> Result<ValidatedToken, ValidationError> {
         let has = |name: &str| !token.claims[name].is_null();
         let has_passed = |name| !has(name) || token.time_ms(name).is_some_and(|at| at <= now_ms + self.skew_ms);
         let left_ms = token.time_ms("exp").ok_or_else(|| invalid("the token has no claim exp"))?.saturating_sub(now_ms);
@@ -96,8 +96,8 @@ impl ClaimRules {
         let left_ms = if left_ms > 0 { left_ms } else { left_ms + self.skew_ms };
         require(left_ms > 0, "the token has expired")?;
         require(has_passed("nbf"), "the token is not valid yet")?;
-        match &self.demands {
-            Demands::Signed { issuer, audiences } => {
+        match &self.handler_rules {
+            HandlerRules::Signed { issuer, audiences } => {
                 require(token.time_ms("iat").is_some(), "the token has no claim iat")?;
                 let is_of_issuer = issuer.as_ref().is_none_or(|issuer| token.claims["iss"] == *issuer);
                 require(is_of_issuer, "the claim iss differs from sasl.oauthbearer.expected.issuer")?;
@@ -107,12 +107,15 @@ impl ClaimRules {
                 require(is_for_us || is_for_all, "the claim aud is not in sasl.oauthbearer.expected.audience")?;
                 require(token.texts(&self.scope_claim).all(|scope| !scope.trim().is_empty()), "a scope is empty")?;
             }
-            Demands::Unsigned { scopes } => {
+            HandlerRules::Unsigned { scopes } => {
                 require(has_passed("iat"), "the token was issued in the future")?;
                 if let Some(missing) = scopes.iter().find(|it| !token.texts(&self.scope_claim).any(|has| has == *it)) {
                     let scopes = Value::from(format!("[{}]", scopes.join(", ")));
                     let status = format!(r#"{{"status":"insufficient_scope", "scope":{scopes}}}"#);
-                    return Err(Rejection::Invalid { status, reason: format!("the token lacks the scope {missing}") });
+                    return Err(ValidationError::Invalid {
+                        status,
+                        reason: format!("the token lacks the scope {missing}"),
+                    });
                 }
             }
         }
@@ -121,6 +124,9 @@ impl ClaimRules {
         // Other nodes receive the name as a string of the protocol.
         let user = user.filter(|user| i16::try_from(user.len()).is_ok());
         let user = user.ok_or_else(|| invalid(format!("the claim {} has no name", self.user_claim)))?;
-        Ok(Bearer { user: user.to_owned(), lifetime: Duration::from_millis(left_ms.unsigned_abs()).min(LIFETIME_MAX) })
+        Ok(ValidatedToken {
+            user: user.to_owned(),
+            lifetime: Duration::from_millis(left_ms.unsigned_abs()).min(LIFETIME_MAX),
+        })
     }
 }

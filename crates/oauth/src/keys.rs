@@ -24,7 +24,7 @@ pub(crate) enum KeyError {
 }
 
 #[derive(Debug)]
-enum Material {
+enum KeyMaterial {
     Rsa(RsaPublicKeyComponents<Vec<u8>>),
     /// A point on a curve, which only one algorithm uses.
     Point(&'static str, UnparsedPublicKey<Vec<u8>>),
@@ -34,7 +34,7 @@ enum Material {
 struct Key {
     id: Option<String>,
     algorithm: Option<String>,
-    material: Material,
+    material: KeyMaterial,
 }
 
 /// The keys for signatures in a set.
@@ -52,7 +52,7 @@ impl KeySet {
         let (mut keys, mut skipped) = (Vec::new(), Vec::new());
         for key in set["keys"].as_array().ok_or(FetchError::NoKeys)? {
             let text = |name: &str| key[name].as_str().map(str::to_owned);
-            match Material::parse(key) {
+            match KeyMaterial::parse(key) {
                 Ok(material) => keys.push(Key { id: text("kid"), algorithm: text("alg"), material }),
                 Err(reason) => skipped.push((text("kid"), reason)),
             }
@@ -60,7 +60,7 @@ impl KeySet {
         Ok(Self { keys, skipped })
     }
 
-    /// Whether one of the keys has signed the token. Keys and addresses in the token itself count for nothing.
+    /// Whether one of the keys has signed the token. Keys and addresses in the token itself are ignored.
     pub(crate) fn has_signed(&self, token: &Jwt<'_>) -> bool {
         let algorithm = token.algorithm();
         let candidates = || self.keys.iter().filter(|key| names(token, &key.id) && key.material.suits(algorithm));
@@ -82,7 +82,7 @@ fn names(token: &Jwt<'_>, id: &Option<String>) -> bool {
     token.header["kid"].as_str().is_none_or(|named| Some(named) == id.as_deref())
 }
 
-impl Material {
+impl KeyMaterial {
     fn parse(key: &Value) -> Result<Self, KeyError> {
         let text = |name: &str| key[name].as_str();
         let verifies = key["key_ops"].as_array().is_none_or(|operations| operations.contains(&"verify".into()));

@@ -22,7 +22,7 @@ mod token_source;
 mod unsigned;
 mod validator;
 
-pub use claims::{Bearer, Rejection};
+pub use claims::{ValidatedToken, ValidationError};
 pub use endpoint::OAuthContext;
 pub use error::{FetchError, RefreshError, SettingsError};
 pub use settings::Settings;

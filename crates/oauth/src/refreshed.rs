@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::RefreshError;
 
-/// Clients that nobody knows yet can ask for a fetch. They must not be able to flood the service.
+/// Unauthenticated clients can cause a fetch. They must not be able to flood the service.
 const PAUSE_ON_REQUEST: Duration = Duration::from_secs(1);
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 
@@ -25,18 +25,18 @@ struct State<T> {
     value: Option<Arc<T>>,
     /// The start of the last complete attempt.
     attempted: Option<Instant>,
-    /// Its error.
+    /// The error of that attempt.
     error: Option<RefreshError>,
 }
 
 /// Dropping it ends the task.
-pub(crate) struct Refreshed<T> {
+pub(crate) struct RefreshedValue<T> {
     state: watch::Receiver<State<T>>,
     request: Arc<Notify>,
     _task: JoinSet<()>,
 }
 
-impl<T: Send + Sync + 'static> Refreshed<T> {
+impl<T: Send + Sync + 'static> RefreshedValue<T> {
     /// `fetch` returns the value, and the time until the next one is due.
     pub(crate) fn start<F>(runtime: &Handle, backoff: Backoff, fetch: impl Fn() -> F + Send + 'static) -> Self
     where
@@ -69,8 +69,8 @@ impl<T: Send + Sync + 'static> Refreshed<T> {
     /// of that attempt is not.
     ///
     /// # Errors
-    /// That of the attempt.
-    pub(crate) async fn suitable(&self, is_good: impl Fn(&T) -> bool) -> Result<Option<Arc<T>>, RefreshError> {
+    /// If that attempt has failed.
+    pub(crate) async fn get_if(&self, is_good: impl Fn(&T) -> bool) -> Result<Option<Arc<T>>, RefreshError> {
         let (asked, mut state) = (Instant::now(), self.state.clone());
         loop {
             let (value, attempted, error) = {

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use super::*;
 use crate::jwt::encode;
-use crate::refreshed::{Backoff, Refreshed};
+use crate::refreshed::{Backoff, RefreshedValue};
 use crate::settings::PACKAGE;
 
 const SIGNED: &str = "server.callback.handler.class=@OAuthBearerValidatorCallbackHandler";
@@ -91,9 +91,9 @@ impl OAuthContext {
 
 async fn verdict(validator: &Validator, message: &[u8]) -> String {
     match validator.validate(message).await {
-        Ok(Bearer { user, lifetime }) => format!("{user} for {:.0} s", lifetime.as_secs_f64()),
-        Err(Rejection::Invalid { reason, .. }) => format!("invalid: {reason}"),
-        Err(Rejection::Undecided(reason)) => format!("undecided: {reason}"),
+        Ok(ValidatedToken { user, lifetime }) => format!("{user} for {:.0} s", lifetime.as_secs_f64()),
+        Err(ValidationError::Invalid { reason, .. }) => format!("invalid: {reason}"),
+        Err(ValidationError::KeysUnavailable(reason)) => format!("undecided: {reason}"),
     }
 }
 
@@ -175,7 +175,7 @@ async fn requests_cause_one_fetch_a_second_at_most() {
     static FETCHES: AtomicUsize = AtomicUsize::new(0);
     let fetch = async || Ok((FETCHES.fetch_add(1, Ordering::Relaxed), Duration::from_secs(3600)));
     let backoff = Backoff { first: Duration::ZERO, max: Duration::ZERO };
-    let refreshed = Refreshed::start(&tokio::runtime::Handle::current(), backoff, fetch);
+    let refreshed = RefreshedValue::start(&tokio::runtime::Handle::current(), backoff, fetch);
     for _ in 0..350 {
         refreshed.request();
         sleep(Duration::from_millis(10)).await;

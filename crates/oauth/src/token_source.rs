@@ -12,10 +12,10 @@ use serde_json::Value;
 use crate::endpoint::{Endpoint, Form, OAuthContext};
 use crate::error::{FetchError, RefreshError, SettingsError};
 use crate::jwt::Jwt;
-use crate::refreshed::{Backoff, Refreshed};
+use crate::refreshed::{Backoff, RefreshedValue};
 use crate::sasl;
 use crate::settings::Settings;
-use crate::unsigned::Template;
+use crate::unsigned::ClaimsTemplate;
 
 pub(crate) const HANDLER: &str = "sasl.login.callback.handler.class";
 pub(crate) const SIGNED: &str = "OAuthBearerLoginCallbackHandler";
@@ -28,15 +28,15 @@ struct Token {
     expires_ms: i64,
 }
 
-enum Origin {
+enum Retriever {
     /// A file has no form.
     Endpoint(Endpoint, Option<Form>),
-    Unsigned(Template),
+    Unsigned(ClaimsTemplate),
 }
 
 /// When a token is renewed (`sasl.login.refresh.*`).
 #[derive(Clone, Copy)]
-struct Schedule {
+struct RefreshSchedule {
     factor: f64,
     jitter: f64,
     period_min: Duration,
@@ -45,12 +45,12 @@ struct Schedule {
 
 /// The tokens of one client or node.
 pub struct TokenSource {
-    origin: Arc<Origin>,
-    schedule: Schedule,
+    retriever: Arc<Retriever>,
+    schedule: RefreshSchedule,
     backoff: Backoff,
     extensions: Vec<(String, String)>,
     /// Started by the first login.
-    current: OnceLock<Refreshed<Token>>,
+    current: OnceLock<RefreshedValue<Token>>,
 }
 
 impl fmt::Debug for TokenSource {
@@ -67,7 +67,7 @@ impl TokenSource {
     pub fn new(settings: &Settings<'_>) -> Result<Self, SettingsError> {
         let extensions = settings.options_with("extension_").chain(settings.options_with("unsecuredLoginExtension_"));
         let seconds = |name, default: u32| settings.number(name, default).map(|it| Duration::from_secs(it.into()));
-        let schedule = Schedule {
+        let schedule = RefreshSchedule {
             factor: settings.number("sasl.login.refresh.window.factor", 0.8)?,
             jitter: settings.number("sasl.login.refresh.window.jitter", 0.05)?,
             period_min: seconds("sasl.login.refresh.min.period.seconds", 60)?,
@@ -77,7 +77,7 @@ impl TokenSource {
             return Err(SettingsError::InvalidRefreshWindow);
         }
         Ok(Self {
-            origin: Arc::new(Origin::new(settings)?),
+            retriever: Arc::new(Retriever::new(settings)?),
             schedule,
             backoff: settings.backoff("sasl.login")?,
             extensions: extensions.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
@@ -92,30 +92,30 @@ impl TokenSource {
     /// Why there is no token.
     pub async fn message(&self, oauth: &OAuthContext) -> Result<Vec<u8>, RefreshError> {
         let current = self.current.get_or_init(|| {
-            let (origin, schedule, own) = (Arc::clone(&self.origin), self.schedule, oauth.clone());
-            Refreshed::start(&oauth.environment.control_runtime, self.backoff, move || {
-                next_token(Arc::clone(&origin), schedule, own.clone())
+            let (retriever, schedule, own) = (Arc::clone(&self.retriever), self.schedule, oauth.clone());
+            RefreshedValue::start(&oauth.environment.control_runtime, self.backoff, move || {
+                next_token(Arc::clone(&retriever), schedule, own.clone())
             })
         });
-        let token = current.suitable(|token| token.expires_ms > oauth.environment.clock.now_ms()).await?;
+        let token = current.get_if(|token| token.expires_ms > oauth.environment.clock.now_ms()).await?;
         Ok(sasl::encode(&token.ok_or(RefreshError::ExpiredBeforeUse)?.text, &self.extensions))
     }
 
     /// Asks for a new token soon, because a server has refused this one: its key may have been withdrawn.
     pub fn refused(&self) {
-        self.current.get().into_iter().for_each(Refreshed::request);
+        self.current.get().into_iter().for_each(RefreshedValue::request);
     }
 }
 
 async fn next_token(
-    origin: Arc<Origin>,
-    schedule: Schedule,
+    retriever: Arc<Retriever>,
+    schedule: RefreshSchedule,
     oauth: OAuthContext,
 ) -> Result<(Token, Duration), RefreshError> {
     let clock = &oauth.environment.clock;
-    let text = match &*origin {
-        Origin::Unsigned(template) => template.token(clock.now_ms()),
-        Origin::Endpoint(endpoint, form) => {
+    let text = match &*retriever {
+        Retriever::Unsigned(template) => template.token(clock.now_ms()),
+        Retriever::Endpoint(endpoint, form) => {
             let text = endpoint.fetch(&oauth, form.as_ref()).await;
             let text = text.and_then(|text| if form.is_some() { token_in(&text) } else { Ok(text) });
             text.map_err(|error| RefreshError::Token { endpoint: endpoint.to_string(), reason: Arc::new(error) })?
@@ -139,10 +139,10 @@ fn token_in(response: &str) -> Result<String, FetchError> {
     Ok(token.ok_or(FetchError::NoAccessToken)?.trim().to_owned())
 }
 
-impl Origin {
+impl Retriever {
     fn new(settings: &Settings<'_>) -> Result<Self, SettingsError> {
         if settings.class(HANDLER, &[SIGNED, UNSIGNED])? != Some(SIGNED) {
-            return Template::new(settings)?.map(Self::Unsigned).ok_or(SettingsError::NoTokenSource);
+            return ClaimsTemplate::new(settings)?.map(Self::Unsigned).ok_or(SettingsError::NoTokenSource);
         }
         settings.class("sasl.oauthbearer.jwt.retriever.class", &RETRIEVERS)?;
         let endpoint = Endpoint::new(settings, URL)?;

@@ -6,12 +6,12 @@ use crate::error::SettingsError;
 use crate::jwt;
 use crate::settings::Settings;
 
-pub(crate) struct Template {
+pub(crate) struct ClaimsTemplate {
     claims: Map<String, Value>,
     lifetime_seconds: u32,
 }
 
-impl Template {
+impl ClaimsTemplate {
     /// Returns `None` if the options name no user.
     pub(crate) fn new(settings: &Settings<'_>) -> Result<Option<Self>, SettingsError> {
         let mut claims = Map::new();

@@ -7,12 +7,12 @@ use std::time::Duration;
 use dohle_seams::WallClock;
 use tokio::time::timeout;
 
-use crate::claims::{Bearer, ClaimRules, Rejection, invalid};
+use crate::claims::{ClaimRules, ValidatedToken, ValidationError, invalid};
 use crate::endpoint::{Endpoint, OAuthContext};
 use crate::error::{RefreshError, SettingsError};
 use crate::jwt::Jwt;
 use crate::keys::{ALGORITHMS, KeySet};
-use crate::refreshed::Refreshed;
+use crate::refreshed::RefreshedValue;
 use crate::sasl;
 use crate::settings::Settings;
 
@@ -23,14 +23,14 @@ pub(crate) const KEYS: &str = "sasl.oauthbearer.jwks.endpoint";
 
 /// How long a login waits for keys that are newer than the known ones.
 const KEYS_WAIT_MAX: Duration = Duration::from_secs(5);
-/// How often a file is read, so that a key that is removed from it soon counts no more.
+/// How often a file is read, so that a key that is removed from it soon becomes invalid.
 const FILE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Validates the tokens of one listener.
 pub struct Validator {
     rules: ClaimRules,
     /// `None` for unsigned tokens.
-    keys: Option<Refreshed<KeySet>>,
+    keys: Option<RefreshedValue<KeySet>>,
     clock: Arc<dyn WallClock>,
 }
 
@@ -64,8 +64,8 @@ impl Validator {
     /// Checks a client's first message. If no known key has signed its token, waits up to 5 seconds for the current keys.
     ///
     /// # Errors
-    /// See [`Rejection`].
-    pub async fn validate(&self, message: &[u8]) -> Result<Bearer, Rejection> {
+    /// See [`ValidationError`].
+    pub async fn validate(&self, message: &[u8]) -> Result<ValidatedToken, ValidationError> {
         let (token, claimed_user) = sasl::decode(message).ok_or_else(|| invalid("the message is malformed"))?;
         let token = Jwt::parse(token).ok_or_else(|| invalid("the token is no JWT, or larger than 64 KiB"))?;
         // A token that is refused anyway must not cause a fetch.
@@ -78,7 +78,7 @@ impl Validator {
         Ok(bearer)
     }
 
-    async fn check_signature(&self, token: &Jwt<'_>) -> Result<(), Rejection> {
+    async fn check_signature(&self, token: &Jwt<'_>) -> Result<(), ValidationError> {
         let Some(keys) = &self.keys else {
             let is_unsigned = token.algorithm() == "none" && token.signature.is_empty();
             return if is_unsigned { Ok(()) } else { Err(invalid("the listener has no keys for a signed token")) };
@@ -89,28 +89,28 @@ impl Validator {
         if !token.header["crit"].is_null() {
             return Err(invalid("the token requires extensions"));
         }
-        match timeout(KEYS_WAIT_MAX, keys.suitable(|keys| keys.has_signed(token))).await {
+        match timeout(KEYS_WAIT_MAX, keys.get_if(|keys| keys.has_signed(token))).await {
             Ok(Ok(Some(_))) => Ok(()),
             Ok(Ok(None)) => {
-                let current = keys.suitable(|_| true).await.ok().flatten();
+                let current = keys.get_if(|_| true).await.ok().flatten();
                 let skipped = current.and_then(|keys| keys.reason_to_skip(token));
                 let cause = skipped.map(|reason| format!(", or one that {reason}")).unwrap_or_default();
                 Err(invalid(format!("no key of the issuer has signed the token{cause}")))
             }
-            Ok(Err(error)) => Err(Rejection::Undecided(error)),
-            Err(_) => Err(Rejection::Undecided(RefreshError::KeysTimeout)),
+            Ok(Err(error)) => Err(ValidationError::KeysUnavailable(error)),
+            Err(_) => Err(ValidationError::KeysUnavailable(RefreshError::KeysTimeout)),
         }
     }
 }
 
-fn follow_keys(settings: &Settings<'_>, oauth: &OAuthContext) -> Result<Refreshed<KeySet>, SettingsError> {
+fn follow_keys(settings: &Settings<'_>, oauth: &OAuthContext) -> Result<RefreshedValue<KeySet>, SettingsError> {
     let endpoint = Endpoint::new(settings, &format!("{KEYS}.url"))?;
     let interval = match endpoint {
         Endpoint::File(_) => FILE_INTERVAL,
         Endpoint::Service(_) => settings.milliseconds(&format!("{KEYS}.refresh.ms"), 3_600_000)?,
     };
     let shared = Arc::new((endpoint, oauth.clone()));
-    Ok(Refreshed::start(&oauth.environment.data_runtime, settings.backoff(KEYS)?, move || {
+    Ok(RefreshedValue::start(&oauth.environment.data_runtime, settings.backoff(KEYS)?, move || {
         let shared = Arc::clone(&shared);
         async move {
             let (endpoint, oauth) = &*shared;

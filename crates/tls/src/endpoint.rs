@@ -20,18 +20,18 @@ use crate::error::TlsError;
 use crate::options::{ClientAuth, NameChanges, TlsOptions};
 use crate::path::Purpose;
 use crate::stream::{TlsStream, reason};
-use crate::trust::Trust;
-use crate::verifiers::{Clients, Servers};
+use crate::trust::TrustStore;
+use crate::verifiers::{ClientVerifier, ServerVerifier};
 
 /// Accepts TLS connections. Clones share their keys and certificates.
 #[derive(Clone)]
 pub struct ServerTls {
-    served: Arc<ArcSwap<Served>>,
+    served: Arc<ArcSwap<ServerSettings>>,
     rules: Option<Arc<PrincipalRules>>,
 }
 
 /// The settings of new connections.
-struct Served {
+struct ServerSettings {
     config: Arc<ServerConfig>,
     keys: Arc<CertifiedKeys>,
 }
@@ -48,7 +48,7 @@ impl ServerTls {
     /// # Errors
     /// If a store cannot be read, or a setting is not supported.
     pub fn new(options: &TlsOptions) -> Result<Self, TlsError> {
-        Ok(Self { served: Arc::new(ArcSwap::new(Arc::new(Served::new(options)?))), rules: None })
+        Ok(Self { served: Arc::new(ArcSwap::new(Arc::new(ServerSettings::new(options)?))), rules: None })
     }
 
     /// Names clients by the rules, instead of by the whole name in their certificate.
@@ -88,19 +88,19 @@ impl ServerTls {
     /// Finds out whether [`Self::reload_within`] would succeed, and changes nothing.
     ///
     /// # Errors
-    /// The same.
+    /// As for [`Self::reload_within`].
     pub fn check_within(&self, options: &TlsOptions, allowed: NameChanges) -> Result<(), TlsError> {
         self.successor(options, allowed).map(drop)
     }
 
-    fn successor(&self, options: &TlsOptions, allowed: NameChanges) -> Result<Served, TlsError> {
-        let newer = Served::new(options)?;
+    fn successor(&self, options: &TlsOptions, allowed: NameChanges) -> Result<ServerSettings, TlsError> {
+        let newer = ServerSettings::new(options)?;
         self.served.load().keys.permit(&newer.keys, allowed)?;
         Ok(newer)
     }
 }
 
-impl Served {
+impl ServerSettings {
     fn new(options: &TlsOptions) -> Result<Self, TlsError> {
         let provider = Arc::new(cipher_suites::provider(&options.cipher_suites)?);
         let versions = cipher_suites::versions(&options.protocols)?;
@@ -110,8 +110,8 @@ impl Served {
             ClientAuth::None => builder.with_no_client_auth(),
             ClientAuth::Required if options.trust.is_none() => return Err(TlsError::NoTrust),
             client_auth => {
-                let trust = Trust::load(options.trust.as_ref(), &provider)?;
-                builder.with_client_cert_verifier(Arc::new(Clients { trust, client_auth }))
+                let trust = TrustStore::load(options.trust.as_ref(), &provider)?;
+                builder.with_client_cert_verifier(Arc::new(ClientVerifier { trust, client_auth }))
             }
         };
         let mut config = builder.with_cert_resolver(Arc::clone(&keys) as Arc<dyn ResolvesServerCert>);
@@ -170,7 +170,7 @@ impl ClientTls {
 pub fn try_handshake(client: &TlsOptions, server: &TlsOptions) -> Result<(), TlsError> {
     let client = client_config(&TlsOptions { checks_host_name: false, ..client.clone() })?;
     let mut sender = Connection::from(ClientConnection::new(client, Ipv4Addr::LOCALHOST.into())?);
-    let mut receiver = Connection::from(ServerConnection::new(Served::new(server)?.config)?);
+    let mut receiver = Connection::from(ServerConnection::new(ServerSettings::new(server)?.config)?);
     let failed = |error: std::io::Error| TlsError::Handshake(error.to_string());
     while sender.wants_write() {
         let mut flight = Vec::new();
@@ -215,7 +215,7 @@ pub fn check_server_certificate(
 pub fn check_client_certificate(client: &TlsOptions, server: &TlsOptions, time: Duration) -> Result<(), TlsError> {
     let (provider, now) = (cipher_suites::provider(&[])?, UnixTime::since_unix_epoch(time));
     let (trust, chain) =
-        (Trust::load(server.trust.as_ref(), &provider)?, chain(client, &provider, Purpose::Client, now)?);
+        (TrustStore::load(server.trust.as_ref(), &provider)?, chain(client, &provider, Purpose::Client, now)?);
     trust.check(&chain[0], &chain[1..], now, Purpose::Client, None).map_err(|error| TlsError::Handshake(reason(&error)))
 }
 
@@ -236,12 +236,12 @@ fn server_name(host: &str) -> Result<ServerName<'static>, TlsError> {
     ServerName::try_from(bare.to_owned()).map_err(|_| TlsError::Host(host.to_owned()))
 }
 
-fn servers(options: &TlsOptions, provider: &CryptoProvider) -> Result<Servers, TlsError> {
+fn servers(options: &TlsOptions, provider: &CryptoProvider) -> Result<ServerVerifier, TlsError> {
     let trust = match &options.trust {
-        Some(store) => Trust::load(Some(store), provider)?,
-        None => Trust::of_system(provider)?,
+        Some(store) => TrustStore::load(Some(store), provider)?,
+        None => TrustStore::of_system(provider)?,
     };
-    Ok(Servers { trust, checks_host_name: options.checks_host_name })
+    Ok(ServerVerifier { trust, checks_host_name: options.checks_host_name })
 }
 
 fn client_config(options: &TlsOptions) -> Result<Arc<ClientConfig>, TlsError> {

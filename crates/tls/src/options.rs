@@ -62,7 +62,7 @@ pub struct TlsOptions {
     pub keys: Option<Store>,
     /// The password of the private key, if it has one of its own.
     pub key_password: Option<String>,
-    /// The certificates that are trusted, and whose signatures are. None: a server accepts no client certificates, and a client trusts
+    /// The trusted certificates, which may also sign those of peers. Without them, a server accepts no client certificates, and a client trusts
     /// the system's roots.
     pub trust: Option<Store>,
     /// Only servers use it.

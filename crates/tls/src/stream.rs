@@ -28,7 +28,7 @@ const OVERHEAD_BYTES: usize = 512;
 /// The first byte of a handshake and of a refusal. Nothing else can be the first byte from a peer that speaks TLS.
 const FIRST_BYTES: [u8; 2] = [22, 21];
 
-/// How far the stream has come.
+/// The state of the stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Stage {
     /// Before the handshake is complete.
@@ -68,13 +68,13 @@ impl fmt::Debug for TlsStream {
 }
 
 /// Writes to the other stream, in the form that the library expects.
-struct Sending<'a, 'c, 'w> {
+struct StreamWriter<'a, 'c, 'w> {
     stream: &'a mut dyn ByteStream,
     context: &'c mut Context<'w>,
     following: Following,
 }
 
-impl Write for Sending<'_, '_, '_> {
+impl Write for StreamWriter<'_, '_, '_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.write_vectored(&[IoSlice::new(bytes)])
     }
@@ -91,10 +91,10 @@ impl Write for Sending<'_, '_, '_> {
     }
 }
 
-/// Never has any bytes.
-struct Nothing;
+/// A reader that never has any bytes.
+struct EmptyReader;
 
-impl Read for Nothing {
+impl Read for EmptyReader {
     fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
         Err(io::ErrorKind::WouldBlock.into())
     }
@@ -145,7 +145,7 @@ impl TlsStream {
     /// Ready when everything encrypted is sent.
     fn poll_flush(&mut self, context: &mut Context<'_>, following: Following) -> Poll<io::Result<()>> {
         while self.connection.wants_write() {
-            let mut sending = Sending { stream: self.stream.as_mut(), context, following };
+            let mut sending = StreamWriter { stream: self.stream.as_mut(), context, following };
             match self.connection.write_tls(&mut sending) {
                 Ok(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 Ok(_) => {}
@@ -180,7 +180,7 @@ impl TlsStream {
         if self.received.capacity() > 0 {
             self.received = BytesMut::new();
             // The library keeps room for a whole record, until it is asked to read into an empty buffer.
-            let _ = self.connection.read_tls(&mut Nothing);
+            let _ = self.connection.read_tls(&mut EmptyReader);
         }
     }
 
@@ -236,7 +236,7 @@ impl TlsStream {
                 self.send_own(context);
                 return Poll::Ready(Err(error));
             }
-            // With TLS 1.3, the client has the last word.
+            // With TLS 1.3, the client sends the last message.
             let is_complete = !self.connection.is_handshaking();
             let is_tls13 = self.connection.protocol_version() == Some(ProtocolVersion::TLSv1_3);
             if is_complete && is_tls13 && matches!(self.connection, Connection::Server(_)) {

@@ -18,7 +18,7 @@ use crate::{signatures, stores};
 
 /// The certificates of a trust store.
 #[derive(Debug)]
-pub(crate) struct Trust {
+pub(crate) struct TrustStore {
     certificates: Vec<CertificateDer<'static>>,
     /// Those that may sign others.
     anchors: Vec<TrustAnchor>,
@@ -27,7 +27,7 @@ pub(crate) struct Trust {
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl Trust {
+impl TrustStore {
     /// Reads the trust store. Without one, nothing is trusted.
     pub(crate) fn load(store: Option<&Store>, provider: &CryptoProvider) -> Result<Self, TlsError> {
         let Some(store) = store else { return Ok(Self::new(Vec::new(), provider)) };

@@ -8,16 +8,16 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 use crate::host_name;
 use crate::options::ClientAuth;
 use crate::path::Purpose;
-use crate::trust::{Trust, parse};
+use crate::trust::{TrustStore, parse};
 
 /// Checks the certificates of clients.
 #[derive(Debug)]
-pub(crate) struct Clients {
-    pub(crate) trust: Trust,
+pub(crate) struct ClientVerifier {
+    pub(crate) trust: TrustStore,
     pub(crate) client_auth: ClientAuth,
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for ClientVerifier {
     fn offer_client_auth(&self) -> bool {
         self.client_auth != ClientAuth::None
     }
@@ -66,12 +66,12 @@ impl ClientCertVerifier for Clients {
 
 /// Checks the certificates of servers.
 #[derive(Debug)]
-pub(crate) struct Servers {
-    pub(crate) trust: Trust,
+pub(crate) struct ServerVerifier {
+    pub(crate) trust: TrustStore,
     pub(crate) checks_host_name: bool,
 }
 
-impl ServerCertVerifier for Servers {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

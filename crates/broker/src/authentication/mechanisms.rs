@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
-use dohle_oauth::{Bearer, OAuthContext, Rejection, Validator};
+use dohle_oauth::{OAuthContext, ValidatedToken, ValidationError, Validator};
 use dohle_seams::Randomness;
 use dohle_security::jaas::LoginModule;
 use dohle_security::scram::{ScramError, ScramHash, ScramKeys, ScramServer};
@@ -180,14 +180,14 @@ impl ScramMechanism {
     }
 }
 
-fn bearer(validation: Result<Bearer, Rejection>) -> Evaluation {
+fn bearer(validation: Result<ValidatedToken, ValidationError>) -> Evaluation {
     match validation {
-        Ok(Bearer { user, lifetime }) => Evaluation::user(&user, Vec::new(), Some(lifetime)),
-        Err(Rejection::Invalid { status, reason }) => {
+        Ok(ValidatedToken { user, lifetime }) => Evaluation::user(&user, Vec::new(), Some(lifetime)),
+        Err(ValidationError::Invalid { status, reason }) => {
             tracing::info!(reason, "refusing a token");
             Evaluation::Challenge(status.clone().into_bytes(), Exchange::InvalidBearerToken(status))
         }
-        Err(Rejection::Undecided(reason)) => {
+        Err(ValidationError::KeysUnavailable(reason)) => {
             tracing::info!(reason = reason.to_string(), "cannot validate a token");
             Evaluation::Unavailable
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
 
 use super::{FULL, Folder, line, mode};
-use crate::files::{Batch, Lock, Readers};
+use crate::files::{Batch, FileAccess, Lock};
 
 #[test]
 fn the_next_run_completes_what_is_missing() {
@@ -49,9 +49,9 @@ fn files_change_together_or_not_at_all() {
     std::fs::set_permissions(folder.path(".first.tmp"), std::fs::Permissions::from_mode(0o666)).unwrap();
     std::fs::create_dir(&second).unwrap();
     let mut batch = Batch::default();
-    batch.add(&first, b"new", Readers::Owner).unwrap();
+    batch.add(&first, b"new", FileAccess::Owner).unwrap();
     assert_eq!(mode(&folder.path(".first.tmp")), 0o600);
-    let error = batch.add(&second, b"new", Readers::Owner).unwrap_err().to_string();
+    let error = batch.add(&second, b"new", FileAccess::Owner).unwrap_err().to_string();
     assert!(error.contains("second") && error.contains("move it away"), "{error}");
     drop(batch);
     assert_eq!(folder.content().len(), 1, "no temporary file is left");

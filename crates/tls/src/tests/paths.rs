@@ -12,7 +12,7 @@ use rustls::pki_types::{ServerName, UnixTime};
 use super::certificates::{params, trust};
 use crate::path::Purpose;
 use crate::stream::reason;
-use crate::trust::Trust;
+use crate::trust::TrustStore;
 
 /// In 2030.
 const NOW: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(1_900_000_000));
@@ -64,7 +64,7 @@ fn verdict_on(trusted: &[&Signer], sent: &[&Signer], purpose: Purpose) -> String
 fn verdict_for_host(trusted: &[&Signer], sent: &[&Signer], purpose: Purpose, host: Option<&str>) -> String {
     let host = host.map(|host| ServerName::try_from(host).unwrap());
     let store = trust(&trusted.iter().map(|it| it.pem()).collect::<String>());
-    let trust = Trust::load(store.as_ref(), &crate::cipher_suites::provider(&[]).unwrap()).unwrap();
+    let trust = TrustStore::load(store.as_ref(), &crate::cipher_suites::provider(&[]).unwrap()).unwrap();
     let sent: Vec<_> = sent.iter().map(|it| it.der().clone()).collect();
     trust
         .check(&sent[0], &sent[1..], NOW, purpose, host.as_ref())

@@ -47,13 +47,13 @@ impl Service for Echo {
 /// The first bytes of a handshake.
 const BEGINNING: [u8; 9] = [22, 3, 1, 2, 0, 1, 0, 1, 252];
 
-struct Served {
+struct ServerSettings {
     network: Arc<SimulatedNetwork>,
     server: Server,
     client: ClientTls,
 }
 
-impl Served {
+impl ServerSettings {
     fn start() -> Self {
         let (client, server) = Authority::new("root").options();
         let network = SimulatedNetwork::new(1);
@@ -75,7 +75,7 @@ impl Served {
 
 #[tokio::test(start_paused = true)]
 async fn requests_and_responses_pass_through() {
-    let served = Served::start();
+    let served = ServerSettings::start();
     assert!(served.serves(b"small").await);
     assert!(served.serves(&[7; 1_000_000]).await);
     served.server.shutdown(Duration::from_secs(1)).await;
@@ -83,7 +83,7 @@ async fn requests_and_responses_pass_through() {
 
 #[tokio::test(start_paused = true)]
 async fn an_unfinished_handshake_ends_and_delays_no_other() {
-    let served = Served::start();
+    let served = ServerSettings::start();
     for beginning in [&BEGINNING[..], &[]] {
         let start = Instant::now();
         let mut stuck = served.network.connect("SSL").unwrap();
@@ -99,7 +99,7 @@ async fn an_unfinished_handshake_ends_and_delays_no_other() {
 
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_does_not_wait_for_handshakes() {
-    let served = Served::start();
+    let served = ServerSettings::start();
     let mut stuck = served.network.connect("SSL").unwrap();
     stuck.write_all(&BEGINNING).await.unwrap();
     assert!(served.serves(b"x").await);

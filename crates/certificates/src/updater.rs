@@ -10,12 +10,12 @@ use rcgen::KeyPair;
 use crate::authority::{Authority, Credentials};
 use crate::certificate::{Certificate, day};
 use crate::error::CertificatesError;
-use crate::files::{Batch, Readers, create_folder, read};
+use crate::files::{Batch, FileAccess, create_folder, read};
 use crate::members::{Kind, Member};
 use crate::{key_stores, properties, verification};
 
-/// The settings that all members share.
-pub(crate) struct Upkeep<'a> {
+/// Updates the folders of members, with the settings that all of them share.
+pub(crate) struct MemberUpdater<'a> {
     /// The folder of all members.
     pub(crate) folder: &'a Path,
     pub(crate) authority: &'a Authority,
@@ -56,7 +56,7 @@ impl fmt::Display for Change {
 
 /// The state of a member after a run.
 #[derive(Debug)]
-pub(crate) struct Settled {
+pub(crate) struct MemberState {
     pub(crate) change: Change,
     /// When its certificate expires, in seconds since 1970.
     pub(crate) end_s: i64,
@@ -64,9 +64,9 @@ pub(crate) struct Settled {
     pub(crate) settings: Option<String>,
 }
 
-impl Upkeep<'_> {
+impl MemberUpdater<'_> {
     /// Makes and replaces what is needed in the folder of a member.
-    pub(crate) fn settle(&self, member: &Member) -> Result<Settled, CertificatesError> {
+    pub(crate) fn update(&self, member: &Member) -> Result<MemberState, CertificatesError> {
         let folder = self.folder.join(&member.name);
         let stem = match member.kind {
             Kind::Node => Some("node"),
@@ -81,26 +81,30 @@ impl Upkeep<'_> {
 
         create_folder(&folder)?;
         let mut batch = Batch::default();
-        let secret = if member.kind == Kind::Anyone { Readers::Everyone } else { Readers::Owner };
+        let secret = if member.kind == Kind::Anyone { FileAccess::Everyone } else { FileAccess::Owner };
         let password = password(&folder, &mut batch, secret)?;
         let (mut change, mut end_s) = (Change::Kept, self.authority.expiry_s());
         if let Some((Credentials { key, certificate }, own_change)) = credentials {
             (change, end_s) = (own_change, certificate.life.1);
             let pem: String = self.authority.chain_of(&certificate).map(Certificate::pem).collect();
-            batch.add(&path("key"), key.serialize_pem().as_bytes(), Readers::Owner)?;
-            batch.add(&path("pem"), pem.as_bytes(), Readers::Everyone)?;
+            batch.add(&path("key"), key.serialize_pem().as_bytes(), FileAccess::Owner)?;
+            batch.add(&path("pem"), pem.as_bytes(), FileAccess::Everyone)?;
             let chain = || self.authority.chain_of(&certificate).map(|certificate| certificate.der.as_slice());
             let (key, store) = (key.serialized_der(), read(&path("p12"))?);
             if !store.is_some_and(|store| key_stores::holds(&store, &password, Some(key), chain())) {
-                batch.add(&path("p12"), &key_stores::of_key(&member.name, key, chain(), &password)?, Readers::Owner)?;
+                batch.add(
+                    &path("p12"),
+                    &key_stores::of_key(&member.name, key, chain(), &password)?,
+                    FileAccess::Owner,
+                )?;
             }
         }
 
-        batch.add(&folder.join("ca.pem"), &self.authority.pem, Readers::Everyone)?;
+        batch.add(&folder.join("ca.pem"), &self.authority.pem, FileAccess::Everyone)?;
         let trusted = || self.authority.certificates.iter().map(|certificate| certificate.der.as_slice());
         let store = read(&folder.join("ca.p12"))?;
         if !store.is_some_and(|store| key_stores::holds(&store, &password, None, trusted())) {
-            batch.add(&folder.join("ca.p12"), &key_stores::of_trusted(trusted(), &password)?, Readers::Everyone)?;
+            batch.add(&folder.join("ca.p12"), &key_stores::of_trusted(trusted(), &password)?, FileAccess::Everyone)?;
         }
 
         let mut settings = None;
@@ -123,7 +127,7 @@ impl Upkeep<'_> {
         if let Some(stem) = stem {
             verification::check_files(member, &folder, stem, &password, self.now_s)?;
         }
-        Ok(Settled { change, end_s, settings })
+        Ok(MemberState { change, end_s, settings })
     }
 
     /// The key and the certificate that a member has, or new ones.
@@ -169,18 +173,18 @@ fn stored(key: &[u8], pem: &[u8]) -> Option<Credentials> {
 
 /// Adds a file of settings, unless the old one has all these lines: others, such as `bootstrap.servers`, may have been added to it.
 /// Returns whether the file changes.
-fn add_settings(batch: &mut Batch, path: &Path, text: &str, readers: Readers) -> Result<bool, CertificatesError> {
+fn add_settings(batch: &mut Batch, path: &Path, text: &str, access: FileAccess) -> Result<bool, CertificatesError> {
     let old = read(path)?.unwrap_or_default();
     let old = String::from_utf8_lossy(&old);
     let changes = text.lines().any(|line| old.lines().all(|old| old != line));
     if changes {
-        batch.add(path, text.as_bytes(), readers)?;
+        batch.add(path, text.as_bytes(), access)?;
     }
     Ok(changes)
 }
 
 /// The password of a member's stores. It stays the same, so that renewed certificates need no new settings.
-fn password(folder: &Path, batch: &mut Batch, readers: Readers) -> Result<String, CertificatesError> {
+fn password(folder: &Path, batch: &mut Batch, access: FileAccess) -> Result<String, CertificatesError> {
     let path = folder.join("password");
     let stored = read(&path)?.and_then(|bytes| String::from_utf8(bytes).ok());
     if let Some(password) = stored.map(|text| text.trim().to_owned()).filter(|password| !password.is_empty()) {
@@ -188,6 +192,6 @@ fn password(folder: &Path, batch: &mut Batch, readers: Readers) -> Result<String
     }
     // 122 random bits.
     let password = LiveRandomness.uuid().to_string();
-    batch.add(&path, format!("{password}\n").as_bytes(), readers)?;
+    batch.add(&path, format!("{password}\n").as_bytes(), access)?;
     Ok(password)
 }
