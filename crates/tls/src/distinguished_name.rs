@@ -1,6 +1,8 @@
 //! Distinguished names as Java writes them in the form of RFC 2253. ACLs and mapping rules contain these texts.
 //! Certificates refer to each other by a second, canonical form.
 
+use std::collections::BTreeSet;
+
 use x509_parser::asn1_rs::{Any, Tag, ToDer};
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
@@ -57,6 +59,7 @@ pub(crate) fn decoded(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
             char::decode_utf16(units).collect::<Result<_, _>>().ok()
         }
         Tag::T61String => Some(value.data.iter().copied().map(char::from).collect()),
+        Tag::GeneralString => str::from_utf8(value.data).ok().map(str::to_owned),
         _ => attribute.as_str().ok().map(str::to_owned),
     }
 }
@@ -69,7 +72,11 @@ pub(crate) struct CanonicalName(Vec<Vec<(Vec<u8>, CanonicalValue)>>);
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum CanonicalValue {
     Text(String),
-    Encoded(String),
+    /// Java compares these bytes. The text, if they are one, only matters to name constraints.
+    Encoded {
+        bytes: String,
+        text: Option<String>,
+    },
 }
 
 impl CanonicalName {
@@ -77,11 +84,11 @@ impl CanonicalName {
         let canonical = |attribute: &AttributeTypeAndValue<'_>| {
             let value = attribute.attr_value();
             let value = match (value.tag(), attribute.as_str()) {
-                (Tag::Utf8String | Tag::PrintableString, Ok(text)) => {
-                    let words: Vec<_> = text.split(' ').filter(|word| !word.is_empty()).collect();
-                    CanonicalValue::Text(words.join(" ").to_lowercase())
-                }
-                _ => CanonicalValue::Encoded(encoded(value)),
+                (Tag::Utf8String | Tag::PrintableString, Ok(text)) => CanonicalValue::Text(normalized(text)),
+                _ => CanonicalValue::Encoded {
+                    bytes: encoded(value),
+                    text: decoded(attribute).map(|text| normalized(&text)),
+                },
             };
             (attribute.attr_type().as_bytes().to_vec(), value)
         };
@@ -90,20 +97,38 @@ impl CanonicalName {
         Self(parts)
     }
 
-    /// Whether the name is in the subtree of another. `None` if they differ only in texts with unusual characters, which Java may take
-    /// for equal, because it normalises them.
+    /// Whether the name is in the subtree of another. `None` if they may read the same although they are not equal: if they differ only
+    /// in the types of their strings, or in texts with unusual characters, which Java normalises. Otherwise a CA could evade an exclusion.
     pub(crate) fn begins_with(&self, base: &Self) -> Option<bool> {
         if self.0.starts_with(&base.0) {
             return Some(true);
         }
-        let is_unusual = |part: &[(Vec<u8>, CanonicalValue)]| {
-            let mut values = part.iter().map(|(_, value)| value);
-            values.any(|it| matches!(it, CanonicalValue::Text(text) if text.contains(|c| !(' '..='~').contains(&c))))
-        };
+        let mut parts = self.0.iter().zip(&base.0);
         let differs =
-            self.0.iter().zip(&base.0).any(|(own, base)| own != base && !is_unusual(own) && !is_unusual(base));
+            parts.any(|(own, base)| ascii_texts(own).zip(ascii_texts(base)).is_some_and(|(own, base)| own != base));
         (differs || self.0.len() < base.0.len()).then_some(false)
     }
+}
+
+/// The attributes in one part of a name, whatever the types of their strings. `None` unless all are printable ASCII.
+fn ascii_texts(part: &[(Vec<u8>, CanonicalValue)]) -> Option<BTreeSet<(&[u8], &str)>> {
+    let mut texts = BTreeSet::new();
+    for (id, value) in part {
+        let text = match value {
+            CanonicalValue::Text(text) => text,
+            CanonicalValue::Encoded { text, .. } => text.as_ref()?,
+        };
+        if text.contains(|character| !(' '..='~').contains(&character)) {
+            return None;
+        }
+        texts.insert((id.as_slice(), text.as_str()));
+    }
+    Some(texts)
+}
+
+/// The text in lower case, with single blanks between its words.
+fn normalized(text: &str) -> String {
+    text.split(' ').filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ").to_lowercase()
 }
 
 fn escaped(value: &str) -> String {

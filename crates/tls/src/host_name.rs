@@ -6,6 +6,8 @@ use rustls::pki_types::ServerName;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
+use crate::distinguished_name;
+
 /// An error if a certificate belongs to other hosts. It contains their names.
 pub(crate) fn check(certificate: &X509Certificate<'_>, host: &ServerName<'_>) -> Result<(), Vec<String>> {
     let alternatives = alternatives(certificate);
@@ -26,7 +28,7 @@ pub(crate) fn check(certificate: &X509Certificate<'_>, host: &ServerName<'_>) ->
             if presented.is_empty() {
                 // The most specific one.
                 let common_name = certificate.subject().iter_common_name().last();
-                presented.extend(common_name.and_then(|name| name.as_str().ok()).map(str::to_owned));
+                presented.extend(common_name.and_then(distinguished_name::decoded));
             }
             (presented.iter().any(|pattern| covers(pattern, name.as_ref())), presented)
         }

@@ -23,7 +23,7 @@ use x509_parser::x509::{AlgorithmIdentifier, SubjectPublicKeyInfo};
 const RSA_BITS: RangeInclusive<usize> = 2048..=8192;
 
 /// Why a signature does not count.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum SignatureError {
     /// Another key has made it, or the certificate was changed.
     Invalid,

@@ -9,6 +9,8 @@ mod name_constraints;
 mod policies;
 mod violation;
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 use rustls::crypto::WebPkiSupportedAlgorithms;
@@ -31,6 +33,8 @@ const CERTIFICATES_MAX: usize = 10;
 /// millions of orders.
 const ISSUERS_MAX: usize = 200;
 const SIGNATURES_MAX: usize = 40;
+/// The most comparisons of names with name constraints in a search, as in webpki. Two large certificates could ask for millions.
+const COMPARISONS_MAX: usize = 250_000;
 
 /// Why there is no valid path.
 #[derive(Debug, thiserror::Error)]
@@ -112,13 +116,22 @@ impl<'a> Candidate<'a> {
     }
 }
 
+/// An issuer, by its position among the anchors or the candidates.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum IssuerIndex {
+    Anchor(usize),
+    Candidate(usize),
+}
+
 /// A depth-first search, because a name can belong to several certificates once a CA has been renewed.
 struct Search<'a> {
     validator: PathValidator<'a>,
     /// The first is the peer's own.
     candidates: &'a [Candidate<'a>],
     issuers_left: usize,
-    signatures_left: usize,
+    /// The results so far, by issuer and candidate. Many paths have the same pair, and any stranger can make a node verify it.
+    signatures: BTreeMap<(IssuerIndex, usize), Result<(), SignatureError>>,
+    comparisons_left: usize,
     error: PathError,
 }
 
@@ -135,14 +148,20 @@ impl PathValidator<'_> {
             validator: self,
             candidates: &candidates,
             issuers_left: ISSUERS_MAX,
-            signatures_left: SIGNATURES_MAX,
+            signatures: BTreeMap::new(),
+            comparisons_left: COMPARISONS_MAX,
             error: PathError::UnknownIssuer,
         };
         if search.completes(&[0]) { Ok(()) } else { Err(search.error) }
     }
 
     /// Applies all rules but those for signatures. The path begins below the anchor, and ends with the peer's certificate.
-    fn check_rules(self, anchor: &X509Certificate<'_>, path: &[&Candidate<'_>]) -> Result<(), PathError> {
+    fn check_rules(
+        self,
+        anchor: &X509Certificate<'_>,
+        path: &[&Candidate<'_>],
+        comparisons_left: &mut usize,
+    ) -> Result<(), PathError> {
         let mut policies = Policies::new();
         for (position, candidate) in path.iter().enumerate() {
             let (certificate, below) = (&candidate.content, &path[position + 1..]);
@@ -166,9 +185,9 @@ impl PathValidator<'_> {
                     } else {
                         (CommonName::Ignored, CommonName::Strict)
                     };
-                    name_constraints::check(anchor, certificate, of_anchor)?;
+                    name_constraints::check(anchor, certificate, of_anchor, comparisons_left)?;
                     for issuer in &path[..position] {
-                        name_constraints::check(&issuer.content, certificate, of_others)?;
+                        name_constraints::check(&issuer.content, certificate, of_others, comparisons_left)?;
                     }
                 }
                 policies.process(certificate, candidate.is_self_issued(), is_end_entity)
@@ -201,7 +220,7 @@ impl Search<'_> {
     fn completes(&mut self, chain: &[usize]) -> bool {
         let (candidates, anchors) = (self.candidates, self.validator.anchors);
         let Some(issuer) = chain.last().map(|last| &candidates[*last].issuer) else { return false };
-        for anchor in anchors.iter().filter(|anchor| anchor.subject == *issuer) {
+        for anchor in (0..anchors.len()).filter(|anchor| anchors[*anchor].subject == *issuer) {
             match self.check(anchor, chain) {
                 Ok(()) => return true,
                 Err(error) => self.note(error),
@@ -221,21 +240,36 @@ impl Search<'_> {
     }
 
     /// Verifies the signatures from the anchor down, so that no key of a stranger is ever used, and then applies the other rules.
-    fn check(&mut self, anchor: &TrustAnchor, chain: &[usize]) -> Result<(), PathError> {
-        let anchor = parse(&anchor.certificate).map_err(|_| PathError::UnknownIssuer)?;
-        let path: Vec<_> = chain.iter().rev().map(|index| &self.candidates[*index]).collect();
-        let mut issuer = &anchor;
-        for Candidate { content, .. } in &path {
-            self.signatures_left = self.signatures_left.checked_sub(1).ok_or(PathError::TooManyIssuers)?;
-            signatures::verify(content, issuer, self.validator.algorithms).map_err(|error| match error {
-                SignatureError::Invalid => PathError::UnknownIssuer,
-                SignatureError::Unsupported(reason) => {
-                    PathError::UnsupportedSignature { subject: distinguished_name::text(content.subject()), reason }
-                }
-            })?;
-            issuer = content;
+    fn check(&mut self, anchor_index: usize, chain: &[usize]) -> Result<(), PathError> {
+        let (candidates, anchors) = (self.candidates, self.validator.anchors);
+        let anchor = parse(&anchors[anchor_index].certificate).map_err(|_| PathError::UnknownIssuer)?;
+        let mut issuer = (IssuerIndex::Anchor(anchor_index), &anchor);
+        for &index in chain.iter().rev() {
+            self.verify(issuer, index)?;
+            issuer = (IssuerIndex::Candidate(index), &candidates[index].content);
         }
-        self.validator.check_rules(&anchor, &path)
+        let path: Vec<_> = chain.iter().rev().map(|index| &candidates[*index]).collect();
+        self.validator.check_rules(&anchor, &path, &mut self.comparisons_left)
+    }
+
+    /// Checks that an issuer has signed a candidate. Each pair is verified only once.
+    fn verify(
+        &mut self,
+        (issuer_index, issuer): (IssuerIndex, &X509Certificate<'_>),
+        candidate: usize,
+    ) -> Result<(), PathError> {
+        let (content, is_exhausted) = (&self.candidates[candidate].content, self.signatures.len() >= SIGNATURES_MAX);
+        let result = match self.signatures.entry((issuer_index, candidate)) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(_) if is_exhausted => return Err(PathError::TooManyIssuers),
+            Entry::Vacant(new) => new.insert(signatures::verify(content, issuer, self.validator.algorithms)),
+        };
+        result.clone().map_err(|error| match error {
+            SignatureError::Invalid => PathError::UnknownIssuer,
+            SignatureError::Unsupported(reason) => {
+                PathError::UnsupportedSignature { subject: distinguished_name::text(content.subject()), reason }
+            }
+        })
     }
 
     fn note(&mut self, error: PathError) {

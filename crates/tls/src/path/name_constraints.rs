@@ -23,11 +23,12 @@ pub(super) enum CommonName {
     OfServer,
 }
 
-/// Checks the names in a certificate against the constraints of a CA above it.
+/// Checks the names in a certificate against the constraints of a CA above it, and subtracts the comparisons that this takes.
 pub(super) fn check(
     authority: &X509Certificate<'_>,
     certificate: &X509Certificate<'_>,
     rule: CommonName,
+    comparisons_left: &mut usize,
 ) -> Result<(), Violation> {
     let authority_name = || distinguished_name::text(authority.subject());
     let constraints = constraints(authority)
@@ -35,12 +36,15 @@ pub(super) fn check(
     let Some(NameConstraints { permitted_subtrees, excluded_subtrees }) = constraints else { return Ok(()) };
 
     let (subject, alternatives) = (certificate.subject(), host_name::alternatives(certificate));
+    // An address that is no text stays in the list, where no subtree permits it.
+    let emails: Vec<String> =
+        subject.iter_email().map(|it| distinguished_name::decoded(it).unwrap_or_default()).collect();
     let mut names = alternatives.to_vec();
     if subject.iter().next().is_some() {
         names.push(GeneralName::DirectoryName(subject.clone()));
     }
     if alternatives.is_empty() {
-        names.extend(subject.iter_email().filter_map(|it| it.as_str().ok()).map(GeneralName::RFC822Name));
+        names.extend(emails.iter().map(|email| GeneralName::RFC822Name(email)));
     }
     let common_name = subject.iter_common_name().last().filter(|_| rule != CommonName::Ignored);
     let common_name = common_name.and_then(distinguished_name::decoded).unwrap_or_default();
@@ -55,6 +59,9 @@ pub(super) fn check(
     };
     names.extend(host.filter(|host| alternatives.iter().all(|other| !is_of_same_kind(host, other))));
 
+    let subtrees = permitted_subtrees.iter().chain(excluded_subtrees).map(Vec::len).sum();
+    *comparisons_left =
+        comparisons_left.checked_sub(names.len().saturating_mul(subtrees)).ok_or(Violation::TooManyNames)?;
     for name in &names {
         let mut permitted = permitted_subtrees.iter().flatten().filter(|it| is_of_same_kind(&it.base, name)).peekable();
         let mut excluded = excluded_subtrees.iter().flatten().filter(|it| is_of_same_kind(&it.base, name));
@@ -108,7 +115,8 @@ fn contains(base: &GeneralName<'_>, name: &GeneralName<'_>) -> Option<bool> {
             CanonicalName::of(name).begins_with(&CanonicalName::of(base))
         }
         (GeneralName::DNSName(base), GeneralName::DNSName(name)) => {
-            let (base, name) = (base.to_ascii_lowercase(), name.trim_end_matches('.').to_ascii_lowercase());
+            let (base, name) =
+                (base.trim_end_matches('.').to_ascii_lowercase(), name.trim_end_matches('.').to_ascii_lowercase());
             if base.is_empty() || name == base || is_below(&name, &base) {
                 Some(true)
             } else if name.contains('*') && host_name::may_end_with(&name, base.trim_start_matches('.')) {
@@ -141,7 +149,8 @@ fn contains(base: &GeneralName<'_>, name: &GeneralName<'_>) -> Option<bool> {
 
 /// For mail addresses and URIs, a base is one host, or with a leading dot all hosts below a domain.
 fn contains_host(base: &str, host: &str) -> Option<bool> {
-    let (base, host) = (base.to_ascii_lowercase(), host.trim_end_matches('.').to_ascii_lowercase());
+    let (base, host) =
+        (base.trim_end_matches('.').to_ascii_lowercase(), host.trim_end_matches('.').to_ascii_lowercase());
     (looks_like_host(&base) && looks_like_host(&host))
         .then(|| if base.starts_with('.') { is_below(&host, &base) } else { host == base })
 }

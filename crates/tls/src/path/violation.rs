@@ -37,6 +37,8 @@ pub(crate) enum Violation {
     UnusableNameConstraints { authority: String, reason: ConstraintsError },
     #[error("has the name {name:?}, which the name constraints of {authority:?} do not permit")]
     ForbiddenName { name: String, authority: String },
+    #[error("has too many names to compare with the name constraints of its issuers")]
+    TooManyNames,
     #[error("has no certificate policy that its issuers permit, and one of them requires it")]
     NoPermittedPolicy,
     #[error("has critical certificate policies with qualifiers")]

@@ -206,6 +206,7 @@ fn hosts_and_addresses_stay_within_the_constraints() {
     for (subtree, certificate, is_within) in [
         (domain("example.com"), host("Broker.Example.com"), true),
         (domain("example.com"), host("example.com"), true),
+        (domain("example.com."), host("broker.example.com"), true),
         (domain("example.com"), host("*.example.com"), true),
         (domain("example.com"), host("badexample.com"), false),
         (domain(".example.com"), host("example.com"), false),
@@ -273,4 +274,57 @@ fn the_search_among_equal_names_is_bounded() {
     let strangers: Vec<_> = (0..30).map(|_| signed(root(), None)).collect();
     let verdict = verdict_on(&[&signed(root(), None)], &strangers.iter().collect::<Vec<_>>(), Purpose::Client);
     assert!(verdict.contains("too many possible issuers"), "{verdict}");
+}
+
+#[test]
+fn repeated_signatures_do_not_use_up_the_search() {
+    let (anchor, stranger) = (signed(root(), None), signed(root(), None));
+    let (useless, current) = (signed(issuing(), Some(&stranger)), signed(issuing(), Some(&anchor)));
+    let own = signed(alice(), Some(&current));
+    // They make 65 paths to the anchor's name, which begin with only five different signatures.
+    let strangers: Vec<_> = (0..4).map(|_| signed(root(), None)).collect();
+    let sent: Vec<_> = [&own, &useless, &current].into_iter().chain(&strangers).collect();
+    assert_eq!(verdict_on(&[&anchor], &sent, Purpose::Client), VALID);
+}
+
+#[test]
+fn another_type_of_string_evades_no_exclusion() {
+    // Excludes O=DOHLE, as a PrintableString.
+    let excluding = || critical(issuing(), 30, "3018a1163014a4123010310e300c060355040a1305444f484c45");
+    for (company, expected) in [("Dohle", "do not permit"), ("Other", VALID)] {
+        for value in [
+            DnValue::TeletexString(company.try_into().unwrap()),
+            DnValue::Ia5String(company.try_into().unwrap()),
+            DnValue::BmpString(company.try_into().unwrap()),
+        ] {
+            let own = with(alice(), |it| it.distinguished_name.push(DnType::OrganizationName, value));
+            expect(&[root(), excluding(), own], expected);
+        }
+    }
+    let email = DnType::CustomDnType(vec![1, 2, 840, 113_549, 1, 9, 1]);
+    let address = DnValue::BmpString("alice@example.com".try_into().unwrap());
+    let own = with(alice(), |it| it.distinguished_name.push(email, address));
+    expect(&[root(), excludes(issuing(), GeneralSubtree::Rfc822Name("example.com".to_owned())), own], "do not permit");
+}
+
+#[test]
+fn common_name_is_a_host_in_every_type_of_string() {
+    let host = "broker.example.com";
+    for value in [DnValue::TeletexString(host.try_into().unwrap()), DnValue::BmpString(host.try_into().unwrap())] {
+        let own = signed(with(alice(), |it| it.distinguished_name.push(DnType::CommonName, value)), None);
+        let own = crate::trust::parse(own.der()).unwrap();
+        assert_eq!(crate::host_name::check(&own, &ServerName::try_from(host).unwrap()), Ok(()));
+    }
+}
+
+#[test]
+fn comparisons_with_name_constraints_are_bounded() {
+    for (count, expected) in [(100, VALID), (600, "too many names")] {
+        let hosts = |domain: &'static str| (0..count).map(move |number: u32| format!("host-{number}.{domain}"));
+        let excluded_subtrees = hosts("example.org").map(GeneralSubtree::DnsName).collect();
+        let constraints = NameConstraints { permitted_subtrees: Vec::new(), excluded_subtrees };
+        let names = hosts("example.com").map(|host| SanType::DnsName(host.try_into().unwrap()));
+        let own = with(alice(), |it| it.subject_alt_names.extend(names));
+        expect(&[root(), with(issuing(), |it| it.name_constraints = Some(constraints)), own], expected);
+    }
 }
