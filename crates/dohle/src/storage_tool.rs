@@ -100,11 +100,22 @@ fn format(
         let file = path.join("meta.properties");
         if meta.cluster_id != options.cluster_id {
             let (expected, found) = (&options.cluster_id, &meta.cluster_id);
-            bail!("Invalid cluster.id in: {}. Expected {expected}, but read {found}", file.display());
+            bail!(
+                "Invalid cluster.id in: {}. Expected {expected}, but read {found}\n\
+                 {} already belongs to a cluster, and needs no formatting. To go on with its data, run `dohle server --config {}`. To \
+                 add a disk, use --cluster-id {found} --ignore-formatted. For a new cluster, set log.dirs to an empty folder.",
+                file.display(),
+                path.display(),
+                options.config.display()
+            );
         }
         if meta.node_id != config.node_id.0 {
             let (expected, found) = (config.node_id.0, meta.node_id);
-            bail!("Invalid node.id in: {}. Expected {expected}, but read {found}", file.display());
+            bail!(
+                "Invalid node.id in: {}. Expected {expected}, but read {found}\n\
+                 To go on with that data, set node.id={found}. For another node, set log.dirs to an empty folder.",
+                file.display()
+            );
         }
     }
     if let (false, Some((path, _))) = (options.ignore_formatted, formatted.first()) {
@@ -364,10 +375,10 @@ mod tests {
             run_format(&disk, &config, &format!("{standalone} -g")).unwrap(),
             "All of the log directories are already formatted.\n"
         );
-        assert_eq!(
-            run_format(&disk, &config, "-t other -s -g").unwrap_err(),
-            format!("Invalid cluster.id in: /d1/meta.properties. Expected other, but read {CLUSTER}")
-        );
+        let error = run_format(&disk, &config, "-t other -s -g").unwrap_err();
+        let (cause, remedy) = error.split_once('\n').unwrap();
+        assert_eq!(cause, format!("Invalid cluster.id in: /d1/meta.properties. Expected other, but read {CLUSTER}"));
+        assert!(remedy.contains("To go on with its data, run `dohle server --config s`"), "{remedy}");
     }
 
     #[test]
