@@ -60,9 +60,11 @@ default_log_directory() {
     for folder in $(earlier_log_directory) "${DATA_FOLDERS[@]}"; do
         holds_data "$folder" && echo "$folder" && return
     done
-    for kind in lasting passing; do
+    # A read-only volume is a mistake, which `check_volumes` reports.
+    for kind in lasting read-only passing; do
         for folder in "${DATA_FOLDERS[@]}"; do
             point=$(mount_of "$folder")
+            [[ $kind != read-only || $point == "$folder" ]] || continue
             [[ $point != /tmp && ${MOUNTS[$point]} == "$kind" ]] && echo "$folder" && return
         done
     done
@@ -89,8 +91,9 @@ is_for_data() {
     local folder
     [[ -d $1 && ${MOUNTS[$1]} != read-only && $1 != /tmp ]] || return 0
     if [ "$1" = /data ]; then
-        # The image asks for this volume itself, and not every engine shows whether the user did, too.
-        if [[ ${MOUNTS[$1]} == lasting && ${SOURCES[$1]} == */_data ]] || holds_data "$1"; then
+        # The image asks for this volume itself, and not every engine shows whether the user did, too. A named volume, a claim and a
+        # whole disk are the user's.
+        if [[ ${MOUNTS[$1]} == lasting && ${SOURCES[$1]} == @(*/_data|*pvc-*|/) ]] || holds_data "$1" || [ -e "$1/lost+found" ]; then
             echo certainly
         elif [ "${MOUNTS[$1]}" = lasting ]; then
             echo perhaps
@@ -102,13 +105,28 @@ is_for_data() {
     done
     if holds_data "$1" || holds_data "$1/data"; then
         echo certainly
-    elif [[ $1 =~ ^/(etc|run|usr|var/log|var/run)/|^/opt/(bitnami/)?kafka/(logs|libs|tmp)$|conf|secret|cert|ssl|tls|script|jmx|plugin ]]; then
+    elif [[ $1 =~ ^/(etc|run|usr|var/log|var/run)(/|$)|^/opt/(bitnami/)?kafka/(logs|libs|tmp)$|conf|secret|cert|ssl|tls|script|jmx|plugin ]]; then
         return
     elif [[ $1 =~ kafka|kraft|dohle && -z $(find "$1" -mindepth 1 -maxdepth 1 ! -name lost+found -print -quit 2>/dev/null) ]]; then
         echo certainly
     elif [[ $1 =~ kafka|kraft|dohle|data|log ]]; then
         echo perhaps
     fi
+}
+
+# Ends the container if the node cannot write to a log directory, or create it.
+check_writable() {
+    local existing=$1
+    while [ ! -e "$existing" ]; do
+        existing=$(dirname "$existing")
+    done
+    [[ ! -w $existing || ! -x $existing ]] || return 0
+    if [[ ${MOUNTS[$(mount_of "$existing")]} == read-only ]]; then
+        fail "The records cannot be stored in $1, because $(mount_of "$existing") is mounted read-only"
+    fi
+    fail "User $(id -u):$(id -g) cannot store the records in $1, because it cannot write to $existing" \
+        "($(stat -c 'owner %u:%g, mode %a' "$existing")): mount a volume there that this user may write to. On Kubernetes, set fsGroup" \
+        "in the securityContext of the pod"
 }
 
 # Names the volumes that get no records, and ends the container if records would be lost beside a volume.
@@ -119,6 +137,8 @@ check_volumes() {
     [ ${#folders[@]} -gt 0 ] || return 0
     for folder in "${folders[@]}"; do
         is_used[$(mount_of "$folder")]=yes
+        # A node with several disks starts without one that has failed.
+        { [ ${#folders[@]} -gt 1 ] && holds_data "$folder"; } || check_writable "$folder"
     done
     for point in "${!MOUNTS[@]}"; do
         certainty=$(is_for_data "$point")
@@ -143,11 +163,19 @@ check_volumes() {
 
 # Prints the mounted files that may have settings.
 mounted_files() {
-    [ ${#MOUNTS[@]} -gt 0 ] || return 0
-    # Kubernetes keeps the files of a volume in folders such as `..data`, and links to them.
-    find -L "${!MOUNTS[@]}" -maxdepth 3 \( -name '..*' -o -type d -regex '.*/[^/]*-[0-9]+' ! -name 'kafka-*' \) -prune -o -type f -size -1024k \
-        \( -name '*.properties' -o -name '*.conf' -o -name '*.cfg' -o -name 'log4j*.yaml' -o -path '/docker-entrypoint-initdb.d/*' \) \
-        ! -name meta.properties -print 2>/dev/null | sort -u
+    local point
+    for point in "${!MOUNTS[@]}"; do
+        # Kubernetes keeps the files of a volume in folders such as `..data`, and links to them. A node may have thousands of partitions.
+        find -L "$point" -maxdepth 3 ! -path "$point" \( -name '..*' -o -type d -regex '.*/[^/]*-[0-9]+' ! -name 'kafka-*' \) -prune -o \
+            -type f -size -1024k \( -name '*.properties' -o -name '*.conf' -o -name '*.config' -o -name '*.cfg' -o -name 'log4j*.yaml' \) \
+            ! -name meta.properties -print 2>/dev/null || :
+    done
+}
+
+# Whether a setting or KAFKA_OPTS names a file, as config providers do. Bitnami's image has the user's files in two places.
+is_named() {
+    local named="${SETTINGS[*]} $KAFKA_OPTS" twin=/opt/bitnami/kafka/config/${1##*/}
+    [[ $named == *"$1"* || $twin -ef $1 && $named == *"$twin"* ]]
 }
 
 # Names the files with settings that have no effect, and ends the container if security depends on one.
@@ -157,11 +185,8 @@ check_files() {
     [ -z "$used" ] || reason="the node reads $used instead"
     shift
     while read -r file; do
-        # Config providers and KAFKA_OPTS name further files.
-        if [[ -z $file || $file -ef $used || "${SETTINGS[*]} $KAFKA_OPTS" == *"$file"* ]] || is_generated "$file" || is_sample "$file"; then
+        if [[ -z $file || $file -ef $used ]] || is_named "$file" || is_generated "$file" || is_sample "$file"; then
             continue
-        elif [[ $file == /docker-entrypoint-initdb.d/* ]]; then
-            say "$file is not run: call it from the command of the container"
         elif [[ ${file##*/} == *log4j* ]]; then
             say "$file has no effect: set DOHLE_LOG, for example to warn"
         elif [ ! -r "$file" ]; then
@@ -173,9 +198,4 @@ check_files() {
             say "$file has no effect: $reason"
         fi
     done < <({ mounted_files; printf '%s\n' "$@"; } | sort -u)
-}
-
-# Whether a file is still the one that came with the image.
-is_sample() {
-    cmp -s "$1" "/usr/lib/dohle/samples$1"
 }

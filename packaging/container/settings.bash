@@ -8,6 +8,8 @@ PLACES=(/etc/kafka/kafka.properties {/tmp,/dev/shm,/opt/kafka/config,/opt/bitnam
 
 # The value of each property.
 declare -A SETTINGS
+# The lines that `configure` adds to the user's file.
+ADDED=()
 
 say() {
     echo "$*" >&2
@@ -20,6 +22,38 @@ fail() {
 
 is_generated() {
     [ -f "$1" ] && grep -qsxF "$MARK" "$1"
+}
+
+# Whether a file is still the one that came with the image.
+is_sample() {
+    cmp -s "$1" "/usr/lib/dohle/samples$1"
+}
+
+# Prints a file with a single value, without the byte-order mark and the line ends that editors on Windows add.
+text_of() {
+    LC_ALL=C sed -e '1s/^\xef\xbb\xbf//' -e 's/\r$//' "$1"
+}
+
+# Prints a text in capitals, without spaces.
+upper() {
+    local text=${1// /}
+    echo "${text^^}"
+}
+
+# Prints those of the names whose variables are not empty, a line for each.
+set_variables() {
+    local name
+    for name in "$@"; do
+        [ -z "${!name}" ] || echo "$name"
+    done
+}
+
+# Usage: name_unused REASON LINES...
+name_unused() {
+    local name
+    while read -r name; do
+        [ -z "$name" ] || say "$name has no effect: $1"
+    done < <(printf '%s\n' "${@:2}")
 }
 
 # Prints the path of the file that `configure` has written.
@@ -51,6 +85,23 @@ set_property() {
     SETTINGS[$1]=$2
 }
 
+# Prints a property as a line of a file. Usage: property_line NAME VALUE
+property_line() {
+    local value=${2//\\/\\\\}
+    value=${value//$'\r'/}
+    printf '%s=%s\n' "$1" "${value//$'\n'/\\n}"
+}
+
+# Sets a property in the file that `configure` writes. Usage: add NAME VALUE
+add() {
+    ADDED+=("$(property_line "$1" "$2")")
+    SETTINGS[$1]=$2
+}
+
+add_default() {
+    [ -n "${SETTINGS[$1]+set}" ] || add "$@"
+}
+
 # Replaces SETTINGS by the properties of a file.
 read_file() {
     local line
@@ -79,16 +130,32 @@ variable_of() {
     echo "KAFKA_${name^^}"
 }
 
+# Prints the value that a variable gives to a property.
+value_from_variables() {
+    local variable
+    variable=$(variable_of "$1")
+    printenv "$variable" "KAFKA_CFG_${variable#KAFKA_}" || :
+}
+
+# Prints NAME:PROTOCOL for each listener that the node opens, and for the one at which it reaches the controllers.
+listener_protocols() {
+    local listeners map listener protocol
+    listeners=$(upper "${SETTINGS[listeners]:-${SETTINGS[advertised.listeners]}},${SETTINGS[controller.listener.names]%%,*}")
+    map=,$(upper "${SETTINGS[listener.security.protocol.map]}")
+    for listener in ${listeners//,/ }; do
+        listener=${listener%%:*} && protocol=$listener
+        [[ ! $map =~ ,"$listener":([A-Z_]+) ]] || protocol=${BASH_REMATCH[1]}
+        [[ $protocol == @(SSL|SASL_SSL|SASL_PLAINTEXT) ]] || protocol=PLAINTEXT
+        echo "$listener:$protocol"
+    done | sort -u
+}
+
 # Prints what SETTINGS demand of clients, a line for each.
 protections() {
-    local listeners=${SETTINGS[listeners]:-${SETTINGS[advertised.listeners]}} map=,${SETTINGS[listener.security.protocol.map]}
-    local listener protocol name
-    map=${map^^} && map=${map// /}
-    for listener in ${listeners//,/ }; do
-        protocol=${listener%%:*} && protocol=${protocol^^}
-        [[ ! $map =~ ,"$protocol":([A-Z_]+) ]] || protocol=${BASH_REMATCH[1]}
-        [[ $protocol != SASL_* ]] || echo SASL
-        [[ $protocol != *SSL ]] || echo TLS
+    local listeners=${SETTINGS[listeners]}${SETTINGS[advertised.listeners]} listener name
+    for listener in $(listener_protocols); do
+        [[ $listener != *:SASL_* ]] || echo SASL
+        [[ $listener != *SSL ]] || echo TLS
     done
     for name in "${!SETTINGS[@]}"; do
         case "$name=${SETTINGS[$name]}" in
@@ -115,3 +182,23 @@ find_jaas_file() {
         fi
     done
 }
+
+# Replaces the program by the node. Probes look for a process with `kafka` in its command line.
+start_node() {
+    exec -a /opt/kafka/bin/dohle dohle server "$@"
+}
+
+# With ZooKeeper, -1 meant that the broker gets any id.
+for name in KAFKA_{,CFG_}BROKER_ID; do
+    [ "${!name}" != -1 ] || unset "$name"
+done
+# With the ending _FILE, each of these variables names a file that has the value, as in Bitnami's image.
+for name in KAFKA_{CLUSTER_ID,KRAFT_CLUSTER_ID,INITIAL_CONTROLLERS,OPTS,MOUNTED_CONF_DIR,CFG_SASL_ENABLED_MECHANISMS} \
+    KAFKA_{CLIENT_{USERS,PASSWORDS,LISTENER_NAME},{INTER_BROKER,CONTROLLER}_{USER,PASSWORD}} \
+    KAFKA_{CERTIFICATE_PASSWORD,TLS_{TYPE,CLIENT_AUTH}}; do
+    file=${name}_FILE && file=${!file}
+    [ -n "$file" ] || continue
+    [[ -f $file && -r $file ]] || fail "user $UID cannot read $file, which ${name}_FILE names"
+    export "$name=$(text_of "$file")"
+    unset "${name}_FILE"
+done

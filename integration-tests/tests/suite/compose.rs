@@ -1,34 +1,14 @@
-//! Compose files of the kinds that people publish for Kafka's images, with ours in their place.
-//!
-//! No container engine is needed: each service is a host of its own whose root folder is the image. Services with other images do
-//! not run. The published ports lead from one more host, the user's machine, to the services.
+//! Reads compose files: those of the kinds that people publish for Kafka's images, and those in the manual.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
-use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::sync::{Mutex, PoisonError};
-use std::thread::JoinHandle;
+use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use dohle_integration_tests::broker::binary;
 use dohle_integration_tests::checkout::package_folder;
-use dohle_integration_tests::hosts::{Host, Network};
-use dohle_integration_tests::process::{Finished, Running, run_to_end};
-use dohle_integration_tests::waiting::{PATIENCE, wait_for};
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde::Deserialize;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::oneshot;
 
-/// The images that ours takes the place of.
-const IMAGES: [&str; 3] = ["apache/kafka:", "confluentinc/cp-kafka:", "bitnami/kafka:"];
-
-/// The number of the user's machine in the network.
-const USER: u8 = 254;
-
-const FILES_AT_ONCE: usize = 4;
+use crate::containers::deployment::{Awaited, Container, Deployment, Mount, Source, is_ours, yaml_files};
 
 /// A compose file, as far as it matters here.
 #[derive(Deserialize)]
@@ -85,16 +65,6 @@ enum Dependencies {
 #[derive(Deserialize)]
 struct Condition {
     condition: Awaited,
-}
-
-#[derive(Clone, Copy, Deserialize, PartialEq, Eq)]
-enum Awaited {
-    #[serde(rename = "service_started")]
-    Start,
-    #[serde(rename = "service_healthy")]
-    Health,
-    #[serde(rename = "service_completed_successfully")]
-    Success,
 }
 
 #[derive(Deserialize)]
@@ -156,10 +126,10 @@ impl Port {
 }
 
 impl Dependencies {
-    fn awaited(&self) -> BTreeMap<&str, Awaited> {
+    fn awaited(&self) -> BTreeMap<String, Awaited> {
         match self {
-            Self::Names(names) => names.iter().map(|name| (name.as_str(), Awaited::Start)).collect(),
-            Self::Conditions(map) => map.iter().map(|(name, condition)| (name.as_str(), condition.condition)).collect(),
+            Self::Names(names) => names.iter().map(|name| (name.clone(), Awaited::Start)).collect(),
+            Self::Conditions(map) => map.iter().map(|(name, condition)| (name.clone(), condition.condition)).collect(),
         }
     }
 }
@@ -174,301 +144,110 @@ impl Words {
     }
 }
 
-impl Project {
-    fn read(file: &Path) -> Result<Self> {
-        let mut value: serde_yaml::Value = serde_yaml::from_str(&fs::read_to_string(file)?.replace("$$", "$"))?;
-        value.apply_merge()?;
-        Ok(serde_yaml::from_value(value)?)
-    }
-}
-
-/// A service with our image.
-struct Container<'a> {
-    service: &'a Service,
-    host: Host,
-    /// Its root folder, which only exists on its host.
-    root: PathBuf,
-    process: Option<Running>,
-}
-
-impl Container<'_> {
-    fn command(&self, arguments: &[String]) -> Result<Command> {
-        let mut command = Command::new("chroot");
-        let user = self.service.user.as_deref().unwrap_or("1000");
-        let user = if user.contains(':') { user.to_owned() } else { format!("{user}:0") };
-        command.args(["--userspec", &user]).arg(&self.root).args(arguments);
-        let mut there = self.host.confine(&command);
-        there.env_clear().envs(self.service.environment.pairs()?).env("DOHLE_LOG_AS_KAFKA", "1");
-        there.env("PATH", "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/kafka/bin:/opt/bitnami/kafka/bin");
-        there.envs(self.service.hostname.iter().map(|name| ("HOSTNAME", name)));
-        Ok(there)
-    }
-
-    fn start(&mut self, name: &str, default: &[String]) -> Result<()> {
-        let (entrypoint, mut command) = (self.service.entrypoint.split()?, self.service.command.split()?);
-        if entrypoint.is_empty() && command.is_empty() {
-            command = default.to_vec();
-        }
-        let entrypoint = if entrypoint.is_empty() { vec!["/usr/bin/entrypoint".to_owned()] } else { entrypoint };
-        self.process = Some(Running::start(name, self.command(&[entrypoint, command].concat())?)?);
-        Ok(())
-    }
-
-    fn is_healthy(&self) -> Result<bool> {
-        let check = self.service.healthcheck.as_ref().context("no health check")?;
-        let words = match &check.test {
-            Words::Line(line) => vec!["CMD-SHELL".to_owned(), line.clone()],
-            Words::List(words) => words.clone(),
-        };
-        let command = match words.split_first().context("an empty health check")? {
-            (kind, rest) if kind == "CMD" => rest.to_vec(),
-            (_, rest) => [&["/bin/sh".to_owned(), "-c".to_owned()], rest].concat(),
-        };
-        Ok(run_to_end(self.command(&command)?).is_ok())
-    }
-
-    /// Waits until others may start that depend on this service.
-    fn wait_until(&mut self, awaited: Awaited) -> Result<()> {
-        match awaited {
-            Awaited::Start => Ok(()),
-            Awaited::Health => {
-                wait_for("the health check", PATIENCE, || self.is_healthy().map(|is| is.then_some(())).transpose())?
-                    .with_context(|| self.last_words())
-            }
-            Awaited::Success => {
-                let status = self.process.as_mut().context("it has not started")?.wait(PATIENCE)?;
-                ensure!(status.success(), "{status}\n{}", self.last_words());
-                Ok(())
-            }
-        }
-    }
-
-    fn last_words(&self) -> String {
-        self.process.as_ref().map(Running::last_words).unwrap_or_default()
-    }
-}
-
-/// Creates the root folder of a container: the image, and changes that are kept in memory.
-fn fill_host(host: &Host, image: &Path, names: &str, service: &Service, files: &Path) -> Result<PathBuf> {
-    let folder = image.with_extension("box");
-    fs::create_dir_all(&folder)?;
-    let (folder, image, files) = (folder.display(), image.display(), files.display());
-    let root = format!("{folder}/root");
-    let mut script = format!(
-        "mount -t tmpfs none {folder}
-         mkdir {folder}/changes {folder}/work {root} {folder}/volumes
-         mount -t overlay overlay -o lowerdir={image},upperdir={folder}/changes,workdir={folder}/work {root}
-         mount --rbind /dev {root}/dev
-         mount -t proc none {root}/proc
-         printf '{names}' > {root}/etc/hosts\n"
-    );
-    for (number, volume) in service.volumes.iter().enumerate() {
-        let mut parts = volume.split(':');
-        let (first, inside) = (parts.next().unwrap_or_default(), parts.next());
-        let (target, copy) = (format!("{root}{}", inside.unwrap_or(first)), format!("{folder}/volumes/{number}"));
-        if first.starts_with('.') {
-            script += &format!("cp {files}/{first} {copy}\nmkdir -p $(dirname {target})\ntouch {target}\n");
-        } else {
-            // As an engine does with a new volume.
-            script += &format!("mkdir -p {target}\ncp --archive {target} {copy}\n");
-        }
-        script += &format!("mount --bind {copy} {target}\n");
-    }
-    for folder in &service.tmpfs {
-        script += &format!("mkdir -p {root}{folder}\nmount -t tmpfs none {root}{folder}\n");
-    }
-    if service.read_only {
-        script += &format!("mount -o remount,bind,ro {root}\n");
-    }
-    let mut command = Command::new("sh");
-    command.args(["-e", "-c", &script]);
-    run_to_end(host.run(&command))?;
-    Ok(PathBuf::from(root))
-}
-
-/// Leads connections to published ports from the user's machine to the services, until it is dropped.
-struct Publisher {
-    end: Option<oneshot::Sender<()>>,
-    thread: Option<JoinHandle<Result<()>>>,
-}
-
-impl Publisher {
-    fn start(user: &Host, ports: Vec<(u16, SocketAddr)>) -> Result<Self> {
-        let network = fs::File::open(format!("/proc/{}/ns/net", user.pid()))?;
-        let (end, ended) = oneshot::channel();
-        let (ready, is_ready) = std::sync::mpsc::channel();
-        let thread = std::thread::spawn(move || {
-            // This thread only.
-            move_into_link_name_space(std::os::fd::AsFd::as_fd(&network), Some(LinkNameSpaceType::Network))?;
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            runtime.block_on(async {
-                for (published, service) in ports {
-                    let listener = TcpListener::bind(("127.0.0.1", published)).await?;
-                    tokio::spawn(forward(listener, service));
-                }
-                ready.send(())?;
-                let _ = ended.await;
-                Ok(())
-            })
-        });
-        let publisher = Self { end: Some(end), thread: Some(thread) };
-        is_ready.recv().context("a port cannot be published")?;
-        Ok(publisher)
-    }
-}
-
-impl Drop for Publisher {
-    fn drop(&mut self) {
-        drop(self.end.take());
-        if let Some(thread) = self.thread.take() {
-            let _ = thread.join();
-        }
-    }
-}
-
-async fn forward(listener: TcpListener, service: SocketAddr) {
-    while let Ok((mut client, _)) = listener.accept().await {
-        tokio::spawn(async move {
-            if let Ok(mut service) = TcpStream::connect(service).await {
-                let _ = tokio::io::copy_bidirectional(&mut client, &mut service).await;
-            }
-        });
-    }
-}
-
-/// Runs all files of the folder `compose` with the image in `root`.
-pub(crate) fn all_files_work(root: &Path, default: &[String]) -> Result<()> {
-    let folder = package_folder().join("compose");
-    let entries = fs::read_dir(&folder)?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
-    let files: BTreeSet<_> = entries.iter().filter(|file| file.extension().is_some_and(|end| end == "yaml")).collect();
-    ensure!(!files.is_empty(), "no files in {}", folder.display());
-    // New consumer groups wait for three seconds, and so would each file for the one before it.
-    let files = Mutex::new(files.into_iter());
-    let next = || files.lock().unwrap_or_else(PoisonError::into_inner).next();
-    let work = || {
-        while let Some(file) = next() {
-            run(file, root, default).with_context(|| file.display().to_string())?;
-        }
-        Ok(())
-    };
-    std::thread::scope(|scope| {
-        let workers: Vec<_> = (0..FILES_AT_ONCE).map(|_| scope.spawn(work)).collect();
-        workers
-            .into_iter()
-            .try_for_each(|worker| worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-    })
-}
-
-fn run(file: &Path, image: &Path, default: &[String]) -> Result<()> {
-    let project = Project::read(file)?;
-    let network = Network::start()?;
-    let mut hosts = BTreeMap::new();
-    let mut names = "127.0.0.1 localhost\\n".to_owned();
-    for (number, (name, service)) in (1..).zip(&project.services) {
-        let host = network.host(number)?;
-        let aliases = [&service.container_name, &service.hostname].map(|name| name.as_deref().unwrap_or_default());
-        names += &format!("{} {name} {}\\n", host.address(), aliases.join(" "));
-        hosts.insert(name.as_str(), host);
-    }
-    let mut containers = BTreeMap::new();
-    for (name, service) in &project.services {
-        let host = hosts.remove(name.as_str()).context("a host for each service")?;
-        if IMAGES.iter().any(|ours| service.image.contains(ours)) {
-            let files = file.parent().context("a file is in a folder")?;
-            let root = fill_host(&host, image, &names, service, files).with_context(|| name.clone())?;
-            containers.insert(name.as_str(), Container { service, host, root, process: None });
-        }
-    }
-    start_in_order(&mut containers, default)?;
-    let ended = |container: &mut Container<'_>| container.wait_until(Awaited::Success);
-    for (name, container) in &mut containers {
-        if container.service.ports.is_empty() && !is_node(container.service)? {
-            ended(container).with_context(|| (*name).to_owned())?;
-        } else if container.service.healthcheck.is_some() {
-            container.wait_until(Awaited::Health).with_context(|| (*name).to_owned())?;
-        }
-    }
-    let said = || containers.values().map(Container::last_words).collect::<Vec<_>>().join("\n");
-    use_from_outside(&network, &containers).with_context(said)
-}
-
-/// Whether the service runs a node, and not only a command.
-fn is_node(service: &Service) -> Result<bool> {
-    Ok(service.environment.pairs()?.iter().any(|(name, _)| name.ends_with("PROCESS_ROLES")))
-}
-
-/// Starts each service after those that it depends on.
-fn start_in_order(containers: &mut BTreeMap<&str, Container<'_>>, default: &[String]) -> Result<()> {
-    while let Some(name) = containers.iter().find_map(|(name, container)| {
-        let awaited = container.service.depends_on.awaited();
-        let is_waiting = awaited.keys().any(|on| containers.get(on).is_some_and(|other| other.process.is_none()));
-        (container.process.is_none() && !is_waiting).then_some(*name)
-    }) {
-        let service = containers[name].service;
-        for (on, awaited) in service.depends_on.awaited() {
-            if let Some(other) = containers.get_mut(on) {
-                other.wait_until(awaited).with_context(|| format!("{name} waits for {on}"))?;
-            }
-        }
-        containers.get_mut(name).context("it was found")?.start(name, default)?;
-    }
-    ensure!(containers.values().all(|container| container.process.is_some()), "services wait for each other");
-    Ok(())
-}
-
-/// Creates a topic with as many replicas as there are brokers, up to three, and sends and receives a record through every
-/// published address.
-fn use_from_outside(network: &Network, containers: &BTreeMap<&str, Container<'_>>) -> Result<()> {
-    let user = network.host(USER)?;
-    let (mut forwarded, mut servers) = (Vec::new(), Vec::new());
-    for (name, Container { service, host, .. }) in containers {
-        let variables = service.environment.pairs()?;
-        let ports = service.ports.iter().map(Port::pair).collect::<Result<Vec<_>>>()?;
+impl Service {
+    fn container(&self, name: &str, files: &Path, storage: &Path) -> Result<Container> {
+        let variables = self.environment.pairs()?;
+        let ports = self.ports.iter().map(Port::pair).collect::<Result<Vec<_>>>()?;
         let is_advertised = |port: u16| {
             let names = ["localhost", "127.0.0.1"].map(|host| format!("{host}:{port}"));
             variables
                 .iter()
                 .any(|(_, value)| value.split(',').any(|part| names.iter().any(|name| part.ends_with(name))))
         };
-        if let Some((port, _)) = ports.iter().find(|(port, _)| is_advertised(*port)).or(ports.first()) {
-            servers.push(format!("localhost:{port}"));
-        }
-        for (published, target) in ports {
-            forwarded
-                .push((published, format!("{}:{target}", host.address()).parse().with_context(|| (*name).to_owned())?));
+        let client_port = ports.iter().find(|(port, _)| is_advertised(*port)).or(ports.first());
+        let user = self.user.as_deref().unwrap_or("1000");
+        let hostname = self.hostname.clone().unwrap_or_else(|| name.to_owned());
+        Ok(Container {
+            name: name.to_owned(),
+            addresses: [hostname.clone(), name.to_owned()].into_iter().chain(self.container_name.clone()).collect(),
+            hostname,
+            entrypoint: self.entrypoint.split()?,
+            command: self.command.split()?,
+            user: if user.contains(':') { user.to_owned() } else { format!("{user}:0") },
+            is_read_only: self.read_only,
+            mounts: self.mounts(files, storage),
+            is_node: !ports.is_empty() || variables.iter().any(|(name, _)| name.ends_with("PROCESS_ROLES")),
+            client_address: client_port.map(|(port, _)| format!("localhost:{port}")),
+            checks: self.healthcheck.iter().map(HealthCheck::command).collect::<Result<_>>()?,
+            awaited: self.depends_on.awaited(),
+            variables,
+            ports,
+            ..Container::default()
+        })
+    }
+
+    fn mounts(&self, files: &Path, storage: &Path) -> Vec<Mount> {
+        let volumes = self.volumes.iter().map(|volume| {
+            let parts: Vec<&str> = volume.split(':').collect();
+            let source = match parts[..] {
+                [_] => Source::AnonymousVolume,
+                _ if parts[0].starts_with('.') => Source::Copy(files.join(parts[0])),
+                _ => Source::Volume(storage.join(format!("volumes/{}/_data", parts[0]))),
+            };
+            let target = (*parts.get(1).unwrap_or(&parts[0])).to_owned();
+            Mount { target, source, is_read_only: parts.get(2) == Some(&"ro") }
+        });
+        let in_memory = |target: &String| Mount { target: target.clone(), source: Source::Memory, is_read_only: false };
+        volumes.chain(self.tmpfs.iter().map(in_memory)).collect()
+    }
+}
+
+impl HealthCheck {
+    fn command(&self) -> Result<Vec<String>> {
+        let in_shell = |rest: &[String]| [&["/bin/sh".to_owned(), "-c".to_owned()], rest].concat();
+        Ok(match &self.test {
+            Words::Line(line) => in_shell(std::slice::from_ref(line)),
+            Words::List(words) => match words.split_first().context("an empty health check")? {
+                (kind, rest) if kind == "CMD" => rest.to_vec(),
+                (_, rest) => in_shell(rest),
+            },
+        })
+    }
+}
+
+/// Reads a compose file. Paths in it start from the folder `files`.
+fn read(name: String, text: &str, files: &Path) -> Result<Deployment> {
+    let mut value: serde_yaml::Value = serde_yaml::from_str(&text.replace("$$", "$"))?;
+    value.apply_merge()?;
+    let project: Project = serde_yaml::from_value(value)?;
+    let mut deployment = Deployment::new(name)?;
+    for (name, service) in &project.services {
+        if is_ours(&service.image) {
+            let container = service.container(name, files, deployment.storage())?;
+            deployment.containers.push(container);
         }
     }
-    let _publisher = Publisher::start(&user, forwarded)?;
-    let tool = |line: &str, input: &str| -> Result<Finished> {
-        let mut command = Command::new(binary()?);
-        command.args(line.split(' '));
-        let mut running = Running::start(line, user.run(&command))?;
-        running.write(input)?;
-        running.succeed(PATIENCE)
-    };
-    let all = servers.join(",");
-    let brokers = wait_for("all brokers", PATIENCE, || {
-        let found = tool(&format!("kafka-broker-api-versions --bootstrap-server {all}"), "").ok()?;
-        let brokers = found.output.iter().filter(|line| line.contains(" (id: ")).count();
-        (brokers >= servers.len()).then_some(brokers)
-    })?;
-    ensure!(brokers == servers.len(), "{brokers} brokers, but {} services", servers.len());
-    let replicas = brokers.min(3);
-    tool(
-        &format!(
-            "kafka-topics --bootstrap-server {all} --create --topic check --partitions 3 --replication-factor {replicas}"
-        ),
-        "",
-    )?;
-    for server in &servers {
-        tool(&format!("kafka-console-producer --bootstrap-server {server} --topic check"), &format!("{server}\n"))?;
+    Ok(deployment)
+}
+
+/// The files in the folder `compose`.
+pub(crate) fn samples() -> Result<Vec<Deployment>> {
+    let folder = package_folder().join("compose");
+    let read_file = |file: &Path| read(file.display().to_string(), &fs::read_to_string(file)?, &folder);
+    yaml_files(&folder)?.iter().map(|file| read_file(file).with_context(|| file.display().to_string())).collect()
+}
+
+/// The compose files in the page about installation, each with the commands of the block that follows it.
+pub(crate) fn of_the_manual() -> Result<Vec<Deployment>> {
+    let folder = package_folder().join("../docs");
+    let page = fs::read_to_string(folder.join("installation.md"))?;
+    let blocks: Vec<&str> = page.split("```").skip(1).step_by(2).collect();
+    let mut deployments = Vec::new();
+    for pair in blocks.windows(2) {
+        let Some(file) = pair[0].strip_prefix("yaml\n") else { continue };
+        let name = format!("compose file {} of installation.md", deployments.len() + 1);
+        let mut deployment = read(name.clone(), file, &folder).context(name)?;
+        let commands = pair[1].strip_prefix("sh\n").context("no commands follow a compose file")?.replace("\\\n", " ");
+        let mut commands = commands.lines();
+        ensure!(commands.next() == Some("docker compose up --wait"), "the first command starts the services");
+        for line in commands {
+            let words = line.strip_prefix("docker compose exec ").and_then(shlex::split);
+            let mut words = words.with_context(|| format!("{line} cannot be run here"))?;
+            deployment.commands.push((words.remove(0), words));
+        }
+        deployment.keeps_records = true;
+        deployments.push(deployment);
     }
-    let count = servers.len();
-    let read = format!(
-        "kafka-console-consumer --bootstrap-server {all} --topic check --group readers --from-beginning --max-messages {count} \
-         --timeout-ms 30000"
-    );
-    let received: BTreeSet<String> = tool(&read, "")?.output.into_iter().collect();
-    ensure!(received == servers.iter().cloned().collect(), "received {received:?}");
-    Ok(())
+    ensure!(deployments.len() == 2, "the page has a file for one node, and one for three");
+    Ok(deployments)
 }

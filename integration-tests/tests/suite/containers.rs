@@ -1,10 +1,17 @@
 //! The container image takes the place of Kafka's images: with their variables, start scripts, tools and log lines.
 
+mod bitnami;
+pub(crate) mod deployment;
+mod engine;
+mod kubernetes;
 mod mounts;
+mod published_ports;
+mod variables;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, ensure};
 use dohle_integration_tests::observer::Observer;
@@ -12,10 +19,12 @@ use dohle_integration_tests::ports::free_port;
 use dohle_integration_tests::process::{Running, run_to_end};
 use dohle_integration_tests::waiting::PATIENCE;
 
+use self::engine::Engine;
 use crate::compose;
 use crate::packages::use_broker;
 
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
+const CHECKS_AT_ONCE: usize = 4;
 
 /// The root folder of a container.
 struct Image {
@@ -28,14 +37,36 @@ struct Image {
 pub(crate) fn all_ways_lead_to_a_broker(context: &Path) -> Result<()> {
     let image = Image::unpack(context)?;
     // While the image is as it was built.
-    compose::all_files_work(&image.root, &image.command)?;
-    mounts::nothing_is_ignored(&image.root)?;
+    let deployments = [kubernetes::samples()?, compose::of_the_manual()?, compose::samples()?];
+    in_parallel(deployments.iter().flatten(), |deployment| deployment.check(&image.root, &image.command))?;
+    in_parallel([mounts::CASES, variables::CASES, bitnami::CASES].concat(), |(name, case)| {
+        case(&Engine::new(&image.root)?).context(name)
+    })?;
     image.runs_own_commands().context("dohle server")?;
     image.runs_alone().context("without a role")?;
     image.forms_clusters().context("three nodes of a compose file")?;
     image.takes_settings_of_bitnami().context("Bitnami's variables")?;
-    image.refuses_security().context("users for SASL")?;
     image.runs_changed_scripts().context("a start script that changes others")
+}
+
+/// Runs independent checks side by side: new consumer groups wait for three seconds, and so would each check for the one before it.
+/// The error describes all that have failed.
+fn in_parallel<T>(
+    items: impl IntoIterator<Item = T, IntoIter: Send>,
+    check: impl Fn(T) -> Result<()> + Sync,
+) -> Result<()> {
+    let items = Mutex::new(items.into_iter());
+    let next = || items.lock().unwrap_or_else(PoisonError::into_inner).next();
+    let work = || std::iter::from_fn(next).filter_map(|item| check(item).err()).collect::<Vec<_>>();
+    let failures: Vec<String> = std::thread::scope(|scope| {
+        let workers: Vec<_> = (0..CHECKS_AT_ONCE).map(|_| scope.spawn(work)).collect();
+        let errors = workers
+            .into_iter()
+            .flat_map(|worker| worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
+        errors.map(|error| format!("{error:#}")).collect()
+    });
+    ensure!(failures.is_empty(), "{}", failures.join("\n\n"));
+    Ok(())
 }
 
 fn variables(pairs: &[(&str, String)]) -> Vec<(String, String)> {
@@ -165,13 +196,6 @@ impl Image {
         ];
         let scripts = ["/opt/bitnami/scripts/kafka/entrypoint.sh", "/opt/bitnami/scripts/kafka/run.sh"];
         use_broker(&mut self.start("bitnami", &settings, &scripts)?, port)
-    }
-
-    fn refuses_security(&self) -> Result<()> {
-        let mut container = self.start("users", &[("KAFKA_CLIENT_USERS", "alice".to_owned())], &[])?;
-        container.wait_for_error(&["KAFKA_CLIENT_USERS is not supported yet"], PATIENCE)?;
-        ensure!(!container.wait(PATIENCE)?.success(), "the container ends");
-        Ok(())
     }
 
     /// The script arrives while the container runs. It replaces the step that formats the folders.
