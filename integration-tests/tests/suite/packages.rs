@@ -36,6 +36,7 @@ fn install_and_serve() -> Result<()> {
     pack.arg(binary()?).arg(&packages).env("DPKG_DEB_COMPRESSOR_LEVEL", "0");
     run_to_end(pack)?;
     later_glibc_is_refused(&folder.path().join("refused"))?;
+    static_cpp_library_needs_no_later_glibc(&folder.path().join("libraries")).context("the C++ library")?;
     tarball_runs(&find(&packages, ".tar.gz")?, folder.path()).context("the tarball")?;
     containers::all_ways_lead_to_a_broker(&packages.join("container")).context("the container")?;
     debian_package_runs(&find(&packages, ".deb")?).context("the Debian package")
@@ -46,6 +47,30 @@ fn later_glibc_is_refused(out: &Path) -> Result<()> {
     let output = pack.arg(binary()?).arg(out).env("GLIBC", "2.9").output()?;
     let message = String::from_utf8_lossy(&output.stderr);
     ensure!(!output.status.success() && message.contains("the packages are for glibc 2.9"), "not refused: {message}");
+    Ok(())
+}
+
+/// `scripts/package` has checked the symbols of the binary under test. The released one also contains the C++ library, so this links
+/// all of that, and compares its symbols with the manual, too.
+fn static_cpp_library_needs_no_later_glibc(folder: &Path) -> Result<()> {
+    let mut make = Command::new(package_folder().join("../scripts/static-libraries"));
+    make.arg(folder);
+    run_to_end(make)?;
+    let source = "#include <random>\nint main() { std::random_device device; return device() == device() && device() == device(); }";
+    fs::write(folder.join("probe.cc"), source)?;
+    let mut link = Command::new("c++");
+    link.args("probe.cc -o probe -L . -Wl,--whole-archive libstdc++.a -Wl,--no-whole-archive".split(' '));
+    link.current_dir(folder);
+    run_to_end(link)?;
+    run_to_end(Command::new(folder.join("probe")))?;
+    let symbols = said("objdump", &["--dynamic-syms", &folder.join("probe").display().to_string()])?;
+    let minor = |text: &str| text.split(|c: char| !c.is_ascii_digit()).next()?.parse::<u32>().ok();
+    let needed = symbols.split("GLIBC_2.").skip(1).filter_map(minor).max().context("no symbols of glibc")?;
+    let manual = fs::read_to_string(package_folder().join("../docs/installation.md"))?;
+    let promise = manual.lines().find(|line| line.starts_with("The binary needs "));
+    let promised =
+        promise.and_then(|line| minor(line.split_once("glibc 2.")?.1)).context("the manual names no glibc")?;
+    ensure!(needed <= promised && !symbols.contains("GLIBCXX"), "it needs more than glibc 2.{promised}:\n{symbols}");
     Ok(())
 }
 
