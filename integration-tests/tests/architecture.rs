@@ -36,7 +36,7 @@ const ALLOWED: [(&str, &[&str]); 29] = [
     // Kafka's tools reach brokers as any client does, with its ways to encrypt and to log in.
     ("client", &["oauth", "config", "model", "protocol", "network", "security", "seams", "tls"]),
     // They also replay snapshots of the metadata, and propose replicas as the controller places them.
-    ("tools", &["client", "model", "protocol", "security", "seams", "metadata", "controller"]),
+    ("tools", &["client", "config", "model", "protocol", "security", "seams", "metadata", "controller"]),
     ("dohle", &BELOW_DOHLE),
     // Feeds hostile bytes to everything that parses bytes.
     (

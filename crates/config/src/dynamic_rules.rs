@@ -1,5 +1,6 @@
 //! Which broker properties can be changed dynamically, and at which level.
 
+use crate::hash_order::{DEFAULT_BUCKETS, in_buckets, string_hash};
 use crate::property::{Property, Scope, UpdateMode, properties};
 
 /// Key and trust store properties: they can only be set for a single listener.
@@ -68,16 +69,7 @@ pub(crate) fn is_per_broker(name: &str) -> bool {
 
 /// Sorts names in the iteration order of a Java `HashSet`, in which Kafka's messages list them.
 pub(crate) fn in_order_of_java<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
-    let mut names: Vec<&str> = names.collect();
-    let mut buckets = 16;
-    while names.len() * 4 > buckets * 3 {
-        buckets *= 2;
-    }
-    names.sort_by_key(|name| {
-        let hash = name.encode_utf16().fold(0_u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(u32::from(unit)));
-        (hash ^ (hash >> 16)) as usize & (buckets - 1)
-    });
-    names
+    in_buckets(names.collect(), DEFAULT_BUCKETS, |name| string_hash(name))
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ mod encoding;
 mod environment;
 mod files;
 mod group_config;
+pub mod hash_order;
 pub mod listener;
 mod listener_security;
 pub mod properties_file;

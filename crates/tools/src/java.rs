@@ -3,8 +3,7 @@
 use std::fmt::Display;
 
 use dohle_client::PartitionName;
-
-const DEFAULT_BUCKETS: usize = 16;
+use dohle_config::hash_order::{DEFAULT_BUCKETS, in_buckets, string_hash};
 
 /// Orders items as a `HashMap` of Java returns them, because Kafka's tools print the settings of a topic in that order.
 pub(crate) fn hash_order<T>(items: Vec<T>, name: impl Fn(&T) -> &str) -> Vec<T> {
@@ -21,23 +20,6 @@ pub(crate) fn partition_order<T>(items: impl IntoIterator<Item = (PartitionName,
     in_buckets(items.into_iter().collect(), DEFAULT_BUCKETS, |((topic, index), _)| {
         index.cast_unsigned().wrapping_add(31).wrapping_mul(31).wrapping_add(string_hash(topic))
     })
-}
-
-fn string_hash(text: &str) -> u32 {
-    text.encode_utf16().fold(0, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()))
-}
-
-fn in_buckets<T>(items: Vec<T>, buckets_min: usize, hash: impl Fn(&T) -> u32) -> Vec<T> {
-    // The table grows when it is three quarters full.
-    let buckets = (items.len() * 4).div_ceil(3).next_power_of_two().max(buckets_min);
-    let bucket = |item: &T| {
-        let hash = hash(item);
-        (hash ^ (hash >> 16)) as usize & (buckets - 1)
-    };
-    let mut items = items;
-    // Stable: within a bucket, the order is that of insertion.
-    items.sort_by_key(bucket);
-    items
 }
 
 /// A floating-point number: at least one digit after the point, and an exponent from ten million on and below a thousandth.
