@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use serde::de::DeserializeOwned;
-
 use crate::tool::Failure;
 
 /// The failure for a file that cannot be opened or read.
@@ -17,25 +15,19 @@ pub(crate) fn bytes(path: &str) -> Result<Vec<u8>, Failure> {
     std::fs::read(path).map_err(|error| unreadable(path, &error))
 }
 
-/// The text of a file in UTF-8, without the mark that editors on Windows put first.
+/// The text of a file in UTF-8 or UTF-16, without the mark that editors on Windows put first.
 pub(crate) fn decode(path: &str, bytes: &[u8]) -> Result<String, Failure> {
-    if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
-        return Err(Failure::File(format!("{path} is in UTF-16: save it as UTF-8")));
-    }
-    Ok(String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}').to_owned())
+    dohle_config::unicode_text(bytes).map_err(|cause| Failure::Content(format!("{path}: {cause}")))
 }
 
-/// Reads a JSON file. An error names the line and the column, and shows the `example`.
-pub(crate) fn json<T: DeserializeOwned>(path: &str, example: &str) -> Result<T, Failure> {
-    let parsed = serde_json::from_str(&decode(path, &bytes(path)?)?);
-    parsed.map_err(|error| Failure::File(format!("{path}: {error}. The file must be JSON such as {example}")))
-}
-
-/// Checks the field `version` of a JSON file.
-pub(crate) fn check_version(version: Option<i32>) -> Result<(), Failure> {
-    match version {
-        None | Some(1) => Ok(()),
-        Some(other) => Err(Failure::text(format!("Not supported version field value {other}"))),
+/// Like [`decode`], for a file with names, in which a character that was lost would name something else.
+pub(crate) fn decode_names(path: &str, bytes: &[u8]) -> Result<String, Failure> {
+    let text = decode(path, bytes)?;
+    match text.lines().zip(1..).find(|(line, _)| line.contains(char::REPLACEMENT_CHARACTER)) {
+        Some((_, number)) => {
+            Err(Failure::Content(format!("{path}: line {number} is not UTF-8: save the file as UTF-8")))
+        }
+        None => Ok(text),
     }
 }
 
@@ -52,6 +44,8 @@ mod tests {
     #[test]
     fn files_from_windows_are_read_or_their_encoding_is_named() {
         assert_eq!(decode("f", b"\xef\xbb\xbf{}\r\n").unwrap(), "{}\r\n");
-        assert_eq!(decode("f", b"\xff\xfe{\0").unwrap_err().to_string(), "f is in UTF-16: save it as UTF-8");
+        assert_eq!(decode("f", b"\xff\xfe{\0}\0").unwrap(), "{}");
+        let latin_1 = decode_names("f", b"gr\xf6\xdfe").unwrap_err().to_string();
+        assert!(latin_1.starts_with("f: ") && latin_1.contains("not UTF-8"), "{latin_1}");
     }
 }

@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::tool::{Ended, Failure, Output, admin_of_brokers, block_on};
-use crate::{files, java};
+use crate::{files, java, json_file};
 
 const PURPOSE: &str = "Deletes the records of partitions before an offset; -1 stands for the end of a partition.";
 const EXAMPLE: &str = r#"{"partitions": [{"topic": "orders", "partition": 0, "offset": 100}]}"#;
@@ -47,8 +47,8 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
 }
 
 fn read(path: &str) -> Result<Offsets, Failure> {
-    let file: OffsetFile = files::json(path, EXAMPLE)?;
-    files::check_version(file.version)?;
+    let file: OffsetFile = json_file::read(path, EXAMPLE)?;
+    json_file::check_version(file.version)?;
     let repeated = files::repeated(file.partitions.iter().map(|entry| (entry.topic.clone(), entry.partition)));
     if !repeated.is_empty() {
         let names = java::partition_set(repeated).join(",");

@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::tool::{Ended, Failure, Output, block_on, prepare, renamed_command_config};
-use crate::{files, java};
+use crate::{files, java, json_file};
 
 const PURPOSE: &str = "Elects the leaders of partitions.";
 const EXAMPLE: &str = r#"{"partitions": [{"topic": "orders", "partition": 0}]}"#;
@@ -81,7 +81,7 @@ fn partitions(options: &Options) -> Result<Option<BTreeSet<PartitionName>>, Fail
         (_, Some(_)) => "Option partition is only allowed if topic is used".to_owned(),
         (Some("all-topic-partitions"), None) => return Ok(None),
         (Some(option), None) => {
-            let file: PartitionFile = files::json(options.text(option)?, EXAMPLE)?;
+            let file: PartitionFile = json_file::read(options.text(option)?, EXAMPLE)?;
             let partitions: Vec<_> = file.partitions.into_iter().map(|entry| (entry.topic, entry.partition)).collect();
             let repeated = files::repeated(partitions.clone());
             if repeated.is_empty() {

@@ -10,6 +10,7 @@ mod consumer;
 mod files;
 mod formatter;
 mod java;
+mod json_file;
 mod kafka_acls;
 mod kafka_broker_api_versions;
 mod kafka_client_metrics;

@@ -17,7 +17,7 @@ pub(crate) type Plan = BTreeMap<String, Offsets>;
 pub(crate) fn read_plan(path: &str, only_group: Option<&str>) -> Result<Plan, Failure> {
     let bytes =
         files::bytes(path).map_err(|_| Failure::File(format!("java.io.IOException: Unable to read file {path}")))?;
-    parse_plan(&files::decode(path, &bytes)?, only_group)
+    parse_plan(&files::decode_names(path, &bytes)?, only_group)
         .map_err(|(line, cause)| Failure::Content(format!("{path}, line {line}: {cause}")))
 }
 

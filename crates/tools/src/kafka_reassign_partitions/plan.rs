@@ -1,13 +1,13 @@
 //! The JSON file that says where replicas belong.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_client::admin::{LogDirMoves, Replicas};
 use dohle_client::{PartitionName, by_topic};
 use serde::{Deserialize, Serialize};
 
 use crate::tool::Failure;
-use crate::{files, java};
+use crate::{files, java, json_file};
 
 pub(super) const EXAMPLE: &str =
     r#"{"partitions": [{"topic": "orders", "partition": 0, "replicas": [1, 2], "log_dirs": ["any", "/disk2"]}]}"#;
@@ -17,7 +17,6 @@ const ANY: &str = "any";
 #[derive(Deserialize, Serialize)]
 struct PlanFile {
     version: Option<i32>,
-    #[serde(default)]
     partitions: Vec<Entry>,
 }
 
@@ -38,10 +37,11 @@ pub(super) struct Plan {
 }
 
 impl Plan {
+    /// Refuses two entries for a partition that contradict each other, because no action could follow both.
     pub(super) fn read(path: &str) -> Result<Self, Failure> {
-        let file: PlanFile = files::json(path, EXAMPLE)?;
-        files::check_version(file.version)?;
-        let mut plan = Self::default();
+        let file: PlanFile = json_file::read(path, EXAMPLE)?;
+        json_file::check_version(file.version)?;
+        let (mut plan, mut entries) = (Self::default(), BTreeMap::new());
         for Entry { topic, partition, replicas, log_dirs } in file.partitions {
             if let Some(paths) = log_dirs.as_ref().filter(|paths| paths.len() != replicas.len()) {
                 let (replicas, paths) = (java::list(replicas), java::list(paths));
@@ -50,6 +50,10 @@ impl Plan {
                 )));
             }
             let name = (topic, partition);
+            let entry = (replicas.clone(), log_dirs.clone());
+            if *entries.entry(name.clone()).or_insert_with(|| entry.clone()) != entry {
+                return Err(Failure::Text(duplicates([name].into())));
+            }
             let placed = replicas.iter().map(|broker| (*broker, name.clone())).zip(log_dirs.unwrap_or_default());
             plan.directories.extend(placed.filter(|(_, path)| path != ANY));
             if plan.replicas.insert(name.clone(), replicas).is_some() {
@@ -76,8 +80,7 @@ impl Plan {
         } else if self.replicas.values().any(Vec::is_empty) {
             "Partition replica list cannot be empty".to_owned()
         } else if !self.repeated.is_empty() {
-            let names = java::partition_set(self.repeated.clone()).join(",");
-            format!("Partition reassignment contains duplicate topic partitions: {names}")
+            duplicates(self.repeated.clone())
         } else if !twice.is_empty() {
             format!("Partition replica lists may not contain duplicate entries: {}", twice.join(". "))
         } else {
@@ -93,6 +96,10 @@ impl Plan {
     pub(super) fn brokers(&self) -> BTreeSet<i32> {
         self.replicas.values().flatten().copied().collect()
     }
+}
+
+fn duplicates(partitions: BTreeSet<PartitionName>) -> String {
+    format!("Partition reassignment contains duplicate topic partitions: {}", java::partition_set(partitions).join(","))
 }
 
 pub(super) fn brokers_of(directories: &LogDirMoves) -> BTreeSet<i32> {

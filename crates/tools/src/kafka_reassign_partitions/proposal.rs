@@ -12,14 +12,13 @@ use serde::Deserialize;
 use super::{current_replicas, directories, plan};
 use crate::options::Options;
 use crate::tool::{Failure, warn};
-use crate::{files, java};
+use crate::{files, java, json_file};
 
 pub(super) const EXAMPLE: &str = r#"{"topics": [{"topic": "orders"}]}"#;
 
 #[derive(Deserialize)]
 struct TopicFile {
     version: Option<i32>,
-    #[serde(default)]
     topics: Vec<Entry>,
 }
 
@@ -31,8 +30,8 @@ struct Entry {
 pub(super) async fn generate(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
     let brokers = options.broker_ids("broker-list")?;
     refuse_repeated("Broker list", &brokers)?;
-    let file: TopicFile = files::json(options.text("topics-to-move-json-file")?, EXAMPLE)?;
-    files::check_version(file.version)?;
+    let file: TopicFile = json_file::read(options.text("topics-to-move-json-file")?, EXAMPLE)?;
+    json_file::check_version(file.version)?;
     let topics: Vec<String> = file.topics.into_iter().map(|entry| entry.topic).collect();
     refuse_repeated("List of topics to reassign", &topics)?;
     let current = current_replicas(admin, &topics).await?;
