@@ -8,14 +8,14 @@ use std::io::{ErrorKind, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use dohle_client::{Properties, Received, Start};
+use dohle_client::{Consumer, Properties, Received, Sink, Start};
 
-use crate::consumer::{Consumer, Sink, Subscription};
+use crate::consumer::{ToolSink, consume, subscription};
 use crate::formatter::Formatter;
 use crate::java;
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::standard_output::StandardOutput;
-use crate::tool::{Ended, Failure, Output, block_on, client_properties, log_time, read_properties};
+use crate::tool::{Ended, Failure, Output, block_on, client_properties, log_time, read_properties, warn};
 
 const PURPOSE: &str = "This tool helps to read data from Kafka topics and outputs it to standard output.";
 
@@ -77,7 +77,8 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         },
     };
     let only = options.number("partition")?.map(|index| (index, start));
-    let consumer = Consumer::new(&properties, "console-consumer", Subscription::of(&options)?, group.as_deref(), only)?;
+    let consumer =
+        Consumer::new(&properties, "console-consumer", subscription(&options)?, group.as_deref(), only, warn)?;
     let max = options.number::<i64>("max-messages")?.filter(|max| *max >= 0);
     let timeout = options.number::<i64>("timeout-ms")?.and_then(|ms| u64::try_from(ms).ok()).map(Duration::from_millis);
     let mut printing = Printing {
@@ -85,12 +86,13 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         skips_errors: options.has("skip-message-on-error"),
         count: 0,
         failure: None,
+        is_closed: false,
         max: max.map(|max| u64::try_from(max).unwrap_or(0)),
         out: StandardOutput::open()?,
         ends: None,
     };
     output.out.flush()?;
-    let ended = block_on(consumer.run(&mut printing, timeout));
+    let ended = block_on(consume(consumer, &mut printing, timeout));
     let count = printing.count;
     if let Err(failure @ (Failure::Client(_) | Failure::Text(_))) = &ended {
         writeln!(
@@ -199,6 +201,8 @@ struct Printing {
     max: Option<u64>,
     /// Why a record could not be formatted or written.
     failure: Option<Failure>,
+    /// Whether the reader of the output has closed it.
+    is_closed: bool,
     out: StandardOutput,
     /// Where each record ends in the text that is being written.
     ends: Option<Vec<usize>>,
@@ -230,26 +234,29 @@ impl Printing {
 
 impl Sink for Printing {
     /// Records that are not written in full are left for the next member of the group.
-    async fn take(&mut self, records: &[Received]) -> (usize, Option<ExitCode>) {
+    async fn take(&mut self, records: &[Received]) -> usize {
         if self.ends.is_none() {
             self.ends = Some(self.begin(records));
         }
         let (written, error) = self.out.outcome().await;
         let taken = self.ends.take().unwrap_or_default().partition_point(|end| *end <= written);
         self.count += taken as u64;
-        let Some(error) = error else { return (taken, self.failure.is_some().then_some(ExitCode::FAILURE)) };
+        let Some(error) = error else { return taken };
         let _ = writeln!(std::io::stderr(), "Unable to write to standard out, closing consumer.");
         // The reader of a closed pipe has seen enough.
-        if error.kind() == ErrorKind::BrokenPipe {
-            self.failure = None;
-            return (taken, Some(ExitCode::SUCCESS));
-        }
-        self.failure = Some(error.into());
-        (taken, Some(ExitCode::FAILURE))
+        self.is_closed = error.kind() == ErrorKind::BrokenPipe;
+        self.failure = (!self.is_closed).then(|| error.into());
+        taken
     }
 
     fn is_done(&self) -> bool {
-        self.max.is_some_and(|max| self.count >= max)
+        self.is_closed || self.failure.is_some() || self.max.is_some_and(|max| self.count >= max)
+    }
+}
+
+impl ToolSink for Printing {
+    fn status(&self) -> ExitCode {
+        if self.failure.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
     }
 
     fn time_out(&mut self) -> Ended {

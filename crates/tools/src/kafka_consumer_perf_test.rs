@@ -5,16 +5,16 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_client::{Properties, Received};
+use dohle_client::{Consumer, Properties, Received, Sink};
 use dohle_seams::RandomnessExt;
 use dohle_seams::live::LiveRandomness;
 use tokio::time::Instant;
 
-use crate::consumer::{Consumer, Sink, Subscription};
+use crate::consumer::{ToolSink, consume, subscription};
 use crate::measurement::{Volume, mebibytes, write_metrics};
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::times::DateFormat;
-use crate::tool::{Ended, Failure, Output, block_on, now_ms, optional_properties};
+use crate::tool::{Ended, Failure, Output, block_on, now_ms, optional_properties, warn};
 
 const PURPOSE: &str = "Reads records in a group, and shows the throughput as CSV.";
 const CLIENT_ID: &str = "perf-consumer-client";
@@ -47,7 +47,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let properties = properties(&options)?;
     let new_group = format!("perf-consumer-{}", LiveRandomness.below(100_000));
     let group = options.value("group")?.unwrap_or(&new_group);
-    let consumer = Consumer::new(&properties, CLIENT_ID, Subscription::of(&options)?, Some(group), None)?;
+    let consumer = Consumer::new(&properties, CLIENT_ID, subscription(&options)?, Some(group), None, warn)?;
     let interval = Duration::from_millis(options.number("reporting-interval")?.unwrap_or(5000));
     if interval.is_zero() {
         return Err(Failure::text("Reporting interval must be greater than 0."));
@@ -63,6 +63,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         total: Period::begin(),
         window: Period::begin(),
         out: output.out,
+        has_failed: false,
     };
     if !options.has("hide-header") {
         writeln!(
@@ -72,7 +73,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         )?;
     }
     meter.out.flush()?;
-    let status = block_on(consumer.run(&mut meter, Some(timeout)))?;
+    let status = block_on(consume(consumer, &mut meter, Some(timeout)))?;
     let Meter { total, dates, interval, out, .. } = meter;
     if interval.is_none() {
         let ended_ms = began_ms + i64::try_from(total.length.as_millis()).unwrap_or(0);
@@ -167,24 +168,38 @@ struct Meter<'a> {
     total: Period,
     window: Period,
     out: &'a mut dyn Write,
+    /// Whether a line could not be written.
+    has_failed: bool,
 }
 
 impl Sink for Meter<'_> {
-    async fn take(&mut self, records: &[Received]) -> (usize, Option<ExitCode>) {
+    async fn take(&mut self, records: &[Received]) -> usize {
         let count = records.len().min(usize::try_from(self.wanted - self.total.volume.records).unwrap_or(usize::MAX));
         self.total.add(&records[..count]);
         self.window.add(&records[..count]);
         if self.interval.is_none_or(|interval| self.window.length < interval) {
-            return (count, None);
+            return count;
         }
         let columns = std::mem::replace(&mut self.window, Period::begin()).columns(self.total.volume);
         let written =
             writeln!(self.out, "{}, 0, {columns}", self.dates.format(now_ms())).and_then(|()| self.out.flush());
-        (count, written.is_err().then_some(ExitCode::FAILURE))
+        self.has_failed = written.is_err();
+        count
     }
 
     fn is_done(&self) -> bool {
-        self.total.volume.records >= self.wanted
+        self.has_failed || self.total.volume.records >= self.wanted
+    }
+
+    fn assigned(&mut self, waited: Duration) {
+        self.total.rebalancing += waited;
+        self.window.rebalancing += waited;
+    }
+}
+
+impl ToolSink for Meter<'_> {
+    fn status(&self) -> ExitCode {
+        if self.has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
     }
 
     fn time_out(&mut self) -> Ended {
@@ -196,10 +211,5 @@ impl Sink for Meter<'_> {
             self.timeout.as_millis()
         )?;
         Ok(ExitCode::SUCCESS)
-    }
-
-    fn assigned(&mut self, waited: Duration) {
-        self.total.rebalancing += waited;
-        self.window.rebalancing += waited;
     }
 }
