@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::cluster::{Cluster, Route};
 use crate::errors::ClientError;
-use crate::fetcher::{Fetcher, PartitionName, Position, Received, Start};
+use crate::fetcher::{ConsumerRecord, Fetcher, PartitionName, Position, Start};
 use crate::membership::Membership;
 use crate::properties::{Properties, PropertyError};
 
@@ -30,7 +30,7 @@ type Topics = BTreeMap<String, usize>;
 pub trait Sink {
     /// Takes records of one partition from the front, and returns their number. It takes all unless it is done afterwards. May be
     /// cancelled, and is then called again with the same records.
-    fn take(&mut self, records: &[Received]) -> impl Future<Output = usize>;
+    fn take(&mut self, records: &[ConsumerRecord]) -> impl Future<Output = usize>;
 
     /// Whether it takes no more records.
     fn is_done(&self) -> bool;
@@ -87,7 +87,7 @@ pub struct Consumer {
     creates_topics: bool,
     excludes_internal_topics: bool,
     /// Records of one partition that were fetched, and that the sink has not taken yet.
-    offered: Vec<Received>,
+    offered: Vec<ConsumerRecord>,
     /// The positions of the last successful commit.
     committed: BTreeMap<PartitionName, Position>,
 }

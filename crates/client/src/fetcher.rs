@@ -45,7 +45,7 @@ impl From<i64> for Position {
 
 /// A record as a consumer sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Received {
+pub struct ConsumerRecord {
     /// Where it is from.
     pub partition: PartitionName,
     /// Its offset.
@@ -250,7 +250,7 @@ impl Fetcher {
     ///
     /// # Errors
     /// If a partition cannot be read, and that will not pass. A damaged batch is an error once the records before it were returned.
-    pub async fn next(&mut self, cluster: &mut Cluster) -> Result<Vec<Received>, ClientError> {
+    pub async fn next(&mut self, cluster: &mut Cluster) -> Result<Vec<ConsumerRecord>, ClientError> {
         if self.positions.is_empty() && self.unlocated.is_empty() {
             return std::future::pending().await;
         }
@@ -275,7 +275,12 @@ impl Fetcher {
         }
     }
 
-    fn accept(&mut self, cluster: &mut Cluster, id: ReaderId, answer: Answer) -> Result<Vec<Received>, ClientError> {
+    fn accept(
+        &mut self,
+        cluster: &mut Cluster,
+        id: ReaderId,
+        answer: Answer,
+    ) -> Result<Vec<ConsumerRecord>, ClientError> {
         // The successor of a reader reads the same records again.
         let Some(reader) = self.readers.get_mut(&id.leader).filter(|reader| reader.id == id) else {
             return Ok(Vec::new());

@@ -34,7 +34,7 @@ const REFRESH_MAX: Duration = Duration::from_secs(1);
 
 /// A record to be sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NewRecord {
+pub struct ProducerRecord {
     /// The key, which chooses the partition.
     pub key: Option<Bytes>,
     /// The value; `None` deletes the key in a compacted topic.
@@ -45,7 +45,7 @@ pub struct NewRecord {
     pub timestamp_ms: i64,
 }
 
-impl NewRecord {
+impl ProducerRecord {
     fn size_bytes(&self) -> usize {
         let of = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
         let headers: usize = self.headers.iter().map(|(name, value)| name.len() + of(value) + 10).sum();
@@ -57,7 +57,7 @@ impl NewRecord {
 #[derive(Debug)]
 pub struct Delivery {
     /// The records, in order.
-    pub records: Vec<NewRecord>,
+    pub records: Vec<ProducerRecord>,
     /// The last error, if the cluster did not accept them.
     pub outcome: Result<(), ClientError>,
 }
@@ -68,7 +68,7 @@ type Identity = (i64, i16);
 #[derive(Debug)]
 struct Batch {
     partition: i32,
-    records: Vec<NewRecord>,
+    records: Vec<ProducerRecord>,
     size_bytes: usize,
     created: Instant,
     /// The identity and the first sequence number, from the first attempt on. A repetition must have the same.
@@ -217,7 +217,7 @@ impl Producer {
     ///
     /// # Panics
     /// Before [`connect`](Self::connect) has succeeded.
-    pub fn add(&mut self, record: NewRecord) -> bool {
+    pub fn add(&mut self, record: ProducerRecord) -> bool {
         assert!(!self.partitions.is_empty(), "the producer is connected");
         let (size_bytes, batch_bytes) = (record.size_bytes(), self.settings.batch_bytes);
         let index = self.choose_partition(record.key.as_deref());

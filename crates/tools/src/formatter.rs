@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use bytes::Bytes;
-use dohle_client::{Properties, Received};
+use dohle_client::{ConsumerRecord, Properties};
 use dohle_protocol::{DecodeError, Reader};
 
 use crate::java;
@@ -46,7 +46,7 @@ impl Formatter {
     }
 
     /// Appends the text of a record, or nothing if its bytes are not of the expected kind.
-    pub(crate) fn write(&self, record: &Received, text: &mut Vec<u8>) -> io::Result<()> {
+    pub(crate) fn write(&self, record: &ConsumerRecord, text: &mut Vec<u8>) -> io::Result<()> {
         match self {
             Self::Default(formatter) => formatter.write(record, text),
             Self::NoOp => Ok(()),
@@ -61,7 +61,7 @@ impl Formatter {
 }
 
 /// Empty for a record of another type. As in Kafka, no line feed follows.
-fn coordinator_json(log: &str, kinds: &[i16], record: &Received) -> Result<String, DecodeError> {
+fn coordinator_json(log: &str, kinds: &[i16], record: &ConsumerRecord) -> Result<String, DecodeError> {
     let Some(mut key) = record.key.as_ref().map(Reader::new) else { return Ok(String::new()) };
     let kind = key.int16()?;
     let schema = |part| Schema::find(&format!("{log}-{part}"), kind.into()).filter(|_| kinds.contains(&kind));
@@ -190,7 +190,7 @@ impl DefaultFormatter {
         deserializer.text(bytes).map_err(|reason| io::Error::new(io::ErrorKind::InvalidData, reason))
     }
 
-    fn write(&self, record: &Received, out: &mut dyn Write) -> io::Result<()> {
+    fn write(&self, record: &ConsumerRecord, out: &mut dyn Write) -> io::Result<()> {
         let mut parts: Vec<Vec<u8>> = Vec::new();
         if self.timestamp {
             let kind = if record.is_log_append_time { "LogAppendTime" } else { "CreateTime" };
@@ -227,7 +227,7 @@ impl DefaultFormatter {
         Ok(())
     }
 
-    fn headers(&self, record: &Received) -> io::Result<Vec<u8>> {
+    fn headers(&self, record: &ConsumerRecord) -> io::Result<Vec<u8>> {
         if record.headers.is_empty() {
             return Ok(b"NO_HEADERS".to_vec());
         }
@@ -250,7 +250,7 @@ mod tests {
             let (name, value) = setting.split_once('=').unwrap();
             properties.set(name, value);
         }
-        let record = Received {
+        let record = ConsumerRecord {
             partition: ("t".to_owned(), 2),
             offset: 5,
             leader_epoch: 0,

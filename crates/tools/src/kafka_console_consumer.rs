@@ -8,7 +8,7 @@ use std::io::{ErrorKind, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use dohle_client::{Consumer, Properties, Received, Sink, Start};
+use dohle_client::{Consumer, ConsumerRecord, Properties, Sink, Start};
 
 use crate::consumer::{ToolSink, consume, subscription};
 use crate::formatter::Formatter;
@@ -210,7 +210,7 @@ struct Printing {
 
 impl Printing {
     /// Begins to write the records that are still wanted, up to one that cannot be formatted. Returns where each ends.
-    fn begin(&mut self, records: &[Received]) -> Vec<usize> {
+    fn begin(&mut self, records: &[ConsumerRecord]) -> Vec<usize> {
         let wanted = self.max.and_then(|max| usize::try_from(max - self.count).ok()).unwrap_or(usize::MAX);
         let (mut text, mut ends) = (Vec::new(), Vec::new());
         for record in records.iter().take(wanted) {
@@ -234,7 +234,7 @@ impl Printing {
 
 impl Sink for Printing {
     /// Records that are not written in full are left for the next member of the group.
-    async fn take(&mut self, records: &[Received]) -> usize {
+    async fn take(&mut self, records: &[ConsumerRecord]) -> usize {
         if self.ends.is_none() {
             self.ends = Some(self.begin(records));
         }

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use dohle_client::{ClientError, Delivery, NewRecord, Producer, Properties};
+use dohle_client::{ClientError, Delivery, Producer, ProducerRecord, Properties};
 use dohle_protocol::ErrorCode;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
@@ -242,7 +242,7 @@ impl Sending {
     }
 
     /// Divides the line that was taken last. Warns of the first one that is not UTF-8.
-    fn record(&self, line: std::io::Result<Vec<u8>>, is_all_text: &mut bool) -> Result<NewRecord, Failure> {
+    fn record(&self, line: std::io::Result<Vec<u8>>, is_all_text: &mut bool) -> Result<ProducerRecord, Failure> {
         let number = self.taken;
         let line = line.map_err(|error| Failure::text(format!("cannot read line {number}: {error}")))?;
         let text = String::from_utf8_lossy(&line);
@@ -266,7 +266,7 @@ impl Sending {
     }
 
     /// Reports records that the cluster has refused. They end the tool only with `--sync`.
-    fn refused(&self, records: &[NewRecord], error: ClientError) -> Result<(), Failure> {
+    fn refused(&self, records: &[ProducerRecord], error: ClientError) -> Result<(), Failure> {
         if self.is_sync {
             return Err(Failure::text(format!("java.util.concurrent.ExecutionException: {error}")));
         }
@@ -278,7 +278,7 @@ impl Sending {
     }
 }
 
-fn report(topic: &str, record: &NewRecord, error: &ClientError) {
+fn report(topic: &str, record: &ProducerRecord, error: &ClientError) {
     let size =
         |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or("null".to_owned(), |it| format!("{} bytes", it.len()));
     let _ = writeln!(

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_client::{Consumer, Properties, Received, Sink};
+use dohle_client::{Consumer, ConsumerRecord, Properties, Sink};
 use dohle_seams::RandomnessExt;
 use dohle_seams::live::LiveRandomness;
 use tokio::time::Instant;
@@ -139,7 +139,7 @@ impl Period {
         Self { began: Instant::now(), length: Duration::ZERO, rebalancing: Duration::ZERO, volume: Volume::default() }
     }
 
-    fn add(&mut self, records: &[Received]) {
+    fn add(&mut self, records: &[ConsumerRecord]) {
         let size = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
         records.iter().for_each(|record| self.volume.add(size(&record.key) + size(&record.value)));
         self.length = self.began.elapsed();
@@ -173,7 +173,7 @@ struct Meter<'a> {
 }
 
 impl Sink for Meter<'_> {
-    async fn take(&mut self, records: &[Received]) -> usize {
+    async fn take(&mut self, records: &[ConsumerRecord]) -> usize {
         let count = records.len().min(usize::try_from(self.wanted - self.total.volume.records).unwrap_or(usize::MAX));
         self.total.add(&records[..count]);
         self.window.add(&records[..count]);

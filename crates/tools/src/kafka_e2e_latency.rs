@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_client::admin::{Execution, NewTopic, only};
-use dohle_client::{Admin, Cluster, Fetcher, NewRecord, PartitionName, Producer, Start};
+use dohle_client::{Admin, Cluster, Fetcher, PartitionName, Producer, ProducerRecord, Start};
 use tokio::time::{Instant, timeout};
 
 use crate::measurement::Latencies;
@@ -62,7 +62,7 @@ fn with_names(arguments: &[String], out: &mut dyn Write) -> Result<Vec<String>, 
 }
 
 /// Returns the function that makes the record with a number.
-fn records(options: &Options) -> Result<impl Fn(u64) -> NewRecord, Failure> {
+fn records(options: &Options) -> Result<impl Fn(u64) -> ProducerRecord, Failure> {
     let size = |name: &str| {
         let size = usize::try_from(options.number::<i32>(name)?.unwrap_or(0));
         size.map_err(|_| options.usage(&format!("Value for --{name} must be a non-negative integer.")))
@@ -73,7 +73,7 @@ fn records(options: &Options) -> Result<impl Fn(u64) -> NewRecord, Failure> {
         _ => Some(Bytes::from("V".repeat(size("record-header-size")?))),
     };
     let headers = vec![("K".repeat(size("record-header-key-size")?), header_value); size("num-headers")?];
-    Ok(move |number| NewRecord {
+    Ok(move |number| ProducerRecord {
         key: Some(keys.value(number)),
         value: Some(values.value(number)),
         headers: headers.clone(),

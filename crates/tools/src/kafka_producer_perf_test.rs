@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::{ArgGroup, Parser, value_parser};
-use dohle_client::{NewRecord, Producer, Properties};
+use dohle_client::{Producer, ProducerRecord, Properties};
 use dohle_seams::RandomnessExt;
 use dohle_seams::live::LiveRandomness;
 use tokio::time::Instant;
@@ -176,7 +176,7 @@ impl CommandLine {
         while next < self.num_records {
             let (elapsed, timestamp_ms, end) = (began.elapsed(), now_ms(), self.num_records.min(next + BURST_MAX));
             while next < end && !producer.is_full() && self.due(next) <= elapsed {
-                let record = NewRecord { value: Some(payloads.value(next)), timestamp_ms, ..Default::default() };
+                let record = ProducerRecord { value: Some(payloads.value(next)), timestamp_ms, ..Default::default() };
                 next += 1;
                 if producer.add(record) {
                     break;

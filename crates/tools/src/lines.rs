@@ -1,7 +1,7 @@
 //! Turns lines of text into records, as Kafka's console producer does.
 
 use bytes::Bytes;
-use dohle_client::{NewRecord, Properties};
+use dohle_client::{ProducerRecord, Properties};
 use regex::Regex;
 
 use crate::tool::Failure;
@@ -64,7 +64,7 @@ impl LineFormat {
     }
 
     /// Divides a line. `number` counts from 1.
-    pub(crate) fn record(&self, line: &str, number: usize, timestamp_ms: i64) -> Result<NewRecord, Failure> {
+    pub(crate) fn record(&self, line: &str, number: usize, timestamp_ms: i64) -> Result<ProducerRecord, Failure> {
         let mut rest = line;
         let mut take = |is_enabled: bool, separator: &str, name: &str| {
             if !is_enabled {
@@ -85,7 +85,7 @@ impl LineFormat {
             Some(text) if self.null_marker.as_deref() != Some(text) => self.headers(text, number)?,
             _ => Vec::new(),
         };
-        Ok(NewRecord { key: key.and_then(|key| self.bytes(key)), value: self.bytes(rest), headers, timestamp_ms })
+        Ok(ProducerRecord { key: key.and_then(|key| self.bytes(key)), value: self.bytes(rest), headers, timestamp_ms })
     }
 
     fn headers(&self, text: &str, number: usize) -> Result<Vec<(String, Option<Bytes>)>, Failure> {
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn lines_are_divided() {
         let plain = format(&[]).unwrap().record("a\tb", 1, 5).unwrap();
-        assert_eq!(plain, NewRecord { value: Some("a\tb".into()), timestamp_ms: 5, ..Default::default() });
+        assert_eq!(plain, ProducerRecord { value: Some("a\tb".into()), timestamp_ms: 5, ..Default::default() });
         let all = [("parse.key", "true"), ("parse.headers", "TRUE"), ("null.marker", "NULL")];
         let record = format(&all).unwrap().record("h1:v1,h2:NULL\tk\tNULL", 1, 0).unwrap();
         assert_eq!((record.key, record.value), (Some("k".into()), None));

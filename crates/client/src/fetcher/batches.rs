@@ -6,13 +6,13 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::fetch_response::{AbortedTransaction, PartitionData};
 use dohle_protocol::record_batch::{BatchHeader, crc_is_right, records};
 
-use super::{PartitionName, Position, Received};
+use super::{ConsumerRecord, PartitionName, Position};
 use crate::errors::ClientError;
 
 /// The content of a response for one partition.
 pub(super) struct Unpacked {
     /// Without those of aborted transactions.
-    pub(super) records: Vec<Received>,
+    pub(super) records: Vec<ConsumerRecord>,
     /// The position after the last batch that is whole and intact.
     pub(super) next: Position,
     /// The reason why the partition cannot be read from there on.
@@ -63,7 +63,7 @@ impl Unpacked {
             } else if !(header.is_transactional() && aborting.contains(&header.producer_id)) {
                 for record in records(&batch).map_err(|error| error.to_string())? {
                     if record.offset >= self.next.offset {
-                        self.records.push(Received {
+                        self.records.push(ConsumerRecord {
                             partition: partition.clone(),
                             offset: record.offset,
                             leader_epoch,

@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 
 use super::batches::Unpacked;
 use super::settings::Settings;
-use super::{PartitionName, Position, Received};
+use super::{ConsumerRecord, PartitionName, Position};
 use crate::connection::Connection;
 use crate::errors::ClientError;
 
@@ -21,7 +21,7 @@ type Offsets = BTreeMap<PartitionName, (Uuid, i64)>;
 #[derive(Debug)]
 pub(super) enum Answer {
     /// Records of a partition, and where to continue.
-    Records(PartitionName, Vec<Received>, Position),
+    Records(PartitionName, Vec<ConsumerRecord>, Position),
     /// The partition cannot be read there. The reader goes on with the others.
     Refused(PartitionName, ClientError),
     /// The leader cannot be asked. The reader has ended.

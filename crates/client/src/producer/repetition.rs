@@ -2,7 +2,7 @@
 
 use dohle_protocol::ErrorCode;
 
-use super::{Batch, NewRecord, Producer, sequence_after};
+use super::{Batch, Producer, ProducerRecord, sequence_after};
 use crate::errors::ClientError;
 
 impl Producer {
@@ -72,7 +72,7 @@ impl Batch {
     /// Moves the second half of the records to a new batch. All keep their sequence numbers.
     fn split_off_half(&mut self) -> Self {
         let records = self.records.split_off(self.records.len() / 2);
-        let size_bytes = records.iter().map(NewRecord::size_bytes).sum();
+        let size_bytes = records.iter().map(ProducerRecord::size_bytes).sum();
         self.size_bytes -= size_bytes;
         let stamp = self.stamp.map(|(identity, first)| (identity, sequence_after(first, self.records.len())));
         Self { records, size_bytes, stamp, ..*self }

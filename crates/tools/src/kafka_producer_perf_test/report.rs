@@ -4,7 +4,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_client::{ClientError, Delivery, NewRecord};
+use dohle_client::{ClientError, Delivery, ProducerRecord};
 use tokio::time::Instant;
 
 use crate::measurement::{Latencies, Volume, write_metrics};
@@ -22,7 +22,7 @@ impl Period {
         Self { began: Instant::now(), volume: Volume::default(), latencies: Latencies::default() }
     }
 
-    fn add(&mut self, records: &[NewRecord], now_ms: i64) {
+    fn add(&mut self, records: &[ProducerRecord], now_ms: i64) {
         records.iter().for_each(|record| self.volume.add(record.value.as_ref().map_or(0, Bytes::len)));
         for run in records.chunk_by(|a, b| a.timestamp_ms == b.timestamp_ms) {
             self.latencies.add(u64::try_from(now_ms - run[0].timestamp_ms).unwrap_or(0), run.len() as u64);
@@ -108,7 +108,7 @@ impl<'a> Report<'a> {
         self.out.flush()
     }
 
-    fn add(&mut self, records: &[NewRecord]) {
+    fn add(&mut self, records: &[ProducerRecord]) {
         let now = now_ms();
         let warming =
             usize::try_from(self.warmup_records.saturating_sub(self.total.volume.records)).unwrap_or(usize::MAX);
