@@ -118,9 +118,18 @@ impl BatchBuilder {
     /// If the batch exceeds 2 GiB.
     #[must_use]
     pub fn build(self) -> Bytes {
+        self.build_with_level(None)
+    }
+
+    /// Like [`build`](Self::build), with a level of the codec as for [`compress`].
+    ///
+    /// # Panics
+    /// If the batch exceeds 2 GiB, or the codec does not support the level.
+    #[must_use]
+    pub fn build_with_level(self, level: Option<i32>) -> Bytes {
         let payload = match self.compression {
             Compression::None => self.records.freeze(),
-            codec => compress(codec, &self.records, None).expect("compression with the default level succeeds"),
+            codec => compress(codec, &self.records, level).expect("the codec supports the level"),
         };
         let (producer_id, producer_epoch, base_sequence) = self.producer;
         assemble(

@@ -14,6 +14,11 @@ use zstd::zstd_safe::{CCtx, CParameter, DCtx, InBuffer, OutBuffer, ResetDirectiv
 use crate::gzip_reader::GzipReader;
 use crate::lz4_reader::Lz4Reader;
 
+/// The default of `compression.lz4.level`.
+const LZ4_LEVEL_DEFAULT: i32 = 9;
+/// Below this level, the library uses its fast compressor.
+const LZ4_THOROUGH_LEVEL_MIN: u32 = 3;
+
 /// The codec of a batch, stored in the lowest three bits of its attributes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
@@ -116,8 +121,11 @@ pub fn compress_from(
         }
         Compression::Snappy => compress_snappy(plain, &mut out)?,
         Compression::Lz4 => {
+            // As in Kafka, the default level selects the fast compressor, and any other the thorough one.
+            let thorough = level.filter(|level| *level != LZ4_LEVEL_DEFAULT);
             // Java's consumers support only independent blocks.
             let mut encoder = lz4::EncoderBuilder::new()
+                .level(thorough.map_or(0, |level| level.unsigned_abs().max(LZ4_THOROUGH_LEVEL_MIN)))
                 .block_size(lz4::BlockSize::Max64KB)
                 .block_mode(lz4::BlockMode::Independent)
                 .block_checksum(lz4::liblz4::BlockChecksum::NoBlockChecksum)
