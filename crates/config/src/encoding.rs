@@ -55,16 +55,15 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Contents, String> {
     Ok(Contents::Unicode(text.replace('\u{feff}', "")))
 }
 
-/// The text of a file that Java reads as UTF-8, such as a JAAS file.
+/// The text of a file that Java reads as UTF-8, such as a JAAS file. As in Java, bytes of another encoding become U+FFFD, so that
+/// they do no harm in a comment.
 ///
 /// # Errors
-/// The file is neither UTF-8 nor UTF-16. The message says how to save it.
+/// The file is not text, or not in the encoding that it claims. The message says how to save it.
 pub fn unicode_text(bytes: &[u8]) -> Result<String, String> {
     match decode(bytes)? {
         Contents::Unicode(text) => Ok(text),
-        Contents::Unidentified(bytes) => {
-            String::from_utf8(bytes).map_err(|_| "the file is not UTF-8: save it as UTF-8".to_owned())
-        }
+        Contents::Unidentified(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
-use std::str::Chars;
+use std::str::CharIndices;
 
 use crate::secrets::are_equal;
 
@@ -124,7 +124,7 @@ impl<'a> JavaOptions<'a> {
 /// # Errors
 /// What is wrong, without any values.
 pub fn parse_module(text: &str) -> Result<LoginModule, String> {
-    let mut tokens = tokens(text)?.into_iter().peekable();
+    let mut tokens = Tokens::of(text).map_err(|(_, reason)| reason)?;
     let module = module(&mut tokens)?;
     match tokens.next() {
         None => Ok(module),
@@ -135,20 +135,32 @@ pub fn parse_module(text: &str) -> Result<LoginModule, String> {
 /// Parses a JAAS file: sections such as `KafkaServer { modules };`, by name.
 ///
 /// # Errors
-/// What is wrong, without any values.
+/// The line and what is wrong there, without any values.
 pub fn parse_file(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, String> {
-    let mut tokens = tokens(text)?.into_iter().peekable();
+    let at_line = |(position, reason): (usize, String)| {
+        let line = 1 + text[..position].replace("\r\n", "\n").matches(['\n', '\r']).count();
+        format!("line {line}: {reason}")
+    };
+    let mut tokens = Tokens::of(text).map_err(at_line)?;
+    let is_undecoded = |token: &Token| matches!(token, Token::Word(word) if word.contains(char::REPLACEMENT_CHARACTER));
+    if let Some((position, _)) = tokens.rest.as_slice().iter().find(|(_, token)| is_undecoded(token)) {
+        return Err(at_line((*position, "the file is not UTF-8: save it as UTF-8".to_owned())));
+    }
+    sections(&mut tokens).map_err(|reason| at_line((tokens.position, reason)))
+}
+
+fn sections(tokens: &mut Tokens) -> Result<BTreeMap<String, Vec<LoginModule>>, String> {
     let mut sections = BTreeMap::new();
     while let Some(token) = tokens.next() {
         let Token::Word(name) = token else { return Err("the name of a section is expected".to_owned()) };
-        if tokens.next() != Some(Token::Mark('{')) {
+        if !tokens.take_mark('{') {
             return Err(format!("'{{' is expected after {name}"));
         }
         let mut modules = Vec::new();
-        while tokens.next_if_eq(&Token::Mark('}')).is_none() {
-            modules.push(module(&mut tokens).map_err(|error| format!("section {name}: {error}"))?);
+        while !tokens.take_mark('}') {
+            modules.push(module(tokens).map_err(|error| format!("section {name}: {error}"))?);
         }
-        if tokens.next_if_eq(&Token::Mark(';')).is_none() {
+        if !tokens.take_mark(';') {
             return Err(format!("';' is missing after section {name}"));
         }
         sections.insert(name, modules);
@@ -165,51 +177,84 @@ enum Token {
     Mark(char),
 }
 
-fn tokens(text: &str) -> Result<Vec<Token>, String> {
-    let mut tokens = Vec::new();
-    let mut rest = text.chars().peekable();
-    while let Some(next) = rest.next() {
-        match next {
-            _ if next.is_whitespace() => {}
-            _ if MARKS.contains(&next) => tokens.push(Token::Mark(next)),
-            _ if QUOTES.contains(&next) => tokens.push(Token::Word(up_to_quote(&mut rest, next)?)),
-            '/' if rest.peek() == Some(&'/') => while rest.next_if(|next| *next != '\n').is_some() {},
-            '/' if rest.next_if_eq(&'*').is_some() => {
-                let mut last = ' ';
-                while let Some(next) = rest.next().filter(|next| !(last == '*' && *next == '/')) {
-                    last = next;
-                }
-            }
-            first => {
-                let mut word = first.to_string();
-                let is_part = |next: &char| !next.is_whitespace() && !MARKS.contains(next) && !QUOTES.contains(next);
-                while let Some(next) = rest.next_if(is_part) {
-                    word.push(next);
-                }
-                tokens.push(Token::Word(word));
-            }
-        }
-    }
-    Ok(tokens)
+/// The tokens of a text, each with the position of its first byte.
+struct Tokens {
+    rest: std::vec::IntoIter<(usize, Token)>,
+    /// That of the token that was taken last.
+    position: usize,
 }
 
-/// Reads the rest of a quoted text.
-fn up_to_quote(rest: &mut Peekable<Chars<'_>>, quote: char) -> Result<String, String> {
+impl Tokens {
+    /// Divides a text. An error has its position.
+    fn of(text: &str) -> Result<Self, (usize, String)> {
+        let mut tokens = Vec::new();
+        let mut rest = text.char_indices().peekable();
+        while let Some((position, next)) = rest.next() {
+            let failed = |reason: &str| (position, reason.to_owned());
+            let token = match next {
+                _ if next.is_whitespace() => continue,
+                _ if MARKS.contains(&next) => Token::Mark(next),
+                _ if QUOTES.contains(&next) => {
+                    Token::Word(up_to_quote(&mut rest, next).ok_or_else(|| failed("a quote is not closed"))?)
+                }
+                // They would become part of the user's name or password.
+                '\u{ab}' | '\u{91}'..='\u{94}' | '\u{2018}'..='\u{201f}' => {
+                    return Err(failed("a value has typographic quotes: replace them by \""));
+                }
+                '/' if rest.next_if(|(_, next)| *next == '/').is_some() => {
+                    while rest.next_if(|(_, next)| !matches!(next, '\n' | '\r')).is_some() {}
+                    continue;
+                }
+                '/' if rest.next_if(|(_, next)| *next == '*').is_some() => {
+                    let mut last = ' ';
+                    while let Some((_, next)) = rest.next().filter(|(_, next)| !(last == '*' && *next == '/')) {
+                        last = next;
+                    }
+                    continue;
+                }
+                first => {
+                    let mut word = first.to_string();
+                    let is_part =
+                        |(_, it): &(usize, char)| !it.is_whitespace() && !MARKS.contains(it) && !QUOTES.contains(it);
+                    while let Some((_, next)) = rest.next_if(is_part) {
+                        word.push(next);
+                    }
+                    Token::Word(word)
+                }
+            };
+            tokens.push((position, token));
+        }
+        Ok(Self { rest: tokens.into_iter(), position: 0 })
+    }
+
+    fn next(&mut self) -> Option<Token> {
+        let (position, token) = self.rest.next()?;
+        self.position = position;
+        Some(token)
+    }
+
+    /// Takes the next token if it is this mark.
+    fn take_mark(&mut self, mark: char) -> bool {
+        self.rest.as_slice().first().is_some_and(|(_, token)| *token == Token::Mark(mark)) && self.next().is_some()
+    }
+}
+
+/// Reads the rest of a quoted text. `None` if the quote is not closed.
+fn up_to_quote(rest: &mut Peekable<CharIndices<'_>>, quote: char) -> Option<String> {
     let mut text = String::new();
     loop {
-        match rest.next() {
-            Some(next) if next == quote => return Ok(text),
-            Some('\\') => text.extend(escaped(rest)),
-            Some(other) => text.push(other),
-            None => return Err("a quote is not closed".to_owned()),
+        match rest.next()?.1 {
+            next if next == quote => return Some(text),
+            '\\' => text.extend(escaped(rest)),
+            other => text.push(other),
         }
     }
 }
 
 /// The character after a backslash, by the rules of Java's `StreamTokenizer`: a password must be the same as for a Java client.
-fn escaped(rest: &mut Peekable<Chars<'_>>) -> Option<char> {
+fn escaped(rest: &mut Peekable<CharIndices<'_>>) -> Option<char> {
     const OCTAL: u32 = 8;
-    let first = rest.next()?;
+    let (_, first) = rest.next()?;
     let Some(mut code) = first.to_digit(OCTAL) else {
         let controls =
             [('a', '\x07'), ('b', '\x08'), ('f', '\x0c'), ('n', '\n'), ('r', '\r'), ('t', '\t'), ('v', '\x0b')];
@@ -217,13 +262,13 @@ fn escaped(rest: &mut Peekable<Chars<'_>>) -> Option<char> {
     };
     // The code fits into a byte.
     for _ in 0..if code < 4 { 2 } else { 1 } {
-        let Some(digit) = rest.next_if(|next| next.is_digit(OCTAL)) else { break };
+        let Some((_, digit)) = rest.next_if(|(_, next)| next.is_digit(OCTAL)) else { break };
         code = code * OCTAL + digit.to_digit(OCTAL)?;
     }
     char::from_u32(code)
 }
 
-fn module(tokens: &mut Peekable<std::vec::IntoIter<Token>>) -> Result<LoginModule, String> {
+fn module(tokens: &mut Tokens) -> Result<LoginModule, String> {
     const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
     let Some(Token::Word(class)) = tokens.next() else {
         return Err("Login module not specified in JAAS config".to_owned());
@@ -313,6 +358,24 @@ mod tests {
         ] {
             assert!(parse_module(text).unwrap_err().contains(message), "{text}");
         }
-        assert!(parse_file("KafkaServer { a.B required; }").unwrap_err().contains("';' is missing"));
+    }
+
+    #[test]
+    fn mistakes_in_files_are_named_with_their_lines() {
+        for (module, message) in [
+            ("a.B required;\n}", "line 4: ';' is missing after section KafkaClient"),
+            (
+                "a.B required\n x=\u{201c}s3cret\u{201d};\n};",
+                "line 4: a value has typographic quotes: replace them by \"",
+            ),
+            ("a.B required x='s3cr\u{fffd}t';\n};", "line 3: the file is not UTF-8: save it as UTF-8"),
+            ("a.B required x='1'\n};", "line 4: section KafkaClient: JAAS config entry not terminated by semi-colon"),
+            ("a.B required x='1;\n};", "line 3: a quote is not closed"),
+        ] {
+            for end in ["\n", "\r\n", "\r"] {
+                let text = ["// f\u{fffd}r uns\nKafkaClient {\n", module].concat().replace('\n', end);
+                assert_eq!(parse_file(&text).unwrap_err(), message, "{end:?}");
+            }
+        }
     }
 }
