@@ -10,14 +10,14 @@ use dohle_security::login::Exchange;
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 
-use crate::security::open;
+use crate::security::{SocketBuffers, open};
 
 #[derive(Debug)]
 struct Tcp;
 
 impl Connect for Tcp {
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
-        Box::pin(open(host, port))
+        Box::pin(open(host, port, SocketBuffers::default()))
     }
 }
 

@@ -12,6 +12,7 @@ use dohle_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse, 
 use dohle_protocol::{ErrorCode, Message, Request};
 use tokio::time::{Instant, sleep};
 
+use crate::catalog::{ClientKind, warnings};
 use crate::connection::{Connection, ConnectionOptions};
 use crate::coordinators::find_coordinators;
 use crate::errors::ClientError;
@@ -104,11 +105,27 @@ struct State {
 
 impl Cluster {
     /// Prepares to speak with the cluster that the properties name. Connects with the first call. `report` receives a line for
-    /// each address that cannot be reached, and each new cause, because calls go on trying for a minute.
+    /// each address that cannot be reached, and each new cause, because calls go on trying for a minute. It also receives
+    /// those about properties that have no effect.
     ///
     /// # Errors
     /// If a property is not valid or not supported, or a key or trust store cannot be read.
     pub fn new(properties: &Properties, client_id: &str, report: fn(&str)) -> Result<Self, PropertyError> {
+        Self::of_kind(ClientKind::Admin, properties, client_id, report)
+    }
+
+    /// Like [`new`](Self::new), for the properties of any kind of client.
+    ///
+    /// # Errors
+    /// See [`new`](Self::new).
+    pub fn of_kind(
+        kind: ClientKind,
+        properties: &Properties,
+        client_id: &str,
+        report: fn(&str),
+    ) -> Result<Self, PropertyError> {
+        // A warning may explain an error that follows.
+        warnings(kind, properties).iter().for_each(|text| report(text));
         let (endpoint, bootstrap) = properties.bootstrap()?;
         let options = ConnectionOptions {
             client_id: properties.get("client.id").filter(|id| !id.is_empty()).unwrap_or(client_id).to_owned(),
@@ -263,13 +280,6 @@ impl Cluster {
         let is_new = self.state().reported.insert(text.clone());
         if is_new {
             self.warn(&text);
-        }
-    }
-
-    /// Reports those of these properties that are set: the Java client follows them, and this one does not.
-    pub fn warn_of_ignored(&self, properties: &Properties, names: &[&str]) {
-        for name in names.iter().filter(|name| properties.text(name).is_some()) {
-            self.warn(&format!("The property {name} has no effect in this tool"));
         }
     }
 

@@ -1,30 +1,31 @@
 //! Reads topics, alone or as a member of a group, and commits the offsets of the records that its caller has taken.
+//!
+//! The consumer does one thing at a time for its group, and `feed` delivers records meanwhile. So a slow coordinator delays no
+//! record, and a sink that blocks delays no heartbeat.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
+mod feed;
+mod subscription;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::time::Duration;
 
-use dohle_protocol::messages::MetadataRequest;
-use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::cluster::{Cluster, Route};
+use crate::catalog::ClientKind;
+use crate::cluster::Cluster;
 use crate::errors::ClientError;
 use crate::fetcher::{ConsumerRecord, Fetcher, PartitionName, Position, Start};
 use crate::membership::Membership;
 use crate::properties::{Properties, PropertyError};
+use feed::{End, Feed};
+pub use subscription::Subscription;
+use subscription::{TopicLookup, Topics};
 
-/// The longest interval in which topics are looked up again, to find new partitions.
-const REFRESH: Duration = Duration::from_secs(30);
-/// The pause before a topic that does not exist is looked up again.
-const ASK_AGAIN: Duration = Duration::from_millis(500);
 /// Stands for a time that never ends.
 const FAR: Duration = Duration::from_secs(365 * 24 * 3600);
-/// Properties of the Java consumer whose effect is missing.
-const IGNORED: [&str; 3] = ["client.rack", "interceptor.classes", "metric.reporters"];
-
-/// Topics with their numbers of partitions.
-type Topics = BTreeMap<String, usize>;
+/// The time that a request to the coordinator gets when reading ends, or the time of its operation is over.
+const LAST_ANSWER: Duration = Duration::from_millis(500);
 
 /// The receiver of the records.
 pub trait Sink {
@@ -37,14 +38,6 @@ pub trait Sink {
 
     /// Learns that the consumer has partitions, after this time without any.
     fn assigned(&mut self, _waited: Duration) {}
-}
-
-/// The topics to read.
-pub enum Subscription {
-    /// The one with this name.
-    Topic(String),
-    /// All whose names pass this test, including those that are created later.
-    Matching(Box<dyn Fn(&str) -> bool + Send + Sync>),
 }
 
 /// Why a consumer has stopped reading without an error.
@@ -69,26 +62,47 @@ pub enum ConsumerError {
         .0.1
     )]
     NoOffset(PartitionName),
+    /// An unclean election has removed records that were read, and `auto.offset.reset` is `none`.
+    #[error(
+        "org.apache.kafka.clients.consumer.LogTruncationException: Detected truncated partitions: {}-{} was read up to offset {offset}, \
+         and diverges at offset {end_offset}",
+        .partition.0,
+        .partition.1
+    )]
+    LogTruncation {
+        /// The partition.
+        partition: PartitionName,
+        /// The consumer's position.
+        offset: i64,
+        /// The first offset whose record is lost.
+        end_offset: i64,
+    },
+}
+
+/// The next step towards the partitions that the consumer should read.
+enum Rebalance {
+    /// The topics have changed, or the group asks its members to join.
+    Join,
+    /// The group has assigned these partitions.
+    Apply(BTreeSet<PartitionName>),
 }
 
 /// A consumer with its connections.
 pub struct Consumer {
     cluster: Cluster,
-    fetcher: Fetcher,
+    feed: Feed,
+    lookup: TopicLookup,
+    /// The topics that were found. One that is missing for a while stays, and so keeps its positions.
+    topics: Topics,
     membership: Option<Membership>,
-    subscription: Subscription,
+    rebalance: Option<Rebalance>,
     /// The only partition to read, and where to begin.
     only: Option<(i32, Start)>,
     /// Since when the consumer has no partitions.
     unassigned: Option<Instant>,
     /// `None` if no offsets are committed.
     commit_interval: Option<Duration>,
-    refresh_interval: Duration,
-    creates_topics: bool,
-    excludes_internal_topics: bool,
-    /// Records of one partition that were fetched, and that the sink has not taken yet.
-    offered: Vec<ConsumerRecord>,
-    /// The positions of the last successful commit.
+    /// The positions of the last successful commit, or the committed offsets at which the consumer began.
     committed: BTreeMap<PartitionName, Position>,
 }
 
@@ -108,43 +122,21 @@ impl Consumer {
         only: Option<(i32, Start)>,
         report: fn(&str),
     ) -> Result<Self, PropertyError> {
+        let cluster = Cluster::of_kind(ClientKind::Consumer, properties, client_id, report)?;
         let commits = properties.flag("enable.auto.commit", true)? && group.is_some();
-        let cluster = Cluster::new(properties, client_id, report)?;
-        cluster.warn_of_ignored(properties, &IGNORED);
+        let records_max = properties.number("max.poll.records", 500usize)?.max(1);
         Ok(Self {
-            cluster,
-            refresh_interval: properties.milliseconds("metadata.max.age.ms", 300_000)?.clamp(ASK_AGAIN, REFRESH),
-            creates_topics: properties.flag("allow.auto.create.topics", true)?,
-            excludes_internal_topics: properties.flag("exclude.internal.topics", true)?,
-            offered: Vec::new(),
-            committed: BTreeMap::new(),
-            fetcher: Fetcher::new(properties)?,
-            membership: group.map(|group| Membership::new(group, properties, report)).transpose()?,
-            subscription,
+            feed: Feed::new(Fetcher::new(cluster.clone(), properties)?, records_max),
+            lookup: TopicLookup::new(subscription, properties)?,
+            topics: Topics::new(),
+            membership: group.map(|group| Membership::new(cluster.clone(), group, properties)).transpose()?,
+            rebalance: Some(Rebalance::Join),
             only,
             unassigned: Some(Instant::now()),
             commit_interval: commits.then(|| properties.milliseconds("auto.commit.interval.ms", 5000)).transpose()?,
+            committed: BTreeMap::new(),
+            cluster,
         })
-    }
-
-    /// Lets the sink finish the records that it was taking when [`read`](Self::read) was cancelled.
-    pub async fn finish_delivery(&mut self, sink: &mut impl Sink) {
-        if !self.offered.is_empty() {
-            let taken = sink.take(&self.offered).await;
-            self.offered.drain(..taken);
-        }
-    }
-
-    /// Commits what the sink has taken, and leaves the group. Waits `patience` for each of the two.
-    pub async fn close(mut self, patience: Duration) {
-        self.membership.iter_mut().for_each(Membership::disconnect);
-        if self.positions() != self.committed && timeout(patience + ASK_AGAIN, self.commit(patience)).await.is_err() {
-            self.cluster.warn("Offset commit failed: the coordinator did not answer in time");
-        }
-        if let Some(membership) = &mut self.membership {
-            // The session ends by itself otherwise.
-            let _ = timeout(patience, membership.leave(&mut self.cluster)).await;
-        }
     }
 
     /// Reads until the sink is done, or no record arrives within `patience`. May be cancelled.
@@ -156,177 +148,247 @@ impl Consumer {
         sink: &mut impl Sink,
         patience: Option<Duration>,
     ) -> Result<ReadOutcome, ConsumerError> {
-        let patience = patience.map_or(FAR, |patience| patience.min(FAR));
-        let started = async {
-            let topics = self.wait_for_topics().await?;
-            self.assign(&topics).await?;
-            Ok::<_, ConsumerError>(topics)
-        };
-        let Ok(started) = timeout(patience, started).await else { return Ok(ReadOutcome::TimedOut) };
-        let mut topics = started?;
-        let mut last_record = Instant::now();
+        if sink.is_done() {
+            return Ok(ReadOutcome::Done);
+        }
+        let Err(end) = self.run(sink, patience.map_or(FAR, |patience| patience.min(FAR))).await;
+        end
+    }
+
+    /// Lets the sink finish the records that it was taking when [`read`](Self::read) was cancelled.
+    pub async fn finish_delivery(&mut self, sink: &mut impl Sink) {
+        self.feed.finish(sink).await;
+    }
+
+    /// Commits what the sink has taken, and leaves the group. Waits `patience` for each of the two.
+    pub async fn close(mut self, patience: Duration) {
+        let Some(membership) = &mut self.membership else { return };
+        let positions = self.feed.positions();
+        if self.commit_interval.is_some() && positions != self.committed {
+            let late = |_| Err(ClientError::TimedOut("the coordinator did not answer in time".to_owned()));
+            let committed = timeout(patience + LAST_ANSWER, membership.commit(&positions, patience)).await;
+            if let Err(error) = committed.unwrap_or_else(late) {
+                self.cluster.warn(&format!("Offset commit failed: {error}"));
+            }
+        }
+        // The session ends by itself otherwise.
+        let _ = timeout(patience, membership.leave()).await;
+    }
+
+    async fn run(&mut self, sink: &mut impl Sink, patience: Duration) -> Result<Infallible, End> {
+        self.feed.wait_at_most(patience);
+        if self.topics.is_empty() {
+            self.topics = self.feed.during(sink, self.lookup.wait_for_topics(&self.cluster)).await?.map_err(failure)?;
+        }
         let (mut heartbeat, mut commit, mut refresh) = (Instant::now(), Instant::now(), Instant::now());
-        let mut must_assign = false;
-        while !sink.is_done() {
-            // A partition is given up only when it is known how much of it the sink has taken.
-            if self.offered.is_empty() && std::mem::take(&mut must_assign) {
-                let Ok(assigned) = timeout_at(last_record + patience, self.assign(&topics)).await else {
-                    return Ok(ReadOutcome::TimedOut);
-                };
-                assigned?;
+        let mut is_first = true;
+        loop {
+            if self.membership.as_ref().is_some_and(Membership::is_expelled) {
+                self.rebalance = Some(Rebalance::Join);
             }
-            if let Some(since) = self.unassigned.take_if(|_| !self.fetcher.positions().is_empty()) {
-                sink.assigned(since.elapsed());
+            self.feed.is_paused = self.rebalance.is_some();
+            let busy_since = self.feed.busy_since();
+            if busy_since.is_none() && self.rebalance.is_some() {
+                self.advance_rebalance(sink).await?;
+                // The time for the first join does not count as a wait for records.
+                if self.rebalance.is_none() && std::mem::take(&mut is_first) {
+                    self.feed.wait_at_most(patience);
+                }
+                continue;
             }
-            let heartbeat_due = heartbeat + self.membership.as_ref().map_or(FAR, Membership::heartbeat_interval);
-            let is_offering = !self.offered.is_empty();
-            tokio::select! {
-                biased;
-                () = sleep_until(heartbeat_due) => {
-                    if let Some(membership) = &mut self.membership {
-                        must_assign |= membership.heartbeat(&mut self.cluster).await?;
-                    }
-                    heartbeat = Instant::now();
+            let member = self.membership.as_ref().filter(|membership| !membership.is_expelled());
+            let heartbeat_due = heartbeat + member.map_or(FAR, Membership::heartbeat_interval);
+            let poll_due = busy_since.unwrap_or_else(Instant::now) + member.map_or(FAR, Membership::poll_interval_max);
+            let commit_due = commit + member.and(self.commit_interval).unwrap_or(FAR);
+            let (refresh_due, now) = (refresh + self.lookup.interval, Instant::now());
+            if busy_since.is_some() && poll_due <= now {
+                self.leave_for_slow_sink(sink).await?;
+            } else if heartbeat_due <= now {
+                self.heartbeat(sink).await?;
+                heartbeat = Instant::now();
+            } else if commit_due <= now {
+                self.commit(sink, Duration::ZERO).await?;
+                commit = Instant::now();
+            } else if refresh_due <= now {
+                self.refresh_topics(sink).await?;
+                refresh = Instant::now();
+            } else {
+                tokio::select! {
+                    biased;
+                    () = sleep_until(heartbeat_due.min(poll_due).min(commit_due).min(refresh_due)) => {}
+                    stepped = self.feed.step(sink) => stepped?,
                 }
-                () = sleep_until(commit + self.commit_interval.unwrap_or(FAR)) => {
-                    self.commit(Duration::ZERO).await;
-                    commit = Instant::now();
-                }
-                () = sleep_until(refresh + self.refresh_interval) => {
-                    // A topic that is missing for a while keeps its positions.
-                    let mut found = topics.clone();
-                    found.extend(self.topics(Duration::ZERO).await?.0);
-                    must_assign |= found != topics;
-                    (topics, refresh) = (found, Instant::now());
-                }
-                taken = sink.take(&self.offered), if is_offering => {
-                    self.offered.drain(..taken);
-                    last_record = Instant::now();
-                }
-                received = self.fetcher.next(&mut self.cluster), if !is_offering => self.offered = received?,
-                () = sleep_until(last_record + patience), if !is_offering => return Ok(ReadOutcome::TimedOut),
             }
         }
-        Ok(ReadOutcome::Done)
     }
 
-    /// The position in each partition after the records that the sink has taken.
-    fn positions(&self) -> BTreeMap<PartitionName, Position> {
-        let mut positions = self.fetcher.positions().clone();
-        if let Some(next) = self.offered.first() {
-            positions.insert(next.partition.clone(), Position { offset: next.offset, leader_epoch: next.leader_epoch });
+    async fn heartbeat(&mut self, sink: &mut impl Sink) -> Result<(), End> {
+        let Some(membership) = &mut self.membership else { return Ok(()) };
+        let (must_join, end) = to_its_end(&mut self.feed, sink, membership.heartbeat()).await?;
+        if must_join.map_err(failure)? {
+            // An assignment that waits is applied first; the next heartbeat then asks to join again.
+            self.rebalance.get_or_insert(Rebalance::Join);
         }
-        positions
+        end.map_or(Ok(()), Err)
     }
 
-    async fn commit(&mut self, patience: Duration) {
-        let positions = self.positions();
-        let (Some(membership), Some(_)) = (&mut self.membership, self.commit_interval) else { return };
-        match membership.commit(&mut self.cluster, &positions, patience).await {
+    /// Commits what the sink has taken, if the consumer commits at all. A failure is a warning.
+    async fn commit(&mut self, sink: &mut impl Sink, patience: Duration) -> Result<(), End> {
+        let (Some(membership), Some(_)) = (&mut self.membership, self.commit_interval) else { return Ok(()) };
+        let positions = self.feed.positions();
+        let (committed, end) = to_its_end(&mut self.feed, sink, membership.commit(&positions, patience)).await?;
+        match committed {
             Ok(()) => self.committed = positions,
             Err(error) if positions != self.committed => self.cluster.warn(&format!("Offset commit failed: {error}")),
             Err(_) => {}
         }
+        end.map_or(Ok(()), Err)
     }
 
-    /// Waits until there is a topic to read, however long that takes.
-    async fn wait_for_topics(&mut self) -> Result<Topics, ConsumerError> {
-        let mut is_reported = false;
-        loop {
-            let (topics, missing) = self.topics(REFRESH).await?;
-            if !topics.is_empty() {
-                return Ok(topics);
-            }
-            if let Some(missing) = missing.filter(|_| !is_reported) {
-                self.cluster.warn(&missing);
-                is_reported = true;
-            }
-            sleep(ASK_AGAIN).await;
+    async fn refresh_topics(&mut self, sink: &mut impl Sink) -> Result<(), End> {
+        // A broker that does not answer must not cost the member its session.
+        let patience = self.membership.as_ref().map_or(FAR, Membership::pause_max);
+        let lookup = timeout(patience, self.lookup.topics(&self.cluster, Duration::ZERO));
+        let Ok(found) = self.feed.during(sink, lookup).await? else { return Ok(()) };
+        let mut topics = self.topics.clone();
+        topics.extend(found.map_err(failure)?.0);
+        if topics != self.topics && self.rebalance.is_none() {
+            (self.topics, self.rebalance) = (topics, Some(Rebalance::Join));
         }
+        Ok(())
     }
 
-    /// The topics to read that brokers name within `patience`, and a text about one that is not there yet.
-    async fn topics(&mut self, patience: Duration) -> Result<(Topics, Option<String>), ConsumerError> {
-        let named = match &self.subscription {
-            Subscription::Topic(name) => Some(MetadataRequestTopic { name: Some(name.clone()), ..Default::default() }),
-            Subscription::Matching(_) => None,
-        };
-        let request = MetadataRequest {
-            // Like the Java client: brokers create the topic if they are configured to.
-            allow_auto_topic_creation: named.is_some() && self.creates_topics,
-            topics: named.map(|topic| vec![topic]),
-            ..Default::default()
-        };
-        self.cluster.begin_within("metadata", patience);
-        let (mut topics, mut missing) = (Topics::new(), None);
-        let found = match self.cluster.call(Route::Any, &request).await {
-            Err(error) if error.is_temporary() => Vec::new(),
-            other => other?.topics,
-        };
-        for topic in found {
-            let name = topic.name.unwrap_or_default();
-            if let Subscription::Matching(filter) = &self.subscription
-                && (topic.is_internal && self.excludes_internal_topics || !filter(&name))
-            {
-                continue;
-            }
-            match ClientError::check_topic(topic.error_code, &name) {
-                Ok(()) => drop(topics.insert(name, topic.partitions.len())),
-                Err(error) if error.is_transient() => missing = Some(format!("waiting for topic {name}: {error}")),
-                Err(error) => return Err(error.into()),
-            }
+    /// Lets other members have the partitions, because the sink has blocked for `max.poll.interval.ms`.
+    async fn leave_for_slow_sink(&mut self, sink: &mut impl Sink) -> Result<(), End> {
+        self.commit(sink, Duration::ZERO).await?;
+        let Some(membership) = &mut self.membership else { return Ok(()) };
+        self.cluster.warn(
+            "consumer poll timeout has expired: the output has blocked for longer than max.poll.interval.ms. The consumer leaves its \
+             group, and joins again when the output goes on",
+        );
+        self.feed.is_paused = true;
+        to_its_end(&mut self.feed, sink, membership.leave()).await?.1.map_or(Ok(()), Err)
+    }
+
+    /// Takes the next step of a rebalance. The sink is not busy.
+    async fn advance_rebalance(&mut self, sink: &mut impl Sink) -> Result<(), End> {
+        match &self.rebalance {
+            Some(Rebalance::Apply(assigned)) => self.apply(sink, assigned.clone()).await?,
+            _ if self.membership.is_some() => self.join(sink).await?,
+            _ => self.assign_without_group().map_err(Err)?,
         }
-        Ok((topics, missing))
+        if self.rebalance.is_none()
+            && !self.feed.assignment().is_empty()
+            && let Some(since) = self.unassigned.take()
+        {
+            sink.assigned(since.elapsed());
+        }
+        Ok(())
     }
 
-    /// Finds out which partitions to read and where to begin. Waits for a coordinator however long that takes.
-    async fn assign(&mut self, topics: &Topics) -> Result<(), ConsumerError> {
-        let starts = loop {
-            match self.starts(topics).await {
-                Err(ConsumerError::Client(error)) if error.is_temporary() => {
-                    self.cluster.warn(&format!("waiting for the group: {error}"))
-                }
-                other => break other?,
-            }
-        };
-        Ok(self.fetcher.assign(&mut self.cluster, starts).await?)
-    }
-
-    async fn starts(&mut self, topics: &Topics) -> Result<BTreeMap<PartitionName, Start>, ConsumerError> {
-        let policy = self.fetcher.reset();
-        let reset = |partition: &PartitionName| policy.ok_or_else(|| ConsumerError::NoOffset(partition.clone()));
+    /// Asks the group for an assignment.
+    async fn join(&mut self, sink: &mut impl Sink) -> Result<(), End> {
         // While the group rebalances, members may still commit.
-        self.commit(Self::CLOSE_TIMEOUT).await;
-        let mut starts = self.fetcher.assignment();
-        if let Some(membership) = &mut self.membership {
-            if !membership.keeps_partitions() {
-                self.unassigned.get_or_insert_with(Instant::now);
+        if self.feed.positions() != self.committed
+            && self.membership.as_ref().is_some_and(|it| !it.has_lost_partitions())
+        {
+            self.commit(sink, Self::CLOSE_TIMEOUT).await?;
+        }
+        let Some(membership) = &mut self.membership else { return Ok(()) };
+        if !membership.keeps_partitions() {
+            self.unassigned.get_or_insert_with(Instant::now);
+        }
+        self.feed.is_paused = !membership.reads_while_joining();
+        let names: Vec<String> = self.topics.keys().cloned().collect();
+        let joined = self.feed.during(sink, membership.join(&names)).await?;
+        if let Some(assigned) = unless_temporary(&self.cluster, joined)?.flatten() {
+            self.rebalance = Some(Rebalance::Apply(assigned));
+        }
+        Ok(())
+    }
+
+    /// Gives up the partitions that are no longer assigned, and finds out where to begin in the new ones.
+    async fn apply(&mut self, sink: &mut impl Sink, assigned: BTreeSet<PartitionName>) -> Result<(), End> {
+        let must_revoke = self.membership.as_ref().is_some_and(|membership| membership.must_revoke(&assigned));
+        if must_revoke {
+            // The partitions have no reader until this member joins again.
+            self.commit(sink, Self::CLOSE_TIMEOUT).await?;
+        }
+        let Some(membership) = &mut self.membership else { return Ok(()) };
+        let mut starts = self.feed.assignment();
+        starts.retain(|partition, _| assigned.contains(partition));
+        self.committed.retain(|partition, _| assigned.contains(partition));
+        // Reading may end before the offsets are known, and the partitions of other members must not be committed then.
+        self.feed.assign(starts.clone());
+        let is_kept = |partition: &PartitionName| membership.keeps_partitions() && starts.contains_key(partition);
+        let open: BTreeSet<PartitionName> = assigned.iter().filter(|partition| !is_kept(partition)).cloned().collect();
+        let found = self.feed.during(sink, membership.committed(&open)).await?;
+        let Some(mut found) = unless_temporary(&self.cluster, found)? else { return Ok(()) };
+        for partition in open {
+            let committed = found.remove(&partition);
+            // If no other member has committed meanwhile, the consumer's own position is the latest.
+            let is_unchanged = self.commit_interval.is_some()
+                && committed.map(|it| it.offset) == self.committed.get(&partition).map(|it| it.offset);
+            if !(is_unchanged && starts.contains_key(&partition)) {
+                let start = committed.map(Start::At).or(self.feed.reset());
+                starts.insert(partition.clone(), start.ok_or_else(|| Err(ConsumerError::NoOffset(partition.clone())))?);
+                self.committed.extend(committed.map(|position| (partition, position)));
             }
-            let names: Vec<String> = topics.keys().cloned().collect();
-            let (assigned, keeps_positions) = membership.join(&mut self.cluster, &names).await?;
-            starts.retain(|partition, _| keeps_positions && assigned.contains(partition));
-            // The tool may end before the offsets are known, and must not commit the partitions of other members then.
-            self.fetcher.assign(&mut self.cluster, starts.clone()).await?;
-            let committed = membership.committed(&mut self.cluster, &assigned).await?;
-            for partition in assigned {
-                if let Entry::Vacant(entry) = starts.entry(partition) {
-                    let start =
-                        committed.get(entry.key()).map_or_else(|| reset(entry.key()), |it| Ok(Start::At(*it)))?;
-                    entry.insert(start);
-                }
-            }
-        } else if let (Some((index, start)), Some(topic)) = (self.only, topics.keys().next()) {
+        }
+        membership.own(assigned);
+        self.feed.assign(starts);
+        self.rebalance = must_revoke.then_some(Rebalance::Join);
+        Ok(())
+    }
+
+    fn assign_without_group(&mut self) -> Result<(), ConsumerError> {
+        let mut starts = self.feed.assignment();
+        if let (Some((index, start)), Some(topic)) = (self.only, self.topics.keys().next()) {
             starts.entry((topic.clone(), index)).or_insert(start);
         } else {
             // Partitions that are already being read go on where they are. New ones are read from their start.
-            let is_first = starts.is_empty();
-            for (topic, count) in topics {
+            let start = if starts.is_empty() { self.feed.reset() } else { Some(Start::Earliest) };
+            for (topic, count) in &self.topics {
                 for partition in (0..).take(*count).map(|index| (topic.clone(), index)) {
-                    let start = if is_first { reset(&partition)? } else { Start::Earliest };
+                    let start = start.ok_or_else(|| ConsumerError::NoOffset(partition.clone()))?;
                     starts.entry(partition).or_insert(start);
                 }
             }
         }
-        Ok(starts)
+        self.feed.assign(starts);
+        self.rebalance = None;
+        Ok(())
+    }
+}
+
+fn failure(error: ClientError) -> End {
+    Err(error.into())
+}
+
+/// Turns an error that a later attempt may not have into a warning, because a consumer waits for its group however long that takes.
+fn unless_temporary<T>(cluster: &Cluster, result: Result<T, ClientError>) -> Result<Option<T>, End> {
+    match result {
+        Err(error) if error.is_temporary() => {
+            cluster.warn(&format!("waiting for the group: {error}"));
+            Ok(None)
+        }
+        other => other.map(Some).map_err(failure),
+    }
+}
+
+/// Like [`Feed::during`], but a request that is under way when reading ends gets a moment to finish, because its response may carry
+/// the member epoch that the last commit needs. Returns its result, and why reading has ended if it has.
+async fn to_its_end<T>(
+    feed: &mut Feed,
+    sink: &mut impl Sink,
+    request: impl Future<Output = T>,
+) -> Result<(T, Option<End>), End> {
+    let mut request = std::pin::pin!(request);
+    match feed.during(sink, &mut request).await {
+        Ok(result) => Ok((result, None)),
+        Err(end) => match timeout(LAST_ANSWER, request).await {
+            Ok(result) => Ok((result, Some(end))),
+            Err(_) => Err(end),
+        },
     }
 }

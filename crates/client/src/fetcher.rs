@@ -1,29 +1,32 @@
-//! Reads records from partitions, a task for each leader, so that none waits for another.
+//! Reads records from partitions, with a task for each broker, so that no broker delays another.
 //!
-//! A partition whose leader or offset is not known waits, and is looked up again for as long as it takes. The others are read meanwhile.
+//! A partition whose leader is not known waits, and is looked up again for as long as it takes. The others are read meanwhile.
 
 mod batches;
-mod reader;
 mod settings;
+mod task;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_model::Uuid;
+use dohle_model::{BrokerId, LeaderEpoch, Uuid};
 use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::MetadataResponse;
+use dohle_protocol::messages::metadata_response::MetadataResponsePartition;
+use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, timeout};
 
 use crate::cluster::Cluster;
+use crate::consumer::ConsumerError;
 use crate::errors::ClientError;
-use crate::offsets::{EARLIEST, LATEST, list_visible_offsets};
 use crate::properties::{Properties, PropertyError};
-use reader::{Answer, Reader, ReaderId};
 use settings::Settings;
+use task::{Event, FetchTask, PartitionEvent, Target, Targets, TaskId};
 
-/// Answers that wait to be taken, so that reading goes on while records are being printed.
-const ANSWERS_AHEAD: usize = 4;
+/// The number of events that wait to be taken, so that reading goes on while records are being printed.
+const EVENTS_AHEAD: usize = 4;
 
 /// A topic and the index of a partition.
 pub type PartitionName = (String, i32);
@@ -33,14 +36,24 @@ pub type PartitionName = (String, i32);
 pub struct Position {
     /// The offset.
     pub offset: i64,
-    /// The leader epoch of the record before it, by which a consumer notices that records were lost; -1 if it is not known.
-    pub leader_epoch: i32,
+    /// The leader epoch of the record before it, if that is known. By it a consumer notices that the log was truncated (KIP-320).
+    pub leader_epoch: Option<LeaderEpoch>,
 }
 
 impl From<i64> for Position {
     fn from(offset: i64) -> Self {
-        Self { offset, leader_epoch: -1 }
+        Self { offset, leader_epoch: None }
     }
+}
+
+/// Reads a leader epoch of the protocol, in which -1 stands for none.
+pub(crate) fn known_epoch(epoch: i32) -> Option<LeaderEpoch> {
+    (epoch >= 0).then_some(LeaderEpoch(epoch))
+}
+
+/// Writes a leader epoch for the protocol.
+pub(crate) fn epoch_field(epoch: Option<LeaderEpoch>) -> i32 {
+    epoch.map_or(-1, |epoch| epoch.0)
 }
 
 /// A record as a consumer sees it.
@@ -50,8 +63,8 @@ pub struct ConsumerRecord {
     pub partition: PartitionName,
     /// Its offset.
     pub offset: i64,
-    /// The epoch of the leader that has written it.
-    pub leader_epoch: i32,
+    /// The epoch of the leader that has written it, unless the batch lacks it.
+    pub leader_epoch: Option<LeaderEpoch>,
     /// Its time in milliseconds since 1970; negative if it has none.
     pub timestamp_ms: i64,
     /// Whether the broker has set the time.
@@ -77,41 +90,67 @@ pub enum Start {
     At(Position),
 }
 
-/// Reads from a set of partitions.
+/// What a fetcher knows of one of its partitions.
 #[derive(Debug)]
+struct PartitionState {
+    /// Once the offset is known, the position after the records that were returned.
+    start: Start,
+    /// Zero until metadata has named it.
+    topic_id: Uuid,
+    /// The highest one that metadata has named. A broker that names a lower one lags.
+    leader_epoch: Option<LeaderEpoch>,
+    /// The follower that the leader has recommended (KIP-392), and the time at which the leader is asked again.
+    read_replica: Option<(BrokerId, Instant)>,
+}
+
+impl PartitionState {
+    fn new(start: Start) -> Self {
+        Self { start, topic_id: Uuid::ZERO, leader_epoch: None, read_replica: None }
+    }
+
+    /// Notes the metadata of the partition, and returns the broker to read it from.
+    fn update(&mut self, metadata: &MetadataResponsePartition, now: Instant) -> Option<BrokerId> {
+        let leader_epoch = known_epoch(metadata.leader_epoch);
+        if leader_epoch.is_some() && leader_epoch < self.leader_epoch || metadata.leader_id < 0 {
+            return None;
+        }
+        self.leader_epoch = leader_epoch;
+        self.read_replica.take_if(|(replica, until)| *until <= now || !metadata.isr_nodes.contains(&replica.0));
+        Some(self.read_replica.map_or(BrokerId(metadata.leader_id), |(replica, _)| replica))
+    }
+}
+
+/// Reads from a set of partitions.
 pub struct Fetcher {
+    cluster: Cluster,
     settings: Settings,
-    /// After the records that were returned.
-    positions: BTreeMap<PartitionName, Position>,
-    /// The partitions that have no position yet.
-    unlocated: BTreeMap<PartitionName, Start>,
-    /// By the id of their leader.
-    readers: BTreeMap<i32, Reader>,
-    readers_started: u64,
-    sender: mpsc::Sender<(ReaderId, Answer)>,
-    answers: mpsc::Receiver<(ReaderId, Answer)>,
-    /// When the partitions without a reader are looked up, if there are any.
-    lookup_due: Option<Instant>,
+    partitions: BTreeMap<PartitionName, PartitionState>,
+    tasks: BTreeMap<BrokerId, FetchTask>,
+    tasks_started: u64,
+    sender: mpsc::Sender<(TaskId, Event)>,
+    events: mpsc::Receiver<(TaskId, Event)>,
+    /// The next request for metadata, with the time at which it is sent. It outlives a cancelled call of `next`.
+    lookup: Option<(Instant, BoxFuture<'static, Result<MetadataResponse, ClientError>>)>,
     last_lookup: Instant,
     backoff: Duration,
 }
 
 impl Fetcher {
-    /// Reads the settings of the Java consumer that have an effect.
+    /// Reads the properties of the Java consumer that concern fetching.
     ///
     /// # Errors
     /// If one is invalid.
-    pub fn new(properties: &Properties) -> Result<Self, PropertyError> {
-        let (sender, answers) = mpsc::channel(ANSWERS_AHEAD);
+    pub fn new(cluster: Cluster, properties: &Properties) -> Result<Self, PropertyError> {
+        let (sender, events) = mpsc::channel(EVENTS_AHEAD);
         Ok(Self {
+            cluster,
             settings: Settings::of(properties)?,
-            positions: BTreeMap::new(),
-            unlocated: BTreeMap::new(),
-            readers: BTreeMap::new(),
-            readers_started: 0,
+            partitions: BTreeMap::new(),
+            tasks: BTreeMap::new(),
+            tasks_started: 0,
             sender,
-            answers,
-            lookup_due: None,
+            events,
+            lookup: None,
             last_lookup: Instant::now(),
             backoff: Duration::ZERO,
         })
@@ -123,205 +162,273 @@ impl Fetcher {
         self.settings.reset.start()
     }
 
-    /// The position in each partition, after the records that were returned. Those whose offset is not known yet are missing.
-    #[must_use]
-    pub fn positions(&self) -> &BTreeMap<PartitionName, Position> {
-        &self.positions
-    }
-
-    /// All partitions, each with the place where reading would go on.
+    /// All partitions, each with the place where reading goes on after the records that were returned.
     #[must_use]
     pub fn assignment(&self) -> BTreeMap<PartitionName, Start> {
-        let located = self.positions.iter().map(|(partition, position)| (partition.clone(), Start::At(*position)));
-        located.chain(self.unlocated.clone()).collect()
+        self.partitions.iter().map(|(partition, state)| (partition.clone(), state.start)).collect()
     }
 
-    /// Reads these partitions from now on, and no others. Asks once for the offsets that are not given.
-    ///
-    /// # Errors
-    /// If a leader refuses, and that will not pass.
-    pub async fn assign(
-        &mut self,
-        cluster: &mut Cluster,
-        partitions: BTreeMap<PartitionName, Start>,
-    ) -> Result<(), ClientError> {
-        self.readers.clear();
-        self.positions.clear();
-        self.unlocated.clear();
-        partitions.into_iter().for_each(|(partition, start)| self.seek(partition, start));
-        self.lookup_due = Some(Instant::now());
-        self.locate(cluster).await
-    }
-
-    /// Waits until every partition has a position.
-    ///
-    /// # Errors
-    /// If a leader refuses, or one has no position after `default.api.timeout.ms`.
-    pub async fn locate_all(&mut self, cluster: &mut Cluster) -> Result<(), ClientError> {
-        let deadline = Instant::now() + cluster.api_timeout();
-        while let Some((topic, index)) = self.unlocated.keys().next() {
-            if Instant::now() >= deadline {
-                return Err(ClientError::TimedOut(format!("No leader has named an offset of {topic}-{index}")));
-            }
-            sleep_until(Instant::now() + self.settings.backoff).await;
-            self.locate(cluster).await?;
-        }
-        Ok(())
-    }
-
-    fn seek(&mut self, partition: PartitionName, start: Start) {
-        if let Start::At(position) = start {
-            self.positions.insert(partition, position);
-        } else {
-            self.positions.remove(&partition);
-            self.unlocated.insert(partition, start);
-        }
-    }
-
-    /// Asks each leader once for the missing positions that have the same start.
-    async fn locate(&mut self, cluster: &mut Cluster) -> Result<(), ClientError> {
-        let mut by_timestamp: BTreeMap<i64, BTreeSet<PartitionName>> = BTreeMap::new();
-        for (partition, start) in &self.unlocated {
-            let timestamp = match start {
-                Start::Earliest => EARLIEST,
-                Start::Latest => LATEST,
-                Start::Since(timestamp_ms) => (*timestamp_ms).max(0),
-                Start::At(_) => continue,
+    /// Reads these partitions from now on, and no others.
+    pub fn assign(&mut self, partitions: BTreeMap<PartitionName, Start>) {
+        let mut former = std::mem::take(&mut self.partitions);
+        for (partition, start) in partitions {
+            let state = match former.remove(&partition) {
+                Some(state) => PartitionState { start, read_replica: None, ..state },
+                None => PartitionState::new(start),
             };
-            by_timestamp.entry(timestamp).or_default().insert(partition.clone());
+            self.partitions.insert(partition, state);
         }
-        for (timestamp, partitions) in by_timestamp {
-            cluster.begin_within("listOffsets", Duration::ZERO);
-            let listed = list_visible_offsets(cluster, &partitions, timestamp, self.settings.is_committed_only).await;
-            for (partition, outcome) in unless_temporary(listed)?.into_iter().flatten() {
-                // It is negative as long as no record is recent enough.
-                if let Some(offset @ 0..) = unless_temporary(outcome)? {
-                    self.unlocated.remove(&partition);
-                    self.positions.insert(partition, offset.into());
-                }
-            }
+        self.tasks.clear();
+        self.lookup = None;
+        if !self.partitions.is_empty() {
+            self.look_up_at(Instant::now());
         }
-        Ok(())
     }
 
-    /// Gives each partition that has a position and a leader to the reader of that leader. Returns whether all are being read.
-    async fn start_readers(&mut self, cluster: &mut Cluster) -> Result<bool, ClientError> {
-        let topics: BTreeSet<&String> = self.positions.keys().map(|(topic, _)| topic).collect();
-        let topics: Vec<String> = topics.into_iter().cloned().collect();
-        cluster.begin_within("fetch", Duration::ZERO);
-        let Some(metadata) = unless_temporary(cluster.metadata(Some(&topics)).await)? else { return Ok(false) };
-        let mut by_leader: BTreeMap<i32, BTreeMap<PartitionName, (Uuid, i64)>> = BTreeMap::new();
-        for topic in metadata.topics {
-            let name = topic.name.unwrap_or_default();
-            unless_temporary(ClientError::check_topic(topic.error_code, &name))?;
-            for led in topic.partitions.iter().filter(|partition| partition.leader_id >= 0) {
-                let partition = (name.clone(), led.partition_index);
-                if let Some(position) = self.positions.get(&partition) {
-                    by_leader.entry(led.leader_id).or_default().insert(partition, (topic.topic_id, position.offset));
-                }
+    /// Waits until every partition has a position, and returns the records that have arrived meanwhile.
+    ///
+    /// # Errors
+    /// Those of [`next`](Self::next), and if a partition has no position after `default.api.timeout.ms`.
+    pub async fn locate_all(&mut self) -> Result<Vec<ConsumerRecord>, ConsumerError> {
+        let patience = self.cluster.api_timeout();
+        let locating = async {
+            let mut records = Vec::new();
+            while self.partitions.values().any(|state| !matches!(state.start, Start::At(_))) {
+                records.extend(self.step().await?);
             }
-        }
-        self.readers
-            .retain(|leader, reader| by_leader.get(leader).is_some_and(|led| led.keys().eq(&reader.partitions)));
-        for (leader, partitions) in by_leader {
-            if !self.readers.contains_key(&leader)
-                && let Some(opening) = cluster.opening(leader)
-            {
-                self.readers_started += 1;
-                let id = ReaderId { leader, number: self.readers_started };
-                self.readers.insert(leader, Reader::start(id, opening, partitions, self.settings, self.sender.clone()));
-            }
-        }
-        let read: usize = self.readers.values().map(|reader| reader.partitions.len()).sum();
-        Ok(read == self.positions.len() && self.unlocated.is_empty())
-    }
-
-    /// Plans a lookup. The pause before it doubles as long as one follows the other.
-    fn look_up_soon(&mut self) {
-        if self.lookup_due.is_none() {
-            let Settings { backoff, backoff_max, .. } = self.settings;
-            let is_repeated = self.last_lookup.elapsed() < backoff_max;
-            self.backoff = if is_repeated { (self.backoff * 2).max(backoff).min(backoff_max) } else { backoff };
-            self.lookup_due = Some(Instant::now() + self.backoff);
-        }
+            Ok(records)
+        };
+        let late = |_| ClientError::TimedOut("Not all leaders have named the offsets of their partitions".to_owned());
+        timeout(patience, locating).await.map_err(late)?
     }
 
     /// Waits for the next records, which are of one partition. Outlasts any outage, and may be cancelled at any time.
     ///
     /// # Errors
     /// If a partition cannot be read, and that will not pass. A damaged batch is an error once the records before it were returned.
-    pub async fn next(&mut self, cluster: &mut Cluster) -> Result<Vec<ConsumerRecord>, ClientError> {
-        if self.positions.is_empty() && self.unlocated.is_empty() {
-            return std::future::pending().await;
-        }
+    pub async fn next(&mut self) -> Result<Vec<ConsumerRecord>, ConsumerError> {
         loop {
-            tokio::select! {
-                biased;
-                () = sleep_until(self.lookup_due.unwrap_or_else(Instant::now)), if self.lookup_due.is_some() => {
-                    self.locate(cluster).await?;
-                    let is_complete = self.start_readers(cluster).await?;
-                    (self.lookup_due, self.last_lookup) = (None, Instant::now());
-                    if !is_complete {
-                        self.look_up_soon();
-                    }
-                }
-                Some((id, answer)) = self.answers.recv() => {
-                    let records = self.accept(cluster, id, answer)?;
-                    if !records.is_empty() {
-                        return Ok(records);
-                    }
-                }
+            let records = self.step().await?;
+            if !records.is_empty() {
+                return Ok(records);
             }
         }
     }
 
-    fn accept(
-        &mut self,
-        cluster: &mut Cluster,
-        id: ReaderId,
-        answer: Answer,
-    ) -> Result<Vec<ConsumerRecord>, ClientError> {
-        // The successor of a reader reads the same records again.
-        let Some(reader) = self.readers.get_mut(&id.leader).filter(|reader| reader.id == id) else {
-            return Ok(Vec::new());
+    /// Takes the next metadata, or the next event of a task.
+    async fn step(&mut self) -> Result<Vec<ConsumerRecord>, ConsumerError> {
+        let lookup = async {
+            match &mut self.lookup {
+                Some((_, lookup)) => lookup.await,
+                None => std::future::pending().await,
+            }
         };
-        match answer {
-            Answer::Records(partition, records, next) => {
-                self.positions.insert(partition, next);
+        tokio::select! {
+            biased;
+            metadata = lookup => {
+                (self.lookup, self.last_lookup) = (None, Instant::now());
+                match metadata {
+                    Err(error) if error.is_temporary() => self.look_up_soon(),
+                    metadata => self.start_tasks(metadata?)?,
+                }
+                Ok(Vec::new())
+            }
+            Some((id, event)) = self.events.recv() => self.accept(id, event),
+        }
+    }
+
+    /// Asks for the metadata at this time, unless an earlier request is planned.
+    fn look_up_at(&mut self, due: Instant) {
+        if self.lookup.as_ref().is_some_and(|(planned, _)| *planned <= due) {
+            return;
+        }
+        let topics: BTreeSet<&String> = self.partitions.keys().map(|(topic, _)| topic).collect();
+        let (cluster, topics): (_, Vec<String>) = (self.cluster.clone(), topics.into_iter().cloned().collect());
+        let lookup = async move {
+            // A timer would round up to the next millisecond.
+            if due > Instant::now() {
+                tokio::time::sleep_until(due).await;
+            }
+            cluster.operation_within("fetch", Duration::ZERO).metadata(Some(&topics)).await
+        };
+        self.lookup = Some((due, Box::pin(lookup)));
+    }
+
+    /// Plans a lookup. The pause before it doubles as long as one follows the other.
+    fn look_up_soon(&mut self) {
+        let Settings { backoff, backoff_max, .. } = self.settings;
+        let now = Instant::now();
+        if self.lookup.as_ref().is_none_or(|(planned, _)| *planned > now + backoff_max) {
+            let is_repeated = self.last_lookup.elapsed() < backoff_max;
+            self.backoff = if is_repeated { (self.backoff * 2).max(backoff) } else { backoff }.min(backoff_max);
+            self.look_up_at(now + self.backoff);
+        }
+    }
+
+    /// Gives each partition that has a leader to the task for its broker.
+    fn start_tasks(&mut self, metadata: MetadataResponse) -> Result<(), ClientError> {
+        let by_broker = self.targets(metadata)?;
+        self.tasks.retain(|broker, task| by_broker.get(broker).is_some_and(|targets| task.reads(targets)));
+        for (broker, targets) in by_broker {
+            if !self.tasks.contains_key(&broker)
+                && let Some(opening) = self.cluster.opening(broker.0)
+            {
+                self.tasks_started += 1;
+                let id = TaskId { broker, number: self.tasks_started };
+                let task = FetchTask::start(id, opening, targets, self.settings.clone(), self.sender.clone());
+                self.tasks.insert(broker, task);
+            }
+        }
+        let is_read = |partition| self.tasks.values().any(|task| task.partitions.contains_key(partition));
+        let unread: Vec<&PartitionName> = self.partitions.keys().filter(|partition| !is_read(*partition)).collect();
+        if let Some((topic, index)) = unread.first() {
+            // An election is over before the pauses have grown so long.
+            if self.backoff >= self.settings.backoff_max {
+                let others = if unread.len() > 1 { format!(" and {} more", unread.len() - 1) } else { String::new() };
+                self.cluster.warn_once(format!("Waiting for a leader of partition {topic}-{index}{others}"));
+            }
+            self.look_up_soon();
+        } else if let Some(until) = self.partitions.values().filter_map(|state| Some(state.read_replica?.1)).min() {
+            self.look_up_at(until);
+        }
+        Ok(())
+    }
+
+    /// Notes the metadata, and returns the partitions that each broker can serve.
+    fn targets(&mut self, metadata: MetadataResponse) -> Result<BTreeMap<BrokerId, Targets>, ClientError> {
+        let (mut by_broker, now) = (BTreeMap::<BrokerId, Targets>::new(), Instant::now());
+        for topic in metadata.topics {
+            let name = topic.name.unwrap_or_default();
+            match ClientError::check_topic(topic.error_code, &name) {
+                Err(error) if error.is_transient() => continue,
+                checked => checked?,
+            }
+            let mut is_recreated = false;
+            for described in &topic.partitions {
+                let partition = (name.clone(), described.partition_index);
+                let Some(state) = self.partitions.get_mut(&partition) else { continue };
+                if !state.topic_id.is_zero() && !topic.topic_id.is_zero() && state.topic_id != topic.topic_id {
+                    // The old offset would skip records of the new topic.
+                    (*state, is_recreated) = (PartitionState::new(Start::Earliest), true);
+                }
+                state.topic_id = topic.topic_id;
+                if let Some(broker) = state.update(described, now) {
+                    let PartitionState { start, topic_id, leader_epoch, .. } = *state;
+                    by_broker.entry(broker).or_default().insert(partition, Target { start, topic_id, leader_epoch });
+                }
+            }
+            if is_recreated {
+                self.cluster.warn(&format!("Topic {name} was deleted and created again, reading it from its start"));
+            }
+        }
+        Ok(by_broker)
+    }
+
+    fn accept(&mut self, id: TaskId, event: Event) -> Result<Vec<ConsumerRecord>, ConsumerError> {
+        // The successor of a task reads the same records again.
+        let Some(task) = self.tasks.get_mut(&id.broker).filter(|task| task.id == id) else { return Ok(Vec::new()) };
+        match event {
+            Event::Records(partition, records, next) => {
+                if let Some(state) = self.partitions.get_mut(&partition) {
+                    state.start = Start::At(next);
+                }
                 return Ok(records);
             }
-            Answer::Refused(partition, error) => {
-                reader.partitions.remove(&partition);
+            Event::Stalled((topic, index), offset) => self.cluster.warn_once(format!(
+                "Broker {} sends no records of partition {topic}-{index} from offset {offset} on, although it has some. Its log may \
+                 be damaged",
+                id.broker
+            )),
+            Event::Dropped(partition, event) => {
+                task.partitions.remove(&partition);
                 self.look_up_soon();
-                match (error.code(), self.reset()) {
-                    (Some(ErrorCode::OffsetOutOfRange), Some(start)) => {
-                        let ((topic, index), offset) = (&partition, self.positions[&partition].offset);
-                        cluster.warn(&format!(
-                            "Offset {offset} is out of range for partition {topic}-{index}, following auto.offset.reset"
-                        ));
-                        self.seek(partition, start);
-                    }
-                    (code, _) if code == Some(ErrorCode::CorruptMessage) || !error.is_transient() => return Err(error),
-                    _ => {}
-                }
+                self.recover(partition, event)?;
             }
-            Answer::Lost(error) => {
-                self.readers.remove(&id.leader);
+            Event::Ended(error) => {
+                self.tasks.remove(&id.broker);
+                for state in self.partitions.values_mut() {
+                    state.read_replica.take_if(|(replica, _)| *replica == id.broker);
+                }
                 self.look_up_soon();
                 if !error.is_transient() {
-                    return Err(error);
+                    return Err(error.into());
                 }
-                cluster.warn_once(error.message());
+                self.cluster.warn_once(error.message());
             }
         }
         Ok(Vec::new())
     }
+
+    /// Decides where a partition that a task has dropped is read next.
+    fn recover(&mut self, partition: PartitionName, event: PartitionEvent) -> Result<(), ConsumerError> {
+        let reset = self.reset();
+        let Some(state) = self.partitions.get_mut(&partition) else { return Ok(()) };
+        let was_follower = state.read_replica.take().is_some();
+        let (topic, index) = &partition;
+        match (event, state.start) {
+            (PartitionEvent::Redirected(replica), _) => {
+                state.read_replica = Some((replica, Instant::now() + self.settings.read_replica_age));
+            }
+            (PartitionEvent::Diverged(end), Start::At(Position { offset, .. })) => {
+                if end.offset < offset {
+                    if reset.is_none() {
+                        return Err(ConsumerError::LogTruncation { partition, offset, end_offset: end.offset });
+                    }
+                    self.cluster.warn(&format!(
+                        "Truncation detected for partition {topic}-{index} at offset {offset}, resetting offset to {}: the records \
+                         that were read from there on are lost",
+                        end.offset
+                    ));
+                }
+                state.start = Start::At(Position { offset: end.offset.min(offset), ..end });
+            }
+            (PartitionEvent::Diverged(_), _) => {}
+            (PartitionEvent::Failed(error), start) => match (error.code(), start, reset) {
+                // Only the leader knows where the log ends.
+                (Some(ErrorCode::OffsetOutOfRange), _, _) if was_follower => {}
+                (Some(ErrorCode::OffsetOutOfRange), Start::At(Position { offset, .. }), Some(reset)) => {
+                    self.cluster.warn(&format!(
+                        "Offset {offset} is out of range for partition {topic}-{index}, following auto.offset.reset"
+                    ));
+                    state.start = reset;
+                }
+                (code, ..) if code == Some(ErrorCode::CorruptMessage) || !error.is_transient() => {
+                    return Err(error.into());
+                }
+                _ if self.backoff >= self.settings.backoff_max => {
+                    self.cluster.warn_once(format!("Partition {topic}-{index} cannot be read yet: {error}"));
+                }
+                _ => {}
+            },
+        }
+        Ok(())
+    }
 }
 
-/// Turns an error that a later attempt may not have into `None`.
-fn unless_temporary<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
-    match result {
-        Err(error) if error.is_temporary() => Ok(None),
-        other => other.map(Some),
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn metadata(leader_id: i32, leader_epoch: i32, isr: &[i32]) -> MetadataResponsePartition {
+        MetadataResponsePartition { leader_id, leader_epoch, isr_nodes: isr.to_vec(), ..Default::default() }
+    }
+
+    #[test]
+    fn metadata_of_a_broker_that_lags_is_not_followed() {
+        let (mut state, now) = (PartitionState::new(Start::Earliest), Instant::now());
+        assert_eq!(state.update(&metadata(2, 5, &[2]), now), Some(BrokerId(2)));
+        assert_eq!(state.update(&metadata(1, 4, &[1, 2]), now), None);
+        assert_eq!(state.update(&metadata(1, 6, &[1, 2]), now), Some(BrokerId(1)));
+    }
+
+    #[test]
+    fn follower_is_read_until_it_expires_or_leaves_the_in_sync_replicas() {
+        let now = Instant::now();
+        let until = now + Duration::from_secs(1);
+        for (isr, time, broker) in [(&[1, 2][..], now, 2), (&[1], now, 1), (&[1, 2], until, 1)] {
+            let mut state =
+                PartitionState { read_replica: Some((BrokerId(2), until)), ..PartitionState::new(Start::Earliest) };
+            assert_eq!(state.update(&metadata(1, 0, isr), time), Some(BrokerId(broker)));
+        }
     }
 }

@@ -6,6 +6,7 @@
 
 pub mod admin;
 mod bearer;
+mod catalog;
 mod cluster;
 mod connection;
 mod consumer;
@@ -28,6 +29,7 @@ mod tests;
 mod tls_properties;
 
 pub use admin::Admin;
+pub use catalog::ClientKind;
 pub use cluster::{Cluster, CoordinatorKind, Endpoint, Node, Route};
 pub use connection::Connection;
 pub use consumer::{Consumer, ConsumerError, ReadOutcome, Sink, Subscription};
@@ -36,7 +38,6 @@ pub use dohle_security::scram::ScramHash;
 pub use errors::{ClientError, exception_name, exception_of};
 pub use fetcher::{ConsumerRecord, Fetcher, PartitionName, Position, Start};
 pub use leaders::by_topic;
-pub use membership::Membership;
 pub use periods::duration_ms;
 pub use producer::{Delivery, Producer, ProducerRecord};
 pub use properties::{Properties, PropertyError};

@@ -3,19 +3,21 @@
 mod assignors;
 mod classic;
 mod consumer;
+mod embedded;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use dohle_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use dohle_protocol::messages::{OffsetCommitRequest, OffsetFetchRequest};
+use dohle_protocol::{ErrorCode, Request};
 
 use crate::cluster::{Cluster, CoordinatorKind};
 use crate::connection::Connection;
 use crate::errors::ClientError;
-use crate::fetcher::{PartitionName, Position};
+use crate::fetcher::{PartitionName, Position, epoch_field, known_epoch};
+use crate::leaders::by_topic;
 use crate::properties::{Properties, PropertyError};
 use assignors::Assignor;
 use consumer::Assignment;
@@ -28,9 +30,11 @@ const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A member of a group.
 #[derive(Debug)]
-pub struct Membership {
+pub(crate) struct Membership {
+    cluster: Cluster,
     group: String,
     instance: Option<String>,
+    rack: Option<String>,
     session_timeout: Duration,
     rebalance_timeout: Duration,
     member_id: String,
@@ -41,17 +45,21 @@ pub struct Membership {
     assignment: Option<Assignment>,
     /// Those that the member offers in the classic protocol, the preferred one first.
     assignors: Vec<Assignor>,
-    /// Whether the group has expelled the member since it last joined.
+    /// The partitions of the last assignment that the consumer has applied, and its generation.
+    owned: (BTreeSet<PartitionName>, i32),
+    /// Whether the member has left or was expelled, and has not joined again.
     is_expelled: bool,
+    /// Whether that has happened since the consumer last applied an assignment.
+    has_lost_partitions: bool,
     coordinator: Option<Connection>,
 }
 
 impl Membership {
-    /// Reads the settings of the Java consumer that have an effect. `report` receives a line for each unknown assignor.
+    /// Reads the properties of the Java consumer that concern its group.
     ///
     /// # Errors
     /// If one is invalid or not supported.
-    pub fn new(group: &str, properties: &Properties, report: fn(&str)) -> Result<Self, PropertyError> {
+    pub(crate) fn new(cluster: Cluster, group: &str, properties: &Properties) -> Result<Self, PropertyError> {
         let protocol = properties.get("group.protocol").unwrap_or("classic");
         let (assignment, foreign): (_, &[&str]) = match protocol.to_ascii_lowercase().as_str() {
             "classic" => (None, &["group.remote.assignor"]),
@@ -70,35 +78,47 @@ impl Membership {
         }
         Ok(Self {
             group: group.to_owned(),
-            instance: properties.get("group.instance.id").map(str::to_owned),
+            instance: properties.text("group.instance.id").map(str::to_owned),
+            rack: properties.text("client.rack").map(str::to_owned),
             session_timeout: properties.milliseconds("session.timeout.ms", 45_000)?,
             rebalance_timeout: properties.milliseconds("max.poll.interval.ms", 300_000)?,
             member_id: String::new(),
             generation: -1,
             heartbeat_interval: properties.milliseconds("heartbeat.interval.ms", 3000)?,
             assignment,
-            assignors: Assignor::list(properties, report),
+            assignors: Assignor::list(properties, |text| cluster.warn(text)),
+            owned: (BTreeSet::new(), -1),
             is_expelled: false,
+            has_lost_partitions: false,
             coordinator: None,
+            cluster,
         })
     }
 
-    async fn coordinator(&mut self, cluster: &mut Cluster) -> Result<&mut Connection, ClientError> {
-        if self.coordinator.is_none() {
-            let route = cluster.coordinator(CoordinatorKind::Group, &self.group).await?;
-            self.coordinator = Some(cluster.open(route).await?);
+    /// Takes the connection to the coordinator. A call that is cancelled thus closes it, and no later request waits behind that call.
+    async fn take_connection(&mut self) -> Result<Connection, ClientError> {
+        match self.coordinator.take().filter(|connection| !connection.has_ended()) {
+            Some(connection) => Ok(connection),
+            None => self.cluster.open(self.cluster.coordinator(CoordinatorKind::Group, &self.group).await?).await,
         }
-        Ok(self.coordinator.as_mut().expect("it was just opened"))
+    }
+
+    /// Sends a request to the coordinator, in a version not above the given one.
+    async fn call<Q: Request>(&mut self, version: i16, request: &Q) -> Result<Q::Response, ClientError> {
+        let mut connection = self.take_connection().await?;
+        let response = connection.call_at_most(version, request).await?;
+        self.coordinator = Some(connection);
+        Ok(response)
     }
 
     /// Notes an error of the coordinator. Returns it if trying again is useless.
-    async fn recover(&mut self, cluster: &mut Cluster, error: ClientError) -> Result<(), ClientError> {
+    async fn recover(&mut self, error: ClientError) -> Result<(), ClientError> {
         if error.is_transient() {
             self.coordinator = None;
         } else if !self.is_outdated(&error) {
             return Err(error);
         }
-        cluster.wait_after(&error).await
+        self.cluster.wait_after(&error).await
     }
 
     /// Whether an error means that the member must join again. Forgets the state that the group no longer accepts.
@@ -113,50 +133,50 @@ impl Membership {
             (Some(ErrorCode::RebalanceInProgress), _) => return true,
             _ => return false,
         }
-        self.is_expelled = true;
+        (self.is_expelled, self.has_lost_partitions) = (true, true);
         true
     }
 
-    /// Joins the group, or takes part in its next rebalance, and returns the partitions that this member reads, and whether its
-    /// positions in those that it had before still count.
+    /// Joins the group, or takes part in its next rebalance, and returns the partitions of this member. Returns `None` if the
+    /// member has lost the partitions that it was [reading meanwhile](Self::reads_while_joining).
     ///
     /// # Errors
     /// If the group refuses the member for good, or the coordinator does not answer in time.
-    pub async fn join(
-        &mut self,
-        cluster: &mut Cluster,
-        topics: &[String],
-    ) -> Result<(BTreeSet<PartitionName>, bool), ClientError> {
-        let kept = self.keeps_partitions();
-        loop {
-            cluster.begin("joinGroup");
-            let joined = if self.assignment.is_some() {
-                self.take_assignment(cluster, topics).await
-            } else {
-                self.classic_join(cluster, topics).await
+    pub(crate) async fn join(&mut self, topics: &[String]) -> Result<Option<BTreeSet<PartitionName>>, ClientError> {
+        let was_reading = self.reads_while_joining();
+        while self.reads_while_joining() == was_reading {
+            self.cluster.begin("joinGroup");
+            let joined = match self.assignment {
+                Some(_) => self.take_assignment(topics).await,
+                None => self.classic_join(topics).await,
             };
             match joined {
-                Ok(assigned) => return Ok((assigned, !std::mem::take(&mut self.is_expelled) && kept)),
+                Ok(assigned) => {
+                    self.is_expelled = false;
+                    return Ok(Some(assigned));
+                }
                 Err(error) if error.code() == Some(ErrorCode::MemberIdRequired) => {}
-                Err(error) => self.recover(cluster, error).await?,
+                Err(error) => self.recover(error).await?,
             }
         }
+        Ok(None)
+    }
+
+    /// Notes that the consumer now reads the partitions that [`join`](Self::join) has returned, and no others.
+    pub(crate) fn own(&mut self, partitions: BTreeSet<PartitionName>) {
+        (self.owned, self.has_lost_partitions) = ((partitions, self.generation), self.is_expelled);
     }
 
     /// Tells the coordinator that this member is alive. Returns whether it must join again.
     ///
     /// # Errors
     /// If the group has expelled the member for good.
-    pub async fn heartbeat(&mut self, cluster: &mut Cluster) -> Result<bool, ClientError> {
-        if self.is_expelled {
-            return Ok(true);
-        }
-        // One attempt, so that records are read while the coordinator is away.
-        cluster.begin_within("heartbeat", Duration::ZERO);
-        let beaten = if self.assignment.is_some() {
-            self.report_assignment(cluster).await
-        } else {
-            self.classic_heartbeat(cluster).await.map(|()| false)
+    pub(crate) async fn heartbeat(&mut self) -> Result<bool, ClientError> {
+        // The next heartbeat is the next attempt.
+        self.cluster.begin_within("heartbeat", Duration::ZERO);
+        let beaten = match self.assignment {
+            Some(_) => self.report_assignment().await,
+            None => self.classic_heartbeat().await.map(|()| false),
         };
         match beaten {
             Err(error) if self.is_outdated(&error) => Ok(true),
@@ -169,46 +189,68 @@ impl Membership {
     }
 
     /// The time between heartbeats. With `group.protocol=consumer`, the coordinator sets it.
-    #[must_use]
-    pub fn heartbeat_interval(&self) -> Duration {
+    pub(crate) fn heartbeat_interval(&self) -> Duration {
         if self.coordinator.is_some() { self.heartbeat_interval } else { self.heartbeat_interval.min(SEARCH_INTERVAL) }
     }
 
-    /// Whether no other member can have read this member's partitions since it last joined, so that its positions still count.
-    #[must_use]
-    pub fn keeps_partitions(&self) -> bool {
-        self.assignment.is_some() && self.generation > 0 && !self.is_expelled
+    /// The time by which a heartbeat may be late without danger to the session.
+    pub(crate) fn pause_max(&self) -> Duration {
+        self.session_timeout / 3
+    }
+
+    /// The value of `max.poll.interval.ms`.
+    pub(crate) fn poll_interval_max(&self) -> Duration {
+        self.rebalance_timeout
+    }
+
+    pub(crate) fn is_expelled(&self) -> bool {
+        self.is_expelled
+    }
+
+    /// Whether other members may have read this member's partitions, because it was not in the group for a while.
+    pub(crate) fn has_lost_partitions(&self) -> bool {
+        self.has_lost_partitions
+    }
+
+    /// Whether the member's partitions stay with it during a rebalance, so that its positions still count afterwards.
+    pub(crate) fn keeps_partitions(&self) -> bool {
+        self.assignment.is_some() && !self.has_lost_partitions || self.reads_while_joining()
+    }
+
+    /// Whether the member follows the cooperative protocol (KIP-429), and may read its partitions while the group rebalances. As in
+    /// Java, all its assignors must support that.
+    pub(crate) fn reads_while_joining(&self) -> bool {
+        let is_cooperative = self.assignors.iter().all(|assignor| *assignor == Assignor::CooperativeSticky);
+        self.assignment.is_none() && is_cooperative && !self.has_lost_partitions
+    }
+
+    /// Whether an assignment takes partitions from a cooperative member, which must then join again to pass them on.
+    pub(crate) fn must_revoke(&self, assigned: &BTreeSet<PartitionName>) -> bool {
+        self.reads_while_joining() && !self.owned.0.is_subset(assigned)
     }
 
     /// The committed offsets of partitions. Those without one are missing.
     ///
     /// # Errors
     /// If the coordinator refuses or does not answer in time.
-    pub async fn committed(
+    pub(crate) async fn committed(
         &mut self,
-        cluster: &mut Cluster,
         partitions: &BTreeSet<PartitionName>,
     ) -> Result<BTreeMap<PartitionName, Position>, ClientError> {
-        let mut topics: Vec<OffsetFetchRequestTopic> = Vec::new();
-        for (name, index) in partitions {
-            match topics.last_mut().filter(|last| last.name == *name) {
-                Some(last) => last.partition_indexes.push(*index),
-                None => topics.push(OffsetFetchRequestTopic { name: name.clone(), partition_indexes: vec![*index] }),
-            }
+        if partitions.is_empty() {
+            return Ok(BTreeMap::new());
         }
+        let topics =
+            by_topic(partitions).map(|(name, partition_indexes)| OffsetFetchRequestTopic { name, partition_indexes });
         let request = OffsetFetchRequest {
             group_id: self.group.clone(),
-            topics: Some(topics),
+            topics: Some(topics.collect()),
             require_stable: true,
             ..Default::default()
         };
-        cluster.begin("offsetFetch");
+        self.cluster.begin("offsetFetch");
         loop {
-            let fetched = match self.coordinator(cluster).await {
-                Ok(connection) => connection.call_at_most(OFFSETS_VERSION_MAX, &request).await,
-                Err(error) => Err(error),
-            };
-            let found = fetched.and_then(|fetched| {
+            let found = self.call(OFFSETS_VERSION_MAX, &request).await.and_then(|fetched| {
                 ClientError::check(fetched.error_code, None)?;
                 let mut committed = BTreeMap::new();
                 for topic in fetched.topics {
@@ -216,7 +258,8 @@ impl Membership {
                         ClientError::check(partition.error_code, None)?;
                         if partition.committed_offset >= 0 {
                             let name = (topic.name.clone(), partition.partition_index);
-                            let (offset, leader_epoch) = (partition.committed_offset, partition.committed_leader_epoch);
+                            let (offset, leader_epoch) =
+                                (partition.committed_offset, known_epoch(partition.committed_leader_epoch));
                             committed.insert(name, Position { offset, leader_epoch });
                         }
                     }
@@ -225,7 +268,7 @@ impl Membership {
             });
             match found {
                 Ok(committed) => return Ok(committed),
-                Err(error) => self.recover(cluster, error).await?,
+                Err(error) => self.recover(error).await?,
             }
         }
     }
@@ -234,21 +277,25 @@ impl Membership {
     ///
     /// # Errors
     /// If the coordinator refuses, for example because the group is rebalancing.
-    pub async fn commit(
+    pub(crate) async fn commit(
         &mut self,
-        cluster: &mut Cluster,
         positions: &BTreeMap<PartitionName, Position>,
         patience: Duration,
     ) -> Result<(), ClientError> {
         if positions.is_empty() {
             return Ok(());
         }
+        // A group without members would accept the offsets, and those of a successor might be overwritten.
+        if self.has_lost_partitions {
+            let reason = "the consumer is no longer part of its group";
+            return Err(ClientError::refused(ErrorCode::UnknownMemberId.code(), Some(reason)));
+        }
         let mut topics: Vec<OffsetCommitRequestTopic> = Vec::new();
         for ((name, index), position) in positions {
             let partition = OffsetCommitRequestPartition {
                 partition_index: *index,
                 committed_offset: position.offset,
-                committed_leader_epoch: position.leader_epoch,
+                committed_leader_epoch: epoch_field(position.leader_epoch),
                 committed_metadata: Some(String::new()),
             };
             match topics.last_mut().filter(|last| last.name == *name) {
@@ -268,36 +315,30 @@ impl Membership {
             retention_time_ms: -1,
             topics,
         };
-        cluster.begin_within("offsetCommit", patience);
+        self.cluster.begin_within("offsetCommit", patience);
         loop {
-            let answered = async { self.coordinator(cluster).await?.call_at_most(COMMIT_VERSION_MAX, &request).await };
-            let committed = answered.await.and_then(|committed| {
+            let committed = self.call(COMMIT_VERSION_MAX, &request).await.and_then(|committed| {
                 let mut partitions = committed.topics.iter().flat_map(|topic| &topic.partitions);
                 partitions.try_for_each(|partition| ClientError::check(partition.error_code, None))
             });
             match committed {
                 // A topic that was deleted does not come back by waiting.
                 Err(error) if error.is_transient() && error.code() != Some(ErrorCode::UnknownTopicOrPartition) => {
-                    self.recover(cluster, error).await?;
+                    self.recover(error).await?;
                 }
                 other => return other,
             }
         }
     }
 
-    /// Drops the connection, on which a request that was abandoned may still await its response.
-    pub fn disconnect(&mut self) {
-        self.coordinator = None;
-    }
-
-    /// Leaves the group, so that the others need not wait for the session to end. A static member keeps its partitions.
-    pub async fn leave(&mut self, cluster: &mut Cluster) {
-        cluster.begin_within("leaveGroup", Duration::ZERO);
+    /// Leaves the group, so that the others need not wait for the session to end. A static member keeps its partitions until then.
+    pub(crate) async fn leave(&mut self) {
+        self.cluster.begin_within("leaveGroup", Duration::ZERO);
+        (self.is_expelled, self.has_lost_partitions) = (true, true);
         // The session ends by itself otherwise.
-        let _ = if self.assignment.is_some() {
-            self.give_up_assignment(cluster).await
-        } else {
-            self.classic_leave(cluster).await
+        let _ = match self.assignment {
+            Some(_) => self.give_up_assignment().await,
+            None => self.classic_leave().await,
         };
     }
 }

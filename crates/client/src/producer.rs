@@ -1,36 +1,40 @@
 //! Sends records to one topic, in batches. An idempotent producer writes each once and in order.
 //!
-//! Records wait in batches for their partition. `pipeline` keeps several requests under way to each leader. After an error,
-//! `repetition` sends the failed batches one at a time before any later one leaves. Nothing runs in the background: the producer
-//! works while its caller awaits [`Producer::advance`] or [`Producer::flush`].
+//! Records wait in batches for their `partition`, which also decides about retries. `sender` keeps several requests under way to each
+//! leader. Nothing runs in the background: the producer works while its caller awaits [`Producer::advance`] or [`Producer::flush`].
 
 mod key_hash;
-mod pipeline;
-mod repetition;
+mod partition;
+mod sender;
 mod settings;
 mod transaction;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_model::Uuid;
+use dohle_model::{BrokerId, PartitionIndex, ProducerEpoch, ProducerId, Uuid};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
-use dohle_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, MetadataRequest};
+use dohle_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, MetadataRequest, MetadataResponse};
+use dohle_protocol::record_batch::BatchHeader;
 use dohle_seams::RandomnessExt;
 use dohle_seams::live::LiveRandomness;
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::cluster::{Cluster, CoordinatorKind, Route};
+use crate::catalog::ClientKind;
+use crate::cluster::{Cluster, CoordinatorKind, Node, Route};
 use crate::errors::ClientError;
+use crate::leaders::no_leader;
 use crate::properties::{Properties, PropertyError};
 use key_hash::murmur2;
-use pipeline::Link;
-use settings::{IGNORED, Partitioner, Settings};
+use partition::{Partition, ProducerIdAndEpoch};
+use sender::Channel;
+use settings::{Partitioner, Settings};
 
-/// The longest time for which records wait while old metadata is renewed.
-const REFRESH_MAX: Duration = Duration::from_secs(1);
+/// The most that the length, attributes, timestamp and offset of a record take.
+const RECORD_OVERHEAD_BYTES_MAX: usize = 21;
 
 /// A record to be sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -46,10 +50,21 @@ pub struct ProducerRecord {
 }
 
 impl ProducerRecord {
+    /// An estimate of its size in a batch.
     fn size_bytes(&self) -> usize {
         let of = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
         let headers: usize = self.headers.iter().map(|(name, value)| name.len() + of(value) + 10).sum();
         of(&self.key) + of(&self.value) + headers + 10
+    }
+
+    /// The largest size of a batch with only this record. The Java producer compares the same figure with its limits.
+    fn serialized_bytes(&self) -> usize {
+        let varint = |number: usize| (2 * number).max(1).ilog2() as usize / 7 + 1;
+        let sized = |size: usize| varint(size) + size;
+        let of = |bytes: &Option<Bytes>| sized(bytes.as_ref().map_or(0, Bytes::len));
+        let headers: usize = self.headers.iter().map(|(name, value)| sized(name.len()) + of(value)).sum();
+        let fields = of(&self.key) + of(&self.value) + varint(self.headers.len()) + headers;
+        BatchHeader::SIZE_BYTES + RECORD_OVERHEAD_BYTES_MAX + fields
     }
 }
 
@@ -62,208 +77,182 @@ pub struct Delivery {
     pub outcome: Result<(), ClientError>,
 }
 
-/// A producer's id and epoch.
-type Identity = (i64, i16);
-
-#[derive(Debug)]
-struct Batch {
-    partition: i32,
-    records: Vec<ProducerRecord>,
-    size_bytes: usize,
-    created: Instant,
-    /// The identity and the first sequence number, from the first attempt on. A repetition must have the same.
-    stamp: Option<(Identity, i32)>,
-}
-
-#[derive(Debug, Default)]
-struct Partition {
-    leader: i32,
-    next_sequence: i32,
-    /// Only the last one takes more records.
-    waiting: VecDeque<Batch>,
-    /// A broker accepts any sequence number from a producer that it does not know, so the second batch must not overtake the first.
-    awaits_first_answer: bool,
-    is_in_transaction: bool,
-}
-
 /// A producer for one topic.
-#[derive(Debug)]
 pub struct Producer {
     cluster: Cluster,
     topic: String,
     topic_id: Uuid,
     settings: Settings,
     /// `None` unless the producer is idempotent.
-    identity: Option<Identity>,
+    producer: Option<ProducerIdAndEpoch>,
     transactional_id: Option<String>,
-    /// The connection to each leader.
-    links: BTreeMap<i32, Link>,
+    channels: BTreeMap<BrokerId, Channel>,
     /// The size of all records without an outcome.
     buffered_bytes: usize,
-    /// Batches to be sent again, in the order of their first attempts.
-    failed: VecDeque<(Batch, ClientError)>,
     delivered: Vec<Delivery>,
-    partitions: BTreeMap<i32, Partition>,
+    partitions: BTreeMap<PartitionIndex, Partition>,
+    /// The number of partitions in the last metadata. A topic that was created again may have fewer than before.
+    partition_count: i32,
     /// Receives records without a key until its batch is full or sent.
-    current: i32,
-    /// When the partitions were last asked for.
+    current: PartitionIndex,
+    /// The request for metadata that is under way.
+    lookup: Option<BoxFuture<'static, Result<MetadataResponse, ClientError>>>,
+    /// When the last one has ended.
     refreshed: Instant,
+    /// When the next one begins because a leader is missing, and the pause before it.
+    retry_due: Option<Instant>,
+    backoff: Duration,
 }
 
 impl Producer {
-    /// Prepares to send records to a topic. Brokers create it if they are configured to.
+    /// Prepares to send records to a topic. Brokers create it if they are configured to. `report` receives warnings.
     ///
     /// # Errors
     /// If a property is invalid or not supported.
-    pub fn new(cluster: Cluster, topic: &str, properties: &Properties) -> Result<Self, PropertyError> {
-        cluster.warn_of_ignored(properties, &IGNORED);
+    pub fn new(properties: &Properties, client_id: &str, topic: &str, report: fn(&str)) -> Result<Self, PropertyError> {
         Ok(Self {
-            cluster,
+            cluster: Cluster::of_kind(ClientKind::Producer, properties, client_id, report)?,
             topic: topic.to_owned(),
             topic_id: Uuid::ZERO,
-            settings: Settings::of(properties)?,
-            identity: None,
+            settings: Settings::of(properties, report)?,
+            producer: None,
             transactional_id: properties.get("transactional.id").map(str::to_owned),
-            links: BTreeMap::new(),
+            channels: BTreeMap::new(),
             buffered_bytes: 0,
-            failed: VecDeque::new(),
             delivered: Vec::new(),
             partitions: BTreeMap::new(),
-            current: 0,
+            partition_count: 0,
+            current: PartitionIndex(0),
+            lookup: None,
             refreshed: Instant::now(),
+            retry_due: None,
+            backoff: Duration::ZERO,
         })
     }
 
-    /// Finds the topic, and waits until it has partitions with leaders.
+    /// Finds the topic, and waits until it has partitions.
     ///
     /// # Errors
     /// If the topic's name is invalid, it does not exist and is not created, or no broker answers within `max.block.ms`.
     pub async fn connect(&mut self) -> Result<(), ClientError> {
-        self.cluster.begin_within("metadata", self.settings.max_block);
-        loop {
-            match self.find_leaders().await {
-                Ok(()) => break,
-                Err(error) if error.is_transient() => {
-                    if self.cluster.wait_after(&error).await.is_err() {
-                        return Err(ClientError::TimedOut(format!(
-                            "Topic {} not present in metadata: {error}",
-                            self.topic
-                        )));
-                    }
-                }
-                Err(error) => return Err(error),
+        let cluster = self.cluster.operation_within("metadata", self.settings.max_block);
+        while let Err(error) = fetch_metadata(cluster.clone(), self.topic.clone()).await.and_then(|it| self.update(it))
+        {
+            if !error.is_transient() {
+                return Err(error);
             }
+            let late = |_| ClientError::TimedOut(format!("Topic {} not present in metadata: {error}", self.topic));
+            cluster.wait_after(&error).await.map_err(late)?;
         }
+        self.refreshed = Instant::now();
         if self.settings.partitioner != Partitioner::RoundRobin {
             // Otherwise producers that send one batch each would all fill the same partition.
-            self.current = i32::try_from(LiveRandomness.below(self.partitions.len() as u64)).unwrap_or(0);
+            let index = LiveRandomness.below(self.partition_count.unsigned_abs().into());
+            self.current = PartitionIndex(i32::try_from(index).unwrap_or(0));
         }
-        if self.settings.is_idempotent && self.identity.is_none() {
-            self.identify().await?;
+        if self.settings.is_idempotent && self.producer.is_none() {
+            self.producer = Some(self.init_producer_id(cluster).await?);
         }
         Ok(())
     }
 
-    /// Looks for new partitions and leaders if `metadata.max.age.ms` has passed. Call it before [`add`](Self::add) after a pause.
-    pub async fn refresh(&mut self) {
-        // A batch for a new leader could overtake one that is under way to the old one.
-        if self.refreshed.elapsed() >= self.settings.metadata_max_age && !self.awaits_answers() {
-            self.cluster.begin_within("metadata", REFRESH_MAX);
-            // The old metadata serves until a batch fails, which reports the cause.
-            let _ = self.find_leaders().await;
+    /// Takes the partitions and their leaders from metadata.
+    fn update(&mut self, metadata: MetadataResponse) -> Result<(), ClientError> {
+        for broker in metadata.brokers {
+            self.cluster.remember(Node::new(broker.node_id, broker.host, broker.port, broker.rack));
         }
-    }
-
-    async fn find_leaders(&mut self) -> Result<(), ClientError> {
-        self.refreshed = Instant::now();
-        let asked = MetadataRequestTopic { name: Some(self.topic.clone()), ..Default::default() };
-        let request =
-            MetadataRequest { topics: Some(vec![asked]), allow_auto_topic_creation: true, ..Default::default() };
-        let metadata = self.cluster.call(Route::Any, &request).await?;
         let Some(topic) = metadata.topics.into_iter().next() else {
             return Err(ClientError::refused(ErrorCode::UnknownTopicOrPartition.code(), None));
         };
         ClientError::check_topic(topic.error_code, &self.topic)?;
-        self.topic_id = topic.topic_id;
-        for partition in topic.partitions {
-            self.partitions.entry(partition.partition_index).or_default().leader = partition.leader_id;
+        if topic.partitions.is_empty() {
+            return Err(no_leader());
         }
-        if self.partitions.is_empty() {
-            return Err(ClientError::refused(ErrorCode::LeaderNotAvailable.code(), None));
+        self.topic_id = topic.topic_id;
+        self.partition_count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+        self.partitions.values_mut().for_each(|partition| partition.leader = None);
+        for described in topic.partitions {
+            let partition = self.partition(PartitionIndex(described.partition_index));
+            match described.leader_id {
+                leader @ 0.. => partition.leader = Some(BrokerId(leader)),
+                _ => partition.last_error = Some(no_leader()),
+            }
         }
         Ok(())
     }
 
-    /// Gets an identity, with which brokers recognize repeated batches. Sequences begin anew.
-    async fn identify(&mut self) -> Result<(), ClientError> {
+    fn partition(&mut self, index: PartitionIndex) -> &mut Partition {
+        self.partitions.entry(index).or_default()
+    }
+
+    /// Gets a producer id, with which brokers recognize retries.
+    fn init_producer_id(
+        &self,
+        cluster: Cluster,
+    ) -> impl Future<Output = Result<ProducerIdAndEpoch, ClientError>> + use<> {
         let request = InitProducerIdRequest {
             transactional_id: self.transactional_id.clone(),
             transaction_timeout_ms: self.settings.transaction_timeout_ms,
             ..Default::default()
         };
-        let check = |answer: &InitProducerIdResponse| ClientError::check(answer.error_code, None);
-        let answer = match &self.transactional_id {
-            Some(id) => {
-                self.cluster.ask_coordinator((CoordinatorKind::Transaction, id), i16::MAX, &request, check).await?.1
-            }
-            None => self.cluster.ask(Route::Any, &request, check).await?,
-        };
-        self.identity = Some((answer.producer_id, answer.producer_epoch));
-        self.partitions.values_mut().for_each(|partition| partition.next_sequence = 0);
-        Ok(())
+        async move {
+            let check = |answer: &InitProducerIdResponse| ClientError::check(answer.error_code, None);
+            let answer = match &request.transactional_id {
+                Some(id) => {
+                    cluster.ask_coordinator((CoordinatorKind::Transaction, id), i16::MAX, &request, check).await?.1
+                }
+                None => cluster.ask(Route::Any, &request, check).await?,
+            };
+            Ok((ProducerId(answer.producer_id), ProducerEpoch(answer.producer_epoch)))
+        }
     }
 
-    /// Adds a record to a batch of its partition. Returns whether a batch has become full, and should be sent.
+    /// Adds a record to a batch of its partition. Returns whether [`advance`](Self::advance) should be called now: a batch has become
+    /// full, or the record is too large and has its outcome already.
     ///
     /// # Panics
     /// Before [`connect`](Self::connect) has succeeded.
     pub fn add(&mut self, record: ProducerRecord) -> bool {
         assert!(!self.partitions.is_empty(), "the producer is connected");
+        if let Err(error) = self.settings.check_size(record.serialized_bytes()) {
+            self.delivered.push(Delivery { records: vec![record], outcome: Err(error) });
+            return true;
+        }
         let (size_bytes, batch_bytes) = (record.size_bytes(), self.settings.batch_bytes);
         let index = self.choose_partition(record.key.as_deref());
         self.buffered_bytes += size_bytes;
-        let waiting = &mut self.partitions.entry(index).or_default().waiting;
-        let overflows = waiting.back().is_some_and(|last| last.size_bytes + size_bytes > batch_bytes);
-        let was_open = waiting.back().is_some_and(|last| last.size_bytes < batch_bytes);
-        if overflows || waiting.is_empty() {
-            let created = Instant::now();
-            waiting.push_back(Batch { partition: index, records: Vec::new(), size_bytes: 0, created, stamp: None });
-        }
-        let batch = waiting.back_mut().expect("there is one now");
-        batch.size_bytes += size_bytes;
-        batch.records.push(record);
-        let is_full = overflows && was_open || batch.size_bytes >= batch_bytes;
+        let is_full = self.partition(index).add(index, record, size_bytes, batch_bytes);
         if is_full {
             self.pass_on(index);
         }
         is_full
     }
 
-    fn choose_partition(&mut self, key: Option<&[u8]>) -> i32 {
+    fn choose_partition(&mut self, key: Option<&[u8]>) -> PartitionIndex {
         if let (Partitioner::ByKey, Some(key)) = (self.settings.partitioner, key) {
-            let count = u32::try_from(self.partitions.len()).unwrap_or(1);
-            return i32::try_from((murmur2(key) & 0x7fff_ffff) % count).unwrap_or(0);
+            return PartitionIndex((murmur2(key) & 0x7fff_ffff).cast_signed() % self.partition_count);
         }
-        if self.partitions.get(&self.current).is_none_or(|partition| partition.leader < 0) {
-            self.current = self.next_with_leader();
+        if !self.partitions.get(&self.current).is_some_and(Partition::is_available) {
+            self.current = self.next_available();
         }
         let index = self.current;
         if self.settings.partitioner == Partitioner::RoundRobin {
-            self.current = self.next_with_leader();
+            self.current = self.next_available();
         }
         index
     }
 
     /// Lets the next partition receive the records without a key, so that all get their share.
-    fn pass_on(&mut self, index: i32) {
+    fn pass_on(&mut self, index: PartitionIndex) {
         if index == self.current && self.settings.partitioner != Partitioner::RoundRobin {
-            self.current = self.next_with_leader();
+            self.current = self.next_available();
         }
     }
 
-    fn next_with_leader(&self) -> i32 {
-        let mut later = self.partitions.range(self.current + 1..).chain(&self.partitions);
-        later.find(|(_, partition)| partition.leader >= 0).map_or(self.current, |(next, _)| *next)
+    fn next_available(&self) -> PartitionIndex {
+        let mut later = self.partitions.range(PartitionIndex(self.current.0 + 1)..).chain(&self.partitions);
+        let next = later.find(|(_, partition)| partition.is_available());
+        next.map_or(PartitionIndex(self.current.0 % self.partition_count), |(next, _)| *next)
     }
 
     /// Whether the records without an outcome take `buffer.memory`. The caller should wait for some before it adds more.
@@ -272,10 +261,10 @@ impl Producer {
         self.buffered_bytes >= self.settings.buffer_bytes.max(1)
     }
 
-    /// Whether all records have their outcome.
+    /// Whether the caller has received the outcomes of all records.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.buffered_bytes == 0
+        self.buffered_bytes == 0 && self.delivered.is_empty()
     }
 
     /// Sends everything that waits, and returns the outcomes of all records.
@@ -286,24 +275,11 @@ impl Producer {
         }
         delivered
     }
-
-    /// Gives a batch the next sequence numbers of its partition.
-    fn stamp(&mut self, batch: &mut Batch) {
-        let Some(identity) = self.identity else { return };
-        let partition = self.partitions.entry(batch.partition).or_default();
-        batch.stamp = Some((identity, partition.next_sequence));
-        partition.awaits_first_answer = partition.next_sequence == 0;
-        partition.next_sequence = sequence_after(partition.next_sequence, batch.records.len());
-    }
-
-    fn complete(&mut self, batch: Batch, outcome: Result<(), ClientError>) {
-        self.buffered_bytes -= batch.size_bytes;
-        self.partitions.entry(batch.partition).or_default().awaits_first_answer = false;
-        self.delivered.push(Delivery { records: batch.records, outcome });
-    }
 }
 
-/// Sequence numbers begin again at 0 after the largest.
-fn sequence_after(first: i32, count: usize) -> i32 {
-    first.wrapping_add(i32::try_from(count).unwrap_or(i32::MAX)) & i32::MAX
+/// Asks for the metadata of a topic, which brokers may create for it.
+async fn fetch_metadata(cluster: Cluster, topic: String) -> Result<MetadataResponse, ClientError> {
+    let asked = MetadataRequestTopic { name: Some(topic), ..Default::default() };
+    let request = MetadataRequest { topics: Some(vec![asked]), allow_auto_topic_creation: true, ..Default::default() };
+    cluster.call(Route::Any, &request).await
 }

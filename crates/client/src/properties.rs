@@ -25,6 +25,9 @@ pub enum PropertyError {
         /// The problem.
         reason: String,
     },
+    /// Properties contradict each other.
+    #[error("org.apache.kafka.common.config.ConfigException: {0}")]
+    Conflict(&'static str),
     /// A provider cannot be used, or a reference leads nowhere.
     #[error("org.apache.kafka.common.config.ConfigException: {0}")]
     Reference(String),
@@ -72,8 +75,13 @@ impl PropertyError {
     }
 }
 
+/// Ten years.
+const PERIOD_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+
 /// The properties for which the Java client takes 64 bits. An error names the type.
-const LONG: [&str; 6] = [
+const LONG: [&str; 8] = [
+    "buffer.memory",
+    "connections.max.idle.ms",
     "linger.ms",
     "max.block.ms",
     "metadata.max.age.ms",
@@ -82,12 +90,22 @@ const LONG: [&str; 6] = [
     "socket.connection.setup.timeout.ms",
 ];
 
-/// Client properties by name. Later values win. Unknown names are kept and have no effect, as in the Java client.
+/// Client properties by name. Later values win. A client warns of those that it does not use.
 #[derive(Clone, Debug, Default)]
 pub struct Properties {
     values: BTreeMap<String, String>,
+    /// For each property that comes from a file, its line.
+    lines: BTreeMap<String, usize>,
+    /// Likely mistakes in the file, by the name of their property.
+    slips: BTreeMap<String, String>,
     /// The reason why a reference could not be resolved.
     unresolved: Option<String>,
+}
+
+#[cfg(test)]
+thread_local! {
+    /// The names that this thread has looked up.
+    pub(crate) static ASKED: std::cell::RefCell<std::collections::BTreeSet<String>> = std::cell::RefCell::default();
 }
 
 /// The files and variables of the user.
@@ -110,13 +128,43 @@ impl Properties {
     /// # Errors
     /// [`PropertyError::Syntax`]
     pub fn from_file(bytes: &[u8]) -> Result<Self, PropertyError> {
-        let entries = properties_file::parse_file(bytes).map_err(PropertyError::Syntax)?;
-        if let Some(Entry { line, .. }) = entries.iter().find(|entry| entry.is_malformed) {
-            return Err(PropertyError::Syntax(format!(
-                "line {line}: Malformed \\uxxxx encoding. Write a backslash twice."
-            )));
+        let mut properties = Self::default();
+        for (entry, slip) in properties_file::parse_file(bytes).map_err(PropertyError::Syntax)? {
+            let Entry { line, key, value, is_malformed, .. } = entry;
+            if is_malformed {
+                let text = format!("line {line}: Malformed \\uxxxx encoding. Write a backslash twice.");
+                return Err(PropertyError::Syntax(text));
+            }
+            let name = key.trim();
+            let earlier = properties.lines.get(name).filter(|_| properties.get(name) != Some(&value));
+            let slip = slip.or(earlier.map(|earlier| format!("it replaces the value on line {earlier}")));
+            properties.set(name, &value);
+            properties.lines.insert(name.to_owned(), line);
+            let subject = if is_plain_name(name) { format!(", {name}") } else { String::new() };
+            properties
+                .slips
+                .extend(slip.map(|slip| (name.to_owned(), format!("Properties file, line {line}{subject}: {slip}"))));
         }
-        Ok(Self { values: entries.into_iter().map(|entry| (entry.key, entry.value)).collect(), unresolved: None })
+        Ok(properties)
+    }
+
+    /// A line for each likely mistake in the file, such as quotes around a value. Java takes such values as they are, and so does
+    /// this client. No line contains a secret.
+    pub fn slips(&self) -> impl Iterator<Item = &String> {
+        self.slips.values()
+    }
+
+    /// All names with their values, in the order of the names.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.values.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
+    /// How a message refers to a property. A strange name in a file may be the rest of a key or password from the line before.
+    pub(crate) fn shown_name(&self, name: &str) -> String {
+        match self.lines.get(name).filter(|_| !is_plain_name(name)) {
+            Some(line) => format!("the one on line {line}"),
+            None => name.to_owned(),
+        }
     }
 
     /// The properties of a client's file as they take effect: with the values that references such as `${file:PATH:KEY}` lead to
@@ -143,6 +191,7 @@ impl Properties {
     /// Sets a property.
     pub fn set(&mut self, name: &str, value: &str) {
         self.values.insert(name.to_owned(), value.to_owned());
+        self.slips.remove(name);
     }
 
     /// Sets a property unless it has a value.
@@ -152,6 +201,9 @@ impl Properties {
 
     /// Adds the properties of `other`, whose values win.
     pub fn extend(&mut self, other: Self) {
+        self.slips.retain(|name, _| !other.values.contains_key(name));
+        self.slips.extend(other.slips);
+        self.lines.extend(other.lines);
         self.values.extend(other.values);
         self.unresolved = self.unresolved.take().or(other.unresolved);
     }
@@ -159,6 +211,8 @@ impl Properties {
     /// The value of a property.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
+        #[cfg(test)]
+        ASKED.with_borrow_mut(|asked| asked.insert(name.to_owned()));
         self.values.get(name).map(String::as_str)
     }
 
@@ -168,10 +222,10 @@ impl Properties {
     /// [`PropertyError::Value`] if it is not a number of this type.
     pub fn number<T: std::str::FromStr>(&self, name: &str, default: T) -> Result<T, PropertyError> {
         let Some(value) = self.get(name) else { return Ok(default) };
-        value.parse().map_err(|_| PropertyError::Value {
-            name: name.to_owned(),
-            value: value.to_owned(),
-            reason: format!("Not a number of type {}", if LONG.contains(&name) { "LONG" } else { "INT" }),
+        value.trim().parse().map_err(|_| match value.trim().parse() {
+            Ok(i32::MIN..0) => PropertyError::value(name, value, "Value must be at least 0"),
+            _ if LONG.contains(&name) => PropertyError::value(name, value, "Not a number of type LONG"),
+            _ => PropertyError::value(name, value, "Not a number of type INT"),
         })
     }
 
@@ -180,7 +234,8 @@ impl Properties {
     /// # Errors
     /// [`PropertyError::Value`] if it is not a number, or negative.
     pub fn milliseconds(&self, name: &str, default: u64) -> Result<Duration, PropertyError> {
-        self.number(name, default).map(Duration::from_millis)
+        // `Long.MAX_VALUE` is a common way to say never, and a point in time cannot be that far away.
+        self.number(name, default).map(|milliseconds| Duration::from_millis(milliseconds).min(PERIOD_MAX))
     }
 
     /// The value of a property that is `true` or `false` in any case, or `default`.
@@ -239,6 +294,11 @@ impl Properties {
     }
 }
 
+/// Whether a text has the form of a property's name: words of letters and digits with dots or underscores between them.
+fn is_plain_name(name: &str) -> bool {
+    name.contains(['.', '_']) && name.chars().all(|it| it.is_ascii_alphanumeric() || matches!(it, '.' | '_' | '-'))
+}
+
 impl IntoIterator for Properties {
     type Item = (String, String);
     type IntoIter = std::collections::btree_map::IntoIter<String, String>;
@@ -275,6 +335,32 @@ mod tests {
         let properties = properties.resolved();
         assert_eq!(properties.get("client.id"), Some("x"));
         assert_eq!(properties.milliseconds("request.timeout.ms", 1).unwrap(), Duration::from_secs(5));
+    }
+
+    #[test]
+    fn likely_mistakes_are_named_with_their_lines_but_without_secrets() {
+        for (line, words) in [
+            (&b"security.protocol=\"SSL\""[..], "security.protocol: the quotes are part of the value"),
+            ("ssl.key.password=\u{201c}s3cret\u{201d}".as_bytes(), "the quotes are part of the value"),
+            (b"ssl.key.password=\x93s3cret\x94", "U+0093"),
+            ("ssl.key.password=s3cret\u{e9}".as_bytes(), "read as Latin-1"),
+            (b"ssl.truststore.location=C:\\kafka\\t.jks", "write \\\\ for a backslash"),
+            (b"sasl.jaas.config=a.B required \\ \r\n password=s3cret;", "blanks follow the backslash"),
+            (b"client.id=me # my laptop", "a comment needs a line of its own"),
+            (b"first.one=2", "it replaces the value on line 1"),
+        ] {
+            let properties = Properties::from_file(&[b"first.one=1\r\n", line].concat()).unwrap();
+            let slips: Vec<_> = properties.slips().collect();
+            let [slip] = slips[..] else { panic!("{words}: {slips:?}") };
+            assert!(slip.contains("line 2") && slip.contains(words) && !slip.contains("s3cret"), "{slip}");
+        }
+    }
+
+    #[test]
+    fn invisible_characters_around_names_and_values_do_not_count() {
+        for file in ["\u{a0}client.id=x\u{a0}".as_bytes(), b"\xa0client.id=x\xa0", b"client.id = x \t\r"] {
+            assert_eq!(Properties::from_file(file).unwrap().resolved().get("client.id"), Some("x"), "{file:?}");
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::io;
 use dohle_network::ByteStream;
 use dohle_network::tcp::TcpByteStream;
 use dohle_tls::ClientTls;
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream, lookup_host};
 
 use crate::errors::ClientError;
 use crate::login::Login;
@@ -22,6 +22,32 @@ pub(crate) struct Security {
     login: Option<Login>,
     /// Whether the client has a certificate of its own.
     has_keys: bool,
+    buffers: SocketBuffers,
+}
+
+/// The sizes of a socket's buffers in bytes. The system adapts those that are `None` to the connection.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct SocketBuffers {
+    send: Option<u32>,
+    receive: Option<u32>,
+}
+
+/// Whether `security.protocol` has TLS, and whether it has a login.
+///
+/// # Errors
+/// If it is none of Kafka's.
+pub(crate) fn protocol(properties: &Properties) -> Result<(bool, bool), PropertyError> {
+    let protocol = properties.get(PROTOCOL).unwrap_or("PLAINTEXT");
+    Ok(match protocol.to_ascii_uppercase().as_str() {
+        "PLAINTEXT" => (false, false),
+        "SSL" => (true, false),
+        "SASL_PLAINTEXT" => (false, true),
+        "SASL_SSL" => (true, true),
+        _ => {
+            let reason = "String must be one of (case insensitive): SASL_SSL, PLAINTEXT, SSL, SASL_PLAINTEXT";
+            return Err(PropertyError::value(PROTOCOL, protocol, reason));
+        }
+    })
 }
 
 impl Security {
@@ -30,21 +56,13 @@ impl Security {
     /// # Errors
     /// If a property or a store cannot be used, or needs something that this release does not support.
     pub(crate) fn new(properties: &Properties) -> Result<Self, PropertyError> {
-        let protocol = properties.get(PROTOCOL).unwrap_or("PLAINTEXT");
-        let (has_tls, has_login) = match protocol.to_ascii_uppercase().as_str() {
-            "PLAINTEXT" => (false, false),
-            "SSL" => (true, false),
-            "SASL_PLAINTEXT" => (false, true),
-            "SASL_SSL" => (true, true),
-            _ => {
-                let reason = "String must be one of (case insensitive): SASL_SSL, PLAINTEXT, SSL, SASL_PLAINTEXT";
-                return Err(PropertyError::value(PROTOCOL, protocol, reason));
-            }
-        };
+        let (has_tls, has_login) = protocol(properties)?;
+        let size = |name| properties.number(name, -1i32).map(|size| u32::try_from(size).ok());
+        let buffers = SocketBuffers { send: size("send.buffer.bytes")?, receive: size("receive.buffer.bytes")? };
         // The account first: mistakes in it are found without reading a store.
         let login = has_login.then(|| Login::new(properties, &Machine)).transpose()?;
         let tls = has_tls.then(|| tls_properties::client(properties)).transpose()?;
-        Ok(Self { tls, login, has_keys: tls_properties::has_keys(properties) })
+        Ok(Self { tls, login, has_keys: tls_properties::has_keys(properties), buffers })
     }
 
     /// The account, if the protocol has one.
@@ -72,7 +90,7 @@ impl Security {
     /// [`ClientError::Disconnected`] if the node cannot be reached, [`ClientError::Handshake`] if the two sides do not agree on TLS.
     pub(crate) async fn connect(&self, host: &str, port: u16) -> Result<Box<dyn ByteStream>, ClientError> {
         let failed = |error: io::Error| ClientError::Disconnected(format!("cannot connect to {host}:{port}: {error}"));
-        let stream = open(host, port).await.map_err(failed)?;
+        let stream = open(host, port, self.buffers).await.map_err(failed)?;
         let Some(tls) = &self.tls else { return Ok(stream) };
         let refused = |reason: String| self.refusal(&format!("{host}:{port}"), &reason);
         let mut stream = tls.connect(host, stream).map_err(|error| refused(error.to_string()))?;
@@ -88,9 +106,22 @@ impl Security {
     }
 }
 
-/// Opens a connection without any protection.
-pub(crate) async fn open(host: &str, port: u16) -> io::Result<Box<dyn ByteStream>> {
-    let stream = TcpStream::connect((host, port)).await?;
+/// Opens a connection without any protection, to the first address of the host that accepts it.
+pub(crate) async fn open(host: &str, port: u16, buffers: SocketBuffers) -> io::Result<Box<dyn ByteStream>> {
+    let mut connected: io::Result<TcpStream> = Err(io::Error::other("the host has no address"));
+    for address in lookup_host((host, port)).await? {
+        let attempt = async {
+            let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+            buffers.send.map(|size| socket.set_send_buffer_size(size)).transpose()?;
+            buffers.receive.map(|size| socket.set_recv_buffer_size(size)).transpose()?;
+            socket.connect(address).await
+        };
+        connected = attempt.await;
+        if connected.is_ok() {
+            break;
+        }
+    }
+    let stream = connected?;
     let peer_address = stream.peer_addr()?;
     Ok(Box::new(TcpByteStream::new(stream, peer_address)?))
 }

@@ -4,6 +4,7 @@ use dohle_tls::{ClientTls, TlsOptions};
 
 use crate::properties::{Properties, PropertyError};
 
+const TLS_1_2: &str = "TLSv1.2";
 const HOST_CHECK: &str = "ssl.endpoint.identification.algorithm";
 /// Java classes that replace how keys and certificates are handled.
 const CLASSES: [&str; 2] = ["ssl.engine.factory.class", "security.providers"];
@@ -27,7 +28,35 @@ fn options(properties: &Properties) -> Result<TlsOptions, PropertyError> {
         let instead = "use https, or nothing if the certificate need not name the host";
         return Err(PropertyError::not_supported(HOST_CHECK, other, instead));
     }
-    TlsOptions::of_client(&|name| properties.get(name)).map_err(|error| PropertyError::Tls(error.to_string()))
+    check_stores(properties)?;
+    let mut options =
+        TlsOptions::of_client(&|name| properties.get(name)).map_err(|error| PropertyError::Tls(error.to_string()))?;
+    // As in Java, this value is the highest version, whichever are enabled.
+    if properties.get("ssl.protocol") == Some(TLS_1_2) {
+        if !options.protocols.is_empty() && !options.protocols.iter().any(|protocol| protocol == TLS_1_2) {
+            return Err(PropertyError::Conflict("ssl.protocol=TLSv1.2 allows none of ssl.enabled.protocols"));
+        }
+        options.protocols = vec![TLS_1_2.to_owned()];
+    }
+    Ok(options)
+}
+
+/// Refuses stores that would be passed over: the client would then trust others than its user thinks, or show no certificate.
+fn check_stores(properties: &Properties) -> Result<(), PropertyError> {
+    for store in ["ssl.keystore", "ssl.truststore"] {
+        let name = format!("{store}.type");
+        let is_file = |kind: &&str| ["JKS", "PKCS12", "PEM"].iter().any(|known| known.eq_ignore_ascii_case(kind));
+        // A file is recognised by its content. Other types, such as PKCS11, need none.
+        if let Some(kind) = properties.text(&name).filter(|kind| !is_file(kind))
+            && properties.text(&format!("{store}.location")).is_none()
+        {
+            return Err(PropertyError::not_supported(&name, kind, "use a store in PEM, PKCS12 or JKS format"));
+        }
+    }
+    if properties.text("ssl.keystore.key").is_some() && properties.text("ssl.keystore.certificate.chain").is_none() {
+        return Err(PropertyError::Conflict("ssl.keystore.key is set, but ssl.keystore.certificate.chain is not"));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -72,6 +101,22 @@ mod tests {
         assert_eq!(checks("ssl.endpoint.identification.algorithm=HTTPS"), Ok(true));
         assert_eq!(checks("ssl.endpoint.identification.algorithm="), Ok(false));
         checks("ssl.endpoint.identification.algorithm=LDAPS").unwrap_err();
+    }
+
+    #[test]
+    fn protocol_limits_the_enabled_ones() {
+        let protocols = |lines: &str| read(&format!("ssl.truststore.certificates=t\n{lines}")).map(|it| it.protocols);
+        assert_eq!(protocols("ssl.protocol=TLSv1.2"), Ok(vec![TLS_1_2.to_owned()]));
+        assert_eq!(protocols("ssl.protocol=TLSv1.3"), Ok(Vec::new()));
+        protocols("ssl.protocol=TLSv1.2\nssl.enabled.protocols=TLSv1.3").unwrap_err();
+    }
+
+    #[test]
+    fn stores_that_would_be_passed_over_are_refused() {
+        for line in ["ssl.truststore.type=Windows-ROOT", "ssl.keystore.type=PKCS11", "ssl.keystore.key=k"] {
+            let (name, _) = line.split_once('=').unwrap();
+            assert!(read(line).unwrap_err().message().starts_with(name), "{line}");
+        }
     }
 
     #[test]

@@ -4,9 +4,7 @@ use serde_yaml::Value as Yaml;
 
 use crate::encoding::{self, Contents};
 use crate::properties_file::{self, Entry};
-use crate::property::{Property, Scope, properties};
 use crate::settings::{ConfigError, ConfigErrors, Origin, Setting, Settings};
-use crate::slips::slip_in_value;
 
 impl Settings {
     /// Reads a file: YAML if its name ends in `.yaml` or `.yml`, otherwise Java's properties format. `file` is shown in
@@ -30,39 +28,14 @@ impl Settings {
     /// The file is not text.
     pub fn from_properties(file: &str, bytes: &[u8]) -> Result<Self, ConfigErrors> {
         let mut settings = Self { file: Some(file.to_owned()), ..Self::default() };
-        let (entries, is_latin_1) = match encoding::decode(bytes).map_err(|message| settings.unreadable(message))? {
-            Contents::Unicode(text) => (properties_file::parse_text(&text), false),
-            Contents::Unidentified(bytes) => (properties_file::parse_latin_1(&bytes), true),
-        };
-        for entry in entries {
-            settings.add_entry(file, entry, is_latin_1);
+        for (entry, slip) in properties_file::parse_file(bytes).map_err(|message| settings.unreadable(message))? {
+            settings.add_entry(file, &entry, slip);
         }
         Ok(settings)
     }
 
-    fn add_entry(&mut self, file: &str, mut entry: Entry, is_latin_1: bool) {
+    fn add_entry(&mut self, file: &str, entry: &Entry, slip: Option<String>) {
         let origin = Origin::Line { file: file.to_owned(), line: entry.line };
-        let mut slip = None;
-        let is_secret = properties().find(Scope::Broker, entry.key.trim()).is_none_or(Property::is_sensitive);
-        let shown = |value: &str| if is_secret { "[hidden]".to_owned() } else { value.trim().to_owned() };
-        if is_latin_1 {
-            // Names are ASCII: a no-break space before one, for instance, is not part of it.
-            if let Some(key) = as_utf_8(&entry.key) {
-                entry.key = key;
-            }
-            if let Some(value) = as_utf_8(&entry.value) {
-                if value.trim().is_ascii() {
-                    entry.value = value;
-                } else {
-                    slip = Some(slip_in_value(&value, true).unwrap_or_else(|| {
-                        format!(
-                            "the value is read as Latin-1, as Kafka reads it; for {}, save the file with a byte-order mark",
-                            shown(&value)
-                        )
-                    }));
-                }
-            }
-        }
         let name = entry.key.trim();
         if entry.is_malformed {
             let message =
@@ -74,11 +47,6 @@ impl Settings {
             let before = &earlier.origin;
             self.warnings.push(format!("{origin}: {name} was already set at {before}; the later line counts"));
         }
-        if entry.has_lost_backslash && !name.ends_with("jaas.config") {
-            let value = shown(&entry.value);
-            slip = Some(format!("a backslash starts an escape, so the value is {value:?}; write \\\\ for a backslash"));
-        }
-        let slip = slip.or_else(|| slip_in_value(&entry.value, true));
         self.insert(name, Setting { value: entry.value.trim().to_owned(), origin, slip });
     }
 
@@ -150,15 +118,6 @@ impl Settings {
     fn unreadable(&self, message: String) -> ConfigErrors {
         ConfigErrors(vec![ConfigError { origin: self.source(), message }])
     }
-}
-
-/// Text that was read as Latin-1 and is UTF-8; `None` for ASCII and for text that is not UTF-8.
-fn as_utf_8(latin_1: &str) -> Option<String> {
-    if latin_1.is_ascii() {
-        return None;
-    }
-    let bytes: Option<Vec<u8>> = latin_1.chars().map(|c| u8::try_from(c).ok()).collect();
-    String::from_utf8(bytes?).ok()
 }
 
 /// Explains a common cause of errors that YAML's own message does not name.

@@ -4,6 +4,7 @@
 //! number of backslashes continues on the next.
 
 use crate::encoding::{self, Contents};
+use crate::slips::slip_in_entry;
 
 /// A key and its value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,17 +20,24 @@ pub struct Entry {
     /// Whether a backslash before a letter or digit disappeared from the value or turned it into a control character,
     /// as in `C:\kafka\temp`.
     pub has_lost_backslash: bool,
+    /// Whether only blanks follow its last backslash, which was probably meant to continue the line.
+    pub has_blank_after_backslash: bool,
 }
 
-/// Reads a file in the encoding that it identifies, or else as Latin-1.
+/// Reads a file in the encoding that it identifies, or else as Latin-1. Each entry comes with its likely mistake, if it has one.
 ///
 /// # Errors
 /// The file is not text.
-pub fn parse_file(bytes: &[u8]) -> Result<Vec<Entry>, String> {
-    Ok(match encoding::decode(bytes)? {
-        Contents::Unicode(text) => parse_text(&text),
-        Contents::Unidentified(bytes) => parse_latin_1(&bytes),
-    })
+pub fn parse_file(bytes: &[u8]) -> Result<Vec<(Entry, Option<String>)>, String> {
+    let (entries, is_latin_1) = match encoding::decode(bytes)? {
+        Contents::Unicode(text) => (parse_text(&text), false),
+        Contents::Unidentified(bytes) => (parse_latin_1(&bytes), true),
+    };
+    let with_slip = |mut entry| {
+        let slip = slip_in_entry(&mut entry, is_latin_1);
+        (entry, slip)
+    };
+    Ok(entries.into_iter().map(with_slip).collect())
 }
 
 /// Reads a file of Latin-1 bytes in the order of its lines. A key may occur several times.
@@ -121,6 +129,10 @@ fn entry(line: usize, logical: &[u16]) -> Entry {
     entry.key = unescape(&logical[..key_end], &mut entry);
     entry.has_lost_backslash = false;
     entry.value = unescape(value, &mut entry);
+    let blanks = value.iter().rev().take_while(|unit| is_blank(**unit)).count();
+    let backslashes = value.iter().rev().skip(blanks).take_while(|unit| **unit == BACKSLASH).count();
+    // A value that is only an escaped blank is meant as such.
+    entry.has_blank_after_backslash = blanks > 0 && backslashes % 2 == 1 && !entry.value.trim().is_empty();
     entry
 }
 

@@ -19,6 +19,15 @@ pub(crate) trait ToolSink: Sink {
     fn time_out(&mut self) -> Ended;
 }
 
+impl From<ConsumerError> for Failure {
+    fn from(error: ConsumerError) -> Self {
+        match error {
+            ConsumerError::Client(error) => error.into(),
+            other => Self::text(other.to_string()),
+        }
+    }
+}
+
 /// Reads `--include`, or else `--topic`.
 pub(crate) fn subscription(options: &Options) -> Result<Subscription, Failure> {
     let Some(text) = options.value("include")? else {
@@ -38,8 +47,7 @@ pub(crate) async fn consume(mut consumer: Consumer, sink: &mut impl ToolSink, pa
     let ended = ended.map(|outcome| match outcome {
         Ok(ReadOutcome::Done) => Ok(sink.status()),
         Ok(ReadOutcome::TimedOut) => sink.time_out(),
-        Err(ConsumerError::Client(error)) => Err(error.into()),
-        Err(other) => Err(Failure::text(other.to_string())),
+        Err(error) => Err(error.into()),
     });
     if ended.is_err() {
         within_grace(consumer.finish_delivery(sink)).await;

@@ -9,9 +9,28 @@ use dohle_protocol::{DecodeError, Reader};
 use crate::java;
 use crate::record_json::Schema;
 use crate::tool::Failure;
+use crate::tool_properties::{is_set, warn_of_unknown};
 
 const CLASSES: &str = "org.apache.kafka.common.serialization.";
 const FORMATTERS: &str = "org.apache.kafka.tools.consumer.";
+/// Those of `DefaultMessageFormatter`. The others have none.
+const PROPERTIES: [&str; 15] = [
+    "print.timestamp",
+    "print.partition",
+    "print.offset",
+    "print.delivery",
+    "print.epoch",
+    "print.headers",
+    "print.key",
+    "print.value",
+    "key.separator",
+    "line.separator",
+    "headers.separator",
+    "null.literal",
+    "key.deserializer",
+    "value.deserializer",
+    "headers.deserializer",
+];
 
 /// One of the formatters that come with Kafka.
 #[derive(Debug)]
@@ -28,21 +47,33 @@ pub(crate) enum Formatter {
 impl Formatter {
     /// The formatter with the name of this Java class, or the default one.
     pub(crate) fn named(class: Option<&str>, properties: &Properties) -> Result<Self, Failure> {
-        let Some(class) = class else { return DefaultFormatter::of(properties).map(Self::Default) };
-        Ok(match class.strip_prefix(FORMATTERS) {
-            Some("DefaultMessageFormatter") => Self::Default(DefaultFormatter::of(properties)?),
+        let formatter = match class.map_or(Some("DefaultMessageFormatter"), |class| class.strip_prefix(FORMATTERS)) {
+            // The second one also logs each record, at a level that Kafka's tools do not show.
+            Some("DefaultMessageFormatter" | "LoggingMessageFormatter") => {
+                Self::Default(DefaultFormatter::of(properties)?)
+            }
             Some("NoOpMessageFormatter") => Self::NoOp,
             Some("OffsetsMessageFormatter") => Self::Coordinator { log: "group", kinds: &[0, 1] },
             Some("GroupMetadataMessageFormatter") => Self::Coordinator { log: "group", kinds: &[2] },
             Some("TransactionLogMessageFormatter") => Self::Coordinator { log: "transaction", kinds: &[0] },
+            Some("ShareGroupMessageFormatter") => Self::Coordinator { log: "group", kinds: &[10, 11, 12, 13, 14, 15] },
+            Some("group.share.ShareGroupStateMessageFormatter") => {
+                return Err(Failure::text(
+                    "ShareGroupStateMessageFormatter is not supported: this release does not know the records of __share_group_state",
+                ));
+            }
             _ => {
                 return Err(Failure::text(format!(
-                    "--formatter {class}: Java classes cannot be loaded. DefaultMessageFormatter, NoOpMessageFormatter, \
-                     OffsetsMessageFormatter, GroupMetadataMessageFormatter and TransactionLogMessageFormatter of {} are built in",
+                    "--formatter {}: Java classes cannot be loaded. DefaultMessageFormatter, LoggingMessageFormatter, \
+                     NoOpMessageFormatter, OffsetsMessageFormatter, GroupMetadataMessageFormatter, ShareGroupMessageFormatter and \
+                     TransactionLogMessageFormatter of {} are built in",
+                    class.unwrap_or_default(),
                     FORMATTERS.trim_end_matches('.')
                 )));
             }
-        })
+        };
+        warn_of_unknown(properties, if matches!(formatter, Self::Default(_)) { &PROPERTIES } else { &[] }, "formatter");
+        Ok(formatter)
     }
 
     /// Appends the text of a record, or nothing if its bytes are not of the expected kind.
@@ -161,9 +192,7 @@ pub(crate) struct DefaultFormatter {
 
 impl DefaultFormatter {
     fn of(properties: &Properties) -> Result<Self, Failure> {
-        let is_set = |name, default| {
-            properties.get(name).map_or(default, |value: &str| value.trim().eq_ignore_ascii_case("true"))
-        };
+        let is_set = |name, default| is_set(properties, name, default);
         let text = |name, default: &str| properties.get(name).unwrap_or(default).to_owned();
         let deserializer = |name| properties.get(name).map_or(Ok(Deserializer::Text), Deserializer::named);
         Ok(Self {
@@ -244,25 +273,41 @@ impl DefaultFormatter {
 mod tests {
     use super::*;
 
+    fn record() -> ConsumerRecord {
+        ConsumerRecord {
+            partition: ("t".to_owned(), 2),
+            offset: 5,
+            leader_epoch: None,
+            timestamp_ms: 7,
+            is_log_append_time: false,
+            key: Some(Bytes::from_static(&[0, 0, 0, 9])),
+            value: None,
+            headers: vec![("h".to_owned(), Some("v".into())), ("i".to_owned(), None)],
+        }
+    }
+
     fn written(settings: &str) -> String {
         let mut properties = Properties::default();
         for setting in settings.split(' ').filter(|setting| !setting.is_empty()) {
             let (name, value) = setting.split_once('=').unwrap();
             properties.set(name, value);
         }
-        let record = ConsumerRecord {
-            partition: ("t".to_owned(), 2),
-            offset: 5,
-            leader_epoch: 0,
-            timestamp_ms: 7,
-            is_log_append_time: false,
-            key: Some(Bytes::from_static(&[0, 0, 0, 9])),
-            value: None,
-            headers: vec![("h".to_owned(), Some("v".into())), ("i".to_owned(), None)],
-        };
         let mut out = Vec::new();
-        DefaultFormatter::of(&properties).unwrap().write(&record, &mut out).unwrap();
+        DefaultFormatter::of(&properties).unwrap().write(&record(), &mut out).unwrap();
         String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn formatter_of_share_groups_writes_their_records_only() {
+        let class = format!("{FORMATTERS}ShareGroupMessageFormatter");
+        let formatter = Formatter::named(Some(&class), &Properties::default()).unwrap();
+        let text = |key: &'static [u8]| {
+            let mut text = Vec::new();
+            formatter.write(&ConsumerRecord { key: Some(key.into()), ..record() }, &mut text).unwrap();
+            String::from_utf8(text).unwrap()
+        };
+        assert_eq!(text(b"\0\x0b\0\x01g"), r#"{"key":{"type":11,"data":{"groupId":"g"}},"value":null}"#);
+        assert_eq!(text(b"\0\x02\0\x01g"), "");
     }
 
     #[test]

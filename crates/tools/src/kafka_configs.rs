@@ -110,7 +110,9 @@ impl Changes {
     fn of(options: &Options) -> Result<Self, Failure> {
         let mut set = BTreeMap::new();
         if let Some(file) = options.value("add-config-file")? {
-            set.extend(read_properties(file)?);
+            let properties = read_properties(file)?;
+            properties.slips().for_each(|slip| warn(slip));
+            set.extend(properties);
         }
         if let Some(text) = options.value("add-config")? {
             set.extend(parse_settings(text)?);

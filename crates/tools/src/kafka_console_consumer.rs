@@ -15,7 +15,8 @@ use crate::formatter::Formatter;
 use crate::java;
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::standard_output::StandardOutput;
-use crate::tool::{Ended, Failure, Output, block_on, client_properties, log_time, read_properties, warn};
+use crate::tool::{Ended, Failure, Output, block_on, log_time, warn};
+use crate::tool_properties::merged;
 
 const PURPOSE: &str = "This tool helps to read data from Kafka topics and outputs it to standard output.";
 
@@ -138,16 +139,12 @@ fn check(options: &Options, out: &mut dyn Write) -> Result<(Properties, Option<S
             )?;
         }
     }
-    let file = options.value("command-config")?.or(options.value("consumer.config")?);
-    let mut properties = file.map_or_else(|| Ok(Properties::default()), client_properties)?;
-    let mut groups: BTreeSet<String> = properties.get("group.id").map(str::to_owned).into_iter().collect();
-    for text in options.values("command-property").chain(options.values("consumer-property")) {
-        let (name, value) = text.split_once('=').unwrap_or((text, ""));
-        if name == "group.id" {
-            groups.insert(value.to_owned());
-        }
-        properties.set(name, value);
-    }
+    let mut properties = merged(options, &["command-config", "consumer.config"], &[])?;
+    let of_line = merged(options, &[], &["command-property", "consumer-property"])?;
+    let group_of = |properties: &Properties| properties.clone().resolved().get("group.id").map(str::to_owned);
+    let mut groups: BTreeSet<String> = [&properties, &of_line].into_iter().filter_map(group_of).collect();
+    properties.extend(of_line);
+    let mut properties = properties.resolved();
     groups.extend(options.value("group")?.map(str::to_owned));
     if groups.len() > 1 {
         let groups = java::hash_order(groups.into_iter().collect(), |group| group);
@@ -179,17 +176,13 @@ fn check(options: &Options, out: &mut dyn Write) -> Result<(Properties, Option<S
 }
 
 fn formatter_properties(options: &Options) -> Result<Properties, Failure> {
-    let mut properties =
-        options.value("formatter-config")?.map_or_else(|| Ok(Properties::default()), read_properties)?;
+    let mut properties = merged(options, &["formatter-config"], &[])?;
     for (option, property) in [("key-deserializer", "key.deserializer"), ("value-deserializer", "value.deserializer")] {
         if let Some(class) = options.value(option)? {
             properties.set(property, class);
         }
     }
-    for text in options.values("formatter-property").chain(options.values("property")) {
-        let (name, value) = text.split_once('=').unwrap_or((text, ""));
-        properties.set(name, value);
-    }
+    properties.extend(merged(options, &[], &["formatter-property", "property"])?);
     Ok(properties)
 }
 

@@ -3,18 +3,18 @@
 use std::borrow::Cow;
 use std::io::Write;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use dohle_client::{ClientError, Delivery, Producer, ProducerRecord, Properties};
 use dohle_protocol::ErrorCode;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 use crate::lines::LineFormat;
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::signals::{interrupted, within_grace};
 use crate::standard_input::{Lines, read_lines};
-use crate::tool::{Ended, Failure, Output, block_on, client_properties, log_time, now_ms, read_properties, warn};
+use crate::tool::{Ended, Failure, Output, block_on, log_time, now_ms, warn};
+use crate::tool_properties::merged;
 
 const PURPOSE: &str = "This tool helps to read data from standard input and publish it to Kafka.";
 /// The class that reads lines, the only one there is.
@@ -34,13 +34,17 @@ pub(crate) const OPTIONS: [Spec; 23] = [
     ("timeout", Takes::Value("MS"), "How long a record waits for others in its batch [default: 1000]"),
     ("request-required-acks", Takes::Value("ACKS"), "0, 1 or all [default: all]"),
     ("request-timeout-ms", Takes::Value("MS"), "How long to wait for an answer before trying again"),
-    ("message-send-max-retries", Takes::Value("COUNT"), "No effect: records are sent again for delivery.timeout.ms"),
+    (
+        "message-send-max-retries",
+        Takes::Value("COUNT"),
+        "How often a batch is sent again [default: until delivery.timeout.ms is over]",
+    ),
     ("retry-backoff-ms", Takes::Value("MS"), "Pause before an attempt is repeated [default: 100]"),
     ("max-block-ms", Takes::Value("MS"), "How long to wait for the topic [default: 60000]"),
     ("metadata-expiry-ms", Takes::Value("MS"), "How soon new partitions are used [default: 300000]"),
-    ("max-memory-bytes", Takes::Value("BYTES"), "No effect: lines are read only as fast as they are sent"),
+    ("max-memory-bytes", Takes::Value("BYTES"), "Size of the records that wait to be sent [default: 33554432]"),
     ("max-partition-memory-bytes", Takes::Value("BYTES"), "Deprecated name of --batch-size"),
-    ("socket-buffer-size", Takes::Value("BYTES"), "No effect: the system chooses"),
+    ("socket-buffer-size", Takes::Value("BYTES"), "The size of the socket's send buffer [default: the system chooses]"),
     ("line-reader", Takes::Value("CLASS"), "Only Kafka's LineMessageReader, the default"),
     ("reader-property", Takes::Value("NAME=VALUE"), READER_PROPERTIES),
     ("reader-config", Takes::Value("FILE"), "Properties file for the same"),
@@ -53,7 +57,7 @@ const READER_PROPERTIES: &str = "How a line is read; may be repeated: parse.key=
                                  headers.delimiter (tab), headers.separator (,), headers.key.separator (:), null.marker, \
                                  ignore.error=true";
 
-/// The options that are numbers, with 32 and 64 bits. They are checked even if they have no effect.
+/// The options that are numbers, with 32 and 64 bits.
 const INTEGERS: [&str; 5] = [
     "batch-size",
     "max-partition-memory-bytes",
@@ -102,32 +106,21 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     }
     options.require(&["bootstrap-server"])?;
     output.out.flush()?;
-    let format = LineFormat::of(&reader_properties(&options)?)?;
+    let format = LineFormat::of(&merged(&options, &["reader-config"], &["reader-property", "property"])?)?;
     let properties = producer_properties(&options)?;
-    let cluster = dohle_client::Cluster::new(&properties, "console-producer", warn)?;
-    let topic = options.value("topic")?.unwrap_or_default();
-    let producer = Producer::new(cluster, topic, &properties)?;
-    let linger = if options.has("sync") { Duration::ZERO } else { properties.milliseconds("linger.ms", 1000)? };
-    let (topic, is_sync) = (topic.to_owned(), options.has("sync"));
-    block_on(Sending { producer, topic, format, linger, is_sync, lines: read_lines(), taken: 0, settled: 0 }.run())
-}
-
-fn reader_properties(options: &Options) -> Result<Properties, Failure> {
-    let mut properties = options.value("reader-config")?.map_or_else(|| Ok(Properties::default()), read_properties)?;
-    for text in options.values("reader-property").chain(options.values("property")) {
-        let (name, value) = text.split_once('=').unwrap_or((text, ""));
-        properties.set(name, value);
-    }
-    Ok(properties)
+    let topic = options.text("topic")?.to_owned();
+    let producer = Producer::new(&properties, "console-producer", &topic, warn)?;
+    let is_sync = options.has("sync");
+    block_on(
+        Sending { producer, topic, format, is_sync, has_full_batch: false, lines: read_lines(), taken: 0, settled: 0 }
+            .run(),
+    )
 }
 
 fn producer_properties(options: &Options) -> Result<Properties, Failure> {
-    let file = options.value("command-config")?.or(options.value("producer.config")?);
-    let mut properties = file.map_or_else(|| Ok(Properties::default()), client_properties)?;
-    for text in options.values("command-property").chain(options.values("producer-property")) {
-        let (name, value) = text.split_once('=').unwrap_or((text, ""));
-        properties.set(name, value);
-    }
+    let mut properties =
+        merged(options, &["command-config", "producer.config"], &["command-property", "producer-property"])?.resolved();
+    properties.set_default("linger.ms", "1000");
     properties.set("bootstrap.servers", options.value("bootstrap-server")?.unwrap_or_default());
     if properties.get("transactional.id").is_some() {
         return Err(Failure::text("transactional.id is not supported: this tool begins no transactions"));
@@ -148,6 +141,8 @@ fn producer_properties(options: &Options) -> Result<Properties, Failure> {
         ("max-block-ms", "max.block.ms"),
         ("metadata-expiry-ms", "metadata.max.age.ms"),
         ("message-send-max-retries", "retries"),
+        ("max-memory-bytes", "buffer.memory"),
+        ("socket-buffer-size", "send.buffer.bytes"),
     ] {
         if let Some(value) = options.value(option)? {
             properties.set(property, value);
@@ -160,8 +155,9 @@ struct Sending {
     producer: Producer,
     topic: String,
     format: LineFormat,
-    linger: Duration,
     is_sync: bool,
+    /// Whether the last record has filled a batch.
+    has_full_batch: bool,
     lines: Lines,
     /// The number of lines that were taken from `lines`.
     taken: usize,
@@ -195,28 +191,18 @@ impl Sending {
     /// Sends lines until the input ends or one is wrong. After `stop`, only those that were read already.
     async fn send_all(&mut self, stop: &Notify) -> Result<(), Failure> {
         let (mut is_connected, mut is_all_text) = (false, true);
-        // When the oldest record that waits has waited for long enough.
-        let mut due = None;
         loop {
-            let line = tokio::select! {
-                line = self.lines.recv() => line,
-                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
-                    self.send().await?;
-                    due = None;
-                    continue;
-                }
-                () = stop.notified() => {
-                    self.lines.close();
-                    continue;
-                }
+            let line = match self.next_line(stop).await {
+                Ok(Some(line)) => line,
+                Ok(None) => return self.flush().await,
+                Err(failure) => return self.flush().await.and(Err(failure)),
             };
-            let Some(line) = line else { return self.send().await };
             self.taken += 1;
             let record = match self.record(line, &mut is_all_text) {
                 Ok(record) => record,
                 Err(failure) => {
                     self.settled += 1;
-                    return self.send().await.and(Err(failure));
+                    return self.flush().await.and(Err(failure));
                 }
             };
             if !is_connected {
@@ -231,12 +217,34 @@ impl Sending {
                     Err(error) => return Err(error.into()),
                 }
             }
-            self.producer.refresh().await;
-            if self.producer.add(record) || self.is_sync {
-                self.send().await?;
-                due = None;
-            } else {
-                due = due.or_else(|| Some(Instant::now() + self.linger));
+            self.has_full_batch = self.producer.add(record);
+            if self.is_sync {
+                self.flush().await?;
+            }
+        }
+    }
+
+    /// Lets the producer work until there is a line and room for it. Returns `None` at the end of the input.
+    async fn next_line(&mut self, stop: &Notify) -> Result<Option<std::io::Result<Vec<u8>>>, Failure> {
+        // Lines that are there already join their batches first.
+        if !self.has_full_batch
+            && !self.producer.is_full()
+            && let Ok(line) = self.lines.try_recv()
+        {
+            return Ok(Some(line));
+        }
+        loop {
+            // A full buffer does not wait for `linger.ms`.
+            let is_full = self.producer.is_full();
+            let delivered = self.producer.advance((!is_full).then(Instant::now)).await;
+            self.settle(delivered)?;
+            if !is_full {
+                tokio::select! {
+                    biased;
+                    () = stop.notified() => self.lines.close(),
+                    line = self.lines.recv() => return Ok(line),
+                    () = self.producer.ready() => {}
+                }
             }
         }
     }
@@ -254,13 +262,21 @@ impl Sending {
     }
 
     /// Sends what waits, and reports every refusal even if the first one ends the tool.
-    async fn send(&mut self) -> Result<(), Failure> {
+    async fn flush(&mut self) -> Result<(), Failure> {
         let mut sent = Ok(());
         while !self.producer.is_idle() {
-            for Delivery { records, outcome } in self.producer.advance(None).await {
-                self.settled += records.len();
-                sent = sent.and(outcome.or_else(|error| self.refused(&records, error)));
-            }
+            let delivered = self.producer.advance(None).await;
+            sent = sent.and(self.settle(delivered));
+        }
+        sent
+    }
+
+    /// Counts outcomes, and reports the refusals among them.
+    fn settle(&mut self, delivered: Vec<Delivery>) -> Result<(), Failure> {
+        let mut sent = Ok(());
+        for Delivery { records, outcome } in delivered {
+            self.settled += records.len();
+            sent = sent.and(outcome.or_else(|error| self.refused(&records, error)));
         }
         sent
     }

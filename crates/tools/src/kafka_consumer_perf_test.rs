@@ -14,7 +14,8 @@ use crate::consumer::{ToolSink, consume, subscription};
 use crate::measurement::{Volume, mebibytes, write_metrics};
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::times::DateFormat;
-use crate::tool::{Ended, Failure, Output, block_on, now_ms, optional_properties, warn};
+use crate::tool::{Ended, Failure, Output, block_on, now_ms, warn};
+use crate::tool_properties::merged;
 
 const PURPOSE: &str = "Reads records in a group, and shows the throughput as CSV.";
 const CLIENT_ID: &str = "perf-consumer-client";
@@ -32,7 +33,11 @@ pub(crate) const OPTIONS: [Spec; 18] = [
     ("group", Takes::Value("ID"), "The group [default: a new one, perf-consumer-N]"),
     ("from-latest", Takes::Nothing, "Read only new records if there is no committed offset"),
     ("fetch-size", Takes::Value("BYTES"), "How much to read of a partition at once [default: 1048576]"),
-    ("socket-buffer-size", Takes::Value("BYTES"), "No effect: the system chooses"),
+    (
+        "socket-buffer-size",
+        Takes::Value("BYTES"),
+        "The size of the socket's receive buffer [default: the system chooses]",
+    ),
     ("timeout", Takes::MaybeValue("MS"), "End if no record arrives for so long [default: 10000]"),
     ("show-detailed-stats", Takes::Nothing, "Show a line for each interval, instead of one in the end"),
     ("reporting-interval", Takes::Value("MS"), "The length of an interval [default: 5000]"),
@@ -114,9 +119,9 @@ fn check(options: &Options, out: &mut dyn Write) -> Result<(), Failure> {
 }
 
 fn properties(options: &Options) -> Result<Properties, Failure> {
-    let mut properties = optional_properties(options.value("command-config")?.or(options.value("consumer.config")?))?;
-    for (name, value) in options.values("command-property").map(|text| text.split_once('=').unwrap_or((text, ""))) {
-        properties.set(name, value);
+    let mut properties = merged(options, &["command-config", "consumer.config"], &["command-property"])?.resolved();
+    if let Some(size) = options.value("socket-buffer-size")? {
+        properties.set("receive.buffer.bytes", size);
     }
     properties.set("bootstrap.servers", options.text("bootstrap-server")?);
     properties.set("max.partition.fetch.bytes", &options.number("fetch-size")?.unwrap_or(1 << 20).to_string());

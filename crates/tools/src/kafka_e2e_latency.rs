@@ -1,18 +1,20 @@
 //! `kafka-e2e-latency`: sends one record at a time, and measures how long it takes until a consumer has it.
 
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::process::ExitCode;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_client::admin::{Execution, NewTopic, only};
-use dohle_client::{Admin, Cluster, Fetcher, PartitionName, Producer, ProducerRecord, Start};
+use dohle_client::{Admin, ClientKind, Cluster, Fetcher, PartitionName, Producer, ProducerRecord, Start};
 use tokio::time::{Instant, timeout};
 
 use crate::measurement::Latencies;
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::payloads::Payloads;
-use crate::tool::{Ended, Failure, Output, block_on, command_config, now_ms, prepare};
+use crate::tool::{Ended, Failure, Output, block_on, command_config, now_ms, warn};
 
 const PURPOSE: &str =
     "Measures the time from sending a record until a consumer has it. No other producer may write to the topic.";
@@ -81,16 +83,25 @@ fn records(options: &Options) -> Result<impl Fn(u64) -> ProducerRecord, Failure>
     })
 }
 
+/// The producer and the consumer have the same properties, and so most of the same warnings.
+fn warn_once(text: &str) {
+    static SHOWN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    if SHOWN.lock().is_ok_and(|mut shown| shown.insert(text.to_owned())) {
+        warn(text);
+    }
+}
+
 async fn measure(options: &Options, count: u32, out: &mut dyn Write) -> Ended {
     let (record, topic) = (records(options)?, options.text("topic")?);
     let mut properties = command_config(options)?;
     properties.set("bootstrap.servers", options.text("bootstrap-server")?);
     properties.set("acks", options.text("producer-acks")?);
-    let (cluster, mut fetcher) = (&mut prepare(&properties, CLIENT_ID)?, Fetcher::new(&properties)?);
-    let mut producer = Producer::new(prepare(&properties, CLIENT_ID)?, topic, &properties)?;
+    let cluster = &Cluster::of_kind(ClientKind::Consumer, &properties, CLIENT_ID, warn_once)?;
+    let mut fetcher = Fetcher::new(cluster.clone(), &properties)?;
+    let mut producer = Producer::new(&properties, CLIENT_ID, topic, warn_once)?;
     let partitions = find_or_create(cluster, topic, out).await?;
-    fetcher.assign(cluster, partitions.into_iter().map(|partition| (partition, Start::Latest)).collect()).await?;
-    fetcher.locate_all(cluster).await?;
+    fetcher.assign(partitions.into_iter().map(|partition| (partition, Start::Latest)).collect());
+    fetcher.locate_all().await?;
     producer.connect().await?;
     let (mut total, mut latencies) = (Duration::ZERO, Latencies::default());
     for number in 0..count {
@@ -98,7 +109,7 @@ async fn measure(options: &Options, count: u32, out: &mut dyn Write) -> Ended {
         producer.add(sent.clone());
         producer.flush().await.into_iter().try_for_each(|delivery| delivery.outcome)?;
         let late = |_| Failure::text(format!("Record {number} did not arrive within {PATIENCE:?}."));
-        let received = timeout(PATIENCE, fetcher.next(cluster)).await.map_err(late)??;
+        let received = timeout(PATIENCE, fetcher.next()).await.map_err(late)??;
         let latency = began.elapsed();
         if !matches!(&received[..], [it] if it.key == sent.key && it.value == sent.value && it.headers == sent.headers)
         {

@@ -14,7 +14,7 @@ use dohle_seams::live::LiveRandomness;
 use tokio::time::Instant;
 
 use crate::payloads::Payloads;
-use crate::tool::{Ended, Failure, Output, block_on, now_ms, optional_properties, prepare, report_deprecated};
+use crate::tool::{Ended, Failure, Output, block_on, now_ms, read_properties, report_deprecated, warn};
 use crate::{commands, files};
 use report::Report;
 
@@ -94,7 +94,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     }
     let payloads = line.payloads(output.out)?;
     let properties = line.properties(output.out)?;
-    let mut producer = Producer::new(prepare(&properties, CLIENT_ID)?, &line.topic, &properties)?;
+    let mut producer = Producer::new(&properties, CLIENT_ID, &line.topic, warn)?;
     let transaction =
         properties.get("transactional.id").map(|_| Duration::from_millis(line.transaction_duration_ms.unwrap_or(3000)));
     block_on(async {
@@ -135,7 +135,8 @@ impl CommandLine {
         if self.producer_config.is_some() {
             report_deprecated("producer.config", "command-config", out)?;
         }
-        let mut properties = optional_properties(self.command_config.as_deref().or(self.producer_config.as_deref()))?;
+        let file = self.command_config.as_deref().or(self.producer_config.as_deref());
+        let mut properties = file.map(read_properties).transpose()?.unwrap_or_default();
         for text in self.command_property.iter().chain(&self.producer_props) {
             let (name, value) = text
                 .split_once('=')
@@ -153,7 +154,7 @@ impl CommandLine {
         properties
             .get("bootstrap.servers")
             .ok_or_else(|| Failure::text("Name the brokers with --bootstrap-server."))?;
-        Ok(properties)
+        Ok(properties.resolved())
     }
 
     /// The time after the start at which a record is due.

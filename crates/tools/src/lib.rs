@@ -50,6 +50,7 @@ mod standard_output;
 mod table;
 mod times;
 mod tool;
+mod tool_properties;
 mod topics;
 
 use std::ffi::OsStr;

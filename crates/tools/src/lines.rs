@@ -5,6 +5,18 @@ use dohle_client::{ProducerRecord, Properties};
 use regex::Regex;
 
 use crate::tool::Failure;
+use crate::tool_properties::{is_set, warn_of_unknown};
+
+const PROPERTIES: [&str; 8] = [
+    "parse.key",
+    "parse.headers",
+    "key.separator",
+    "headers.delimiter",
+    "headers.separator",
+    "headers.key.separator",
+    "null.marker",
+    "ignore.error",
+];
 
 /// How a line is divided. The defaults are those of Kafka's `LineMessageReader`.
 #[derive(Debug)]
@@ -25,7 +37,8 @@ pub(crate) struct LineFormat {
 
 impl LineFormat {
     pub(crate) fn of(properties: &Properties) -> Result<Self, Failure> {
-        let is_set = |name| properties.get(name).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+        warn_of_unknown(properties, &PROPERTIES, "line reader");
+        let is_set = |name| is_set(properties, name, false);
         let text = |name, default: &str| properties.get(name).unwrap_or(default).to_owned();
         let format = Self {
             parses_key: is_set("parse.key"),

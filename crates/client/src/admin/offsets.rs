@@ -11,7 +11,7 @@ use crate::cluster::Route;
 use crate::errors::ClientError;
 use crate::fetcher::PartitionName;
 use crate::leaders::{ask_leaders, by_topic};
-use crate::offsets::list_visible_offsets;
+use crate::offsets::list_offsets;
 
 /// An offset for each partition.
 pub type Offsets = BTreeMap<PartitionName, i64>;
@@ -70,7 +70,7 @@ impl Admin {
             (OffsetSpec::Timestamp(timestamp), None) => timestamp,
             (_, None) => unreachable!("all other kinds have a name"),
         };
-        list_visible_offsets(&cluster, partitions, timestamp, false).await
+        list_offsets(&cluster, partitions, timestamp).await
     }
 
     /// Like [`list_offsets`](Self::list_offsets), for callers that need all of them. The error names the partitions without a leader.

@@ -6,7 +6,7 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::fetch_response::{AbortedTransaction, PartitionData};
 use dohle_protocol::record_batch::{BatchHeader, crc_is_right, records};
 
-use super::{ConsumerRecord, PartitionName, Position};
+use super::{ConsumerRecord, PartitionName, Position, known_epoch};
 use crate::errors::ClientError;
 
 /// The content of a response for one partition.
@@ -20,10 +20,10 @@ pub(super) struct Unpacked {
 }
 
 impl Unpacked {
-    /// Takes the records from `offset` on.
-    pub(super) fn of(partition: &PartitionName, data: &PartitionData, offset: i64, checks_crcs: bool) -> Self {
+    /// Takes the records from a position on.
+    pub(super) fn of(partition: &PartitionName, data: &PartitionData, position: Position, checks_crcs: bool) -> Self {
         let error = ClientError::check_topic(data.error_code, &partition.0).err();
-        let mut unpacked = Self { records: Vec::new(), next: offset.into(), error };
+        let mut unpacked = Self { records: Vec::new(), next: position, error };
         if unpacked.error.is_none()
             && let Err(cause) = unpacked.take(partition, data, checks_crcs)
         {
@@ -42,11 +42,12 @@ impl Unpacked {
         // Producers whose open transaction will be aborted.
         let mut aborting = BTreeSet::new();
         let mut rest = data.records.clone().unwrap_or_default();
-        while rest.len() >= BatchHeader::SIZE_BYTES {
-            let header = BatchHeader::decode(&rest).map_err(|error| error.to_string())?;
-            if rest.len() < header.size_bytes() {
-                // The response ends within a batch. The next one begins with it.
-                break;
+        let (first_offset, size_bytes) = (self.next.offset, rest.len());
+        // A response may end within a batch. The next one begins with it.
+        while let Some(header) = BatchHeader::decode_complete(&rest).map_err(|error| error.to_string())? {
+            // The checksum covers neither the length nor the base offset.
+            if self.next.offset > first_offset && header.base_offset < self.next.offset {
+                return Err(format!("Record is corrupt (its batch claims to begin at offset {})", header.base_offset));
             }
             let batch = rest.split_to(header.size_bytes());
             if checks_crcs && !crc_is_right(&batch) {
@@ -57,7 +58,7 @@ impl Unpacked {
             {
                 aborting.insert(transaction.producer_id);
             }
-            let leader_epoch = header.partition_leader_epoch;
+            let leader_epoch = known_epoch(header.partition_leader_epoch);
             if header.is_control() {
                 aborting.remove(&header.producer_id);
             } else if !(header.is_transactional() && aborting.contains(&header.producer_id)) {
@@ -76,7 +77,15 @@ impl Unpacked {
                     }
                 }
             }
-            self.next = Position { offset: self.next.offset.max(header.last_offset() + 1), leader_epoch };
+            if header.last_offset() >= self.next.offset {
+                self.next = Position { offset: header.last_offset() + 1, leader_epoch };
+            }
+        }
+        // Brokers send the first batch in full or not at all (KIP-74), so every later response would be the same.
+        if size_bytes > 0 && self.next.offset == first_offset {
+            return Err(format!(
+                "Record is corrupt (the {size_bytes} bytes of the response hold no whole batch with it)"
+            ));
         }
         Ok(())
     }
@@ -106,9 +115,23 @@ mod tests {
             aborted_transactions: Some(vec![AbortedTransaction { producer_id: 2, first_offset: 2 }]),
             ..Default::default()
         };
-        let Unpacked { records, next, .. } = Unpacked::of(&("t".to_owned(), 0), &data, 1, true);
+        let Unpacked { records, next, .. } = Unpacked::of(&("t".to_owned(), 0), &data, 1.into(), true);
         let values: Vec<_> = records.iter().map(|record| (record.offset, record.value.as_deref().unwrap())).collect();
         assert_eq!((values, next.offset), (vec![(1, &b"b"[..]), (3, &b"d"[..])], 4));
+    }
+
+    #[test]
+    fn damage_that_the_checksum_does_not_cover_is_an_error() {
+        let error = |bytes: &[Vec<u8>], offset: i64| {
+            let data = PartitionData { records: Some(bytes.concat().into()), ..Default::default() };
+            Unpacked::of(&("t".to_owned(), 0), &data, offset.into(), true).error.map(|error| error.message())
+        };
+        let mut too_long = batch(1, 1, &["b"]);
+        too_long[9] = 1;
+        assert_eq!(error(&[batch(1, 0, &["a"]), too_long.clone()], 0), None, "the response may have been cut");
+        assert!(error(&[too_long], 1).unwrap().contains("t-0 at offset 1 is invalid"));
+        assert!(error(&[batch(1, 7, &["a"]), batch(1, 0, &["b"])], 7).unwrap().contains("begin at offset 0"));
+        assert_eq!(error(&[], 1), None);
     }
 
     #[test]
@@ -118,9 +141,9 @@ mod tests {
         damaged[digit] = b'9';
         let bytes = [batch(1, 0, &["a"]), damaged, batch(1, 2, &["c"])].concat();
         let data = PartitionData { records: Some(bytes.into()), ..Default::default() };
-        let Unpacked { records, next, error } = Unpacked::of(&("t".to_owned(), 0), &data, 0, true);
+        let Unpacked { records, next, error } = Unpacked::of(&("t".to_owned(), 0), &data, 0.into(), true);
         assert_eq!((records.len(), next.offset), (1, 1));
         assert!(error.unwrap().message().contains("t-0 at offset 1 is invalid, cause: Record is corrupt"));
-        assert_eq!(Unpacked::of(&("t".to_owned(), 0), &data, 0, false).records.len(), 3);
+        assert_eq!(Unpacked::of(&("t".to_owned(), 0), &data, 0.into(), false).records.len(), 3);
     }
 }

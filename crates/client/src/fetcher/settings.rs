@@ -9,6 +9,9 @@ use super::Start;
 use crate::periods::duration_ms;
 use crate::properties::{Properties, PropertyError};
 
+/// A recommendation must outlast the lookup that follows it, or the partition would never be read.
+const READ_REPLICA_AGE_MIN: Duration = Duration::from_secs(5);
+
 /// The value of `auto.offset.reset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reset {
@@ -47,7 +50,7 @@ impl Reset {
     }
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Settings {
     pub(super) max_wait_ms: i32,
     pub(super) min_bytes: i32,
@@ -58,6 +61,11 @@ pub(super) struct Settings {
     pub(super) reset: Reset,
     pub(super) backoff: Duration,
     pub(super) backoff_max: Duration,
+    pub(super) request_timeout_ms: i32,
+    /// The value of `client.rack`, which may be empty.
+    pub(super) rack: String,
+    /// How long a follower is read before its leader is asked again.
+    pub(super) read_replica_age: Duration,
 }
 
 impl Settings {
@@ -80,6 +88,9 @@ impl Settings {
             checks_crcs: properties.flag("check.crcs", true)?,
             backoff: properties.milliseconds("retry.backoff.ms", 100)?,
             backoff_max: properties.milliseconds("retry.backoff.max.ms", 1000)?,
+            request_timeout_ms: properties.number("request.timeout.ms", 30_000)?,
+            rack: properties.get("client.rack").unwrap_or_default().to_owned(),
+            read_replica_age: properties.milliseconds("metadata.max.age.ms", 300_000)?.max(READ_REPLICA_AGE_MIN),
         })
     }
 }

@@ -10,7 +10,6 @@ use crate::properties::Properties;
 pub(super) enum Assignor {
     Range,
     RoundRobin,
-    /// Divides evenly, but does not read the earlier assignments in the members' user data.
     Sticky,
     CooperativeSticky,
 }
@@ -18,8 +17,10 @@ pub(super) enum Assignor {
 /// A member as the leader sees it.
 pub(super) struct Subscriber {
     pub(super) topics: BTreeSet<String>,
-    /// The partitions that it goes on reading during the rebalance.
+    /// Its former partitions. With the cooperative protocol, it goes on reading them during the rebalance.
     pub(super) owned: BTreeSet<PartitionName>,
+    /// The generation in which it got them; -1 if it does not say.
+    pub(super) generation: i32,
 }
 
 /// The partitions of each subscriber, in the order of the subscribers.
@@ -27,7 +28,7 @@ type Shares = Vec<BTreeSet<PartitionName>>;
 
 impl Assignor {
     /// Those in `partition.assignment.strategy`, or Java's default if it names none of Kafka's.
-    pub(super) fn list(properties: &Properties, report: fn(&str)) -> Vec<Self> {
+    pub(super) fn list(properties: &Properties, report: impl Fn(&str)) -> Vec<Self> {
         let classes = properties.get("partition.assignment.strategy").unwrap_or_default().split(',').map(str::trim);
         let mut assignors = Vec::new();
         for class in classes.filter(|class| !class.is_empty()) {
@@ -81,11 +82,15 @@ impl Assignor {
                 Self::Sticky | Self::CooperativeSticky => partitions.extend(of_topic),
             }
         }
-        balance(subscribers, &partitions, &mut shares);
+        if partitions.is_empty() {
+            return shares;
+        }
+        let owners = owners(subscribers);
+        balance(subscribers, &owners, &partitions, &mut shares);
         if self == Self::CooperativeSticky {
             // A partition that moves has no reader until its owner has given it up and joins again.
             for (member, share) in shares.iter_mut().enumerate() {
-                share.retain(|it| subscribers[member].owned.contains(it) || owner_of(subscribers, it).is_none());
+                share.retain(|it| owners.get(it).is_none_or(|owner| *owner == member));
             }
         }
         shares
@@ -96,16 +101,28 @@ fn readers_of(subscribers: &[Subscriber], topic: &str) -> impl Iterator<Item = u
     (0..subscribers.len()).filter(move |member| subscribers[*member].topics.contains(topic))
 }
 
-fn owner_of(subscribers: &[Subscriber], partition: &PartitionName) -> Option<usize> {
-    subscribers.iter().position(|subscriber| subscriber.owned.contains(partition))
+/// The owner of each partition. If several members claim one, all but that of the latest generation have missed a rebalance.
+fn owners(subscribers: &[Subscriber]) -> BTreeMap<&PartitionName, usize> {
+    let mut members: Vec<usize> = (0..subscribers.len()).collect();
+    members.sort_by_key(|member| subscribers[*member].generation);
+    let mut owners = BTreeMap::new();
+    for member in members {
+        owners.extend(subscribers[member].owned.iter().map(|partition| (partition, member)));
+    }
+    owners
 }
 
 /// Leaves partitions with their owners, unless another reader of the topic has at least two fewer.
-fn balance(subscribers: &[Subscriber], partitions: &[PartitionName], shares: &mut Shares) {
+fn balance(
+    subscribers: &[Subscriber],
+    owners: &BTreeMap<&PartitionName, usize>,
+    partitions: &[PartitionName],
+    shares: &mut Shares,
+) {
     let emptiest = |shares: &Shares, topic: &str| readers_of(subscribers, topic).min_by_key(|it| shares[*it].len());
     let mut free = Vec::new();
     for partition in partitions {
-        match owner_of(subscribers, partition).filter(|owner| subscribers[*owner].topics.contains(&partition.0)) {
+        match owners.get(partition).copied().filter(|owner| subscribers[*owner].topics.contains(&partition.0)) {
             Some(owner) => drop(shares[owner].insert(partition.clone())),
             None => free.push(partition),
         }
@@ -136,13 +153,15 @@ mod tests {
     use super::*;
 
     /// Divides `a` with four partitions and `b` with one. Each member has the letters of its topics, and the partitions of `a` that it owns.
+    /// Later members have later generations.
     fn divided(assignor: Assignor, members: &[(&str, &[i32])]) -> Vec<String> {
-        let subscriber = |(topics, owned): &(&str, &[i32])| Subscriber {
+        let subscriber = |((topics, owned), generation): (&(&str, &[i32]), i32)| Subscriber {
+            generation,
             topics: topics.chars().map(String::from).collect(),
             owned: owned.iter().map(|index| ("a".to_owned(), *index)).collect(),
         };
         let counts = BTreeMap::from([("a".to_owned(), 4), ("b".to_owned(), 1)]);
-        let shares = assignor.divide(&members.iter().map(subscriber).collect::<Vec<_>>(), &counts);
+        let shares = assignor.divide(&members.iter().zip(0..).map(subscriber).collect::<Vec<_>>(), &counts);
         shares.iter().map(|share| share.iter().map(|(topic, index)| format!("{topic}{index}")).collect()).collect()
     }
 
@@ -151,6 +170,13 @@ mod tests {
         let members: [(&str, &[i32]); 3] = [("ax", &[]), ("ab", &[]), ("ab", &[])];
         assert_eq!(divided(Assignor::Range, &members), ["a0a1", "a2b0", "a3"]);
         assert_eq!(divided(Assignor::RoundRobin, &members), ["a0a3", "a1b0", "a2"]);
+    }
+
+    #[test]
+    fn sticky_partitions_stay_with_their_latest_owners() {
+        assert_eq!(divided(Assignor::Sticky, &[("a", &[1, 3]), ("a", &[0, 2])]), ["a1a3", "a0a2"]);
+        assert_eq!(divided(Assignor::Sticky, &[("a", &[0, 1, 2, 3]), ("a", &[2, 3])]), ["a0a1", "a2a3"]);
+        assert_eq!(divided(Assignor::Sticky, &[("a", &[]), ("a", &[0, 1, 2, 3])]), ["a0a1", "a2a3"]);
     }
 
     #[test]

@@ -10,7 +10,6 @@ use dohle_seams::RandomnessExt;
 use dohle_seams::live::LiveRandomness;
 
 use super::{Membership, milliseconds};
-use crate::cluster::Cluster;
 use crate::errors::ClientError;
 use crate::fetcher::PartitionName;
 use crate::properties::Properties;
@@ -25,7 +24,6 @@ type Partitions = BTreeMap<Uuid, BTreeSet<i32>>;
 #[derive(Debug, Default)]
 pub(super) struct Assignment {
     assignor: Option<String>,
-    rack: Option<String>,
     topics: Vec<String>,
     /// Those that the member reads.
     owned: Partitions,
@@ -35,8 +33,7 @@ pub(super) struct Assignment {
 
 impl Assignment {
     pub(super) fn new(properties: &Properties) -> Self {
-        let text = |name| properties.text(name).map(str::to_owned);
-        Self { assignor: text("group.remote.assignor"), rack: text("client.rack"), ..Self::default() }
+        Self { assignor: properties.text("group.remote.assignor").map(str::to_owned), ..Self::default() }
     }
 
     /// Gives up all partitions, because the group has expelled the member.
@@ -52,20 +49,16 @@ impl Membership {
     }
 
     /// Subscribes, and confirms the partitions that the coordinator assigns. The caller has stopped reading and has committed.
-    pub(super) async fn take_assignment(
-        &mut self,
-        cluster: &mut Cluster,
-        topics: &[String],
-    ) -> Result<BTreeSet<PartitionName>, ClientError> {
+    pub(super) async fn take_assignment(&mut self, topics: &[String]) -> Result<BTreeSet<PartitionName>, ClientError> {
         if self.member_id.is_empty() {
             (self.member_id, self.generation) = (LiveRandomness.uuid().to_string(), 0);
         }
         self.assignment().topics = topics.to_vec();
-        let known = cluster.metadata(Some(topics)).await?.topics;
+        let known = self.cluster.metadata(Some(topics)).await?.topics;
         let names: BTreeMap<Uuid, String> =
             known.into_iter().filter_map(|topic| Some((topic.topic_id, topic.name?))).collect();
         loop {
-            self.report_assignment(cluster).await?;
+            self.report_assignment().await?;
             let assignment = self.assignment();
             // A topic that the metadata lacks stays unconfirmed, so the next heartbeat leads here again.
             let mut readable = assignment.target.clone();
@@ -80,23 +73,24 @@ impl Membership {
     }
 
     /// Sends a heartbeat with all fields, so that a lost one needs no special care. Returns whether the partitions must change.
-    pub(super) async fn report_assignment(&mut self, cluster: &mut Cluster) -> Result<bool, ClientError> {
+    pub(super) async fn report_assignment(&mut self) -> Result<bool, ClientError> {
         let (identity, rebalance_timeout_ms) =
             (self.bare_heartbeat(self.generation), milliseconds(self.rebalance_timeout));
+        let rack_id = self.rack.clone();
         let assignment = self.assignment();
         let owned = assignment
             .owned
             .iter()
             .map(|(id, indexes)| TopicPartitions { topic_id: *id, partitions: indexes.iter().copied().collect() });
         let request = ConsumerGroupHeartbeatRequest {
-            rack_id: assignment.rack.clone(),
+            rack_id,
             rebalance_timeout_ms,
             subscribed_topic_names: Some(assignment.topics.clone()),
             server_assignor: assignment.assignor.clone(),
             topic_partitions: Some(owned.collect()),
             ..identity
         };
-        let answer = self.coordinator(cluster).await?.call(&request).await?;
+        let answer = self.call(i16::MAX, &request).await?;
         ClientError::check(answer.error_code, answer.error_message.as_deref())?;
         self.generation = answer.member_epoch;
         self.heartbeat_interval = Duration::from_millis(answer.heartbeat_interval_ms.unsigned_abs().into());
@@ -108,12 +102,14 @@ impl Membership {
         Ok(assignment.target != assignment.owned)
     }
 
-    pub(super) async fn give_up_assignment(&mut self, cluster: &mut Cluster) -> Result<(), ClientError> {
+    pub(super) async fn give_up_assignment(&mut self) -> Result<(), ClientError> {
         if self.member_id.is_empty() {
             return Ok(());
         }
         let request = self.bare_heartbeat(if self.instance.is_some() { LEAVE_FOR_NOW } else { LEAVE });
-        self.coordinator(cluster).await?.call(&request).await.map(drop)
+        self.generation = 0;
+        self.assignment().lose();
+        self.call(i16::MAX, &request).await.map(drop)
     }
 
     fn bare_heartbeat(&self, member_epoch: i32) -> ConsumerGroupHeartbeatRequest {

@@ -1,35 +1,42 @@
-//! The console producer and consumer when input, output or brokers fail.
+//! The console producer and consumer when input, output or brokers fail, and the properties of their client.
 
+mod consumers;
+mod groups;
+mod producers;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use dohle_integration_tests::broker::binary;
-use dohle_integration_tests::observer::Observer;
-use dohle_integration_tests::ports::free_port;
+use dohle_integration_tests::checkout::package_folder;
+use dohle_integration_tests::java::{JvmPermits, classes, java};
+use dohle_integration_tests::kafka_tools::kafka_jars;
 use dohle_integration_tests::process::{Finished, Running};
-use dohle_integration_tests::waiting::{PATIENCE, wait_for};
+use dohle_integration_tests::waiting::PATIENCE;
 use libtest_mimic::{Completion, Trial};
 
-use crate::stage::{same, trial_with_brokers};
-use crate::tool_cluster::{Server, ToolCluster, call, start, until};
+use crate::stage::{trial_with_brokers, with_tools};
+use crate::tool_cluster::{Server, ToolCluster, call, start};
+
+/// The name of a test, and its body.
+type Case = (&'static str, fn() -> Result<()>);
 
 pub(super) fn trials() -> Vec<Trial> {
-    let plain = |name: &str, body: fn() -> Result<()>| {
+    let cases = producers::CASES.into_iter().chain(consumers::CASES).chain(groups::CASES);
+    let plain = cases.map(|(name, body)| {
         trial_with_brokers(format!("own_tools::bad_days::{name}"), move || body().map(|()| Completion::Completed))
-    };
-    vec![
-        plain("lines_before_a_bad_one_are_sent", bad_line),
-        plain("producer_without_a_broker_ends_and_names_its_loss", no_broker),
-        plain("round_robin_partitioner_takes_turns", round_robin),
-        plain("records_that_were_not_written_are_not_committed", full_disk),
-        plain("consumer_goes_on_committing_while_its_output_blocks", blocked_output),
-        plain("offline_partition_stops_no_other_and_is_read_when_it_returns", offline_partition),
-    ]
+    });
+    let properties = trial_with_brokers("own_tools::bad_days::client_lists_every_property_of_the_java_clients", || {
+        with_tools(|_| every_property_is_listed())
+    });
+    plain.chain([properties]).collect()
 }
 
-/// Starts nodes with the topic `orders`, and returns the options that name it.
-fn with_orders(nodes: i32, assignment: &str) -> Result<(ToolCluster, String)> {
-    let cluster = ToolCluster::start(Server::Dohle, nodes, &[])?;
+/// Starts nodes with further settings and the topic `orders`, and returns the options that name it.
+fn with_orders(nodes: i32, assignment: &str, settings: &[&str]) -> Result<(ToolCluster, String)> {
+    let cluster = ToolCluster::start(Server::Dohle, nodes, settings)?;
     let topic = format!("--bootstrap-server {} --topic orders", cluster.address());
     call(&format!("kafka-topics {topic} --create --replica-assignment {assignment}"))?;
     Ok((cluster, topic))
@@ -50,74 +57,28 @@ fn consume(options: &str, redirection: &str) -> Result<Running> {
     Running::start("kafka-console-consumer", shell)
 }
 
-fn bad_line() -> Result<()> {
-    let (cluster, topic) = with_orders(1, "1")?;
-    let ended = produce(&format!("{topic} --reader-property parse.key=true --timeout 600000"), "a\t1\nb\t2\n\n")?;
-    ensure!(ended.status.code() == Some(1) && ended.text().contains("line number 3"), "{ended:?}");
-    same("the offsets", &[(0, 2)], &[Observer::new(&cluster.address())?.watermarks("orders", 0)?])
+/// The folder of partition 0 of `orders`, in one of the log directories of the first node.
+fn folder_of_orders(cluster: &ToolCluster) -> Result<PathBuf> {
+    let mut folders = cluster.nodes[1].log_directories.iter().map(|directory| directory.join("orders-0"));
+    folders.find(|folder| folder.exists()).context("the first node has no folder orders-0")
 }
 
-fn no_broker() -> Result<()> {
-    let options = format!("--bootstrap-server 127.0.0.1:{} --topic orders", free_port());
-    let loss = "1 of the first 1 lines may not have arrived";
-    let ended = produce(&format!("{options} --command-property max.block.ms=200"), "a\n")?;
-    ensure!(ended.status.code() == Some(1) && ended.text().contains(loss), "{ended:?}");
-    let mut producer = start(&format!("kafka-console-producer {options} --max-block-ms 600000"))?;
-    producer.write("a\n")?;
-    producer.wait_for_error(&["WARN"], PATIENCE)?;
-    producer.terminate();
-    let ended = producer.finish(PATIENCE)?;
-    ensure!(ended.status.code() == Some(143) && ended.text().contains(loss), "{ended:?}");
-    Ok(())
-}
-
-fn round_robin() -> Result<()> {
-    let (_cluster, topic) = with_orders(1, "1,1,1")?;
-    let partitioner = "partitioner.class=org.apache.kafka.clients.producer.RoundRobinPartitioner";
-    produce(&format!("{topic} --command-property {partitioner}"), &"a\n".repeat(6))?;
-    until(&format!("kafka-get-offsets {topic}"), |lines| lines == ["orders:0:2", "orders:1:2", "orders:2:2"])
-}
-
-fn full_disk() -> Result<()> {
-    let (_cluster, topic) = with_orders(1, "1")?;
-    produce(&topic, "a\nb\n")?;
-    let ended = consume(&format!("{topic} --max-messages 2"), ">/dev/full")?.finish(PATIENCE)?;
-    ensure!(ended.status.code() == Some(1) && ended.text().contains("Unable to write"), "{ended:?}");
-    let next = consume(&format!("{topic} --max-messages 2"), "")?.succeed(PATIENCE)?;
-    ensure!(next.output == ["a", "b"], "{next:?}");
-    Ok(())
-}
-
-fn blocked_output() -> Result<()> {
-    let (cluster, topic) = with_orders(1, "1")?;
-    // The first record is more than a pipe holds.
-    produce(&topic, &("a".repeat(500_000) + "\n"))?;
-    let pipe = cluster.nodes.folder().join("pipe");
-    ensure!(Command::new("mkfifo").arg(&pipe).status()?.success(), "cannot make {}", pipe.display());
-    let options = format!("{topic} --command-property auto.commit.interval.ms=50");
-    let consumer = consume(&options, &format!("1<>{}", pipe.display()))?;
-    // Its first byte shows that the write has begun.
-    let mut head = Command::new("head");
-    head.args(["-c", "1"]).arg(&pipe);
-    Running::start("head", head)?.succeed(PATIENCE)?;
-    let observer = Observer::new(&cluster.address())?;
-    let committed = || observer.committed("billing", "orders").ok()?.get(&0).map(|(offset, _)| *offset);
-    same("the offset while the output blocks", &[0], &[wait_for("a commit", PATIENCE, committed)?])?;
-    consumer.terminate();
-    same("the status", &[Some(143)], &[consumer.finish(PATIENCE)?.status.code()])?;
-    same("the last offset", &[Some(0)], &[committed()])
-}
-
-fn offline_partition() -> Result<()> {
-    let (mut cluster, topic) = with_orders(2, "1,2")?;
-    let observer = Observer::new(&cluster.address())?;
-    observer.send_numbered("orders", 0, "online", 1)?;
-    observer.send_numbered("orders", 1, "offline", 1)?;
-    cluster.nodes[2].stop()?;
-    let consumer = start(&format!("kafka-console-consumer {topic} --from-beginning --max-messages 2"))?;
-    consumer.wait_for_line("online-0", PATIENCE)?;
-    cluster.nodes.start(2)?;
-    let ended = consumer.succeed(PATIENCE)?;
-    ensure!(ended.output == ["online-0", "offline-0"], "{ended:?}");
+fn every_property_is_listed() -> Result<()> {
+    let _permit = JvmPermits::acquire(1);
+    let jars = kafka_jars()?;
+    let compiled = classes("client-properties", &[package_folder().join("kafka-tools/properties")], &jars)?;
+    let mut command = java(&[compiled, jars.join("*")]);
+    command.arg("ClientProperties");
+    let of_java: BTreeSet<String> =
+        Running::start("ClientProperties", command)?.succeed(PATIENCE)?.output.into_iter().collect();
+    let mut rows =
+        include_str!("../../../../crates/client/properties.tsv").lines().map(|row| row.split('\t').collect::<Vec<_>>());
+    let (kinds, mut listed) = (rows.next().unwrap_or_default(), BTreeSet::new());
+    for row in rows {
+        let cells = kinds.iter().zip(&row).skip(1).filter(|(_, cell)| **cell != "-");
+        listed.extend(cells.map(|(kind, _)| format!("{kind} {}", row[0])));
+    }
+    let different: Vec<_> = of_java.symmetric_difference(&listed).collect();
+    ensure!(different.is_empty(), "crates/client/properties.tsv and the Java clients differ in {different:?}");
     Ok(())
 }

@@ -1,0 +1,160 @@
+//! Every property of the Java clients of Kafka 4.3, and what it does here.
+//!
+//! `properties.tsv` has a column for each kind of client:
+//!
+//! | Cell | Meaning |
+//! | --- | --- |
+//! | `used` | It works. |
+//! | `ignored` | It has no effect, and a warning names it. |
+//! | `=VALUE` | This client behaves as with this value. A warning names any other. |
+//! | `refused` | It is an error, because data or security depend on it. |
+//! | `-` | Java's client of this kind does not have it either. It passes, so that one file can serve all tools. |
+
+use dohle_config::property::{Scope, properties as node_properties};
+
+use crate::properties::Properties;
+use crate::security::protocol;
+
+const TABLE: &str = include_str!("../properties.tsv");
+/// The beginnings of names that the user continues: the settings of providers, and those of a node's listeners.
+const PREFIXES: [&str; 2] = ["config.providers.", "listener.name."];
+
+/// Which of Java's clients a tool stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientKind {
+    /// One for administrative requests.
+    Admin,
+    /// A producer.
+    Producer,
+    /// A consumer.
+    Consumer,
+}
+
+/// The name of each property, and its cell for this kind of client.
+fn column(kind: ClientKind) -> impl Iterator<Item = (&'static str, &'static str)> {
+    TABLE
+        .lines()
+        .skip(1)
+        .filter_map(move |row| Some((row.split('\t').next()?, row.split('\t').nth(1 + kind as usize)?)))
+}
+
+/// Lines about the properties that will not have the effect that their user expects. No line contains a secret.
+pub(crate) fn warnings(kind: ClientKind, properties: &Properties) -> Vec<String> {
+    // An unknown protocol is an error of its own.
+    let (has_tls, has_login) = protocol(properties).unwrap_or((true, true));
+    let [mut unknown, mut ignored, mut unprotected] = [const { Vec::new() }; 3];
+    for (name, value) in properties.iter() {
+        let cell = column(kind).find(|(known, _)| *known == name).map(|(_, cell)| cell);
+        match cell {
+            // Some tools take the file of a node.
+            None if node_properties().find(Scope::Broker, name).is_some() => {}
+            None if PREFIXES.iter().any(|prefix| name.starts_with(prefix)) => {}
+            None => unknown.push(properties.shown_name(name)),
+            Some("-") => {}
+            Some(_) if value.trim().is_empty() => {}
+            Some(_) if name.starts_with("ssl.") && !has_tls || name.starts_with("sasl.") && !has_login => {
+                unprotected.push(name.to_owned());
+            }
+            Some("ignored") => ignored.push(name.to_owned()),
+            Some(cell) if cell.strip_prefix('=').is_some_and(|only| !only.eq_ignore_ascii_case(value.trim())) => {
+                ignored.push(name.to_owned());
+            }
+            Some(_) => {}
+        }
+    }
+    let in_use = properties.get("security.protocol").unwrap_or("PLAINTEXT");
+    let lists = [
+        ("Unknown properties have no effect".to_owned(), unknown),
+        ("These properties have no effect in this tool".to_owned(), ignored),
+        (format!("These properties have no effect with security.protocol={in_use}"), unprotected),
+    ];
+    let lists = lists.into_iter().filter(|(_, names)| !names.is_empty());
+    properties.slips().cloned().chain(lists.map(|(words, names)| format!("{words}: {}", names.join(", ")))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::properties::ASKED;
+    use crate::{Cluster, Consumer, Producer, PropertyError, Subscription};
+
+    const KINDS: [ClientKind; 3] = [ClientKind::Admin, ClientKind::Producer, ClientKind::Consumer];
+    const PLAIN: &str = "sasl.mechanism=PLAIN\nsasl.jaas.config=a.PlainLoginModule required username=a password=b;";
+
+    fn file(lines: &str) -> Properties {
+        Properties::from_file(format!("{lines}\nbootstrap.servers=localhost:9092").as_bytes()).unwrap().resolved()
+    }
+
+    /// Prepares a client, which connects only when it is used.
+    fn prepare(kind: ClientKind, lines: &str) -> Result<(), PropertyError> {
+        let (properties, topic) = (file(lines), Subscription::Topic("t".to_owned()));
+        match kind {
+            ClientKind::Admin => Cluster::new(&properties, "test", |_| {}).map(drop),
+            ClientKind::Producer => Producer::new(&properties, "test", "t", |_| {}).map(drop),
+            ClientKind::Consumer => Consumer::new(&properties, "test", topic, Some("g"), None, |_| {}).map(drop),
+        }
+    }
+
+    #[test]
+    fn clients_read_the_properties_that_count_as_used_and_none_that_count_as_ignored() {
+        let token = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n\
+                     sasl.login.callback.handler.class=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler\n\
+                     sasl.oauthbearer.token.endpoint.url=http://localhost/token\n\
+                     sasl.oauthbearer.client.credentials.client.id=a\nsasl.oauthbearer.client.credentials.client.secret=b";
+        let stores = "security.protocol=SSL\nssl.keystore.location=/missing\nssl.truststore.location=/missing";
+        let texts = "security.protocol=SSL\nssl.keystore.certificate.chain=c\nssl.keystore.key=k\nssl.truststore.certificates=t";
+        for kind in KINDS {
+            ASKED.take();
+            for lines in ["", "group.protocol=consumer", token] {
+                prepare(kind, lines).unwrap();
+            }
+            for lines in [stores, texts] {
+                prepare(kind, lines).unwrap_err();
+            }
+            let mut asked: BTreeSet<String> = ASKED.take();
+            // The tools pass the group to the consumer, and providers are found by going through all properties.
+            asked.extend(["group.id", "config.providers"].map(str::to_owned));
+            let is_wrong = |(name, cell): &(&str, &str)| {
+                *cell != "-" && asked.contains(*name) != matches!(*cell, "used" | "refused")
+            };
+            assert_eq!(column(kind).filter(is_wrong).collect::<Vec<_>>(), [], "{kind:?}");
+            let unlisted: Vec<_> = asked.iter().filter(|name| column(kind).all(|(known, _)| known != *name)).collect();
+            assert!(unlisted.is_empty(), "{unlisted:?}");
+        }
+    }
+
+    #[test]
+    fn refused_properties_are_named_in_the_error() {
+        for kind in KINDS {
+            for (name, _) in column(kind).filter(|(_, cell)| *cell == "refused") {
+                let protocol = match name {
+                    "interceptor.classes" => "PLAINTEXT",
+                    _ => "SASL_SSL",
+                };
+                let error = prepare(kind, &format!("security.protocol={protocol}\n{PLAIN}\n{name}=x.Y")).unwrap_err();
+                assert!(error.to_string().starts_with(&format!("{name}=x.Y is not supported")), "{error}");
+            }
+        }
+    }
+
+    #[test]
+    fn properties_without_an_effect_are_named() {
+        let lines = "retries=3\nacks=all\nclient.dns.lookup=use_all_dns_ips\nenable.metrics.push=true\nlog.dirs=/data\n\
+                     security.protocl=SSL\nssl.truststore.location=t.jks";
+        let expected = [
+            "Unknown properties have no effect: security.protocl",
+            "These properties have no effect in this tool: enable.metrics.push, retries",
+            "These properties have no effect with security.protocol=PLAINTEXT: ssl.truststore.location",
+        ];
+        assert_eq!(warnings(ClientKind::Admin, &file(lines)), expected);
+        assert_eq!(warnings(ClientKind::Producer, &file("retries=3\nacks=all\ngroup.id=g")), [""; 0]);
+    }
+
+    #[test]
+    fn piece_of_a_secret_on_a_line_of_its_own_is_not_shown() {
+        let shown = warnings(ClientKind::Admin, &file("# a key that lacks its backslashes\nMIIEvQIBADANBg+kqhki/G9w0"));
+        assert_eq!(shown, ["Unknown properties have no effect: the one on line 2"]);
+    }
+}
