@@ -112,7 +112,7 @@ enum Expectation<'a> {
     /// Its status, and these words.
     OwnWords(&'a str),
     /// Status 1, and these words.
-    Refusal(&'a str),
+    Refused(&'a str),
 }
 
 /// A line of a script.
@@ -154,7 +154,7 @@ fn steps(script: &str) -> Vec<Step<'_>> {
         } else {
             let expected = lines.next_if(|next| next.starts_with("    ")).map_or("", str::trim_start);
             let expected = match expected.split_once(": ") {
-                Some(("refused", words)) => Expectation::Refusal(words),
+                Some(("refused", words)) => Expectation::Refused(words),
                 Some(("in own words", words)) => Expectation::OwnWords(words),
                 _ if expected == "except numbers" => Expectation::SameShape,
                 _ if expected == "same options" => Expectation::SameOptions,
@@ -222,8 +222,8 @@ fn difference(call: &Step<'_>, ours: &mut Side, theirs: &mut Side, kafka: &mut S
     let own = ours.run(line, input)?;
     let says = |words: &str| own.output.iter().chain(&own.first_error).any(|line| line.contains(words));
     let expected = match expected {
-        Expectation::Refusal(words) if own.status == 1 && says(words) => return Ok(None),
-        Expectation::Refusal(words) => format!("refused: {words}"),
+        Expectation::Refused(words) if own.status == 1 && says(words) => return Ok(None),
+        Expectation::Refused(words) => format!("refused: {words}"),
         Expectation::Identical => {
             let letters = std::mem::take(&mut ours.last_output);
             let said = kafka.run(line, input, ours)?;

@@ -20,7 +20,7 @@ use crate::tool::KAFKA_VERSION;
 
 pub(super) fn tree(snapshot: &Snapshot) -> Node {
     let (image, accounts) = (&snapshot.image, snapshot.image.accounts());
-    let rules = Node::directory(snapshot.rules.iter().map(|(id, it)| (id, rule(it))));
+    let acls = Node::directory(snapshot.acls.iter().map(|(id, it)| (id, acl(it))));
     let quotas = accounts.quotas().map(|(entity, values)| {
         (entity_name(entity), Node::directory(values.map(|(name, value)| (name, Node::Text(java::double(value))))))
     });
@@ -36,7 +36,7 @@ pub(super) fn tree(snapshot: &Snapshot) -> Node {
     // Kafka has no number before the first block.
     let next_producer_id = Some(image.next_producer_id()).filter(|id| *id > 0).unwrap_or(-1);
     let image = Node::directory([
-        ("acls", Node::directory([("byId", rules)])),
+        ("acls", Node::directory([("byId", acls)])),
         ("clientQuotas", Node::directory(quotas)),
         ("cluster", Node::directory([("brokers", brokers), ("controllers", controllers)])),
         ("configs", configs(image)),
@@ -166,7 +166,7 @@ fn supported(features: &BTreeMap<String, FeatureRange>) -> String {
     format!("{{{}}}", java::joined(ranges, ", "))
 }
 
-fn rule(it: &AccessControlEntryRecord) -> Node {
+fn acl(it: &AccessControlEntryRecord) -> Node {
     Node::Text(format!(
         "StandardAcl[resourceType={}, resourceName={}, patternType={}, principal={}, host={}, operation={}, permissionType={}]",
         known(ResourceType::from_code(it.resource_type).map(resource_type_name)),

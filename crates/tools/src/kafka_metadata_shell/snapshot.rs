@@ -17,24 +17,24 @@ pub(super) struct Snapshot {
     pub(super) image: Image,
     /// Apart from the image, which refuses the features that only Apache Kafka has.
     pub(super) features: BTreeMap<String, i16>,
-    pub(super) rules: BTreeMap<Uuid, AccessControlEntryRecord>,
+    pub(super) acls: BTreeMap<Uuid, AccessControlEntryRecord>,
     pub(super) last_batch: BatchHeader,
 }
 
 pub(super) fn read(path: &str) -> Result<Snapshot, Failure> {
     let (records, last_batch) = committed_records(path)?;
     let mut replay = Replay::new(Arc::default(), last_batch.last_offset());
-    let (mut features, mut rules) = (BTreeMap::new(), BTreeMap::new());
+    let (mut features, mut acls) = (BTreeMap::new(), BTreeMap::new());
     for record in records {
         match record {
             MetadataRecord::FeatureLevel(it) => drop(features.insert(it.name, it.feature_level)),
-            MetadataRecord::AccessControlEntry(it) => drop(rules.insert(it.id, it)),
-            MetadataRecord::RemoveAccessControlEntry(it) => drop(rules.remove(&it.id)),
+            MetadataRecord::AccessControlEntry(it) => drop(acls.insert(it.id, it)),
+            MetadataRecord::RemoveAccessControlEntry(it) => drop(acls.remove(&it.id)),
             other => replay.apply(&other).map_err(|error| unfit(path, &error))?,
         }
     }
     features.retain(|_, level| *level > 0);
-    Ok(Snapshot { image: replay.image().clone(), features, rules, last_batch })
+    Ok(Snapshot { image: replay.image().clone(), features, acls, last_batch })
 }
 
 fn unfit(path: &str, cause: &dyn std::fmt::Display) -> Failure {
