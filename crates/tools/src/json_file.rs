@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use serde::de::DeserializeOwned;
+use dohle_model::TopicName;
+use serde::de::{DeserializeOwned, Error};
+use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use crate::files;
@@ -28,6 +30,13 @@ pub(crate) fn check_version(version: Option<i32>) -> Result<(), Failure> {
         None | Some(1) => Ok(()),
         Some(other) => Err(Failure::text(format!("Not supported version field value {other}"))),
     }
+}
+
+/// Reads the name of a topic. The cluster would refuse an invalid one, too, but without naming it or its line.
+pub(crate) fn topic<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    let name = String::deserialize(deserializer)?;
+    TopicName::from(name.as_str()).validate().map_err(D::Error::custom)?;
+    Ok(name)
 }
 
 /// Returns the content, and warnings about it.
@@ -112,8 +121,6 @@ fn explain(text: &str, error: &serde_json::Error) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde::Deserialize;
-
     use super::*;
 
     const EXAMPLE: &str = r#"{"partitions": [{"topic": "a", "partition": 0, "log_dirs": ["any"]}]}"#;
@@ -127,6 +134,7 @@ mod tests {
 
     #[derive(Debug, PartialEq, Deserialize)]
     struct Entry {
+        #[serde(deserialize_with = "topic")]
         topic: String,
         partition: i32,
         log_dirs: Option<Vec<String>>,
@@ -158,6 +166,7 @@ mod tests {
             ("\"partitions", "\"moves", 3, "missing field `partitions`"),
             ("7,", "7, \"partition\": 8,", 2, "duplicate field `partition`"),
             ("7,", "\"7\",", 2, "string \"7\", expected a whole number"),
+            ("orders", "orders ", 2, "Topic name is invalid: 'orders '"),
             ("7,", "7.5,", 2, "expected a whole number"),
             ("]}\n]", "]},\n]", 3, "trailing comma"),
             ("\"orders\"", "\u{201c}orders\u{201d}", 2, "typographic quotes"),

@@ -22,6 +22,7 @@ struct OffsetFile {
 
 #[derive(Deserialize)]
 struct Entry {
+    #[serde(deserialize_with = "json_file::topic")]
     topic: String,
     partition: i32,
     offset: i64,

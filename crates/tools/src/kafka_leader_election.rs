@@ -38,6 +38,7 @@ struct PartitionFile {
 
 #[derive(Deserialize)]
 struct Entry {
+    #[serde(deserialize_with = "json_file::topic")]
     topic: String,
     partition: i32,
 }

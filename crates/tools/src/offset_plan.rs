@@ -5,6 +5,7 @@ use std::io::Write;
 
 use dohle_client::admin::{Offsets, ResetTarget};
 use dohle_client::duration_ms;
+use dohle_model::TopicName;
 
 use crate::options::Options;
 use crate::tool::{Failure, now_ms, warn};
@@ -62,6 +63,7 @@ fn add_line(plan: &mut Plan, fields: &[&str], only_group: Option<&str>) -> Resul
         let group = if only_group.is_some() { "[group,]" } else { "group," };
         return Err(format!("expected {group}topic,partition,offset"));
     };
+    TopicName::from(topic).validate().map_err(|error| error.to_string())?;
     let index = index.parse().map_err(|_| format!("the partition '{index}' is not a whole number"))?;
     let offset = offset.parse().map_err(|_| format!("the offset '{offset}' is not a whole number in plain digits"))?;
     match plan.entry(group.to_owned()).or_default().insert((topic.to_owned(), index), offset) {
@@ -136,7 +138,9 @@ mod tests {
 
     #[test]
     fn no_line_is_passed_over() {
-        for second in ["t,1,\"1,200\"", "t,1,1,200", "t,x,5", "t,1,1.2E+11", "t,0,6", "\"t,1,5", "t;1;5"] {
+        for second in
+            ["t,1,\"1,200\"", "t,1,1,200", "t,x,5", "t,1,1.2E+11", "t,0,6", "\"t,1,5", "t;1;5", "\u{201c}t\u{201d},1,5"]
+        {
             let text = format!("t,0,5\n{second}\nt,2,5");
             assert_eq!(parse_plan(&text, Some("g")).map_err(|(line, _)| line), Err(2), "{second}");
         }

@@ -73,7 +73,8 @@ impl Admin {
         list_offsets(&cluster, partitions, timestamp).await
     }
 
-    /// Like [`list_offsets`](Self::list_offsets), for callers that need all of them. The error names the partitions without a leader.
+    /// Like [`list_offsets`](Self::list_offsets), for callers that need all of them. The error names the partitions that do not
+    /// exist, or else those without a leader.
     pub async fn list_all_offsets(
         &self,
         partitions: &BTreeSet<PartitionName>,
@@ -113,17 +114,15 @@ pub(super) fn require_all(
     listed: &Results<PartitionName, i64>,
     partitions: &BTreeSet<PartitionName>,
 ) -> Result<Offsets, ClientError> {
-    let (mut offsets, mut leaderless) = (Offsets::new(), Vec::new());
-    for partition in partitions {
-        match &listed[partition] {
-            Ok(offset) => drop(offsets.insert(partition.clone(), *offset)),
-            Err(error) if error.is_missing_leader() => leaderless.push(format!("{}-{}", partition.0, partition.1)),
-            Err(error) => return Err(error.clone()),
+    for (code, finding) in
+        [(ErrorCode::UnknownTopicOrPartition, "do not exist"), (ErrorCode::LeaderNotAvailable, "have no leader")]
+    {
+        let failed = partitions.iter().filter(|it| listed[it].as_ref().is_err_and(|error| error.code() == Some(code)));
+        let names: Vec<_> = failed.map(|(topic, index)| format!("{topic}-{index}")).collect();
+        if !names.is_empty() {
+            let text = format!("The partitions \"{}\" {finding}", names.join(","));
+            return Err(ClientError::refused(code.code(), Some(&text)));
         }
     }
-    if leaderless.is_empty() {
-        return Ok(offsets);
-    }
-    let text = format!("The partitions \"{}\" have no leader", leaderless.join(","));
-    Err(ClientError::refused(ErrorCode::LeaderNotAvailable.code(), Some(&text)))
+    partitions.iter().map(|partition| Ok((partition.clone(), listed[partition].clone()?))).collect()
 }

@@ -22,6 +22,7 @@ struct PlanFile {
 
 #[derive(Deserialize, Serialize)]
 struct Entry {
+    #[serde(deserialize_with = "json_file::topic")]
     topic: String,
     partition: i32,
     replicas: Vec<i32>,

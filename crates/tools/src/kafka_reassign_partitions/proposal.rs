@@ -24,6 +24,7 @@ struct TopicFile {
 
 #[derive(Deserialize)]
 struct Entry {
+    #[serde(deserialize_with = "json_file::topic")]
     topic: String,
 }
 
