@@ -31,7 +31,7 @@ final class RequestLog {
     /** The log levels for the nodes, as a value for {@code DOHLE_LOG}. */
     static String levels() {
         String usual = "info,openraft=warn";
-        return Boolean.parseBoolean(Settings.required("requests")) ? usual + ",dohle_broker::door::entrance=trace" : usual;
+        return Boolean.parseBoolean(Settings.required("requests")) ? usual + ",dohle_broker::dispatch::dispatcher=trace" : usual;
     }
 
     /** Starts to follow the output file of a node. */
