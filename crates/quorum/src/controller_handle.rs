@@ -161,12 +161,12 @@ fn milliseconds(value: i32) -> Duration {
 impl ControllerHandle {
     pub(crate) fn here(
         mailbox: mpsc::Sender<Operation>,
-        metrics: Metrics,
         changes: VoterChanges,
         link: Arc<dyn ControllerLink>,
         publications: Arc<Publications>,
         config: &ServerConfig,
     ) -> Self {
+        let metrics = changes.metrics.clone();
         Self::new(Way::Here { mailbox, metrics, changes: Arc::new(changes), link }, publications, config)
     }
 

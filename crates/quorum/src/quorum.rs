@@ -5,7 +5,7 @@ use std::fmt;
 use std::future::Future;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
@@ -34,6 +34,7 @@ use crate::lost_entries::LostEntries;
 use crate::membership::{Membership, announce_leader};
 use crate::network::{Peers, ReplicaLink};
 use crate::new_cluster::NewCluster;
+use crate::operation::Operation;
 use crate::quorum_state::Metrics;
 use crate::replica::{Endpoints, ReplicaKey, StaticVoters};
 use crate::replica_service::{DurableEnd, ReplicaService};
@@ -306,110 +307,36 @@ struct Opened {
 }
 
 async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
-    let QuorumOptions { environment, config, cluster_id, directory_id, metadata_directory, open_store, .. } = options;
-    let QuorumOptions { replicas, controllers, own_endpoints, .. } = options;
-    // Neither the log and the vote nor the snapshots wait for log directories, or for each other.
-    let snapshot_work = environment.offload.pool("snapshots", SNAPSHOT_THREADS);
-    let environment = Environment { offload: environment.offload.pool("quorum", LOG_THREADS), ..environment };
-    let folder = metadata_directory.join(METADATA_FOLDER);
-    let publications = Arc::new(Publications::default());
+    let startup = Startup::new(&options);
+    let Startup { environment, config, folder, publications, .. } = &startup;
     let (unsnapshotted, unsnapshotted_bytes) = watch::channel(0);
-    let opened = {
-        let (environment, folder, publications) = (environment.clone(), folder.clone(), Arc::clone(&publications));
-        let offload = Arc::clone(&environment.offload);
-        let snapshot_work = Arc::clone(&snapshot_work);
-        let open = move || {
-            has_metadata_log(&*environment.disk, &metadata_directory)?;
-            open(&environment, snapshot_work, &metadata_directory, &folder, publications, unsnapshotted, open_store)
-        };
-        offload.run(open).await?
-    };
-    let Opened { store, log, end, synced_end, lost_entries, machine, new_cluster } = opened;
-    if let Err(error) = regain_lost_entries(&log, end, &lost_entries).await {
-        environment.offload.run(move || store.close()).await;
-        return Err(QuorumError::storage(&folder)(error));
-    }
+    let opened = startup.open(options.metadata_directory, unsnapshotted, options.open_store).await?;
+    let Opened { store, log, synced_end, lost_entries, machine, new_cluster, .. } = opened;
     let durable_end = DurableEnd { log: Arc::clone(&synced_end), snapshots: machine.snapshots() };
-    let replica = own_key(config.node_id.0, directory_id, &new_cluster);
-    let failed = |reason: &dyn fmt::Display| QuorumError::Start { path: folder.clone(), reason: reason.to_string() };
-    let progress = log.progress();
-    let timeouts = Arc::new(Timeouts::new(&config));
-    let raft_config = raft_config(&timeouts, &cluster_id).validate().map_err(|error| failed(&error));
+    let (replica, progress) = (own_key(config.node_id.0, options.directory_id, &new_cluster), log.progress());
     let (reverted, reverted_replicas) = mpsc::channel(1);
-    let replaced = Arc::<Mutex<BTreeSet<ReplicaKey>>>::default();
-    let members = Arc::<OnceLock<Metrics>>::default();
-    let peers = Peers {
-        link: replicas,
-        members: Arc::clone(&members),
-        offload: Arc::clone(&snapshot_work),
-        cluster_id: cluster_id.as_str().into(),
-        own_key: replica,
-        silent: Arc::default(),
-        confirmed: Arc::default(),
-        replaced: Arc::clone(&replaced),
-        reverted,
-        timeouts: Arc::clone(&timeouts),
-        answer_max: Duration::from_millis(u64::try_from(config.controller_quorum_request_timeout_ms).unwrap_or(0)),
-    };
-    let raft = match raft_config {
-        Ok(raft_config) => {
-            Raft::new(replica, Arc::new(raft_config), peers, log, machine).await.map_err(|error| failed(&error))
-        }
-        Err(error) => Err(error),
-    };
-    let raft = match raft {
-        Ok(raft) => raft,
+    let peers = startup.peers(options.replicas, replica, reverted);
+    let (raft, metrics) = match startup.start_raft(peers, log, machine).await {
+        Ok(started) => started,
         Err(error) => {
             environment.offload.run(move || store.close()).await;
             return Err(error);
         }
     };
 
+    let changes = startup.voter_changes(&raft, &metrics, replica, options.own_endpoints);
     let (mailbox, operations) = mpsc::channel(MAILBOX_SIZE);
-    let metrics = Metrics::new(raft.metrics(), timeouts, StaticVoters::new(&config));
-    let _ = members.set(metrics.clone());
-    let changes = VoterChanges {
-        raft: raft.clone(),
-        metrics: metrics.clone(),
-        cluster_id: cluster_id.as_str().into(),
-        own_key: replica,
-        own_endpoints,
-        listener: config.controller_listener_names.first().cloned().unwrap_or_default(),
-        has_static_voters: !config.static_voters.is_empty(),
-        randomness: Arc::clone(&environment.randomness),
-        one_at_a_time: Arc::default(),
-    };
-    let link = Arc::clone(&controllers);
-    let controller = ControllerHandle::here(
-        mailbox,
-        metrics.clone(),
-        changes.clone(),
-        controllers,
-        Arc::clone(&publications),
-        &config,
-    );
-    let service = ReplicaService {
-        raft: raft.clone(),
-        cluster_id: cluster_id.as_str().into(),
-        own_key: replica,
-        directory: directory_id,
-        changes: changes.clone(),
-        environment: Environment { offload: snapshot_work, ..environment.clone() },
-        folder: folder.clone(),
-        received: Arc::default(),
-        durable_end,
-        lost_entries: Arc::clone(&lost_entries),
-    };
+    let link = Arc::clone(&options.controllers);
     let (failure_sender, failure) = watch::channel(None);
     let (active_sender, active_in) = watch::channel(None);
     let mut quorum = Quorum {
         raft: raft.clone(),
-        service,
+        service: startup.replica_service(changes.clone(), durable_end, Arc::clone(&lost_entries)),
         metrics: metrics.clone(),
-        controller,
-        publications: Arc::clone(&publications),
+        controller: ControllerHandle::here(mailbox, changes.clone(), link, Arc::clone(publications), config),
+        publications: Arc::clone(publications),
         store,
-        synced_end: Arc::clone(&synced_end),
+        synced_end,
         environment: environment.clone(),
         active_in,
         failure,
@@ -417,64 +344,205 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         stall_max: Duration::from_millis(u64::try_from(config.broker_session_timeout_ms).unwrap_or(0)),
         tasks: Tasks::default(),
     };
-    if let Some(end) = lost_entries.end() {
-        raft.runtime_config().elect(false);
-        tracing::warn!(
-            missing_up_to = end.index,
-            file = %lost_entries.path().display(),
-            "this controller lacks entries of the metadata log that it had confirmed. It copies them from the others, and does \
-             not lead until then. Delete the file only if the controllers with these entries are lost for good"
-        );
-    }
-    let is_alone = match take_part(&raft, replica, new_cluster.founders(), &config, &folder).await {
+    disable_elections_if_entries_are_lost(&raft, &lost_entries);
+    let is_alone = match take_part(&raft, replica, new_cluster.founders(), config, folder).await {
         Ok(is_alone) => is_alone,
         Err(error) => {
             quorum.shutdown().await;
             return Err(error);
         }
     };
-    let actor = ControllerActor {
-        raft: raft.clone(),
-        server_metrics: raft.server_metrics(),
-        metrics,
-        publications,
-        mailbox: operations,
-        settings: ControllerSettings {
-            config: Arc::clone(&config),
-            cluster_id,
-            new_cluster_accounts: new_cluster.accounts().to_vec(),
-            new_cluster_features: new_cluster.into_levels(),
-            randomness: Arc::clone(&environment.randomness),
-        },
-        clock: Arc::clone(&environment.clock),
-        active_in: active_sender,
-        epoch: Instant::now(),
-    };
+
+    let actor = startup.controller_actor(&quorum, new_cluster, operations, active_sender);
     let stalls = stalls::watch(progress, folder.clone(), quorum.stall_max, failure_sender.clone());
-    quorum.tasks.0.push(environment.data_runtime.spawn(rescuable(stalls)));
-    let seed = environment.randomness.below(u64::MAX);
     let watched = watch_for_failure(raft.clone(), actor.run(), failure_sender);
-    quorum.tasks.0.push(tokio::spawn(SeededRuntime::scope(seed, watched)));
-    quorum.tasks.0.push(tokio::spawn(snapshot_trigger::run(raft, Arc::clone(&config), unsnapshotted_bytes)));
-    quorum.tasks.0.push(tokio::spawn(synced_end.keep()));
-    quorum.tasks.0.push(tokio::spawn(announce_leader(quorum.raft.clone(), quorum.metrics.clone(), Arc::clone(&link))));
-    let membership =
-        Membership { changes, metrics: quorum.metrics.clone(), link, config: Arc::clone(&config), replaced };
-    quorum.tasks.0.push(tokio::spawn(send_again(quorum.raft.clone(), reverted_replicas)));
-    if !is_alone {
-        quorum.tasks.0.push(tokio::spawn(membership.run()));
-        return Ok(quorum);
+    quorum.tasks.0.extend([
+        environment.data_runtime.spawn(rescuable(stalls)),
+        tokio::spawn(SeededRuntime::scope(environment.randomness.below(u64::MAX), watched)),
+        tokio::spawn(snapshot_trigger::run(raft.clone(), Arc::clone(config), unsnapshotted_bytes)),
+        tokio::spawn(Arc::clone(&quorum.synced_end).keep()),
+        tokio::spawn(announce_leader(raft.clone(), metrics.clone(), Arc::clone(&options.controllers))),
+        tokio::spawn(send_again(raft, reverted_replicas)),
+    ]);
+    if is_alone && let Err(error) = quorum.wait_until_active().await {
+        quorum.shutdown().await;
+        return Err(error);
     }
-    match quorum.wait_until_active().await {
-        Ok(()) => {
-            quorum.tasks.0.push(tokio::spawn(membership.run()));
-            Ok(quorum)
-        }
-        Err(error) => {
-            quorum.shutdown().await;
-            Err(error)
+    let Startup { config, replaced, .. } = startup;
+    let membership = Membership { changes, metrics, link: options.controllers, config, replaced };
+    quorum.tasks.0.push(tokio::spawn(membership.run()));
+    Ok(quorum)
+}
+
+/// What the parts of a starting replica share.
+struct Startup {
+    /// Its blocking work runs on the threads for the log and the vote.
+    environment: Environment,
+    snapshot_work: Arc<dyn Offload>,
+    config: Arc<ServerConfig>,
+    cluster_id: Arc<str>,
+    directory_id: DirectoryId,
+    /// The folder of the metadata log.
+    folder: PathBuf,
+    publications: Arc<Publications>,
+    /// The replicas whose node has answered under another key.
+    replaced: Arc<Mutex<BTreeSet<ReplicaKey>>>,
+}
+
+impl Startup {
+    fn new(options: &QuorumOptions) -> Self {
+        // Neither the log and the vote nor the snapshots wait for log directories, or for each other.
+        let offload = &options.environment.offload;
+        Self {
+            snapshot_work: offload.pool("snapshots", SNAPSHOT_THREADS),
+            environment: Environment { offload: offload.pool("quorum", LOG_THREADS), ..options.environment.clone() },
+            config: Arc::clone(&options.config),
+            cluster_id: options.cluster_id.as_str().into(),
+            directory_id: options.directory_id,
+            folder: options.metadata_directory.join(METADATA_FOLDER),
+            publications: Arc::default(),
+            replaced: Arc::default(),
         }
     }
+
+    /// Reads the state on disk. After an error, the store is closed.
+    async fn open(
+        &self,
+        metadata_directory: PathBuf,
+        unsnapshotted: watch::Sender<u64>,
+        open_store: OpenStore,
+    ) -> Result<Opened, QuorumError> {
+        let (environment, snapshot_work) = (self.environment.clone(), Arc::clone(&self.snapshot_work));
+        let (folder, publications) = (self.folder.clone(), Arc::clone(&self.publications));
+        let opening = move || {
+            has_metadata_log(&*environment.disk, &metadata_directory)?;
+            open(&environment, snapshot_work, &metadata_directory, &folder, publications, unsnapshotted, open_store)
+        };
+        let opened = self.environment.offload.run(opening).await?;
+        if let Err(error) = regain_lost_entries(&opened.log, opened.end, &opened.lost_entries).await {
+            let store = opened.store;
+            self.environment.offload.run(move || store.close()).await;
+            return Err(QuorumError::storage(&self.folder)(error));
+        }
+        Ok(opened)
+    }
+
+    fn peers(
+        &self,
+        link: Arc<dyn ReplicaLink>,
+        own_key: ReplicaKey,
+        reverted: mpsc::Sender<(ReplicaKey, oneshot::Sender<()>)>,
+    ) -> Peers {
+        let answer_max_ms = u64::try_from(self.config.controller_quorum_request_timeout_ms).unwrap_or(0);
+        Peers {
+            link,
+            members: Arc::default(),
+            offload: Arc::clone(&self.snapshot_work),
+            cluster_id: Arc::clone(&self.cluster_id),
+            own_key,
+            silent: Arc::default(),
+            confirmed: Arc::default(),
+            replaced: Arc::clone(&self.replaced),
+            reverted,
+            timeouts: Arc::new(Timeouts::new(&self.config)),
+            answer_max: Duration::from_millis(answer_max_ms),
+        }
+    }
+
+    /// Starts the consensus library, and gives its metrics to `peers`.
+    async fn start_raft(
+        &self,
+        peers: Peers,
+        log: LogStore,
+        machine: StateMachine,
+    ) -> Result<(Raft, Metrics), QuorumError> {
+        let failed =
+            |reason: &dyn fmt::Display| QuorumError::Start { path: self.folder.clone(), reason: reason.to_string() };
+        let (timeouts, members) = (Arc::clone(&peers.timeouts), Arc::clone(&peers.members));
+        let config = raft_config(&timeouts, &self.cluster_id).validate().map_err(|error| failed(&error))?;
+        let raft = Raft::new(peers.own_key, Arc::new(config), peers, log, machine).await;
+        let raft = raft.map_err(|error| failed(&error))?;
+        let metrics = Metrics::new(raft.metrics(), timeouts, StaticVoters::new(&self.config));
+        let _ = members.set(metrics.clone());
+        Ok((raft, metrics))
+    }
+
+    fn voter_changes(
+        &self,
+        raft: &Raft,
+        metrics: &Metrics,
+        own_key: ReplicaKey,
+        own_endpoints: Endpoints,
+    ) -> VoterChanges {
+        VoterChanges {
+            raft: raft.clone(),
+            metrics: metrics.clone(),
+            cluster_id: Arc::clone(&self.cluster_id),
+            own_key,
+            own_endpoints,
+            listener: self.config.controller_listener_names.first().cloned().unwrap_or_default(),
+            has_static_voters: !self.config.static_voters.is_empty(),
+            randomness: Arc::clone(&self.environment.randomness),
+            one_at_a_time: Arc::default(),
+        }
+    }
+
+    fn replica_service(
+        &self,
+        changes: VoterChanges,
+        durable_end: DurableEnd,
+        lost_entries: Arc<LostEntries>,
+    ) -> ReplicaService {
+        ReplicaService {
+            raft: changes.raft.clone(),
+            cluster_id: Arc::clone(&self.cluster_id),
+            own_key: changes.own_key,
+            directory: self.directory_id,
+            changes,
+            environment: Environment { offload: Arc::clone(&self.snapshot_work), ..self.environment.clone() },
+            folder: self.folder.clone(),
+            received: Arc::default(),
+            durable_end,
+            lost_entries,
+        }
+    }
+
+    fn controller_actor(
+        &self,
+        quorum: &Quorum,
+        new_cluster: NewCluster,
+        mailbox: mpsc::Receiver<Operation>,
+        active_in: watch::Sender<Option<u64>>,
+    ) -> ControllerActor {
+        ControllerActor {
+            raft: quorum.raft.clone(),
+            server_metrics: quorum.raft.server_metrics(),
+            metrics: quorum.metrics.clone(),
+            publications: Arc::clone(&self.publications),
+            mailbox,
+            settings: ControllerSettings {
+                config: Arc::clone(&self.config),
+                cluster_id: self.cluster_id.to_string(),
+                new_cluster_accounts: new_cluster.accounts().to_vec(),
+                new_cluster_features: new_cluster.into_levels(),
+                randomness: Arc::clone(&self.environment.randomness),
+            },
+            clock: Arc::clone(&self.environment.clock),
+            active_in,
+            epoch: Instant::now(),
+        }
+    }
+}
+
+fn disable_elections_if_entries_are_lost(raft: &Raft, lost_entries: &LostEntries) {
+    let Some(end) = lost_entries.end() else { return };
+    raft.runtime_config().elect(false);
+    tracing::warn!(
+        missing_up_to = end.index,
+        file = %lost_entries.path().display(),
+        "this controller lacks entries of the metadata log that it had confirmed. It copies them from the others, and does \
+         not lead until then. Delete the file only if the controllers with these entries are lost for good"
+    );
 }
 
 /// Opens everything on disk, and checks that nothing is missing. Blocks.
