@@ -27,7 +27,7 @@ use tokio::time::{Instant, timeout_at};
 
 use self::session::Session;
 pub use self::session::{Credentials, LoginError};
-use self::task::{Queue, Queued};
+use self::task::{Queue, QueuedRequest};
 use crate::byte_stream::ByteStream;
 
 /// Opens outbound streams.
@@ -283,7 +283,7 @@ impl Client {
                 Some(session) => session.admit(self, call.api_key).await?,
                 None => None,
             };
-            self.queue.push(Queued { call, reply }).await;
+            self.queue.push(QueuedRequest { call, reply }).await;
             Ok::<_, CallError>(())
         };
         timeout_at(deadline, queuing).await.map_err(|_| CallError::TimedOut)??;

@@ -20,16 +20,16 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The rate-limited log lines of one server about its connections.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionLog {
-    misbehaved: LineAllowance,
-    handshake: LineAllowance,
-    idle: LineAllowance,
-    not_reading: LineAllowance,
-    unanswered: LineAllowance,
-    failed: LineAllowance,
-    refused: LineAllowance,
-    waiting: LineAllowance,
-    ended: LineAllowance,
-    accept: LineAllowance,
+    misbehaved: LogRateLimiter,
+    handshake: LogRateLimiter,
+    idle: LogRateLimiter,
+    not_reading: LogRateLimiter,
+    unanswered: LogRateLimiter,
+    failed: LogRateLimiter,
+    refused: LogRateLimiter,
+    waiting: LogRateLimiter,
+    ended: LogRateLimiter,
+    accept: LogRateLimiter,
 }
 
 impl ConnectionLog {
@@ -114,10 +114,10 @@ impl ConnectionLog {
 
 /// Limits how often a line of one kind is written.
 #[derive(Debug, Default)]
-struct LineAllowance(Mutex<Allowance>);
+struct LogRateLimiter(Mutex<LogBudget>);
 
 #[derive(Debug, Default)]
-struct Allowance {
+struct LogBudget {
     /// The number of lines written that elapsed time has not yet compensated for.
     owed: u32,
     /// The time up to which elapsed intervals have been counted.
@@ -125,7 +125,7 @@ struct Allowance {
     held_back: u64,
 }
 
-impl LineAllowance {
+impl LogRateLimiter {
     /// Writes the line, unless too many were written recently. `write` gets the number of lines held back since the
     /// last one, or `None` if there are none.
     fn line(&self, write: impl FnOnce(Option<u64>)) {
@@ -136,7 +136,7 @@ impl LineAllowance {
     }
 }
 
-impl Allowance {
+impl LogBudget {
     /// Returns whether a line may be written at `now`, and if so, how many were held back before it.
     fn take(&mut self, now: Instant) -> Option<u64> {
         let counted = *self.counted.get_or_insert(now);
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn lines_are_limited_to_a_burst_and_then_one_per_interval() {
         let start = Instant::now();
-        let mut allowance = Allowance::default();
+        let mut allowance = LogBudget::default();
         for _ in 0..BURST {
             assert_eq!(allowance.take(start), Some(0));
         }

@@ -268,14 +268,14 @@ impl Drop for FrameBuffer {
 const KEPT_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 #[derive(Default)]
-struct Kept {
+struct FreeBuffers {
     buffers: Vec<BytesMut>,
     size_bytes: usize,
 }
 
 thread_local! {
     /// Per thread, to avoid taking a lock for every request of a connection that sends one request at a time.
-    static KEPT: RefCell<Kept> = RefCell::default();
+    static KEPT: RefCell<FreeBuffers> = RefCell::default();
 }
 
 fn borrow(capacity: usize) -> BytesMut {

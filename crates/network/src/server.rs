@@ -181,7 +181,7 @@ impl Server {
         let accepting = listeners
             .into_iter()
             .map(|listener| {
-                let accepting = Accepting {
+                let accepting = AcceptTask {
                     shared: Arc::clone(&shared),
                     service: Arc::clone(&service),
                     runtime: runtime.clone(),
@@ -350,7 +350,7 @@ impl Shared {
 }
 
 /// Why a connection is not served now.
-enum Refusal {
+enum AdmissionError {
     /// The maximum number of connections is reached.
     NoRoom,
     /// The address already has this many connections, its maximum.
@@ -358,7 +358,7 @@ enum Refusal {
 }
 
 /// The accepting task of one listener.
-struct Accepting<S> {
+struct AcceptTask<S> {
     shared: Arc<Shared>,
     service: Arc<S>,
     runtime: Handle,
@@ -367,7 +367,7 @@ struct Accepting<S> {
     is_only_listener: bool,
 }
 
-impl<S: Service> Accepting<S> {
+impl<S: Service> AcceptTask<S> {
     async fn run(self, mut acceptor: Box<dyn Acceptor>) {
         loop {
             match poll_fn(|context| acceptor.poll_accept(context)).await {
@@ -442,34 +442,34 @@ impl<S: Service> Accepting<S> {
         let address = stream.peer_address().ip();
         let control = Arc::new(ConnectionControl::new(Arc::clone(&self.shared.traffic)));
         let mut place = self.try_place(address, &control);
-        if matches!(place, Err(Refusal::NoRoom)) {
+        if matches!(place, Err(AdmissionError::NoRoom)) {
             self.shared.log.waiting(&self.name);
-            while matches!(place, Err(Refusal::NoRoom)) {
+            while matches!(place, Err(AdmissionError::NoRoom)) {
                 self.shared.wait_until(|shared| self.has_room(&shared.table.lock())).await;
                 place = self.try_place(address, &control);
             }
         }
         match place {
             Ok(slot) => self.serve(stream, slot, control),
-            Err(Refusal::NoRoom) => unreachable!("the loop ends only when there is room"),
-            Err(Refusal::AddressHasTooMany(address_max)) => {
+            Err(AdmissionError::NoRoom) => unreachable!("the loop ends only when there is room"),
+            Err(AdmissionError::AddressHasTooMany(address_max)) => {
                 self.shared.refused.fetch_add(1, Ordering::Relaxed);
                 self.shared.log.refused(&self.name, address, address_max);
             }
         }
     }
 
-    fn try_place(&self, address: IpAddr, control: &Arc<ConnectionControl>) -> Result<Slot, Refusal> {
+    fn try_place(&self, address: IpAddr, control: &Arc<ConnectionControl>) -> Result<Slot, AdmissionError> {
         /// Identifies connections across all servers of the process.
         static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 
         let address_max = self.shared.limits.read().connections_of(address);
         let mut table = self.shared.table.lock();
         if !self.has_room(&table) {
-            return Err(Refusal::NoRoom);
+            return Err(AdmissionError::NoRoom);
         }
         if table.per_address.get(&address).copied().unwrap_or(0) >= address_max {
-            return Err(Refusal::AddressHasTooMany(address_max));
+            return Err(AdmissionError::AddressHasTooMany(address_max));
         }
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         *table.per_address.entry(address).or_default() += 1;

@@ -329,14 +329,14 @@ pub struct SimulatedStream {
 }
 
 /// What has arrived at the reading end.
-enum Arrived {
+enum Arrival {
     /// The size of the first piece.
     Bytes(usize),
     End,
 }
 
 impl SimulatedStream {
-    fn poll_arrived(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Arrived>> {
+    fn poll_arrived(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Arrival>> {
         loop {
             let is_cut = self.is_cut();
             let (what, at) = {
@@ -349,9 +349,9 @@ impl SimulatedStream {
                     return Poll::Pending;
                 }
                 if let Some((at, bytes)) = pipe.pieces.front() {
-                    (Arrived::Bytes(bytes.len()), *at)
+                    (Arrival::Bytes(bytes.len()), *at)
                 } else if let Some(at) = pipe.finished {
-                    (Arrived::End, at)
+                    (Arrival::End, at)
                 } else {
                     pipe.reader = Some(context.waker().clone());
                     return Poll::Pending;
@@ -388,7 +388,7 @@ impl SimulatedStream {
 
     /// Takes up to `limit` of the bytes that have arrived. Returns no bytes at the end of the stream.
     fn poll_take(&mut self, context: &mut Context<'_>, limit: usize) -> Poll<io::Result<Bytes>> {
-        let Arrived::Bytes(available) = ready!(self.poll_arrived(context))? else {
+        let Arrival::Bytes(available) = ready!(self.poll_arrived(context))? else {
             return Poll::Ready(Ok(Bytes::new()));
         };
         let count = self.network.piece(available.min(limit));

@@ -24,7 +24,7 @@ impl fmt::Display for Batch {
 
 /// What happened to an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Applied {
+pub(crate) enum ApplyResult {
     /// Its records were replayed.
     Replayed,
     /// It was ignored, because its controller had lost leadership.

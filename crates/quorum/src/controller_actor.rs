@@ -16,8 +16,8 @@ use openraft::type_config::alias::WatchReceiverOf;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::batch::{Applied, Batch};
-use crate::operation::{Answer, Failure, Operation};
+use crate::batch::{ApplyResult, Batch};
+use crate::operation::{Operation, OperationError, ResponseCallback};
 use crate::quorum_state::Metrics;
 use crate::subscription::Publications;
 use crate::types::{Raft, Types};
@@ -96,14 +96,14 @@ impl ControllerActor {
         (vote.committed && vote.leader_id.voted_for == metrics.id).then_some(vote.leader_id.term)
     }
 
-    fn not_controller(&self) -> Failure {
+    fn not_controller(&self) -> OperationError {
         let metrics = self.server_metrics.borrow_watched();
-        Failure::NotController { leader: metrics.current_leader.map(|leader| leader.id) }
+        OperationError::NotController { leader: metrics.current_leader.map(|leader| leader.id) }
     }
 
     async fn refuse_all(&mut self) {
         while let Some(operation) = self.mailbox.recv().await {
-            operation.refuse(Failure::Stopped);
+            operation.refuse(OperationError::Stopped);
         }
     }
 
@@ -148,7 +148,8 @@ impl ControllerActor {
         let now = self.epoch.elapsed();
         controller.begin_batch(self.publications.image());
         controller.follow_voters(self.metrics.voter_ids());
-        let mut answers: Vec<Answer> = first.map(|operation| operation.decide(controller, now)).into_iter().collect();
+        let mut answers: Vec<ResponseCallback> =
+            first.map(|operation| operation.decide(controller, now)).into_iter().collect();
         let mut drained = false;
         while !drained && controller.batch_size() < BATCH_RECORDS_MAX && answers.len() < BATCH_RECORDS_MAX {
             match self.mailbox.try_recv() {
@@ -197,14 +198,14 @@ impl ControllerActor {
     }
 
     /// Commits and applies records, provided that this replica has led without interruption.
-    async fn commit(&mut self, term: u64, records: Vec<MetadataRecord>) -> Result<(), Failure> {
+    async fn commit(&mut self, term: u64, records: Vec<MetadataRecord>) -> Result<(), OperationError> {
         let (before, proposed) = (self.publications.image(), Instant::now());
         let batch = Batch { decided_in: term, decided_at_ms: self.clock.now_ms(), records };
         loop {
             let (responder, completed) = ProgressResponder::complete_only();
             let written = self.raft.write(batch.clone()).responder(responder).with_leader(term).await;
             if written.is_err() {
-                return Err(Failure::Stopped);
+                return Err(OperationError::Stopped);
             }
             tokio::pin!(completed);
             let result = loop {
@@ -213,7 +214,7 @@ impl ControllerActor {
                     result = &mut completed => break result,
                     changed = self.server_metrics.changed() => {
                         if changed.is_err() {
-                            return Err(Failure::Stopped);
+                            return Err(OperationError::Stopped);
                         }
                     }
                     () = sleep(MAJORITY_CHECK), if !self.metrics.is_alone() => {}
@@ -223,7 +224,7 @@ impl ControllerActor {
                 }
             };
             match result {
-                Ok(Ok(response)) if response.data == Applied::Replayed => {
+                Ok(Ok(response)) if response.data == ApplyResult::Replayed => {
                     self.metrics.decisions.committed(&before, &batch.records, proposed.elapsed());
                     return Ok(());
                 }
@@ -231,7 +232,7 @@ impl ControllerActor {
                 // that this replica still leads.
                 Ok(Err(ClientWriteError::ForwardToLeader(_))) if self.leading() == Some(term) => sleep(RETRY).await,
                 Ok(_) => return Err(self.not_controller()),
-                Err(_) => return Err(Failure::Stopped),
+                Err(_) => return Err(OperationError::Stopped),
             }
         }
     }

@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::error::QuorumError;
-use crate::operation::{ControllerRequest, Decide, Operation, Patience};
+use crate::operation::{ControllerRequest, Decide, Operation, ResponseTimeout};
 use crate::quorum_state::{Metrics, QuorumState, ReplicaStatus};
 use crate::replica::Endpoints;
 use crate::subscription::{Point, Publications};
@@ -133,22 +133,22 @@ async fn send_for<Q: Request>(
 
 /// Where the controller is.
 #[derive(Clone, Debug)]
-enum Way {
+enum ControllerLocation {
     /// A replica of the quorum is in this process. The link leads to the active controller while that is another one.
-    Here {
+    Local {
         mailbox: mpsc::Sender<Operation>,
         metrics: Metrics,
         changes: Arc<VoterChanges>,
         link: Arc<dyn ControllerLink>,
     },
-    There(Arc<dyn ControllerLink>),
+    Remote(Arc<dyn ControllerLink>),
 }
 
 /// A handle to the controller. Each call returns once its changes are committed. Errors that Kafka's protocol can
 /// express are in the responses.
 #[derive(Clone, Debug)]
 pub struct ControllerHandle {
-    way: Way,
+    location: ControllerLocation,
     publications: Arc<Publications>,
     request_timeout: Duration,
     heartbeat_timeout: Duration,
@@ -159,7 +159,7 @@ fn milliseconds(value: i32) -> Duration {
 }
 
 impl ControllerHandle {
-    pub(crate) fn here(
+    pub(crate) fn local(
         mailbox: mpsc::Sender<Operation>,
         changes: VoterChanges,
         link: Arc<dyn ControllerLink>,
@@ -167,16 +167,24 @@ impl ControllerHandle {
         config: &ServerConfig,
     ) -> Self {
         let metrics = changes.metrics.clone();
-        Self::new(Way::Here { mailbox, metrics, changes: Arc::new(changes), link }, publications, config)
+        Self::new(
+            ControllerLocation::Local { mailbox, metrics, changes: Arc::new(changes), link },
+            publications,
+            config,
+        )
     }
 
-    pub(crate) fn there(link: Arc<dyn ControllerLink>, publications: Arc<Publications>, config: &ServerConfig) -> Self {
-        Self::new(Way::There(link), publications, config)
+    pub(crate) fn remote(
+        link: Arc<dyn ControllerLink>,
+        publications: Arc<Publications>,
+        config: &ServerConfig,
+    ) -> Self {
+        Self::new(ControllerLocation::Remote(link), publications, config)
     }
 
-    fn new(way: Way, publications: Arc<Publications>, config: &ServerConfig) -> Self {
+    fn new(location: ControllerLocation, publications: Arc<Publications>, config: &ServerConfig) -> Self {
         Self {
-            way,
+            location,
             publications,
             request_timeout: milliseconds(config.request_timeout_ms),
             // A short interval leaves no time for a distance. Half a session leaves time to ask another controller.
@@ -242,9 +250,9 @@ impl ControllerHandle {
         decide: impl Decide<Q>,
     ) -> Result<Q::Response, QuorumError> {
         let deadline = Instant::now() + self.time_for(&request);
-        match &self.way {
-            Way::Here { mailbox, .. } => submit(mailbox, request, requester, decide, deadline).await,
-            Way::There(_) => Err(QuorumError::NotController { leader: None }),
+        match &self.location {
+            ControllerLocation::Local { mailbox, .. } => submit(mailbox, request, requester, decide, deadline).await,
+            ControllerLocation::Remote(_) => Err(QuorumError::NotController { leader: None }),
         }
     }
 
@@ -257,15 +265,15 @@ impl ControllerHandle {
     ) -> Result<Decided<Q::Response>, QuorumError> {
         let deadline = Instant::now() + self.time_for(&request);
         loop {
-            let answer = match (&self.way, self.link()) {
-                (_, Some(link)) | (Way::There(link), None) => {
+            let answer = match (&self.location, self.link()) {
+                (_, Some(link)) | (ControllerLocation::Remote(link), None) => {
                     let client = match requester {
                         Requester::Client { client, .. } => Some(client),
                         Requester::ThisProcess | Requester::Node => None,
                     };
                     return send_for(client, &**link, &request, deadline).await;
                 }
-                (Way::Here { mailbox, .. }, None) => {
+                (ControllerLocation::Local { mailbox, .. }, None) => {
                     submit(mailbox, request.clone(), requester.clone(), decide.clone(), deadline).await
                 }
             };
@@ -282,10 +290,10 @@ impl ControllerHandle {
 
     /// How long [`ask`](Self::ask) waits for an answer to `request`.
     pub fn time_for<Q: ControllerRequest>(&self, request: &Q) -> Duration {
-        match request.patience() {
-            Patience::Milliseconds(value) => milliseconds(value),
-            Patience::RequestTimeout => self.request_timeout,
-            Patience::Heartbeat => self.heartbeat_timeout,
+        match request.response_timeout() {
+            ResponseTimeout::Milliseconds(value) => milliseconds(value),
+            ResponseTimeout::RequestTimeout => self.request_timeout,
+            ResponseTimeout::Heartbeat => self.heartbeat_timeout,
         }
     }
 
@@ -342,7 +350,7 @@ impl ControllerHandle {
 
     /// Fences a broker whose process is known to have ended, if it is still registered with `epoch`.
     pub async fn fence_lost_broker(&self, broker: BrokerId, epoch: BrokerEpoch) {
-        if let Way::Here { mailbox, .. } = &self.way {
+        if let ControllerLocation::Local { mailbox, .. } = &self.location {
             let fence = move |controller: &mut Controller, _| {
                 if controller
                     .image()
@@ -359,7 +367,7 @@ impl ControllerHandle {
 
     /// Elects leaders for partitions without one, where an unclean election is allowed and possible.
     pub async fn elect_unclean_leaders(&self) {
-        if let Way::Here { mailbox, .. } = &self.way {
+        if let ControllerLocation::Local { mailbox, .. } = &self.location {
             // Sending fails only if the controller has stopped.
             drop(mailbox.send(Operation::unanswered(|controller, _| controller.elect_unclean_leaders())).await);
         }
@@ -368,7 +376,7 @@ impl ControllerHandle {
     /// Reads state of the controller that is not in the metadata, with the controller's time. Waits behind earlier requests. `None` if
     /// this node is not the active controller.
     pub async fn inspect<T: Send + 'static>(&self, read: fn(&Controller, Duration) -> T) -> Option<T> {
-        let Way::Here { mailbox, .. } = &self.way else { return None };
+        let ControllerLocation::Local { mailbox, .. } = &self.location else { return None };
         let (reply, answer) = oneshot::channel();
         mailbox
             .send(Operation::unanswered(move |controller, now| drop(reply.send(read(controller, now)))))
@@ -386,9 +394,9 @@ impl ControllerHandle {
         request: &Q,
         client: Option<ClientIdentity>,
     ) -> Result<Q::Response, QuorumError> {
-        match (&self.way, self.link()) {
-            (Way::Here { changes, .. }, None) => Ok(changes.respond(request).await),
-            (_, Some(link)) | (Way::There(link), None) => {
+        match (&self.location, self.link()) {
+            (ControllerLocation::Local { changes, .. }, None) => Ok(changes.respond(request).await),
+            (_, Some(link)) | (ControllerLocation::Remote(link), None) => {
                 let deadline = Instant::now() + request.time_max().max(self.request_timeout);
                 let answer = send_for(client, &**link, request, deadline).await;
                 answer.map(|decided| decided.response)
@@ -401,48 +409,48 @@ impl ControllerHandle {
     /// # Errors
     /// Returns [`QuorumError::NotController`] if another node leads the quorum: only the leader knows its state.
     pub fn quorum_state(&self) -> Result<QuorumState, QuorumError> {
-        match &self.way {
-            Way::Here { metrics, .. } => {
+        match &self.location {
+            ControllerLocation::Local { metrics, .. } => {
                 let image = self.image();
                 let mut state = QuorumState::read(metrics, &image)?;
                 state.observers.extend(self.publications.observers.describe(&image));
                 Ok(state)
             }
-            Way::There(_) => Err(QuorumError::NotController { leader: None }),
+            ControllerLocation::Remote(_) => Err(QuorumError::NotController { leader: None }),
         }
     }
 
     /// The link to the active controller, or `None` if it is in this process.
     #[must_use]
     pub fn link(&self) -> Option<&Arc<dyn ControllerLink>> {
-        match &self.way {
-            Way::Here { metrics, .. } if metrics.leads() => None,
-            Way::Here { metrics, .. } if metrics.is_alone() => None,
-            Way::Here { link, .. } | Way::There(link) => Some(link),
+        match &self.location {
+            ControllerLocation::Local { metrics, .. } if metrics.leads() => None,
+            ControllerLocation::Local { metrics, .. } if metrics.is_alone() => None,
+            ControllerLocation::Local { link, .. } | ControllerLocation::Remote(link) => Some(link),
         }
     }
 
     /// Whether the active controller is in this process.
     #[must_use]
     pub fn is_active(&self) -> bool {
-        matches!(&self.way, Way::Here { metrics, .. } if metrics.leads())
+        matches!(&self.location, ControllerLocation::Local { metrics, .. } if metrics.leads())
     }
 
     /// The `node.id` of the active controller, if this process has a replica of the quorum that knows it.
     #[must_use]
     pub fn active_controller(&self) -> Option<i32> {
-        match &self.way {
-            Way::Here { metrics, .. } => Some(metrics.leader().0).filter(|leader| *leader >= 0),
-            Way::There(_) => None,
+        match &self.location {
+            ControllerLocation::Local { metrics, .. } => Some(metrics.leader().0).filter(|leader| *leader >= 0),
+            ControllerLocation::Remote(_) => None,
         }
     }
 
     /// The state of this process's replica of the quorum, if it has one.
     #[must_use]
     pub fn replica_status(&self) -> Option<ReplicaStatus> {
-        match &self.way {
-            Way::Here { metrics, .. } => Some(metrics.status()),
-            Way::There(_) => None,
+        match &self.location {
+            ControllerLocation::Local { metrics, .. } => Some(metrics.status()),
+            ControllerLocation::Remote(_) => None,
         }
     }
 
@@ -450,9 +458,9 @@ impl ControllerHandle {
     /// only one has no addresses.
     #[must_use]
     pub fn voters(&self) -> Vec<(i32, Endpoints)> {
-        match &self.way {
-            Way::Here { metrics, .. } => metrics.voter_endpoints(),
-            Way::There(_) => Vec::new(),
+        match &self.location {
+            ControllerLocation::Local { metrics, .. } => metrics.voter_endpoints(),
+            ControllerLocation::Remote(_) => Vec::new(),
         }
     }
 
@@ -465,24 +473,24 @@ impl ControllerHandle {
     /// The host and port of the leader, if this node's replica is the leader or in contact with it.
     #[must_use]
     pub fn live_leader(&self) -> Option<(String, u16)> {
-        match &self.way {
-            Way::Here { metrics, .. } => metrics.live_leader(),
-            Way::There(_) => None,
+        match &self.location {
+            ControllerLocation::Local { metrics, .. } => metrics.live_leader(),
+            ControllerLocation::Remote(_) => None,
         }
     }
 
     /// Whether this node's replica is in contact with a leader, and has applied all that the leader has reported as committed.
     #[must_use]
     pub fn has_caught_up(&self) -> bool {
-        matches!(&self.way, Way::Here { metrics, .. } if metrics.has_caught_up())
+        matches!(&self.location, ControllerLocation::Local { metrics, .. } if metrics.has_caught_up())
     }
 
     /// The host and port of the active controller, if it is known and on another node.
     #[must_use]
     pub fn other_controller(&self) -> Option<(String, u16)> {
-        match &self.way {
-            Way::Here { metrics, .. } => metrics.other_leader(),
-            Way::There(_) => None,
+        match &self.location {
+            ControllerLocation::Local { metrics, .. } => metrics.other_leader(),
+            ControllerLocation::Remote(_) => None,
         }
     }
 }

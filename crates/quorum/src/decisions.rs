@@ -9,7 +9,7 @@ use dohle_protocol::records::metadata::MetadataRecord;
 
 /// The decisions of a controller since its process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Decisions {
+pub struct DecisionStatistics {
     /// The number of committed entries.
     pub commits: u64,
     /// The sum of the times from the proposal of an entry until it was applied.
@@ -20,7 +20,7 @@ pub struct Decisions {
     pub elections_of_eligible: u64,
 }
 
-/// [`Decisions`] while they are counted.
+/// [`DecisionStatistics`] while they are counted.
 #[derive(Debug, Default)]
 pub(crate) struct DecisionCounts {
     commits: AtomicU64,
@@ -52,8 +52,8 @@ impl DecisionCounts {
         }
     }
 
-    pub(crate) fn load(&self) -> Decisions {
-        Decisions {
+    pub(crate) fn load(&self) -> DecisionStatistics {
+        DecisionStatistics {
             commits: self.commits.load(Ordering::Relaxed),
             commit_time: Duration::from_micros(self.commit_us.load(Ordering::Relaxed)),
             unclean_elections: self.unclean_elections.load(Ordering::Relaxed),
@@ -107,7 +107,7 @@ mod tests {
         let unclean = LeaderRecoveryState::Recovering.code();
         let records = [change(1, -1), change(2, -1), change(3, unclean), change(-2, -1)];
         counts.committed(replay.image(), &records, Duration::from_millis(3));
-        let expected = Decisions {
+        let expected = DecisionStatistics {
             commits: 1,
             commit_time: Duration::from_millis(3),
             unclean_elections: 1,

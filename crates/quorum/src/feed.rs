@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::codec;
 use crate::follower::METADATA_LOST;
 use crate::quorum_state::Metrics;
-use crate::subscription::{Behind, Point, Publications, RecentEntry};
+use crate::subscription::{MissingMetadata, Point, Publications, RecentEntry};
 use crate::types::{Raft, SeededRuntime};
 
 /// Serves the metadata that this replica has applied.
@@ -126,14 +126,14 @@ impl MetadataFeed {
             ..Default::default()
         };
         match behind {
-            Behind::Entries(entries) => {
+            MissingMetadata::Entries(entries) => {
                 let entry = |RecentEntry { point, records }| MetadataEntry {
                     offset: point.offset,
                     records: codec::encode_records(&records),
                 };
                 response.entries = entries.into_iter().map(entry).collect();
             }
-            Behind::Snapshot(image) => {
+            MissingMetadata::Snapshot(image) => {
                 response.snapshot_offset = image.metadata_offset();
                 let encode = move || codec::encode_records(&image.to_records());
                 response.snapshot = Some(self.offload.run(encode).await);

@@ -56,7 +56,7 @@ impl MetadataFollower {
     ) -> Self {
         let publications = Arc::new(Publications::default());
         let (failed, failure) = watch::channel(None);
-        let following = Following {
+        let following = FollowerTask {
             link: Arc::clone(&link),
             environment: environment.clone(),
             cluster_id: cluster_id.to_owned(),
@@ -70,7 +70,7 @@ impl MetadataFollower {
             tracing::error!(%error, "can no longer follow the metadata");
             failed.send_replace(Some(QuorumFailure(error)));
         });
-        let controller = ControllerHandle::there(link, Arc::clone(&publications), config);
+        let controller = ControllerHandle::remote(link, Arc::clone(&publications), config);
         Self { publications, controller, failure, task }
     }
 
@@ -92,7 +92,7 @@ impl MetadataFollower {
     }
 }
 
-struct Following {
+struct FollowerTask {
     link: Arc<dyn ControllerLink>,
     environment: Environment,
     cluster_id: String,
@@ -104,7 +104,7 @@ struct Following {
     last: Point,
 }
 
-impl Following {
+impl FollowerTask {
     /// Follows the metadata until this release cannot replay a part of it, or until the controller turns out to lack metadata that
     /// this broker has. Returns the error.
     ///

@@ -53,7 +53,7 @@ pub use adoption::{AdoptedMetadata, Adoption, AdoptionError, Release, ReleaseErr
 pub use controller_handle::{
     CLUSTER_METADATA, ControllerAnswer, ControllerCall, ControllerHandle, ControllerLink, Decided,
 };
-pub use decisions::Decisions;
+pub use decisions::DecisionStatistics;
 pub use error::{QuorumError, QuorumFailure};
 pub use feed::MetadataFeed;
 pub use file_store::FileStore;
@@ -61,11 +61,11 @@ pub use folder::{METADATA_FOLDER, has_metadata_log};
 pub use follower::{MetadataFollower, replay_answer};
 pub use network::{Lane, NoOtherNodes, ReplicaLink};
 pub use new_cluster::NewCluster;
-pub use operation::{ControllerRequest, Decide, Patience};
+pub use operation::{ControllerRequest, Decide, ResponseTimeout};
 pub use quorum::{Quorum, QuorumOptions};
 pub use quorum_state::{Progress, QuorumState, ReplicaState, ReplicaStatus};
 pub use replica::{Endpoint, Endpoints, ReplicaKey};
 pub use replica_service::ReplicaService;
 pub use store::{Change, MetadataLogStore, OpenStore, StoredValue, WhenDurable};
 pub use subscription::{DeltaSubscription, Point};
-pub use voter_changes::{VoterChanges, VoterRefusal, VoterRequest};
+pub use voter_changes::{VoterChangeError, VoterChanges, VoterRequest};

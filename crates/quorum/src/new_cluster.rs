@@ -12,7 +12,7 @@ use dohle_protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, User
 use dohle_seams::Disk;
 
 use crate::replica::{Endpoints, ReplicaKey, StaticVoters};
-use crate::snapshot::{self, Founders, SnapshotFile};
+use crate::snapshot::{self, InitialVoters, SnapshotFile};
 
 const FILE: &str = "bootstrap.checkpoint";
 
@@ -21,7 +21,7 @@ const FILE: &str = "bootstrap.checkpoint";
 #[derive(Clone, Debug, PartialEq)]
 pub struct NewCluster {
     levels: Vec<(String, i16)>,
-    founders: Option<Founders>,
+    founders: Option<InitialVoters>,
     accounts: Vec<UserScramCredentialRecord>,
 }
 

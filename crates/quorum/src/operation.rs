@@ -22,7 +22,7 @@ use crate::error::QuorumError;
 
 /// How long a caller waits for the response to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Patience {
+pub enum ResponseTimeout {
     /// The timeout from the request, in milliseconds.
     Milliseconds(i32),
     /// `request.timeout.ms`.
@@ -38,8 +38,8 @@ pub trait ControllerRequest: Request {
     const IS_DECIDED_LATE: bool = false;
 
     /// How long the caller waits for the response.
-    fn patience(&self) -> Patience {
-        Patience::RequestTimeout
+    fn response_timeout(&self) -> ResponseTimeout {
+        ResponseTimeout::RequestTimeout
     }
 
     /// Handles the request as part of the controller's batch. `now` is a monotonic time.
@@ -60,11 +60,11 @@ impl<Q: ControllerRequest, F> Decide<Q> for F where
 
 /// Implements [`ControllerRequest`] for requests that a method of the controller handles.
 macro_rules! decided_by_method {
-    ($($request:ident => $method:ident $(, $patience:expr)?;)*) => {$(
+    ($($request:ident => $method:ident $(, $response_timeout:expr)?;)*) => {$(
         impl ControllerRequest for $request {
-            $(fn patience(&self) -> Patience {
-                let timeout: fn(&Self) -> i32 = $patience;
-                Patience::Milliseconds(timeout(self))
+            $(fn response_timeout(&self) -> ResponseTimeout {
+                let timeout: fn(&Self) -> i32 = $response_timeout;
+                ResponseTimeout::Milliseconds(timeout(self))
             })?
 
             fn decide(&self, controller: &mut Controller, _: &Requester, _: Duration) -> Self::Response {
@@ -78,8 +78,8 @@ macro_rules! decided_by_method {
 macro_rules! decided_within_quota {
     ($($request:ident => $method:ident;)*) => {$(
         impl ControllerRequest for $request {
-            fn patience(&self) -> Patience {
-                Patience::Milliseconds(self.timeout_ms)
+            fn response_timeout(&self) -> ResponseTimeout {
+                ResponseTimeout::Milliseconds(self.timeout_ms)
             }
 
             fn decide(&self, controller: &mut Controller, requester: &Requester, now: Duration) -> Self::Response {
@@ -132,8 +132,8 @@ impl ControllerRequest for BrokerRegistrationRequest {
     const IS_DECIDED_LATE: bool = true;
 
     /// A broker that starts has no other sign that the controller's machine is gone. It registers again under the same epoch.
-    fn patience(&self) -> Patience {
-        Patience::Heartbeat
+    fn response_timeout(&self) -> ResponseTimeout {
+        ResponseTimeout::Heartbeat
     }
 
     fn decide(&self, controller: &mut Controller, requester: &Requester, now: Duration) -> Self::Response {
@@ -144,8 +144,8 @@ impl ControllerRequest for BrokerRegistrationRequest {
 impl ControllerRequest for BrokerHeartbeatRequest {
     const IS_DECIDED_LATE: bool = true;
 
-    fn patience(&self) -> Patience {
-        Patience::Heartbeat
+    fn response_timeout(&self) -> ResponseTimeout {
+        ResponseTimeout::Heartbeat
     }
 
     fn decide(&self, controller: &mut Controller, _: &Requester, now: Duration) -> Self::Response {
@@ -155,25 +155,25 @@ impl ControllerRequest for BrokerHeartbeatRequest {
 
 /// Why an operation was not carried out, or may not have been.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Failure {
+pub(crate) enum OperationError {
     NotController { leader: Option<i32> },
     Stopped,
 }
 
-impl From<Failure> for QuorumError {
-    fn from(failure: Failure) -> Self {
+impl From<OperationError> for QuorumError {
+    fn from(failure: OperationError) -> Self {
         match failure {
-            Failure::NotController { leader } => Self::NotController { leader },
-            Failure::Stopped => Self::Stopped,
+            OperationError::NotController { leader } => Self::NotController { leader },
+            OperationError::Stopped => Self::Stopped,
         }
     }
 }
 
 /// A response that is sent once the decision is committed.
-pub(crate) type Answer = Box<dyn FnOnce(Result<(), Failure>) + Send>;
+pub(crate) type ResponseCallback = Box<dyn FnOnce(Result<(), OperationError>) + Send>;
 
 /// A request in the controller's mailbox, with the channel for its response.
-pub(crate) struct Operation(Box<dyn Waiting>);
+pub(crate) struct Operation(Box<dyn PendingOperation>);
 
 impl Operation {
     pub(crate) fn new<Q: ControllerRequest>(
@@ -183,31 +183,31 @@ impl Operation {
         deadline: Instant,
         reply: oneshot::Sender<Result<Q::Response, QuorumError>>,
     ) -> Self {
-        Self(Box::new(Asked { request, requester, decide, deadline, reply }))
+        Self(Box::new(RequestOperation { request, requester, decide, deadline, reply }))
     }
 
     /// An operation without a response.
     pub(crate) fn unanswered(decide: impl FnOnce(&mut Controller, Duration) + Send + 'static) -> Self {
-        Self(Box::new(Unanswered(decide)))
+        Self(Box::new(InternalOperation(decide)))
     }
 
     /// Decides the operation as part of the controller's batch.
-    pub(crate) fn decide(self, controller: &mut Controller, now: Duration) -> Answer {
+    pub(crate) fn decide(self, controller: &mut Controller, now: Duration) -> ResponseCallback {
         self.0.decide(controller, now)
     }
 
     /// Answers with an error, without deciding anything.
-    pub(crate) fn refuse(self, failure: Failure) {
+    pub(crate) fn refuse(self, failure: OperationError) {
         self.0.refuse(failure);
     }
 }
 
-trait Waiting: Send {
-    fn decide(self: Box<Self>, controller: &mut Controller, now: Duration) -> Answer;
-    fn refuse(self: Box<Self>, failure: Failure);
+trait PendingOperation: Send {
+    fn decide(self: Box<Self>, controller: &mut Controller, now: Duration) -> ResponseCallback;
+    fn refuse(self: Box<Self>, failure: OperationError);
 }
 
-struct Asked<Q: ControllerRequest, D> {
+struct RequestOperation<Q: ControllerRequest, D> {
     request: Q,
     requester: Requester,
     decide: D,
@@ -216,8 +216,8 @@ struct Asked<Q: ControllerRequest, D> {
 }
 
 // Responses are dropped if the caller has stopped waiting.
-impl<Q: ControllerRequest, D: Decide<Q>> Waiting for Asked<Q, D> {
-    fn decide(self: Box<Self>, controller: &mut Controller, now: Duration) -> Answer {
+impl<Q: ControllerRequest, D: Decide<Q>> PendingOperation for RequestOperation<Q, D> {
+    fn decide(self: Box<Self>, controller: &mut Controller, now: Duration) -> ResponseCallback {
         let Self { request, requester, decide, deadline, reply } = *self;
         if !Q::IS_DECIDED_LATE && deadline <= Instant::now() {
             return Box::new(move |_| drop(reply.send(Err(QuorumError::TimedOut))));
@@ -226,18 +226,18 @@ impl<Q: ControllerRequest, D: Decide<Q>> Waiting for Asked<Q, D> {
         Box::new(move |committed| drop(reply.send(committed.map(|()| response).map_err(QuorumError::from))))
     }
 
-    fn refuse(self: Box<Self>, failure: Failure) {
+    fn refuse(self: Box<Self>, failure: OperationError) {
         drop(self.reply.send(Err(failure.into())));
     }
 }
 
-struct Unanswered<F>(F);
+struct InternalOperation<F>(F);
 
-impl<F: FnOnce(&mut Controller, Duration) + Send> Waiting for Unanswered<F> {
-    fn decide(self: Box<Self>, controller: &mut Controller, now: Duration) -> Answer {
+impl<F: FnOnce(&mut Controller, Duration) + Send> PendingOperation for InternalOperation<F> {
+    fn decide(self: Box<Self>, controller: &mut Controller, now: Duration) -> ResponseCallback {
         (self.0)(controller, now);
         Box::new(|_| {})
     }
 
-    fn refuse(self: Box<Self>, _: Failure) {}
+    fn refuse(self: Box<Self>, _: OperationError) {}
 }

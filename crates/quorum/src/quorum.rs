@@ -295,7 +295,7 @@ impl Quorum {
 }
 
 /// The state found on disk.
-struct Opened {
+struct StoredState {
     store: Arc<dyn MetadataLogStore>,
     log: LogStore,
     /// Where the log ends.
@@ -311,7 +311,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let Startup { environment, config, folder, publications, .. } = &startup;
     let (unsnapshotted, unsnapshotted_bytes) = watch::channel(0);
     let opened = startup.open(options.metadata_directory, unsnapshotted, options.open_store).await?;
-    let Opened { store, log, synced_end, lost_entries, machine, new_cluster, .. } = opened;
+    let StoredState { store, log, synced_end, lost_entries, machine, new_cluster, .. } = opened;
     let durable_end = DurableEnd { log: Arc::clone(&synced_end), snapshots: machine.snapshots() };
     let (replica, progress) = (own_key(config.node_id.0, options.directory_id, &new_cluster), log.progress());
     let (reverted, reverted_replicas) = mpsc::channel(1);
@@ -333,7 +333,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         raft: raft.clone(),
         service: startup.replica_service(changes.clone(), durable_end, Arc::clone(&lost_entries)),
         metrics: metrics.clone(),
-        controller: ControllerHandle::here(mailbox, changes.clone(), link, Arc::clone(publications), config),
+        controller: ControllerHandle::local(mailbox, changes.clone(), link, Arc::clone(publications), config),
         publications: Arc::clone(publications),
         store,
         synced_end,
@@ -411,7 +411,7 @@ impl Startup {
         metadata_directory: PathBuf,
         unsnapshotted: watch::Sender<u64>,
         open_store: OpenStore,
-    ) -> Result<Opened, QuorumError> {
+    ) -> Result<StoredState, QuorumError> {
         let (environment, snapshot_work) = (self.environment.clone(), Arc::clone(&self.snapshot_work));
         let (folder, publications) = (self.folder.clone(), Arc::clone(&self.publications));
         let opening = move || {
@@ -554,7 +554,7 @@ fn open(
     publications: Arc<Publications>,
     unsnapshotted: watch::Sender<u64>,
     open_store: OpenStore,
-) -> Result<Opened, QuorumError> {
+) -> Result<StoredState, QuorumError> {
     let disk = &environment.disk;
     let store_folder = folder.join(STORE_FOLDER);
     let storage = || QuorumError::storage(folder);
@@ -614,7 +614,7 @@ fn open(
             other => other.map_err(QuorumError::storage(metadata_directory))?,
         };
         let lost_entries = Arc::new(lost_entries);
-        Ok(Opened { store: Arc::clone(&store), log, end, synced_end, lost_entries, machine, new_cluster })
+        Ok(StoredState { store: Arc::clone(&store), log, end, synced_end, lost_entries, machine, new_cluster })
     })();
     if opened.is_err() {
         store.close();

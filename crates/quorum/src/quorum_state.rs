@@ -15,7 +15,7 @@ use openraft::metrics::RaftMetrics;
 use openraft::type_config::alias::WatchReceiverOf;
 use tokio::time::Instant;
 
-use crate::decisions::{DecisionCounts, Decisions};
+use crate::decisions::{DecisionCounts, DecisionStatistics};
 use crate::error::QuorumError;
 use crate::replica::{Endpoints, ReplicaKey, StaticVoters};
 use crate::timeouts::Timeouts;
@@ -254,7 +254,7 @@ pub struct ReplicaStatus {
     /// One past its last entry.
     pub log_end_offset: i64,
     /// Its decisions as the leader.
-    pub decisions: Decisions,
+    pub decisions: DecisionStatistics,
 }
 
 /// The state of the quorum at one point in time, as reported by its leader.

@@ -18,7 +18,7 @@ use crate::log_store::position;
 use crate::lost_entries::LostEntries;
 use crate::peer_codec::{self, Kind, SnapshotPart};
 use crate::replica::ReplicaKey;
-use crate::room::Room;
+use crate::room::SnapshotSpace;
 use crate::snapshot::SnapshotFile;
 use crate::snapshot_store::{SnapshotStore, received_path};
 use crate::synced_end::{Position, SyncedEnd};
@@ -38,7 +38,7 @@ pub struct ReplicaService {
     /// The folder of the snapshots.
     pub(crate) folder: PathBuf,
     /// The snapshot that another replica is sending. Locked while a part is written.
-    pub(crate) received: Arc<Mutex<Received>>,
+    pub(crate) received: Arc<Mutex<PartialSnapshot>>,
     pub(crate) durable_end: DurableEnd,
     pub(crate) lost_entries: Arc<LostEntries>,
 }
@@ -58,10 +58,10 @@ impl DurableEnd {
 
 /// What has arrived of a snapshot.
 #[derive(Debug, Default)]
-pub(crate) struct Received {
+pub(crate) struct PartialSnapshot {
     size_bytes: u64,
     /// `None` before the first part.
-    room: Option<Room>,
+    room: Option<SnapshotSpace>,
 }
 
 impl ReplicaService {
@@ -211,7 +211,7 @@ impl ReplicaService {
         let SnapshotPart { vote, meta, position, part, is_last } = part;
         let mut received = self.received.lock().await;
         if position == 0 {
-            *received = Received::default();
+            *received = PartialSnapshot::default();
         }
         if position != received.size_bytes {
             let reason =
@@ -230,9 +230,9 @@ impl ReplicaService {
             written
         };
         match self.environment.offload.run(write).await {
-            Ok(room) => *received = Received { size_bytes: position + size, room: Some(room) },
+            Ok(room) => *received = PartialSnapshot { size_bytes: position + size, room: Some(room) },
             Err(error) => {
-                *received = Received::default();
+                *received = PartialSnapshot::default();
                 tracing::error!(%error, "cannot store the snapshot of the metadata that another controller is sending");
                 return Err(error);
             }
@@ -242,7 +242,7 @@ impl ReplicaService {
         }
         let path = snapshot.path.clone();
         let installed = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await;
-        *received = Received::default();
+        *received = PartialSnapshot::default();
         let disk = Arc::clone(&self.environment.disk);
         // It is still there if the replica did not need it any more.
         self.environment.offload.run(move || remove_if_exists(&*disk, &path)).await?;
@@ -264,12 +264,12 @@ fn write_part(
     disk: &Arc<dyn Disk>,
     folder: &Path,
     path: &Path,
-    room: Option<Room>,
+    room: Option<SnapshotSpace>,
     position: u64,
     part: &Bytes,
     is_last: bool,
-) -> io::Result<Room> {
-    let room = room.map_or_else(|| Room::of(disk, folder), Ok)?;
+) -> io::Result<SnapshotSpace> {
+    let room = room.map_or_else(|| SnapshotSpace::of(disk, folder), Ok)?;
     room.check(part.len())?;
     let file = disk.open(path, OpenMode::CreateOrOpen)?;
     file.set_size(position)?;

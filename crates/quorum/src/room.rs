@@ -11,13 +11,13 @@ const KEPT_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// The room for one snapshot. Created before its first byte is written.
 #[derive(Clone, Debug)]
-pub(crate) struct Room {
+pub(crate) struct SnapshotSpace {
     disk: Arc<dyn Disk>,
     folder: PathBuf,
     kept_bytes: u64,
 }
 
-impl Room {
+impl SnapshotSpace {
     /// Looks at the disk that holds `folder`. A small rest is shared equally. Blocks.
     pub(crate) fn of(disk: &Arc<dyn Disk>, folder: &Path) -> io::Result<Self> {
         let kept_bytes = KEPT_BYTES_MAX.min(disk.space(folder)?.usable_bytes / 2);

@@ -18,10 +18,10 @@ use dohle_protocol::records::metadata::MetadataRecord;
 use dohle_protocol::{Message, Reader, Writer};
 use dohle_seams::{Disk, DiskFile, OpenMode};
 
-use crate::adoption::KafkasQuorum;
+use crate::adoption::KafkaQuorum;
 use crate::codec;
 use crate::replica::{self, Endpoints, ReplicaKey};
-use crate::room::Room;
+use crate::room::SnapshotSpace;
 use crate::types::{LogId, SnapshotMeta, StoredMembership, log_id};
 
 const SUFFIX: &str = ".checkpoint";
@@ -39,7 +39,7 @@ const BATCH_BYTES_MAX: usize = 64 * 1024 * 1024;
 const KRAFT_VERSION: i16 = 1;
 
 /// The voters with which a quorum begins.
-pub(crate) type Founders = Vec<(ReplicaKey, Endpoints)>;
+pub(crate) type InitialVoters = Vec<(ReplicaKey, Endpoints)>;
 
 /// A completed snapshot on disk.
 #[derive(Clone, Debug)]
@@ -109,12 +109,12 @@ pub(crate) fn newest(
 
 /// A complete and durable snapshot that does not have its final name yet.
 #[derive(Debug)]
-pub(crate) struct Prepared {
+pub(crate) struct PreparedSnapshot {
     unfinished: PathBuf,
     path: PathBuf,
 }
 
-impl Prepared {
+impl PreparedSnapshot {
     /// Takes a complete and durable file in the same folder for the snapshot that ends with `last`.
     pub(crate) fn received(file: &SnapshotFile, folder: &Path, last: &LogId) -> Self {
         Self { unfinished: file.path.clone(), path: folder.join(file_name(Some(last))) }
@@ -140,15 +140,15 @@ pub(crate) fn prepare(
     folder: &Path,
     last: Option<&LogId>,
     contents: &SnapshotContents,
-) -> io::Result<Prepared> {
+) -> io::Result<PreparedSnapshot> {
     let path = folder.join(file_name(last));
     let epoch = last.map_or(0, |last| last.leader_id.term);
-    let room = Room::of(disk, folder)?;
+    let room = SnapshotSpace::of(disk, folder)?;
     let unfinished = write_unfinished(&**disk, &path, |file| {
         let mut writer = SnapshotWriter { file, position: 0, next_offset: 0, epoch, room: Some(room) };
         writer.write(contents)
     })?;
-    Ok(Prepared { unfinished, path })
+    Ok(PreparedSnapshot { unfinished, path })
 }
 
 /// Writes a snapshot atomically with respect to crashes, and deletes older ones. Blocks.
@@ -208,7 +208,7 @@ pub(crate) fn write_for_kafka(
     folder: &Path,
     last: &LogId,
     last_decided_at_ms: i64,
-    quorum: &KafkasQuorum,
+    quorum: &KafkaQuorum,
     records: &[Bytes],
 ) -> io::Result<()> {
     write_file(disk, &folder.join(file_name(Some(last))), |file| {
@@ -285,7 +285,7 @@ struct SnapshotWriter<'a> {
     next_offset: i64,
     epoch: u64,
     /// `None` if the file must be written, whatever it takes.
-    room: Option<Room>,
+    room: Option<SnapshotSpace>,
 }
 
 impl SnapshotWriter<'_> {
@@ -440,7 +440,7 @@ impl SnapshotFile {
     }
 
     /// Reads the records and the founding voters written by [`write_bootstrap`]. Blocks.
-    pub(crate) fn read_bootstrap(&self) -> io::Result<(Vec<MetadataRecord>, Option<Founders>)> {
+    pub(crate) fn read_bootstrap(&self) -> io::Result<(Vec<MetadataRecord>, Option<InitialVoters>)> {
         let mut batches = self.batches()?;
         let (mut records, mut founders) = (Vec::new(), None);
         while let Some((header, batch)) = batches.next()? {

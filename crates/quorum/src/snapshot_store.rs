@@ -8,7 +8,7 @@ use std::sync::Arc;
 use dohle_seams::{Disk, Offload, OffloadExt};
 use parking_lot::Mutex;
 
-use crate::snapshot::{self, Prepared, SnapshotContents, SnapshotFile};
+use crate::snapshot::{self, PreparedSnapshot, SnapshotContents, SnapshotFile};
 use crate::types::{LogId, SnapshotMeta};
 
 /// The folder of the snapshots, and the current one.
@@ -79,7 +79,7 @@ impl SnapshotStore {
             let is_current = store.current().is_some_and(|(_, file)| file.path == received.path);
             if !is_current {
                 let prepared = if received.path == received_path(&store.folder) {
-                    Prepared::received(&received, &store.folder, &last)
+                    PreparedSnapshot::received(&received, &store.folder, &last)
                 } else {
                     snapshot::prepare(&store.disk, &store.folder, Some(&last), &contents)?
                 };
@@ -91,7 +91,7 @@ impl SnapshotStore {
     }
 
     /// Blocks.
-    fn replace(&self, meta: SnapshotMeta, prepared: Prepared) -> io::Result<Option<SnapshotFile>> {
+    fn replace(&self, meta: SnapshotMeta, prepared: PreparedSnapshot) -> io::Result<Option<SnapshotFile>> {
         let _replacing = self.replacing.lock();
         if self.current.lock().as_ref().is_some_and(|(current, _)| current.last_log_id >= meta.last_log_id) {
             prepared.discard(&*self.disk)?;

@@ -16,7 +16,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::watch;
 
-use crate::batch::{Applied, Batch};
+use crate::batch::{ApplyResult, Batch};
 use crate::codec;
 use crate::snapshot::{SnapshotContents, SnapshotFile};
 use crate::snapshot_store::SnapshotStore;
@@ -59,7 +59,7 @@ impl StateMachine {
         self.snapshots.clone()
     }
 
-    fn apply_payload(&mut self, log_id: LogId, payload: Payload) -> io::Result<Applied> {
+    fn apply_payload(&mut self, log_id: LogId, payload: Payload) -> io::Result<ApplyResult> {
         let (applied, delta, records) = self.contents.apply(log_id, payload)?;
         self.last_applied = Some(log_id);
         self.publications.publish(delta, self.contents.point(&log_id), Some(records));
@@ -79,17 +79,17 @@ impl SnapshotContents {
         &mut self,
         log_id: LogId,
         payload: Payload,
-    ) -> io::Result<(Applied, Delta, Vec<MetadataRecord>)> {
+    ) -> io::Result<(ApplyResult, Delta, Vec<MetadataRecord>)> {
         let index = i64::try_from(log_id.index).map_err(io::Error::other)?;
         let mut replay = Replay::new(Arc::clone(&self.image), index);
         let mut replayed = Vec::new();
         let applied = match payload {
-            Payload::Blank => Applied::Replayed,
+            Payload::Blank => ApplyResult::Replayed,
             Payload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(log_id), membership);
-                Applied::Replayed
+                ApplyResult::Replayed
             }
-            Payload::Normal(batch) if batch.decided_in != log_id.leader_id.term => Applied::Ignored,
+            Payload::Normal(batch) if batch.decided_in != log_id.leader_id.term => ApplyResult::Ignored,
             Payload::Normal(Batch { decided_at_ms, records, .. }) => {
                 for record in &records {
                     replay.apply(record).map_err(|error| {
@@ -99,7 +99,7 @@ impl SnapshotContents {
                 }
                 self.last_decided_at_ms = decided_at_ms;
                 replayed = records;
-                Applied::Replayed
+                ApplyResult::Replayed
             }
         };
         let delta = replay.finish();

@@ -19,12 +19,12 @@ const POINTS_MAX: usize = 20_000;
 /// Changes that a subscriber has not taken yet. They are merged while it is busy, so that it never delays the log.
 #[derive(Debug, Default)]
 struct Slot {
-    pending: Mutex<Pending>,
+    pending: Mutex<PendingDelta>,
     ready: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Pending {
+struct PendingDelta {
     delta: Option<Delta>,
     ended: bool,
 }
@@ -50,12 +50,12 @@ pub(crate) struct RecentEntry {
 
 /// The last applied entries, without gaps.
 #[derive(Debug, Default)]
-struct Recent {
+struct RecentEntries {
     entries: VecDeque<RecentEntry>,
     record_count: usize,
 }
 
-impl Recent {
+impl RecentEntries {
     fn push(&mut self, point: Point, records: Vec<MetadataRecord>) {
         self.record_count += records.len();
         self.entries.push_back(RecentEntry { point, records: records.into() });
@@ -72,7 +72,7 @@ struct History {
     /// The last points, without gaps, and never empty.
     points: VecDeque<Point>,
     /// `None` until a follower in another process may need them.
-    recent: Option<Recent>,
+    recent: Option<RecentEntries>,
 }
 
 impl History {
@@ -92,7 +92,7 @@ impl History {
         }
         match (&mut self.recent, records) {
             (Some(recent), Some(records)) => recent.push(end, records),
-            (Some(recent), None) => *recent = Recent::default(),
+            (Some(recent), None) => *recent = RecentEntries::default(),
             (None, _) => {}
         }
     }
@@ -105,7 +105,7 @@ impl History {
 
 /// The changes that a follower has not applied yet.
 #[derive(Debug)]
-pub(crate) enum Behind {
+pub(crate) enum MissingMetadata {
     /// The entries after the follower's offset, in order. Empty if it is up to date.
     Entries(Vec<RecentEntry>),
     /// The complete metadata at the last committed point, because some of the missing entries are no longer kept.
@@ -171,11 +171,11 @@ impl Publications {
     }
 
     /// The last committed point, and the changes that a follower at `offset` needs to reach it.
-    pub(crate) fn behind(&self, offset: i64) -> (Point, Behind) {
+    pub(crate) fn behind(&self, offset: i64) -> (Point, MissingMetadata) {
         let history = self.history.lock();
         let end = history.end();
         if offset >= end.offset {
-            return (end, Behind::Entries(Vec::new()));
+            return (end, MissingMetadata::Entries(Vec::new()));
         }
         let entries = history.recent.as_ref().map(|recent| &recent.entries);
         // Offsets have no gaps, so the first kept entry shows whether all missing ones are kept.
@@ -184,9 +184,9 @@ impl Publications {
         match entries {
             Some(entries) if is_at_hand => {
                 let missing = entries.iter().skip_while(|entry| entry.point.offset <= offset).cloned().collect();
-                (end, Behind::Entries(missing))
+                (end, MissingMetadata::Entries(missing))
             }
-            _ => (end, Behind::Snapshot(self.image())),
+            _ => (end, MissingMetadata::Snapshot(self.image())),
         }
     }
 

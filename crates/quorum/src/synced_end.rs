@@ -26,14 +26,14 @@ pub(crate) struct SyncedEnd {
     disk: Arc<dyn Disk>,
     offload: Arc<dyn Offload>,
     path: PathBuf,
-    now: Mutex<Now>,
+    now: Mutex<CurrentEnd>,
     advanced: Notify,
     /// The position in the file. Locked while the file is written.
     written: tokio::sync::Mutex<Option<Position>>,
 }
 
 #[derive(Debug)]
-struct Now {
+struct CurrentEnd {
     end: Option<Position>,
     /// Incremented at every truncation. A sync that completes after a truncation may refer to
     /// entries written before it.
@@ -49,7 +49,7 @@ impl SyncedEnd {
             disk,
             offload,
             path,
-            now: Mutex::new(Now { end, generation: 0 }),
+            now: Mutex::new(CurrentEnd { end, generation: 0 }),
             advanced: Notify::new(),
             written: tokio::sync::Mutex::new(end),
         })

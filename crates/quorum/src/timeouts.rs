@@ -130,7 +130,7 @@ impl Timeouts {
     }
 
     /// Records the arrival of a heartbeat or of entries. The leader counts as present until the result is dropped.
-    pub(crate) fn on_append(&self, leader: Vote, now: Instant) -> Append<'_> {
+    pub(crate) fn on_append(&self, leader: Vote, now: Instant) -> PendingAppend<'_> {
         let mut state = self.state.lock();
         let last = state.leaders.iter().find(|(known, _)| *known == leader).map(|(_, at)| now - *at);
         let is_delay = |gap: &Duration| (2 * self.heartbeat_interval..self.max).contains(gap);
@@ -138,19 +138,19 @@ impl Timeouts {
             state.note_delay(gap, now);
         }
         state.unanswered += 1;
-        Append { timeouts: self, leader, is_outdated: false }
+        PendingAppend { timeouts: self, leader, is_outdated: false }
     }
 }
 
 /// A message of a leader that has not been answered yet.
-pub(crate) struct Append<'a> {
+pub(crate) struct PendingAppend<'a> {
     timeouts: &'a Timeouts,
     leader: Vote,
     /// Set if the sender leads no longer.
     pub(crate) is_outdated: bool,
 }
 
-impl Drop for Append<'_> {
+impl Drop for PendingAppend<'_> {
     fn drop(&mut self) {
         let (mut state, now) = (self.timeouts.state.lock(), Instant::now());
         state.unanswered -= 1;

@@ -3,7 +3,7 @@
 use openraft::impls::leader_id_std::LeaderId;
 use openraft::rt::deterministic_rng::DeterministicRng;
 
-use crate::batch::{Applied, Batch};
+use crate::batch::{ApplyResult, Batch};
 use crate::replica::{Endpoints, ReplicaKey};
 use crate::runtime::Runtime;
 use crate::state_machine::StateMachine;
@@ -16,7 +16,7 @@ openraft::declare_raft_types!(
     /// Entries with decided records, one leader per term, replicas identified by node and directory.
     pub(crate) Types:
         D = Batch,
-        R = Applied,
+        R = ApplyResult,
         NodeId = ReplicaKey,
         Node = Endpoints,
         LeaderId = LeaderId<u64, ReplicaKey>,

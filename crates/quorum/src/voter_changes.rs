@@ -30,8 +30,7 @@ const COMPLETE_AGAIN: Duration = Duration::from_millis(50);
 const CHANGE_MAX: Duration = Duration::from_secs(30);
 
 /// The error code and message with which a change is refused.
-pub type VoterRefusal = (ErrorCode, String);
-type Refusal = VoterRefusal;
+pub type VoterChangeError = (ErrorCode, String);
 
 /// A request that changes the voters, which the active controller carries out.
 pub trait VoterRequest: Request {
@@ -45,7 +44,7 @@ pub trait VoterRequest: Request {
     fn name_leader(_response: &mut Self::Response, _leader: (i32, i32)) {}
 
     /// Makes the change.
-    fn carry_out<'a>(&'a self, changes: &'a VoterChanges) -> BoxFuture<'a, Result<(), VoterRefusal>>;
+    fn carry_out<'a>(&'a self, changes: &'a VoterChanges) -> BoxFuture<'a, Result<(), VoterChangeError>>;
 }
 
 impl VoterRequest for AddRaftVoterRequest {
@@ -57,7 +56,7 @@ impl VoterRequest for AddRaftVoterRequest {
         AddRaftVoterResponse { error_code, error_message, ..Default::default() }
     }
 
-    fn carry_out<'a>(&'a self, changes: &'a VoterChanges) -> BoxFuture<'a, Result<(), VoterRefusal>> {
+    fn carry_out<'a>(&'a self, changes: &'a VoterChanges) -> BoxFuture<'a, Result<(), VoterChangeError>> {
         Box::pin(changes.add(self))
     }
 }
@@ -71,7 +70,7 @@ impl VoterRequest for RemoveRaftVoterRequest {
         RemoveRaftVoterResponse { error_code, error_message, ..Default::default() }
     }
 
-    fn carry_out<'a>(&'a self, changes: &'a VoterChanges) -> BoxFuture<'a, Result<(), VoterRefusal>> {
+    fn carry_out<'a>(&'a self, changes: &'a VoterChanges) -> BoxFuture<'a, Result<(), VoterChangeError>> {
         Box::pin(changes.remove(self))
     }
 }
@@ -93,7 +92,7 @@ impl VoterRequest for UpdateRaftVoterRequest {
         response.current_leader = CurrentLeader { leader_id, leader_epoch, ..CurrentLeader::default() };
     }
 
-    fn carry_out<'a>(&'a self, changes: &'a VoterChanges) -> BoxFuture<'a, Result<(), VoterRefusal>> {
+    fn carry_out<'a>(&'a self, changes: &'a VoterChanges) -> BoxFuture<'a, Result<(), VoterChangeError>> {
         Box::pin(changes.update(self))
     }
 }
@@ -127,7 +126,7 @@ impl VoterChanges {
     }
 
     /// Adds a voter once it has copied the log.
-    async fn add(&self, request: &AddRaftVoterRequest) -> Result<(), Refusal> {
+    async fn add(&self, request: &AddRaftVoterRequest) -> Result<(), VoterChangeError> {
         self.check_cluster(request.cluster_id.as_deref())?;
         let key = ReplicaKey { id: request.voter_id, directory: DirectoryId(request.voter_directory_id) };
         if !names_replica(key) {
@@ -171,7 +170,7 @@ impl VoterChanges {
     }
 
     /// Removes a voter. It continues as an observer if it runs.
-    async fn remove(&self, request: &RemoveRaftVoterRequest) -> Result<(), Refusal> {
+    async fn remove(&self, request: &RemoveRaftVoterRequest) -> Result<(), VoterChangeError> {
         self.check_cluster(request.cluster_id.as_deref())?;
         let key = ReplicaKey { id: request.voter_id, directory: DirectoryId(request.voter_directory_id) };
         if !names_replica(key) {
@@ -191,7 +190,7 @@ impl VoterChanges {
     }
 
     /// Records new addresses of a voter.
-    async fn update(&self, request: &UpdateRaftVoterRequest) -> Result<(), Refusal> {
+    async fn update(&self, request: &UpdateRaftVoterRequest) -> Result<(), VoterChangeError> {
         self.check_cluster(request.cluster_id.as_deref())?;
         let epoch = self.metrics.leader().1;
         if request.current_leader_epoch != epoch {
@@ -228,7 +227,7 @@ impl VoterChanges {
         endpoints.first().is_some_and(|first| first.listener == self.listener).then_some(Endpoints(endpoints))
     }
 
-    fn check_cluster(&self, cluster_id: Option<&str>) -> Result<(), Refusal> {
+    fn check_cluster(&self, cluster_id: Option<&str>) -> Result<(), VoterChangeError> {
         match cluster_id {
             Some(other) if *other != *self.cluster_id => {
                 let reason = format!("The given id \"{other}\" doesn't match the cluster id \"{}\"", self.cluster_id);
@@ -238,7 +237,7 @@ impl VoterChanges {
         }
     }
 
-    fn check_reconfigurable(&self, what: &str) -> Result<(), Refusal> {
+    fn check_reconfigurable(&self, what: &str) -> Result<(), VoterChangeError> {
         if self.has_static_voters || self.own_key.directory == DirectoryId::UNASSIGNED {
             let reason = format!("Cluster doesn't support {what} voter because the kraft.version feature is 0");
             return Err((ErrorCode::UnsupportedVersion, reason));
@@ -247,7 +246,7 @@ impl VoterChanges {
     }
 
     /// Lets a controller copy the log without a vote.
-    pub(crate) async fn observe(&self, key: ReplicaKey, endpoints: Endpoints) -> Result<(), Refusal> {
+    pub(crate) async fn observe(&self, key: ReplicaKey, endpoints: Endpoints) -> Result<(), VoterChangeError> {
         let deadline = Instant::now() + CHANGE_MAX;
         let Ok(_turn) = timeout_at(deadline, self.one_at_a_time.lock()).await else { return Err(timed_out()) };
         if self.metrics.is_member(key) {
@@ -258,7 +257,7 @@ impl VoterChanges {
     }
 
     /// Adds the address of this replica to a quorum that was founded without any, so that the others reach it.
-    async fn record_own_address(&self, deadline: Instant) -> Result<(), Refusal> {
+    async fn record_own_address(&self, deadline: Instant) -> Result<(), VoterChangeError> {
         if !self.metrics.endpoints_of(self.own_key).0.is_empty() {
             return Ok(());
         }
@@ -271,7 +270,7 @@ impl VoterChanges {
         &self,
         change: ChangeMembers<ReplicaKey, Endpoints>,
         deadline: Instant,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), VoterChangeError> {
         let changed = async {
             let Err(reason) = self.propose(change.clone()).await else { return Ok(()) };
             // With the first of two steps, new voters count. A leader that has not heard enough from them yet is refused the second
@@ -320,7 +319,7 @@ fn names_replica(key: ReplicaKey) -> bool {
     key.id >= 0 && key.directory.0 != Uuid::default()
 }
 
-fn timed_out() -> Refusal {
+fn timed_out() -> VoterChangeError {
     (ErrorCode::RequestTimedOut, "the change of the voters did not complete in time".to_owned())
 }
 

@@ -63,14 +63,14 @@ impl PendingAppend {
 pub(crate) type WrittenAppend = (PendingAppend, Appended);
 
 /// An append that is in the leader's log and waits for the disk or the high watermark.
-struct Waiting {
+struct DelayedAppend {
     end_offset: Offset,
     appended: Appended,
     completion: Arc<AppendCompletion>,
     index: usize,
 }
 
-impl Waiting {
+impl DelayedAppend {
     fn complete(self) {
         self.completion.complete(self.index, Ok(self.appended));
     }
@@ -78,8 +78,8 @@ impl Waiting {
 
 /// The appends that wait for the disk.
 #[derive(Default)]
-struct ForDisk {
-    unflushed: Vec<Waiting>,
+struct UnflushedAppends {
+    unflushed: Vec<DelayedAppend>,
     /// Those that another thread than their own is writing.
     being_written: Vec<Slot>,
 }
@@ -89,21 +89,21 @@ type Slot = (Arc<AppendCompletion>, usize);
 
 /// The appends that wait for one leadership, in the order of their arrival.
 #[derive(Default)]
-struct Written {
+struct Purgatory {
     /// The epoch in which the leadership began; `None` while this broker does not lead.
     leadership: Option<LeaderEpoch>,
     /// Complete once they are on disk. Few topics need this, and each partition would pay for it with memory.
-    for_disk: Option<Box<ForDisk>>,
+    for_disk: Option<Box<UnflushedAppends>>,
     /// Complete once they are committed.
-    for_commit: VecDeque<Waiting>,
+    for_commit: VecDeque<DelayedAppend>,
 }
 
 /// The appends of a leadership that has ended.
 #[must_use = "they have to be refused"]
 #[derive(Default)]
-pub(crate) struct Dismissed(Vec<Slot>);
+pub(crate) struct AbortedAppends(Vec<Slot>);
 
-impl Dismissed {
+impl AbortedAppends {
     pub(crate) fn refuse(self, error: &ProduceError) {
         for (completion, index) in self.0 {
             completion.complete(index, Err(error.clone()));
@@ -115,7 +115,7 @@ impl Dismissed {
 #[derive(Default)]
 pub(crate) struct AppendQueue {
     arrived: Mutex<Vec<PendingAppend>>,
-    written: Mutex<Written>,
+    written: Mutex<Purgatory>,
 }
 
 impl AppendQueue {
@@ -145,12 +145,12 @@ impl AppendQueue {
     }
 
     /// Ends the leadership, and begins the next one if there is any. To be called while the role is locked.
-    pub(crate) fn change_leadership(&self, next: Option<LeaderEpoch>) -> Dismissed {
-        let next = Written { leadership: next, ..Written::default() };
-        let Written { for_disk, for_commit, .. } = std::mem::replace(&mut *self.written.lock(), next);
-        let ForDisk { unflushed, being_written: mut dismissed } = *for_disk.unwrap_or_default();
+    pub(crate) fn change_leadership(&self, next: Option<LeaderEpoch>) -> AbortedAppends {
+        let next = Purgatory { leadership: next, ..Purgatory::default() };
+        let Purgatory { for_disk, for_commit, .. } = std::mem::replace(&mut *self.written.lock(), next);
+        let UnflushedAppends { unflushed, being_written: mut dismissed } = *for_disk.unwrap_or_default();
         dismissed.extend(unflushed.into_iter().chain(for_commit).map(|waiting| (waiting.completion, waiting.index)));
-        Dismissed(dismissed)
+        AbortedAppends(dismissed)
     }
 
     /// Completes an append of a leadership, or lets it wait. `progress` is what that leadership has reached. If it has ended, the
@@ -175,7 +175,7 @@ impl AppendQueue {
         }
         let PendingAppend { completion, index, .. } = append;
         completion.note_appended(index, &appended);
-        let waiting = Waiting { end_offset, appended, completion, index };
+        let waiting = DelayedAppend { end_offset, appended, completion, index };
         if waits_for_commit {
             written.for_commit.push_back(waiting);
         } else {
@@ -190,12 +190,14 @@ impl AppendQueue {
         if written.leadership != Some(progress.leadership) {
             return;
         }
-        if let Some(ForDisk { unflushed: waiting, .. }) = written.for_disk.as_deref_mut() {
+        if let Some(UnflushedAppends { unflushed: waiting, .. }) = written.for_disk.as_deref_mut() {
             // A repeated batch has its old, lower offsets, so the list is not always in log order.
-            waiting.extract_if(.., |waiting| waiting.end_offset <= progress.settled_end).for_each(Waiting::complete);
+            waiting
+                .extract_if(.., |waiting| waiting.end_offset <= progress.settled_end)
+                .for_each(DelayedAppend::complete);
         }
         while written.for_commit.front().is_some_and(|waiting| waiting.end_offset <= progress.high_watermark) {
-            written.for_commit.pop_front().into_iter().for_each(Waiting::complete);
+            written.for_commit.pop_front().into_iter().for_each(DelayedAppend::complete);
         }
     }
 }

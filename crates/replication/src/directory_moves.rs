@@ -141,7 +141,7 @@ impl Move {
 }
 
 /// The next action of a move.
-enum Next {
+enum NextStep {
     /// Go on after the limit permits.
     Continue {
         copied_bytes: usize,
@@ -312,7 +312,7 @@ impl ReplicaManager {
     }
 
     /// Takes one step of a move. Blocks.
-    fn advance_move(&self, it: &Move, copy: &mut Option<LogCopy>, attempts: &mut u32) -> Result<Next, MoveError> {
+    fn advance_move(&self, it: &Move, copy: &mut Option<LogCopy>, attempts: &mut u32) -> Result<NextStep, MoveError> {
         let now_ms = self.environment().clock.now_ms();
         let source = it.partition.with_open_log(|log| log.copy_source(now_ms)).ok_or(MoveError::Stopped)?;
         if let Some(reason) = it.target.failure() {
@@ -323,21 +323,21 @@ impl ReplicaManager {
         }
         if Arc::ptr_eq(it.partition.directory(), &it.target) {
             // An earlier move was about to end when this one replaced it, and has failed.
-            return Ok(Next::Done);
+            return Ok(NextStep::Done);
         }
         if it.target.is_almost_full() {
-            return Ok(Next::Wait);
+            return Ok(NextStep::Wait);
         }
         let step = self.try_to_advance(it, copy, &source, attempts);
         match step {
             Err(MoveError::Source(error) | MoveError::Target(error)) if Fault::of(&error) == Fault::Shortage => {
-                Ok(Next::Wait)
+                Ok(NextStep::Wait)
             }
             // The segment was replaced or truncated meanwhile.
             Err(MoveError::Source(_))
                 if it.partition.with_open_log(|log| log.has_changed_since(&source)) != Some(false) =>
             {
-                Ok(Next::Continue { copied_bytes: 0 })
+                Ok(NextStep::Continue { copied_bytes: 0 })
             }
             other => other,
         }
@@ -349,7 +349,7 @@ impl ReplicaManager {
         copy: &mut Option<LogCopy>,
         source: &CopySource,
         attempts: &mut u32,
-    ) -> Result<Next, MoveError> {
+    ) -> Result<NextStep, MoveError> {
         let copy = match copy {
             Some(copy) => copy,
             None => copy.insert(LogCopy::new(source, self.make_future_folder(it).map_err(MoveError::Target)?)),
@@ -365,10 +365,10 @@ impl ReplicaManager {
             *attempts += 1;
             let is_done = self.try_to_switch(it, copy, source, *attempts > PATIENCE)?;
             if is_done {
-                return Ok(Next::Done);
+                return Ok(NextStep::Done);
             }
         }
-        Ok(Next::Continue { copied_bytes: progress.copied_bytes })
+        Ok(NextStep::Continue { copied_bytes: progress.copied_bytes })
     }
 
     fn record_of(&self, it: &Move) -> MoveRecord {
@@ -709,12 +709,12 @@ async fn run(manager: Weak<ReplicaManager>, slots: Arc<Semaphore>, it: Arc<Move>
             let next;
             (copy, attempts, next) = manager.moves().pool.run(step).await;
             match next {
-                Ok(Next::Continue { copied_bytes }) => {
+                Ok(NextStep::Continue { copied_bytes }) => {
                     manager.moves().limit.record(copied_bytes);
                     continue;
                 }
-                Ok(Next::Wait) => Instant::now() + SHORTAGE_PAUSE,
-                Ok(Next::Done) => break Ok(()),
+                Ok(NextStep::Wait) => Instant::now() + SHORTAGE_PAUSE,
+                Ok(NextStep::Done) => break Ok(()),
                 Err(error) => break Err(error),
             }
         };

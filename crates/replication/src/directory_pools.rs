@@ -38,9 +38,9 @@ pub struct DirectoryPools {
     pub upkeep: Arc<dyn Offload>,
     /// Deletes files that are no longer used.
     pub deletions: Arc<dyn Offload>,
-    questions: Questions,
-    consumer_reads: Questions,
-    follower_reads: Questions,
+    questions: AbandonedReads,
+    consumer_reads: AbandonedReads,
+    follower_reads: AbandonedReads,
 }
 
 /// Who fetches records.
@@ -54,9 +54,9 @@ pub enum Fetcher {
 
 /// The questions of one kind that were given up and may still be waiting for the disk.
 #[derive(Debug, Default)]
-struct Questions(Mutex<Vec<Weak<()>>>);
+struct AbandonedReads(Mutex<Vec<Weak<()>>>);
 
-impl Questions {
+impl AbandonedReads {
     /// See [`DirectoryPools::ask`]. The patience begins anew if `progress` has changed meanwhile.
     async fn ask<T: Send + 'static>(
         &self,
@@ -107,9 +107,9 @@ impl DirectoryPools {
             roles: offload.pool("roles", THREADS_MAX),
             upkeep: offload.pool("upkeep", THREADS_MAX),
             deletions: offload.pool("deletions", DELETION_THREADS_MAX),
-            questions: Questions::default(),
-            consumer_reads: Questions::default(),
-            follower_reads: Questions::default(),
+            questions: AbandonedReads::default(),
+            consumer_reads: AbandonedReads::default(),
+            follower_reads: AbandonedReads::default(),
         }
     }
 

@@ -14,7 +14,7 @@ use crate::traffic::TopicCount;
 
 /// The leader that a partition follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Following {
+pub struct FollowedLeader {
     /// The leader's broker id.
     pub leader: BrokerId,
     /// The epoch in which it leads.

@@ -23,7 +23,7 @@ use tokio::time::timeout;
 
 use crate::current_directory::position_of;
 use crate::log_opening::Placement;
-use crate::partition::{Closed, Partition};
+use crate::partition::{CloseReason, Partition};
 use crate::replica_manager::{ReplicaManager, StartError};
 
 /// How long the publisher waits for the partitions that a change affects. Usually they take some milliseconds.
@@ -35,7 +35,7 @@ const PARTITIONS_AT_ONCE: usize = 64;
 
 /// The partitions that are on their way to what the newest metadata wants.
 #[derive(Default)]
-pub(crate) struct Hosting {
+pub(crate) struct PendingPartitions {
     state: Mutex<State>,
     /// The topics of partitions that became ready only after the publisher had stopped waiting.
     late: Mutex<BTreeSet<TopicId>>,
@@ -79,7 +79,7 @@ struct Change {
 }
 
 /// A partition that a change of the metadata affects.
-struct Affected {
+struct AffectedPartition {
     topic_partition: TopicPartition,
     is_new: bool,
     leaving: Option<Arc<Partition>>,
@@ -108,9 +108,9 @@ struct Configs {
 }
 
 /// A partition with the state that it has reached, if any.
-type Reached = (TopicPartition, Option<Placement>);
+type StepResult = (TopicPartition, Option<Placement>);
 
-impl Hosting {
+impl PendingPartitions {
     /// Ends all changes after their current step.
     pub(crate) fn stop(&self) {
         let mut state = self.state.lock();
@@ -130,7 +130,7 @@ impl ReplicaManager {
         for (topic, index, partition) in image.partitions() {
             if partition.replicas.contains(&self.node_id()) {
                 let topic_partition = TopicPartition { topic: topic.name.clone(), partition: index };
-                placed.push(Affected { topic_partition, is_new: false, leaving: None });
+                placed.push(AffectedPartition { topic_partition, is_new: false, leaving: None });
             }
         }
         self.begin(placed).await.recv().await;
@@ -184,7 +184,8 @@ impl ReplicaManager {
                 if hosted.is_some_and(|hosted| self.follow_at_once(hosted, partition)) {
                     continue;
                 }
-                let affected = Affected { topic_partition, is_new: !known.is_some_and(is_placed), leaving: None };
+                let affected =
+                    AffectedPartition { topic_partition, is_new: !known.is_some_and(is_placed), leaving: None };
                 let gives_up = hosted.is_some_and(|hosted| self.gives_up(hosted, partition));
                 let when = if gives_up { &mut after_publishing } else { &mut now };
                 when.push(affected);
@@ -195,11 +196,11 @@ impl ReplicaManager {
             let image = topic.and_then(|topic| topic.partition(partition.index()));
             if image.is_some_and(|image| !self.gives_up(&partition, image)) {
                 let topic_partition = partition.topic_partition().clone();
-                now.push(Affected { topic_partition, is_new: false, leaving: None });
+                now.push(AffectedPartition { topic_partition, is_new: false, leaving: None });
             }
         }
         self.stop_serving(&gone);
-        let leaving = gone.into_iter().map(|partition| Affected {
+        let leaving = gone.into_iter().map(|partition| AffectedPartition {
             topic_partition: partition.topic_partition().clone(),
             is_new: false,
             leaving: Some(partition),
@@ -241,7 +242,7 @@ impl ReplicaManager {
     fn stop_serving(&self, gone: &[Arc<Partition>]) {
         self.change_hosted(&self.hosting().state.lock(), gone.to_vec(), |slot, _| *slot = None);
         for partition in gone {
-            partition.close(Closed::NotHosted);
+            partition.close(CloseReason::NotHosted);
             self.fetchers().lock().assign(partition, None);
         }
     }
@@ -260,7 +261,7 @@ impl ReplicaManager {
     }
 
     /// Lets partitions follow the newest metadata, and waits for them as long as the next change may be delayed.
-    async fn follow_for_a_while(self: &Arc<Self>, affected: Vec<Affected>) {
+    async fn follow_for_a_while(self: &Arc<Self>, affected: Vec<AffectedPartition>) {
         if affected.is_empty() {
             return;
         }
@@ -288,10 +289,10 @@ impl ReplicaManager {
 
     /// Begins to change partitions. The returned channel ends with the last of these changes, except those of partitions that
     /// were on their way before.
-    async fn begin(self: &Arc<Self>, affected: Vec<Affected>) -> mpsc::Receiver<Infallible> {
+    async fn begin(self: &Arc<Self>, affected: Vec<AffectedPartition>) -> mpsc::Receiver<Infallible> {
         let (awaited, ended) = mpsc::channel(1);
         let mut begun = Vec::new();
-        for (number, Affected { topic_partition, is_new, leaving }) in affected.into_iter().enumerate() {
+        for (number, AffectedPartition { topic_partition, is_new, leaving }) in affected.into_iter().enumerate() {
             if number % PARTITIONS_AT_ONCE == PARTITIONS_AT_ONCE - 1 {
                 tokio::task::yield_now().await;
             }
@@ -314,7 +315,7 @@ impl ReplicaManager {
     }
 
     /// Begins the next step of partitions after the last one, and releases those for which nothing is left to do.
-    fn advance(self: &Arc<Self>, reached: Vec<Reached>) -> BoxFuture<'static, ()> {
+    fn advance(self: &Arc<Self>, reached: Vec<StepResult>) -> BoxFuture<'static, ()> {
         let manager = Arc::clone(self);
         Box::pin(async move {
             let mut steps = Steps::default();
@@ -330,7 +331,7 @@ impl ReplicaManager {
         })
     }
 
-    fn choose_steps(&self, reached: impl Iterator<Item = Reached>, configs: &mut Configs, steps: &mut Steps) {
+    fn choose_steps(&self, reached: impl Iterator<Item = StepResult>, configs: &mut Configs, steps: &mut Steps) {
         let mut state = self.hosting().state.lock();
         let hosted = self.hosted().load();
         let position = |partition: &Arc<Partition>| position_of(self.shared_directories(), partition.directory());

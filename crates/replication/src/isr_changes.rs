@@ -20,12 +20,12 @@ use crate::peers::Peers;
 /// The delay before unanswered proposals are sent again.
 const RETRY: Duration = Duration::from_millis(50);
 
-type Proposed = (Arc<Partition>, IsrProposal);
+type PartitionProposal = (Arc<Partition>, IsrProposal);
 
 /// Proposals for the controller. Those made while a request is in flight are sent together in the next one.
 #[derive(Debug, Default)]
 pub(crate) struct IsrChanges {
-    waiting: Mutex<BTreeMap<PartitionKey, Proposed>>,
+    waiting: Mutex<BTreeMap<PartitionKey, PartitionProposal>>,
     ready: Notify,
 }
 
@@ -61,7 +61,7 @@ impl IsrChanges {
     }
 }
 
-fn request(proposed: &BTreeMap<PartitionKey, Proposed>) -> AlterPartitionRequest {
+fn request(proposed: &BTreeMap<PartitionKey, PartitionProposal>) -> AlterPartitionRequest {
     let mut request = AlterPartitionRequest::default();
     for ((topic, index), (_, proposal)) in proposed {
         let member = |(id, epoch): &(BrokerId, Option<_>)| BrokerState {
@@ -84,7 +84,7 @@ fn request(proposed: &BTreeMap<PartitionKey, Proposed>) -> AlterPartitionRequest
 }
 
 /// Applies the controller's responses. Proposals without a decision remain in `proposed`.
-fn settle(proposed: &mut BTreeMap<PartitionKey, Proposed>, response: &AlterPartitionResponse) {
+fn settle(proposed: &mut BTreeMap<PartitionKey, PartitionProposal>, response: &AlterPartitionResponse) {
     for topic in &response.topics {
         for answer in &topic.partitions {
             let key = (TopicId(topic.topic_id), PartitionIndex(answer.partition_index));

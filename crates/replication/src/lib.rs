@@ -44,7 +44,7 @@ pub use directory_description::{DirectoryContent, DirectoryDescription, Director
 pub use directory_pools::{DirectoryPools, Fetcher, run_by_directory, run_for_topics};
 pub use disk_reserve::reserve_bytes;
 pub use fetch_waiters::{AwaitedEnd, FetchWaiter};
-pub use following::Following;
+pub use following::FollowedLeader;
 pub use hosted_directory::HostedDirectory;
 pub use hosted_topics::HostedTopic;
 pub use leader_state::{FollowerFetch, IsrProposal, LeaderState, Leadership};

@@ -43,10 +43,10 @@ impl Placement {
 }
 
 /// A placement, with the opened partition or the reason why it could not be opened.
-pub(crate) type Opened = (Placement, Result<Arc<Partition>, StartError>);
+pub(crate) type OpenResult = (Placement, Result<Arc<Partition>, StartError>);
 
 /// A placement with the directory that holds its log, or will hold it, or the reason why there is none.
-pub(crate) type Chosen = (Placement, Result<Arc<HostedDirectory>, StartError>);
+pub(crate) type DirectoryChoice = (Placement, Result<Arc<HostedDirectory>, StartError>);
 
 /// What a start has found in the log directories.
 #[derive(Default)]
@@ -71,7 +71,7 @@ const NAMED_MAX: usize = 10;
 
 impl ReplicaManager {
     /// Opens the logs of partitions in a directory, and returns them in the order of `placements`. Blocks.
-    pub(crate) fn open_logs(&self, directory: &Arc<HostedDirectory>, placements: Vec<Placement>) -> Vec<Opened> {
+    pub(crate) fn open_logs(&self, directory: &Arc<HostedDirectory>, placements: Vec<Placement>) -> Vec<OpenResult> {
         let mut missing = Vec::new();
         let found = self.find_or_make_folders(directory, &placements);
         let open_one = |(placement, found): (Placement, io::Result<Folder>)| {
@@ -118,7 +118,7 @@ impl ReplicaManager {
         self: &Arc<Self>,
         placements: Vec<Placement>,
         patience: Option<Duration>,
-    ) -> Vec<Chosen> {
+    ) -> Vec<DirectoryChoice> {
         let online: Vec<_> = self.directories().iter().filter(|directory| directory.failure().is_none()).collect();
         let some_offline = online.len() < self.directories().len() || !self.unopened_directories().is_empty();
         if let [only] = online[..]

@@ -16,7 +16,7 @@ use crate::compaction;
 use crate::disk_reserve;
 use crate::hosted_directory::{Checkpoint, HostedDirectory};
 use crate::log_ends::SAMPLE_INTERVAL;
-use crate::partition::Closed;
+use crate::partition::CloseReason;
 use crate::replica_manager::ReplicaManager;
 
 /// How often each job runs.
@@ -154,7 +154,7 @@ async fn close_failed_directories(manager: Weak<ReplicaManager>, mut failures: w
         for directory in manager.directories() {
             if let Some(reason) = directory.failure() {
                 for partition in manager.partitions_in(directory) {
-                    partition.close(Closed::Offline(Arc::clone(reason)));
+                    partition.close(CloseReason::Offline(Arc::clone(reason)));
                 }
             }
         }

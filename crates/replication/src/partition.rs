@@ -23,11 +23,11 @@ use dohle_seams::{Environment, Fault};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use crate::append_completion::ProduceError;
-use crate::append_queue::{AppendQueue, Dismissed};
+use crate::append_queue::{AbortedAppends, AppendQueue};
 use crate::current_directory::{self, ChosenDirectory, Directories};
 use crate::fetch_waiters::{FetchWaiter, FetchWaiters};
 use crate::flushing::Flushes;
-use crate::following::Following;
+use crate::following::FollowedLeader;
 use crate::hosted_directory::HostedDirectory;
 use crate::leader_state::LeaderState;
 use crate::replica_fetcher::LogChanges;
@@ -87,7 +87,7 @@ pub struct LogInUse;
 
 /// Why a partition no longer serves requests.
 #[derive(Clone, Debug)]
-pub(crate) enum Closed {
+pub(crate) enum CloseReason {
     /// The topic was deleted, or the partition moved away. Its files are set aside.
     NotHosted,
     /// The disk failed.
@@ -104,7 +104,7 @@ pub(crate) enum Role {
     /// Accepts appends, and determines which records are committed.
     Leader(LeaderState),
     /// Replicates the log of another broker.
-    Follower(Following),
+    Follower(FollowedLeader),
 }
 
 impl Role {
@@ -148,7 +148,7 @@ pub struct Partition {
     /// Whether the leader has committed records that this follower lacks, according to its last response.
     pub(crate) lags: AtomicBool,
     fetch_waiters: FetchWaiters,
-    closed: ArcSwapOption<Closed>,
+    closed: ArcSwapOption<CloseReason>,
 }
 
 // A broker may host very many partitions. With the counters of its `Arc`, this fits the allocators' 512-byte size
@@ -341,18 +341,18 @@ impl Partition {
 
     pub(crate) fn why_not_leading(&self) -> PartitionError {
         match self.closed.load().as_deref() {
-            Some(Closed::NotHosted) => PartitionError::NotHosted,
-            Some(Closed::Offline(reason)) => PartitionError::Offline(Arc::clone(reason)),
-            Some(Closed::Stopped) | None => PartitionError::NotLeader,
+            Some(CloseReason::NotHosted) => PartitionError::NotHosted,
+            Some(CloseReason::Offline(reason)) => PartitionError::Offline(Arc::clone(reason)),
+            Some(CloseReason::Stopped) | None => PartitionError::NotLeader,
         }
     }
 
     /// Why an append is rejected, given that this broker does not lead.
     pub(crate) fn why_not_appending(&self) -> ProduceError {
         match self.closed.load().as_deref() {
-            Some(Closed::NotHosted) => ProduceError::NotHosted,
-            Some(Closed::Offline(reason)) => ProduceError::Storage(Arc::clone(reason)),
-            Some(Closed::Stopped) | None => ProduceError::NotLeader,
+            Some(CloseReason::NotHosted) => ProduceError::NotHosted,
+            Some(CloseReason::Offline(reason)) => ProduceError::Storage(Arc::clone(reason)),
+            Some(CloseReason::Stopped) | None => ProduceError::NotLeader,
         }
     }
 
@@ -384,7 +384,7 @@ impl Partition {
     }
 
     /// Starts following another broker. If this broker was the leader, notifies everything that waits on the partition.
-    pub fn follow(&self, following: Following) {
+    pub fn follow(&self, following: FollowedLeader) {
         if self.is_closed() {
             // As for a leader.
             return;
@@ -413,7 +413,7 @@ impl Partition {
     }
 
     /// Stops serving requests, and notifies everything that waits on the partition. Only the first reason is kept.
-    pub(crate) fn close(&self, reason: Closed) {
+    pub(crate) fn close(&self, reason: CloseReason) {
         let dismissed = {
             // Under the lock, so that a closed partition can never become leader.
             let mut role = self.role.write();
@@ -428,7 +428,7 @@ impl Partition {
 
     /// Changes the role. If this ends a leadership, returns the appends that wait for it. They have to be passed to
     /// [`Self::dismiss`] once the lock is released.
-    fn change_role(&self, role: &mut Role, mut next: Role) -> Option<Dismissed> {
+    fn change_role(&self, role: &mut Role, mut next: Role) -> Option<AbortedAppends> {
         let before = role.leader();
         if let (Some(before), Some(next)) = (before, next.leader_mut()) {
             next.continue_after(before);
@@ -444,7 +444,7 @@ impl Partition {
     }
 
     /// Refuses what has waited for a leadership, and wakes the fetches, which then notice its end.
-    fn dismiss(&self, dismissed: Dismissed) {
+    fn dismiss(&self, dismissed: AbortedAppends) {
         let error = self.why_not_appending();
         dismissed.refuse(&error);
         self.appends.refuse_arrived(&error);
@@ -457,14 +457,14 @@ impl Partition {
 
     /// Whether the partition is offline although its log directory works: its own files are missing or damaged.
     pub(crate) fn has_lost_files(&self) -> bool {
-        matches!(self.closed.load().as_deref(), Some(Closed::Offline(_))) && self.directory().failure().is_none()
+        matches!(self.closed.load().as_deref(), Some(CloseReason::Offline(_))) && self.directory().failure().is_none()
     }
 
     /// Handles an error of the log. If the disk fails, the whole directory goes offline; if a file is missing or damaged,
     /// only this partition does.
     pub(crate) fn fail(&self, error: &io::Error) {
         // The files of a partition that was set aside may be gone.
-        if matches!(self.closed.load().as_deref(), Some(Closed::NotHosted)) {
+        if matches!(self.closed.load().as_deref(), Some(CloseReason::NotHosted)) {
             return;
         }
         match Fault::of(error) {
@@ -478,7 +478,7 @@ impl Partition {
                 "the files of a log are missing or damaged; the partition is offline until the node is restarted"
             ),
         }
-        self.close(Closed::Offline(error.to_string().into()));
+        self.close(CloseReason::Offline(error.to_string().into()));
         // Another replica can lead if the controller knows that this one is gone.
         self.directory().notify();
     }
@@ -540,7 +540,7 @@ impl Partition {
     /// # Errors
     /// Returns the disk's error; the log must then be recovered at the next start.
     pub(crate) fn close_log(&self) -> io::Result<()> {
-        self.close(Closed::Stopped);
+        self.close(CloseReason::Stopped);
         let operation = self.directory().operation();
         let _flushing = self.flushing.lock();
         self.lock_log().close_reporting(|| operation.advance())

@@ -73,7 +73,7 @@ pub struct FetcherSettings {
 
 /// A partition in a lane.
 #[derive(Clone)]
-struct Copied {
+struct FollowedPartition {
     partition: Arc<Partition>,
     /// After an error, the partition is not fetched before this time.
     retry_at: Option<Instant>,
@@ -85,12 +85,12 @@ struct Copied {
 /// The partitions of one lane.
 #[derive(Default)]
 struct Lane {
-    partitions: Mutex<BTreeMap<PartitionKey, Copied>>,
+    partitions: Mutex<BTreeMap<PartitionKey, FollowedPartition>>,
     changed: Notify,
     /// The number of the task that is appending on its worker, or 0. Whoever else resets it has replaced that task.
     appending: AtomicU64,
     /// The partitions whose logs a pool has changed, with their next steps.
-    ended_changes: Mutex<Vec<(Arc<Partition>, Next)>>,
+    ended_changes: Mutex<Vec<(Arc<Partition>, NextStep)>>,
 }
 
 /// All lanes to all leaders. Their tasks end when this is dropped.
@@ -162,13 +162,13 @@ impl ReplicaFetchers {
         };
         lane.partitions
             .lock()
-            .insert(key, Copied { partition: Arc::clone(partition), retry_at: None, is_urgent: true });
+            .insert(key, FollowedPartition { partition: Arc::clone(partition), retry_at: None, is_urgent: true });
         lane.changed.notify_one();
     }
 
     fn start_task(&self, lanes: &mut Lanes, (leader, number): (BrokerId, usize), lane: &Arc<Lane>) {
         lanes.started += 1;
-        let copying = Copying {
+        let copying = FetcherTask {
             leader,
             number,
             task: lanes.started,
@@ -220,7 +220,7 @@ impl ReplicaFetchers {
 }
 
 /// The next step for a partition after a response.
-enum Next {
+enum NextStep {
     /// Fetch again immediately.
     Fetch,
     /// Fetch again later, with the reason. Usually the leader or this broker has not applied a change yet.
@@ -234,7 +234,7 @@ enum Next {
 }
 
 /// What to fetch now, and when to look again.
-struct Due {
+struct FetchPlan {
     wanted: BTreeMap<PartitionKey, FollowerPosition>,
     partitions: BTreeMap<PartitionKey, Arc<Partition>>,
     /// When the next of the other partitions is due.
@@ -278,7 +278,7 @@ impl Drop for AwaitedFlush {
 }
 
 /// The task of one lane.
-struct Copying {
+struct FetcherTask {
     leader: BrokerId,
     number: usize,
     /// Tells this task from others of the same lane. Never 0.
@@ -301,7 +301,7 @@ struct Copying {
     starts_followed: Option<Instant>,
 }
 
-impl Copying {
+impl FetcherTask {
     async fn run(mut self) {
         while !self.is_replaced {
             let ended = std::mem::take(&mut *self.lane.ended_changes.lock());
@@ -349,11 +349,11 @@ impl Copying {
         }
     }
 
-    fn due(&self) -> Due {
+    fn due(&self) -> FetchPlan {
         let now = Instant::now();
         // Checked again after a while, because the limit may be changed or removed.
         let blocked_until = self.throttle.blocked_until().map(|until| until.min(now + self.settings.backoff));
-        let mut due = Due {
+        let mut due = FetchPlan {
             wanted: BTreeMap::new(),
             partitions: BTreeMap::new(),
             next: None,
@@ -403,8 +403,8 @@ impl Copying {
         sleep(GRACE).await;
     }
 
-    async fn fetch(&mut self, due: &Due) -> Result<(), PeerError> {
-        let Due { wanted, partitions, .. } = due;
+    async fn fetch(&mut self, due: &FetchPlan) -> Result<(), PeerError> {
+        let FetchPlan { wanted, partitions, .. } = due;
         let settings = self.settings;
         let wait_max =
             if due.flushing.is_empty() { settings.wait_max } else { settings.wait_max.min(WAIT_DURING_FLUSH) };
@@ -489,14 +489,14 @@ impl Copying {
         }
     }
 
-    fn schedule(&mut self, key: PartitionKey, partition: &Partition, next: Next) {
+    fn schedule(&mut self, key: PartitionKey, partition: &Partition, next: NextStep) {
         match next {
-            Next::Fetch => {
+            NextStep::Fetch => {
                 if !self.failures.is_empty() {
                     self.failures.remove(&key);
                 }
             }
-            Next::Later(reason) => {
+            NextStep::Later(reason) => {
                 let failures = self.failures.entry(key).or_default();
                 let backoff = FIRST_BACKOFF.saturating_mul(1 << (*failures).min(16)).min(self.settings.backoff);
                 *failures += 1;
@@ -507,7 +507,7 @@ impl Copying {
                     copied.is_urgent = backoff < self.settings.backoff;
                 }
             }
-            Next::Wait => {
+            NextStep::Wait => {
                 self.failures.remove(&key);
                 let mut partitions = self.lane.partitions.lock();
                 // A change that has hung with its disk may end when the partition has a successor.
@@ -515,13 +515,13 @@ impl Copying {
                     partitions.remove(&key);
                 }
             }
-            Next::Undecided => {}
-            Next::Replaced => self.is_replaced = true,
+            NextStep::Undecided => {}
+            NextStep::Replaced => self.is_replaced = true,
         }
     }
 
     /// Applies the leader's response for one partition.
-    async fn take(&self, partition: &Arc<Partition>, position: &FollowerPosition, answer: &PartitionData) -> Next {
+    async fn take(&self, partition: &Arc<Partition>, position: &FollowerPosition, answer: &PartitionData) -> NextStep {
         let epoch = position.leader_epoch;
         match ErrorCode::from_code(answer.error_code) {
             Some(ErrorCode::None) if answer.diverging_epoch.epoch >= 0 => {
@@ -538,15 +538,15 @@ impl Copying {
                 self.append(partition, epoch, records, bounds)
             }
             Some(ErrorCode::OffsetOutOfRange) => {
-                self.find_range(partition, epoch).await.unwrap_or_else(|error| Next::Later(error.0))
+                self.find_range(partition, epoch).await.unwrap_or_else(|error| NextStep::Later(error.0))
             }
-            error => Next::Later(format!("{error:?}")),
+            error => NextStep::Later(format!("{error:?}")),
         }
     }
 
     /// Handles an end of this log that is outside the leader's log. Looks up the leader's range, then truncates or
     /// restarts this log.
-    async fn find_range(&self, partition: &Arc<Partition>, epoch: LeaderEpoch) -> Result<Next, PeerError> {
+    async fn find_range(&self, partition: &Arc<Partition>, epoch: LeaderEpoch) -> Result<NextStep, PeerError> {
         let leader_end = self.ask_for_offset(partition, epoch, LATEST).await?;
         let own_end = partition.reader().log_end_offset();
         let leader_start =

@@ -24,7 +24,7 @@ use crate::current_directory::Directories;
 use crate::directory_moves::DirectoryMoves;
 use crate::hosted_directory::HostedDirectory;
 use crate::hosted_topics::{HostedTopic, HostedTopics};
-use crate::hosting::Hosting;
+use crate::hosting::PendingPartitions;
 use crate::isr_changes::IsrChanges;
 use crate::leader_state::FollowerFetch;
 use crate::log_ends::LogEnds;
@@ -34,7 +34,7 @@ use crate::partition::{Partition, PartitionError};
 use crate::peers::Peers;
 use crate::rate_limit::RateLimit;
 use crate::replica_fetcher::{FetcherSettings, ReplicaFetchers};
-use crate::throttle::{End, Throttle};
+use crate::throttle::{Throttle, ThrottleSide};
 use crate::traffic::{Traffic, TrafficTotals};
 
 /// Resolves a topic's configuration from its overrides.
@@ -170,7 +170,7 @@ pub struct ReplicaManager {
     producer_id_expiration_ms: AtomicI64,
     recovery_threads_per_directory: usize,
     hosted: ArcSwap<HostedTopics>,
-    hosting: Hosting,
+    hosting: PendingPartitions,
     /// Whether the broker's defaults for topics have changed since the last change of the metadata.
     has_other_defaults: AtomicBool,
     /// Locked so that a partition is never assigned twice at a time.
@@ -207,7 +207,7 @@ impl ReplicaManager {
         let offload = Arc::clone(&environment.offload);
         let peers = options.peers;
         let throttle = |end| Arc::new(Throttle::new(end, options.node_id, options.throttle_window));
-        let (leader_throttle, follower_throttle) = (throttle(End::Leader), throttle(End::Follower));
+        let (leader_throttle, follower_throttle) = (throttle(ThrottleSide::Leader), throttle(ThrottleSide::Follower));
         let manager = Arc::new(Self {
             node_id: options.node_id,
             fetchers: Mutex::new(ReplicaFetchers::new(
@@ -237,7 +237,7 @@ impl ReplicaManager {
             producer_id_expiration_ms: AtomicI64::new(options.producer_id_expiration_ms),
             recovery_threads_per_directory: options.recovery_threads_per_directory.max(1),
             hosted: ArcSwap::default(),
-            hosting: Hosting::default(),
+            hosting: PendingPartitions::default(),
             has_other_defaults: AtomicBool::new(false),
             maintenance: Mutex::new(None),
         });
@@ -369,7 +369,7 @@ impl ReplicaManager {
         &self.hosted
     }
 
-    pub(crate) fn hosting(&self) -> &Hosting {
+    pub(crate) fn hosting(&self) -> &PendingPartitions {
         &self.hosting
     }
 

@@ -12,7 +12,7 @@ use crate::rate_limit::RateLimit;
 
 /// The end of a replication connection at which a throttle applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum ThrottleSide {
     /// `leader.replication.throttled.rate` and `leader.replication.throttled.replicas`
     Leader,
     /// `follower.replication.throttled.rate` and `follower.replication.throttled.replicas`
@@ -22,14 +22,14 @@ pub(crate) enum End {
 /// The rate limit of a broker's throttled replicas as leaders, or as followers.
 #[derive(Debug)]
 pub struct Throttle {
-    end: End,
+    end: ThrottleSide,
     broker: BrokerId,
     limit: RateLimit,
 }
 
 impl Throttle {
     /// A throttle without a limit. After a pause, the bytes of one `window` may be sent at once.
-    pub(crate) fn new(end: End, broker: BrokerId, window: Duration) -> Self {
+    pub(crate) fn new(end: ThrottleSide, broker: BrokerId, window: Duration) -> Self {
         Self { end, broker, limit: RateLimit::new(window) }
     }
 
@@ -49,8 +49,8 @@ impl Throttle {
     pub fn covers(&self, partition: &Partition) -> bool {
         let config = partition.config();
         let throttled = match self.end {
-            End::Leader => &config.leader_throttled_replicas,
-            End::Follower => &config.follower_throttled_replicas,
+            ThrottleSide::Leader => &config.leader_throttled_replicas,
+            ThrottleSide::Follower => &config.follower_throttled_replicas,
         };
         throttled.includes(partition.index(), self.broker)
     }
@@ -75,7 +75,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn rate_is_an_average_over_the_window() {
-        let throttle = Throttle::new(End::Leader, BrokerId(1), Duration::from_secs(10));
+        let throttle = Throttle::new(ThrottleSide::Leader, BrokerId(1), Duration::from_secs(10));
         throttle.record(usize::MAX);
         assert_eq!(throttle.blocked_until(), None, "there is no limit");
         throttle.set_rate(1000);
@@ -94,7 +94,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn rate_of_zero_stops_replication_until_it_is_changed() {
-        let throttle = Throttle::new(End::Follower, BrokerId(1), Duration::from_secs(10));
+        let throttle = Throttle::new(ThrottleSide::Follower, BrokerId(1), Duration::from_secs(10));
         throttle.set_rate(0);
         throttle.record(100_000);
         advance(Duration::from_secs(3600)).await;

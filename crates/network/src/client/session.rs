@@ -66,7 +66,7 @@ pub enum LoginError {
 
 /// The times of a session that ends.
 #[derive(Clone, Copy, Debug)]
-struct Times {
+struct SessionTimes {
     renewal: Instant,
     end: Instant,
 }
@@ -78,7 +78,7 @@ pub(super) struct Session {
     credentials: Arc<dyn Credentials>,
     runtime: Handle,
     /// The outcome of the last login.
-    times: parking_lot::Mutex<Result<Option<Times>, CallError>>,
+    times: parking_lot::Mutex<Result<Option<SessionTimes>, CallError>>,
     /// Held during a re-authentication: Kafka closes a connection on which another request interrupts one.
     turn: Arc<Mutex<()>>,
 }
@@ -100,7 +100,7 @@ impl Session {
         self.times.lock().is_err()
     }
 
-    fn has_passed(&self, time: fn(Times) -> Instant) -> Result<bool, CallError> {
+    fn has_passed(&self, time: fn(SessionTimes) -> Instant) -> Result<bool, CallError> {
         Ok(self.times.lock().clone()?.is_some_and(|times| Instant::now() >= time(times)))
     }
 
@@ -148,7 +148,11 @@ impl Session {
     }
 }
 
-async fn log_in(client: &Client, credentials: &dyn Credentials, deadline: Instant) -> Result<Option<Times>, CallError> {
+async fn log_in(
+    client: &Client,
+    credentials: &dyn Credentials,
+    deadline: Instant,
+) -> Result<Option<SessionTimes>, CallError> {
     let mechanism = credentials.mechanism();
     let mut exchange = credentials.begin().await.map_err(LoginError::Failed)?;
     let chosen = client.request(&SaslHandshakeRequest { mechanism: mechanism.to_owned() }, deadline).await?;
@@ -170,7 +174,7 @@ async fn log_in(client: &Client, credentials: &dyn Credentials, deadline: Instan
             None => {
                 let times = |lifetime: Duration| {
                     let after = |part| sent.checked_add(lifetime.mul_f64(part));
-                    Some(Times { renewal: after(RENEWED_AFTER)?, end: after(ENDED_AFTER)? })
+                    Some(SessionTimes { renewal: after(RENEWED_AFTER)?, end: after(ENDED_AFTER)? })
                 };
                 return Ok(session_lifetime(response.session_lifetime_ms).and_then(times));
             }

@@ -32,13 +32,13 @@ const TLS_ALERT: [u8; 2] = [21, 3];
 type Reply = oneshot::Sender<Result<Answer, CallError>>;
 
 /// A request in the queue to the task.
-pub(super) struct Queued {
+pub(super) struct QueuedRequest {
     pub(super) call: Call,
     pub(super) reply: Reply,
 }
 
 /// A request that awaits its response.
-struct Unanswered {
+struct InFlightRequest {
     correlation_id: i32,
     api_key: ApiKey,
     version: i16,
@@ -46,7 +46,7 @@ struct Unanswered {
 }
 
 /// A request without a response that is not written completely yet.
-struct Unwritten {
+struct UnsentRequest {
     /// The position of its end in the stream.
     end: usize,
     version: i16,
@@ -56,14 +56,14 @@ struct Unwritten {
 /// The way to the task, which ends when all clones are dropped.
 #[derive(Clone, Debug)]
 pub(super) struct Queue {
-    requests: mpsc::Sender<Queued>,
+    requests: mpsc::Sender<QueuedRequest>,
     /// Why the connection ended, once it has.
     ended: watch::Receiver<Option<Arc<io::Error>>>,
 }
 
 impl Queue {
     /// Waits for room. If the task has ended, the request is dropped with its reply, which tells the caller.
-    pub(super) async fn push(&self, request: Queued) {
+    pub(super) async fn push(&self, request: QueuedRequest) {
         drop(self.requests.send(request).await);
     }
 
@@ -85,7 +85,7 @@ impl Queue {
 pub(super) fn spawn(stream: Box<dyn ByteStream>, client_id: String, is_node: bool, runtime: &Handle) -> Queue {
     let (requests, queue) = mpsc::channel(QUEUED_REQUESTS_MAX);
     let (end, ended) = watch::channel(None);
-    let exchange = Exchange {
+    let exchange = ClientTask {
         stream,
         is_established: false,
         client_id,
@@ -104,24 +104,24 @@ pub(super) fn spawn(stream: Box<dyn ByteStream>, client_id: String, is_node: boo
 }
 
 /// The connection's task.
-struct Exchange {
+struct ClientTask {
     stream: Box<dyn ByteStream>,
     /// Whether the stream can carry requests. Until then, they wait here, each up to its own deadline.
     is_established: bool,
     client_id: String,
     is_node: bool,
-    queue: mpsc::Receiver<Queued>,
+    queue: mpsc::Receiver<QueuedRequest>,
     next_correlation_id: i32,
     /// Encoded requests that the socket has not accepted yet.
     unsent: BytesMut,
     sent_bytes: usize,
-    unwritten: VecDeque<Unwritten>,
-    unanswered: VecDeque<Unanswered>,
+    unwritten: VecDeque<UnsentRequest>,
+    unanswered: VecDeque<InFlightRequest>,
     incoming: BytesMut,
     has_received: bool,
 }
 
-impl Exchange {
+impl ClientTask {
     async fn run(mut self, end: watch::Sender<Option<Arc<io::Error>>>) {
         // The queue is not looked at while the socket is full, so its end could go unnoticed.
         let reason = tokio::select! {
@@ -171,8 +171,8 @@ impl Exchange {
         taken
     }
 
-    fn encode(&mut self, request: Queued) {
-        let Queued { call: Call { api_key, version, body, client, expects_response }, reply } = request;
+    fn encode(&mut self, request: QueuedRequest) {
+        let QueuedRequest { call: Call { api_key, version, body, client, expects_response }, reply } = request;
         // The caller has stopped waiting.
         if reply.is_closed() {
             return;
@@ -195,9 +195,9 @@ impl Exchange {
         self.unsent.extend_from_slice(&header);
         self.unsent.extend_from_slice(&body);
         if expects_response {
-            self.unanswered.push_back(Unanswered { correlation_id, api_key, version, reply });
+            self.unanswered.push_back(InFlightRequest { correlation_id, api_key, version, reply });
         } else {
-            self.unwritten.push_back(Unwritten { end: self.sent_bytes + self.unsent.len(), version, reply });
+            self.unwritten.push_back(UnsentRequest { end: self.sent_bytes + self.unsent.len(), version, reply });
         }
     }
 
@@ -210,7 +210,7 @@ impl Exchange {
             };
             self.unsent.advance(count);
             self.sent_bytes += count;
-            while let Some(Unwritten { version, reply, .. }) =
+            while let Some(UnsentRequest { version, reply, .. }) =
                 self.unwritten.pop_front_if(|it| it.end <= self.sent_bytes)
             {
                 drop(reply.send(Ok(Answer { body: Bytes::new(), version, metadata_offset: None })));
@@ -274,7 +274,7 @@ impl Exchange {
         let Some(unanswered) = self.unanswered.pop_front() else {
             return Err(invalid(format!("received response {correlation_id} without a request")));
         };
-        let Unanswered { correlation_id: expected, api_key, version, reply } = unanswered;
+        let InFlightRequest { correlation_id: expected, api_key, version, reply } = unanswered;
         if correlation_id != expected {
             return Err(invalid(format!("received response {correlation_id}, expected {expected}")));
         }

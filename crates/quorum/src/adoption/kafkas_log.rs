@@ -23,7 +23,7 @@ use crate::types::{LogId, log_id};
 
 /// The metadata as of the end of the log.
 #[derive(Clone, Debug)]
-pub(crate) struct KafkasMetadata {
+pub(crate) struct KafkaMetadata {
     /// Everything that this release serves.
     pub(crate) image: Arc<Image>,
     /// The position of the last record.
@@ -33,12 +33,12 @@ pub(crate) struct KafkasMetadata {
     /// Features that the image has at a lower level or not at all, with their levels in Apache Kafka.
     pub(crate) lowered: BTreeMap<String, i16>,
     /// How Apache Kafka identifies its voters.
-    pub(crate) quorum: KafkasQuorum,
+    pub(crate) quorum: KafkaQuorum,
 }
 
 /// The control records that describe the quorum.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct KafkasQuorum {
+pub(crate) struct KafkaQuorum {
     /// The level of `kraft.version`: from 1 on, the log contains the voters.
     pub(crate) kraft_version: i16,
     /// The voters in the log. `None` if only the configuration lists them.
@@ -46,10 +46,10 @@ pub(crate) struct KafkasQuorum {
 }
 
 /// Reads the metadata in `folder`. Blocks.
-pub(crate) fn read(disk: &Arc<dyn Disk>, folder: &Path) -> Result<KafkasMetadata, AdoptionError> {
+pub(crate) fn read(disk: &Arc<dyn Disk>, folder: &Path) -> Result<KafkaMetadata, AdoptionError> {
     let names = list(&**disk, folder).map_err(AdoptionError::storage(folder))?;
     let names: Vec<String> = names.into_iter().filter(|entry| !entry.is_directory).map(|entry| entry.name).collect();
-    let mut reading = Reading::default();
+    let mut reading = LogReplay::default();
     if let Some(name) = names.iter().filter(|name| parse_position(name).is_some()).max() {
         reading.read_checkpoint(file(disk, folder, name), parse_position(name).unwrap_or_default())?;
     }
@@ -115,7 +115,7 @@ impl Contents {
 }
 
 #[derive(Debug)]
-struct Reading {
+struct LogReplay {
     contents: Contents,
     /// The contents before the open transaction.
     before_transaction: Option<Box<Contents>>,
@@ -123,10 +123,10 @@ struct Reading {
     end: u64,
     epoch: u64,
     last_written_at_ms: i64,
-    quorum: KafkasQuorum,
+    quorum: KafkaQuorum,
 }
 
-impl Default for Reading {
+impl Default for LogReplay {
     fn default() -> Self {
         let replay = Replay::new(Arc::default(), -1);
         Self {
@@ -135,12 +135,12 @@ impl Default for Reading {
             end: 0,
             epoch: 0,
             last_written_at_ms: 0,
-            quorum: KafkasQuorum::default(),
+            quorum: KafkaQuorum::default(),
         }
     }
 }
 
-impl Reading {
+impl LogReplay {
     fn read_checkpoint(&mut self, checkpoint: SnapshotFile, (end, epoch): (u64, u64)) -> Result<(), AdoptionError> {
         let damaged = |reason: &str| AdoptionError::damaged(&checkpoint.path, reason);
         let mut records = Vec::new();
@@ -245,7 +245,7 @@ impl Reading {
         Ok(())
     }
 
-    fn finish(self, folder: &Path) -> Result<KafkasMetadata, AdoptionError> {
+    fn finish(self, folder: &Path) -> Result<KafkaMetadata, AdoptionError> {
         let Contents { replay, lowered, .. } = self.contents;
         let Some(last) = self.end.checked_sub(1) else {
             return Err(AdoptionError::damaged(folder, "there are no records"));
@@ -254,7 +254,7 @@ impl Reading {
             return Err(AdoptionError::OpenTransaction);
         }
         let offset = i64::try_from(last).map_err(|_| AdoptionError::damaged(folder, "an offset is too large"))?;
-        Ok(KafkasMetadata {
+        Ok(KafkaMetadata {
             image: Arc::new(replay.image().at(offset)),
             last: log_id(self.epoch, last),
             last_written_at_ms: self.last_written_at_ms,

@@ -26,8 +26,8 @@ use dohle_model::BrokerId;
 use dohle_seams::{Disk, OpenMode};
 
 pub use self::error::{AdoptionError, ReleaseError};
-use self::kafkas_log::KafkasMetadata;
-pub(crate) use self::kafkas_log::KafkasQuorum;
+use self::kafkas_log::KafkaMetadata;
+pub(crate) use self::kafkas_log::KafkaQuorum;
 #[cfg(test)]
 pub(crate) use self::kafkas_log::read as read_kafkas;
 pub use self::release::{Release, ReleasedMetadata};
@@ -55,12 +55,12 @@ pub struct Adoption {
     folder: PathBuf,
     replica: ReplicaKey,
     /// `None` if an earlier attempt has already decided, and only has to be completed.
-    found: Option<Found>,
+    found: Option<AdoptionSource>,
 }
 
 #[derive(Debug)]
-struct Found {
-    metadata: KafkasMetadata,
+struct AdoptionSource {
+    metadata: KafkaMetadata,
     /// The last epoch of Apache Kafka's quorum.
     epoch: u64,
 }
@@ -105,7 +105,7 @@ impl Adoption {
     /// What was found. `None` if an earlier attempt was interrupted after it had decided: only its last steps are left.
     #[must_use]
     pub fn found(&self) -> Option<AdoptedMetadata> {
-        let Found { metadata, epoch } = self.found.as_ref()?;
+        let AdoptionSource { metadata, epoch } = self.found.as_ref()?;
         let image = &metadata.image;
         let new_level = |name: &str| image.feature_level(name).unwrap_or(0);
         Some(AdoptedMetadata {
@@ -142,7 +142,7 @@ impl Adoption {
 
     fn prepare(
         &self,
-        Found { metadata, epoch }: &Found,
+        AdoptionSource { metadata, epoch }: &AdoptionSource,
         open_store: &dyn Fn(&Path) -> io::Result<Arc<dyn MetadataLogStore>>,
     ) -> io::Result<()> {
         let (disk, folder) = (&self.disk, &self.folder);
@@ -210,7 +210,7 @@ fn without_effect(image: &Image) -> Vec<String> {
     image.accounts().tokens().map(|token| format!("the delegation token {}", token.token_id)).collect()
 }
 
-fn find(disk: &Arc<dyn Disk>, folder: &Path, replica: ReplicaKey) -> Result<Found, AdoptionError> {
+fn find(disk: &Arc<dyn Disk>, folder: &Path, replica: ReplicaKey) -> Result<AdoptionSource, AdoptionError> {
     let path = folder.join(KAFKAS_VOTE);
     let vote = disk.read_to_end(&path).map_err(AdoptionError::storage(&path))?;
     let vote = quorum_state::parse(&vote).ok_or_else(|| AdoptionError::damaged(&path, "the file is malformed"))?;
@@ -234,7 +234,7 @@ fn find(disk: &Arc<dyn Disk>, folder: &Path, replica: ReplicaKey) -> Result<Foun
         return Err(AdoptionError::Unserved { found: format!("tiered storage ({REMOTE_STORAGE} of {})", topic.name) });
     }
     let epoch = vote.epoch.max(metadata.last.leader_id.term);
-    Ok(Found { metadata, epoch })
+    Ok(AdoptionSource { metadata, epoch })
 }
 
 fn write_store(store: &dyn MetadataLogStore, change: Change) -> io::Result<()> {

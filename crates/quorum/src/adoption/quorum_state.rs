@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 /// The content, as far as it matters for a quorum with one voter.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct KafkasVote {
+pub(crate) struct KafkaVote {
     /// The latest epoch that the node knows. The log may end in an earlier one.
     pub(crate) epoch: u64,
     /// The voters. Empty if the log contains them.
@@ -13,14 +13,14 @@ pub(crate) struct KafkasVote {
 }
 
 /// Reads the content. `None` if it is malformed.
-pub(crate) fn parse(bytes: &[u8]) -> Option<KafkasVote> {
+pub(crate) fn parse(bytes: &[u8]) -> Option<KafkaVote> {
     let state: Value = serde_json::from_slice(bytes).ok()?;
     let voter = |voter: &Value| i32::try_from(voter.get("voterId")?.as_i64()?).ok();
     let voters = match state.get("currentVoters") {
         Some(voters) => voters.as_array()?.iter().map(voter).collect::<Option<_>>()?,
         None => Vec::new(),
     };
-    Some(KafkasVote { epoch: state.get("leaderEpoch")?.as_u64()?, voters })
+    Some(KafkaVote { epoch: state.get("leaderEpoch")?.as_u64()?, voters })
 }
 
 /// The content after `node` has led a quorum of its own up to `epoch`.
@@ -46,11 +46,11 @@ mod tests {
     #[test]
     fn both_versions_are_read() {
         let first = br#"{"clusterId":"","leaderId":1,"leaderEpoch":7,"votedId":-1,"appliedOffset":0,"currentVoters":[{"voterId":1},{"voterId":3}],"data_version":0}"#;
-        assert_eq!(parse(first), Some(KafkasVote { epoch: 7, voters: vec![1, 3] }));
+        assert_eq!(parse(first), Some(KafkaVote { epoch: 7, voters: vec![1, 3] }));
         let second = br#"{"leaderId":1,"leaderEpoch":2,"votedId":-1,"votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAA","data_version":1}"#;
-        assert_eq!(parse(second), Some(KafkasVote { epoch: 2, voters: Vec::new() }));
-        assert_eq!(parse(of_former_leader(3, 8, 0).as_bytes()), Some(KafkasVote { epoch: 8, voters: vec![3] }));
-        assert_eq!(parse(of_former_leader(3, 8, 1).as_bytes()), Some(KafkasVote { epoch: 8, voters: Vec::new() }));
+        assert_eq!(parse(second), Some(KafkaVote { epoch: 2, voters: Vec::new() }));
+        assert_eq!(parse(of_former_leader(3, 8, 0).as_bytes()), Some(KafkaVote { epoch: 8, voters: vec![3] }));
+        assert_eq!(parse(of_former_leader(3, 8, 1).as_bytes()), Some(KafkaVote { epoch: 8, voters: Vec::new() }));
         for damaged in [&b""[..], b"{", b"{}", b"\"text\"", br#"{"leaderEpoch":-1}"#] {
             assert_eq!(parse(damaged), None);
         }

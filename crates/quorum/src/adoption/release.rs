@@ -20,7 +20,7 @@ use dohle_protocol::{Message, Writer};
 use dohle_seams::Disk;
 
 use super::error::{AdoptionError, ReleaseError};
-use super::kafkas_log::{self, KafkasMetadata, KafkasQuorum};
+use super::kafkas_log::{self, KafkaMetadata, KafkaQuorum};
 use super::{quorum_state, remove_folder};
 use crate::folder::{
     ADOPTION_FOLDER, KAFKAS_VOTE, KEPT_FOLDER, METADATA_FOLDER, Owner, RELEASE_FOLDER, STORE_FOLDER, list, owner,
@@ -40,15 +40,15 @@ pub struct Release {
     disk: Arc<dyn Disk>,
     folder: PathBuf,
     /// `None` if an earlier attempt has already decided, and only has to be completed.
-    found: Option<Found>,
+    found: Option<ReleaseSource>,
 }
 
 #[derive(Debug)]
-struct Found {
+struct ReleaseSource {
     records: Vec<Bytes>,
     last: LogId,
     last_decided_at_ms: i64,
-    quorum: KafkasQuorum,
+    quorum: KafkaQuorum,
     vote: String,
     summary: ReleasedMetadata,
 }
@@ -121,13 +121,13 @@ impl Release {
         steps().map_err(|source| QuorumError::Storage { path: self.folder.clone(), source }.into())
     }
 
-    fn prepare(&self, found: &Found) -> io::Result<()> {
+    fn prepare(&self, found: &ReleaseSource) -> io::Result<()> {
         let (disk, release) = (&self.disk, self.folder.join(RELEASE_FOLDER));
         for leftover in [&release, &self.folder.join(ADOPTION_FOLDER)] {
             remove_folder(&**disk, leftover)?;
         }
         disk.create_directories(&release)?;
-        let Found { records, last, last_decided_at_ms, quorum, vote, .. } = found;
+        let ReleaseSource { records, last, last_decided_at_ms, quorum, vote, .. } = found;
         snapshot::write_for_kafka(&**disk, &release, last, *last_decided_at_ms, quorum, records)?;
         disk.replace_file(&release.join(KAFKAS_VOTE), vote.as_bytes())?;
         disk.sync_directory(&self.folder)
@@ -170,7 +170,7 @@ fn find(
     folder: &Path,
     replica: ReplicaKey,
     open_store: &dyn Fn(&Path) -> io::Result<Arc<dyn MetadataLogStore>>,
-) -> Result<Found, ReleaseError> {
+) -> Result<ReleaseSource, ReleaseError> {
     let kafkas = kafkas_log::read(disk, &folder.join(KEPT_FOLDER))?;
     let store_folder = folder.join(STORE_FOLDER);
     let store = open_store(&store_folder).map_err(QuorumError::storage(&store_folder))?;
@@ -196,7 +196,7 @@ fn find(
         partitions: image.partitions().count(),
         restored: restored.clone(),
     };
-    Ok(Found {
+    Ok(ReleaseSource {
         records: records(image, &restored),
         last: log_id(last.leader_id.term, end_offset - 1),
         last_decided_at_ms: contents.last_decided_at_ms,
@@ -247,7 +247,7 @@ fn read_current(
 }
 
 /// The features to restore: name, present level, new level. Those that were changed in the meantime stay.
-fn restored_levels(kafkas: &KafkasMetadata, image: &Image) -> Vec<(String, i16, i16)> {
+fn restored_levels(kafkas: &KafkaMetadata, image: &Image) -> Vec<(String, i16, i16)> {
     let level = |image: &Image, name: &str| image.feature_level(name).unwrap_or(0);
     let changes = kafkas.lowered.iter().map(|(name, before)| (name.clone(), level(image, name), *before));
     changes.filter(|(name, present, _)| *present == level(&kafkas.image, name)).collect()

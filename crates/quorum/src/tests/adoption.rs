@@ -19,7 +19,7 @@ use dohle_seams::simulated::SimulatedDisk;
 use dohle_seams::{Disk, Offload};
 
 use super::{DIRECTORY, Machine, contents, create_topic, simulate};
-use crate::adoption::{KafkasQuorum, read_kafkas};
+use crate::adoption::{KafkaQuorum, read_kafkas};
 use crate::folder::{Owner, owner};
 use crate::snapshot;
 use crate::types::log_id;
@@ -242,7 +242,7 @@ fn checkpoint_and_log_after_it_are_read() {
     });
     let frames: Vec<_> = frames.collect();
     let folder = Machine::folder();
-    snapshot::write_for_kafka(&*disk, &folder, &log_id(3, first - 1), 1, &KafkasQuorum::default(), &frames).unwrap();
+    snapshot::write_for_kafka(&*disk, &folder, &log_id(3, first - 1), 1, &KafkaQuorum::default(), &frames).unwrap();
     assert_eq!(kafkas_image(&disk).unwrap(), expected, "the log repeats the beginning");
     // Segments before the checkpoint are deleted after a while.
     let position = {
@@ -274,7 +274,7 @@ fn settings_of_deleted_topics_in_a_checkpoint_count_only_for_a_new_topic_of_the_
         record.encode_frame(&mut frame);
         frame.into_bytes()
     });
-    snapshot::write_for_kafka(&*disk, &Machine::folder(), &log_id(3, 0), 1, &KafkasQuorum::default(), &frames).unwrap();
+    snapshot::write_for_kafka(&*disk, &Machine::folder(), &log_id(3, 0), 1, &KafkaQuorum::default(), &frames).unwrap();
     let records = kafkas_image(&disk).unwrap().to_records();
     let settings: Vec<_> = records.into_iter().filter(|record| matches!(record, MetadataRecord::Config(_))).collect();
     assert_eq!(settings, [setting("again")]);

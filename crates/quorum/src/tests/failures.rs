@@ -11,10 +11,10 @@ use openraft::impls::ProgressResponder;
 use tokio::time::{sleep, timeout};
 
 use super::{Machine, create_topic, join, simulate};
-use crate::batch::{Applied, Batch};
+use crate::batch::{ApplyResult, Batch};
 use crate::{Quorum, QuorumError};
 
-async fn propose(quorum: &Quorum, batch: Batch) -> Option<Applied> {
+async fn propose(quorum: &Quorum, batch: Batch) -> Option<ApplyResult> {
     let (responder, completed) = ProgressResponder::complete_only();
     quorum.raft.write(batch).responder(responder).await.unwrap();
     Some(completed.await.ok()?.unwrap().data)
@@ -26,7 +26,7 @@ fn batch_decided_in_another_term_is_ignored() {
         let quorum = Machine::new(1).start().await;
         let before = quorum.controller().image();
         let batch = Batch { decided_in: 7, decided_at_ms: 0, records: vec![EndTransactionRecord::default().into()] };
-        assert_eq!(propose(&quorum, batch).await, Some(Applied::Ignored));
+        assert_eq!(propose(&quorum, batch).await, Some(ApplyResult::Ignored));
         let after = quorum.controller().image();
         assert_eq!(*after, before.at(before.metadata_offset() + 1));
     });

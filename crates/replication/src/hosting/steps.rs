@@ -12,11 +12,11 @@ use tokio::time::Instant;
 
 use super::{Phase, State, Steps};
 use crate::current_directory::position_of;
-use crate::following::Following;
+use crate::following::FollowedLeader;
 use crate::hosted_directory::HostedDirectory;
 use crate::leader_state::{LeaderState, Leadership};
-use crate::log_opening::{Opened, Placement};
-use crate::partition::{Closed, Partition, Role};
+use crate::log_opening::{OpenResult, Placement};
+use crate::partition::{CloseReason, Partition, Role};
 use crate::replica_manager::{ReplicaManager, SHORTAGE_PAUSE, StartError};
 
 /// How long a log directory may take to tell which partitions it has. Otherwise it gets no new ones.
@@ -71,7 +71,7 @@ impl ReplicaManager {
         }
         match image.leader {
             Some(leader) if leader != self.node_id() => {
-                partition.follow(Following { leader, leader_epoch: image.leader_epoch });
+                partition.follow(FollowedLeader { leader, leader_epoch: image.leader_epoch });
                 self.replicate(partition, Some(leader));
             }
             Some(_) => {
@@ -98,7 +98,7 @@ impl ReplicaManager {
     pub(super) fn follow_at_once(&self, partition: &Partition, image: &PartitionImage) -> bool {
         match image.leader {
             Some(leader) if leader != self.node_id() => {
-                let following = Following { leader, leader_epoch: image.leader_epoch };
+                let following = FollowedLeader { leader, leader_epoch: image.leader_epoch };
                 matches!(&*partition.role.read(), Role::Follower(current) if *current == following)
             }
             Some(_) if partition.leader_epoch() == Some(image.leader_epoch) => {
@@ -197,7 +197,7 @@ impl ReplicaManager {
     }
 
     /// Hosts the partitions whose logs are open, unless they are no longer wanted.
-    async fn on_opened(self: &Arc<Self>, opened: Vec<Opened>) {
+    async fn on_opened(self: &Arc<Self>, opened: Vec<OpenResult>) {
         let mut reached = Vec::new();
         let mut postponed = Vec::new();
         let mut pause = SHORTAGE_PAUSE;
@@ -216,7 +216,7 @@ impl ReplicaManager {
                         if image.is_some_and(|image| image.replicas.contains(&self.node_id())) {
                             added.push(partition);
                         } else {
-                            partition.close(Closed::NotHosted);
+                            partition.close(CloseReason::NotHosted);
                             change.leaving = Some(partition);
                         }
                         reached.push((topic_partition, None));
@@ -253,7 +253,7 @@ impl ReplicaManager {
     }
 }
 
-fn without_directory(placement: Placement) -> Opened {
+fn without_directory(placement: Placement) -> OpenResult {
     let error = StartError::NoDirectory(placement.topic_partition.clone());
     (placement, Err(error))
 }

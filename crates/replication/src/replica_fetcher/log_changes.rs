@@ -11,7 +11,7 @@ use dohle_log::FollowError;
 use dohle_model::LeaderEpoch;
 use dohle_seams::{Fault, Offload};
 
-use super::{Copying, Next};
+use super::{FetcherTask, NextStep};
 use crate::following::{FollowingError, LeaderBounds};
 use crate::partition::Partition;
 
@@ -46,14 +46,14 @@ impl Partition {
     }
 }
 
-impl Copying {
+impl FetcherTask {
     pub(super) fn append(
         &self,
         partition: &Arc<Partition>,
         epoch: LeaderEpoch,
         records: Bytes,
         bounds: LeaderBounds,
-    ) -> Next {
+    ) -> NextStep {
         partition.begin_log_change();
         self.lane.appending.store(self.task, Ordering::SeqCst);
         let done = partition.try_disk(|| partition.append_as_follower(epoch, &records, bounds));
@@ -61,7 +61,7 @@ impl Copying {
             self.lane.appending.compare_exchange(self.task, 0, Ordering::SeqCst, Ordering::SeqCst).is_err();
         partition.end_log_change();
         match done {
-            _ if is_replaced => Next::Replaced,
+            _ if is_replaced => NextStep::Replaced,
             Some(done) => next_after(partition, done),
             None => self.change_in(&*partition.directory().pools().appends, partition, move |partition| {
                 partition.environment.workers.measure(|| partition.append_as_follower(epoch, &records, bounds))
@@ -75,7 +75,7 @@ impl Copying {
         pool: &dyn Offload,
         partition: &Arc<Partition>,
         change: impl FnOnce(&Partition) -> Result<(), FollowingError> + Send + 'static,
-    ) -> Next {
+    ) -> NextStep {
         let (lane, partition) = (Arc::clone(&self.lane), Arc::clone(partition));
         partition.begin_log_change();
         pool.spawn(Box::new(move || {
@@ -83,25 +83,25 @@ impl Copying {
             lane.ended_changes.lock().push((Arc::clone(&partition), next));
             partition.end_log_change();
         }));
-        Next::Undecided
+        NextStep::Undecided
     }
 }
 
-fn next_after(partition: &Partition, done: Result<(), FollowingError>) -> Next {
+fn next_after(partition: &Partition, done: Result<(), FollowingError>) -> NextStep {
     match done {
         // A partition that was overtaken may already follow the same leader in a new epoch.
-        Ok(()) | Err(FollowingError::Overtaken) => Next::Fetch,
+        Ok(()) | Err(FollowingError::Overtaken) => NextStep::Fetch,
         // Already reported for the whole log directory.
         Err(FollowingError::Append(FollowError::Storage(error))) if Fault::of(&error) == Fault::Shortage => {
-            Next::Later(error.to_string())
+            NextStep::Later(error.to_string())
         }
         Err(FollowingError::Append(error)) => {
             let topic_partition = partition.topic_partition();
             tracing::error!(%topic_partition, %error, "cannot replicate a partition from its leader");
             match error {
                 // The log directory is offline now, so this replica stops.
-                FollowError::Storage(_) => Next::Wait,
-                FollowError::Corrupt(_) | FollowError::UnexpectedOffset { .. } => Next::Later(error.to_string()),
+                FollowError::Storage(_) => NextStep::Wait,
+                FollowError::Corrupt(_) | FollowError::UnexpectedOffset { .. } => NextStep::Later(error.to_string()),
             }
         }
     }

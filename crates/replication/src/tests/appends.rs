@@ -32,7 +32,7 @@ async fn appends_queued_while_the_log_is_locked_are_written_on_unlock() {
     assert!(!left.is_complete());
     drop(log);
     assert!(left.is_complete());
-    partition.close(crate::partition::Closed::NotHosted);
+    partition.close(crate::partition::CloseReason::NotHosted);
     let log = partition.lock_log();
     let late = start_append(partition, "b", RequiredAcks::Leader);
     drop(log);

@@ -25,7 +25,7 @@ use super::{Fixture, end, fixture, open};
 use crate::partition::Partition;
 use crate::peers::{PeerError, Peers};
 use crate::replica_fetcher::{FetcherSettings, ReplicaFetchers};
-use crate::throttle::{End, Throttle};
+use crate::throttle::{Throttle, ThrottleSide};
 use crate::traffic::TopicTraffic;
 
 const LEADER: BrokerId = BrokerId(2);
@@ -81,7 +81,7 @@ fn fetchers(fixture: &Fixture) -> (ReplicaFetchers, mpsc::UnboundedReceiver<Aske
         request_timeout: Duration::from_secs(30),
     };
     let environment = Arc::new(fixture.environment.clone());
-    let throttle = Arc::new(Throttle::new(End::Follower, BrokerId(1), Duration::from_secs(10)));
+    let throttle = Arc::new(Throttle::new(ThrottleSide::Follower, BrokerId(1), Duration::from_secs(10)));
     let peers = Arc::new(Leader(sender));
     (ReplicaFetchers::new(BrokerId(1), BrokerEpoch(1), settings, environment, peers, throttle), requests)
 }

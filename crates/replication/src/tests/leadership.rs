@@ -17,9 +17,9 @@ use super::{append, batch, end, fetched, fixture, lead, start_append};
 use crate::append_completion::{AppendCompletion, AppendResult, ProduceError};
 use crate::append_queue::RequiredAcks;
 use crate::fetch_waiters::{AwaitedEnd, FetchWaiter};
-use crate::following::{Following, LeaderBounds};
+use crate::following::{FollowedLeader, LeaderBounds};
 use crate::leader_state::FollowerFetch;
-use crate::partition::{Closed, Partition, PartitionError};
+use crate::partition::{CloseReason, Partition, PartitionError};
 
 /// A batch of one record as it is in the log of a leader.
 pub(super) fn copied(offset: i64, leader_epoch: i32, value: &str) -> Bytes {
@@ -29,7 +29,7 @@ pub(super) fn copied(offset: i64, leader_epoch: i32, value: &str) -> Bytes {
 }
 
 pub(super) fn follow(partition: &Partition, leader_epoch: i32) {
-    partition.follow(Following { leader: BrokerId(2), leader_epoch: LeaderEpoch(leader_epoch) });
+    partition.follow(FollowedLeader { leader: BrokerId(2), leader_epoch: LeaderEpoch(leader_epoch) });
 }
 
 #[tokio::test(start_paused = true)]
@@ -94,7 +94,7 @@ async fn stale_and_unknown_leader_epochs_are_rejected() {
 async fn closed_partition_never_leads_again() {
     let fixture = fixture(TopicConfig::default());
     let partition = &fixture.partition;
-    partition.close(Closed::NotHosted);
+    partition.close(CloseReason::NotHosted);
     lead(partition, &[1], &[1], 7);
     assert_eq!(partition.leader_epoch(), None);
     assert!(matches!(append(partition, "a", RequiredAcks::Leader).await, Err(ProduceError::NotHosted)));

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use super::{append, end, fetched, fixture, lead, offloaded};
 use crate::append_queue::RequiredAcks;
 use crate::fetch_waiters::{AwaitedEnd, FetchWaiter};
-use crate::partition::{Closed, PartitionError};
+use crate::partition::{CloseReason, PartitionError};
 use crate::record_deletion::DeleteRecordsError;
 
 fn nobody(_: BrokerId) -> bool {
@@ -100,7 +100,7 @@ async fn only_the_leader_deletes_records() {
     assert!(matches!(refused, DeleteRecordsError::Partition(PartitionError::NotLeader)), "{refused}");
     assert!(partition.low_watermark(nobody).is_err());
     assert_eq!(partition.producers().unwrap(), [], "the log is still hosted here");
-    partition.close(Closed::NotHosted);
+    partition.close(CloseReason::NotHosted);
     assert!(matches!(partition.producers(), Err(PartitionError::NotHosted)));
 }
 

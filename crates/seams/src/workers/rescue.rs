@@ -85,19 +85,19 @@ async fn stand_in(task: Weak<Task>, _owner: Owner) {
     poll_fn(|context| task.upgrade().and_then(|task| task.poll(context)).unwrap_or(Poll::Ready(()))).await;
 }
 
-struct Rescuable {
+struct RescuableFuture {
     task: Arc<Task>,
     /// The workers that know of the task. Set when it first runs on one of them.
     workers: Option<Arc<Workers>>,
 }
 
-impl Rescuable {
+impl RescuableFuture {
     fn key(&self) -> usize {
         Arc::as_ptr(&self.task).addr()
     }
 }
 
-impl Future for Rescuable {
+impl Future for RescuableFuture {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
@@ -112,7 +112,7 @@ impl Future for Rescuable {
     }
 }
 
-impl Drop for Rescuable {
+impl Drop for RescuableFuture {
     fn drop(&mut self) {
         if let Some(workers) = &self.workers {
             let _entry = workers.tasks.0.lock().remove(&self.key());
@@ -125,5 +125,5 @@ impl Drop for Rescuable {
 pub fn rescuable(future: impl Future<Output = ()> + Send + 'static) -> impl Future<Output = ()> + Send + 'static {
     let future: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(future);
     let task = Task { has_run: AtomicBool::new(true), future: Mutex::new(Some(future)) };
-    Rescuable { task: Arc::new(task), workers: None }
+    RescuableFuture { task: Arc::new(task), workers: None }
 }

@@ -31,18 +31,18 @@ const THREADS_MAX: usize = 1 << 20;
 #[derive(Debug)]
 pub struct DataRuntime {
     // Dropped first, because the runtime waits for the spare workers.
-    watch: Watch,
+    watch: WatchdogGuard,
     runtime: Runtime,
 }
 
 /// Ends the watchdog and releases the spare workers when it is dropped.
 #[derive(Debug)]
-struct Watch {
+struct WatchdogGuard {
     workers: Arc<Workers>,
     spares: Arc<Spares>,
 }
 
-impl Drop for Watch {
+impl Drop for WatchdogGuard {
     fn drop(&mut self) {
         self.spares.is_stopped.store(true, Ordering::SeqCst);
         self.spares.release();
@@ -68,7 +68,7 @@ impl DataRuntime {
             .on_thread_start(move || register(&all))
             .enable_all()
             .build()?;
-        let watch = Watch { workers, spares: Arc::default() };
+        let watch = WatchdogGuard { workers, spares: Arc::default() };
         let watchdog = Watchdog {
             workers: Arc::clone(&watch.workers),
             spares: Arc::clone(&watch.spares),
