@@ -30,6 +30,13 @@ pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 /// The time until this process asks again while the active controller changes.
 const ELECTION_PAUSE: Duration = Duration::from_millis(5);
 
+/// The request for the state of the metadata quorum.
+#[must_use]
+pub fn describe_quorum_request() -> DescribeQuorumRequest {
+    let partitions = vec![PartitionData { partition_index: 0 }];
+    DescribeQuorumRequest { topics: vec![TopicData { topic_name: CLUSTER_METADATA.to_owned(), partitions }] }
+}
+
 /// Writes a request in a version.
 type Encoder = dyn Fn(&mut Writer, i16) + Send + Sync;
 
@@ -320,11 +327,8 @@ impl ControllerHandle {
             // Changes are applied to the image before they are answered.
             None => Ok(self.image().metadata_offset()),
             Some(link) => {
-                let partitions = vec![PartitionData { partition_index: 0 }];
-                let topic = TopicData { topic_name: CLUSTER_METADATA.to_owned(), partitions };
-                let request = DescribeQuorumRequest { topics: vec![topic] };
                 let deadline = Instant::now() + self.request_timeout;
-                let response: DescribeQuorumResponse = send(&**link, &request, deadline).await?;
+                let response: DescribeQuorumResponse = send(&**link, &describe_quorum_request(), deadline).await?;
                 let partition = response.topics.first().and_then(|topic| topic.partitions.first());
                 let partition = partition.filter(|partition| partition.error_code == ErrorCode::None.code());
                 let partition = partition.ok_or(QuorumError::NotController { leader: None })?;

@@ -52,6 +52,7 @@ mod tests;
 pub use adoption::{AdoptedMetadata, Adoption, AdoptionError, Release, ReleaseError, ReleasedMetadata};
 pub use controller_handle::{
     CLUSTER_METADATA, ControllerAnswer, ControllerCall, ControllerHandle, ControllerLink, Decided,
+    describe_quorum_request,
 };
 pub use decisions::DecisionStatistics;
 pub use error::{QuorumError, QuorumFailure};

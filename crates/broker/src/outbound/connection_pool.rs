@@ -29,6 +29,8 @@ struct Entry {
     connecting: AbortHandle,
     /// When a request first timed out since the last response.
     first_timeout: Option<Instant>,
+    /// The `node.id` of the peer, once it has been asked.
+    node_id: Option<i32>,
 }
 
 impl Entry {
@@ -82,7 +84,12 @@ impl<P: Copy + Ord> ConnectionPool<P> {
         }));
         entries.insert(
             key,
-            Entry { outcome: outcome.clone(), connecting: connecting.abort_handle(), first_timeout: None },
+            Entry {
+                outcome: outcome.clone(),
+                connecting: connecting.abort_handle(),
+                first_timeout: None,
+                node_id: None,
+            },
         );
         outcome
     }
@@ -95,6 +102,18 @@ impl<P: Copy + Ord> ConnectionPool<P> {
         let mut outcome = self.outcome(address, purpose);
         let outcome = outcome.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
         outcome.unwrap_or_else(|| Err(Arc::new(io::Error::other("the connection is no longer needed"))))
+    }
+
+    /// The `node.id` that was recorded for the peer of a connection.
+    pub(crate) fn node_id(&self, client: &Client) -> Option<i32> {
+        self.entries.lock().values().find(|entry| entry.holds(client))?.node_id
+    }
+
+    /// Records the `node.id` of the peer of a connection.
+    pub(crate) fn set_node_id(&self, client: &Client, node_id: i32) {
+        if let Some(entry) = self.entries.lock().values_mut().find(|entry| entry.holds(client)) {
+            entry.node_id = Some(node_id);
+        }
     }
 
     /// Records that a connection has delivered a response.

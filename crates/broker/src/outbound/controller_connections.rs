@@ -11,9 +11,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use dohle_network::{Answer, Call, CallError, Client};
-use dohle_protocol::ApiKey;
-use dohle_protocol::messages::DescribeQuorumRequest;
-use dohle_quorum::{ControllerAnswer, ControllerCall, ControllerLink, QuorumError};
+use dohle_protocol::messages::DescribeQuorumResponse;
+use dohle_protocol::{ApiKey, ErrorCode};
+use dohle_quorum::{ControllerAnswer, ControllerCall, ControllerLink, QuorumError, describe_quorum_request};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -69,6 +69,13 @@ fn is_safe_to_repeat(api_key: ApiKey) -> bool {
         )
 }
 
+/// The `node.id` in the active controller's response to DescribeQuorum, or -1 if the response is an error.
+fn leader_id(answer: &Answer) -> i32 {
+    let response: DescribeQuorumResponse = answer.decode().unwrap_or_default();
+    let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+    partitions.find(|it| it.error_code == ErrorCode::None.code()).map_or(-1, |it| it.leader_id)
+}
+
 /// What this node knows about the active controller.
 #[derive(Clone, Debug, Default)]
 struct Location {
@@ -103,7 +110,20 @@ impl Location {
 struct Route {
     address: Address,
     client: Client,
+    /// `None` until the controller has been asked on this connection.
+    controller_id: Option<i32>,
     known: Location,
+}
+
+impl Route {
+    /// The question for the controller's `node.id`, if `call` has to wait for it. A controller that has a request which must not be
+    /// repeated may stop answering, and then it is too late to ask.
+    fn question_before(&self, call: &ControllerCall) -> Option<ControllerCall> {
+        let is_needed = self.controller_id.is_none()
+            && !is_safe_to_repeat(call.api_key)
+            && self.client.common_version(call.api_key, call.versions).is_ok();
+        is_needed.then(|| ControllerCall::new(describe_quorum_request(), None))
+    }
 }
 
 /// Connections to controllers in other processes.
@@ -149,7 +169,9 @@ impl ControllerConnections {
                     .extend(next.map(|address| async move { (self.pool.client(&address, purpose).await, address) }));
                 match timeout(UNTIL_NEXT_ADDRESS, attempts.next()).await {
                     _ if self.location.borrow().changes != known.changes => continue 'again,
-                    Ok(Some((Ok(client), address))) => return Ok(Route { address, client, known }),
+                    Ok(Some((Ok(client), address))) => {
+                        return Ok(Route { address, controller_id: self.pool.node_id(&client), client, known });
+                    }
                     Ok(Some((Err(error), _))) => reason = error.to_string(),
                     Ok(None) => return Err(QuorumError::Unreachable(reason)),
                     // Those that have refused may accept by now.
@@ -201,7 +223,7 @@ impl ControllerConnections {
     /// A controller that seems replaced or lost may only have paused. So a request that must not be carried out twice goes on waiting
     /// until another controller has answered as the active one.
     async fn call(&self, route: &Route, call: &ControllerCall, deadline: Instant) -> Option<Result<Answer, CallError>> {
-        let Route { address, client, known } = route;
+        let Route { address, client, known, .. } = route;
         let answer = async {
             let (api_key, version) = (call.api_key, client.common_version(call.api_key, call.versions)?);
             let asker = call.client.as_ref().map(Into::into);
@@ -218,7 +240,7 @@ impl ControllerConnections {
             // The sender lives as long as this link.
             let _ = self.location.subscribe().wait_for(is_outdated).await.map(drop);
             if !is_safe_to_repeat(call.api_key) {
-                self.replaced(client.peer_address()).await;
+                self.replaced(route).await;
             }
         };
         tokio::select! {
@@ -232,15 +254,19 @@ impl ControllerConnections {
         }
     }
 
-    /// Waits until another controller than the one at `former` is active. From then on, that one cannot decide anything any more.
+    /// Waits until another controller than that of `former` is active. From then on, that one cannot decide anything any more. Another
+    /// address is no proof, because a controller may have several.
     ///
     /// Boxed, because it asks in the same way as the request that waits for it.
-    fn replaced(&self, former: SocketAddr) -> BoxFuture<'_, ()> {
+    fn replaced<'a>(&'a self, former: &'a Route) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let question = ControllerCall::new(DescribeQuorumRequest::default(), None);
+            let question = ControllerCall::new(describe_quorum_request(), None);
+            let is_another = |(answer, address): (Answer, SocketAddr)| {
+                address != former.client.peer_address() && Some(leader_id(&answer)) != former.controller_id
+            };
             loop {
                 let answered = self.send_to_active(&question, Instant::now() + QUESTION_MAX).await;
-                if answered.is_ok_and(|(_, active)| active != former) {
+                if answered.is_ok_and(is_another) {
                     return;
                 }
                 sleep(UNTIL_REPLACED).await;
@@ -277,12 +303,16 @@ impl ControllerConnections {
                 Err(error) => return Err(error),
             };
             let sent = Instant::now();
-            let Some(outcome) = self.call(&route, call, deadline).await else { continue };
+            let question = route.question_before(call);
+            let Some(outcome) = self.call(&route, question.as_ref().unwrap_or(call), deadline).await else { continue };
             match outcome {
                 Ok(answer) => {
                     self.pool.on_response(&route.client);
                     self.on_answer(&route);
-                    return Ok((answer, route.client.peer_address()));
+                    if question.is_none() {
+                        return Ok((answer, route.client.peer_address()));
+                    }
+                    self.pool.set_node_id(&route.client, leader_id(&answer));
                 }
                 Err(CallError::Redirected(active)) => {
                     redirections += 1;

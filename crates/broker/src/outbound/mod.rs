@@ -10,3 +10,5 @@ pub(crate) mod peers;
 pub(crate) mod reachable_brokers;
 pub(crate) mod replica_connections;
 pub(crate) mod suspected_brokers;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,133 @@
+//! Connections to scripted controllers on a simulated network.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dohle_config::{ServerConfig, Settings};
+use dohle_network::simulated::{SimulatedAcceptor, SimulatedNetwork};
+use dohle_network::{
+    Acceptor, ByteStream, Connect, Connection, ConnectionLimits, ListenerOptions, Outcome, Response, Server, Service,
+};
+use dohle_oauth::OAuthContext;
+use dohle_protocol::header::{RequestHeader, Responder, encode_response_header_of};
+use dohle_protocol::messages::api_versions_response::ApiVersion;
+use dohle_protocol::messages::describe_quorum_response::{PartitionData, TopicData};
+use dohle_protocol::messages::{ApiVersionsResponse, CreateTopicsRequest, DescribeQuorumResponse};
+use dohle_protocol::{ApiKey, Message, Reader};
+use dohle_quorum::{ControllerCall, ControllerLink};
+use dohle_seams::simulated::{SimulatedDisk, world};
+use futures_util::future::BoxFuture;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep};
+
+use super::controller_connections::ControllerConnections;
+use super::dialer::Dialer;
+
+const FIRST: &str = "10.0.0.1";
+const SECOND: &str = "10.0.0.2";
+const PORT: u16 = 9093;
+
+#[derive(Debug)]
+struct BrokerNetwork(Arc<SimulatedNetwork>);
+
+impl Connect for BrokerNetwork {
+    fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
+        Box::pin(async move {
+            let stream =
+                self.0.reach(IpAddr::from([10, 0, 0, 9]), SocketAddr::new(host.parse().unwrap(), port)).await?;
+            Ok(Box::new(stream) as Box<dyn ByteStream>)
+        })
+    }
+}
+
+/// An active controller that counts the CreateTopics requests which it gets, and answers none of them.
+struct SlowController {
+    node_id: i32,
+    requests: Arc<AtomicUsize>,
+}
+
+impl Service for SlowController {
+    type Turn = ();
+
+    async fn call(&self, _: &Connection, frame: Bytes, (): &mut ()) -> Outcome {
+        let RequestHeader { api_key, api_version, correlation_id, .. } =
+            RequestHeader::decode(&mut Reader::new(&frame)).unwrap();
+        let (key, mut writer) = (ApiKey::from_code(api_key).unwrap(), Response::writer());
+        let active = Responder::Competent { metadata_offset: None };
+        encode_response_header_of(&mut writer, key, api_version, correlation_id, &active);
+        match key {
+            ApiKey::ApiVersions => {
+                let api = |key: ApiKey| ApiVersion { api_key: key.code(), min_version: 0, max_version: i16::MAX };
+                let api_keys = vec![api(ApiKey::CreateTopics), api(ApiKey::DescribeQuorum)];
+                ApiVersionsResponse { api_keys, ..Default::default() }.encode(&mut writer, api_version);
+            }
+            ApiKey::DescribeQuorum => {
+                let partitions = vec![PartitionData { leader_id: self.node_id, ..Default::default() }];
+                let topics = vec![TopicData { partitions, ..Default::default() }];
+                DescribeQuorumResponse { topics, ..Default::default() }.encode(&mut writer, api_version);
+            }
+            _ => {
+                self.requests.fetch_add(1, Ordering::Relaxed);
+                return Outcome::Later(Box::pin(std::future::pending()));
+            }
+        }
+        Outcome::Now(Response::from_writer(writer))
+    }
+
+    fn end_turn(&self, (): ()) {}
+
+    fn overlaps(&self, _: i16) -> bool {
+        false
+    }
+}
+
+/// Accepts connections, and reads nothing from them.
+fn listen(network: &Arc<SimulatedNetwork>, host: &str) -> SimulatedAcceptor {
+    let mut acceptor = network.listen(host, SocketAddr::new(host.parse().unwrap(), PORT)).unwrap();
+    acceptor.listen().unwrap();
+    acceptor
+}
+
+fn serve(acceptor: SimulatedAcceptor, controller: SlowController) -> Server {
+    let listeners = vec![ListenerOptions { name: "CONTROLLER".to_owned(), acceptor: Box::new(acceptor) }];
+    Server::start(listeners, Arc::new(controller), ConnectionLimits::default(), &Handle::current())
+}
+
+/// The dialer of a broker with these additional properties.
+fn dialer(network: &Arc<SimulatedNetwork>, extra: &str) -> Dialer {
+    let properties = format!(
+        "node.id=9\nprocess.roles=broker\nlisteners=PLAINTEXT://10.0.0.9:9092\ncontroller.listener.names=CONTROLLER\n\
+         controller.quorum.voters=1@{FIRST}:{PORT}\nlog.dirs=/data\n{extra}"
+    );
+    let settings = Settings::from_properties("s.properties", properties.as_bytes()).unwrap();
+    let oauth = OAuthContext {
+        network: Arc::new(BrokerNetwork(Arc::clone(network))),
+        environment: world(1, SimulatedDisk::new(1)),
+    };
+    Dialer::new(oauth, &ServerConfig::resolve(&settings).unwrap().0).unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_request_goes_to_another_controller_but_not_to_another_address_of_the_same_one() {
+    for (second_id, expected) in [(1, 1), (2, 2)] {
+        let (network, requests) = (SimulatedNetwork::new(1), Arc::<AtomicUsize>::default());
+        let _servers = [(FIRST, 1), (SECOND, second_id)].map(|(host, node_id)| {
+            serve(listen(&network, host), SlowController { node_id, requests: Arc::clone(&requests) })
+        });
+        let addresses = vec![(FIRST.to_owned(), PORT)];
+        let link = ControllerConnections::new(dialer(&network, ""), addresses, "broker".to_owned(), Handle::current());
+        let call = ControllerCall::new(CreateTopicsRequest::default(), None);
+        let learn_of_the_leader = async {
+            sleep(Duration::from_secs(1)).await;
+            assert_eq!(requests.load(Ordering::Relaxed), 1);
+            link.set_leader((SECOND.to_owned(), PORT));
+        };
+        let (answer, ()) = tokio::join!(link.send(call, Instant::now() + Duration::from_secs(5)), learn_of_the_leader);
+        answer.unwrap_err();
+        assert_eq!(requests.load(Ordering::Relaxed), expected, "controller {second_id} is at the second address");
+    }
+}
