@@ -267,6 +267,8 @@ server_config! {
     request_timeout_ms: i32 = "request.timeout.ms",
     share_coordinator_state_topic_num_partitions: i32 = "share.coordinator.state.topic.num.partitions",
     share_coordinator_state_topic_replication_factor: i16 = "share.coordinator.state.topic.replication.factor",
+    socket_connection_setup_timeout_max_ms: i64 = "socket.connection.setup.timeout.max.ms",
+    socket_connection_setup_timeout_ms: i64 = "socket.connection.setup.timeout.ms",
     socket_listen_backlog_size: i32 = "socket.listen.backlog.size",
     socket_receive_buffer_bytes: i32 = "socket.receive.buffer.bytes",
     socket_request_max_bytes: i32 = "socket.request.max.bytes",

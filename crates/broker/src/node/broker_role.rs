@@ -227,8 +227,13 @@ impl BrokerRole {
             // Without it, later metadata changes would never reach this broker.
             "the broker no longer follows the metadata: its publisher panicked".to_owned()
         };
-        let directories_failed =
-            watch_directories(Arc::clone(&replicas), Arc::clone(&lifecycle), options.metadata_directory);
+        let report_timeout = Duration::from_millis(config.log_dir_failure_timeout_ms.unsigned_abs());
+        let directories_failed = watch_directories(
+            Arc::clone(&replicas),
+            Arc::clone(&lifecycle),
+            options.metadata_directory,
+            report_timeout,
+        );
         let runtime = &environment.control_runtime;
         let mut tasks = JoinSet::new();
         tasks.spawn_on(publishing, runtime);

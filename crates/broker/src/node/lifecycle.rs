@@ -10,7 +10,7 @@ use dohle_protocol::messages::{BrokerHeartbeatRequest, BrokerRegistrationRequest
 use dohle_quorum::ControllerHandle;
 use dohle_seams::{Randomness, RandomnessExt};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// The initial delay before a registration is retried. It doubles up to `RETRY_LAST`.
 const RETRY_FIRST: Duration = Duration::from_millis(50);
@@ -116,6 +116,8 @@ pub(crate) struct Lifecycle {
     standing: watch::Receiver<Standing>,
     /// The time since which the controller has not answered heartbeats. `None` while it answers.
     silent_since: watch::Receiver<Option<Instant>>,
+    /// The failed log directories in the last heartbeat that the controller has accepted.
+    acknowledged_offline: watch::Receiver<Vec<DirectoryId>>,
     task: tokio::task::JoinHandle<()>,
 }
 
@@ -144,8 +146,10 @@ impl Lifecycle {
         });
         let (standings, standing) = watch::channel(Standing { fenced: true, should_shut_down: false });
         let (silence, silent_since) = watch::channel(None);
-        let heartbeats = Heartbeats { controller, broker, epoch, interval, reports, standings, silence };
-        Self { report, standing, silent_since, task: runtime.spawn(heartbeats.run()) }
+        let (acknowledgements, acknowledged_offline) = watch::channel(Vec::new());
+        let heartbeats =
+            Heartbeats { controller, broker, epoch, interval, reports, standings, silence, acknowledgements };
+        Self { report, standing, silent_since, acknowledged_offline, task: runtime.spawn(heartbeats.run()) }
     }
 
     /// Reports that the broker is ready to lead partitions.
@@ -158,9 +162,11 @@ impl Lifecycle {
         self.report.send_modify(|report| report.metadata_offset = offset);
     }
 
-    /// Reports the failed log directories.
-    pub(crate) fn directories_failed(&self, directories: Vec<DirectoryId>) {
-        self.report.send_modify(|report| report.offline_directories = directories);
+    /// Reports the failed log directories, and waits until the controller has accepted a heartbeat with them.
+    async fn report_failed_directories(&self, directories: Vec<DirectoryId>) {
+        self.report.send_modify(|report| report.offline_directories.clone_from(&directories));
+        // The sender ends only with this lifecycle.
+        let _ = self.acknowledged_offline.clone().wait_for(|acknowledged| *acknowledged == directories).await.map(drop);
     }
 
     /// Reports the complete list of cordoned log directories.
@@ -198,7 +204,7 @@ impl Lifecycle {
             };
             let Some(since) = since else { continue };
             let answered = silent_since.wait_for(Option::is_none);
-            if tokio::time::timeout_at(since + CONTROLLER_SILENT_MAX, answered).await.is_err() {
+            if timeout_at(since + CONTROLLER_SILENT_MAX, answered).await.is_err() {
                 return;
             }
         }
@@ -213,6 +219,7 @@ struct Heartbeats {
     reports: watch::Receiver<Report>,
     standings: watch::Sender<Standing>,
     silence: watch::Sender<Option<Instant>>,
+    acknowledgements: watch::Sender<Vec<DirectoryId>>,
 }
 
 impl Heartbeats {
@@ -235,7 +242,7 @@ impl Heartbeats {
             }
             let next = Instant::now() + self.interval;
             // The other end aborts this task before it is dropped.
-            let _ = tokio::time::timeout_at(next, self.until_worth_telling(&told)).await;
+            let _ = timeout_at(next, self.until_worth_telling(&told)).await;
         }
     }
 
@@ -281,6 +288,7 @@ impl Heartbeats {
             tracing::warn!(?error, code = response.error_code, "the controller rejects heartbeats");
             return true;
         }
+        self.acknowledgements.send_replace(report.offline_directories.clone());
         let standing = Standing { fenced: response.is_fenced, should_shut_down: response.should_shut_down };
         let changed = self.standings.send_if_modified(|current| {
             let changed = *current != standing;
@@ -302,13 +310,17 @@ fn ids(directories: &[DirectoryId]) -> Vec<Uuid> {
     directories.iter().map(|directory| directory.0).collect()
 }
 
-/// Reports failed log directories to the controller. Returns when the node can no longer serve from any.
+/// Reports failed log directories to the controller. Returns when the node can no longer serve from any, or when the
+/// controller has not acknowledged a failure for `report_timeout`: it would go on naming this broker as the leader of the partitions
+/// there.
 pub(crate) async fn watch_directories(
     replicas: Arc<dohle_replication::ReplicaManager>,
     lifecycle: Arc<Lifecycle>,
     metadata_directory: Option<DirectoryId>,
+    report_timeout: Duration,
 ) -> String {
     let mut failures = replicas.directory_failures();
+    let mut report_deadline = None;
     loop {
         let offline = replicas.offline_directories();
         if metadata_directory.is_some_and(|directory| offline.contains(&directory)) {
@@ -318,7 +330,17 @@ pub(crate) async fn watch_directories(
             return "all log directories have failed".to_owned();
         }
         if !offline.is_empty() {
-            lifecycle.directories_failed(offline);
+            let deadline = *report_deadline.get_or_insert_with(|| Instant::now() + report_timeout);
+            tokio::select! {
+                reported = timeout_at(deadline, lifecycle.report_failed_directories(offline)) => match reported {
+                    Ok(()) => report_deadline = None,
+                    Err(_) => {
+                        return "the controller has not acknowledged a failed log directory within log.dir.failure.timeout.ms"
+                            .to_owned();
+                    }
+                },
+                Ok(()) = failures.changed() => continue,
+            }
         }
         if failures.changed().await.is_err() {
             return std::future::pending().await;

@@ -16,9 +16,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::authentication::SaslConfigError;
 use crate::outbound::login::Login;
+use crate::outbound::setup_timeouts::SetupTimeouts;
 
-/// How long connecting, the TLS handshake and the login may take together: Kafka's `socket.connection.setup.timeout.ms`.
-const SETUP_MAX: Duration = Duration::from_secs(10);
 const UNTIL_NEXT_ATTEMPT: Duration = Duration::from_secs(1);
 
 /// The kind of listener at the other end.
@@ -47,6 +46,7 @@ pub(crate) struct Dialer {
     /// `None` without the broker role: a controller only probes brokers, and so needs no account for them.
     to_brokers: Option<Arc<Way>>,
     to_controllers: Arc<Way>,
+    setup_timeouts: Arc<SetupTimeouts>,
 }
 
 /// How connections to one kind of listener are secured.
@@ -82,7 +82,13 @@ impl Dialer {
         let to_brokers = || Way::new(config, brokers, "sasl.mechanism.inter.broker.protocol", &oauth);
         let to_brokers = config.roles.broker.then(to_brokers).transpose()?;
         let to_controllers = Way::new(config, controllers, "sasl.mechanism.controller.protocol", &oauth)?;
-        Ok(Self { network: Arc::clone(&oauth.network), oauth, to_brokers, to_controllers })
+        Ok(Self {
+            network: Arc::clone(&oauth.network),
+            oauth,
+            to_brokers,
+            to_controllers,
+            setup_timeouts: Arc::new(SetupTimeouts::new(config)),
+        })
     }
 
     /// The way to services that are not nodes.
@@ -93,7 +99,7 @@ impl Dialer {
     /// Opens a connection for requests, which is served on `runtime`. `client_id` identifies this node in the other one's logs.
     ///
     /// # Errors
-    /// The network's error, with the address, or `TimedOut` after `socket.connection.setup.timeout.ms`.
+    /// The network's error, with the address, or `TimedOut` after the limit in [`SetupTimeouts`].
     pub(crate) async fn dial(
         &self,
         destination: Destination,
@@ -101,7 +107,9 @@ impl Dialer {
         client_id: &str,
         runtime: &Handle,
     ) -> io::Result<Client> {
-        let deadline = Instant::now() + SETUP_MAX;
+        let address = (host.to_owned(), port);
+        let limit = self.setup_timeouts.of(&address);
+        let deadline = Instant::now() + limit;
         let way = match destination {
             Destination::Broker => {
                 self.to_brokers.as_ref().ok_or_else(|| io::Error::other("this node is no broker"))?
@@ -122,8 +130,13 @@ impl Dialer {
                 other => io::Error::other(other),
             })
         };
-        let connected = timeout_at(deadline, connecting).await;
-        connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(|error: io::Error| {
+        let connected = timeout_at(deadline, connecting).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        match connected.as_ref().map_err(io::Error::kind) {
+            Ok(_) => self.setup_timeouts.on_connected(&address),
+            Err(io::ErrorKind::TimedOut) => self.setup_timeouts.on_timeout(address, limit),
+            Err(_) => {}
+        }
+        connected.map_err(|error| {
             io::Error::new(error.kind(), format!("cannot connect to the {destination} at {host}:{port}: {error}"))
         })
     }

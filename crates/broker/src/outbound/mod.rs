@@ -9,6 +9,7 @@ pub(crate) mod lost_brokers;
 pub(crate) mod peers;
 pub(crate) mod reachable_brokers;
 pub(crate) mod replica_connections;
+mod setup_timeouts;
 pub(crate) mod suspected_brokers;
 #[cfg(test)]
 mod tests;

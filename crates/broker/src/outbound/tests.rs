@@ -25,7 +25,7 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
 use super::controller_connections::ControllerConnections;
-use super::dialer::Dialer;
+use super::dialer::{Destination, Dialer};
 
 const FIRST: &str = "10.0.0.1";
 const SECOND: &str = "10.0.0.2";
@@ -130,4 +130,27 @@ async fn waiting_request_goes_to_another_controller_but_not_to_another_address_o
         answer.unwrap_err();
         assert_eq!(requests.load(Ordering::Relaxed), expected, "controller {second_id} is at the second address");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn time_for_connecting_doubles_up_to_its_maximum_until_a_connection_succeeds() {
+    let (network, runtime) = (SimulatedNetwork::new(1), Handle::current());
+    let dialer =
+        dialer(&network, "socket.connection.setup.timeout.ms=300\nsocket.connection.setup.timeout.max.ms=1000\n");
+    let dial = |host| dialer.dial(Destination::Controller, (host, PORT), "broker", &runtime);
+    let times_out_after_ms = async |host| {
+        let began = Instant::now();
+        assert_eq!(dial(host).await.unwrap_err().kind(), io::ErrorKind::TimedOut);
+        began.elapsed().as_millis() / 10 * 10
+    };
+    let (first, _second) = (listen(&network, FIRST), listen(&network, SECOND));
+    for expected in [300, 600, 1000, 1000] {
+        assert_eq!(times_out_after_ms(FIRST).await, expected);
+    }
+    assert_eq!(times_out_after_ms(SECOND).await, 300, "each address has its own limit");
+
+    let _server = serve(first, SlowController { node_id: 1, requests: Arc::default() });
+    dial(FIRST).await.unwrap();
+    network.cut(FIRST.parse().unwrap(), IpAddr::from([10, 0, 0, 9]));
+    assert_eq!(times_out_after_ms(FIRST).await, 300);
 }

@@ -1,11 +1,13 @@
 //! Mistakes and accidents: each is refused with its reason, or healed without the loss of an acknowledged record.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dohle_protocol::ApiKey;
 use dohle_protocol::messages::elect_leaders_request::TopicPartitions;
 use dohle_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
+use dohle_protocol::{ApiKey, ErrorCode};
+use dohle_seams::Disk;
 use tokio::time::{sleep, timeout};
 
 use crate::replication::{PARTITIONS, TOPIC, ask_for_leaders, cluster_heals, create_topic, produce, read_all};
@@ -92,6 +94,55 @@ fn failed_disk_of_one_broker_does_not_stop_the_others() {
     cluster.begin(3);
     cluster_heals(&mut cluster);
     assert_eq!(counts(&mut cluster), [20, 20, 20]);
+}
+
+/// Returns a cluster in which the second log directory of broker 2 has just failed, and `log.dir.failure.timeout.ms` is 3 s.
+fn cluster_with_a_failed_log_directory(reaches_controller: bool) -> Cluster {
+    const LED_BY_EACH: i32 = 2;
+    let mut cluster = Cluster::with_settings(31, 2, "log.dir.failure.timeout.ms=3000\n");
+    cluster.add_log_directory(2, "/other");
+    cluster.start(&[1, 2]);
+    let network = Arc::clone(&cluster.network);
+    cluster.run(async move {
+        let mut client = connect(&network, 2).await.unwrap();
+        client.create_replicated_topic(TOPIC, 2 * LED_BY_EACH, 1, &[]).await.unwrap();
+        for partition in 0..2 * LED_BY_EACH {
+            produce(&network, &[2], partition, "value").await;
+        }
+    });
+    cluster.may_fail(2, true);
+    if !reaches_controller {
+        cluster.cut_controllers(2);
+    }
+    let (network, disk) = (Arc::clone(&cluster.network), Arc::clone(cluster.disk(2)));
+    cluster.run(async move {
+        let is_there =
+            |partition: &i32| disk.facts(Path::new(&format!("/other/{TOPIC}-{partition}"))).unwrap().is_some();
+        let partition = (0..2 * LED_BY_EACH).find(is_there).unwrap();
+        let mut client = connect(&network, 2).await.unwrap();
+        // Both directories are on this disk, and only one is written to meanwhile.
+        disk.fail_after(Some(0));
+        let produced = client.produce(TOPIC, partition, &["lost".to_owned()]).await.unwrap();
+        disk.fail_after(None);
+        assert_eq!(produced, Err(ErrorCode::KafkaStorageError.code()));
+    });
+    cluster
+}
+
+#[test]
+fn broker_stops_only_if_it_cannot_report_a_failed_log_directory() {
+    let mut cluster = cluster_with_a_failed_log_directory(true);
+    cluster.run_for(Duration::from_millis(500));
+    // A failure that has been acknowledged once needs no further heartbeat.
+    cluster.cut_controllers(2);
+    cluster.run_for(Duration::from_secs(4));
+    assert_eq!(cluster.failure(2), None);
+
+    let mut cluster = cluster_with_a_failed_log_directory(false);
+    let waited = cluster.wait_until("the broker gives up", |cluster| cluster.failure(2).is_some());
+    assert!(waited.abs_diff(Duration::from_secs(3)) < Duration::from_millis(100), "{waited:?}");
+    let reason = cluster.failure(2).unwrap();
+    assert!(reason.contains("log.dir.failure.timeout.ms"), "{reason}");
 }
 
 #[test]

@@ -308,6 +308,14 @@ impl Cluster {
         machine.config = config(&machine.properties);
     }
 
+    /// Formats a second log directory on the disk of a stopped node.
+    pub(crate) fn add_log_directory(&mut self, id: u8, path: &str) {
+        self.reconfigure(id, &format!("\nlog.dirs=/data,{path}\n"));
+        let directory_id = DirectoryId(Uuid([200 + id; 16]));
+        let meta = MetaProperties { cluster_id: CLUSTER_ID.to_owned(), node_id: id.into(), directory_id };
+        LogDirectory::format(&**self.disk(id), Path::new(path), &meta).unwrap();
+    }
+
     /// Secures the connections between the nodes, before they start. The variable `SECURED` does so for all tests.
     pub(crate) fn secure(&mut self) {
         for machine in &mut self.machines {
