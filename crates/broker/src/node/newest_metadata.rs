@@ -4,7 +4,8 @@
 //! password or ACL would refuse the very node that has it. So a controller that is not active also fetches committed metadata
 //! from the others, and judges by that until its own log has come as far. It takes metadata only over connections that it has opened
 //! itself, to the controllers of its configuration and of its log, and has verified as their listener allows. Such an address
-//! may have passed to another machine, so the others are asked only while no leader is in contact.
+//! may have passed to another machine, so the others are asked only while no leader is in contact, and the configuration is the last
+//! resort of a node that has not caught up since its start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,6 +31,8 @@ use crate::outbound::dialer::{Destination, Dialer};
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The same while nothing is known about the ACLs. The first election of a cluster may wait for that.
 const INTERVAL_WITHOUT_METADATA: Duration = Duration::from_millis(100);
+/// How long a starting controller relies on the voters in its log alone. Afterwards it assumes that all of them may have moved.
+const UNTIL_CONFIGURED_ADDRESSES: Duration = Duration::from_secs(10);
 /// How long a response may take, which may be a large snapshot.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 
@@ -110,10 +113,13 @@ impl MetadataFetcher {
         let mut active_in = fetcher.active_in.clone();
         let (mut tasks, mut followed) = (JoinSet::new(), BTreeMap::<Address, AbortHandle>::new());
         let empty = Arc::new(EmptyControllers::default());
+        let (started, mut has_been_up_to_date) = (Instant::now(), false);
         loop {
             let is_active = active_in.borrow_and_update().is_some();
             let is_up_to_date = is_active || fetcher.newest.controller.has_caught_up();
-            let wanted = if is_up_to_date { BTreeSet::new() } else { fetcher.addresses() };
+            has_been_up_to_date |= is_up_to_date;
+            let doubts_voters = !has_been_up_to_date && started.elapsed() >= UNTIL_CONFIGURED_ADDRESSES;
+            let wanted = if is_up_to_date { BTreeSet::new() } else { fetcher.addresses(doubts_voters) };
             followed.extract_if(.., |address, _| !wanted.contains(address)).for_each(|(_, task)| task.abort());
             for address in wanted {
                 followed
@@ -131,14 +137,18 @@ impl MetadataFetcher {
         }
     }
 
-    /// The leader if it is in contact. Otherwise the controllers of the configuration, and the voters of the log, which may have moved
-    /// since the file was written.
-    fn addresses(&self) -> BTreeSet<Address> {
+    /// The leader if it is in contact. Otherwise the voters of the log, and also the controllers of the configuration if this node
+    /// `doubts_voters` or does not know where they are.
+    fn addresses(&self, doubts_voters: bool) -> BTreeSet<Address> {
         if let Some(leader) = self.newest.controller.live_leader() {
             return BTreeSet::from([leader]);
         }
-        let mut addresses: BTreeSet<Address> = self.config.controller_addresses.iter().cloned().collect();
-        for (id, Endpoints(endpoints)) in self.newest.controller.voters() {
+        let voters = self.newest.controller.voters();
+        // A voter that has founded its quorum alone has no address at first.
+        let lacks_address = voters.is_empty() || voters.iter().any(|(_, Endpoints(endpoints))| endpoints.is_empty());
+        let configured = self.config.controller_addresses.iter().filter(|_| doubts_voters || lacks_address);
+        let mut addresses: BTreeSet<Address> = configured.cloned().collect();
+        for (id, Endpoints(endpoints)) in voters {
             let Some(endpoint) = endpoints.into_iter().next() else { continue };
             let address = (endpoint.host, endpoint.port);
             if id == self.config.node_id.0 {

@@ -3,6 +3,7 @@
 
 mod bad_days;
 mod blocking;
+mod catching_up;
 mod changing_acls;
 mod chaos;
 #[path = "../node/simulation/client.rs"]

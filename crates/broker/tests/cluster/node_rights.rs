@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_network::simulated::SimulatedNetwork;
 use dohle_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use dohle_protocol::messages::create_acls_request::AclCreation;
 use dohle_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -19,10 +20,10 @@ use tokio::time::sleep;
 use crate::client::Client;
 use crate::replication::{PARTITIONS, TOPIC, ask_for_leaders, cluster_heals, create_topic, produce};
 use crate::transactional::{Producer, Versions};
-use crate::world::{Cluster, connect};
+use crate::world::{CLIENTS, Cluster, connect};
 
 const NODES: &[u8] = &[1, 2, 3];
-const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n";
+pub(crate) const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n";
 /// Long enough for all running nodes to apply what is committed.
 const SETTLED: Duration = Duration::from_secs(1);
 
@@ -69,7 +70,7 @@ fn set_password(cluster: &mut Cluster, password: &str) {
 }
 
 /// Allows ClusterAction to a principal on these hosts.
-fn allow_cluster_action(cluster: &mut Cluster, principal: &str, hosts: &[&str]) {
+pub(crate) fn allow_cluster_action(cluster: &mut Cluster, principal: &str, hosts: &[&str]) {
     let acl = |host: &&str| AclCreation {
         resource_type: ResourceType::Cluster.code(),
         resource_name: CLUSTER_NAME.to_owned(),
@@ -138,12 +139,17 @@ fn controller_that_has_missed_an_acl_catches_up_and_keeps_no_broker_out() {
     cluster.wait_until("the controller with the new disk catches up", |cluster| cluster.is_running(1));
 }
 
-/// Whether a controller denies ClusterAction to a host that is not a node.
-fn refuses_a_stranger(cluster: &mut Cluster, id: u8) -> bool {
+/// Connects a host that is not a node to the controller at this IP address.
+pub(crate) async fn connect_to_controller(network: &Arc<SimulatedNetwork>, host: [u8; 4]) -> Client {
+    Client::new(network.reach([10, 0, 0, CLIENTS].into(), SocketAddr::from((host, 9093))).await.unwrap())
+}
+
+/// Whether the controller at this IP address denies ClusterAction to a host that is not a node.
+pub(crate) fn refuses_a_stranger(cluster: &mut Cluster, host: [u8; 4]) -> bool {
     let network = Arc::clone(&cluster.network);
     let response: ConsensusResponse = cluster.run(async move {
-        let stream = network.reach([10, 0, 0, 200].into(), SocketAddr::from(([10, 0, 1, id], 9093))).await.unwrap();
-        Client::new(stream).call(ApiKey::Consensus, 0, &ConsensusRequest::default()).await.unwrap()
+        let mut client = connect_to_controller(&network, host).await;
+        client.call(ApiKey::Consensus, 0, &ConsensusRequest::default()).await.unwrap()
     });
     response.error_code == ErrorCode::ClusterAuthorizationFailed.code()
 }
@@ -154,7 +160,7 @@ fn only_a_majority_of_controllers_without_metadata_is_a_new_cluster() {
     cluster.begin(1);
     cluster.begin(2);
     cluster.run_for(SETTLED);
-    assert!(refuses_a_stranger(&mut cluster, 1));
+    assert!(refuses_a_stranger(&mut cluster, [10, 0, 1, 1]));
     cluster.start(&[3]);
 }
 
@@ -168,7 +174,7 @@ fn controller_with_a_new_disk_does_not_take_the_lack_of_acls_for_a_permission() 
     cluster.replace_disk(3);
     cluster.begin(3);
     cluster.run_for(SETTLED);
-    assert!(refuses_a_stranger(&mut cluster, 3));
+    assert!(refuses_a_stranger(&mut cluster, [10, 0, 1, 3]));
     cluster.start(&[1, 2]);
     cluster.wait_until("the controller with the new disk catches up", |cluster| cluster.is_running(3));
 }

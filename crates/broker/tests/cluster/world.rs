@@ -27,7 +27,7 @@ use crate::client::Client;
 use crate::logs;
 use crate::slow_disks::{Pace, PacedDisk, PacedOffload, SharedPace};
 
-const CLUSTER_ID: &str = "simulated-cluster-0001";
+pub(crate) const CLUSTER_ID: &str = "simulated-cluster-0001";
 const STEP: Duration = Duration::from_millis(1);
 /// The interval between checks whether a node has failed.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
