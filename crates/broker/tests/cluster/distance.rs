@@ -66,6 +66,12 @@ fn distant_controllers_elect_a_leader_and_keep_it() {
 }
 
 #[test]
+fn distant_brokers_register_although_their_heartbeat_interval_is_shorter_than_a_decision() {
+    let mut cluster = secured_cluster(10, 150 * MS, "broker.heartbeat.interval.ms=200\n");
+    decide(&mut cluster, BROKER, "topic".to_owned());
+}
+
+#[test]
 fn starved_nodes_elect_a_leader_and_keep_it_until_it_hands_over() {
     let mut cluster = Cluster::with_controllers(1, BROKER, 3, "");
     cluster.secure();

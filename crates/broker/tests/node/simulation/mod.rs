@@ -200,8 +200,9 @@ impl World {
     }
 }
 
-/// Runs a simulation with a seed and returns its trace.
+/// Runs a simulation with a seed and returns its trace. Panics after 20 simulated minutes, so that a test which waits in vain fails.
 pub fn simulate<F: Future<Output = ()>>(seed: u64, run: impl FnOnce(World) -> F) -> String {
+    const TIME_MAX: Duration = Duration::from_mins(20);
     let runtime = Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
@@ -211,7 +212,8 @@ pub fn simulate<F: Future<Output = ()>>(seed: u64, run: impl FnOnce(World) -> F)
     runtime.block_on(async {
         let world = World::new(seed);
         let trace = world.trace.clone();
-        run(world).await;
+        let outcome = tokio::time::timeout(TIME_MAX, run(world)).await;
+        assert!(outcome.is_ok(), "seed {seed}: the test still waits after {TIME_MAX:?}");
         trace.text()
     })
 }
