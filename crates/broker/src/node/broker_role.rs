@@ -13,7 +13,7 @@ use dohle_config::{ServerConfig, TopicConfig};
 use dohle_log::LogDirectory;
 use dohle_metadata::{FeatureRange, Image, features};
 use dohle_model::{BrokerEpoch, BrokerId, DirectoryId};
-use dohle_network::{ConnectionLimits, Server, ServerMonitor};
+use dohle_network::{Server, ServerMonitor};
 use dohle_protocol::messages::BrokerRegistrationRequest;
 use dohle_protocol::messages::broker_registration_request::Feature;
 use dohle_quorum::{ControllerHandle, DeltaSubscription};
@@ -28,7 +28,6 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::authentication::{Authenticators, SaslConfigError, ScramUsers};
-use crate::authorization::access::AuditedAuthorizer;
 use crate::coordination::coordinators::Coordinators;
 use crate::coordination::producer_ids::ProducerIds;
 use crate::coordination::transaction_inquiries::TransactionInquiries;
@@ -39,31 +38,20 @@ use crate::fetching::sessions::FetchSessions;
 use crate::large_batches::LargeBatchValidator;
 use crate::node::address_quotas;
 use crate::node::connection_settings::FollowedLimits;
+use crate::node::context::NodeContext;
 use crate::node::dynamic_settings::DynamicSettings;
 use crate::node::failure::{Failures, NodeFailure, with_panics};
 use crate::node::lifecycle::{Lifecycle, RegistrationError, register, watch_directories};
-use crate::node::listeners::{Listen, ListenError, Listeners};
-use crate::node::loggers::Loggers;
+use crate::node::listeners::{ListenError, Listeners};
 use crate::node::newest_metadata::NewestMetadata;
 use crate::node::publisher::Publisher;
 use crate::node::removed_directories::{self, RemovedDirectory};
-use crate::node::replica_directories::ReplicaDirectories;
-use crate::outbound::dialer::Dialer;
 use crate::outbound::peers::{BrokerConnections, Routes};
-use crate::outbound::suspected_brokers::SuspectedBrokers;
-use crate::request::errors::RequestErrors;
-use crate::request::metering::ClientQuotaManager;
 use crate::state::BrokerState;
 use crate::topic_creation::TopicCreation;
 
-/// Everything needed to start a broker.
+/// What a broker needs beside the [`NodeContext`].
 pub(crate) struct BrokerOptions {
-    pub(crate) environment: Environment,
-    pub(crate) config: Arc<ServerConfig>,
-    pub(crate) cluster_id: String,
-    pub(crate) network: Arc<dyn Listen>,
-    pub(crate) dialer: Dialer,
-    pub(crate) loggers: Arc<dyn Loggers>,
     pub(crate) controller: ControllerHandle,
     /// The host at which other nodes reach this one, where `advertised.listeners` names none. Empty for a broker alone: the
     /// controller fills in the address from which it was reached.
@@ -75,13 +63,7 @@ pub(crate) struct BrokerOptions {
     /// The log directory with the metadata, without which the node cannot continue. `None` if it has none.
     pub(crate) metadata_directory: Option<DirectoryId>,
     pub(crate) listeners: Listeners,
-    pub(crate) limits: ConnectionLimits,
     pub(crate) failures: Failures,
-    /// Receives the errors in responses.
-    pub(crate) errors: Arc<RequestErrors>,
-    /// The use of quotas on this node.
-    pub(crate) quota_manager: Arc<ClientQuotaManager>,
-    pub(crate) authorizer: Option<Arc<AuditedAuthorizer>>,
 }
 
 /// The reason why a broker did not start.
@@ -136,163 +118,65 @@ pub(crate) struct BrokerRole {
 
 impl BrokerRole {
     /// Starts the broker. It serves clients when this function returns.
-    pub(crate) async fn start(options: BrokerOptions) -> Result<Self, BrokerError> {
-        let registration = registration(&options);
-        let BrokerOptions { environment, config, cluster_id, network, dialer, loggers, controller, authorizer, .. } =
-            options;
-        let failures = options.failures;
-        let (mut metadata, mut logs) = (options.metadata, options.logs);
-        let addresses = options.listeners.addresses();
-        let registration_time_max = milliseconds(config.initial_broker_registration_timeout_ms);
-        let registration_deadline = Instant::now() + registration_time_max;
-        if options.unopened.is_empty() {
+    pub(crate) async fn start(context: &NodeContext, options: BrokerOptions) -> Result<Self, BrokerError> {
+        let NodeContext { environment, config, network, .. } = context;
+        let registration = registration(context, &options);
+        let BrokerOptions { controller, mut metadata, mut logs, unopened, listeners, failures, .. } = options;
+        let deadline = Instant::now() + milliseconds(config.initial_broker_registration_timeout_ms);
+        if unopened.is_empty() {
             // Before the registration replaces the list of log directories.
-            let image = first_image(&mut metadata, registration_deadline).await;
-            let node_id = config.node_id;
+            let (image, node_id) = (first_image(&mut metadata, deadline).await, config.node_id);
             let check = move || removed_directories::check(&image, node_id, &logs).map(|()| logs);
             logs = environment.offload.run(check).await?;
         }
-        let broker_epoch =
-            register(&controller, &registration, registration_deadline, &*environment.randomness).await?;
+        let broker_epoch = register(&controller, &registration, deadline, &*environment.randomness).await?;
         let image = registered_image(&mut metadata, config.node_id, broker_epoch).await;
-        let settings = DynamicSettings::start(Arc::clone(&config), &image, Arc::clone(&network)).await;
+        let settings = DynamicSettings::start(Arc::clone(config), &image, Arc::clone(network)).await;
         let effective = Arc::clone(settings.effective());
-        let followed_limits = Arc::new(FollowedLimits::new(Arc::clone(&network), Arc::clone(&effective)));
-        let lifecycle = Arc::new(Lifecycle::start(
-            controller.clone(),
-            config.node_id,
-            broker_epoch,
-            milliseconds(config.broker_heartbeat_interval_ms),
-            image.metadata_offset(),
-            &environment.control_runtime,
-        ));
-        let published_image = Arc::new(ArcSwap::new(Arc::clone(&image)));
-        let suspected = Arc::<SuspectedBrokers>::default();
-        let peers = Arc::new(BrokerConnections {
-            node_id: config.node_id,
-            broker_epoch,
-            controller: controller.clone(),
-            routes: Routes {
-                dialer: dialer.clone(),
-                image: Arc::clone(&published_image),
-                listener_name: config.inter_broker_listener_name.clone(),
-            },
-            client_id: format!("broker-{}-fetcher", config.node_id),
-            runtime: environment.data_runtime.clone(),
-            open: Arc::default(),
-            suspected: Arc::clone(&suspected),
-        });
-        let manager_options = replica_manager_options(
-            &environment,
-            &effective,
-            &published_image,
-            logs,
-            options.unopened,
-            broker_epoch,
-            Arc::clone(&peers) as Arc<dyn Peers>,
-        );
+        let followed_limits = Arc::new(FollowedLimits::new(Arc::clone(network), Arc::clone(&effective)));
+        let runtime = &environment.control_runtime;
+        let (interval, offset) = (milliseconds(config.broker_heartbeat_interval_ms), image.metadata_offset());
+        let lifecycle =
+            Arc::new(Lifecycle::start(controller.clone(), config.node_id, broker_epoch, interval, offset, runtime));
+
+        let peers = Arc::new(broker_connections(context, controller, broker_epoch, Arc::clone(&image)));
+        let manager_options = replica_manager_options(environment, &effective, logs, unopened, &peers);
         let replicas = ReplicaManager::start(manager_options, &image).await?;
         replicas.set_throttled_rates(&effective.load());
         lifecycle.directories_cordoned(replicas.cordoned_directories());
 
-        let producer_ids = Arc::new(ProducerIds::new(controller.clone(), config.node_id));
         let (outbox, outgoing_markers) = Outbox::new();
-        let coordinators = Coordinators::start(
-            &effective,
-            &environment,
-            &replicas,
-            &published_image,
-            Arc::clone(&producer_ids),
-            Arc::new(outbox),
-        );
-        let replica_directories = Arc::<ReplicaDirectories>::default();
-        replica_directories.check(image.topics().map(|topic| topic.id));
-        let (published_sender, published) = watch::channel(image.metadata_offset());
+        let (published_sender, published) = watch::channel(offset);
+        let state = Arc::new(broker_state(context, effective, peers, Arc::clone(&replicas), outbox, published));
         let publisher = Publisher {
             node_id: config.node_id,
             subscription: metadata,
             settings,
             limits: Arc::clone(&followed_limits),
             replicas: Arc::clone(&replicas),
-            image: Arc::clone(&published_image),
-            coordinators: coordinators.clone(),
+            image: Arc::clone(&state.image),
+            coordinators: state.coordinators.clone(),
             published: published_sender,
             lifecycle: Arc::clone(&lifecycle),
-            replica_directories: Arc::clone(&replica_directories),
-            runtime: environment.control_runtime.clone(),
+            replica_directories: Arc::default(),
+            runtime: runtime.clone(),
         };
-        let (publishing, publisher_panicked) = with_panics(publisher.run());
-        let publisher_failed = async move {
-            publisher_panicked.await;
-            // Without it, later metadata changes would never reach this broker.
-            "the broker no longer follows the metadata: its publisher panicked".to_owned()
-        };
-        let report_timeout = Duration::from_millis(config.log_dir_failure_timeout_ms.unsigned_abs());
-        let directories_failed = watch_directories(
-            Arc::clone(&replicas),
-            Arc::clone(&lifecycle),
-            options.metadata_directory,
-            report_timeout,
-        );
-        let runtime = &environment.control_runtime;
-        let mut tasks = JoinSet::new();
-        tasks.spawn_on(publishing, runtime);
-        let reporting = replica_directories.run(
-            controller.clone(),
-            broker_epoch,
-            Arc::clone(&replicas),
-            Arc::clone(&published_image),
-        );
-        tasks.spawn_on(reporting, runtime);
-        tasks.spawn_on(failures.clone().watch(publisher_failed), runtime);
-        tasks.spawn_on(failures.clone().watch(directories_failed), runtime);
-        let users = ScramUsers::new(&NewestMetadata::of(controller.clone()), &cluster_id, &[]);
-        let authenticators = Authenticators::new(&config.listeners, &config, &users, dialer.oauth())?;
-        let state = Arc::new(BrokerState {
-            node_id: config.node_id,
-            cluster_id,
-            config: Arc::clone(&config),
-            effective,
-            authorizer: authorizer.clone(),
-            loggers,
-            network: Arc::clone(&network),
-            environment: environment.clone(),
-            image: Arc::clone(&published_image),
-            replicas: Arc::clone(&replicas),
-            coordinators: coordinators.clone(),
-            producer_ids,
-            inquiries: TransactionInquiries::new(Arc::clone(&peers), environment.data_runtime.clone()),
-            topic_creation: TopicCreation::new(
-                Arc::clone(&config),
-                controller.clone(),
-                authorizer,
-                environment.control_runtime.clone(),
-            ),
-            fetch_sessions: FetchSessions::new(
-                usize::try_from(config.max_incremental_fetch_session_cache_slots).unwrap_or(0),
-            ),
-            large_batches: LargeBatchValidator::new(Arc::clone(&environment.offload)),
-            quota_manager: options.quota_manager,
-            request_errors: options.errors,
-            suspected,
-            controller,
-            peers: Arc::clone(&peers),
-            published: published.clone(),
-        });
+        let mut tasks = spawn_metadata_tasks(&state, publisher, options.metadata_directory, &failures);
+        let users = ScramUsers::new(&NewestMetadata::of(state.controller.clone()), &context.cluster_id, &[]);
+        let authenticators = Authenticators::new(&config.listeners, config, &users, context.dialer.oauth())?;
         tasks.spawn_on(transaction_markers::run(Arc::downgrade(&state), outgoing_markers), runtime);
         lifecycle.want_unfenced();
-        unfenced(config.node_id, broker_epoch, &published_image, published.clone()).await;
-        let observed = Arc::downgrade(&state);
-        let service = Arc::new(Dispatcher { apis: BrokerApis(state), authenticators });
-        let listeners = options.listeners.listen(&environment.data_runtime)?;
-        let server = Server::start(listeners, service, options.limits, &environment.data_runtime);
+        unfenced(config.node_id, broker_epoch, &state.image, state.published.clone()).await;
+
+        let (addresses, data_runtime) = (listeners.addresses(), &environment.data_runtime);
+        let service = Arc::new(Dispatcher { apis: BrokerApis(Arc::clone(&state)), authenticators });
+        let server = Server::start(listeners.listen(data_runtime)?, service, context.limits.clone(), data_runtime);
         followed_limits.begin(server.live_limits()).await;
         let window = QuotaWindow::new(config.quota_window_num, config.quota_window_size_seconds);
-        tasks.spawn_on(
-            address_quotas::follow(published_image, published, network, server.live_limits(), window),
-            runtime,
-        );
-        let state = observed;
+        let (image, published) = (Arc::clone(&state.image), state.published.clone());
+        let quotas = address_quotas::follow(image, published, Arc::clone(network), server.live_limits(), window);
+        tasks.spawn_on(quotas, runtime);
+        let (config, coordinators, state) = (Arc::clone(config), state.coordinators.clone(), Arc::downgrade(&state));
         Ok(Self { config, replicas, coordinators, broker_epoch, lifecycle, server, addresses, state, failures, tasks })
     }
 
@@ -316,6 +200,106 @@ impl BrokerRole {
         drop(tasks);
         replicas.shutdown(broker_epoch.0).await;
     }
+}
+
+/// `image` is the first one that requests see.
+fn broker_connections(
+    context: &NodeContext,
+    controller: ControllerHandle,
+    broker_epoch: BrokerEpoch,
+    image: Arc<Image>,
+) -> BrokerConnections {
+    let NodeContext { environment, config, dialer, .. } = context;
+    BrokerConnections {
+        node_id: config.node_id,
+        broker_epoch,
+        controller,
+        routes: Routes {
+            dialer: dialer.clone(),
+            image: Arc::new(ArcSwap::new(image)),
+            listener_name: config.inter_broker_listener_name.clone(),
+        },
+        client_id: format!("broker-{}-fetcher", config.node_id),
+        runtime: environment.data_runtime.clone(),
+        open: Arc::default(),
+        suspected: Arc::default(),
+    }
+}
+
+/// Starts the coordinators, and gathers all that requests need.
+fn broker_state(
+    context: &NodeContext,
+    effective: Arc<ArcSwap<ServerConfig>>,
+    peers: Arc<BrokerConnections>,
+    replicas: Arc<ReplicaManager>,
+    outbox: Outbox,
+    published: watch::Receiver<i64>,
+) -> BrokerState {
+    let NodeContext { environment, config, authorizer, .. } = context;
+    let (controller, image) = (peers.controller.clone(), Arc::clone(&peers.routes.image));
+    let producer_ids = Arc::new(ProducerIds::new(controller.clone(), config.node_id));
+    let coordinators =
+        Coordinators::start(&effective, environment, &replicas, &image, Arc::clone(&producer_ids), Arc::new(outbox));
+    BrokerState {
+        node_id: config.node_id,
+        cluster_id: context.cluster_id.clone(),
+        config: Arc::clone(config),
+        effective,
+        authorizer: authorizer.clone(),
+        loggers: Arc::clone(&context.loggers),
+        network: Arc::clone(&context.network),
+        environment: environment.clone(),
+        image,
+        replicas,
+        coordinators,
+        producer_ids,
+        inquiries: TransactionInquiries::new(Arc::clone(&peers), environment.data_runtime.clone()),
+        topic_creation: TopicCreation::new(
+            Arc::clone(config),
+            controller.clone(),
+            authorizer.clone(),
+            environment.control_runtime.clone(),
+        ),
+        fetch_sessions: FetchSessions::new(
+            usize::try_from(config.max_incremental_fetch_session_cache_slots).unwrap_or(0),
+        ),
+        large_batches: LargeBatchValidator::new(Arc::clone(&environment.offload)),
+        quota_manager: Arc::clone(&context.quota_manager),
+        request_errors: Arc::clone(&context.errors),
+        suspected: Arc::clone(&peers.suspected),
+        controller,
+        peers,
+        published,
+    }
+}
+
+/// Starts the tasks that apply the metadata, and that tell the controller about the log directories.
+fn spawn_metadata_tasks(
+    state: &BrokerState,
+    publisher: Publisher,
+    metadata_directory: Option<DirectoryId>,
+    failures: &Failures,
+) -> JoinSet<()> {
+    let BrokerState { environment, config, controller, replicas, image, peers, .. } = state;
+    let report_timeout = Duration::from_millis(config.log_dir_failure_timeout_ms.unsigned_abs());
+    let directories_failed =
+        watch_directories(Arc::clone(replicas), Arc::clone(&publisher.lifecycle), metadata_directory, report_timeout);
+    let replica_directories = Arc::clone(&publisher.replica_directories);
+    replica_directories.check(image.load().topics().map(|topic| topic.id));
+    let reporting =
+        replica_directories.run(controller.clone(), peers.broker_epoch, Arc::clone(replicas), Arc::clone(image));
+    let (publishing, publisher_panicked) = with_panics(publisher.run());
+    let publisher_failed = async move {
+        publisher_panicked.await;
+        // Without it, later metadata changes would never reach this broker.
+        "the broker no longer follows the metadata: its publisher panicked".to_owned()
+    };
+    let (mut tasks, runtime) = (JoinSet::new(), &environment.control_runtime);
+    tasks.spawn_on(publishing, runtime);
+    tasks.spawn_on(reporting, runtime);
+    tasks.spawn_on(failures.clone().watch(publisher_failed), runtime);
+    tasks.spawn_on(failures.clone().watch(directories_failed), runtime);
+    tasks
 }
 
 fn milliseconds(value: i32) -> Duration {
@@ -359,8 +343,9 @@ async fn unfenced(node_id: BrokerId, epoch: BrokerEpoch, image: &ArcSwap<Image>,
     }
 }
 
-fn registration(options: &BrokerOptions) -> BrokerRegistrationRequest {
-    let BrokerOptions { environment, config, cluster_id, logs, unopened, listeners, own_host, .. } = options;
+fn registration(context: &NodeContext, options: &BrokerOptions) -> BrokerRegistrationRequest {
+    let NodeContext { environment, config, cluster_id, .. } = context;
+    let BrokerOptions { logs, unopened, listeners, own_host, .. } = options;
     let feature = |(name, range): &(&str, FeatureRange)| Feature {
         name: (*name).to_owned(),
         min_supported_version: range.min,
@@ -386,14 +371,12 @@ fn registration(options: &BrokerOptions) -> BrokerRegistrationRequest {
 fn replica_manager_options(
     environment: &Environment,
     effective: &Arc<ArcSwap<ServerConfig>>,
-    image: &Arc<ArcSwap<Image>>,
     directories: Vec<LogDirectory>,
     unopened_directories: Vec<UnopenedDirectory>,
-    broker_epoch: BrokerEpoch,
-    peers: Arc<dyn Peers>,
+    peers: &Arc<BrokerConnections>,
 ) -> ReplicaManagerOptions {
     let (config, server) = (effective.load(), Arc::clone(effective));
-    let (server_now, image) = (Arc::clone(effective), Arc::clone(image));
+    let (server_now, image) = (Arc::clone(effective), Arc::clone(&peers.routes.image));
     ReplicaManagerOptions {
         node_id: config.node_id,
         environment: environment.clone(),
@@ -405,8 +388,8 @@ fn replica_manager_options(
         }),
         producer_id_expiration_ms: i64::from(config.producer_id_expiration_ms),
         recovery_threads_per_directory: usize::try_from(config.num_recovery_threads_per_data_dir).unwrap_or(1),
-        broker_epoch,
-        peers,
+        broker_epoch: peers.broker_epoch,
+        peers: Arc::clone(peers) as Arc<dyn Peers>,
         fetcher: FetcherSettings {
             lanes: usize::try_from(config.num_replica_fetchers).unwrap_or(1),
             wait_max: milliseconds(config.replica_fetch_wait_max_ms),

@@ -7,55 +7,39 @@ use std::time::Duration;
 use dohle_config::ServerConfig;
 use dohle_metadata::{BrokerImage, Image, PartitionImage};
 use dohle_model::DirectoryId;
-use dohle_network::{ConnectionLimits, Server, ServerMonitor};
+use dohle_network::{Server, ServerMonitor};
 use dohle_protocol::messages::ElectLeadersRequest;
 use dohle_protocol::messages::elect_leaders_request::TopicPartitions;
 use dohle_quorum::{
-    ControllerHandle, ControllerLink, Endpoint, Endpoints, OpenStore, Quorum, QuorumError, QuorumOptions, ReplicaLink,
+    ControllerHandle, ControllerLink, Endpoint, Endpoints, OpenStore, Quorum, QuorumError, QuorumOptions,
 };
-use dohle_seams::Environment;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::authentication::{Authenticators, SaslConfigError, ScramUsers};
-use crate::authorization::access::AuditedAuthorizer;
 use crate::controller_state::ControllerState;
 use crate::dispatch::controller_apis::ControllerApis;
 use crate::dispatch::dispatcher::Dispatcher;
 use crate::node::connection_settings::between_controllers;
+use crate::node::context::NodeContext;
 use crate::node::controller_registration::{register, registration};
 use crate::node::dynamic_settings::use_stored_stores;
-use crate::node::listeners::{Listen, ListenError, Listeners};
-use crate::node::loggers::Loggers;
+use crate::node::listeners::{ListenError, Listeners};
 use crate::node::newest_metadata::{MetadataFetcher, NewestMetadata};
-use crate::outbound::dialer::Dialer;
 use crate::outbound::lost_brokers::LostBrokers;
 use crate::outbound::reachable_brokers::ReachableBrokers;
-use crate::request::errors::RequestErrors;
-use crate::request::metering::ClientQuotaManager;
+use crate::outbound::replica_connections::{ReplicaConnections, ReplicaTraffic};
 
 /// The shortest interval between two attempts to elect leaders that may lack records, because each examines all partitions.
 const UNCLEAN_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// Everything needed to start a controller.
+/// What a controller needs beside the [`NodeContext`].
 pub(crate) struct ControllerOptions {
-    pub(crate) environment: Environment,
-    pub(crate) config: Arc<ServerConfig>,
-    pub(crate) cluster_id: String,
     pub(crate) directory_id: DirectoryId,
-    pub(crate) network: Arc<dyn Listen>,
-    pub(crate) dialer: Dialer,
     pub(crate) listeners: Listeners,
-    pub(crate) limits: ConnectionLimits,
-    pub(crate) loggers: Arc<dyn Loggers>,
     pub(crate) open_store: OpenStore,
-    pub(crate) replicas: Arc<dyn ReplicaLink>,
+    pub(crate) replicas: Arc<ReplicaConnections>,
     pub(crate) controllers: Arc<dyn ControllerLink>,
-    /// Receives the errors in responses.
-    pub(crate) errors: Arc<RequestErrors>,
-    /// The use of quotas on this node.
-    pub(crate) quota_manager: Arc<ClientQuotaManager>,
-    pub(crate) authorizer: Option<Arc<AuditedAuthorizer>>,
 }
 
 /// The reason why a controller did not start.
@@ -87,6 +71,7 @@ pub(crate) struct ControllerRole {
     /// `None` without a listener, which the controller of a single node does not need.
     server: Option<Server>,
     pub(crate) addresses: Vec<(String, SocketAddr)>,
+    pub(crate) replica_traffic: Arc<ReplicaTraffic>,
     /// Aborted when the controller is dropped.
     _tasks: JoinSet<()>,
 }
@@ -94,10 +79,10 @@ pub(crate) struct ControllerRole {
 impl ControllerRole {
     /// Starts the quorum and serves its listeners. When this function returns, there is an active controller, on this node or
     /// on another one.
-    pub(crate) async fn start(options: ControllerOptions) -> Result<Self, ControllerError> {
-        let ControllerOptions { environment, config, cluster_id, directory_id, dialer, listeners, .. } = options;
-        let ControllerOptions { limits, loggers, open_store, replicas, controllers, errors, authorizer, .. } = options;
-        let configured_host = own_host(&config).to_owned();
+    pub(crate) async fn start(context: &NodeContext, options: ControllerOptions) -> Result<Self, ControllerError> {
+        let NodeContext { environment, config, cluster_id, .. } = context;
+        let ControllerOptions { directory_id, listeners, open_store, replicas, controllers } = options;
+        let configured_host = own_host(config).to_owned();
         let registration =
             registration(config.node_id.0, &*environment.randomness, &listeners.registered(&configured_host));
         let own_endpoints = listeners.registered(&configured_host).into_iter().map(|listener| Endpoint {
@@ -113,9 +98,10 @@ impl ControllerRole {
         if own_host.is_empty() && config.controller_addresses.len() > 1 {
             return Err(ControllerError::NoAddress);
         }
+        let replica_traffic = Arc::clone(replicas.traffic());
         let quorum = Quorum::start(QuorumOptions {
             environment: environment.clone(),
-            config: Arc::clone(&config),
+            config: Arc::clone(config),
             cluster_id: cluster_id.clone(),
             directory_id,
             metadata_directory: config.metadata_log_dir.clone(),
@@ -126,7 +112,7 @@ impl ControllerRole {
         })
         .await?;
         if config.controller_listeners.iter().any(|listener| listener.protocol.has_tls()) {
-            use_stored_stores(&config, &quorum.controller().image(), &*options.network).await;
+            use_stored_stores(config, &quorum.controller().image(), &*context.network).await;
         }
         let addresses = listeners.addresses();
         let restores_leaders = config.auto_leader_rebalance_enable;
@@ -135,60 +121,16 @@ impl ControllerRole {
         let unclean_interval =
             Duration::from_millis(u64::try_from(config.unclean_leader_election_interval_ms).unwrap_or(u64::MAX));
         let unclean_interval = unclean_interval.max(UNCLEAN_INTERVAL_MIN);
-        let control_runtime = environment.control_runtime.clone();
         let mut tasks = JoinSet::new();
-        let server = if addresses.is_empty() {
-            None
-        } else {
-            let runtime = environment.control_runtime.clone();
-            let controller = quorum.controller();
-            let listener_name = config.inter_broker_listener_name.clone();
-            let reachable = ReachableBrokers::new(config.node_id, dialer.clone(), listener_name, runtime.clone());
-            let reachable = Arc::new(reachable);
-            tasks.spawn_on(Arc::clone(&reachable).follow(quorum.subscribe()), &runtime);
-            let lost_brokers = LostBrokers::new(reachable, controller.clone(), runtime.clone());
-            let checks = Arc::clone(&lost_brokers).check_after_elections(config.node_id, quorum.active_in());
-            tasks.spawn_on(checks, &runtime);
-            let newest = NewestMetadata::of(controller.clone());
-            if authorizer.is_some() || config.controller_listeners.iter().any(|listener| listener.protocol.has_sasl()) {
-                let fetcher = MetadataFetcher {
-                    newest: newest.clone(),
-                    config: Arc::clone(&config),
-                    cluster_id: cluster_id.clone(),
-                    dialer: dialer.clone(),
-                    environment: environment.clone(),
-                    active_in: quorum.active_in(),
-                };
-                tasks.spawn_on(fetcher.run(), &runtime);
-            }
-            let users = ScramUsers::new(&newest, &cluster_id, quorum.first_accounts());
-            let authenticators = Authenticators::new(&config.controller_listeners, &config, &users, dialer.oauth())?;
-            let state = ControllerState {
-                authorizer,
-                cluster_id,
-                config,
-                environment,
-                feed: quorum.feed(),
-                replica: quorum.service(),
-                lost_brokers,
-                controller,
-                newest,
-                quota_manager: options.quota_manager,
-                request_errors: errors,
-                loggers,
-                endpoints: listeners.registered(""),
-            };
-            // On the control runtime, because heartbeats must not wait for produce requests.
-            let service = Arc::new(Dispatcher { apis: ControllerApis(Arc::new(state)), authenticators });
-            Some(Server::start(listeners.listen(&runtime)?, service, between_controllers(limits), &runtime))
-        };
+        let server = (!addresses.is_empty()).then(|| serve(context, &quorum, listeners, &mut tasks)).transpose()?;
         quorum.wait_for_leader().await?;
-        tasks.spawn_on(register(quorum.controller(), registration), &control_runtime);
+        let runtime = &environment.control_runtime;
+        tasks.spawn_on(register(quorum.controller(), registration), runtime);
         if restores_leaders {
-            tasks.spawn_on(restore_preferred_leaders(quorum.controller(), balance_interval), &control_runtime);
+            tasks.spawn_on(restore_preferred_leaders(quorum.controller(), balance_interval), runtime);
         }
-        tasks.spawn_on(elect_unclean_leaders(quorum.controller(), unclean_interval), &control_runtime);
-        Ok(Self { quorum, own_host, server, addresses, _tasks: tasks })
+        tasks.spawn_on(elect_unclean_leaders(quorum.controller(), unclean_interval), runtime);
+        Ok(Self { quorum, own_host, server, addresses, replica_traffic, _tasks: tasks })
     }
 
     /// An observer of the listeners, if there are any.
@@ -204,6 +146,54 @@ impl ControllerRole {
         }
         self.quorum.shutdown().await;
     }
+}
+
+/// Opens the listeners. The tasks on which their requests depend are added to `tasks`.
+fn serve(
+    context: &NodeContext,
+    quorum: &Quorum,
+    listeners: Listeners,
+    tasks: &mut JoinSet<()>,
+) -> Result<Server, ControllerError> {
+    let NodeContext { environment, config, cluster_id, dialer, authorizer, .. } = context;
+    let (runtime, controller) = (&environment.control_runtime, quorum.controller());
+    let listener_name = config.inter_broker_listener_name.clone();
+    let reachable = Arc::new(ReachableBrokers::new(config.node_id, dialer.clone(), listener_name, runtime.clone()));
+    tasks.spawn_on(Arc::clone(&reachable).follow(quorum.subscribe()), runtime);
+    let lost_brokers = LostBrokers::new(reachable, controller.clone(), runtime.clone());
+    tasks.spawn_on(Arc::clone(&lost_brokers).check_after_elections(config.node_id, quorum.active_in()), runtime);
+    let newest = NewestMetadata::of(controller.clone());
+    if authorizer.is_some() || config.controller_listeners.iter().any(|listener| listener.protocol.has_sasl()) {
+        let fetcher = MetadataFetcher {
+            newest: newest.clone(),
+            config: Arc::clone(config),
+            cluster_id: cluster_id.clone(),
+            dialer: dialer.clone(),
+            environment: environment.clone(),
+            active_in: quorum.active_in(),
+        };
+        tasks.spawn_on(fetcher.run(), runtime);
+    }
+    let users = ScramUsers::new(&newest, cluster_id, quorum.first_accounts());
+    let authenticators = Authenticators::new(&config.controller_listeners, config, &users, dialer.oauth())?;
+    let state = ControllerState {
+        authorizer: authorizer.clone(),
+        cluster_id: cluster_id.clone(),
+        config: Arc::clone(config),
+        environment: environment.clone(),
+        feed: quorum.feed(),
+        replica: quorum.service(),
+        lost_brokers,
+        controller,
+        newest,
+        quota_manager: Arc::clone(&context.quota_manager),
+        request_errors: Arc::clone(&context.errors),
+        loggers: Arc::clone(&context.loggers),
+        endpoints: listeners.registered(""),
+    };
+    // On the control runtime, because heartbeats must not wait for produce requests.
+    let service = Arc::new(Dispatcher { apis: ControllerApis(Arc::new(state)), authenticators });
+    Ok(Server::start(listeners.listen(runtime)?, service, between_controllers(context.limits.clone()), runtime))
 }
 
 /// The host at which other controllers reach this one, where `advertised.listeners` names none: that of its entry in the

@@ -6,6 +6,7 @@
 pub(crate) mod address_quotas;
 pub(crate) mod broker_role;
 pub(crate) mod connection_settings;
+mod context;
 mod controller_registration;
 pub(crate) mod controller_role;
 pub(crate) mod directories;
@@ -25,9 +26,11 @@ use std::time::Duration;
 
 use dohle_config::ServerConfig;
 use dohle_log::LogDirectory;
+use dohle_model::DirectoryId;
 use dohle_oauth::OAuthContext;
-use dohle_quorum::{MetadataFollower, OpenStore};
+use dohle_quorum::{ControllerHandle, DeltaSubscription, MetadataFollower, OpenStore};
 use dohle_seams::Environment;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 
@@ -37,6 +40,7 @@ use crate::authorization::ineffective_acls::warn_of_ineffective_acls;
 use crate::metrics::{NodeMonitor, Sources};
 use crate::node::broker_role::{BrokerError, BrokerOptions, BrokerRole};
 use crate::node::connection_settings::{SettingError, connection_limits};
+use crate::node::context::NodeContext;
 use crate::node::controller_role::{ControllerError, ControllerOptions, ControllerRole};
 use crate::node::directories::{Directories, DirectoriesError, open_directories};
 use crate::node::dynamic_settings::DynamicSettings;
@@ -46,7 +50,6 @@ use crate::node::loggers::Loggers;
 use crate::outbound::controller_connections::ControllerConnections;
 use crate::outbound::dialer::Dialer;
 use crate::outbound::replica_connections::ReplicaConnections;
-use crate::request::errors::RequestErrors;
 use crate::request::metering::ClientQuotaManager;
 
 /// How long started requests may take during shutdown.
@@ -98,6 +101,61 @@ enum Metadata {
     Followed(MetadataFollower),
 }
 
+impl Metadata {
+    /// Starts the controller role if the node has it, and otherwise follows the active controller.
+    async fn start(
+        context: &NodeContext,
+        directory_id: DirectoryId,
+        listeners: Listeners,
+        open_store: OpenStore,
+    ) -> Result<Self, ControllerError> {
+        let NodeContext { environment, config, cluster_id, dialer, .. } = context;
+        let client_id = format!("{}-{}", if config.roles.broker { "broker" } else { "controller" }, config.node_id);
+        let (addresses, runtime) = (config.controller_addresses.clone(), environment.control_runtime.clone());
+        let controllers =
+            Arc::new(ControllerConnections::new(dialer.clone(), addresses, client_id.clone(), runtime.clone()));
+        if !config.roles.controller {
+            return Ok(Self::Followed(MetadataFollower::start(controllers, environment, config, cluster_id)));
+        }
+        let replicas = Arc::new(ReplicaConnections::new(dialer.clone(), client_id, runtime));
+        let options = ControllerOptions { directory_id, listeners, open_store, replicas, controllers };
+        Ok(Self::Controller(Box::new(ControllerRole::start(context, options).await?)))
+    }
+
+    fn controller_role(&self) -> Option<&ControllerRole> {
+        match self {
+            Self::Controller(role) => Some(role),
+            Self::Followed(_) => None,
+        }
+    }
+
+    fn controller(&self) -> ControllerHandle {
+        match self {
+            Self::Controller(role) => role.quorum.controller(),
+            Self::Followed(follower) => follower.controller(),
+        }
+    }
+
+    fn subscribe(&self) -> DeltaSubscription {
+        match self {
+            Self::Controller(role) => role.quorum.subscribe(),
+            Self::Followed(follower) => follower.subscribe(),
+        }
+    }
+
+    /// Resolves with the reason once no more metadata can arrive.
+    fn failed(&self) -> BoxFuture<'static, String> {
+        match self {
+            Self::Controller(role) => {
+                role.quorum.failed().map(|reason| format!("the metadata quorum has stopped: {reason}")).boxed()
+            }
+            Self::Followed(follower) => {
+                follower.failed().map(|reason| format!("cannot follow the metadata: {reason}")).boxed()
+            }
+        }
+    }
+}
+
 /// A running node. Dropping it stops it immediately, like a crash.
 #[derive(Debug)]
 pub struct Node {
@@ -134,122 +192,55 @@ impl Node {
         let Directories { logs, unopened, metadata: metadata_directory, metadata_id } = directories?;
         let (listeners, controller_listeners) = (listeners?, controller_listeners?);
         let limits = connection_limits(&config, &*network).await?;
-        let failures = Failures::new();
-        let errors = Arc::<RequestErrors>::default();
-        let quota_manager = Arc::new(ClientQuotaManager::new(&config));
-        let authorizer = AuditedAuthorizer::new(&config, &environment);
-        let mut tasks = JoinSet::new();
+        let oauth = OAuthContext { network: Arc::clone(&network) as _, environment: environment.clone() };
+        let context = NodeContext {
+            errors: Arc::default(),
+            quota_manager: Arc::new(ClientQuotaManager::new(&config)),
+            authorizer: AuditedAuthorizer::new(&config, &environment),
+            dialer: Dialer::new(oauth, &config)?,
+            environment,
+            config,
+            cluster_id,
+            network,
+            loggers,
+            limits,
+        };
+        let NodeContext { environment, config, .. } = &context;
+        let (failures, mut tasks) = (Failures::new(), JoinSet::new());
 
-        let control_runtime = environment.control_runtime.clone();
-        let client_id = format!("{}-{}", if config.roles.broker { "broker" } else { "controller" }, config.node_id);
-        let dialer = Dialer::new(
-            OAuthContext { network: Arc::clone(&network) as _, environment: environment.clone() },
-            &config,
-        )?;
-        let controllers = Arc::new(ControllerConnections::new(
-            dialer.clone(),
-            config.controller_addresses.clone(),
-            client_id.clone(),
-            control_runtime.clone(),
-        ));
-        let replicas = Arc::new(ReplicaConnections::new(dialer.clone(), client_id, control_runtime));
-        let replica_traffic = config.roles.controller.then(|| Arc::clone(replicas.traffic()));
-        let metadata = if config.roles.controller {
-            let controller = ControllerRole::start(ControllerOptions {
-                environment: environment.clone(),
-                config: Arc::clone(&config),
-                cluster_id: cluster_id.clone(),
-                directory_id: metadata_id,
-                network: Arc::clone(&network),
-                dialer: dialer.clone(),
-                listeners: controller_listeners,
-                limits: limits.clone(),
-                loggers: Arc::clone(&loggers),
-                open_store,
-                replicas,
-                controllers,
-                errors: Arc::clone(&errors),
-                quota_manager: Arc::clone(&quota_manager),
-                authorizer: authorizer.clone(),
-            })
-            .await?;
-            let failed = controller.quorum.failed();
-            let failed = async move { format!("the metadata quorum has stopped: {}", failed.await) };
-            tasks.spawn_on(failures.clone().watch(failed), &environment.data_runtime);
-            Metadata::Controller(Box::new(controller))
-        } else {
-            let follower = MetadataFollower::start(controllers, &environment, &config, &cluster_id);
-            let failed = follower.failed();
-            let failed = async move { format!("cannot follow the metadata: {}", failed.await) };
-            tasks.spawn_on(failures.clone().watch(failed), &environment.data_runtime);
-            Metadata::Followed(follower)
-        };
-        let (controller, subscription, own_host) = match &metadata {
-            Metadata::Controller(role) => (role.quorum.controller(), role.quorum.subscribe(), role.own_host.clone()),
-            Metadata::Followed(follower) => (follower.controller(), follower.subscribe(), String::new()),
-        };
-        if authorizer.is_some() {
-            let acls = match &metadata {
-                Metadata::Controller(role) => role.quorum.subscribe(),
-                Metadata::Followed(follower) => follower.subscribe(),
-            };
-            tasks.spawn_on(warn_of_ineffective_acls(acls), &environment.control_runtime);
+        let metadata = Metadata::start(&context, metadata_id, controller_listeners, open_store).await?;
+        tasks.spawn_on(failures.clone().watch(metadata.failed()), &environment.data_runtime);
+        let (controller, subscription) = (metadata.controller(), metadata.subscribe());
+        if context.authorizer.is_some() {
+            tasks.spawn_on(warn_of_ineffective_acls(metadata.subscribe()), &environment.control_runtime);
         }
-        let has_monitoring = config.monitoring_listener().is_some();
-        let (observed_environment, observed_controller) = (environment.clone(), controller.clone());
-        let mut addresses = Vec::new();
         let broker = if config.roles.broker {
-            let starting = BrokerRole::start(BrokerOptions {
-                environment,
-                cluster_id,
-                network,
-                dialer,
-                loggers,
+            let options = BrokerOptions {
                 controller,
-                own_host,
+                own_host: metadata.controller_role().map(|role| role.own_host.clone()).unwrap_or_default(),
                 metadata: subscription,
                 logs,
                 unopened,
                 metadata_directory: config.roles.controller.then_some(metadata_id),
-                config,
                 listeners,
-                limits,
                 failures: failures.clone(),
-                errors: Arc::clone(&errors),
-                quota_manager: Arc::clone(&quota_manager),
-                authorizer: authorizer.clone(),
-            });
-            // The broker would wait for metadata that never arrives.
-            let broker = tokio::select! {
-                started = starting => started?,
-                failed = failures.next() => return Err(BrokerError::from(failed).into()),
             };
-            addresses.extend(broker.addresses.iter().cloned());
-            Some(broker)
+            // The broker would wait for metadata that never arrives.
+            tokio::select! {
+                started = BrokerRole::start(&context, options) => Some(started?),
+                failed = failures.next() => return Err(BrokerError::from(failed).into()),
+            }
         } else {
             if config.controller_listeners.iter().any(|listener| listener.protocol.has_tls()) {
+                let (config, network) = (Arc::clone(config), Arc::clone(&context.network));
                 let settings = DynamicSettings::start(config, &controller.image(), network).await;
                 tasks.spawn_on(settings.run(subscription), &environment.control_runtime);
             }
             None
         };
-        if let Metadata::Controller(controller) = &metadata {
-            addresses.extend(controller.addresses.iter().cloned());
-        }
-        let controller_server = match &metadata {
-            Metadata::Controller(role) => role.server_monitor(),
-            Metadata::Followed(_) => None,
-        };
-        let sources = Sources {
-            environment: observed_environment,
-            controller: observed_controller,
-            replica_traffic,
-            broker: broker.as_ref().map(|broker| broker.state.clone()),
-            servers: broker.as_ref().map(BrokerRole::server_monitor).into_iter().chain(controller_server).collect(),
-            errors,
-            quota_manager,
-        };
-        let monitor = NodeMonitor::new(sources, has_monitoring);
+        let of_controller = metadata.controller_role().into_iter().flat_map(|role| &role.addresses);
+        let addresses = broker.iter().flat_map(|role| &role.addresses).chain(of_controller).cloned().collect();
+        let monitor = monitor(context, &metadata, broker.as_ref());
         Ok(Self {
             broker,
             metadata,
@@ -288,4 +279,19 @@ impl Node {
             Metadata::Followed(follower) => drop(follower),
         }
     }
+}
+
+fn monitor(context: NodeContext, metadata: &Metadata, broker: Option<&BrokerRole>) -> NodeMonitor {
+    let controller_role = metadata.controller_role();
+    let controller_server = controller_role.and_then(ControllerRole::server_monitor);
+    let sources = Sources {
+        environment: context.environment,
+        controller: metadata.controller(),
+        replica_traffic: controller_role.map(|role| Arc::clone(&role.replica_traffic)),
+        broker: broker.map(|broker| broker.state.clone()),
+        servers: broker.map(BrokerRole::server_monitor).into_iter().chain(controller_server).collect(),
+        errors: context.errors,
+        quota_manager: context.quota_manager,
+    };
+    NodeMonitor::new(sources, context.config.monitoring_listener().is_some())
 }
