@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dohle_controller::{Controller, Requester};
 use dohle_protocol::{ErrorCode, Message};
-use dohle_quorum::{ControllerHandle, ControllerRequest, Decide, Decided, QuorumError, VoterRequest};
+use dohle_quorum::{CommittedResponse, ControllerHandle, ControllerRequest, Decide, QuorumError, VoterRequest};
 use dohle_security::ClientIdentity;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -125,7 +125,7 @@ pub(crate) async fn after_change<Q: Forwarded>(
 ) -> Result<Q::Response, QuorumError> {
     let deadline = Instant::now() + broker.controller.time_for(&request);
     let decide = if_authorized(broker.authorizer.clone());
-    let Decided { response, metadata_offset } = broker.controller.forward(request, client, decide).await?;
+    let CommittedResponse { response, metadata_offset } = broker.controller.forward(request, client, decide).await?;
     let visible = async {
         let committed = match metadata_offset {
             Some(offset) => Ok(offset),

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dohle_network::{Call, CallError, Client, ClientOptions, PendingAnswer};
+use dohle_network::{Call, CallError, Client, ClientOptions, PendingClientResponse};
 use dohle_protocol::messages::ApiVersionsResponse;
 use dohle_protocol::{Message, Request};
 use tokio::runtime::Handle;
@@ -120,7 +120,11 @@ impl Connection {
     }
 
     /// Sends a request in a version not above the given one, without waiting for its response.
-    pub(crate) async fn send<Q: Request>(&self, version: i16, request: &Q) -> Result<PendingAnswer, ClientError> {
+    pub(crate) async fn send<Q: Request>(
+        &self,
+        version: i16,
+        request: &Q,
+    ) -> Result<PendingClientResponse, ClientError> {
         self.queue(Call::new(request, self.version_of::<Q>()?.min(version)), self.options.request_timeout).await
     }
 
@@ -132,13 +136,13 @@ impl Connection {
     }
 
     /// Waits for the response to a request. May be cancelled and called again.
-    pub(crate) async fn receive<R: Message>(&mut self, pending: &mut PendingAnswer) -> Result<R, ClientError> {
+    pub(crate) async fn receive<R: Message>(&mut self, pending: &mut PendingClientResponse) -> Result<R, ClientError> {
         let answer = pending.wait().await.map_err(|error| self.error(error))?;
         self.has_answered = true;
         Ok(answer.decode()?)
     }
 
-    async fn queue(&self, call: Call, patience: Duration) -> Result<PendingAnswer, ClientError> {
+    async fn queue(&self, call: Call, patience: Duration) -> Result<PendingClientResponse, ClientError> {
         self.client.send(call, Instant::now() + patience).await.map_err(|error| self.error(error))
     }
 

@@ -5,7 +5,7 @@ use std::io::IoSlice;
 
 use bytes::{Bytes, BytesMut};
 use dohle_network::tcp::TcpByteStream;
-use dohle_network::{ByteStream, Following};
+use dohle_network::{ByteStream, WriteHint};
 use dohle_protocol::header::{RequestHeader, encode_response_header};
 use dohle_protocol::messages::api_versions_response::ApiVersion;
 use dohle_protocol::messages::{
@@ -55,8 +55,7 @@ impl Broker {
             let mut frame = writer.into_bytes().to_vec();
             let size = i32::try_from(frame.len() - 4).unwrap();
             frame[..4].copy_from_slice(&size.to_be_bytes());
-            let sent =
-                poll_fn(|context| broker.stream.poll_write(context, &[IoSlice::new(&frame)], Following::Nothing));
+            let sent = poll_fn(|context| broker.stream.poll_write(context, &[IoSlice::new(&frame)], WriteHint::Flush));
             assert_eq!(sent.await.unwrap(), frame.len());
         }
         broker.asked

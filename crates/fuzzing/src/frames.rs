@@ -8,8 +8,8 @@ use std::task::{Context, Poll};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use dohle_network::{
-    Acceptor, ByteStream, CloseReason, Connection, ConnectionLimits, Following, ListenerOptions, Outcome, Response,
-    Server, Service,
+    Acceptor, ByteStream, CloseReason, Connection, ConnectionLimits, ListenerOptions, Outcome, Response, Server,
+    Service, WriteHint,
 };
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -83,7 +83,7 @@ impl ByteStream for ScriptedStream {
         Poll::Pending
     }
 
-    fn poll_write(&mut self, _: &mut Context<'_>, parts: &[IoSlice<'_>], _: Following) -> Poll<io::Result<usize>> {
+    fn poll_write(&mut self, _: &mut Context<'_>, parts: &[IoSlice<'_>], _: WriteHint) -> Poll<io::Result<usize>> {
         let total = parts.iter().map(|part| part.len()).sum();
         let mut left = self.piece(total);
         let written = left;

@@ -10,9 +10,9 @@ use dohle_seams::DiskFile;
 
 /// Whether more bytes directly follow a write, so that the stream may delay a partial packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Following {
+pub enum WriteHint {
     /// Nothing for now: send immediately.
-    Nothing,
+    Flush,
     /// More bytes follow at once.
     More,
 }
@@ -70,7 +70,7 @@ pub trait ByteStream: Send + Debug {
         &mut self,
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
-        following: Following,
+        following: WriteHint,
     ) -> Poll<io::Result<usize>>;
 
     /// Sends up to `size_bytes` of a file, starting at `position`, without copying them through this process. Returns

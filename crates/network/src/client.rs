@@ -114,7 +114,7 @@ impl Call {
 
 /// An encoded response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct ClientResponse {
     /// The body.
     pub body: Bytes,
     /// The version of the body.
@@ -123,7 +123,7 @@ pub struct Answer {
     pub metadata_offset: Option<i64>,
 }
 
-impl Answer {
+impl ClientResponse {
     /// Decodes the body. Trailing bytes are ignored, as in Kafka.
     ///
     /// # Errors
@@ -135,18 +135,18 @@ impl Answer {
 
 /// A request that is on its way. Dropping it gives up the response, and the request too if it has not left the queue.
 #[derive(Debug)]
-pub struct PendingAnswer {
-    answer: oneshot::Receiver<Result<Answer, CallError>>,
+pub struct PendingClientResponse {
+    answer: oneshot::Receiver<Result<ClientResponse, CallError>>,
     queue: Queue,
     deadline: Instant,
 }
 
-impl PendingAnswer {
+impl PendingClientResponse {
     /// Waits for the response until the deadline of the request. May be cancelled and called again, but not after it has returned.
     ///
     /// # Errors
     /// See [`CallError`].
-    pub async fn wait(&mut self) -> Result<Answer, CallError> {
+    pub async fn wait(&mut self) -> Result<ClientResponse, CallError> {
         match timeout_at(self.deadline, &mut self.answer).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) => Err(CallError::Closed(self.queue.ended().await)),
@@ -253,7 +253,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`CallError`].
-    pub async fn call(&self, call: Call, deadline: Instant) -> Result<Answer, CallError> {
+    pub async fn call(&self, call: Call, deadline: Instant) -> Result<ClientResponse, CallError> {
         self.send(call, deadline).await?.wait().await
     }
 
@@ -276,7 +276,7 @@ impl Client {
     ///
     /// # Errors
     /// [`CallError::TimedOut`] if the queue stays full, and the errors of the re-authentication.
-    pub async fn send(&self, call: Call, deadline: Instant) -> Result<PendingAnswer, CallError> {
+    pub async fn send(&self, call: Call, deadline: Instant) -> Result<PendingClientResponse, CallError> {
         let (reply, answer) = oneshot::channel();
         let queuing = async {
             let _turn = match &self.session {
@@ -287,6 +287,6 @@ impl Client {
             Ok::<_, CallError>(())
         };
         timeout_at(deadline, queuing).await.map_err(|_| CallError::TimedOut)??;
-        Ok(PendingAnswer { answer, queue: self.queue.clone(), deadline })
+        Ok(PendingClientResponse { answer, queue: self.queue.clone(), deadline })
     }
 }

@@ -14,7 +14,7 @@ use crate::byte_stream::ByteStream;
 use crate::connection::Connection;
 use crate::connection_control::ConnectionControl;
 use crate::frame_buffer::{FrameBuffer, FrameHead, InvalidFrameSize, TURN_BYTES};
-use crate::held_memory::{HeldShare, Shortage};
+use crate::held_memory::{HeldShare, MemoryPressure};
 use crate::output::{Output, SendError};
 use crate::request_times::RequestKind;
 use crate::response::{CloseReason, Outcome, Response};
@@ -53,30 +53,30 @@ pub(crate) struct HeldShares {
 }
 
 /// A request that has started and whose response has not been moved to the output.
-struct Pending {
-    answer: PendingAnswer,
-    request: Started,
+struct PendingRequest {
+    answer: PendingResponse,
+    request: StartedRequest,
 }
 
 /// A request that has been passed to the service.
 #[derive(Clone, Copy)]
-struct Started {
+struct StartedRequest {
     head: FrameHead,
     /// When the connection last received or sent something: when the request arrived, or, if it had to wait for the
     /// response to an earlier one, when that was sent.
     at: Instant,
 }
 
-enum PendingAnswer {
+enum PendingResponse {
     Waiting(Pin<Box<dyn Future<Output = Response> + Send>>),
     Ready(Response),
 }
 
-impl Pending {
+impl PendingRequest {
     fn poll(&mut self, context: &mut Context<'_>) -> bool {
-        if let PendingAnswer::Waiting(future) = &mut self.answer {
+        if let PendingResponse::Waiting(future) = &mut self.answer {
             match future.as_mut().poll(context) {
-                Poll::Ready(response) => self.answer = PendingAnswer::Ready(response),
+                Poll::Ready(response) => self.answer = PendingResponse::Ready(response),
                 Poll::Pending => return false,
             }
         }
@@ -91,7 +91,7 @@ pub(crate) struct ConnectionTask<S> {
     stream: Box<dyn ByteStream>,
     input: FrameBuffer,
     /// In request order. The first is never ready while the task waits.
-    pending: VecDeque<Pending>,
+    pending: VecDeque<PendingRequest>,
     /// Whether all pending requests allow overlapping.
     pending_overlaps: bool,
     /// Total size of the frames of the pending requests.
@@ -228,18 +228,18 @@ impl<S: Service> ConnectionTask<S> {
             loop {
                 let frame = self.input.take(head);
                 self.is_next_reported = false;
-                let request = Started { head, at: self.last_active };
+                let request = StartedRequest { head, at: self.last_active };
                 self.unfinished_since = None;
                 cost += head.size_bytes.max(FRAME_COST_MIN_BYTES);
                 self.spent += FRAME_COST_MIN_BYTES;
                 gathers |= self.overlaps(head);
                 match self.service.call(&self.connection, frame, &mut turn).await {
                     Outcome::Now(response) if self.pending.is_empty() => self.answer(response, request, &mut None),
-                    Outcome::Now(response) => self.wait_in_line(PendingAnswer::Ready(response), request),
-                    Outcome::Later(future) => self.wait_in_line(PendingAnswer::Waiting(future), request),
+                    Outcome::Now(response) => self.wait_in_line(PendingResponse::Ready(response), request),
+                    Outcome::Later(future) => self.wait_in_line(PendingResponse::Waiting(future), request),
                     Outcome::Throttled(future, throttle) => {
                         self.throttle(throttle);
-                        self.wait_in_line(PendingAnswer::Waiting(future), request);
+                        self.wait_in_line(PendingResponse::Waiting(future), request);
                     }
                     Outcome::NoResponse => self.count(request, false, &mut None),
                     Outcome::Close { reason } => self.ending = Some(reason),
@@ -294,10 +294,10 @@ impl<S: Service> ConnectionTask<S> {
         head.api_key.is_some_and(|key| self.service.overlaps(key))
     }
 
-    fn wait_in_line(&mut self, answer: PendingAnswer, request: Started) {
+    fn wait_in_line(&mut self, answer: PendingResponse, request: StartedRequest) {
         self.pending_overlaps = self.overlaps(request.head) && (self.pending_overlaps || self.pending.is_empty());
         self.pending_bytes += request.head.size_bytes;
-        self.pending.push_back(Pending { answer, request });
+        self.pending.push_back(PendingRequest { answer, request });
     }
 
     /// Polls each new request (from index `before`) once, and moves the responses that are ready
@@ -309,7 +309,8 @@ impl<S: Service> ConnectionTask<S> {
         // Read once for all responses that became ready together.
         let mut now = None;
         while self.pending.front_mut().is_some_and(|first| first.poll(context)) {
-            let Some(Pending { answer: PendingAnswer::Ready(response), request }) = self.pending.pop_front() else {
+            let Some(PendingRequest { answer: PendingResponse::Ready(response), request }) = self.pending.pop_front()
+            else {
                 unreachable!("poll returned true, so the response is ready")
             };
             self.pending_bytes -= request.head.size_bytes;
@@ -318,7 +319,7 @@ impl<S: Service> ConnectionTask<S> {
     }
 
     /// Measures an answered request. `now` is set by the first of several that were answered together.
-    fn count(&self, request: Started, is_replication: bool, now: &mut Option<Instant>) {
+    fn count(&self, request: StartedRequest, is_replication: bool, now: &mut Option<Instant>) {
         if let Some(api_key) = request.head.api_key
             && self.control.request_times().is_on()
         {
@@ -328,7 +329,7 @@ impl<S: Service> ConnectionTask<S> {
         }
     }
 
-    fn answer(&mut self, mut response: Response, request: Started, now: &mut Option<Instant>) {
+    fn answer(&mut self, mut response: Response, request: StartedRequest, now: &mut Option<Instant>) {
         self.count(request, response.is_replication, now);
         if let Some(throttle) = response.throttle {
             self.throttle(throttle);
@@ -384,9 +385,9 @@ impl<S: Service> ConnectionTask<S> {
         let since = *self.unsent_since.get_or_insert_with(Instant::now);
         while self.poll_held_look(since, context).is_ready() {
             let patience = match self.held.unsent.shortage() {
-                Shortage::None => continue,
-                Shortage::Some => PATIENCE,
-                Shortage::Severe | Shortage::Extreme => Duration::ZERO,
+                MemoryPressure::None => continue,
+                MemoryPressure::Some => PATIENCE,
+                MemoryPressure::Severe | MemoryPressure::Extreme => Duration::ZERO,
             };
             if self.last_active.elapsed() >= patience {
                 return Poll::Ready(());
@@ -410,10 +411,10 @@ impl<S: Service> ConnectionTask<S> {
             let took = since.elapsed();
             let is_brisk = held_bytes as u128 * 1000 >= BRISK_BYTES * took.as_millis();
             let is_given_up = match self.held.unfinished.shortage() {
-                Shortage::None => false,
-                Shortage::Some => took >= PATIENCE && !is_brisk,
-                Shortage::Severe => !is_brisk,
-                Shortage::Extreme => true,
+                MemoryPressure::None => false,
+                MemoryPressure::Some => took >= PATIENCE && !is_brisk,
+                MemoryPressure::Severe => !is_brisk,
+                MemoryPressure::Extreme => true,
             };
             if is_given_up {
                 return Poll::Ready(());

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// By how much the limit is exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Shortage {
+pub(crate) enum MemoryPressure {
     /// Not at all.
     None,
     /// Above the limit.
@@ -33,16 +33,16 @@ impl HeldMemory {
         Self { limit_bytes, held_bytes: AtomicUsize::new(0) }
     }
 
-    fn shortage(&self) -> Shortage {
+    fn shortage(&self) -> MemoryPressure {
         let held_bytes = self.held_bytes.load(Ordering::Relaxed);
         if held_bytes <= self.limit_bytes {
-            Shortage::None
+            MemoryPressure::None
         } else if held_bytes <= self.limit_bytes.saturating_mul(2) {
-            Shortage::Some
+            MemoryPressure::Some
         } else if held_bytes <= self.limit_bytes.saturating_mul(4) {
-            Shortage::Severe
+            MemoryPressure::Severe
         } else {
-            Shortage::Extreme
+            MemoryPressure::Extreme
         }
     }
 }
@@ -71,7 +71,7 @@ impl HeldShare {
     }
 
     /// The current shortage, based on what all connections hold.
-    pub(crate) fn shortage(&self) -> Shortage {
+    pub(crate) fn shortage(&self) -> MemoryPressure {
         self.memory.shortage()
     }
 }
@@ -92,16 +92,16 @@ mod tests {
         let mut first = HeldShare::new(Arc::clone(&memory));
         let mut second = HeldShare::new(Arc::clone(&memory));
         first.set(100);
-        assert_eq!(second.shortage(), Shortage::None);
+        assert_eq!(second.shortage(), MemoryPressure::None);
         second.set(1);
-        assert_eq!(first.shortage(), Shortage::Some);
+        assert_eq!(first.shortage(), MemoryPressure::Some);
         second.set(101);
-        assert_eq!(first.shortage(), Shortage::Severe);
+        assert_eq!(first.shortage(), MemoryPressure::Severe);
         second.set(301);
-        assert_eq!(first.shortage(), Shortage::Extreme);
+        assert_eq!(first.shortage(), MemoryPressure::Extreme);
         drop(second);
         first.set(40);
-        assert_eq!(first.shortage(), Shortage::None);
+        assert_eq!(first.shortage(), MemoryPressure::None);
         assert_eq!(memory.held_bytes.load(Ordering::Relaxed), 40);
     }
 }

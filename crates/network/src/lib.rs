@@ -40,8 +40,10 @@ pub mod tcp;
 #[cfg(test)]
 mod tests;
 
-pub use byte_stream::{Acceptor, ByteStream, Following};
-pub use client::{Answer, Call, CallError, Client, ClientOptions, Connect, Credentials, LoginError, PendingAnswer};
+pub use byte_stream::{Acceptor, ByteStream, WriteHint};
+pub use client::{
+    Call, CallError, Client, ClientOptions, ClientResponse, Connect, Credentials, LoginError, PendingClientResponse,
+};
 pub use connection::{ClientSoftware, Connection};
 pub use connection_limits::{ConnectionLimits, ListenerLimits};
 pub use request_times::{RequestKind, RequestStatistics};

@@ -8,7 +8,7 @@ use bytes::{Buf, BufMut, Bytes};
 use dohle_seams::DiskFile;
 use dohle_seams::workers::use_disk;
 
-use crate::byte_stream::{ByteStream, Following};
+use crate::byte_stream::{ByteStream, WriteHint};
 use crate::response::{Response, ResponsePart};
 
 /// Smaller regions are read and sent together with the surrounding bytes: that is cheaper than separate system calls.
@@ -175,7 +175,7 @@ impl Output {
                 *slice = IoSlice::new(bytes);
             }
         }
-        let following = if count < self.parts.len() { Following::More } else { Following::Nothing };
+        let following = if count < self.parts.len() { WriteHint::More } else { WriteHint::Flush };
         let sent = if count > 1 && gathered <= COPIED_BYTES {
             let mut copied = [0; COPIED_BYTES];
             let mut rest = &mut copied[..];
@@ -264,7 +264,7 @@ mod tests {
             Poll::Pending
         }
 
-        fn poll_write(&mut self, _: &mut Context<'_>, parts: &[IoSlice<'_>], _: Following) -> Poll<io::Result<usize>> {
+        fn poll_write(&mut self, _: &mut Context<'_>, parts: &[IoSlice<'_>], _: WriteHint) -> Poll<io::Result<usize>> {
             let bytes: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
             let count = bytes.len().min(self.bytes_max);
             self.taken.extend_from_slice(&bytes[..count]);

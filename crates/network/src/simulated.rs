@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
 use self::clock::Clock;
-use crate::byte_stream::{Acceptor, ByteStream, Following};
+use crate::byte_stream::{Acceptor, ByteStream, WriteHint};
 
 /// The number of bytes in transit in one direction before the writer must wait, like a small socket buffer.
 const PIPE_CAPACITY_BYTES: usize = 256 * 1024;
@@ -484,7 +484,7 @@ impl ByteStream for SimulatedStream {
         &mut self,
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
-        _following: Following,
+        _following: WriteHint,
     ) -> Poll<io::Result<usize>> {
         self.poll_put(context, parts)
     }

@@ -14,7 +14,7 @@ use rustix::net::{SendAncillaryBuffer, SendFlags};
 use tokio::io::{AsyncReadExt, Interest};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-use crate::byte_stream::{Acceptor, ByteStream, Following};
+use crate::byte_stream::{Acceptor, ByteStream, WriteHint};
 
 /// The system reduces this to its own maximum.
 const BACKLOG_MAX: u32 = i32::MAX as u32;
@@ -204,11 +204,11 @@ impl ByteStream for TcpByteStream {
         &mut self,
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
-        following: Following,
+        following: WriteHint,
     ) -> Poll<io::Result<usize>> {
         let flags = match following {
-            Following::Nothing => SendFlags::NOSIGNAL,
-            Following::More => SendFlags::NOSIGNAL | SendFlags::MORE,
+            WriteHint::Flush => SendFlags::NOSIGNAL,
+            WriteHint::More => SendFlags::NOSIGNAL | SendFlags::MORE,
         };
         self.poll_writing(context, |stream| match parts {
             [part] => rustix::net::send(stream, part, flags),

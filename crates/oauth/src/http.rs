@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
-use dohle_network::{ByteStream, Following};
+use dohle_network::{ByteStream, WriteHint};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::header::HOST;
 use hyper::rt::{Read, ReadBufCursor, Write};
@@ -58,7 +58,7 @@ impl Read for Adapter {
 
 impl Write for Adapter {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.0.poll_write(context, &[IoSlice::new(bytes)], Following::Nothing)
+        self.0.poll_write(context, &[IoSlice::new(bytes)], WriteHint::Flush)
     }
 
     /// Our streams hold nothing back.

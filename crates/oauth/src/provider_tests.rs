@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::BytesMut;
 use dohle_network::simulated::SimulatedNetwork;
-use dohle_network::{Acceptor as _, ByteStream, Connect, Following};
+use dohle_network::{Acceptor as _, ByteStream, Connect, WriteHint};
 use dohle_seams::simulated::{SimulatedDisk, world};
 use dohle_security::jaas::{JavaOptions, parse_module};
 use dohle_tls::{ServerTls, Store, TlsOptions};
@@ -72,8 +72,7 @@ async fn serve(
         let response = format!("HTTP/1.1 {response}");
         let mut rest = response.as_bytes();
         while !rest.is_empty() {
-            let count =
-                poll_fn(|context| stream.poll_write(context, &[IoSlice::new(rest)], Following::Nothing)).await?;
+            let count = poll_fn(|context| stream.poll_write(context, &[IoSlice::new(rest)], WriteHint::Flush)).await?;
             rest = &rest[count..];
         }
         if line.starts_with("CONNECT") {

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dohle_quorum::{Change, MetadataLogStore, StoredValue, WhenDurable};
+use dohle_quorum::{Change, MetadataLogStore, StoredValue, SyncCallback};
 use parking_lot::RwLock;
 use rocksdb::{ColumnFamily, DB, Direction, ErrorKind, IteratorMode, ReadOptions, WriteBatch};
 
@@ -181,7 +181,7 @@ impl MetadataLogStore for RocksDbStore {
         Ok(())
     }
 
-    fn sync(&self, when_durable: WhenDurable) {
+    fn sync(&self, when_durable: SyncCallback) {
         match self.0.read().as_ref() {
             Some(open) => open.sync_thread.sync(when_durable),
             None => when_durable(Err(closed())),

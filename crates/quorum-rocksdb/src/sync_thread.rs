@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{Builder, JoinHandle};
 
-use dohle_quorum::WhenDurable;
+use dohle_quorum::SyncCallback;
 use rocksdb::DB;
 
 use crate::store::to_io_error;
@@ -15,7 +15,7 @@ const STACK_BYTES: usize = 256 * 1024;
 
 #[derive(Debug)]
 pub(crate) struct SyncThread {
-    waiting: Sender<WhenDurable>,
+    waiting: Sender<SyncCallback>,
     thread: JoinHandle<()>,
 }
 
@@ -28,7 +28,7 @@ impl SyncThread {
     }
 
     /// Calls `when_durable` once everything written so far is durable.
-    pub(crate) fn sync(&self, when_durable: WhenDurable) {
+    pub(crate) fn sync(&self, when_durable: SyncCallback) {
         if let Err(unsent) = self.waiting.send(when_durable) {
             unsent.0(Err(io::Error::other("the sync thread of the metadata log has terminated")));
         }
@@ -43,11 +43,11 @@ impl SyncThread {
     }
 }
 
-fn run(database: &DB, queue: &Receiver<WhenDurable>) {
+fn run(database: &DB, queue: &Receiver<SyncCallback>) {
     // An error is final: once a disk has failed, its later results cannot be trusted.
     let mut failed: Option<(io::ErrorKind, String)> = None;
     while let Ok(first) = queue.recv() {
-        let group: Vec<WhenDurable> = std::iter::once(first).chain(queue.try_iter()).collect();
+        let group: Vec<SyncCallback> = std::iter::once(first).chain(queue.try_iter()).collect();
         if failed.is_none()
             && let Err(error) = database.flush_wal(true)
         {

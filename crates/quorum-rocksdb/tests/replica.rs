@@ -8,7 +8,7 @@ use dohle_config::ServerConfig;
 use dohle_model::{BrokerId, DirectoryId, Uuid};
 use dohle_protocol::messages::broker_registration_request::Feature;
 use dohle_protocol::messages::{BrokerRegistrationRequest, BrokerRegistrationResponse};
-use dohle_quorum::{Endpoints, MetadataLogStore, NoOtherNodes, OpenStore, Quorum, QuorumError, QuorumOptions};
+use dohle_quorum::{Endpoints, MetadataLogStore, OpenStore, Quorum, QuorumError, QuorumOptions, StandaloneLink};
 use dohle_quorum_rocksdb::RocksDbStore;
 use dohle_seams::live::LiveDisk;
 use dohle_seams::{Disk, Environment, OpenMode};
@@ -26,8 +26,8 @@ async fn try_start(folder: &Path) -> Result<Quorum, QuorumError> {
         directory_id: DirectoryId(Uuid([7; 16])),
         metadata_directory: folder.to_owned(),
         open_store,
-        replicas: Arc::new(NoOtherNodes),
-        controllers: Arc::new(NoOtherNodes),
+        replicas: Arc::new(StandaloneLink),
+        controllers: Arc::new(StandaloneLink),
         own_endpoints: Endpoints::default(),
     })
     .await

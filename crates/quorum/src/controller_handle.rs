@@ -21,7 +21,7 @@ use crate::error::QuorumError;
 use crate::operation::{ControllerRequest, Decide, Operation, ResponseTimeout};
 use crate::quorum_state::{Metrics, QuorumState, ReplicaStatus};
 use crate::replica::Endpoints;
-use crate::subscription::{Point, Publications};
+use crate::subscription::{MetadataProvenance, Publications};
 use crate::voter_changes::{VoterChanges, VoterRequest};
 
 /// The name of the quorum's topic in Kafka's protocol. It has one partition.
@@ -80,7 +80,7 @@ impl Debug for ControllerCall {
 
 /// The controller's encoded response.
 #[derive(Clone, Debug)]
-pub struct ControllerAnswer {
+pub struct ControllerResponse {
     /// The response without its header.
     pub body: Bytes,
     /// The version of the body.
@@ -96,7 +96,7 @@ pub trait ControllerLink: Send + Sync + Debug {
     ///
     /// # Errors
     /// [`QuorumError::TimedOut`] or [`QuorumError::Unreachable`]. The request may have been carried out in both cases.
-    fn send(&self, call: ControllerCall, deadline: Instant) -> BoxFuture<'_, Result<ControllerAnswer, QuorumError>>;
+    fn send(&self, call: ControllerCall, deadline: Instant) -> BoxFuture<'_, Result<ControllerResponse, QuorumError>>;
 
     /// Adds the hosts and ports of other voters to the places where the active controller is looked for. They replace those
     /// of the last call.
@@ -108,7 +108,7 @@ pub trait ControllerLink: Send + Sync + Debug {
 
 /// The controller's decision about a request.
 #[derive(Clone, Debug)]
-pub struct Decided<R> {
+pub struct CommittedResponse<R> {
     /// The response.
     pub response: R,
     /// The offset in the metadata that includes the decision. `None` if the controller's release does not tell.
@@ -130,12 +130,12 @@ async fn send_for<Q: Request>(
     link: &dyn ControllerLink,
     request: &Q,
     deadline: Instant,
-) -> Result<Decided<Q::Response>, QuorumError> {
+) -> Result<CommittedResponse<Q::Response>, QuorumError> {
     let call = ControllerCall::new(request.clone(), client);
-    let ControllerAnswer { body, version, metadata_offset } = link.send(call, deadline).await?;
+    let ControllerResponse { body, version, metadata_offset } = link.send(call, deadline).await?;
     let malformed = |error| QuorumError::Unreachable(format!("malformed response from the controller: {error}"));
     let response = Q::Response::decode(&mut Reader::new(&body), version).map_err(malformed)?;
-    Ok(Decided { response, metadata_offset })
+    Ok(CommittedResponse { response, metadata_offset })
 }
 
 /// Where the controller is.
@@ -230,7 +230,7 @@ impl ControllerHandle {
         request: Q,
         client: ClientIdentity,
         decide: impl Decide<Q>,
-    ) -> Result<Decided<Q::Response>, QuorumError> {
+    ) -> Result<CommittedResponse<Q::Response>, QuorumError> {
         self.ask_active(request, Requester::Client { client, is_forwarded: true }, decide).await
     }
 
@@ -269,7 +269,7 @@ impl ControllerHandle {
         request: Q,
         requester: Requester,
         decide: impl Decide<Q>,
-    ) -> Result<Decided<Q::Response>, QuorumError> {
+    ) -> Result<CommittedResponse<Q::Response>, QuorumError> {
         let deadline = Instant::now() + self.time_for(&request);
         loop {
             let answer = match (&self.location, self.link()) {
@@ -289,7 +289,7 @@ impl ControllerHandle {
             if !is_changing || Instant::now() + ELECTION_PAUSE >= deadline {
                 // Changes are applied to the image before they are answered.
                 let metadata_offset = Some(self.image().metadata_offset());
-                return answer.map(|response| Decided { response, metadata_offset });
+                return answer.map(|response| CommittedResponse { response, metadata_offset });
             }
             sleep(ELECTION_PAUSE).await;
         }
@@ -470,7 +470,7 @@ impl ControllerHandle {
 
     /// The committed image, and its place in the history of the metadata.
     #[must_use]
-    pub fn image_with_point(&self) -> (Arc<Image>, Point) {
+    pub fn image_with_point(&self) -> (Arc<Image>, MetadataProvenance) {
         self.publications.image_with_point()
     }
 

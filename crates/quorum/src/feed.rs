@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::codec;
 use crate::follower::METADATA_LOST;
 use crate::quorum_state::Metrics;
-use crate::subscription::{MissingMetadata, Point, Publications, RecentEntry};
+use crate::subscription::{MetadataProvenance, MissingMetadata, Publications, RecentEntry};
 use crate::types::{Raft, SeededRuntime};
 
 /// Serves the metadata that this replica has applied.
@@ -61,7 +61,11 @@ impl MetadataFeed {
                 ..Default::default()
             };
         }
-        let known = Point { offset: request.offset, epoch: request.entry_epoch, decided_at_ms: request.decided_at_ms };
+        let known = MetadataProvenance {
+            offset: request.offset,
+            epoch: request.entry_epoch,
+            decided_at_ms: request.decided_at_ms,
+        };
         if request.controller_id >= 0 {
             return self.for_controller(known).await;
         }
@@ -99,7 +103,7 @@ impl MetadataFeed {
     }
 
     /// The response to another controller, which may well be ahead of this one.
-    async fn for_controller(&self, known: Point) -> FollowMetadataResponse {
+    async fn for_controller(&self, known: MetadataProvenance) -> FollowMetadataResponse {
         // Checked afterwards, because this replica may pass the point in the meantime.
         let response = self.after(known.offset).await;
         if response.committed_offset < known.offset || !self.publications.lacks(known) {
@@ -115,7 +119,7 @@ impl MetadataFeed {
     /// The response with everything that this replica has applied after `offset`.
     async fn after(&self, offset: i64) -> FollowMetadataResponse {
         let (controller_id, controller_epoch) = self.metrics.leader();
-        let (Point { offset: committed_offset, epoch: entry_epoch, decided_at_ms }, behind) =
+        let (MetadataProvenance { offset: committed_offset, epoch: entry_epoch, decided_at_ms }, behind) =
             self.publications.behind(offset);
         let mut response = FollowMetadataResponse {
             controller_id,

@@ -15,7 +15,7 @@ use dohle_protocol::{DecodeError, Reader, Writer};
 use dohle_seams::{Disk, DiskFile, Offload, OpenMode};
 use parking_lot::Mutex;
 
-use crate::store::{Change, MetadataLogStore, StoredValue, WhenDurable};
+use crate::store::{Change, MetadataLogStore, StoredValue, SyncCallback};
 
 /// The name of the file.
 const FILE: &str = "quorum.log";
@@ -38,7 +38,7 @@ struct State {
     file: Arc<dyn DiskFile>,
     size_bytes: u64,
     contents: Contents,
-    waiting: VecDeque<WhenDurable>,
+    waiting: VecDeque<SyncCallback>,
     syncing: bool,
     /// The error that prevents further writes.
     failed: Option<(io::ErrorKind, String)>,
@@ -263,7 +263,7 @@ impl MetadataLogStore for FileStore {
         Ok(())
     }
 
-    fn sync(&self, when_durable: WhenDurable) {
+    fn sync(&self, when_durable: SyncCallback) {
         let mut state = self.0.state.lock();
         state.waiting.push_back(when_durable);
         if !std::mem::replace(&mut state.syncing, true) {

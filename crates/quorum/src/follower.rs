@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use crate::codec;
 use crate::controller_handle::{ControllerHandle, ControllerLink, send};
 use crate::error::{QuorumError, QuorumFailure, failure};
-use crate::subscription::{DeltaSubscription, Point, Publications};
+use crate::subscription::{DeltaSubscription, MetadataProvenance, Publications};
 
 /// How long the controller may hold a request while it has no new entries.
 const WAIT_MAX: Duration = Duration::from_millis(500);
@@ -63,7 +63,7 @@ impl MetadataFollower {
             broker_id: config.node_id.0,
             publications: Arc::clone(&publications),
             is_connected: true,
-            last: Point { offset: -1, epoch: -1, decided_at_ms: -1 },
+            last: MetadataProvenance { offset: -1, epoch: -1, decided_at_ms: -1 },
         };
         let task = environment.control_runtime.spawn(async move {
             let error = following.run().await;
@@ -101,7 +101,7 @@ struct FollowerTask {
     /// Whether the last request succeeded, so that a persistent failure is logged only once.
     is_connected: bool,
     /// The last point at which this broker knew that its metadata was the controller's.
-    last: Point,
+    last: MetadataProvenance,
 }
 
 impl FollowerTask {
@@ -166,12 +166,12 @@ impl FollowerTask {
     }
 
     fn apply(&mut self, answer: FollowMetadataResponse) -> Result<(), String> {
-        let end = |image: &Image| Point {
+        let end = |image: &Image| MetadataProvenance {
             offset: image.metadata_offset(),
             epoch: answer.entry_epoch,
             decided_at_ms: answer.decided_at_ms,
         };
-        replay_answer(self.publications.image(), &answer, |delta| {
+        replay_response(self.publications.image(), &answer, |delta| {
             let end = end(&delta.to);
             self.publications.publish(delta, end, None);
         })?;
@@ -188,7 +188,7 @@ impl FollowerTask {
 ///
 /// # Errors
 /// The reason why this release cannot replay a part of it.
-pub fn replay_answer(
+pub fn replay_response(
     mut image: Arc<Image>,
     answer: &FollowMetadataResponse,
     mut changed: impl FnMut(Delta),

@@ -51,7 +51,7 @@ mod tests;
 
 pub use adoption::{AdoptedMetadata, Adoption, AdoptionError, Release, ReleaseError, ReleasedMetadata};
 pub use controller_handle::{
-    CLUSTER_METADATA, ControllerAnswer, ControllerCall, ControllerHandle, ControllerLink, Decided,
+    CLUSTER_METADATA, CommittedResponse, ControllerCall, ControllerHandle, ControllerLink, ControllerResponse,
     describe_quorum_request,
 };
 pub use decisions::DecisionStatistics;
@@ -59,14 +59,14 @@ pub use error::{QuorumError, QuorumFailure};
 pub use feed::MetadataFeed;
 pub use file_store::FileStore;
 pub use folder::{METADATA_FOLDER, has_metadata_log};
-pub use follower::{MetadataFollower, replay_answer};
-pub use network::{Lane, NoOtherNodes, ReplicaLink};
+pub use follower::{MetadataFollower, replay_response};
+pub use network::{Lane, ReplicaLink, StandaloneLink};
 pub use new_cluster::NewCluster;
 pub use operation::{ControllerRequest, Decide, ResponseTimeout};
 pub use quorum::{Quorum, QuorumOptions};
 pub use quorum_state::{Progress, QuorumState, ReplicaState, ReplicaStatus};
 pub use replica::{Endpoint, Endpoints, ReplicaKey};
 pub use replica_service::ReplicaService;
-pub use store::{Change, MetadataLogStore, OpenStore, StoredValue, WhenDurable};
-pub use subscription::{DeltaSubscription, Point};
+pub use store::{Change, MetadataLogStore, OpenStore, StoredValue, SyncCallback};
+pub use subscription::{DeltaSubscription, MetadataProvenance};
 pub use voter_changes::{VoterChangeError, VoterChanges, VoterRequest};

@@ -11,7 +11,7 @@ use openraft::{LogState, OptionalSend, RaftLogReader};
 use tokio::sync::oneshot;
 
 use crate::codec;
-use crate::store::{Change, MetadataLogStore, StoredValue, WhenDurable};
+use crate::store::{Change, MetadataLogStore, StoredValue, SyncCallback};
 use crate::synced_end::{Position, SyncedEnd};
 use crate::types::{Entry, LogId, Payload, StoredMembership, Types, Vote};
 
@@ -47,7 +47,7 @@ impl LogStore {
         self.store.write(change)
     }
 
-    fn call_when_synced(&self, when_durable: WhenDurable) {
+    fn call_when_synced(&self, when_durable: SyncCallback) {
         let operation = Operation::begin(Arc::clone(&self.syncs));
         self.store.sync(Box::new(move |result| {
             drop(operation);

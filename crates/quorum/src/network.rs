@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
-use crate::controller_handle::{ControllerAnswer, ControllerCall, ControllerLink};
+use crate::controller_handle::{ControllerCall, ControllerLink, ControllerResponse};
 use crate::error::QuorumError;
 use crate::peer_codec::{self, Kind, SnapshotPart};
 use crate::quorum_state::Metrics;
@@ -72,9 +72,9 @@ pub trait ReplicaLink: Send + Sync + Debug {
 
 /// The links of a node that is its whole cluster: there is nothing to reach.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct NoOtherNodes;
+pub struct StandaloneLink;
 
-impl ReplicaLink for NoOtherNodes {
+impl ReplicaLink for StandaloneLink {
     fn exchange(
         &self,
         _: Endpoint,
@@ -86,8 +86,8 @@ impl ReplicaLink for NoOtherNodes {
     }
 }
 
-impl ControllerLink for NoOtherNodes {
-    fn send(&self, _: ControllerCall, _: Instant) -> BoxFuture<'_, Result<ControllerAnswer, QuorumError>> {
+impl ControllerLink for StandaloneLink {
+    fn send(&self, _: ControllerCall, _: Instant) -> BoxFuture<'_, Result<ControllerResponse, QuorumError>> {
         Box::pin(async { Err(QuorumError::Unreachable("there is no other controller".to_owned())) })
     }
 }

@@ -20,7 +20,7 @@ use crate::batch::{ApplyResult, Batch};
 use crate::codec;
 use crate::snapshot::{SnapshotContents, SnapshotFile};
 use crate::snapshot_store::SnapshotStore;
-use crate::subscription::{Point, Publications};
+use crate::subscription::{MetadataProvenance, Publications};
 use crate::types::{LogId, Payload, Snapshot, SnapshotMeta, StoredMembership, Types};
 
 /// What the applied entries result in, and the position of the last one.
@@ -69,9 +69,9 @@ impl StateMachine {
 
 impl SnapshotContents {
     /// The point in the history after the last applied entry.
-    fn point(&self, last: &LogId) -> Point {
+    fn point(&self, last: &LogId) -> MetadataProvenance {
         let epoch = i64::try_from(last.leader_id.term).unwrap_or(i64::MAX);
-        Point { offset: self.image.metadata_offset(), epoch, decided_at_ms: self.last_decided_at_ms }
+        MetadataProvenance { offset: self.image.metadata_offset(), epoch, decided_at_ms: self.last_decided_at_ms }
     }
 
     /// Applies an entry. Returns what happened to it, the change, and the replayed records.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 /// Called once, on any thread, when everything written before is durable, or when it never will be.
-pub type WhenDurable = Box<dyn FnOnce(io::Result<()>) + Send>;
+pub type SyncCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// A value stored alongside the entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -81,7 +81,7 @@ pub trait MetadataLogStore: Send + Sync + Debug + 'static {
     fn write(&self, change: Change) -> io::Result<()>;
 
     /// Makes everything written so far durable, without waiting for it. Callbacks run in the order of the calls.
-    fn sync(&self, when_durable: WhenDurable);
+    fn sync(&self, when_durable: SyncCallback);
 
     /// Makes everything durable and closes the files. Subsequent writes fail. Blocks.
     fn close(&self);

@@ -32,7 +32,7 @@ struct PendingDelta {
 /// A point in the history of the metadata. Two histories that differ before a point also differ in it. The epoch alone would not
 /// tell them apart: a controller that was restored from a backup counts its epochs from there again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Point {
+pub struct MetadataProvenance {
     /// The offset of the last entry.
     pub offset: i64,
     /// The epoch of the last entry. Negative if it is not known.
@@ -44,7 +44,7 @@ pub struct Point {
 /// One applied entry.
 #[derive(Clone, Debug)]
 pub(crate) struct RecentEntry {
-    pub(crate) point: Point,
+    pub(crate) point: MetadataProvenance,
     pub(crate) records: Arc<[MetadataRecord]>,
 }
 
@@ -56,7 +56,7 @@ struct RecentEntries {
 }
 
 impl RecentEntries {
-    fn push(&mut self, point: Point, records: Vec<MetadataRecord>) {
+    fn push(&mut self, point: MetadataProvenance, records: Vec<MetadataRecord>) {
         self.record_count += records.len();
         self.entries.push_back(RecentEntry { point, records: records.into() });
         while self.record_count > RECENT_RECORDS_MAX || self.entries.len() > RECENT_RECORDS_MAX {
@@ -70,19 +70,19 @@ impl RecentEntries {
 #[derive(Debug)]
 struct History {
     /// The last points, without gaps, and never empty.
-    points: VecDeque<Point>,
+    points: VecDeque<MetadataProvenance>,
     /// `None` until a follower in another process may need them.
     recent: Option<RecentEntries>,
 }
 
 impl History {
     /// The point after the last entry.
-    fn end(&self) -> Point {
+    fn end(&self) -> MetadataProvenance {
         *self.points.back().expect("there is always a last point")
     }
 
     /// Adds a change, with the records of its entry. `None` stands for a change of several entries that are not known.
-    fn push(&mut self, end: Point, records: Option<Vec<MetadataRecord>>) {
+    fn push(&mut self, end: MetadataProvenance, records: Option<Vec<MetadataRecord>>) {
         if records.is_none() {
             self.points.clear();
         }
@@ -97,7 +97,7 @@ impl History {
         }
     }
 
-    fn point_at(&self, offset: i64) -> Option<Point> {
+    fn point_at(&self, offset: i64) -> Option<MetadataProvenance> {
         let after = offset.checked_sub(self.points.front()?.offset)?;
         self.points.get(usize::try_from(after).ok()?).copied()
     }
@@ -131,7 +131,7 @@ impl Default for Publications {
             image,
             slots: Mutex::default(),
             history: Mutex::new(History {
-                points: [Point { offset, epoch: -1, decided_at_ms: 0 }].into(),
+                points: [MetadataProvenance { offset, epoch: -1, decided_at_ms: 0 }].into(),
                 recent: None,
             }),
             committed_offset,
@@ -146,7 +146,7 @@ impl Publications {
     }
 
     /// The image, and the point at which it ends.
-    pub(crate) fn image_with_point(&self) -> (Arc<Image>, Point) {
+    pub(crate) fn image_with_point(&self) -> (Arc<Image>, MetadataProvenance) {
         let history = self.history.lock();
         (self.image(), history.end())
     }
@@ -162,7 +162,7 @@ impl Publications {
     }
 
     /// Whether a follower has metadata that this history lacks, as far as the recent entries show it.
-    pub(crate) fn lacks(&self, follower: Point) -> bool {
+    pub(crate) fn lacks(&self, follower: MetadataProvenance) -> bool {
         let history = self.history.lock();
         if follower.offset > history.end().offset {
             return true;
@@ -171,7 +171,7 @@ impl Publications {
     }
 
     /// The last committed point, and the changes that a follower at `offset` needs to reach it.
-    pub(crate) fn behind(&self, offset: i64) -> (Point, MissingMetadata) {
+    pub(crate) fn behind(&self, offset: i64) -> (MetadataProvenance, MissingMetadata) {
         let history = self.history.lock();
         let end = history.end();
         if offset >= end.offset {
@@ -192,12 +192,12 @@ impl Publications {
 
     /// Publishes the next change, which must start at the current image, and ends at `end`. `records` are the records of the
     /// entry that causes it, or `None` if the change is not a single entry.
-    pub(crate) fn publish(&self, delta: Delta, end: Point, records: Option<Vec<MetadataRecord>>) {
+    pub(crate) fn publish(&self, delta: Delta, end: MetadataProvenance, records: Option<Vec<MetadataRecord>>) {
         self.publish_image(delta, end, records);
         self.committed_offset.send_replace(end.offset);
     }
 
-    fn publish_image(&self, delta: Delta, end: Point, records: Option<Vec<MetadataRecord>>) {
+    fn publish_image(&self, delta: Delta, end: MetadataProvenance, records: Option<Vec<MetadataRecord>>) {
         // Under the locks, so that a subscriber gets exactly the changes that follow its initial image, and a follower
         // never misses an entry.
         let mut slots = self.slots.lock();

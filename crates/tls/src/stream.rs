@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::{Buf, BytesMut};
-use dohle_network::{ByteStream, Following};
+use dohle_network::{ByteStream, WriteHint};
 use rustls::pki_types::CertificateDer;
 use rustls::{Connection, ProtocolVersion};
 
@@ -71,7 +71,7 @@ impl fmt::Debug for TlsStream {
 struct StreamWriter<'a, 'c, 'w> {
     stream: &'a mut dyn ByteStream,
     context: &'c mut Context<'w>,
-    following: Following,
+    following: WriteHint,
 }
 
 impl Write for StreamWriter<'_, '_, '_> {
@@ -143,7 +143,7 @@ impl TlsStream {
     }
 
     /// Ready when everything encrypted is sent.
-    fn poll_flush(&mut self, context: &mut Context<'_>, following: Following) -> Poll<io::Result<()>> {
+    fn poll_flush(&mut self, context: &mut Context<'_>, following: WriteHint) -> Poll<io::Result<()>> {
         while self.connection.wants_write() {
             let mut sending = StreamWriter { stream: self.stream.as_mut(), context, following };
             match self.connection.write_tls(&mut sending) {
@@ -160,7 +160,7 @@ impl TlsStream {
     /// broken connection is noticed by reading.
     fn send_own(&mut self, context: &mut Context<'_>) {
         if !self.holds_tickets {
-            let _ = self.poll_flush(context, Following::Nothing);
+            let _ = self.poll_flush(context, WriteHint::Flush);
         }
     }
 
@@ -216,7 +216,7 @@ impl TlsStream {
 
     fn poll_handshake(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
-            ready!(self.poll_flush(context, Following::Nothing))?;
+            ready!(self.poll_flush(context, WriteHint::Flush))?;
             if !self.connection.is_handshaking() {
                 return Poll::Ready(Ok(()));
             }
@@ -370,7 +370,7 @@ impl ByteStream for TlsStream {
         &mut self,
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
-        following: Following,
+        following: WriteHint,
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_established(context))?;
         let total: usize = parts.iter().map(|part| part.len()).sum();
@@ -382,7 +382,7 @@ impl ByteStream for TlsStream {
         let mut written = 0;
         loop {
             let is_last = written + self.encrypted_bytes >= total;
-            match self.poll_flush(context, if is_last { following } else { Following::More }) {
+            match self.poll_flush(context, if is_last { following } else { WriteHint::More }) {
                 Poll::Ready(Ok(())) => written += std::mem::take(&mut self.encrypted_bytes),
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
                 Poll::Pending if written > 0 => return Poll::Ready(Ok(written)),
@@ -404,7 +404,7 @@ impl Drop for TlsStream {
         }
         self.connection.send_close_notify();
         // One attempt: a peer that reads nothing need not know. It must not depend on the task's remaining budget.
-        let sending = tokio::task::unconstrained(poll_fn(|context| self.poll_flush(context, Following::Nothing)));
+        let sending = tokio::task::unconstrained(poll_fn(|context| self.poll_flush(context, WriteHint::Flush)));
         let _ = pin!(sending).poll(&mut Context::from_waker(Waker::noop()));
     }
 }

@@ -44,7 +44,7 @@ use crate::node::failure::{Failures, NodeFailure, with_panics};
 use crate::node::lifecycle::{Lifecycle, RegistrationError, register, watch_directories};
 use crate::node::listeners::{ListenError, Listeners};
 use crate::node::newest_metadata::NewestMetadata;
-use crate::node::publisher::Publisher;
+use crate::node::publisher::MetadataPublisher;
 use crate::node::removed_directories::{self, RemovedDirectory};
 use crate::outbound::peers::{BrokerConnections, Routes};
 use crate::state::BrokerState;
@@ -148,7 +148,7 @@ impl BrokerRole {
         let (outbox, outgoing_markers) = Outbox::new();
         let (published_sender, published) = watch::channel(offset);
         let state = Arc::new(broker_state(context, effective, peers, Arc::clone(&replicas), outbox, published));
-        let publisher = Publisher {
+        let publisher = MetadataPublisher {
             node_id: config.node_id,
             subscription: metadata,
             settings,
@@ -276,7 +276,7 @@ fn broker_state(
 /// Starts the tasks that apply the metadata, and that tell the controller about the log directories.
 fn spawn_metadata_tasks(
     state: &BrokerState,
-    publisher: Publisher,
+    publisher: MetadataPublisher,
     metadata_directory: Option<DirectoryId>,
     failures: &Failures,
 ) -> JoinSet<()> {

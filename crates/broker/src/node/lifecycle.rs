@@ -104,7 +104,7 @@ pub(crate) struct Report {
 
 /// The controller's view of the broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Standing {
+struct HeartbeatReply {
     fenced: bool,
     should_shut_down: bool,
 }
@@ -113,7 +113,7 @@ struct Standing {
 #[derive(Debug)]
 pub(crate) struct Lifecycle {
     report: watch::Sender<Report>,
-    standing: watch::Receiver<Standing>,
+    reply: watch::Receiver<HeartbeatReply>,
     /// The time since which the controller has not answered heartbeats. `None` while it answers.
     silent_since: watch::Receiver<Option<Instant>>,
     /// The failed log directories in the last heartbeat that the controller has accepted.
@@ -144,12 +144,12 @@ impl Lifecycle {
             offline_directories: Vec::new(),
             cordoned_directories: None,
         });
-        let (standings, standing) = watch::channel(Standing { fenced: true, should_shut_down: false });
+        let (replies, reply) = watch::channel(HeartbeatReply { fenced: true, should_shut_down: false });
         let (silence, silent_since) = watch::channel(None);
         let (acknowledgements, acknowledged_offline) = watch::channel(Vec::new());
         let heartbeats =
-            Heartbeats { controller, broker, epoch, interval, reports, standings, silence, acknowledgements };
-        Self { report, standing, silent_since, acknowledged_offline, task: runtime.spawn(heartbeats.run()) }
+            HeartbeatSender { controller, broker, epoch, interval, reports, replies, silence, acknowledgements };
+        Self { report, reply, silent_since, acknowledged_offline, task: runtime.spawn(heartbeats.run()) }
     }
 
     /// Reports that the broker is ready to lead partitions.
@@ -182,8 +182,8 @@ impl Lifecycle {
     /// Requests permission to shut down and waits for it, while other brokers take over this one's leaderships.
     pub(crate) async fn controlled_shutdown(&self) {
         self.report.send_modify(|report| report.want_shut_down = true);
-        let mut standing = self.standing.clone();
-        let granted = standing.wait_for(|standing| standing.should_shut_down);
+        let mut reply = self.reply.clone();
+        let granted = reply.wait_for(|reply| reply.should_shut_down);
         tokio::select! {
             granted = timeout(CONTROLLED_SHUTDOWN_MAX, granted) => if granted.is_err() {
                 tracing::warn!("the controller did not permit the shutdown in time; shutting down anyway");
@@ -211,18 +211,18 @@ impl Lifecycle {
     }
 }
 
-struct Heartbeats {
+struct HeartbeatSender {
     controller: ControllerHandle,
     broker: BrokerId,
     epoch: BrokerEpoch,
     interval: Duration,
     reports: watch::Receiver<Report>,
-    standings: watch::Sender<Standing>,
+    replies: watch::Sender<HeartbeatReply>,
     silence: watch::Sender<Option<Instant>>,
     acknowledgements: watch::Sender<Vec<DirectoryId>>,
 }
 
-impl Heartbeats {
+impl HeartbeatSender {
     async fn run(mut self) {
         loop {
             let told = self.reports.borrow_and_update().clone();
@@ -254,7 +254,7 @@ impl Heartbeats {
             }
             let report = self.reports.borrow_and_update();
             // The offset only matters to the controller during unfencing and shutdown.
-            let waits_for_offset = (self.standings.borrow().fenced && !report.want_fence) || report.want_shut_down;
+            let waits_for_offset = (self.replies.borrow().fenced && !report.want_fence) || report.want_shut_down;
             let rest_changed = Report { metadata_offset: told.metadata_offset, ..report.clone() } != *told;
             if rest_changed || waits_for_offset {
                 return;
@@ -289,16 +289,16 @@ impl Heartbeats {
             return true;
         }
         self.acknowledgements.send_replace(report.offline_directories.clone());
-        let standing = Standing { fenced: response.is_fenced, should_shut_down: response.should_shut_down };
-        let changed = self.standings.send_if_modified(|current| {
-            let changed = *current != standing;
-            *current = standing;
+        let reply = HeartbeatReply { fenced: response.is_fenced, should_shut_down: response.should_shut_down };
+        let changed = self.replies.send_if_modified(|current| {
+            let changed = *current != reply;
+            *current = reply;
             changed
         });
         if changed {
             tracing::info!(
-                fenced = standing.fenced,
-                should_shut_down = standing.should_shut_down,
+                fenced = reply.fenced,
+                should_shut_down = reply.should_shut_down,
                 "the controller's view of this broker has changed"
             );
         }

@@ -61,14 +61,14 @@ pub struct ListenError {
 
 /// An open listener.
 #[derive(Debug)]
-struct Opened {
+struct BoundListener {
     listener: Listener,
     acceptors: Vec<Box<dyn Acceptor>>,
 }
 
 /// All listeners of a node, bound to their addresses.
 #[derive(Debug)]
-pub(crate) struct Listeners(Vec<Opened>);
+pub(crate) struct Listeners(Vec<BoundListener>);
 
 impl Listeners {
     pub(crate) async fn open(listeners: &[Listener], network: &dyn Listen) -> Result<Self, ListenError> {
@@ -78,7 +78,7 @@ impl Listeners {
                 if acceptors.is_empty() { Err(none()) } else { Ok(acceptors) }
             });
             match acceptors {
-                Ok(acceptors) => Ok(Opened { listener: listener.clone(), acceptors }),
+                Ok(acceptors) => Ok(BoundListener { listener: listener.clone(), acceptors }),
                 Err(source) => Err(ListenError { listener: listener.to_string(), source }),
             }
         });
@@ -98,7 +98,7 @@ impl Listeners {
     /// Returns the advertised listeners for the registration. `host` is where other nodes reach this one if a listener has
     /// no host of its own.
     pub(crate) fn registered(&self, host: &str) -> Vec<broker_registration_request::Listener> {
-        let endpoint = |opened: &Opened| {
+        let endpoint = |opened: &BoundListener| {
             let (host, port) = match &opened.listener.advertised {
                 Advertised::Address { host, port } => (host.clone(), *port),
                 Advertised::LocalAddress { port } => (host.to_owned(), *port),
@@ -119,7 +119,7 @@ impl Listeners {
     pub(crate) fn listen(self, runtime: &Handle) -> Result<Vec<ListenerOptions>, ListenError> {
         let _in_the_runtime_of_the_connections = runtime.enter();
         let mut options = Vec::new();
-        for Opened { listener, acceptors } in self.0 {
+        for BoundListener { listener, acceptors } in self.0 {
             for mut acceptor in acceptors {
                 let refused = |source| ListenError { listener: listener.to_string(), source };
                 acceptor.listen().map_err(refused)?;

@@ -96,12 +96,12 @@ pub enum NodeError {
 
 /// The source of the node's metadata.
 #[derive(Debug)]
-enum Metadata {
+enum MetadataSource {
     Controller(Box<ControllerRole>),
     Followed(MetadataFollower),
 }
 
-impl Metadata {
+impl MetadataSource {
     /// Starts the controller role if the node has it, and otherwise follows the active controller.
     async fn start(
         context: &NodeContext,
@@ -160,7 +160,7 @@ impl Metadata {
 #[derive(Debug)]
 pub struct Node {
     broker: Option<BrokerRole>,
-    metadata: Metadata,
+    metadata: MetadataSource,
     failures: Failures,
     addresses: Vec<(String, SocketAddr)>,
     monitor: NodeMonitor,
@@ -208,7 +208,7 @@ impl Node {
         let NodeContext { environment, config, .. } = &context;
         let (failures, mut tasks) = (Failures::new(), JoinSet::new());
 
-        let metadata = Metadata::start(&context, metadata_id, controller_listeners, open_store).await?;
+        let metadata = MetadataSource::start(&context, metadata_id, controller_listeners, open_store).await?;
         tasks.spawn_on(failures.clone().watch(metadata.failed()), &environment.data_runtime);
         let (controller, subscription) = (metadata.controller(), metadata.subscribe());
         if context.authorizer.is_some() {
@@ -275,13 +275,13 @@ impl Node {
             broker.shutdown(STOP_GRACE).await;
         }
         match self.metadata {
-            Metadata::Controller(controller) => controller.shutdown(STOP_GRACE).await,
-            Metadata::Followed(follower) => drop(follower),
+            MetadataSource::Controller(controller) => controller.shutdown(STOP_GRACE).await,
+            MetadataSource::Followed(follower) => drop(follower),
         }
     }
 }
 
-fn monitor(context: NodeContext, metadata: &Metadata, broker: Option<&BrokerRole>) -> NodeMonitor {
+fn monitor(context: NodeContext, metadata: &MetadataSource, broker: Option<&BrokerRole>) -> NodeMonitor {
     let controller_role = metadata.controller_role();
     let controller_server = controller_role.and_then(ControllerRole::server_monitor);
     let sources = Sources {

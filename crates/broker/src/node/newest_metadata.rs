@@ -18,7 +18,7 @@ use dohle_metadata::Image;
 use dohle_network::{CallError, Client};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{FollowMetadataRequest, FollowMetadataResponse};
-use dohle_quorum::{ControllerHandle, Endpoints, Point, replay_answer};
+use dohle_quorum::{ControllerHandle, Endpoints, MetadataProvenance, replay_response};
 use dohle_seams::{Environment, OffloadExt};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -44,7 +44,7 @@ type Address = (String, u16);
 pub(crate) struct NewestMetadata {
     controller: ControllerHandle,
     /// What other controllers have sent, until this one has it, too. It is never empty.
-    fetched: Arc<ArcSwapOption<(Arc<Image>, Point)>>,
+    fetched: Arc<ArcSwapOption<(Arc<Image>, MetadataProvenance)>>,
     /// Whether a majority of the voters has been found without metadata.
     is_new_cluster: Arc<AtomicBool>,
 }
@@ -63,7 +63,7 @@ impl NewestMetadata {
     }
 
     /// The newest image, and the point by which another controller recognizes its history.
-    fn image_with_point(&self) -> (Arc<Image>, Point) {
+    fn image_with_point(&self) -> (Arc<Image>, MetadataProvenance) {
         let (fetched, own) = (self.fetched.load_full(), self.controller.image_with_point());
         fetched.filter(|it| it.1.offset > own.1.offset).map_or(own, Arc::unwrap_or_clone)
     }
@@ -74,7 +74,7 @@ impl NewestMetadata {
     }
 
     /// Takes an image of another controller, unless a newer one is known.
-    fn offer(&self, image: Arc<Image>, point: Point) {
+    fn offer(&self, image: Arc<Image>, point: MetadataProvenance) {
         let offered = Arc::new((image, point));
         self.fetched.rcu(|known| {
             let newer = known.as_ref().filter(|known| known.1.offset >= point.offset);
@@ -170,12 +170,12 @@ impl MetadataFetcher {
                         self.count_as_empty(&address, &empty);
                     }
                 }
-                Err(Failure::Refused(reason)) if last_refusal.as_ref() != Some(&reason) => {
+                Err(FetchError::Refused(reason)) if last_refusal.as_ref() != Some(&reason) => {
                     let (host, port) = &address;
                     tracing::warn!(host, port, reason, "cannot get the users and ACLs from another controller");
                     last_refusal = Some(reason);
                 }
-                Err(Failure::Refused(reason) | Failure::Unavailable(reason)) => {
+                Err(FetchError::Refused(reason) | FetchError::Unavailable(reason)) => {
                     tracing::debug!(reason, "another controller sends no metadata");
                 }
             }
@@ -197,7 +197,7 @@ impl MetadataFetcher {
     }
 
     /// Asks one controller for what follows the newest image. `connection` is kept as long as it answers.
-    async fn fetch(&self, (host, port): &Address, connection: &mut Option<Client>) -> Result<(), Failure> {
+    async fn fetch(&self, (host, port): &Address, connection: &mut Option<Client>) -> Result<(), FetchError> {
         let client = match connection.take().filter(|client| !client.has_ended()) {
             Some(client) => client,
             None => {
@@ -221,27 +221,27 @@ impl MetadataFetcher {
         if matches!(answer, Ok(_) | Err(CallError::Redirected(_))) {
             *connection = Some(client);
         }
-        self.take(known, answer.map_err(|error| Failure::Unavailable(error.to_string()))?).await
+        self.take(known, answer.map_err(|error| FetchError::Unavailable(error.to_string()))?).await
     }
 
     /// Takes the response to a request for what follows `known`.
-    async fn take(&self, known: Arc<Image>, answer: FollowMetadataResponse) -> Result<(), Failure> {
+    async fn take(&self, known: Arc<Image>, answer: FollowMetadataResponse) -> Result<(), FetchError> {
         match ErrorCode::from_code(answer.error_code) {
             Some(ErrorCode::None) => {}
-            Some(ErrorCode::InvalidRequest) => return Err(Failure::Unavailable("it is this controller".to_owned())),
+            Some(ErrorCode::InvalidRequest) => return Err(FetchError::Unavailable("it is this controller".to_owned())),
             error => {
                 let name = || error.map_or("an unknown error", ErrorCode::name).to_owned();
-                return Err(Failure::Refused(answer.error_message.unwrap_or_else(name)));
+                return Err(FetchError::Refused(answer.error_message.unwrap_or_else(name)));
             }
         }
         if answer.snapshot.is_none() && answer.entries.is_empty() {
             return Ok(());
         }
         let (epoch, decided_at_ms) = (answer.entry_epoch, answer.decided_at_ms);
-        let replayed = self.environment.offload.run(move || replay_answer(known, &answer, drop)).await;
-        let image = replayed.map_err(Failure::Refused)?;
+        let replayed = self.environment.offload.run(move || replay_response(known, &answer, drop)).await;
+        let image = replayed.map_err(FetchError::Refused)?;
         if !image.is_empty() {
-            let point = Point { offset: image.metadata_offset(), epoch, decided_at_ms };
+            let point = MetadataProvenance { offset: image.metadata_offset(), epoch, decided_at_ms };
             self.newest.offer(image, point);
         }
         Ok(())
@@ -249,14 +249,14 @@ impl MetadataFetcher {
 }
 
 /// Why a controller has sent no metadata.
-enum Failure {
+enum FetchError {
     /// It is down or cut off, which the quorum reports.
     Unavailable(String),
     /// An operator has to act.
     Refused(String),
 }
 
-impl From<std::io::Error> for Failure {
+impl From<std::io::Error> for FetchError {
     fn from(error: std::io::Error) -> Self {
         match error.kind() {
             std::io::ErrorKind::PermissionDenied => Self::Refused(error.to_string()),

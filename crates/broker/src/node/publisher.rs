@@ -20,7 +20,7 @@ use crate::node::lifecycle::Lifecycle;
 use crate::node::replica_directories::ReplicaDirectories;
 
 /// The only task that updates the broker's view of its cluster.
-pub(crate) struct Publisher {
+pub(crate) struct MetadataPublisher {
     pub(crate) node_id: BrokerId,
     pub(crate) subscription: DeltaSubscription,
     pub(crate) settings: DynamicSettings,
@@ -38,7 +38,7 @@ pub(crate) struct Publisher {
     pub(crate) runtime: Handle,
 }
 
-impl Publisher {
+impl MetadataPublisher {
     /// Publishes changes until the subscription ends.
     pub(crate) async fn run(mut self) {
         loop {

@@ -30,7 +30,7 @@ pub(crate) struct ReplicaDirectories {
 }
 
 /// A replica, and the directory to report for it.
-type Misplaced = (DirectoryId, TopicId, PartitionIndex);
+type DirectoryAssignment = (DirectoryId, TopicId, PartitionIndex);
 
 impl ReplicaDirectories {
     /// Checks topics after a change of the metadata. The published image must contain the change.
@@ -76,7 +76,7 @@ impl ReplicaDirectories {
     }
 }
 
-fn request(broker: BrokerId, epoch: BrokerEpoch, replicas: &[Misplaced]) -> AssignReplicasToDirsRequest {
+fn request(broker: BrokerId, epoch: BrokerEpoch, replicas: &[DirectoryAssignment]) -> AssignReplicasToDirsRequest {
     let mut directories: BTreeMap<DirectoryId, BTreeMap<TopicId, Vec<PartitionData>>> = BTreeMap::new();
     for (directory, topic, index) in replicas {
         let partitions = directories.entry(*directory).or_default().entry(*topic).or_default();

@@ -21,11 +21,11 @@ use crate::outbound::dialer::{Destination, Dialer};
 pub(crate) type Address = (String, u16);
 
 /// `None` until connecting has ended.
-type Outcome = Option<Result<Client, Arc<io::Error>>>;
+type ConnectResult = Option<Result<Client, Arc<io::Error>>>;
 
 #[derive(Debug)]
 struct Entry {
-    outcome: watch::Receiver<Outcome>,
+    outcome: watch::Receiver<ConnectResult>,
     connecting: AbortHandle,
     /// When a request first timed out since the last response.
     first_timeout: Option<Instant>,
@@ -69,7 +69,7 @@ impl<P: Copy + Ord> ConnectionPool<P> {
         self.outcome(address, purpose);
     }
 
-    fn outcome(&self, address: &Address, purpose: P) -> watch::Receiver<Outcome> {
+    fn outcome(&self, address: &Address, purpose: P) -> watch::Receiver<ConnectResult> {
         let key = (address.clone(), purpose);
         let mut entries = self.entries.lock();
         if let Some(entry) = entries.get(&key).filter(|entry| !entry.has_failed()) {

@@ -10,10 +10,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use dohle_network::{Answer, Call, CallError, Client};
+use dohle_network::{Call, CallError, Client, ClientResponse};
 use dohle_protocol::messages::DescribeQuorumResponse;
 use dohle_protocol::{ApiKey, ErrorCode};
-use dohle_quorum::{ControllerAnswer, ControllerCall, ControllerLink, QuorumError, describe_quorum_request};
+use dohle_quorum::{ControllerCall, ControllerLink, ControllerResponse, QuorumError, describe_quorum_request};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -40,7 +40,7 @@ const QUESTION_MAX: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Purpose {
     /// Registration and heartbeats. When this connection ends, the controller checks whether the broker has died.
-    Life,
+    Lifecycle,
     /// Following the metadata.
     Metadata,
     /// Everything else.
@@ -50,7 +50,7 @@ enum Purpose {
 impl Purpose {
     fn of(api_key: ApiKey) -> Self {
         match api_key {
-            ApiKey::BrokerRegistration | ApiKey::BrokerHeartbeat => Self::Life,
+            ApiKey::BrokerRegistration | ApiKey::BrokerHeartbeat => Self::Lifecycle,
             ApiKey::FollowMetadata => Self::Metadata,
             _ => Self::Requests,
         }
@@ -70,7 +70,7 @@ fn is_safe_to_repeat(api_key: ApiKey) -> bool {
 }
 
 /// The `node.id` in the active controller's response to DescribeQuorum, or -1 if the response is an error.
-fn leader_id(answer: &Answer) -> i32 {
+fn leader_id(answer: &ClientResponse) -> i32 {
     let response: DescribeQuorumResponse = answer.decode().unwrap_or_default();
     let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     partitions.find(|it| it.error_code == ErrorCode::None.code()).map_or(-1, |it| it.leader_id)
@@ -222,7 +222,12 @@ impl ControllerConnections {
     ///
     /// A controller that seems replaced or lost may only have paused. So a request that must not be carried out twice goes on waiting
     /// until another controller has answered as the active one.
-    async fn call(&self, route: &Route, call: &ControllerCall, deadline: Instant) -> Option<Result<Answer, CallError>> {
+    async fn call(
+        &self,
+        route: &Route,
+        call: &ControllerCall,
+        deadline: Instant,
+    ) -> Option<Result<ClientResponse, CallError>> {
         let Route { address, client, known, .. } = route;
         let answer = async {
             let (api_key, version) = (call.api_key, client.common_version(call.api_key, call.versions)?);
@@ -261,7 +266,7 @@ impl ControllerConnections {
     fn replaced<'a>(&'a self, former: &'a Route) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let question = ControllerCall::new(describe_quorum_request(), None);
-            let is_another = |(answer, address): (Answer, SocketAddr)| {
+            let is_another = |(answer, address): (ClientResponse, SocketAddr)| {
                 address != former.client.peer_address() && Some(leader_id(&answer)) != former.controller_id
             };
             loop {
@@ -279,7 +284,7 @@ impl ControllerConnections {
         &self,
         call: &ControllerCall,
         deadline: Instant,
-    ) -> Result<(Answer, SocketAddr), QuorumError> {
+    ) -> Result<(ClientResponse, SocketAddr), QuorumError> {
         let purpose = Purpose::of(call.api_key);
         let mut redirections = 0;
         let mut pause = UNTIL_ELECTED;
@@ -328,7 +333,7 @@ impl ControllerConnections {
                     let is_closed = self.pool.on_timeout(&route.client, sent);
                     // Other requests may time out merely because of short deadlines.
                     if purpose != Purpose::Requests {
-                        self.on_silence(&route, is_closed && purpose == Purpose::Life);
+                        self.on_silence(&route, is_closed && purpose == Purpose::Lifecycle);
                     }
                     return Err(QuorumError::TimedOut);
                 }
@@ -342,7 +347,7 @@ impl ControllerConnections {
                     match purpose {
                         Purpose::Requests => wait_or(error).await?,
                         Purpose::Metadata => return Err(error),
-                        Purpose::Life => {
+                        Purpose::Lifecycle => {
                             self.on_silence(&route, true);
                             return Err(error);
                         }
@@ -354,10 +359,10 @@ impl ControllerConnections {
 }
 
 impl ControllerLink for ControllerConnections {
-    fn send(&self, call: ControllerCall, deadline: Instant) -> BoxFuture<'_, Result<ControllerAnswer, QuorumError>> {
+    fn send(&self, call: ControllerCall, deadline: Instant) -> BoxFuture<'_, Result<ControllerResponse, QuorumError>> {
         Box::pin(async move {
-            let (Answer { body, version, metadata_offset }, _) = self.send_to_active(&call, deadline).await?;
-            Ok(ControllerAnswer { body, version, metadata_offset })
+            let (ClientResponse { body, version, metadata_offset }, _) = self.send_to_active(&call, deadline).await?;
+            Ok(ControllerResponse { body, version, metadata_offset })
         })
     }
 

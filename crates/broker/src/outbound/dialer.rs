@@ -44,20 +44,20 @@ pub(crate) struct Dialer {
     network: Arc<dyn Connect>,
     oauth: OAuthContext,
     /// `None` without the broker role: a controller only probes brokers, and so needs no account for them.
-    to_brokers: Option<Arc<Way>>,
-    to_controllers: Arc<Way>,
+    to_brokers: Option<Arc<ListenerSecurity>>,
+    to_controllers: Arc<ListenerSecurity>,
     setup_timeouts: Arc<SetupTimeouts>,
 }
 
 /// How connections to one kind of listener are secured.
 #[derive(Debug)]
-struct Way {
+struct ListenerSecurity {
     listener: String,
     protocol: SecurityProtocol,
     login: Option<Login>,
 }
 
-impl Way {
+impl ListenerSecurity {
     /// `mechanism` is the property with the SASL mechanism.
     fn new(
         config: &ServerConfig,
@@ -79,9 +79,9 @@ impl Dialer {
     pub(crate) fn new(oauth: OAuthContext, config: &ServerConfig) -> Result<Self, SaslConfigError> {
         let controllers = config.controller_listener_names.first().map_or("", String::as_str);
         let brokers = &config.inter_broker_listener_name;
-        let to_brokers = || Way::new(config, brokers, "sasl.mechanism.inter.broker.protocol", &oauth);
+        let to_brokers = || ListenerSecurity::new(config, brokers, "sasl.mechanism.inter.broker.protocol", &oauth);
         let to_brokers = config.roles.broker.then(to_brokers).transpose()?;
-        let to_controllers = Way::new(config, controllers, "sasl.mechanism.controller.protocol", &oauth)?;
+        let to_controllers = ListenerSecurity::new(config, controllers, "sasl.mechanism.controller.protocol", &oauth)?;
         Ok(Self {
             network: Arc::clone(&oauth.network),
             oauth,
@@ -110,7 +110,7 @@ impl Dialer {
         let address = (host.to_owned(), port);
         let limit = self.setup_timeouts.of(&address);
         let deadline = Instant::now() + limit;
-        let way = match destination {
+        let security = match destination {
             Destination::Broker => {
                 self.to_brokers.as_ref().ok_or_else(|| io::Error::other("this node is no broker"))?
             }
@@ -118,10 +118,10 @@ impl Dialer {
         };
         let connecting = async {
             let mut stream = self.connect(host, port).await?;
-            if way.protocol.has_tls() {
-                stream = self.network.encrypt(&way.listener, host, stream).await?;
+            if security.protocol.has_tls() {
+                stream = self.network.encrypt(&security.listener, host, stream).await?;
             }
-            let credentials = way.login.clone().map(|login| Arc::new(login) as _);
+            let credentials = security.login.clone().map(|login| Arc::new(login) as _);
             let options = ClientOptions { client_id: client_id.to_owned(), is_node: true, credentials };
             Client::open(stream, options, runtime, deadline).await.map_err(|error| match error {
                 CallError::TimedOut => io::ErrorKind::TimedOut.into(),

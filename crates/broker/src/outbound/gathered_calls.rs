@@ -17,13 +17,13 @@ const UNDER_WAY_MAX: usize = 8;
 const CALLS_MAX: usize = 1000;
 
 /// Sends calls to a broker, and returns their results in order. Calls without a result have failed.
-type Send<T, R> = dyn Fn(BrokerId, Vec<T>) -> BoxFuture<'static, Vec<R>> + std::marker::Send + Sync;
+type SendCalls<T, R> = dyn Fn(BrokerId, Vec<T>) -> BoxFuture<'static, Vec<R>> + Send + Sync;
 type Call<T, R> = (T, oneshot::Sender<R>);
 
 /// Queues of calls of one kind, one for each broker.
 pub(crate) struct GatheredCalls<T, R> {
     queues: Mutex<BTreeMap<BrokerId, mpsc::UnboundedSender<Call<T, R>>>>,
-    send: Arc<Send<T, R>>,
+    send: Arc<SendCalls<T, R>>,
     runtime: Handle,
 }
 
@@ -33,11 +33,11 @@ impl<T, R> fmt::Debug for GatheredCalls<T, R> {
     }
 }
 
-impl<T: std::marker::Send + 'static, R: std::marker::Send + 'static> GatheredCalls<T, R> {
+impl<T: Send + 'static, R: Send + 'static> GatheredCalls<T, R> {
     /// `send` sends calls, and runs on `runtime`.
     pub(crate) fn new(
         runtime: Handle,
-        send: impl Fn(BrokerId, Vec<T>) -> BoxFuture<'static, Vec<R>> + std::marker::Send + Sync + 'static,
+        send: impl Fn(BrokerId, Vec<T>) -> BoxFuture<'static, Vec<R>> + Send + Sync + 'static,
     ) -> Self {
         Self { queues: Mutex::default(), send: Arc::new(send), runtime }
     }
@@ -57,10 +57,10 @@ impl<T: std::marker::Send + 'static, R: std::marker::Send + 'static> GatheredCal
     }
 }
 
-async fn deliver<T: std::marker::Send + 'static, R: std::marker::Send + 'static>(
+async fn deliver<T: Send + 'static, R: Send + 'static>(
     broker: BrokerId,
     mut queue: mpsc::UnboundedReceiver<Call<T, R>>,
-    send: Arc<Send<T, R>>,
+    send: Arc<SendCalls<T, R>>,
     runtime: Handle,
 ) {
     let connections = Arc::new(Semaphore::new(UNDER_WAY_MAX));

@@ -14,12 +14,12 @@ use crate::authentication::{SaslConfigError, login_module, nonce, with_oauth_set
 /// The account of this node.
 #[derive(Clone, Debug)]
 pub(crate) struct Login {
-    proof: Proof,
+    credential: Credential,
     oauth: OAuthContext,
 }
 
 #[derive(Clone, Debug)]
-enum Proof {
+enum Credential {
     Password(Account),
     Token(Arc<TokenSource>),
 }
@@ -42,7 +42,7 @@ impl Login {
         };
         if supported == SaslMechanism::OAuthBearer {
             let source = with_oauth_settings(config, listener, TokenSource::new)?;
-            return Ok(Self { proof: Proof::Token(Arc::new(source)), oauth: oauth.clone() });
+            return Ok(Self { credential: Credential::Token(Arc::new(source)), oauth: oauth.clone() });
         }
         let module = login_module(config, listener, &mechanism)?;
         let (user, password) = module.login().ok_or_else(|| {
@@ -52,23 +52,23 @@ impl Login {
             ))
         })?;
         let account = Account { hash: supported.scram_hash(), user: user.to_owned(), password: password.to_owned() };
-        Ok(Self { proof: Proof::Password(account), oauth: oauth.clone() })
+        Ok(Self { credential: Credential::Password(account), oauth: oauth.clone() })
     }
 }
 
 impl Credentials for Login {
     fn mechanism(&self) -> &'static str {
-        match &self.proof {
-            Proof::Password(account) => account.mechanism(),
-            Proof::Token(_) => dohle_oauth::MECHANISM,
+        match &self.credential {
+            Credential::Password(account) => account.mechanism(),
+            Credential::Token(_) => dohle_oauth::MECHANISM,
         }
     }
 
     fn begin(&self) -> BoxFuture<'_, Result<Exchange, String>> {
         Box::pin(async move {
-            match &self.proof {
-                Proof::Password(account) => Ok(account.begin(&nonce(&*self.oauth.environment.randomness))),
-                Proof::Token(source) => {
+            match &self.credential {
+                Credential::Password(account) => Ok(account.begin(&nonce(&*self.oauth.environment.randomness))),
+                Credential::Token(source) => {
                     source.message(&self.oauth).await.map(Exchange::of_bearer).map_err(|error| error.to_string())
                 }
             }
@@ -76,7 +76,7 @@ impl Credentials for Login {
     }
 
     fn on_refusal(&self) {
-        if let Proof::Token(source) = &self.proof {
+        if let Credential::Token(source) = &self.credential {
             source.refused();
         }
     }

@@ -36,7 +36,7 @@ const UNTIL_CONNECTED: Duration = Duration::from_millis(100);
 
 /// The state of a broker that sends heartbeats.
 #[derive(Clone, Copy, Debug)]
-struct Known {
+struct BrokerSession {
     epoch: BrokerEpoch,
     /// The connection of the last heartbeat.
     connection: u64,
@@ -51,17 +51,17 @@ pub(crate) struct LostBrokers {
     reachable: Arc<ReachableBrokers>,
     controller: ControllerHandle,
     runtime: Handle,
-    known: Mutex<BTreeMap<BrokerId, Known>>,
+    known: Mutex<BTreeMap<BrokerId, BrokerSession>>,
 }
 
 /// Dropped when a connection that carries heartbeats ends.
-struct Watch {
+struct ConnectionGuard {
     brokers: Weak<LostBrokers>,
     broker: BrokerId,
     connection: u64,
 }
 
-impl Drop for Watch {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         if let Some(brokers) = self.brokers.upgrade() {
             let (broker, connection) = (self.broker, self.connection);
@@ -79,9 +79,9 @@ impl LostBrokers {
     /// Records a heartbeat from an unfenced broker.
     pub(crate) fn on_heartbeat(&self, connection: &Connection, broker: BrokerId, epoch: BrokerEpoch) {
         let id = connection.id();
-        let before = self.known.lock().insert(broker, Known { epoch, connection: id, has_ended: false });
+        let before = self.known.lock().insert(broker, BrokerSession { epoch, connection: id, has_ended: false });
         if before.is_none_or(|before| before.connection != id) {
-            connection.keep(Watch { brokers: self.this.clone(), broker, connection: id });
+            connection.keep(ConnectionGuard { brokers: self.this.clone(), broker, connection: id });
         }
     }
 
@@ -90,7 +90,7 @@ impl LostBrokers {
     pub(crate) async fn on_registration(&self, request: &BrokerRegistrationRequest) {
         let broker = BrokerId(request.broker_id);
         let known = self.known.lock().get(&broker).copied();
-        let Some(Known { epoch, has_ended: true, .. }) = known else { return };
+        let Some(BrokerSession { epoch, has_ended: true, .. }) = known else { return };
         let is_successor = self.controller.image().broker(broker).is_some_and(|registered| {
             registered.epoch == epoch
                 && registered.incarnation_id != request.incarnation_id
@@ -137,7 +137,7 @@ impl LostBrokers {
             known.has_ended = true;
         }
         let still_lost = || self.known.lock().get(&broker).copied().filter(|known| known.connection == connection);
-        let Some(Known { epoch, .. }) = still_lost() else { return };
+        let Some(BrokerSession { epoch, .. }) = still_lost() else { return };
         if self.proves_dead(broker, epoch, || still_lost().is_none()).await {
             self.known.lock().remove(&broker);
             if !self.controller.image().broker(broker).is_some_and(|broker| broker.in_controlled_shutdown) {

@@ -10,7 +10,7 @@ use dohle_network::{Acceptor, Connection, ConnectionLimits, ListenerOptions, Out
 use dohle_protocol::header::{RequestHeader, Responder, encode_response_header_of};
 use dohle_protocol::messages::{ApiVersionsResponse, FollowMetadataRequest, FollowMetadataResponse};
 use dohle_protocol::{ApiKey, Message, Reader};
-use dohle_quorum::replay_answer;
+use dohle_quorum::replay_response;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
@@ -169,7 +169,7 @@ fn request_that_was_authorized_without_metadata_does_not_wait_for_some() {
             };
             let response = client.call(ApiKey::FollowMetadata, 0, &request).await.unwrap();
             assert!(sent.elapsed() < round_trip / 3, "the request was held for {:?}", sent.elapsed());
-            image = replay_answer(image, &response, drop).unwrap();
+            image = replay_response(image, &response, drop).unwrap();
             if !image.is_empty() {
                 return;
             }

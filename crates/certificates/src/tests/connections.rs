@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use bytes::BytesMut;
 use dohle_network::simulated::SimulatedNetwork;
-use dohle_network::{Acceptor, ByteStream, Following};
+use dohle_network::{Acceptor, ByteStream, WriteHint};
 use dohle_tls::{ClientAuth, ClientTls, PrincipalRules, ServerTls, Store, TlsOptions};
 
 use super::Folder;
@@ -44,7 +44,7 @@ fn pem_options(folder: &Folder, name: &str) -> TlsOptions {
 /// Sends a byte in each direction. Returns the name in the peer's certificate.
 async fn exchange(mut stream: Box<dyn ByteStream>) -> io::Result<Option<String>> {
     poll_fn(|context| stream.poll_established(context)).await?;
-    poll_fn(|context| stream.poll_write(context, &[IoSlice::new(b"x")], Following::Nothing)).await?;
+    poll_fn(|context| stream.poll_write(context, &[IoSlice::new(b"x")], WriteHint::Flush)).await?;
     let mut buffer = BytesMut::with_capacity(1);
     poll_fn(|context| stream.poll_read(context, &mut buffer, 1)).await?;
     if buffer.is_empty() {

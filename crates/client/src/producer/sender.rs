@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use dohle_model::{BrokerId, PartitionIndex, ProducerEpoch};
-use dohle_network::PendingAnswer;
+use dohle_network::PendingClientResponse;
 use dohle_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use dohle_protocol::messages::{MetadataResponse, ProduceRequest, ProduceResponse};
 use dohle_protocol::record_batch::BatchBuilder;
@@ -25,7 +25,7 @@ pub(super) enum Channel {
     Open {
         connection: Box<Connection>,
         /// The requests that the leader has not answered yet.
-        in_flight: VecDeque<(PendingAnswer, Vec<Batch>)>,
+        in_flight: VecDeque<(PendingClientResponse, Vec<Batch>)>,
         last_used: Instant,
     },
 }

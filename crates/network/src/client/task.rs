@@ -13,8 +13,8 @@ use dohle_seams::workers::rescuable;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::{Answer, Call, CallError};
-use crate::byte_stream::{ByteStream, Following};
+use super::{Call, CallError, ClientResponse};
+use crate::byte_stream::{ByteStream, WriteHint};
 
 /// The capacity of the queue to the connection's task. Callers wait while it is full.
 const QUEUED_REQUESTS_MAX: usize = 64;
@@ -29,7 +29,7 @@ const FIRST_RESPONSE_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// The first bytes of an alert in TLS, with which some servers answer a request without encryption.
 const TLS_ALERT: [u8; 2] = [21, 3];
 
-type Reply = oneshot::Sender<Result<Answer, CallError>>;
+type Reply = oneshot::Sender<Result<ClientResponse, CallError>>;
 
 /// A request in the queue to the task.
 pub(super) struct QueuedRequest {
@@ -204,7 +204,7 @@ impl ClientTask {
     fn send(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
         let mut sent = false;
         while !self.unsent.is_empty() {
-            let count = match self.stream.poll_write(context, &[IoSlice::new(&self.unsent)], Following::Nothing) {
+            let count = match self.stream.poll_write(context, &[IoSlice::new(&self.unsent)], WriteHint::Flush) {
                 Poll::Ready(count) => count?,
                 Poll::Pending => break,
             };
@@ -213,7 +213,7 @@ impl ClientTask {
             while let Some(UnsentRequest { version, reply, .. }) =
                 self.unwritten.pop_front_if(|it| it.end <= self.sent_bytes)
             {
-                drop(reply.send(Ok(Answer { body: Bytes::new(), version, metadata_offset: None })));
+                drop(reply.send(Ok(ClientResponse { body: Bytes::new(), version, metadata_offset: None })));
             }
             sent = true;
         }
@@ -281,7 +281,7 @@ impl ClientTask {
         let mut read = || match decode_responder(&mut reader, api_key, version)? {
             Responder::Inactive(active) => Err(CallError::Redirected(active)),
             Responder::Competent { metadata_offset } => {
-                Ok(Answer { body: frame.slice(reader.position()..), version, metadata_offset })
+                Ok(ClientResponse { body: frame.slice(reader.position()..), version, metadata_offset })
             }
         };
         drop(reply.send(read()));

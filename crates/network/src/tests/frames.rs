@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::BytesMut;
 use proptest::prelude::*;
 
-use crate::byte_stream::{ByteStream, Following};
+use crate::byte_stream::{ByteStream, WriteHint};
 use crate::frame_buffer::FrameBuffer;
 
 /// Returns bytes in pieces of the given sizes. A size of 0 means that nothing is available for one call.
@@ -53,7 +53,7 @@ impl ByteStream for ScriptedStream {
         Poll::Pending
     }
 
-    fn poll_write(&mut self, _: &mut Context<'_>, _: &[IoSlice<'_>], _: Following) -> Poll<io::Result<usize>> {
+    fn poll_write(&mut self, _: &mut Context<'_>, _: &[IoSlice<'_>], _: WriteHint) -> Poll<io::Result<usize>> {
         unreachable!("nothing is sent in these tests")
     }
 }

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::wire::encode;
 use super::{CLUSTER_ID, Machine, copy_of, create_topic, join, simulate};
 use crate::{
-    ControllerAnswer, ControllerCall, ControllerHandle, ControllerLink, MetadataFeed, MetadataFollower, QuorumError,
+    ControllerCall, ControllerHandle, ControllerLink, ControllerResponse, MetadataFeed, MetadataFollower, QuorumError,
 };
 
 /// A link without a network. It can be cut.
@@ -31,7 +31,7 @@ struct Link {
 }
 
 impl ControllerLink for Link {
-    fn send(&self, call: ControllerCall, deadline: Instant) -> BoxFuture<'_, Result<ControllerAnswer, QuorumError>> {
+    fn send(&self, call: ControllerCall, deadline: Instant) -> BoxFuture<'_, Result<ControllerResponse, QuorumError>> {
         let (version, body) = (call.versions.max, call.body(call.versions.max));
         let ControllerCall { api_key, client, .. } = call;
         Box::pin(async move {
@@ -61,7 +61,7 @@ impl ControllerLink for Link {
                 }
             };
             let body = timeout_at(deadline, answer).await.map_err(|_| QuorumError::TimedOut)??;
-            Ok(ControllerAnswer { body, version, metadata_offset: None })
+            Ok(ControllerResponse { body, version, metadata_offset: None })
         })
     }
 }

@@ -36,8 +36,8 @@ use tokio::time::{Instant, sleep};
 
 use self::wire::{Line, Wire};
 use crate::{
-    Change, ControllerHandle, ControllerLink, Endpoint, Endpoints, FileStore, MetadataLogStore, NoOtherNodes, Quorum,
-    QuorumError, QuorumOptions, StoredValue, WhenDurable,
+    Change, ControllerHandle, ControllerLink, Endpoint, Endpoints, FileStore, MetadataLogStore, Quorum, QuorumError,
+    QuorumOptions, StandaloneLink, StoredValue, SyncCallback,
 };
 
 const CLUSTER_ID: &str = "simulated-cluster-0001";
@@ -142,7 +142,7 @@ impl MetadataLogStore for Hangable {
         self.0.write(change)
     }
 
-    fn sync(&self, when_durable: WhenDurable) {
+    fn sync(&self, when_durable: SyncCallback) {
         if self.1.load(Ordering::Relaxed) { std::mem::forget(when_durable) } else { self.0.sync(when_durable) }
     }
 
@@ -200,7 +200,7 @@ impl Machine {
             Ok(Arc::new(Hangable(store, disk_hangs)) as Arc<dyn MetadataLogStore>)
         };
         let line = || Line { from: u16::try_from(self.config.node_id.0).unwrap(), wire: Arc::clone(&self.wire) };
-        let controllers: Arc<dyn ControllerLink> = if self.joins { Arc::new(line()) } else { Arc::new(NoOtherNodes) };
+        let controllers: Arc<dyn ControllerLink> = if self.joins { Arc::new(line()) } else { Arc::new(StandaloneLink) };
         Quorum::start(QuorumOptions {
             environment,
             config: Arc::new(self.config.clone()),

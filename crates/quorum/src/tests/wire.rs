@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::voter_changes::VoterRequest;
 use crate::{
-    ControllerAnswer, ControllerCall, ControllerLink, Endpoint, Lane, MetadataFeed, QuorumError, ReplicaLink,
+    ControllerCall, ControllerLink, ControllerResponse, Endpoint, Lane, MetadataFeed, QuorumError, ReplicaLink,
     ReplicaService,
 };
 
@@ -125,7 +125,7 @@ impl ReplicaLink for Line {
 
 /// Finds the active controller, and answers requests while the members change or the metadata is followed.
 impl ControllerLink for Line {
-    fn send(&self, call: ControllerCall, deadline: Instant) -> BoxFuture<'_, Result<ControllerAnswer, QuorumError>> {
+    fn send(&self, call: ControllerCall, deadline: Instant) -> BoxFuture<'_, Result<ControllerResponse, QuorumError>> {
         let (api_key, version, body) = (call.api_key, call.versions.max, call.body(call.versions.max));
         let sent = async move {
             let nobody = || QuorumError::Unreachable("no controller is active".to_owned());
@@ -147,7 +147,7 @@ impl ControllerLink for Line {
                 other => panic!("{other:?}"),
             };
             self.wire.pass(port, self.from, deadline).await;
-            Ok(ControllerAnswer { body: answer, version, metadata_offset: None })
+            Ok(ControllerResponse { body: answer, version, metadata_offset: None })
         };
         Box::pin(async move { timeout_at(deadline, sent).await.map_err(|_| QuorumError::TimedOut)? })
     }

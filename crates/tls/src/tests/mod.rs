@@ -18,7 +18,7 @@ use std::task::Poll;
 
 use bytes::BytesMut;
 use dohle_network::simulated::SimulatedNetwork;
-use dohle_network::{Acceptor, ByteStream, Following};
+use dohle_network::{Acceptor, ByteStream, WriteHint};
 
 use crate::{ClientTls, ServerTls, TlsOptions};
 
@@ -39,7 +39,7 @@ async fn established(stream: &mut Stream) -> io::Result<()> {
 
 async fn write_all(stream: &mut Stream, mut bytes: &[u8]) -> io::Result<()> {
     while !bytes.is_empty() {
-        let count = poll_fn(|context| stream.poll_write(context, &[IoSlice::new(bytes)], Following::Nothing)).await?;
+        let count = poll_fn(|context| stream.poll_write(context, &[IoSlice::new(bytes)], WriteHint::Flush)).await?;
         bytes = &bytes[count..];
     }
     Ok(())

@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::io::{self, IoSlice};
 
 use bytes::BytesMut;
-use dohle_network::Following;
+use dohle_network::WriteHint;
 use dohle_network::tcp::TcpByteStream;
 use dohle_seams::simulated::SeededRandomness;
 use tokio::net::TcpSocket;
@@ -34,7 +34,7 @@ async fn exchange(stream: &mut Stream, sent: &[u8], expected: &[u8], seed: u64) 
         let limit = below(100_000).min((expected.len() - buffer.len()).max(1));
         let (wrote, received) = poll_fn(|context| {
             let wrote = if written < sent.len() {
-                stream.poll_write(context, &parts, Following::Nothing)
+                stream.poll_write(context, &parts, WriteHint::Flush)
             } else {
                 std::task::Poll::Pending
             };
@@ -199,7 +199,7 @@ impl dohle_network::ByteStream for Damaging {
         &mut self,
         context: &mut std::task::Context<'_>,
         parts: &[IoSlice<'_>],
-        following: Following,
+        following: WriteHint,
     ) -> std::task::Poll<io::Result<usize>> {
         let mut bytes: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
         if bytes.len() > 1000 {
