@@ -9,7 +9,7 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 use dohle_integration_tests::checkout::package_folder;
 
 /// The workspace crates that each crate may depend on. The list is kept minimal: adding an edge is a design decision.
-const ALLOWED: [(&str, &[&str]); 29] = [
+const ALLOWED: [(&str, &[&str]); 30] = [
     ("model", &[]),
     ("seams", &["model"]),
     ("config", &["model"]),
@@ -37,6 +37,11 @@ const ALLOWED: [(&str, &[&str]); 29] = [
     ("client", &["oauth", "config", "model", "protocol", "network", "security", "seams", "tls"]),
     // They also replay snapshots of the metadata, and propose replicas as the controller places them.
     ("tools", &["client", "config", "model", "protocol", "security", "seams", "metadata", "controller"]),
+    // Reads and writes the files of a node. The binary passes in the quorum's store.
+    (
+        "storage",
+        &["model", "seams", "config", "group-coordinator", "log", "metadata", "protocol", "quorum", "security"],
+    ),
     ("dohle", &BELOW_DOHLE),
     // Feeds hostile bytes to everything that parses bytes.
     (
@@ -87,14 +92,10 @@ const BELOW_BROKER: [&str; 16] = [
 
 /// The binary starts the broker with the network and store that it links, formats folders with the storage tool, and asks
 /// clusters for their state.
-const BELOW_DOHLE: [&str; 16] = [
-    "group-coordinator",
-    "model",
+const BELOW_DOHLE: [&str; 13] = [
     "seams",
     "config",
     "protocol",
-    "metadata",
-    "log",
     "quorum",
     "quorum-rocksdb",
     "network",
@@ -104,6 +105,7 @@ const BELOW_DOHLE: [&str; 16] = [
     "certificates",
     "tls",
     "tools",
+    "storage",
 ];
 
 /// External crates that only certain crates may use.

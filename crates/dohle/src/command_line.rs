@@ -1,4 +1,4 @@
-//! The command-line options. Those of `dohle storage` are the same as for `kafka-storage.sh`.
+//! The command-line options.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -6,8 +6,7 @@ use std::path::PathBuf;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, Parser, Subcommand};
 use dohle_certificates::CertificatesOptions;
-
-use crate::storage_verify::VerifyOptions;
+use dohle_storage::StorageCommand;
 
 /// A broker for Kafka clients: one binary, no JVM.
 ///
@@ -138,96 +137,6 @@ pub(crate) struct StatusOptions {
     /// File with properties of a Java client, for clusters with TLS or SASL
     #[arg(long, short, value_name = "FILE")]
     pub(crate) command_config: Option<PathBuf>,
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum StorageCommand {
-    /// Format the log directories of a node
-    Format(FormatOptions),
-    /// Show the log directories of a node and their owner
-    Info(InfoOptions),
-    /// Print a new id for a cluster or directory
-    RandomUuid,
-    /// Show the feature levels of a new cluster of a release
-    VersionMapping(MappingOptions),
-    /// Show the levels of other features that a feature level requires
-    FeatureDependencies(DependencyOptions),
-    Verify(VerifyOptions),
-    /// Continue with the log directories of an Apache Kafka that consists of one node
-    Adopt(HandoverOptions),
-    /// Give adopted log directories back to Apache Kafka
-    Release(HandoverOptions),
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct HandoverOptions {
-    /// Configuration file of the node
-    #[arg(long, short, value_name = "FILE")]
-    pub(crate) config: PathBuf,
-
-    /// Print what would be done, without doing it
-    #[arg(long)]
-    pub(crate) dry_run: bool,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct FormatOptions {
-    /// Configuration file of the node
-    #[arg(long, short, value_name = "FILE")]
-    pub(crate) config: PathBuf,
-
-    /// Id of the node's cluster; `dohle storage random-uuid` generates one for a new cluster
-    #[arg(long, short = 't', value_name = "ID")]
-    pub(crate) cluster_id: String,
-
-    /// Skip directories that are already formatted, instead of failing
-    #[arg(long, short = 'g')]
-    pub(crate) ignore_formatted: bool,
-
-    /// Make the node the only voter of its metadata quorum
-    #[arg(long, short, conflicts_with_all = ["no_initial_controllers", "initial_controllers"])]
-    pub(crate) standalone: bool,
-
-    /// Let the node join a metadata quorum later, as an observer or with `kafka-metadata-quorum add-controller`
-    #[arg(long, short = 'N', conflicts_with = "initial_controllers")]
-    pub(crate) no_initial_controllers: bool,
-
-    /// Voters of a new metadata quorum, as id@host:port:directory-id, separated by commas; the same on each of them
-    #[arg(long, short = 'I', value_name = "VOTERS")]
-    pub(crate) initial_controllers: Option<String>,
-
-    /// Release that determines the initial feature levels of the cluster, from 3.3 to 4.3 [default: 4.3]
-    #[arg(long, short, value_name = "VERSION")]
-    pub(crate) release_version: Option<String>,
-
-    /// Initial level of a feature, as NAME=LEVEL; may be repeated
-    #[arg(long, short, value_name = "NAME=LEVEL")]
-    pub(crate) feature: Vec<String>,
-
-    /// Initial SCRAM credential of the cluster, as MECHANISM=[name=USER,password=PASSWORD]; may be repeated
-    #[arg(long, short = 'S', value_name = "CREDENTIAL")]
-    pub(crate) add_scram: Vec<String>,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct MappingOptions {
-    /// Release, from 3.3-IV3 to 4.3-IV0 [default: 4.3-IV0]
-    #[arg(long, short, value_name = "VERSION")]
-    pub(crate) release_version: Option<String>,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct DependencyOptions {
-    /// Feature and its level, as NAME=LEVEL; may be repeated
-    #[arg(long, short, value_name = "NAME=LEVEL", required = true)]
-    pub(crate) feature: Vec<String>,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct InfoOptions {
-    /// Configuration file of the node
-    #[arg(long, short, value_name = "FILE")]
-    pub(crate) config: PathBuf,
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 /// The former and the current names of modules. A module that was split has an entry for each of its parts.
 const MOVED: &[(&str, &str)] = &[
+    ("dohle::log_directories", "dohle_storage::log_directories"),
     ("dohle_broker::broker_role", "dohle_broker::node::broker_role"),
     ("dohle_broker::connection_settings", "dohle_broker::node::connection_settings"),
     ("dohle_broker::controller_role", "dohle_broker::node::controller_role"),

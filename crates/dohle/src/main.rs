@@ -1,6 +1,7 @@
-//! Dohle, a broker for Kafka clients. This binary contains the server, the storage tool, and Kafka's own tools (`dohle-tools`).
+//! Dohle, a broker for Kafka clients. This binary contains the server, the storage tool (`dohle-storage`), and Kafka's own tools
+//! (`dohle-tools`).
 //!
-//! This crate handles the command line, formatting at startup, TCP, runtimes and signals, none of which a simulation
+//! This crate handles the command line, TCP, runtimes and signals, none of which a simulation
 //! needs. `dohle_broker::Node` implements starting, serving and shutting down. This crate makes no decisions about the
 //! cluster.
 
@@ -8,35 +9,29 @@ mod command_line;
 mod configuration;
 mod former_loggers;
 mod jaas_file;
-mod log_directories;
 mod log_levels;
 mod log_queue;
 mod logging;
 mod monitoring;
 mod process_metrics;
-mod scram_option;
 mod server;
 mod signals;
 mod status;
-mod storage_adopt;
-mod storage_features;
-mod storage_leftovers;
-mod storage_release;
-mod storage_tool;
-mod storage_verify;
 mod tcp_network;
 mod tls_settings;
 mod tls_stores;
 
-use dohle_seams::WallClock;
-use dohle_seams::live::LiveClock;
 use std::ffi::OsString;
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use clap::CommandFactory;
 use clap::error::ErrorKind;
+use dohle_quorum_rocksdb::RocksDbStore;
+use dohle_seams::WallClock;
+use dohle_seams::live::{LiveClock, LiveDisk};
 
 use crate::command_line::{Command, CommandLine};
 
@@ -80,7 +75,12 @@ fn main() -> ExitCode {
             let script = dohle_tools::completion_script(*shell, CommandLine::command());
             std::io::stdout().write_all(&script).map(|()| ExitCode::SUCCESS).map_err(anyhow::Error::from)
         }
-        Command::Storage(command) => storage_tool::run(command, &mut std::io::stdout().lock()),
+        Command::Storage(command) => dohle_storage::run(
+            command,
+            &|path| configuration::load_for_storage(&LiveDisk, path),
+            &|folder| Ok(Arc::new(RocksDbStore::open(folder)?)),
+            &mut std::io::stdout().lock(),
+        ),
     };
     match result {
         Ok(code) => code,

@@ -16,6 +16,7 @@ use dohle_quorum_rocksdb::RocksDbStore;
 use dohle_seams::live::{LiveDisk, LiveRandomness};
 use dohle_seams::workers::DataRuntime;
 use dohle_seams::{Environment, Offload};
+use dohle_storage::log_directories;
 use sd_notify::NotifyState;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::{Instant, sleep, timeout};
@@ -24,7 +25,7 @@ use crate::command_line::ServerOptions;
 use crate::monitoring::Monitoring;
 use crate::signals::Signals;
 use crate::tcp_network::TcpNetwork;
-use crate::{configuration, log_directories, log_queue, logging, tcp_network};
+use crate::{configuration, log_queue, logging, tcp_network};
 
 /// How long the process waits for blocked threads after the node has shut down.
 const THREADS_END: Duration = Duration::from_secs(1);

@@ -11,7 +11,6 @@ use tokio::runtime::Builder;
 
 use crate::command_line::StatusOptions;
 use report::report;
-pub(crate) use report::size;
 
 /// How long a broker may take to connect, and to answer each request.
 const ANSWER_MAX_MS: &str = "5000";

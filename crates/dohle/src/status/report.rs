@@ -8,6 +8,7 @@ use dohle_broker::reserve_bytes;
 use dohle_client::admin::{
     BrokerRequirement, ClusterHealth, HiddenPart, LogDirDescription, PartitionHealth, QuorumInfo,
 };
+use dohle_storage::size;
 
 /// The number of partitions that a problem names.
 const NAMED_MAX: usize = 5;
@@ -213,17 +214,6 @@ fn problems(cluster: &ClusterHealth) -> Vec<String> {
 
 fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
-}
-
-pub(crate) fn size(bytes: i64) -> String {
-    const UNITS: [&str; 5] = ["B", "KB", "MB", "GB", "TB"];
-    #[expect(clippy::cast_precision_loss, reason = "shown with two digits")]
-    let (mut value, mut unit) = (bytes as f64, 0);
-    while value >= 1000.0 && unit < UNITS.len() - 1 {
-        value /= 1000.0;
-        unit += 1;
-    }
-    if unit > 0 && value < 10.0 { format!("{value:.1} {}", UNITS[unit]) } else { format!("{value:.0} {}", UNITS[unit]) }
 }
 
 /// Aligns the columns.

@@ -78,7 +78,7 @@ pub(crate) fn check_unowned(disk: &dyn Disk, path: &Path) -> anyhow::Result<()> 
 /// # Errors
 /// If a folder is not formatted and must not be formatted now, belongs to another node or cluster, or contains data
 /// without an owner or without metadata. Nothing has been changed in these cases.
-pub(crate) fn settle(
+pub fn settle(
     shared_disk: Arc<dyn Disk>,
     randomness: &dyn Randomness,
     config: &ServerConfig,
@@ -193,4 +193,159 @@ fn data_in(disk: &dyn Disk, path: &Path) -> anyhow::Result<Option<String>> {
         }
     }
     Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use dohle_model::Uuid;
+    use dohle_seams::simulated::{SeededRandomness, SimulatedDisk};
+
+    use super::*;
+    use crate::fixtures::{CLUSTER, config, run_format};
+
+    #[test]
+    fn node_starts_only_in_its_own_log_directories() {
+        let (disk, config) = (SimulatedDisk::new(1), config(""));
+        let settle = |may_format| {
+            settle(disk.clone(), &SeededRandomness::new(2), &config, may_format).map_err(|error| format!("{error:#}"))
+        };
+        assert_eq!(
+            settle(false).unwrap_err(),
+            "No `meta.properties` found in /d1 (have you run `dohle storage format` to format the directory?)"
+        );
+        let meta = |cluster_id: &str, node_id| MetaProperties {
+            cluster_id: cluster_id.to_owned(),
+            node_id,
+            directory_id: DirectoryId(Uuid::ONE),
+        };
+        LogDirectory::format(&*disk, Path::new("/d1"), &meta("a", 1)).unwrap();
+        let error = settle(false).unwrap_err();
+        assert!(error.starts_with("No `meta.properties` found in /d2 ") && error.contains("not mounted"), "{error}");
+        LogDirectory::format(&*disk, Path::new("/d2"), &meta("a", 1)).unwrap();
+        assert_eq!(settle(false), Ok("a".to_owned()));
+        for (other, words) in [(meta("b", 1), "belongs to cluster b"), (meta("a", 2), "belongs to node 2")] {
+            disk.remove_file(Path::new("/d2/meta.properties")).unwrap();
+            LogDirectory::format(&*disk, Path::new("/d2"), &other).unwrap();
+            let error = settle(true).unwrap_err();
+            assert!(error.contains(words), "{error}");
+        }
+    }
+
+    #[test]
+    fn node_does_not_start_with_missing_metadata_or_owner() {
+        let (disk, randomness) = (SimulatedDisk::new(7), SeededRandomness::new(7));
+        let config = config("");
+        run_format(&disk, &config, &format!("-t {CLUSTER} -s")).unwrap();
+        let settle = || settle(disk.clone(), &randomness, &config, false).map_err(|error| error.to_string());
+        let partition = Path::new("/d2/orders-0");
+        disk.create_directories(partition).unwrap();
+        settle().expect("an empty folder contains no data");
+        disk.replace_file(&partition.join("partition.metadata"), b"version: 0\n").unwrap();
+        let error = settle().unwrap_err();
+        assert!(
+            error.contains("/d2 holds partitions (orders-0), but the metadata that knows them is missing"),
+            "{error}"
+        );
+        disk.create_directories(Path::new("/d1/__cluster_metadata-0/quorum")).unwrap();
+        settle().expect_err("the store is empty");
+        disk.replace_file(Path::new("/d1/__cluster_metadata-0/quorum/CURRENT"), b"x").unwrap();
+        settle().unwrap();
+        disk.remove_file(Path::new("/d2/meta.properties")).unwrap();
+        let error = settle().unwrap_err();
+        assert!(error.contains("/d2 holds data (orders-0) but no meta.properties"), "{error}");
+        let error = run_format(&disk, &config, &format!("-t {CLUSTER} -s -g")).unwrap_err();
+        assert!(error.contains("/d2 holds data (orders-0) but no meta.properties"), "{error}");
+    }
+
+    /// Returns all files below a folder, with their content.
+    fn files(disk: &SimulatedDisk, folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+        let mut found = BTreeMap::new();
+        for entry in disk.list(folder).unwrap() {
+            let path = folder.join(&entry.name);
+            if entry.is_directory {
+                found.extend(files(disk, &path));
+            } else {
+                found.insert(path.clone(), disk.read_to_end(&path).unwrap());
+            }
+        }
+        found
+    }
+
+    #[test]
+    fn log_directories_of_apache_kafka_are_rejected_and_unchanged() {
+        let disk = SimulatedDisk::new(1);
+        // A node with everything in `log.dirs`, and one with a separate disk for the metadata.
+        let combined = config("");
+        let separate = config("controller.quorum.bootstrap.servers=localhost:9093\nmetadata.log.dir=/m\n");
+        let meta = format!(
+            "#\n#Fri Dec 18\nnode.id=1\ndirectory.id=Gw2_cqkdtVJ2RRyiRGsSag\nversion=1\ncluster.id={CLUSTER}\n"
+        );
+        for file in ["/d1/orders-0/00000000000000000000.log", "/d1/.kafka_cleanshutdown", "/d1/.lock"] {
+            disk.create_directories(Path::new(file).parent().unwrap()).unwrap();
+            disk.replace_file(Path::new(file), b"x").unwrap();
+        }
+        for (config, metadata) in [(&combined, "/d1"), (&separate, "/m")] {
+            let folder = Path::new(metadata).join("__cluster_metadata-0");
+            disk.create_directories(&folder).unwrap();
+            disk.replace_file(&folder.join("quorum-state"), b"{}").unwrap();
+            for path in paths(config) {
+                disk.create_directories(&path).unwrap();
+                disk.replace_file(&path.join("meta.properties"), meta.as_bytes()).unwrap();
+            }
+            let before = files(&disk, Path::new("/"));
+            let settled = settle(disk.clone(), &SeededRandomness::new(2), config, true);
+            let formatted = run_format(&disk, config, &format!("-t {CLUSTER} -s -g"));
+            for error in [settled.unwrap_err().to_string(), formatted.unwrap_err()] {
+                assert!(error.contains("holds the metadata of an Apache Kafka"), "{error}");
+            }
+            assert_eq!(files(&disk, Path::new("/")), before);
+            disk.remove_directory_all(&folder).unwrap();
+        }
+        // Kafka's partitions without its metadata.
+        let error = settle(disk.clone(), &SeededRandomness::new(2), &combined, true).unwrap_err();
+        assert!(error.to_string().contains("/d1 holds partitions (orders-0)"), "{error}");
+    }
+
+    #[test]
+    fn first_start_without_a_configuration_file_formats_the_folder() {
+        let disk = SimulatedDisk::new(1);
+        let config = ServerConfig::zero_config(None).unwrap();
+        let settle = || settle(disk.clone(), &SeededRandomness::new(3), &config, true).unwrap();
+        let cluster_id = settle();
+        assert_eq!(settle(), cluster_id);
+        assert!(cluster_id.parse::<Uuid>().is_ok());
+    }
+
+    #[test]
+    fn start_without_a_configuration_file_formats_only_new_folders() {
+        let settle = |disk: &Arc<SimulatedDisk>| {
+            settle(disk.clone(), &SeededRandomness::new(3), &config(""), true).map_err(|error| error.to_string())
+        };
+        let disk = SimulatedDisk::new(1);
+        disk.create_directories(Path::new("/d2")).unwrap();
+        let error = settle(&disk).unwrap_err();
+        assert!(error.starts_with("No `meta.properties` found in /d2 "), "it may be a mount point: {error}");
+        let disk = SimulatedDisk::new(1);
+        settle(&disk).unwrap();
+        disk.remove_directory_all(Path::new("/d2")).unwrap();
+        settle(&disk).expect("the node has not run yet");
+        disk.create_directories(Path::new("/d1/__cluster_metadata-0/quorum")).unwrap();
+        disk.replace_file(Path::new("/d1/__cluster_metadata-0/quorum/CURRENT"), b"x").unwrap();
+        disk.remove_directory_all(Path::new("/d2")).unwrap();
+        settle(&disk).unwrap_err();
+
+        let only = ServerConfig::zero_config(None).unwrap();
+        let settle =
+            |disk: &Arc<SimulatedDisk>| super::settle(disk.clone(), &SeededRandomness::new(3), &only, true).is_ok();
+        for (name, may_be_formatted) in
+            [(".lock", true), (".kafka_cleanshutdown", true), (".spare-space", true), ("notes.txt", false)]
+        {
+            let disk = SimulatedDisk::new(1);
+            disk.create_directories(&only.metadata_log_dir).unwrap();
+            disk.replace_file(&only.metadata_log_dir.join(name), b"").unwrap();
+            assert_eq!(settle(&disk), may_be_formatted, "{name}");
+        }
+    }
 }

@@ -13,7 +13,7 @@ use dohle_seams::Disk;
 use crate::log_directories;
 
 /// Creates the store of the metadata in a folder.
-pub(crate) type OpenStore<'a> = &'a dyn Fn(&Path) -> std::io::Result<Arc<dyn MetadataLogStore>>;
+pub type OpenStore<'a> = &'a dyn Fn(&Path) -> std::io::Result<Arc<dyn MetadataLogStore>>;
 
 /// Adopts the log directories of a node, or only prints what would happen.
 ///

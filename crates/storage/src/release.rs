@@ -7,8 +7,8 @@ use dohle_config::ServerConfig;
 use dohle_quorum::Release;
 use dohle_seams::Disk;
 
-use crate::storage_adopt::{LockedDirectories, OpenStore};
-use crate::storage_leftovers;
+use crate::adopt::{LockedDirectories, OpenStore};
+use crate::leftovers;
 
 /// Releases the log directories of a node, or only prints what would happen.
 ///
@@ -47,7 +47,7 @@ pub(crate) fn release(
     out.flush()?;
     if release.found().is_some() {
         for directory in &directories.locked {
-            storage_leftovers::remove(disk, config, directory, out)?;
+            leftovers::remove(disk, config, directory, out)?;
         }
     }
     release.carry_out()?;

@@ -17,7 +17,7 @@ use dohle_seams::live::ThreadPool;
 use dohle_seams::{Disk, Offload};
 use tokio::time::Instant;
 
-use crate::status::size;
+use crate::sizes::size;
 
 /// More partitions at a time would not make disks faster.
 const THREADS_MAX: usize = 8;
@@ -35,7 +35,7 @@ const QUEUED_MAX: usize = 1000;
 /// The node may be running. The records that it is writing are then not checked. The disk is read as fast as it permits, which may
 /// slow the node down: use `ionice -c 3` to avoid that.
 #[derive(Debug, Args)]
-pub(crate) struct VerifyOptions {
+pub struct VerifyOptions {
     /// Log directory, or folder of a partition; several are possible
     #[arg(required = true, value_name = "FOLDER")]
     folders: Vec<PathBuf>,

@@ -1,0 +1,28 @@
+//! What the tests of several commands begin with.
+
+use clap::{Args, Command, FromArgMatches};
+use dohle_config::{ServerConfig, Settings};
+use dohle_seams::simulated::{SeededRandomness, SimulatedDisk};
+
+use crate::format::format;
+use crate::options::FormatOptions;
+
+pub(crate) const CLUSTER: &str = "MkU3OEVBNTcwNTJENDM2Qg";
+
+pub(crate) fn config(extra: &str) -> ServerConfig {
+    let mut text = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://:9092,CONTROLLER://:9093\n\
+                    controller.listener.names=CONTROLLER\nlog.dirs=/d1,/d2\n"
+        .to_owned();
+    text.push_str(if extra.is_empty() { "controller.quorum.bootstrap.servers=localhost:9093\n" } else { extra });
+    ServerConfig::resolve(&Settings::from_properties("s", text.as_bytes()).unwrap()).unwrap().0
+}
+
+/// Returns the output of `format`, or its error.
+pub(crate) fn run_format(disk: &SimulatedDisk, config: &ServerConfig, options: &str) -> Result<String, String> {
+    let line = format!("format -c s {options}");
+    let matches = FormatOptions::augment_args(Command::new("format")).try_get_matches_from(line.split_whitespace());
+    let options = FormatOptions::from_arg_matches(&matches.unwrap()).unwrap();
+    let mut out = Vec::new();
+    format(disk, &SeededRandomness::new(1), config, &options, &mut out).map_err(|error| format!("{error:#}"))?;
+    Ok(String::from_utf8(out).unwrap())
+}

@@ -1,0 +1,85 @@
+//! `dohle storage`, the counterpart of `kafka-storage.sh`, and the check of the log directories before a node starts. Output that
+//! scripts may parse is the same as Kafka's.
+//!
+//! The commands work on the files of a node, not through its listeners. The binary passes in the configuration and the metadata store.
+
+mod adopt;
+mod features;
+#[cfg(test)]
+mod fixtures;
+mod format;
+mod info;
+mod leftovers;
+pub mod log_directories;
+mod options;
+mod release;
+mod scram_option;
+mod sizes;
+mod verify;
+
+use std::io::Write;
+use std::path::Path;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use dohle_config::ServerConfig;
+use dohle_seams::live::{LiveDisk, LiveRandomness};
+use dohle_seams::{Disk, RandomnessExt};
+
+pub use crate::adopt::OpenStore;
+pub use crate::options::{
+    DependencyOptions, FormatOptions, HandoverOptions, InfoOptions, MappingOptions, StorageCommand,
+};
+pub use crate::sizes::size;
+pub use crate::verify::VerifyOptions;
+
+/// Runs a command. `load` reads the configuration file of a node.
+///
+/// # Errors
+/// If the configuration is invalid, or the command is refused or fails. The message is for the user.
+pub fn run(
+    command: &StorageCommand,
+    load: &dyn Fn(&Path) -> anyhow::Result<ServerConfig>,
+    open_store: OpenStore<'_>,
+    out: &mut dyn Write,
+) -> anyhow::Result<ExitCode> {
+    match command {
+        StorageCommand::RandomUuid => {
+            writeln!(out, "{}", LiveRandomness.uuid())?;
+            Ok(ExitCode::SUCCESS)
+        }
+        StorageCommand::VersionMapping(options) => {
+            features::map(options.release_version.as_deref(), out)?;
+            Ok(ExitCode::SUCCESS)
+        }
+        StorageCommand::FeatureDependencies(options) => {
+            features::describe_dependencies(&options.feature, out)?;
+            Ok(ExitCode::SUCCESS)
+        }
+        StorageCommand::Info(options) => {
+            let config = load(&options.config)?;
+            let is_good = info::info(&LiveDisk, &config, out)?;
+            Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        }
+        StorageCommand::Format(options) => {
+            let config = load(&options.config)?;
+            format::format(&LiveDisk, &LiveRandomness, &config, options, out)?;
+            Ok(ExitCode::SUCCESS)
+        }
+        StorageCommand::Verify(options) => verify::run(&live_disk(), options, out),
+        StorageCommand::Adopt(options) => {
+            let config = load(&options.config)?;
+            adopt::adopt(&live_disk(), &config, options.dry_run, open_store, out)?;
+            Ok(ExitCode::SUCCESS)
+        }
+        StorageCommand::Release(options) => {
+            let config = load(&options.config)?;
+            release::release(&live_disk(), &config, options.dry_run, open_store, out)?;
+            Ok(ExitCode::SUCCESS)
+        }
+    }
+}
+
+fn live_disk() -> Arc<dyn Disk> {
+    Arc::new(LiveDisk)
+}

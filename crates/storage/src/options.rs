@@ -1,0 +1,104 @@
+//! The command-line options, which are those of `kafka-storage.sh`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use crate::verify::VerifyOptions;
+
+/// The commands of `dohle storage`.
+#[derive(Debug, Subcommand)]
+pub enum StorageCommand {
+    /// Format the log directories of a node
+    Format(FormatOptions),
+    /// Show the log directories of a node and their owner
+    Info(InfoOptions),
+    /// Print a new id for a cluster or directory
+    RandomUuid,
+    /// Show the feature levels of a new cluster of a release
+    VersionMapping(MappingOptions),
+    /// Show the levels of other features that a feature level requires
+    FeatureDependencies(DependencyOptions),
+    #[expect(missing_docs, reason = "a comment would replace the help text, which is that of the options")]
+    Verify(VerifyOptions),
+    /// Continue with the log directories of an Apache Kafka that consists of one node
+    Adopt(HandoverOptions),
+    /// Give adopted log directories back to Apache Kafka
+    Release(HandoverOptions),
+}
+
+/// The options of `adopt` and `release`.
+#[derive(Debug, Args)]
+pub struct HandoverOptions {
+    /// Configuration file of the node
+    #[arg(long, short, value_name = "FILE")]
+    pub config: PathBuf,
+
+    /// Print what would be done, without doing it
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+/// The options of `format`.
+#[derive(Debug, Args)]
+pub struct FormatOptions {
+    /// Configuration file of the node
+    #[arg(long, short, value_name = "FILE")]
+    pub config: PathBuf,
+
+    /// Id of the node's cluster; `dohle storage random-uuid` generates one for a new cluster
+    #[arg(long, short = 't', value_name = "ID")]
+    pub cluster_id: String,
+
+    /// Skip directories that are already formatted, instead of failing
+    #[arg(long, short = 'g')]
+    pub ignore_formatted: bool,
+
+    /// Make the node the only voter of its metadata quorum
+    #[arg(long, short, conflicts_with_all = ["no_initial_controllers", "initial_controllers"])]
+    pub standalone: bool,
+
+    /// Let the node join a metadata quorum later, as an observer or with `kafka-metadata-quorum add-controller`
+    #[arg(long, short = 'N', conflicts_with = "initial_controllers")]
+    pub no_initial_controllers: bool,
+
+    /// Voters of a new metadata quorum, as id@host:port:directory-id, separated by commas; the same on each of them
+    #[arg(long, short = 'I', value_name = "VOTERS")]
+    pub initial_controllers: Option<String>,
+
+    /// Release that determines the initial feature levels of the cluster, from 3.3 to 4.3 [default: 4.3]
+    #[arg(long, short, value_name = "VERSION")]
+    pub release_version: Option<String>,
+
+    /// Initial level of a feature, as NAME=LEVEL; may be repeated
+    #[arg(long, short, value_name = "NAME=LEVEL")]
+    pub feature: Vec<String>,
+
+    /// Initial SCRAM credential of the cluster, as MECHANISM=[name=USER,password=PASSWORD]; may be repeated
+    #[arg(long, short = 'S', value_name = "CREDENTIAL")]
+    pub add_scram: Vec<String>,
+}
+
+/// The options of `version-mapping`.
+#[derive(Debug, Args)]
+pub struct MappingOptions {
+    /// Release, from 3.3-IV3 to 4.3-IV0 [default: 4.3-IV0]
+    #[arg(long, short, value_name = "VERSION")]
+    pub release_version: Option<String>,
+}
+
+/// The options of `feature-dependencies`.
+#[derive(Debug, Args)]
+pub struct DependencyOptions {
+    /// Feature and its level, as NAME=LEVEL; may be repeated
+    #[arg(long, short, value_name = "NAME=LEVEL", required = true)]
+    pub feature: Vec<String>,
+}
+
+/// The options of `info`.
+#[derive(Debug, Args)]
+pub struct InfoOptions {
+    /// Configuration file of the node
+    #[arg(long, short, value_name = "FILE")]
+    pub config: PathBuf,
+}
