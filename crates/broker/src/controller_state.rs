@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dohle_config::ServerConfig;
 use dohle_network::Connection;
 use dohle_protocol::ApiKey;
-use dohle_protocol::header::Responder;
+use dohle_protocol::header::ResponderRole;
 use dohle_protocol::messages::broker_registration_request;
 use dohle_quorum::{ControllerHandle, MetadataFeed, QuorumError, ReplicaService};
 use dohle_seams::Environment;
@@ -62,8 +62,8 @@ impl ControllerState {
     }
 
     /// Names the active controller to a client of `listener`, which could not speak the protocol of another listener.
-    pub(crate) fn redirect(&self, listener: &str) -> Responder {
-        Responder::Inactive(match &self.config.controller_listeners[..] {
+    pub(crate) fn redirect(&self, listener: &str) -> ResponderRole {
+        ResponderRole::Inactive(match &self.config.controller_listeners[..] {
             [_] => self.controller.other_controller(),
             _ => {
                 let active = self.controller.active_controller().filter(|id| *id != self.config.node_id.0);
@@ -73,7 +73,7 @@ impl ControllerState {
     }
 
     /// Names the active controller if a request failed because this node is not the active one, or no longer part of the quorum.
-    pub(crate) fn redirection(&self, listener: &str, error: Option<&QuorumError>) -> Option<Responder> {
+    pub(crate) fn redirection(&self, listener: &str, error: Option<&QuorumError>) -> Option<ResponderRole> {
         let goes_elsewhere = matches!(error, Some(QuorumError::NotController { .. } | QuorumError::Stopped));
         goes_elsewhere.then(|| self.redirect(listener))
     }

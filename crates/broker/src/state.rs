@@ -13,7 +13,7 @@ use dohle_seams::Environment;
 use crate::authorization::access::AuditedAuthorizer;
 use crate::coordination::coordinators::Coordinators;
 use crate::coordination::producer_ids::ProducerIds;
-use crate::coordination::transaction_inquiries::TransactionInquiries;
+use crate::coordination::transaction_verification::TransactionVerifier;
 use crate::fetching::sessions::FetchSessions;
 use crate::large_batches::LargeBatchValidator;
 use crate::node::listeners::Listen;
@@ -46,7 +46,7 @@ pub(crate) struct BrokerState {
     pub(crate) controller: ControllerHandle,
     pub(crate) peers: Arc<BrokerConnections>,
     pub(crate) producer_ids: Arc<ProducerIds>,
-    pub(crate) inquiries: TransactionInquiries,
+    pub(crate) verifications: TransactionVerifier,
     pub(crate) topic_creation: TopicCreation,
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) large_batches: LargeBatchValidator,

@@ -21,7 +21,7 @@ const SELECTORS: [&str; 6] = [
 
 /// Why a subscription is refused, with Kafka's message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ClientMetricsRefusal {
+pub enum ClientMetricsError {
     /// INVALID_REQUEST.
     Request(String),
     /// INVALID_CONFIG.
@@ -35,8 +35,8 @@ pub enum ClientMetricsRefusal {
 pub fn validate_client_metrics(
     subscription: &str,
     settings: &BTreeMap<String, String>,
-) -> Result<(), ClientMetricsRefusal> {
-    let request = |message: String| Err(ClientMetricsRefusal::Request(message));
+) -> Result<(), ClientMetricsError> {
+    let request = |message: String| Err(ClientMetricsError::Request(message));
     if subscription.is_empty() {
         return request("Subscription name can't be empty".to_owned());
     }
@@ -46,7 +46,7 @@ pub fn validate_client_metrics(
     let mut values = BTreeMap::new();
     for property in properties().of(Scope::ClientMetrics) {
         if let Some(text) = settings.get(property.name) {
-            values.insert(property.name, property.parse(text).map_err(ClientMetricsRefusal::Config)?);
+            values.insert(property.name, property.parse(text).map_err(ClientMetricsError::Config)?);
         }
     }
     if let Some(interval) = values.get("interval.ms").and_then(Value::as_i64)
@@ -59,7 +59,7 @@ pub fn validate_client_metrics(
     if let Some(Value::List(patterns)) = values.get("match")
         && let Some(pattern) = patterns.iter().find(|pattern| !is_pattern(pattern))
     {
-        return Err(ClientMetricsRefusal::Config(format!("Illegal client matching pattern: {pattern}")));
+        return Err(ClientMetricsError::Config(format!("Illegal client matching pattern: {pattern}")));
     }
     Ok(())
 }
@@ -83,8 +83,8 @@ mod tests {
     fn check(name: &str, value: &str) -> Result<(), String> {
         let settings = BTreeMap::from([(name.to_owned(), value.to_owned())]);
         validate_client_metrics("m", &settings).map_err(|refusal| match refusal {
-            ClientMetricsRefusal::Request(message) => format!("request: {message}"),
-            ClientMetricsRefusal::Config(message) => format!("config: {message}"),
+            ClientMetricsError::Request(message) => format!("request: {message}"),
+            ClientMetricsError::Config(message) => format!("config: {message}"),
         })
     }
 
@@ -126,7 +126,7 @@ mod tests {
         }
         assert_eq!(
             validate_client_metrics("", &BTreeMap::new()),
-            Err(ClientMetricsRefusal::Request("Subscription name can't be empty".to_owned()))
+            Err(ClientMetricsError::Request("Subscription name can't be empty".to_owned()))
         );
     }
 }

@@ -46,13 +46,13 @@ pub struct DescribedConfig {
 
 /// What a request asks for.
 #[derive(Clone, Copy, Debug)]
-struct Wanted<'a> {
+struct DescribeOptions<'a> {
     names: Option<&'a [String]>,
     synonyms: bool,
     documentation: bool,
 }
 
-impl Wanted<'_> {
+impl DescribeOptions<'_> {
     fn includes(&self, name: &str) -> bool {
         self.names.is_none_or(|names| names.iter().any(|wanted| wanted == name))
     }
@@ -68,7 +68,7 @@ pub fn describe_topic(
     include_synonyms: bool,
     include_documentation: bool,
 ) -> Vec<DescribedConfig> {
-    let wanted = Wanted { names: requested, synonyms: include_synonyms, documentation: include_documentation };
+    let wanted = DescribeOptions { names: requested, synonyms: include_synonyms, documentation: include_documentation };
     let mut described = Vec::new();
     for property in properties().of(Scope::Topic) {
         let name = property.name;
@@ -101,7 +101,7 @@ pub fn describe_new_topic(server: &ServerConfig, overrides: &BTreeMap<String, St
         (&server.layers().default, ConfigSource::DynamicDefaultBroker),
         (server.static_values(), ConfigSource::StaticBroker),
     ];
-    let wanted = Wanted { names: None, synonyms: false, documentation: false };
+    let wanted = DescribeOptions { names: None, synonyms: false, documentation: false };
     let mut described = Vec::new();
     for property in properties().of(Scope::Topic) {
         let own = overrides.get(property.name);
@@ -139,7 +139,7 @@ pub fn describe_broker(
     include_synonyms: bool,
     include_documentation: bool,
 ) -> Vec<DescribedConfig> {
-    let wanted = Wanted { names: requested, synonyms: include_synonyms, documentation: include_documentation };
+    let wanted = DescribeOptions { names: requested, synonyms: include_synonyms, documentation: include_documentation };
     let known = properties().of(Scope::Broker);
     let shown = known.iter().filter(|property| !property.is_internal).map(|property| property.name);
     let mut names: Vec<&str> = shown.chain(server.set_values().keys().map(String::as_str)).collect();
@@ -165,7 +165,7 @@ pub fn describe_broker_default(
     include_synonyms: bool,
     include_documentation: bool,
 ) -> Vec<DescribedConfig> {
-    let wanted = Wanted { names: requested, synonyms: include_synonyms, documentation: include_documentation };
+    let wanted = DescribeOptions { names: requested, synonyms: include_synonyms, documentation: include_documentation };
     let set = server.layers().default.iter().filter(|(name, _)| wanted.includes(name));
     let is_shown = |source| source == ConfigSource::DynamicDefaultBroker;
     set.map(|(name, text)| broker_entry(server, name, Value::Text(text.clone()), is_shown, wanted)).collect()
@@ -176,7 +176,7 @@ fn broker_entry(
     name: &str,
     value: Value,
     shows: impl Fn(ConfigSource) -> bool,
-    wanted: Wanted<'_>,
+    wanted: DescribeOptions<'_>,
 ) -> DescribedConfig {
     let property = find_broker_property(name);
     // Kafka looks up the whole name, so every name with a listener prefix counts as read-only.
@@ -197,7 +197,7 @@ pub fn describe_group(
     include_synonyms: bool,
     include_documentation: bool,
 ) -> Vec<DescribedConfig> {
-    let wanted = Wanted { names: requested, synonyms: include_synonyms, documentation: include_documentation };
+    let wanted = DescribeOptions { names: requested, synonyms: include_synonyms, documentation: include_documentation };
     let describe = |property: &'static Property| {
         let name = property.name;
         let own = overrides.get(name).map(|text| value_of(Some(property), text));
@@ -228,7 +228,7 @@ pub fn describe_client_metrics(
     include_synonyms: bool,
     include_documentation: bool,
 ) -> Vec<DescribedConfig> {
-    let wanted = Wanted { names: requested, synonyms: include_synonyms, documentation: include_documentation };
+    let wanted = DescribeOptions { names: requested, synonyms: include_synonyms, documentation: include_documentation };
     let describe = |property: &'static Property| {
         let name = property.name;
         let own = settings.get(name).map(|text| value_of(Some(property), text));
@@ -263,7 +263,7 @@ fn entry(
     value: Value,
     read_only: bool,
     layers: Vec<ConfigSynonym>,
-    wanted: Wanted<'_>,
+    wanted: DescribeOptions<'_>,
 ) -> DescribedConfig {
     // The value of an unknown property may be a secret.
     let is_sensitive = property.is_none_or(Property::is_sensitive);

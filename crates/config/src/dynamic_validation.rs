@@ -225,7 +225,7 @@ fn check_served(current: &ServerConfig, new: &ServerConfig) -> Result<(), String
             ));
         }
         let (Some((_, rest)), Some(property)) = (listener_and_rest(name), listener_property(name)) else { continue };
-        if let crate::property::Served::Refused { why } = property.served
+        if let crate::property::Support::Refused { why } = property.served
             && property.parse(text).is_ok_and(|value| value != property.default_value())
         {
             return Err(format!("{rest} is not supported yet ({why}): {name}"));

@@ -9,7 +9,7 @@ use crate::settings::{Origin, Settings};
 
 /// What became of the environment variables whose names start with `KAFKA_`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct FromEnvironment {
+pub struct EnvironmentSettings {
     /// Variables that set a property.
     pub used: Vec<String>,
     /// Variables that name no property of a node, such as `KAFKA_HEAP_OPTS` and `KAFKA_HOME`.
@@ -21,8 +21,8 @@ impl Settings {
     ///
     /// Without `listeners` from a file or a variable, the node listens on all interfaces with the names and ports of
     /// `KAFKA_ADVERTISED_LISTENERS`, as that image does: the built-in `localhost` could not be reached there.
-    pub fn set_environment(&mut self, variables: impl IntoIterator<Item = (String, String)>) -> FromEnvironment {
-        let mut report = FromEnvironment::default();
+    pub fn set_environment(&mut self, variables: impl IntoIterator<Item = (String, String)>) -> EnvironmentSettings {
+        let mut report = EnvironmentSettings::default();
         let variables: BTreeMap<String, String> = variables.into_iter().collect();
         for (variable, value) in variables {
             let Some(name) = variable.strip_prefix("KAFKA_") else { continue };
@@ -69,10 +69,10 @@ fn without_hosts(listeners: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::listener::Advertised;
+    use crate::listener::AdvertisedAddress;
     use crate::server_config::ServerConfig;
 
-    fn with(variables: &[(&str, &str)]) -> (Settings, FromEnvironment) {
+    fn with(variables: &[(&str, &str)]) -> (Settings, EnvironmentSettings) {
         let mut settings = Settings::built_in();
         let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let report = settings.set_environment(variables);
@@ -143,7 +143,7 @@ mod tests {
         let (settings, _) = with(&[("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://kafka.example:19092")]);
         let listeners = ServerConfig::resolve(&settings).unwrap().0.listeners;
         assert_eq!((listeners[0].host.as_deref(), listeners[0].port), (None, 19092));
-        let address = Advertised::Address { host: "kafka.example".to_owned(), port: 19092 };
+        let address = AdvertisedAddress::Address { host: "kafka.example".to_owned(), port: 19092 };
         assert_eq!(listeners[0].advertised, address);
     }
 

@@ -32,7 +32,7 @@ pub mod topic_config;
 pub mod value;
 
 pub use authorizer::AuthorizerSettings;
-pub use client_metrics_config::{ClientMetricsRefusal, validate_client_metrics};
+pub use client_metrics_config::{ClientMetricsError, validate_client_metrics};
 pub use config_change::{ConfigOperation, change_broker_settings, change_list, list_property};
 pub use describe::{
     ConfigSynonym, DescribedConfig, describe_broker, describe_broker_default, describe_client_metrics, describe_group,
@@ -42,9 +42,9 @@ pub use dynamic_config::DynamicConfig;
 pub use dynamic_layers::{DynamicLayers, Layer};
 pub use dynamic_validation::validate_dynamic_settings;
 pub use encoding::unicode_text;
-pub use environment::FromEnvironment;
+pub use environment::EnvironmentSettings;
 pub use group_config::{built_in_assignor, group_number, validate_group_configs};
-pub use listener::{Advertised, Listener, SecurityProtocol};
+pub use listener::{AdvertisedAddress, Listener, SecurityProtocol};
 pub use references::{Providers, ReferenceSource};
 pub use resolution::Roles;
 pub use server_config::{ConfigSource, ServerConfig};

@@ -50,7 +50,7 @@ impl SecurityProtocol {
 
 /// The address that clients are told to connect to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Advertised {
+pub enum AdvertisedAddress {
     /// This address.
     Address {
         /// A host name or IP address; IPv6 without brackets.
@@ -68,7 +68,7 @@ pub enum Advertised {
     Nowhere,
 }
 
-impl fmt::Display for Advertised {
+impl fmt::Display for AdvertisedAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Address { host, port } if host.contains(':') => write!(f, "[{host}]:{port}"),
@@ -92,7 +92,7 @@ pub struct Listener {
     /// The port; 0 lets the system choose one.
     pub port: u16,
     /// The advertised address. Has no meaning for controller listeners.
-    pub advertised: Advertised,
+    pub advertised: AdvertisedAddress,
 }
 
 impl fmt::Display for Listener {

@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use crate::value::{ConfigType, Valid, Value};
+use crate::value::{ConfigType, Validator, Value};
 
 /// The kind of resource that a property belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,7 +72,7 @@ impl UpdateMode {
 
 /// How far Dohle supports a property.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Served {
+pub enum Support {
     /// As in Kafka.
     Yes,
     /// Not yet. A value other than the default causes a warning.
@@ -109,7 +109,7 @@ pub struct Property {
     /// Its default.
     pub default: DefaultValue,
     /// The valid values.
-    pub valid: Valid,
+    pub valid: Validator,
     /// The valid values as text; `-` if all are valid.
     pub valid_text: &'static str,
     /// `high`, `medium` or `low`.
@@ -121,7 +121,7 @@ pub struct Property {
     /// Whether listings leave it out unless it is set.
     pub is_internal: bool,
     /// How far Dohle supports it.
-    pub served: Served,
+    pub served: Support,
     /// Its meaning, in one sentence.
     pub sentence: &'static str,
 }
@@ -140,7 +140,7 @@ impl Property {
     #[must_use]
     pub fn missing_for(&self, value: &Value) -> Option<&'static str> {
         match self.served {
-            Served::NotYet { why } | Served::Refused { why } if *value != self.default_value() => Some(why),
+            Support::NotYet { why } | Support::Refused { why } if *value != self.default_value() => Some(why),
             _ => None,
         }
     }
@@ -164,7 +164,7 @@ impl Property {
             let value = match &value {
                 // Kafka shows the invalid entry, or the whole list in brackets.
                 Value::List(entries) => match &self.valid {
-                    Valid::OneOf { words, .. } => {
+                    Validator::OneOf { words, .. } => {
                         entries.iter().find(|entry| !words.contains(&entry.as_str())).cloned().unwrap_or_default()
                     }
                     _ => format!("[{}]", entries.join(", ")),
@@ -177,7 +177,7 @@ impl Property {
         if let Value::List(entries) = &value {
             if entries.is_empty() && self.refuses_empty_list() {
                 let valid = match &self.valid {
-                    Valid::OneOf { words, .. } => format!("[{}]", words.join(", ")),
+                    Validator::OneOf { words, .. } => format!("[{}]", words.join(", ")),
                     _ => "any non-empty value".to_owned(),
                 };
                 return Err(format!("Configuration '{name}' must not be empty. Valid values include: {valid}"));
@@ -251,7 +251,7 @@ fn row(line: &'static str) -> Option<Property> {
         text => DefaultValue::Text(text),
     };
     let valid_text = cells.next()?;
-    let valid = Valid::parse(valid_text)?;
+    let valid = Validator::parse(valid_text)?;
     let importance = cells.next()?;
     let update_mode = match cells.next()? {
         "read-only" => UpdateMode::ReadOnly,
@@ -266,9 +266,9 @@ fn row(line: &'static str) -> Option<Property> {
     };
     let is_internal = cells.next()? == "internal";
     let served = match cells.next()?.split_once(": ") {
-        None => Served::Yes,
-        Some(("later", why)) => Served::NotYet { why },
-        Some(("refused", why)) => Served::Refused { why },
+        None => Support::Yes,
+        Some(("later", why)) => Support::NotYet { why },
+        Some(("refused", why)) => Support::Refused { why },
         Some(_) => return None,
     };
     let sentence = cells.next()?;
@@ -360,7 +360,7 @@ mod documentation {
     fn supported(scope: Scope, heading: &str) -> String {
         let code = |text: &str| if text.is_empty() { String::new() } else { format!("`{text}`") };
         let mut rows = String::new();
-        for property in listed(scope).filter(|property| property.served == Served::Yes) {
+        for property in listed(scope).filter(|property| property.served == Support::Yes) {
             let default = match property.default {
                 DefaultValue::Required => "required".to_owned(),
                 DefaultValue::Null => String::new(),
@@ -386,7 +386,7 @@ mod documentation {
     }
 
     /// A table with a row for each reason that `reason_of` gives, and the properties of all scopes that have it.
-    fn by_reason(reason_of: fn(Served) -> Option<&'static str>) -> String {
+    fn by_reason(reason_of: fn(Support) -> Option<&'static str>) -> String {
         let mut names: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
         for property in HEADINGS.into_iter().flat_map(|(scope, _)| listed(scope)) {
             if let Some(reason) = reason_of(property.served) {
@@ -402,8 +402,8 @@ mod documentation {
 
     fn tables() -> String {
         let supported: String = HEADINGS.into_iter().map(|(scope, heading)| supported(scope, heading)).collect();
-        let without_effect = by_reason(|served| if let Served::NotYet { why } = served { Some(why) } else { None });
-        let refused = by_reason(|served| if let Served::Refused { why } = served { Some(why) } else { None });
+        let without_effect = by_reason(|served| if let Support::NotYet { why } = served { Some(why) } else { None });
+        let refused = by_reason(|served| if let Support::Refused { why } = served { Some(why) } else { None });
         format!(
             "{supported}\n## Properties without effect\n\n\
              Dohle checks these properties as Kafka does, and then ignores them. A node warns if one of them does not have its\n\

@@ -20,9 +20,9 @@ use crate::dynamic_layers::DynamicLayers;
 use crate::dynamic_rules::{is_secret_of_store, listener_property};
 use crate::group_config::built_in_assignor;
 use crate::listener_security::names_foreign_handler;
-use crate::property::{DefaultValue, Property, Scope, Served, properties};
+use crate::property::{DefaultValue, Property, Scope, Support, properties};
 use crate::references::is_detail;
-use crate::server_config::{REPLICA_SELECTORS, Resolved, ServerConfig, Sources};
+use crate::server_config::{REPLICA_SELECTORS, DerivedFields, ServerConfig, Sources};
 use crate::settings::{ConfigError, ConfigErrors, Origin, Setting, Settings};
 use crate::slips::instead_of;
 use crate::topic_config::TopicConfig;
@@ -183,11 +183,11 @@ impl<'a> Resolution<'a> {
 
     fn note_served(&mut self, property: &Property, name: &'a str, origin: &Origin) {
         match property.served {
-            Served::Yes => {}
-            Served::NotYet { .. } if *origin == Origin::BuiltIn => {}
-            Served::NotYet { .. } if !self.warns_of_file && !matches!(origin, Origin::Dynamic { .. }) => {}
-            Served::NotYet { why } => self.not_served.entry(why).or_default().push(name),
-            Served::Refused { why } => {
+            Support::Yes => {}
+            Support::NotYet { .. } if *origin == Origin::BuiltIn => {}
+            Support::NotYet { .. } if !self.warns_of_file && !matches!(origin, Origin::Dynamic { .. }) => {}
+            Support::NotYet { why } => self.not_served.entry(why).or_default().push(name),
+            Support::Refused { why } => {
                 let default = match property.default {
                     DefaultValue::Text(text) if !text.is_empty() => format!("set it to {text}"),
                     _ => "leave it empty".to_owned(),
@@ -461,7 +461,7 @@ impl<'a> Resolution<'a> {
             layers: layers.clone(),
             set_values: by_name(self.settings),
         };
-        let config = ServerConfig::assemble(Resolved {
+        let config = ServerConfig::assemble(DerivedFields {
             node_id: BrokerId(i32::try_from(node_id).expect("node.id is an INT")),
             roles: self.roles(),
             controller_addresses: self.controller_addresses(),

@@ -83,7 +83,7 @@ impl<T: FromValue> FromValue for Option<T> {
 }
 
 /// The fields that depend on several properties.
-pub(crate) struct Resolved {
+pub(crate) struct DerivedFields {
     pub(crate) node_id: BrokerId,
     pub(crate) roles: Roles,
     pub(crate) controller_addresses: Vec<(String, u16)>,
@@ -155,7 +155,7 @@ macro_rules! server_config {
         }
 
         impl ServerConfig {
-            pub(crate) fn assemble(resolved: Resolved) -> Self {
+            pub(crate) fn assemble(resolved: DerivedFields) -> Self {
                 let values = &resolved.values;
                 Self {
                     $($field: FromValue::from_value(values.get($name)).expect("the field has the property's type"),)*

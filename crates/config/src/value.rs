@@ -201,7 +201,7 @@ fn java_double(number: f64) -> String {
 
 /// The valid values of a property, within its type.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Valid {
+pub enum Validator {
     /// All values.
     Any,
     /// Numbers from `min` to `max`, or without an upper bound.
@@ -237,7 +237,7 @@ pub enum Valid {
     OffsetReset,
 }
 
-impl Valid {
+impl Validator {
     pub(crate) fn parse(text: &'static str) -> Option<Self> {
         if let Some(words) = text.strip_prefix("(case insensitive) ") {
             return words_of(words).map(|words| Self::OneOf { words, ignore_case: true });
@@ -410,7 +410,8 @@ mod tests {
 
     #[test]
     fn throttled_replicas_are_validated() {
-        let check = |text: &str| Valid::ThrottledReplicas.check("x", &ConfigType::List.parse(text).unwrap()).is_ok();
+        let check =
+            |text: &str| Validator::ThrottledReplicas.check("x", &ConfigType::List.parse(text).unwrap()).is_ok();
         assert!(check("*") && check("") && check("0:1,1:2"));
         assert!(!check("none") && !check("0") && !check("0:-1") && !check("*,0:1"));
     }

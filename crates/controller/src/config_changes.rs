@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_config::{
-    ClientMetricsRefusal, ConfigOperation, change_list, list_property, property, validate_client_metrics,
+    ClientMetricsError, ConfigOperation, change_list, list_property, property, validate_client_metrics,
     validate_group_configs, validate_topic_configs,
 };
 use dohle_metadata::ConfigResource;
@@ -29,7 +29,7 @@ const VALUE_LENGTH_MAX: usize = i16::MAX as usize;
 const CORDONED_DIRECTORIES: &str = "cordoned.log.dirs";
 
 /// The new value of a property, or `None` if it is removed.
-type Changed = (String, Option<String>);
+type NewValue = (String, Option<String>);
 
 /// A resource as named in the request, with its result.
 type Outcome = (i8, String, Result<(), ApiError>);
@@ -77,7 +77,7 @@ pub(crate) fn alter_configs(
             let names: BTreeSet<String> = wanted().map(|(name, _)| name).collect();
             let set = wanted().filter(|(name, value)| is_recorded(resource, current.get(name), value.as_ref()));
             let gone = current.keys().filter(|name| !names.contains(*name)).map(|name| (name.clone(), None));
-            let changed: Vec<Changed> = set.chain(gone).collect();
+            let changed: Vec<NewValue> = set.chain(gone).collect();
             check(context, resource, current.clone(), &changed, requester)?;
             Ok(changed)
         });
@@ -111,7 +111,7 @@ struct Changes {
     /// The index of each resource in `outcomes`.
     seen: BTreeMap<ConfigResource, usize>,
     twice: BTreeSet<ConfigResource>,
-    records_of: BTreeMap<ConfigResource, Vec<Changed>>,
+    records_of: BTreeMap<ConfigResource, Vec<NewValue>>,
 }
 
 impl Changes {
@@ -119,7 +119,7 @@ impl Changes {
         &mut self,
         resource_type: i8,
         name: &str,
-        decide: impl FnOnce(&ConfigResource) -> Result<Vec<Changed>, ApiError>,
+        decide: impl FnOnce(&ConfigResource) -> Result<Vec<NewValue>, ApiError>,
     ) {
         let outcome = read_resource(resource_type, name).and_then(|resource| {
             if self.seen.contains_key(&resource) {
@@ -235,7 +235,7 @@ fn apply(
     resource: &ConfigResource,
     current: &BTreeMap<String, String>,
     operations: &[(&str, ConfigOperation, Option<&str>)],
-) -> Result<Vec<Changed>, ApiError> {
+) -> Result<Vec<NewValue>, ApiError> {
     let mut changed = Vec::new();
     for (name, operation, value) in operations.iter().copied() {
         let before = current.get(name);
@@ -273,7 +273,7 @@ fn check(
     context: &Context<'_>,
     resource: &ConfigResource,
     current: BTreeMap<String, String>,
-    changed: &[Changed],
+    changed: &[NewValue],
     requester: &Requester,
 ) -> Result<(), ApiError> {
     let mut all = current;
@@ -323,8 +323,8 @@ fn check(
             Err(ApiError::new(ErrorCode::BrokerIdNotRegistered, format!("No node with id {id} found.")))
         }
         ConfigResource::ClientMetrics(name) => validate_client_metrics(name, &all).map_err(|refusal| match refusal {
-            ClientMetricsRefusal::Request(message) => ApiError::new(ErrorCode::InvalidRequest, message),
-            ClientMetricsRefusal::Config(message) => invalid(message),
+            ClientMetricsError::Request(message) => ApiError::new(ErrorCode::InvalidRequest, message),
+            ClientMetricsError::Config(message) => invalid(message),
         }),
         ConfigResource::Group(name) if name.is_empty() => {
             Err(ApiError::new(ErrorCode::InvalidRequest, "Default group resources are not allowed."))

@@ -35,7 +35,7 @@ pub(crate) fn delete_topics(
     if !context.config.delete_topic_enable {
         return refuse_all(ErrorCode::TopicDeletionDisabled, None);
     }
-    let asked_for = AskedFor::new(&wanted);
+    let asked_for = RequestCounts::new(&wanted);
     let mut records: Vec<MetadataRecord> = Vec::new();
     let mut responses = Vec::with_capacity(wanted.len());
     let mut answered = BTreeSet::new();
@@ -71,12 +71,12 @@ pub(crate) fn delete_topics(
 }
 
 /// How many entries of a request specify only a given name, or only a given id.
-struct AskedFor<'a> {
+struct RequestCounts<'a> {
     names: BTreeMap<&'a str, usize>,
     ids: BTreeMap<Uuid, usize>,
 }
 
-impl<'a> AskedFor<'a> {
+impl<'a> RequestCounts<'a> {
     fn new(wanted: &'a [DeleteTopicState]) -> Self {
         let mut asked_for = Self { names: BTreeMap::new(), ids: BTreeMap::new() };
         for state in wanted {
@@ -102,7 +102,7 @@ impl<'a> AskedFor<'a> {
 /// include the id for the response.
 fn find(
     context: &Context<'_>,
-    asked_for: &AskedFor<'_>,
+    asked_for: &RequestCounts<'_>,
     state: &DeleteTopicState,
 ) -> Result<Option<(String, TopicId)>, (Uuid, ApiError)> {
     let refuse = |id: Uuid, code: ErrorCode, message: &str| Err((id, ApiError::new(code, message)));

@@ -15,7 +15,7 @@ use crate::sessions::Sessions;
 
 /// The state of a broker from the controller's point of view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum BrokerControlState {
     /// It leads no partitions and is hidden from clients.
     Fenced,
     /// It is alive and may lead partitions.
@@ -26,7 +26,7 @@ pub(crate) enum Standing {
     ShutdownNow,
 }
 
-impl Standing {
+impl BrokerControlState {
     pub(crate) fn of(broker: &BrokerImage) -> Self {
         if broker.fenced {
             Self::Fenced
@@ -58,12 +58,12 @@ pub(crate) fn broker_heartbeat(
             return Decision::unchanged(BrokerHeartbeatResponse { error_code, ..Default::default() });
         }
     };
-    let standing = Standing::of(broker);
+    let standing = BrokerControlState::of(broker);
     let is_caught_up = request.current_metadata_offset >= broker.registered_at;
     sessions.touch(id, broker.epoch, request.current_metadata_offset, now);
     let next = next_standing(context, sessions, committed, broker, request, is_caught_up);
     let records = if next == standing { Vec::new() } else { change_standing(context, broker, next) };
-    if next == Standing::ShutdownNow {
+    if next == BrokerControlState::ShutdownNow {
         // The broker is shutting down, so its next process does not have to wait for the session to expire.
         sessions.end(id);
     }
@@ -72,7 +72,7 @@ pub(crate) fn broker_heartbeat(
         response: BrokerHeartbeatResponse {
             is_caught_up,
             is_fenced: next.is_fenced(),
-            should_shut_down: next == Standing::ShutdownNow,
+            should_shut_down: next == BrokerControlState::ShutdownNow,
             ..Default::default()
         },
     }
@@ -85,17 +85,21 @@ fn next_standing(
     broker: &BrokerImage,
     request: &BrokerHeartbeatRequest,
     is_caught_up: bool,
-) -> Standing {
-    match Standing::of(broker) {
-        Standing::Fenced if request.want_shut_down => Standing::ShutdownNow,
+) -> BrokerControlState {
+    match BrokerControlState::of(broker) {
+        BrokerControlState::Fenced if request.want_shut_down => BrokerControlState::ShutdownNow,
         // After a controlled shutdown, a broker must register again before it can be unfenced.
-        Standing::Fenced if !request.want_fence && is_caught_up && !broker.in_controlled_shutdown => Standing::Unfenced,
-        Standing::Fenced => Standing::Fenced,
-        Standing::Unfenced if request.want_fence && request.want_shut_down => Standing::ShutdownNow,
-        Standing::Unfenced if request.want_fence => Standing::Fenced,
-        Standing::Unfenced if request.want_shut_down && leads_any(context, broker.id) => Standing::ControlledShutdown,
-        Standing::Unfenced if request.want_shut_down => Standing::ShutdownNow,
-        Standing::Unfenced => Standing::Unfenced,
+        BrokerControlState::Fenced if !request.want_fence && is_caught_up && !broker.in_controlled_shutdown => {
+            BrokerControlState::Unfenced
+        }
+        BrokerControlState::Fenced => BrokerControlState::Fenced,
+        BrokerControlState::Unfenced if request.want_fence && request.want_shut_down => BrokerControlState::ShutdownNow,
+        BrokerControlState::Unfenced if request.want_fence => BrokerControlState::Fenced,
+        BrokerControlState::Unfenced if request.want_shut_down && leads_any(context, broker.id) => {
+            BrokerControlState::ControlledShutdown
+        }
+        BrokerControlState::Unfenced if request.want_shut_down => BrokerControlState::ShutdownNow,
+        BrokerControlState::Unfenced => BrokerControlState::Unfenced,
         standing => {
             let is_committed = committed.broker(broker.id).is_some_and(|broker| broker.in_controlled_shutdown);
             if !is_committed || leads_any(context, broker.id) {
@@ -106,28 +110,28 @@ fn next_standing(
             let handed_over_at = sessions.shutdown_offset(broker.id, committed.metadata_offset());
             let active = context.image.brokers().filter(|other| other.is_active());
             let all_know = active.map(|other| sessions.metadata_offset(other.id)).all(|at| at >= handed_over_at);
-            if all_know { Standing::ShutdownNow } else { standing }
+            if all_know { BrokerControlState::ShutdownNow } else { standing }
         }
     }
 }
 
-fn change_standing(context: &Context<'_>, broker: &BrokerImage, next: Standing) -> Vec<MetadataRecord> {
+fn change_standing(context: &Context<'_>, broker: &BrokerImage, next: BrokerControlState) -> Vec<MetadataRecord> {
     let (id, epoch) = (broker.id, broker.epoch);
     let change = BrokerRegistrationChangeRecord { broker_id: id.0, broker_epoch: epoch.0, ..Default::default() };
     match next {
-        Standing::Fenced | Standing::ShutdownNow => {
+        BrokerControlState::Fenced | BrokerControlState::ShutdownNow => {
             if !broker.fenced {
                 tracing::info!(broker = %id, broker_epoch = %epoch, ?next, "fencing a broker at its own request");
             }
             fence(context, id)
         }
-        Standing::Unfenced => {
+        BrokerControlState::Unfenced => {
             tracing::info!(broker = %id, broker_epoch = %epoch, "unfencing a broker: it has caught up");
             let mut records = vec![BrokerRegistrationChangeRecord { fenced: -1, ..change }.into()];
             records.extend(broker_returns(context, id));
             records
         }
-        Standing::ControlledShutdown => {
+        BrokerControlState::ControlledShutdown => {
             tracing::info!(broker = %id, broker_epoch = %epoch, "moving leaderships: the broker wants to shut down");
             let mut records = vec![BrokerRegistrationChangeRecord { in_controlled_shutdown: 1, ..change }.into()];
             records.extend(broker_leaves(context, id));

@@ -29,7 +29,7 @@ pub(crate) enum Election {
 
 /// The replica that becomes or remains the leader.
 #[derive(Clone, Copy)]
-enum Elected {
+enum ElectionResult {
     /// It has every committed record.
     Clean(BrokerId),
     /// It may lack committed records, which are then lost.
@@ -160,23 +160,23 @@ impl<'a> PartitionChange<'a> {
         let mut record = unchanged.clone();
         let elected = self.elected();
         let leader = match elected {
-            Elected::Clean(leader) | Elected::Unclean(leader) => Some(leader),
-            Elected::Nobody => None,
+            ElectionResult::Clean(leader) | ElectionResult::Unclean(leader) => Some(leader),
+            ElectionResult::Nobody => None,
         };
         if leader != before.leader {
             record.leader = leader_code(leader);
         }
         match elected {
-            Elected::Clean(leader) if self.target_isr.is_empty() => {
+            ElectionResult::Clean(leader) if self.target_isr.is_empty() => {
                 self.target_isr = vec![leader];
                 self.target_eligible.retain(|id| *id != leader);
             }
-            Elected::Unclean(leader) => {
+            ElectionResult::Unclean(leader) => {
                 self.target_isr = vec![leader];
                 self.target_eligible.clear();
                 self.recovery_state = LeaderRecoveryState::Recovering;
             }
-            Elected::Clean(_) | Elected::Nobody => {}
+            ElectionResult::Clean(_) | ElectionResult::Nobody => {}
         }
         // Without the feature, eligible replicas only remain from before a downgrade. They are needed while the ISR is
         // empty, because no others are known to have every committed record.
@@ -268,7 +268,7 @@ impl<'a> PartitionChange<'a> {
         last.filter(|id| self.emptied != Some(*id)).into_iter().collect()
     }
 
-    fn elected(&self) -> Elected {
+    fn elected(&self) -> ElectionResult {
         let has_all_records = |id: &BrokerId| match self.target_isr.is_empty() {
             true => self.target_eligible.contains(id),
             false => self.target_isr.contains(id),
@@ -278,7 +278,7 @@ impl<'a> PartitionChange<'a> {
         let preferred = replicas.first().filter(|id| self.election == Election::Preferred && can_lead(id));
         let stays = self.partition.leader.filter(can_lead);
         if let Some(leader) = preferred.copied().or(stays).or_else(|| replicas.iter().copied().find(can_lead)) {
-            return Elected::Clean(leader);
+            return ElectionResult::Clean(leader);
         }
         let none_has_all = self.remaining_isr().is_empty() && self.target_eligible.is_empty();
         let last = match *self.partition.last_known_elr {
@@ -286,7 +286,7 @@ impl<'a> PartitionChange<'a> {
             _ => None,
         };
         let any = || replicas.iter().copied().find(|id| self.election == Election::Unclean && self.may_lead(*id));
-        last.or_else(any).map_or(Elected::Nobody, Elected::Unclean)
+        last.or_else(any).map_or(ElectionResult::Nobody, ElectionResult::Unclean)
     }
 
     fn directories(&self) -> Vec<DirectoryId> {

@@ -61,14 +61,14 @@ pub(crate) fn load(disk: &dyn Disk, options: &ServerOptions) -> anyhow::Result<(
 
 /// Adds what the settings refer to.
 fn complete(settings: &mut Settings, disk: &dyn Disk) -> anyhow::Result<()> {
-    settings.resolve_references(&Surroundings(disk));
+    settings.resolve_references(&HostSource(disk));
     jaas_file::apply(settings, disk, &std::env::var("KAFKA_OPTS").unwrap_or_default())
 }
 
 /// The disk, and the environment of this process.
-pub(crate) struct Surroundings<'a>(pub(crate) &'a dyn Disk);
+pub(crate) struct HostSource<'a>(pub(crate) &'a dyn Disk);
 
-impl ReferenceSource for Surroundings<'_> {
+impl ReferenceSource for HostSource<'_> {
     fn file(&self, path: &Path) -> std::io::Result<Vec<u8>> {
         self.0.read_to_end(path)
     }

@@ -64,9 +64,9 @@ pub(crate) fn start() -> anyhow::Result<Arc<dyn Loggers>> {
         .with_writer(move || queue)
         .with_ansi(!is_json && std::io::stderr().is_terminal())
         .with_env_filter(filter);
-    let seen = Seen::default();
+    let seen = KnownLoggers::default();
     // Reloading must be added last: its type contains the types of the others.
-    let reload: Reload = if is_json {
+    let reload: FilterReloader = if is_json {
         let subscriber = subscriber.json().flatten_event(true).with_filter_reloading();
         let handle = subscriber.reload_handle();
         subscriber.finish().with(seen.clone()).init();
@@ -81,7 +81,7 @@ pub(crate) fn start() -> anyhow::Result<Arc<dyn Loggers>> {
 }
 
 /// Replaces the filter of the running process.
-type Reload = Box<dyn Fn(EnvFilter) -> Result<(), reload::Error> + Send + Sync>;
+type FilterReloader = Box<dyn Fn(EnvFilter) -> Result<(), reload::Error> + Send + Sync>;
 
 /// Locks a mutex and ignores poisoning: the data is consistent whenever a lock is released, even by a panic.
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -90,9 +90,9 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// The modules that have logged something so far.
 #[derive(Clone, Debug, Default)]
-struct Seen(Arc<Mutex<BTreeSet<&'static str>>>);
+struct KnownLoggers(Arc<Mutex<BTreeSet<&'static str>>>);
 
-impl<S: Subscriber> Layer<S> for Seen {
+impl<S: Subscriber> Layer<S> for KnownLoggers {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
         locked(&self.0).insert(metadata.target());
         // The filter decides what is logged.
@@ -103,8 +103,8 @@ impl<S: Subscriber> Layer<S> for Seen {
 /// The loggers of this process.
 struct ReloadedLoggers {
     levels: Mutex<LogLevels>,
-    seen: Seen,
-    reload: Reload,
+    seen: KnownLoggers,
+    reload: FilterReloader,
 }
 
 impl fmt::Debug for ReloadedLoggers {

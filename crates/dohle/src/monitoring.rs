@@ -152,9 +152,9 @@ impl Monitoring {
 
 /// Values for the text format.
 #[derive(Debug)]
-struct Scraped(Vec<Family>);
+struct MetricValues(Vec<Family>);
 
-impl Collector for Scraped {
+impl Collector for MetricValues {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         for Family { definition, samples } in &self.0 {
             let kind = match definition.kind {
@@ -198,7 +198,7 @@ fn write(metric: &mut MetricEncoder<'_>, kind: Kind, value: &Value) -> fmt::Resu
 
 fn exposition(families: Vec<Family>) -> String {
     let mut registry = Registry::default();
-    registry.register_collector(Box::new(Scraped(families)));
+    registry.register_collector(Box::new(MetricValues(families)));
     let mut text = String::new();
     // Writing to a string does not fail.
     let _ = encode(&mut text, &registry);

@@ -34,7 +34,7 @@ const THREADS_END: Duration = Duration::from_secs(1);
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 
 /// Everything needed to start the node.
-pub(crate) struct Start {
+pub(crate) struct StartParameters {
     pub(crate) config: ServerConfig,
     pub(crate) cluster_id: String,
     pub(crate) environment: Environment,
@@ -63,7 +63,7 @@ pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<E
     let cluster_id = log_directories::settle(Arc::new(LiveDisk), &LiveRandomness, &config, may_format)?;
     let environment = Environment::live(data.handle().clone(), control.handle().clone());
     let environment = Environment { workers: Arc::clone(data.workers()), ..environment };
-    let start = Start { config, cluster_id, environment, loggers, open_files_max };
+    let start = StartParameters { config, cluster_id, environment, loggers, open_files_max };
     let code = control.block_on(serve(start, signals, started));
     // If this takes too long, a second signal ends the process.
     data.shutdown(THREADS_END);
@@ -104,7 +104,7 @@ fn raise_open_files_limit() -> Option<u64> {
     open_files_max
 }
 
-async fn serve(start: Start, mut signals: Signals, started: Instant) -> anyhow::Result<ExitCode> {
+async fn serve(start: StartParameters, mut signals: Signals, started: Instant) -> anyhow::Result<ExitCode> {
     let (config, cluster_id) = (start.config.clone(), start.cluster_id.clone());
     let environment = start.environment.clone();
     let monitoring = Monitoring::start(config.monitoring_listener(), &start.environment).await;
@@ -200,8 +200,8 @@ fn open_store(folder: &Path, offload: &dyn Offload) -> io::Result<Arc<dyn Metada
     }
 }
 
-async fn start_node(start: Start) -> anyhow::Result<Node> {
-    let Start { config, cluster_id, environment, loggers, open_files_max } = start;
+async fn start_node(start: StartParameters) -> anyhow::Result<Node> {
+    let StartParameters { config, cluster_id, environment, loggers, open_files_max } = start;
     let offload = Arc::clone(&environment.offload);
     let network = TcpNetwork::new(&config, open_files_max, &environment);
     let options = NodeOptions {

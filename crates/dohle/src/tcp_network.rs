@@ -173,7 +173,7 @@ pub(crate) fn connections_max(open_files_max: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use dohle_config::Advertised;
+    use dohle_config::AdvertisedAddress;
 
     use super::*;
 
@@ -183,7 +183,7 @@ mod tests {
             protocol: dohle_config::SecurityProtocol::Plaintext,
             host: host.map(str::to_owned),
             port: 0,
-            advertised: Advertised::LocalAddress { port: 0 },
+            advertised: AdvertisedAddress::LocalAddress { port: 0 },
         }
     }
 

@@ -11,7 +11,7 @@ use dohle_seams::{Environment, OffloadExt};
 use dohle_tls::{ClientTls, ServerTls, Store, TlsOptions, try_handshake};
 use parking_lot::Mutex;
 
-use crate::configuration::Surroundings;
+use crate::configuration::HostSource;
 use crate::tls_settings::{name_changes, options, principal_rules};
 
 /// The time between two looks at the files.
@@ -162,7 +162,7 @@ impl TlsStores {
     }
 
     fn version(&self, config: &ServerConfig, listener: &str) -> Result<StoreVersion> {
-        let options = options(config, listener, &Surroundings(&*self.environment.disk))?;
+        let options = options(config, listener, &HostSource(&*self.environment.disk))?;
         let written = [&options.keys, &options.trust].map(|store| match store {
             Some(Store::File { path, .. }) => std::fs::metadata(path).and_then(|facts| facts.modified()).ok(),
             _ => None,

@@ -16,12 +16,12 @@ use dohle_seams::{DiskFile, Fault};
 use crate::error::AppendError;
 use crate::partition_log::{PartitionLog, segment_bytes};
 use crate::producer_state::ProducerEntry;
-use crate::segment::{BatchPosition, Gathered, NextBatch, RollReason, Segment};
+use crate::segment::{BatchPosition, NextBatch, PendingBatches, RollReason, Segment};
 use crate::transaction_index::AbortedTransaction;
 
 /// The position of an appended batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Appended {
+pub struct LogAppendInfo {
     /// The offset of its first record.
     pub base_offset: Offset,
     /// The offset of its last record.
@@ -34,13 +34,13 @@ pub struct Appended {
     pub duplicate: bool,
 }
 
-type AppendResult = Result<Appended, AppendError>;
+type AppendResult = Result<LogAppendInfo, AppendError>;
 
 /// A vectored write that is being assembled.
 struct GatheredWrite {
     segment: Arc<Segment>,
     next_offset: Offset,
-    gathered: Gathered,
+    gathered: PendingBatches,
     /// The index of each batch, and its header with the assigned offsets.
     pending: Vec<(usize, BatchHeader)>,
     /// Batches that are already in the log, or appear twice in this write.
@@ -58,7 +58,7 @@ impl GatheredWrite {
         Self {
             segment: log.active(),
             next_offset: log.reader.log_end_offset(),
-            gathered: Gathered::default(),
+            gathered: PendingBatches::default(),
             pending: Vec::new(),
             duplicates: Vec::new(),
             undo: Vec::new(),
@@ -108,7 +108,7 @@ impl PartitionLog {
                 write.undo.push((ProducerId(header.producer_id), update.before));
                 write.aborted.extend(update.aborted);
                 if header.is_transactional() {
-                    self.inquiries.end(&header);
+                    self.verifications.end(&header);
                 }
             }
             write.next_offset = Offset(header.last_offset() + 1);
@@ -129,7 +129,7 @@ impl PartitionLog {
         }
         let known_at = |base_offset, last_offset, log_append_time_ms| {
             let log_start_offset = self.reader.log_start_offset();
-            Some(Ok(Appended { base_offset, last_offset, log_append_time_ms, log_start_offset, duplicate: true }))
+            Some(Ok(LogAppendInfo { base_offset, last_offset, log_append_time_ms, log_start_offset, duplicate: true }))
         };
         if let Some(marker) = marker {
             let has_new_epoch = batch.transaction == TransactionCheck::HasNewEpoch;
@@ -147,7 +147,7 @@ impl PartitionLog {
             // As in Kafka, the timestamp is returned regardless of who set it.
             return known_at(known.first_offset(), known.last_offset, known.timestamp);
         }
-        let checked = self.inquiries.check(batch, &self.producers).and_then(|()| self.producers.check(header));
+        let checked = self.verifications.check(batch, &self.producers).and_then(|()| self.producers.check(header));
         checked.err().map(|error| Err(error.into()))
     }
 
@@ -214,7 +214,7 @@ impl PartitionLog {
             let position = BatchPosition::new(&header, end);
             end += position.size_bytes as u64;
             self.unflushed_records += i64::from(header.record_count);
-            results[index] = Some(Ok(Appended {
+            results[index] = Some(Ok(LogAppendInfo {
                 base_offset: position.base_offset,
                 last_offset: position.last_offset,
                 log_append_time_ms: batches[index].log_append_time_ms,

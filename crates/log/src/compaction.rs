@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering;
 use dohle_config::TopicConfig;
 use dohle_model::{Offset, ProducerId};
 use dohle_protocol::record_batch::{BatchError, BatchHeader, crc_is_right};
-use dohle_protocol::record_filter::{PlainBatch, Retained};
+use dohle_protocol::record_filter::{PlainBatch, RetainedRecords};
 
 use crate::batch_walk::BatchWalk;
 use crate::compacted_transactions::{CompactedTransactions, EndedTransaction};
@@ -63,10 +63,10 @@ pub enum CompactionError {
 
 /// Called for each batch with the number of bytes read and written since the last call. May pause. Returns whether to go
 /// on.
-pub type GoesOn<'a> = dyn Fn(usize) -> bool + 'a;
+pub type CheckDone<'a> = dyn Fn(usize) -> bool + 'a;
 
 /// The segments that can be compacted.
-struct Compactable {
+struct CleanableSegments {
     /// All from the start of the log, including those that were compacted before.
     segments: Vec<Arc<Segment>>,
     /// The index of the first one with records that were not compacted yet.
@@ -80,7 +80,7 @@ impl PartitionLog {
     /// # Errors
     /// Returns the disk's error.
     pub fn compaction_need(&self, high_watermark: Offset, now_ms: i64) -> io::Result<Option<f64>> {
-        let Some(Compactable { segments, first_dirty }) = self.compactable(high_watermark, now_ms)? else {
+        let Some(CleanableSegments { segments, first_dirty }) = self.compactable(high_watermark, now_ms)? else {
             return Ok(None);
         };
         let size = |segments: &[Arc<Segment>]| segments.iter().map(|segment| segment.size_bytes()).sum::<u64>();
@@ -115,7 +115,7 @@ impl PartitionLog {
     /// without new records.
     ///
     /// If the power fails, an old value must not be lost together with a new one that was not durable yet.
-    fn compactable(&self, high_watermark: Offset, now_ms: i64) -> io::Result<Option<Compactable>> {
+    fn compactable(&self, high_watermark: Offset, now_ms: i64) -> io::Result<Option<CleanableSegments>> {
         if !self.config.cleanup_policy.compact {
             return Ok(None);
         }
@@ -133,7 +133,7 @@ impl PartitionLog {
             segments.push(Arc::clone(segment));
         }
         let first_dirty = segments.partition_point(|segment| segment.next_offset() <= cleaned_end);
-        Ok((first_dirty < segments.len()).then_some(Compactable { segments, first_dirty }))
+        Ok((first_dirty < segments.len()).then_some(CleanableSegments { segments, first_dirty }))
     }
 
     /// Chooses the segments to compact. Returns `None` if there is nothing to do.
@@ -144,7 +144,7 @@ impl PartitionLog {
     /// # Errors
     /// Returns the disk's error.
     pub fn compaction(&self, stable_end: Offset, now_ms: i64) -> io::Result<Option<Compaction>> {
-        let Some(Compactable { segments, first_dirty }) = self.compactable(stable_end, now_ms)? else {
+        let Some(CleanableSegments { segments, first_dirty }) = self.compactable(stable_end, now_ms)? else {
             return Ok(None);
         };
         // Compaction removes markers. Only a durable snapshot after them then tells which transactions have ended.
@@ -281,7 +281,7 @@ impl Compaction {
     ///
     /// # Errors
     /// See [`CompactionError`].
-    pub fn read_keys(&self, memory: &KeyMemory, goes_on: &GoesOn) -> Result<LatestKeys, CompactionError> {
+    pub fn read_keys(&self, memory: &KeyMemory, goes_on: &CheckDone) -> Result<LatestKeys, CompactionError> {
         let bound = self.segments[self.segments.len() - 1].next_offset();
         let mut keys = LatestKeys { offsets: KeyOffsets::new(self.start, bound, memory), end: self.start };
         let mut transactions = CompactedTransactions::default();
@@ -350,7 +350,7 @@ impl Compaction {
         group: Range<usize>,
         keys: &LatestKeys,
         transactions: &mut CompactedTransactions,
-        goes_on: &GoesOn,
+        goes_on: &CheckDone,
     ) -> Result<CompactedSegment, CompactionError> {
         let replaced = self.segments[group].to_vec();
         let base_offset = replaced[0].base_offset();
@@ -369,7 +369,7 @@ impl Compaction {
         replaced: &[Arc<Segment>],
         keys: &LatestKeys,
         transactions: &mut CompactedTransactions,
-        goes_on: &GoesOn,
+        goes_on: &CheckDone,
     ) -> Result<Segment, CompactionError> {
         let mut writer = SegmentWriter::create(&self.folder, &self.config, replaced[0].base_offset(), self.now_ms)?;
         // The last batch, if no record of it remains.
@@ -393,22 +393,22 @@ impl Compaction {
                     }
                     self.retain_marker(&header, batch, ended.has_batches)
                 } else if transactions.note_batch(&header) {
-                    Ok(Retained::None)
+                    Ok(RetainedRecords::None)
                 } else {
                     self.retain(&header, batch, keys)
                 };
                 let retained = retained.map_err(damaged)?;
                 emptied = None;
                 match retained {
-                    Retained::All => writer.push(&header, batch)?,
-                    Retained::Some(rebuilt) => {
+                    RetainedRecords::All => writer.push(&header, batch)?,
+                    RetainedRecords::Some(rebuilt) => {
                         let header = BatchHeader::decode(&rebuilt).expect("built by this broker");
                         writer.push(&header, &rebuilt)?;
                     }
-                    Retained::None if self.is_last_of_producer(&header) => {
+                    RetainedRecords::None if self.is_last_of_producer(&header) => {
                         writer.push_without_records(&header)?;
                     }
-                    Retained::None => emptied = Some(header),
+                    RetainedRecords::None => emptied = Some(header),
                 }
                 walk.advance(&header);
             }
@@ -438,21 +438,26 @@ impl Compaction {
     }
 
     /// A marker stays as long as its transaction has batches, and then as long as a tombstone.
-    fn retain_marker(&self, header: &BatchHeader, batch: &[u8], has_batches: bool) -> Result<Retained, BatchError> {
+    fn retain_marker(
+        &self,
+        header: &BatchHeader,
+        batch: &[u8],
+        has_batches: bool,
+    ) -> Result<RetainedRecords, BatchError> {
         if header.record_count == 0 {
-            return Ok(Retained::None);
+            return Ok(RetainedRecords::None);
         }
         match header.delete_horizon_ms() {
             None if !has_batches => PlainBatch::new(batch)?.with_delete_horizon(self.delete_horizon_ms()),
-            Some(horizon) if !has_batches && horizon <= self.now_ms => Ok(Retained::None),
-            _ => Ok(Retained::All),
+            Some(horizon) if !has_batches && horizon <= self.now_ms => Ok(RetainedRecords::None),
+            _ => Ok(RetainedRecords::All),
         }
     }
 
-    fn retain(&self, header: &BatchHeader, batch: &[u8], keys: &LatestKeys) -> Result<Retained, BatchError> {
+    fn retain(&self, header: &BatchHeader, batch: &[u8], keys: &LatestKeys) -> Result<RetainedRecords, BatchError> {
         if header.base_offset >= keys.end.0 {
             // Not read yet, as its keys did not fit.
-            return Ok(Retained::All);
+            return Ok(RetainedRecords::All);
         }
         let tombstones_expire = header.delete_horizon_ms().is_some_and(|horizon| horizon <= self.now_ms);
         PlainBatch::new(batch)?.retain(self.delete_horizon_ms(), |record| {

@@ -16,12 +16,12 @@ pub struct FlushWork {
     pub(crate) files: io::Result<Vec<Arc<dyn DiskFile>>>,
     /// The folder, if names in it have changed.
     pub(crate) folder: Option<Arc<Folder>>,
-    pub(crate) flushed: Flushed,
+    pub(crate) flushed: FlushResult,
 }
 
 /// The result of a flush.
 #[derive(Debug)]
-pub struct Flushed {
+pub struct FlushResult {
     pub(crate) end_offset: Offset,
     pub(crate) sealed: Vec<Arc<Segment>>,
     /// The log's number of truncations when the flush started.
@@ -35,7 +35,7 @@ impl FlushWork {
     /// Returns the disk's error. After a [`Fault::Shortage`](dohle_seams::Fault), the flush can be repeated once
     /// [`PartitionLog::on_flush_failed`](crate::PartitionLog::on_flush_failed) has been called. Otherwise the log
     /// directory must be taken offline because it is unknown which data is durable.
-    pub fn run(self) -> io::Result<Flushed> {
+    pub fn run(self) -> io::Result<FlushResult> {
         self.run_reporting(|| ())
     }
 
@@ -43,7 +43,7 @@ impl FlushWork {
     ///
     /// # Errors
     /// Those of [`Self::run`].
-    pub fn run_reporting(self, on_synced: impl Fn()) -> io::Result<Flushed> {
+    pub fn run_reporting(self, on_synced: impl Fn()) -> io::Result<FlushResult> {
         for file in self.files? {
             file.sync().map_err(lost)?;
             on_synced();

@@ -13,7 +13,7 @@ use dohle_seams::Fault;
 use crate::leader_epochs::LeaderEpochs;
 use crate::partition_log::{PartitionLog, segment_bytes};
 use crate::producer_state::ProducerStates;
-use crate::segment::{BatchPosition, Gathered, NextBatch, RollReason, Segment};
+use crate::segment::{BatchPosition, NextBatch, PendingBatches, RollReason, Segment};
 
 /// Why batches from a leader could not be appended. The batches before the rejected one are in the log.
 #[derive(Debug, thiserror::Error)]
@@ -45,8 +45,8 @@ struct Region {
 }
 
 impl Region {
-    fn gathered(&self) -> Gathered {
-        Gathered {
+    fn gathered(&self) -> PendingBatches {
+        PendingBatches {
             size_bytes: self.end - self.start,
             batch_count: self.headers.len(),
             first_timestamp: self.first_timestamp,
@@ -67,7 +67,7 @@ impl PartitionLog {
         followed: LeaderEpoch,
         now_ms: i64,
     ) -> Result<(), FollowError> {
-        self.inquiries.forget();
+        self.verifications.forget();
         if self.unflushed_records == 0 {
             self.unflushed_since_ms = now_ms;
         }

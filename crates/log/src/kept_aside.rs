@@ -18,7 +18,7 @@ use crate::folder::{DAMAGED_SUFFIX, Folder};
 
 /// Data that was removed from a log, and kept.
 #[derive(Debug)]
-pub(crate) struct KeptAside {
+pub(crate) struct QuarantinedData {
     path: PathBuf,
     size_bytes: u64,
     batch_count: u64,
@@ -27,7 +27,7 @@ pub(crate) struct KeptAside {
     last_offset: Offset,
 }
 
-impl KeptAside {
+impl QuarantinedData {
     pub(crate) fn report(&self, topic_partition: &TopicPartition) {
         tracing::warn!(
             %topic_partition,
@@ -53,7 +53,7 @@ pub(crate) fn copy_end(
     position: u64,
     base_offset: Offset,
     offset: Offset,
-) -> io::Result<Option<KeptAside>> {
+) -> io::Result<Option<QuarantinedData>> {
     let size = file.size_bytes()?;
     let Some(mut kept) = look_for_batches(file, position, size, base_offset)? else { return Ok(None) };
     kept.path = unused_path(folder, offset)?;
@@ -67,7 +67,7 @@ pub(crate) fn copy_end(
     Ok(Some(kept))
 }
 
-fn copy(folder: &Folder, file: &Arc<dyn DiskFile>, from: u64, to: u64, kept: &KeptAside) -> io::Result<()> {
+fn copy(folder: &Folder, file: &Arc<dyn DiskFile>, from: u64, to: u64, kept: &QuarantinedData) -> io::Result<()> {
     let target = folder.disk.open(&kept.path, OpenMode::CreateNew)?;
     let mut position = from;
     while position < to {
@@ -84,7 +84,7 @@ fn copy(folder: &Folder, file: &Arc<dyn DiskFile>, from: u64, to: u64, kept: &Ke
 }
 
 /// Renames the `.log` file of a segment if it contains valid batches. The caller removes the other files, and syncs the folder.
-pub(crate) fn rename_segment(folder: &Folder, base_offset: Offset) -> io::Result<Option<KeptAside>> {
+pub(crate) fn rename_segment(folder: &Folder, base_offset: Offset) -> io::Result<Option<QuarantinedData>> {
     let path = folder.file(base_offset, "log");
     let file = folder.disk.open(&path, OpenMode::Read)?;
     let Some(mut kept) = look_for_batches(&file, 0, file.size_bytes()?, base_offset)? else { return Ok(None) };
@@ -93,7 +93,12 @@ pub(crate) fn rename_segment(folder: &Folder, base_offset: Offset) -> io::Result
     Ok(Some(kept))
 }
 
-fn look_for_batches(file: &Arc<dyn DiskFile>, from: u64, to: u64, offset: Offset) -> io::Result<Option<KeptAside>> {
+fn look_for_batches(
+    file: &Arc<dyn DiskFile>,
+    from: u64,
+    to: u64,
+    offset: Offset,
+) -> io::Result<Option<QuarantinedData>> {
     let mut search = BatchSearch::new(Arc::clone(file), from..to, offset..Offset(i64::MAX));
     let Some(first) = search.next_batch()? else { return Ok(None) };
     let (mut last, mut batch_count) = (first, 1);
@@ -101,7 +106,7 @@ fn look_for_batches(file: &Arc<dyn DiskFile>, from: u64, to: u64, offset: Offset
         last = found;
         batch_count += 1;
     }
-    Ok(Some(KeptAside {
+    Ok(Some(QuarantinedData {
         path: PathBuf::new(),
         size_bytes: to - from,
         batch_count,

@@ -73,7 +73,7 @@ struct CopiedSegment {
 
 /// What [`LogCopy::prepare`] has made durable.
 #[derive(Debug)]
-struct Prepared {
+struct DurablePart {
     /// The base offset of the active segment. Earlier ones are durable, including their names.
     active: Offset,
     /// Everything before this offset is durable.
@@ -88,7 +88,7 @@ pub struct LogCopy {
     /// By base offset.
     segments: BTreeMap<Offset, CopiedSegment>,
     truncations: Option<u16>,
-    prepared: Option<Prepared>,
+    prepared: Option<DurablePart>,
 }
 
 impl CopiedSegment {
@@ -293,7 +293,7 @@ impl LogCopy {
                 self.folder.disk.open(&path, OpenMode::Read)?.sync()?;
             }
             self.folder.sync()?;
-            Ok(Prepared { active: *base, end, epochs })
+            Ok(DurablePart { active: *base, end, epochs })
         })();
         self.prepared = Some(prepared.map_err(CopyError::Copy)?);
         Ok(())

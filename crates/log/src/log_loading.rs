@@ -23,7 +23,7 @@ use crate::segment::Segment;
 
 /// A loaded log, ready for appends.
 #[derive(Debug)]
-pub(crate) struct Loaded {
+pub(crate) struct LoadedLog {
     /// In ascending order. The last one is active.
     pub(crate) segments: Vec<Arc<Segment>>,
     pub(crate) epochs: LeaderEpochs,
@@ -38,8 +38,8 @@ pub(crate) struct Loaded {
 
 /// Loads the log in `folder`. The cost depends on the amount of data written since the recovery point. After a clean
 /// shutdown, almost nothing is read.
-pub(crate) fn load(folder: &Arc<Folder>, options: &OpenOptions) -> io::Result<Loaded> {
-    let mut loading = Loading {
+pub(crate) fn load(folder: &Arc<Folder>, options: &OpenOptions) -> io::Result<LoadedLog> {
+    let mut loading = LogLoader {
         folder,
         options,
         removed: false,
@@ -86,7 +86,7 @@ pub(crate) fn load(folder: &Arc<Folder>, options: &OpenOptions) -> io::Result<Lo
     if loading.removed {
         folder.sync()?;
     }
-    Ok(Loaded {
+    Ok(LoadedLog {
         segments,
         epochs,
         producers,
@@ -98,7 +98,7 @@ pub(crate) fn load(folder: &Arc<Folder>, options: &OpenOptions) -> io::Result<Lo
     })
 }
 
-struct Loading<'a> {
+struct LogLoader<'a> {
     folder: &'a Arc<Folder>,
     options: &'a OpenOptions,
     /// Whether files were removed, renamed or replaced, so that the folder must be synced.
@@ -111,7 +111,7 @@ struct Loading<'a> {
     with_aborted: BTreeSet<Offset>,
 }
 
-impl Loading<'_> {
+impl LogLoader<'_> {
     /// Completes or reverts unfinished work of an earlier run.
     fn tidy(&mut self) -> io::Result<()> {
         let entries = self.folder.disk.list(&self.folder.path)?;

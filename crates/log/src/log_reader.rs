@@ -36,7 +36,7 @@ pub struct LogSlice {
 
 /// The parameters of [`LogReader::read`].
 #[derive(Clone, Copy)]
-struct Wanted {
+struct ReadOptions {
     offset: Offset,
     max_bytes: usize,
     upper_bound: Offset,
@@ -44,7 +44,7 @@ struct Wanted {
     waiting: Waiting,
 }
 
-impl Wanted {
+impl ReadOptions {
     /// Returns the range in this segment, or `None` if all its batches are before `offset`.
     fn slice_of(self, segment: &Segment) -> io::Result<Option<LogSlice>> {
         let Self { offset, max_bytes, upper_bound, at_least_one_batch, waiting } = self;
@@ -73,7 +73,7 @@ impl Wanted {
 }
 
 /// A range, and the segment that contains it.
-struct Located {
+struct LocatedRange {
     slice: LogSlice,
     segments: Guard<Arc<Vec<Arc<Segment>>>>,
     /// The position in `segments`.
@@ -215,7 +215,7 @@ impl LogReader {
         waiting: Waiting,
     ) -> Result<LogSlice, ReadError> {
         Self::unless_deleted(|| {
-            Ok(self.try_read(Wanted { offset, max_bytes, upper_bound, at_least_one_batch, waiting })?.slice)
+            Ok(self.try_read(ReadOptions { offset, max_bytes, upper_bound, at_least_one_batch, waiting })?.slice)
         })
     }
 
@@ -232,9 +232,9 @@ impl LogReader {
         at_least_one_batch: bool,
         waiting: Waiting,
     ) -> Result<(LogSlice, Vec<AbortedTransaction>), ReadError> {
-        let wanted = Wanted { offset, max_bytes, upper_bound: last_stable_offset, at_least_one_batch, waiting };
+        let wanted = ReadOptions { offset, max_bytes, upper_bound: last_stable_offset, at_least_one_batch, waiting };
         Self::unless_deleted(|| {
-            let Located { slice, segments, at } = self.try_read(wanted)?;
+            let LocatedRange { slice, segments, at } = self.try_read(wanted)?;
             let segments = &segments[at..];
             if let [_, .., active] = segments {
                 active.check_unlocked(waiting).map_err(ReadError::of(active))?;
@@ -266,7 +266,7 @@ impl LogReader {
         }
     }
 
-    fn try_read(&self, wanted: Wanted) -> Result<Located, ReadError> {
+    fn try_read(&self, wanted: ReadOptions) -> Result<LocatedRange, ReadError> {
         let (start, end) = (self.log_start_offset(), self.log_end_offset());
         let offset = wanted.offset;
         if offset < start || offset > end {
@@ -278,14 +278,14 @@ impl LogReader {
             for at in first..segments.len() {
                 let segment = &segments[at];
                 if let Some(slice) = wanted.slice_of(segment).map_err(ReadError::of(segment))? {
-                    return Ok(Located { slice, segments, at });
+                    return Ok(LocatedRange { slice, segments, at });
                 }
             }
         }
         let at = segments.len() - 1;
         let file = segments[at].file().map_err(ReadError::of(&segments[at]))?;
         let slice = LogSlice { file, position: 0, size_bytes: 0, more_follows: false, is_recent: true };
-        Ok(Located { slice, segments, at })
+        Ok(LocatedRange { slice, segments, at })
     }
 
     /// Returns the error of reading a [`LogSlice`] that starts at `offset`.

@@ -12,10 +12,10 @@ use dohle_protocol::transactions::TransactionCheck;
 use dohle_seams::OpenMode;
 
 use crate::error::LogError;
-use crate::flush::{FlushWork, Flushed, files_of_sealed};
+use crate::flush::{FlushResult, FlushWork, files_of_sealed};
 use crate::folder::{COMPACTED_SUFFIXES, Folder};
 use crate::leader_epochs::LeaderEpochs;
-use crate::log_loading::{Loaded, load};
+use crate::log_loading::{LoadedLog, load};
 use crate::log_reader::LogReader;
 use crate::open_options::OpenOptions;
 use crate::partition_metadata;
@@ -24,7 +24,7 @@ use crate::producer_snapshot;
 use crate::producer_state::{ProducerState, ProducerStates};
 use crate::segment::{RollLimits, Segment};
 use crate::transaction_index::AbortedTransaction;
-use crate::transaction_inquiries::TransactionInquiries;
+use crate::transaction_verification::VerificationStates;
 use crate::waiting::Waiting;
 
 pub(crate) fn index_bytes(config: &TopicConfig) -> usize {
@@ -54,7 +54,7 @@ pub struct PartitionLog {
     producer_id_expiration_ms: i64,
     pub(crate) reader: Arc<LogReader>,
     pub(crate) producers: ProducerStates,
-    pub(crate) inquiries: TransactionInquiries,
+    pub(crate) verifications: VerificationStates,
     recovery_point: Offset,
     pub(crate) unflushed_records: i64,
     /// When the oldest unflushed record was appended.
@@ -93,12 +93,12 @@ impl PartitionLog {
             open_files: Arc::clone(&options.open_files),
         });
         let loaded = load(&folder, &options).map_err(storage)?;
-        let Loaded { segments, epochs, log_start_offset, log_end_offset, .. } = loaded;
+        let LoadedLog { segments, epochs, log_start_offset, log_end_offset, .. } = loaded;
         let log = Self {
             folder,
             reader: Arc::new(LogReader::new(segments, epochs, log_start_offset, log_end_offset, options.cleaned_end)),
             producers: loaded.producers,
-            inquiries: TransactionInquiries::default(),
+            verifications: VerificationStates::default(),
             recovery_point: options.recovery_point.min(log_end_offset),
             unflushed_records: 0,
             unflushed_since_ms: options.now_ms,
@@ -188,7 +188,7 @@ impl PartitionLog {
     /// Begins to ask the transaction coordinator whether the producer of a batch may begin a transaction here. Returns the
     /// condition for the batch once the coordinator has agreed, or `None` if the transaction is open already, so that nobody
     /// needs to be asked. `has_own_epoch` tells whether each transaction of the producer has a new epoch.
-    pub fn begin_inquiry(
+    pub fn begin_verification(
         &mut self,
         header: &BatchHeader,
         has_own_epoch: bool,
@@ -197,7 +197,7 @@ impl PartitionLog {
         if self.producers.has_open_transaction(header) {
             return None;
         }
-        Some(TransactionCheck::Verified(self.inquiries.begin(header, has_own_epoch, now_ms)))
+        Some(TransactionCheck::Verified(self.verifications.begin(header, has_own_epoch, now_ms)))
     }
 
     /// Applies a new topic configuration.
@@ -305,12 +305,12 @@ impl PartitionLog {
         FlushWork {
             files,
             folder: names_changed.then(|| Arc::clone(&self.folder)),
-            flushed: Flushed { end_offset, sealed, truncations: self.truncations },
+            flushed: FlushResult { end_offset, sealed, truncations: self.truncations },
         }
     }
 
     /// Advances the recovery point after a flush.
-    pub fn on_flushed(&mut self, flushed: Flushed) {
+    pub fn on_flushed(&mut self, flushed: FlushResult) {
         if flushed.truncations != self.truncations {
             // The offsets may belong to other records by now, which the flush did not cover.
             self.unflushed_records = self.unflushed_records.max(1);
@@ -383,7 +383,7 @@ impl PartitionLog {
     /// Removes the state of producers that have been idle for too long.
     pub fn expire_producers(&mut self, now_ms: i64) {
         self.producers.expire(now_ms, self.producer_id_expiration_ms);
-        self.inquiries.expire(now_ms, self.producer_id_expiration_ms);
+        self.verifications.expire(now_ms, self.producer_id_expiration_ms);
     }
 
     /// Removes the batch that contains `offset` and everything after it, for a follower that has diverged from its

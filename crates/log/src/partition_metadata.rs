@@ -21,12 +21,12 @@ pub struct PartitionMetadata {
     /// The topic.
     pub topic_id: TopicId,
     /// The metadata that placed the partition here. `None` in folders created by Apache Kafka or early releases.
-    pub placed_by: Option<PlacedBy>,
+    pub placed_by: Option<PartitionOrigin>,
 }
 
 /// The metadata that placed a partition in its folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PlacedBy {
+pub struct PartitionOrigin {
     /// The id of the cluster.
     pub cluster_id: String,
     /// A metadata offset at which the partition existed.
@@ -36,7 +36,7 @@ pub struct PlacedBy {
 impl PartitionMetadata {
     fn encode(&self) -> String {
         let mut text = format!("version: 0\ntopic_id: {}\n", self.topic_id);
-        if let Some(PlacedBy { cluster_id, metadata_offset }) = &self.placed_by {
+        if let Some(PartitionOrigin { cluster_id, metadata_offset }) = &self.placed_by {
             text.push_str(&format!("cluster_id: {cluster_id}\nmetadata_offset: {metadata_offset}\n"));
         }
         text
@@ -47,7 +47,7 @@ impl PartitionMetadata {
         let value =
             |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": ")).map(str::trim);
         let placed_by = (|| {
-            Some(PlacedBy {
+            Some(PartitionOrigin {
                 cluster_id: value("cluster_id")?.to_owned(),
                 metadata_offset: value("metadata_offset")?.parse().ok()?,
             })
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn placement_is_optional() {
-        let placed_by = Some(PlacedBy { cluster_id: "MkU3OEVBNTcwNTJENDM2Qg".to_owned(), metadata_offset: 17 });
+        let placed_by = Some(PartitionOrigin { cluster_id: "MkU3OEVBNTcwNTJENDM2Qg".to_owned(), metadata_offset: 17 });
         for placed_by in [placed_by, None] {
             let metadata = PartitionMetadata { topic_id: TopicId(Uuid([7; 16])), placed_by };
             assert_eq!(PartitionMetadata::decode(&metadata.encode()), Some(metadata));

@@ -17,7 +17,7 @@ use crate::producer_state::ProducerStates;
 use crate::segment::Segment;
 
 /// The restored state.
-pub(crate) struct Restored {
+pub(crate) struct RestoredState {
     pub(crate) producers: ProducerStates,
     /// The offset of the snapshot that it is based on.
     pub(crate) snapshot: Option<Offset>,
@@ -85,7 +85,7 @@ pub(crate) fn restore(
     segments: &[Arc<Segment>],
     end: Offset,
     clean_shutdown: bool,
-) -> io::Result<Restored> {
+) -> io::Result<RestoredState> {
     let first = segments[0].base_offset();
     let mut snapshots = Snapshots::list(folder)?;
     // If there are none after a clean shutdown, Kafka assumes that no state is needed.
@@ -110,7 +110,7 @@ pub(crate) fn restore(
             replay(&mut producers, segment, from)?;
         }
     }
-    Ok(Restored { producers, snapshot, names_changed: snapshots.names_changed })
+    Ok(RestoredState { producers, snapshot, names_changed: snapshots.names_changed })
 }
 
 /// Rebuilds the missing indexes of the segments that begin before `end`.

@@ -8,7 +8,7 @@ use dohle_model::{Offset, ProducerEpoch, ProducerId};
 use dohle_seams::{DiskFile, OpenMode};
 
 use crate::folder::Folder;
-use crate::producer_state::{BatchMemory, ProducerEntry, ProducerStates};
+use crate::producer_state::{BatchMetadata, ProducerEntry, ProducerStates};
 
 const VERSION: i16 = 1;
 /// The position at which the data covered by the CRC starts.
@@ -81,7 +81,7 @@ pub(crate) fn decode(mut bytes: &[u8]) -> Option<ProducerStates> {
         entry.coordinator_epoch = bytes.get_i32();
         entry.transaction_start = Some(Offset(bytes.get_i64())).filter(|start| start.0 >= 0);
         if last_offset.0 >= 0 {
-            entry.push(BatchMemory { last_sequence, last_offset, offset_delta, timestamp });
+            entry.push(BatchMetadata { last_sequence, last_offset, offset_delta, timestamp });
         }
         states.set(producer_id, Some(entry));
     }

@@ -69,14 +69,14 @@ impl ProducerStateError {
 
 /// A remembered batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct BatchMemory {
+pub(crate) struct BatchMetadata {
     pub(crate) last_sequence: i32,
     pub(crate) last_offset: Offset,
     pub(crate) offset_delta: i32,
     pub(crate) timestamp: i64,
 }
 
-impl BatchMemory {
+impl BatchMetadata {
     fn first_sequence(self) -> i32 {
         // Sequences wrap around from 2^31-1 to 0.
         let first = i64::from(self.last_sequence) - i64::from(self.offset_delta);
@@ -94,7 +94,7 @@ pub(crate) struct ProducerEntry {
     pub(crate) epoch: ProducerEpoch,
     /// Oldest first; unused slots are at the end. Stored inline because every append of an idempotent producer accesses
     /// it.
-    batches: [Option<BatchMemory>; BATCHES_REMEMBERED],
+    batches: [Option<BatchMetadata>; BATCHES_REMEMBERED],
     pub(crate) last_timestamp: i64,
     /// The epoch of the coordinator that ended its last transaction, or -1.
     pub(crate) coordinator_epoch: i32,
@@ -108,7 +108,7 @@ impl ProducerEntry {
         Self { epoch, batches, last_timestamp, coordinator_epoch: NO_COORDINATOR, transaction_start: None }
     }
 
-    pub(crate) fn last(&self) -> Option<BatchMemory> {
+    pub(crate) fn last(&self) -> Option<BatchMetadata> {
         self.batches.iter().rev().find_map(|batch| *batch)
     }
 
@@ -116,7 +116,7 @@ impl ProducerEntry {
         self.last().map_or(-1, |batch| batch.last_sequence)
     }
 
-    pub(crate) fn push(&mut self, batch: BatchMemory) {
+    pub(crate) fn push(&mut self, batch: BatchMetadata) {
         if let Some(free) = self.batches.iter_mut().find(|batch| batch.is_none()) {
             *free = Some(batch);
         } else {
@@ -180,13 +180,13 @@ pub(crate) struct ProducerStates {
 
 impl ProducerStates {
     /// Returns the remembered batch with the same sequences, which its producer has sent again.
-    pub(crate) fn duplicate_of(&self, header: &BatchHeader) -> Option<BatchMemory> {
+    pub(crate) fn duplicate_of(&self, header: &BatchHeader) -> Option<BatchMetadata> {
         let entry = self.producers.get(&ProducerId(header.producer_id))?;
         if header.base_sequence < 0 || entry.epoch != ProducerEpoch(header.producer_epoch) {
             return None;
         }
         let (first, last) = (header.base_sequence, header.last_sequence());
-        let is_same = |batch: &&BatchMemory| batch.first_sequence() == first && batch.last_sequence == last;
+        let is_same = |batch: &&BatchMetadata| batch.first_sequence() == first && batch.last_sequence == last;
         entry.batches.iter().flatten().find(is_same).copied()
     }
 
@@ -281,7 +281,7 @@ impl ProducerStates {
             }
         } else {
             entry.set_epoch(epoch);
-            entry.push(BatchMemory {
+            entry.push(BatchMetadata {
                 last_sequence: header.last_sequence(),
                 last_offset: Offset(header.last_offset()),
                 offset_delta: header.last_offset_delta,

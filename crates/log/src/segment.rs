@@ -124,7 +124,7 @@ pub(crate) struct NextBatch {
 
 /// The pending batches of a segment, as input for the roll rules.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Gathered {
+pub(crate) struct PendingBatches {
     pub(crate) size_bytes: usize,
     pub(crate) batch_count: usize,
     /// The largest timestamp of the first batch.
@@ -341,7 +341,7 @@ impl Segment {
     /// Returns the reason why `next` must go into a new segment, or `None` if it may follow the pending batches.
     pub(crate) fn must_roll_before(
         &self,
-        gathered: Gathered,
+        gathered: PendingBatches,
         next: NextBatch,
         limits: &RollLimits,
         now_ms: i64,

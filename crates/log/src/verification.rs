@@ -71,7 +71,7 @@ impl Display for Finding {
 
 /// How much was checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Verified {
+pub struct CheckedAmount {
     /// The number of partitions.
     pub partitions: u64,
     /// The number of segments.
@@ -86,7 +86,7 @@ pub struct Verified {
     pub kept_files: u64,
 }
 
-impl Verified {
+impl CheckedAmount {
     /// Adds what was checked elsewhere.
     pub fn add(&mut self, other: &Self) {
         self.partitions += other.partitions;
@@ -100,7 +100,7 @@ impl Verified {
 
 /// How a log directory was left, and what its checkpoints say about a log.
 #[derive(Clone, Copy, Debug, Default)]
-struct Circumstances {
+struct CheckContext {
     /// Whether a node is using the log directory.
     is_running: bool,
     /// Whether the node was shut down cleanly, so that the next start trusts the files.
@@ -118,7 +118,7 @@ pub struct StoredLog {
     disk: Arc<dyn Disk>,
     folder: PathBuf,
     size_bytes: u64,
-    circumstances: Circumstances,
+    circumstances: CheckContext,
 }
 
 impl StoredLog {
@@ -137,7 +137,7 @@ impl StoredLog {
     /// Checks the log, and calls `report` for everything wrong with it. Adds the number of bytes read so far to `progress`.
     /// Blocks.
     #[must_use]
-    pub fn verify(&self, progress: &AtomicU64, report: &mut dyn FnMut(Finding)) -> Verified {
+    pub fn verify(&self, progress: &AtomicU64, report: &mut dyn FnMut(Finding)) -> CheckedAmount {
         let mut reported = 0;
         let verified = log::verify(self, report, &mut |bytes| {
             reported += bytes;

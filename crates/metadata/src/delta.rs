@@ -12,7 +12,7 @@ use crate::image::Image;
 /// The keys of everything that a change touched. The images before and after show the details. A
 /// touched item may be unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Touched {
+pub struct ChangedKeys {
     pub(crate) topics: BTreeSet<TopicId>,
     pub(crate) topic_configs: BTreeSet<TopicName>,
     pub(crate) brokers: BTreeSet<BrokerId>,
@@ -26,7 +26,7 @@ pub struct Touched {
     pub(crate) accounts: bool,
 }
 
-impl Touched {
+impl ChangedKeys {
     /// Topics that were created or deleted, or that have created or changed partitions. Topics with only
     /// configuration changes are not included.
     pub fn topics(&self) -> impl Iterator<Item = TopicId> {
@@ -151,7 +151,7 @@ pub struct Delta {
     /// The image after.
     pub to: Arc<Image>,
     /// The keys of what changed.
-    pub touched: Touched,
+    pub touched: ChangedKeys,
 }
 
 impl Delta {
@@ -166,9 +166,9 @@ impl Delta {
     /// The change from `from` to a snapshot: everything in either image counts as touched.
     #[must_use]
     pub fn to_snapshot(from: Arc<Image>, to: Arc<Image>) -> Self {
-        let mut touched = Touched::default();
+        let mut touched = ChangedKeys::default();
         for image in [&from, &to] {
-            touched.union(Touched::of_all(image));
+            touched.union(ChangedKeys::of_all(image));
         }
         Self { from, to, touched }
     }

@@ -26,7 +26,7 @@ pub use accounts::{Accounts, QuotaEntity, ScramCredential};
 pub use broker_image::{BrokerEndpoint, BrokerImage};
 pub use config_resource::{ConfigResource, config_resource_type};
 pub use controller_image::ControllerImage;
-pub use delta::{Delta, Touched};
+pub use delta::{ChangedKeys, Delta};
 pub use features::FeatureRange;
 pub use image::Image;
 pub use replay::Replay;

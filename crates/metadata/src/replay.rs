@@ -15,7 +15,7 @@ use rpds::RedBlackTreeMapSync;
 use crate::broker_image::{BrokerEndpoint, BrokerImage};
 use crate::config_resource::ConfigResource;
 use crate::controller_image::ControllerImage;
-use crate::delta::{Delta, Touched};
+use crate::delta::{ChangedKeys, Delta};
 use crate::features::{self, FeatureRange};
 use crate::image::Image;
 use crate::replay_error::ReplayError;
@@ -36,7 +36,7 @@ const RECOVERY_STATE_UNCHANGED: i8 = -1;
 pub struct Replay {
     from: Arc<Image>,
     pub(crate) to: Image,
-    pub(crate) touched: Touched,
+    pub(crate) touched: ChangedKeys,
 }
 
 impl Replay {
@@ -44,7 +44,7 @@ impl Replay {
     #[must_use]
     pub fn new(from: Arc<Image>, metadata_offset: i64) -> Self {
         let to = from.at(metadata_offset);
-        Self { from, to, touched: Touched::default() }
+        Self { from, to, touched: ChangedKeys::default() }
     }
 
     /// The image with all records applied so far.

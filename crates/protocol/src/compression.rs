@@ -81,7 +81,7 @@ pub fn decompressor(compression: Compression, compressed: &[u8]) -> io::Result<B
 /// # Errors
 /// If the stream is damaged, or its content exceeds `size_bytes_max` ([`io::ErrorKind::FileTooLarge`]).
 pub fn decompress(compression: Compression, compressed: &[u8], size_bytes_max: usize) -> io::Result<Vec<u8>> {
-    let mut plain = Bounded { written: Vec::new(), size_bytes_max };
+    let mut plain = BoundedBuffer { written: Vec::new(), size_bytes_max };
     io::copy(&mut decompressor(compression, compressed)?, &mut plain)?;
     Ok(plain.written)
 }
@@ -105,7 +105,7 @@ pub fn compress_from(
     level: Option<i32>,
     size_bytes_max: usize,
 ) -> io::Result<Vec<u8>> {
-    let mut out = Bounded { written: Vec::new(), size_bytes_max };
+    let mut out = BoundedBuffer { written: Vec::new(), size_bytes_max };
     match compression {
         Compression::None => {
             io::copy(plain, &mut out)?;
@@ -140,12 +140,12 @@ pub fn compress_from(
 }
 
 /// A buffer with a maximum size.
-struct Bounded {
+struct BoundedBuffer {
     written: Vec<u8>,
     size_bytes_max: usize,
 }
 
-impl Write for Bounded {
+impl Write for BoundedBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if bytes.len() > self.size_bytes_max - self.written.len() {
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, "the records exceed the limit"));
@@ -258,7 +258,7 @@ fn zstd_error(code: zstd::zstd_safe::ErrorCode) -> io::Error {
     damaged(zstd::zstd_safe::get_error_name(code))
 }
 
-fn compress_zstd(plain: &mut dyn BufRead, level: Option<i32>, out: &mut Bounded) -> io::Result<()> {
+fn compress_zstd(plain: &mut dyn BufRead, level: Option<i32>, out: &mut BoundedBuffer) -> io::Result<()> {
     let mut context = ZSTD_COMPRESSION.take().unwrap_or_else(CCtx::create);
     context.set_parameter(CParameter::CompressionLevel(level.unwrap_or(3))).map_err(zstd_error)?;
     let mut buffer = vec![0; CCtx::out_size()];
@@ -291,7 +291,7 @@ const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
 /// The maximum uncompressed size that a block may declare. The blocks of real clients are much smaller.
 const SNAPPY_BLOCK_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-fn compress_snappy(plain: &mut dyn BufRead, out: &mut Bounded) -> io::Result<()> {
+fn compress_snappy(plain: &mut dyn BufRead, out: &mut BoundedBuffer) -> io::Result<()> {
     out.write_all(&XERIAL_HEADER)?;
     let mut encoder = snap::raw::Encoder::new();
     let mut block = Vec::with_capacity(XERIAL_BLOCK_BYTES);

@@ -153,9 +153,9 @@ pub type ActiveController = Option<(String, u16)>;
 
 /// What the header of a response says about its sender, beyond Kafka's fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Responder {
+pub enum ResponderRole {
     /// A broker, or the active controller.
-    Competent {
+    Active {
         /// The offset in the metadata that includes everything that the response reveals or promises. `None` if the sender does not
         /// tell: only the active controller does, and only nodes learn it.
         metadata_offset: Option<i64>,
@@ -170,11 +170,11 @@ pub fn encode_response_header_of(
     api_key: ApiKey,
     api_version: i16,
     correlation_id: i32,
-    responder: &Responder,
+    responder: &ResponderRole,
 ) {
     let has_room = api_key != ApiKey::ApiVersions && api_key.is_flexible(api_version);
     match responder {
-        Responder::Inactive(active) if has_room => {
+        ResponderRole::Inactive(active) if has_room => {
             writer.int32(correlation_id);
             writer.unsigned_varint(1);
             writer.tagged_field(ACTIVE_CONTROLLER_TAG, |field| {
@@ -183,7 +183,7 @@ pub fn encode_response_header_of(
                 field.uint16(port);
             });
         }
-        Responder::Competent { metadata_offset: Some(offset) } if has_room => {
+        ResponderRole::Active { metadata_offset: Some(offset) } if has_room => {
             writer.int32(correlation_id);
             writer.unsigned_varint(1);
             writer.tagged_field(METADATA_OFFSET_TAG, |field| field.int64(*offset));
@@ -196,16 +196,20 @@ pub fn encode_response_header_of(
 ///
 /// # Errors
 /// The header is malformed.
-pub fn decode_responder(reader: &mut Reader<'_>, api_key: ApiKey, api_version: i16) -> Result<Responder, DecodeError> {
-    let mut responder = Responder::Competent { metadata_offset: None };
+pub fn decode_responder(
+    reader: &mut Reader<'_>,
+    api_key: ApiKey,
+    api_version: i16,
+) -> Result<ResponderRole, DecodeError> {
+    let mut responder = ResponderRole::Active { metadata_offset: None };
     if api_key != ApiKey::ApiVersions && api_key.is_flexible(api_version) {
         reader.tagged_fields(|tag, field| {
             responder = match tag {
                 ACTIVE_CONTROLLER_TAG => {
                     let (host, port) = (field.string(true)?, field.uint16()?);
-                    Responder::Inactive((!host.is_empty()).then_some((host, port)))
+                    ResponderRole::Inactive((!host.is_empty()).then_some((host, port)))
                 }
-                METADATA_OFFSET_TAG => Responder::Competent { metadata_offset: Some(field.int64()?) },
+                METADATA_OFFSET_TAG => ResponderRole::Active { metadata_offset: Some(field.int64()?) },
                 _ => return Ok(false),
             };
             Ok(true)
@@ -251,11 +255,11 @@ mod tests {
 
     #[test]
     fn responder_is_read_again_where_the_version_has_room() {
-        let unknown = Responder::Competent { metadata_offset: None };
+        let unknown = ResponderRole::Active { metadata_offset: None };
         for responder in [
-            Responder::Inactive(None),
-            Responder::Inactive(Some(("controller-2".to_owned(), 9093))),
-            Responder::Competent { metadata_offset: Some(1 << 40) },
+            ResponderRole::Inactive(None),
+            ResponderRole::Inactive(Some(("controller-2".to_owned(), 9093))),
+            ResponderRole::Active { metadata_offset: Some(1 << 40) },
             unknown.clone(),
         ] {
             for (api_key, version, has_room) in

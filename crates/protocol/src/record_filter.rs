@@ -25,7 +25,7 @@ pub struct KeyedRecord<'a> {
 
 /// The records that remain of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Retained {
+pub enum RetainedRecords {
     /// All of them. The batch needs no change.
     All,
     /// Some of them, or all with a new delete horizon: the rebuilt batch.
@@ -89,7 +89,7 @@ impl<'a> PlainBatch<'a> {
         &self,
         delete_horizon_ms: i64,
         keeps: impl FnMut(KeyedRecord<'_>) -> bool,
-    ) -> Result<Retained, BatchError> {
+    ) -> Result<RetainedRecords, BatchError> {
         self.filter(delete_horizon_ms, false, keeps)
     }
 
@@ -97,7 +97,7 @@ impl<'a> PlainBatch<'a> {
     ///
     /// # Errors
     /// If the records are invalid.
-    pub fn with_delete_horizon(&self, delete_horizon_ms: i64) -> Result<Retained, BatchError> {
+    pub fn with_delete_horizon(&self, delete_horizon_ms: i64) -> Result<RetainedRecords, BatchError> {
         self.filter(delete_horizon_ms, true, |_| true)
     }
 
@@ -107,7 +107,7 @@ impl<'a> PlainBatch<'a> {
         delete_horizon_ms: i64,
         expires: bool,
         mut keeps: impl FnMut(KeyedRecord<'_>) -> bool,
-    ) -> Result<Retained, BatchError> {
+    ) -> Result<RetainedRecords, BatchError> {
         let mut header = self.header;
         let mut kept: Vec<Range<usize>> = Vec::new();
         let (mut count, mut has_tombstone, mut max_timestamp) = (0, false, -1);
@@ -126,10 +126,10 @@ impl<'a> PlainBatch<'a> {
         })?;
         let needs_horizon = (has_tombstone || expires) && header.delete_horizon_ms().is_none();
         if count == 0 {
-            return Ok(Retained::None);
+            return Ok(RetainedRecords::None);
         }
         if count == header.record_count && !needs_horizon {
-            return Ok(Retained::All);
+            return Ok(RetainedRecords::All);
         }
         header.record_count = count;
         header.max_timestamp = max_timestamp;
@@ -158,7 +158,7 @@ impl<'a> PlainBatch<'a> {
                 assemble(&header, &payload)
             }
         };
-        Ok(Retained::Some(rebuilt))
+        Ok(RetainedRecords::Some(rebuilt))
     }
 }
 
@@ -242,7 +242,8 @@ mod tests {
                 let before = records(&original).unwrap();
                 let plain = PlainBatch::new(&original).unwrap();
                 for keeps in [|offset: i64| offset % 3 == 0, |offset| offset == 6, |_| true, |offset| offset < 4] {
-                    let Retained::Some(rebuilt) = plain.retain(99_000, |record| keeps(record.offset)).unwrap() else {
+                    let RetainedRecords::Some(rebuilt) = plain.retain(99_000, |record| keeps(record.offset)).unwrap()
+                    else {
                         panic!("the batch is rebuilt")
                     };
                     assert!(crc_is_right(&rebuilt));
@@ -254,7 +255,7 @@ mod tests {
                     assert_eq!((new.last_offset(), new.last_sequence()), (old.last_offset(), old.last_sequence()));
                     assert_eq!((new.producer_id, new.compression()), (7, Ok(codec)));
                     let again = PlainBatch::new(&rebuilt).unwrap().retain(111_111, |_| true).unwrap();
-                    assert_eq!(again, Retained::All, "the delete horizon is set once");
+                    assert_eq!(again, RetainedRecords::All, "the delete horizon is set once");
                 }
             }
         }
@@ -266,8 +267,8 @@ mod tests {
         builder.record(1, Some(b"k"), Some(b"v"), &[]);
         let batch = builder.build();
         let plain = PlainBatch::new(&batch).unwrap();
-        assert_eq!(plain.retain(5, |_| true), Ok(Retained::All));
-        assert_eq!(plain.retain(5, |_| false), Ok(Retained::None));
+        assert_eq!(plain.retain(5, |_| true), Ok(RetainedRecords::All));
+        assert_eq!(plain.retain(5, |_| false), Ok(RetainedRecords::None));
     }
 
     #[test]
@@ -280,7 +281,7 @@ mod tests {
         assert_eq!(records(&empty).unwrap(), []);
         assert_eq!((header.base_offset, header.last_offset()), (before.base_offset, before.last_offset()));
         assert_eq!((header.producer_id, header.last_sequence()), (7, before.last_sequence()));
-        assert_eq!(PlainBatch::new(&empty).unwrap().retain(5, |_| true), Ok(Retained::None));
+        assert_eq!(PlainBatch::new(&empty).unwrap().retain(5, |_| true), Ok(RetainedRecords::None));
     }
 
     #[test]

@@ -142,7 +142,7 @@ fn unzigzag(value: u64) -> i64 {
 
 /// Walks one record including its length, byte by byte.
 fn walk_straddling<R: BufRead + ?Sized>(reader: &mut R) -> io::Result<RecordOutline> {
-    let mut record = Straddling { reader, left: usize::MAX };
+    let mut record = RecordBytes { reader, left: usize::MAX };
     let length = record.varint()?;
     record.left = usize::try_from(length).map_err(|_| malformed())?;
     record.byte()?;
@@ -164,13 +164,13 @@ fn walk_straddling<R: BufRead + ?Sized>(reader: &mut R) -> io::Result<RecordOutl
 }
 
 /// The bytes of one record, which may span several buffers.
-struct Straddling<'a, R: ?Sized> {
+struct RecordBytes<'a, R: ?Sized> {
     reader: &'a mut R,
     /// The number of remaining bytes in the record.
     left: usize,
 }
 
-impl<R: BufRead + ?Sized> Straddling<'_, R> {
+impl<R: BufRead + ?Sized> RecordBytes<'_, R> {
     fn byte(&mut self) -> io::Result<u8> {
         self.left = self.left.checked_sub(1).ok_or_else(malformed)?;
         let byte = *self.reader.fill_buf()?.first().ok_or_else(malformed)?;

@@ -55,7 +55,7 @@ pub enum TransactionCheck {
     /// The producer's transaction is already open in the partition.
     #[default]
     IsOpen,
-    /// The coordinator has confirmed that the partition belongs to the transaction. The number is that of the inquiry, which
+    /// The coordinator has confirmed that the partition belongs to the transaction. The number is that of the verification, which
     /// must still be the latest one (KIP-890).
     Verified(u32),
     /// None, except for the producer's epoch.

@@ -157,8 +157,8 @@ fn check_rest(rest: &[u8]) -> Result<(), ValidationError> {
 /// take more than [`DECOMPRESSED_BYTES_MAX`].
 pub fn validate(records: Bytes, rules: &ValidationRules, now_ms: i64) -> Result<ValidatedBatch, ValidationError> {
     check(&records, rules, now_ms, DECOMPRESSED_BYTES_MAX).map_err(|unchecked| match unchecked {
-        Unchecked::Refused(error) => error,
-        Unchecked::Expands(limit) => BatchError::Expands(limit).into(),
+        CheckInterruption::Refused(error) => error,
+        CheckInterruption::Expands(limit) => BatchError::Expands(limit).into(),
     })
 }
 
@@ -173,26 +173,26 @@ pub fn validate_small(
 ) -> Option<Result<ValidatedBatch, ValidationError>> {
     match check(records, rules, now_ms, plain_bytes_max) {
         Ok(batch) => Some(Ok(batch)),
-        Err(Unchecked::Refused(error)) => Some(Err(error)),
-        Err(Unchecked::Expands(_)) => None,
+        Err(CheckInterruption::Refused(error)) => Some(Err(error)),
+        Err(CheckInterruption::Expands(_)) => None,
     }
 }
 
 /// Why a check stopped early.
-enum Unchecked {
+enum CheckInterruption {
     /// The batch violates a rule.
     Refused(ValidationError),
     /// The records take more bytes than this limit, and are valid up to there.
     Expands(usize),
 }
 
-impl From<ValidationError> for Unchecked {
+impl From<ValidationError> for CheckInterruption {
     fn from(error: ValidationError) -> Self {
         Self::Refused(error)
     }
 }
 
-impl From<BatchError> for Unchecked {
+impl From<BatchError> for CheckInterruption {
     fn from(error: BatchError) -> Self {
         match error {
             BatchError::Expands(limit) => Self::Expands(limit),
@@ -206,7 +206,7 @@ fn check(
     rules: &ValidationRules,
     now_ms: i64,
     plain_bytes_max: usize,
-) -> Result<ValidatedBatch, Unchecked> {
+) -> Result<ValidatedBatch, CheckInterruption> {
     check_length(records)?;
     let header = match BatchHeader::decode(records) {
         Ok(header) if records.len() >= header.size_bytes() => header,
@@ -381,7 +381,7 @@ fn check_records(
     rules: &ValidationRules,
     now_ms: i64,
     plain_bytes_max: usize,
-) -> Result<i64, Unchecked> {
+) -> Result<i64, CheckInterruption> {
     if let Some(max_timestamp) = check_together(header, batch, rules, now_ms) {
         return Ok(max_timestamp);
     }
@@ -423,7 +423,7 @@ fn check_each(
     rules: &ValidationRules,
     now_ms: i64,
     plain_bytes_max: usize,
-) -> Result<i64, Unchecked> {
+) -> Result<i64, CheckInterruption> {
     let mut errors = RecordErrors::default();
     let mut max_timestamp = -1;
     let mut expected = 0;

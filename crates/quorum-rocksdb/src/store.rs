@@ -15,10 +15,10 @@ use crate::sync_thread::SyncThread;
 
 /// A RocksDB database. Dropping it closes it.
 #[derive(Debug)]
-pub struct RocksDbStore(RwLock<Option<Open>>);
+pub struct RocksDbStore(RwLock<Option<OpenDatabase>>);
 
 #[derive(Debug)]
-struct Open {
+struct OpenDatabase {
     database: Arc<DB>,
     sync_thread: SyncThread,
     /// The index of the last entry.
@@ -40,10 +40,10 @@ impl RocksDbStore {
         let database = Arc::new(database);
         let last_index = last_index(&database)?;
         let sync_thread = SyncThread::start(Arc::clone(&database))?;
-        Ok(Self(RwLock::new(Some(Open { database, sync_thread, last_index, failed: None }))))
+        Ok(Self(RwLock::new(Some(OpenDatabase { database, sync_thread, last_index, failed: None }))))
     }
 
-    fn with<T>(&self, read: impl FnOnce(&Open) -> io::Result<T>) -> io::Result<T> {
+    fn with<T>(&self, read: impl FnOnce(&OpenDatabase) -> io::Result<T>) -> io::Result<T> {
         read(self.0.read().as_ref().ok_or_else(closed)?)
     }
 }
@@ -107,7 +107,7 @@ fn last_index(database: &DB) -> io::Result<Option<u64>> {
 
 impl MetadataLogStore for RocksDbStore {
     fn entries(&self, indexes: Range<u64>, size_bytes_max: usize) -> io::Result<Vec<Bytes>> {
-        self.with(|Open { database, .. }| {
+        self.with(|OpenDatabase { database, .. }| {
             let mut found = Vec::new();
             if indexes.start >= indexes.end {
                 return Ok(found);
@@ -131,7 +131,7 @@ impl MetadataLogStore for RocksDbStore {
     }
 
     fn last_entry(&self) -> io::Result<Option<Bytes>> {
-        self.with(|Open { database, last_index, .. }| {
+        self.with(|OpenDatabase { database, last_index, .. }| {
             let Some(index) = last_index else { return Ok(None) };
             let entry = database.get_cf(family(database, LOG), index.to_be_bytes()).map_err(to_io_error)?;
             Ok(entry.map(Bytes::from))
@@ -139,7 +139,7 @@ impl MetadataLogStore for RocksDbStore {
     }
 
     fn value(&self, value: StoredValue) -> io::Result<Option<Bytes>> {
-        self.with(|Open { database, .. }| {
+        self.with(|OpenDatabase { database, .. }| {
             let bytes = database.get_cf(family(database, META), value.name()).map_err(to_io_error)?;
             Ok(bytes.map(Bytes::from))
         })
@@ -189,7 +189,7 @@ impl MetadataLogStore for RocksDbStore {
     }
 
     fn close(&self) {
-        let Some(Open { database, sync_thread, .. }) = self.0.write().take() else { return };
+        let Some(OpenDatabase { database, sync_thread, .. }) = self.0.write().take() else { return };
         // Everything written must be durable once the store is closed, even if nobody requested a sync.
         if let Err(error) = database.flush_wal(true) {
             tracing::error!(%error, "cannot sync the metadata log while closing it");

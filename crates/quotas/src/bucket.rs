@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::kind::Terms;
+use crate::kind::Enforcement;
 
 /// The use of one quota that time has not paid for yet.
 #[derive(Clone, Copy, Debug)]
@@ -39,17 +39,17 @@ impl Bucket {
     }
 
     /// The room that `amount` needs. An amount above the burst fits into an empty bucket, or it would wait forever.
-    pub(crate) fn room_for(&self, amount: f64, terms: &Terms) -> f64 {
+    pub(crate) fn room_for(&self, amount: f64, terms: &Enforcement) -> f64 {
         amount.min(self.limit * terms.burst.as_secs_f64())
     }
 
     /// The time until there is `room`, if whatever fits in the meantime is used at once.
-    pub(crate) fn wait_for(&self, room: f64, terms: &Terms) -> Duration {
+    pub(crate) fn wait_for(&self, room: f64, terms: &Enforcement) -> Duration {
         delay(self.level + room / self.limit, terms)
     }
 
     /// Adds `amount`, and returns the time until the use is within the burst again.
-    pub(crate) fn fill(&mut self, amount: f64, terms: &Terms) -> Duration {
+    pub(crate) fn fill(&mut self, amount: f64, terms: &Enforcement) -> Duration {
         let level = self.level + amount / self.limit;
         self.level = level.min(terms.burst.saturating_add(terms.debt_max).as_secs_f64());
         delay(level, terms)
@@ -57,7 +57,7 @@ impl Bucket {
 }
 
 /// Whole milliseconds, as in responses. The remainder stays in the bucket.
-fn delay(level: f64, terms: &Terms) -> Duration {
+fn delay(level: f64, terms: &Enforcement) -> Duration {
     let excess = (level - terms.burst.as_secs_f64()).max(0.0);
     Duration::from_millis((excess * 1000.0).round() as u64).min(terms.delay_max)
 }

@@ -57,13 +57,17 @@ impl QuotaKind {
     }
 
     /// Bursts and delays are Kafka's. Its rates span all samples but the current one; its bucket of mutations holds all.
-    pub(crate) fn terms(self, QuotaWindow { samples, sample }: QuotaWindow) -> Terms {
+    pub(crate) fn terms(self, QuotaWindow { samples, sample }: QuotaWindow) -> Enforcement {
         let burst = sample.saturating_mul((samples - 1).max(1));
         match self {
-            Self::Produce | Self::Fetch => Terms { burst, debt_max: BYTES_DEBT_MAX.max(burst), delay_max: DELAY_MAX },
-            Self::Request | Self::Connection => Terms { burst, debt_max: burst, delay_max: sample.min(DELAY_MAX) },
+            Self::Produce | Self::Fetch => {
+                Enforcement { burst, debt_max: BYTES_DEBT_MAX.max(burst), delay_max: DELAY_MAX }
+            }
+            Self::Request | Self::Connection => {
+                Enforcement { burst, debt_max: burst, delay_max: sample.min(DELAY_MAX) }
+            }
             Self::ControllerMutation => {
-                Terms { burst: sample.saturating_mul(samples), debt_max: DELAY_MAX, delay_max: DELAY_MAX }
+                Enforcement { burst: sample.saturating_mul(samples), debt_max: DELAY_MAX, delay_max: DELAY_MAX }
             }
         }
     }
@@ -87,7 +91,7 @@ impl QuotaWindow {
 
 /// How a kind of quota is enforced.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Terms {
+pub(crate) struct Enforcement {
     /// A client that has rested may use this much of its limit at once.
     pub(crate) burst: Duration,
     /// Use beyond the burst is remembered for at most this time.

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::bucket::Bucket;
-use crate::kind::{QuotaKind, QuotaWindow, Terms};
+use crate::kind::{Enforcement, QuotaKind, QuotaWindow};
 use crate::queue::Queue;
 use crate::recent_use::RecentUse;
-use crate::table::{Holder, Quota};
+use crate::table::{Quota, QuotaOwner};
 
 /// Room for about 40,000 holders with short names.
 const SIZE_MAX_BYTES: usize = 16 * 1024 * 1024;
@@ -27,7 +27,7 @@ pub struct Usage {
     /// The resource.
     pub kind: QuotaKind,
     /// The clients that share the quota.
-    pub holder: Holder,
+    pub holder: QuotaOwner,
     /// The amount per second that they were allowed at their last request.
     pub limit: f64,
     /// The amount per second that they have used.
@@ -49,8 +49,8 @@ struct Account {
 #[derive(Debug)]
 pub struct Ledger {
     kind: QuotaKind,
-    terms: Terms,
-    accounts: BTreeMap<Holder, Account>,
+    terms: Enforcement,
+    accounts: BTreeMap<QuotaOwner, Account>,
     size_bytes: usize,
 }
 
@@ -152,7 +152,7 @@ impl Ledger {
         &mut self,
         quota: &Quota,
         now: Duration,
-        change: impl FnOnce(&mut Account, &Terms) -> (f64, Duration),
+        change: impl FnOnce(&mut Account, &Enforcement) -> (f64, Duration),
     ) -> Duration {
         let terms = self.terms;
         let account = match self.accounts.get_mut(&quota.holder) {
@@ -198,12 +198,12 @@ impl Ledger {
 }
 
 /// The memory for an account. The nodes of the tree may be half empty.
-fn size_bytes(holder: &Holder) -> usize {
+fn size_bytes(holder: &QuotaOwner) -> usize {
     let names = match holder {
-        Holder::Clients { user, client_id } => user.iter().chain(client_id).map(String::len).sum(),
-        Holder::Address(_) => 0,
+        QuotaOwner::Clients { user, client_id } => user.iter().chain(client_id).map(String::len).sum(),
+        QuotaOwner::Address(_) => 0,
     };
-    2 * size_of::<(Holder, Account)>() + names
+    2 * size_of::<(QuotaOwner, Account)>() + names
 }
 
 #[cfg(test)]
@@ -217,7 +217,7 @@ mod tests {
     }
 
     fn quota(client_id: &str, limit: f64) -> Quota {
-        Quota { holder: Holder::Clients { user: None, client_id: Some(client_id.to_owned()) }, limit }
+        Quota { holder: QuotaOwner::Clients { user: None, client_id: Some(client_id.to_owned()) }, limit }
     }
 
     fn seconds(count: u64) -> Duration {

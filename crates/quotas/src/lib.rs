@@ -10,4 +10,4 @@ mod table;
 
 pub use kind::{QuotaKind, QuotaWindow, entity_type};
 pub use ledger::{Ledger, Usage, throttle_time_ms};
-pub use table::{AddressQuotas, Holder, Quota, QuotaTable};
+pub use table::{AddressQuotas, Quota, QuotaOwner, QuotaTable};

@@ -10,14 +10,14 @@ const PLACE_KEPT: Duration = Duration::from_secs(60);
 const PLACES_MAX: usize = 1024;
 
 #[derive(Debug)]
-struct Place {
+struct Waiter {
     connection: u64,
     amount: f64,
     /// When the connection's delay ends.
     due: Duration,
 }
 
-impl Place {
+impl Waiter {
     fn is_expected(&self, now: Duration) -> bool {
         now < self.due + GRACE
     }
@@ -25,7 +25,7 @@ impl Place {
 
 /// In the order of their first refusals.
 #[derive(Debug, Default)]
-pub(crate) struct Queue(Vec<Place>);
+pub(crate) struct Queue(Vec<Waiter>);
 
 impl Queue {
     /// The number of other connections that are expected back.
@@ -46,7 +46,7 @@ impl Queue {
 
     /// Gives a connection a place if it has none, and expects it back at `due`.
     pub(crate) fn wait(&mut self, connection: u64, amount: f64, due: Duration) {
-        let place = Place { connection, amount, due };
+        let place = Waiter { connection, amount, due };
         if let Some(known) = self.0.iter_mut().find(|known| known.connection == connection) {
             *known = place;
         } else if self.0.len() < PLACES_MAX {
@@ -63,6 +63,6 @@ impl Queue {
     }
 
     pub(crate) fn size_bytes(&self) -> usize {
-        self.0.capacity() * size_of::<Place>()
+        self.0.capacity() * size_of::<Waiter>()
     }
 }

@@ -10,7 +10,7 @@ use crate::kind::entity_type::{CLIENT_ID, IP, USER};
 
 /// The connections that share a quota.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Holder {
+pub enum QuotaOwner {
     /// Those of a user, of a client id, or of both.
     Clients {
         /// `None` for all users.
@@ -25,12 +25,12 @@ pub enum Holder {
 /// A limit and the connections that share it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Quota {
-    pub(crate) holder: Holder,
+    pub(crate) holder: QuotaOwner,
     pub(crate) limit: f64,
 }
 
 impl Quota {
-    fn new(holder: Holder, limit: f64) -> Self {
+    fn new(holder: QuotaOwner, limit: f64) -> Self {
         // The metadata may hold infinity, and numbers by which nothing can be divided.
         Self { holder, limit: limit.clamp(1e-30, 1e30) }
     }
@@ -109,7 +109,7 @@ impl QuotaTable {
             of_user.matching(client_id.unwrap_or_default()).find_map(|(limits, client_id)| {
                 let limit = limits[kind as usize]?;
                 let (user, client_id) = (user.map(str::to_owned), client_id.map(str::to_owned));
-                Some(Quota::new(Holder::Clients { user, client_id }, limit))
+                Some(Quota::new(QuotaOwner::Clients { user, client_id }, limit))
             })
         })
     }
@@ -136,13 +136,14 @@ impl AddressQuotas {
     #[must_use]
     pub fn naming(&self, address: IpAddr) -> Option<Quota> {
         let address = address.to_canonical();
-        Some(Quota::new(Holder::Address(address), *self.0.get(&Some(address))?))
+        Some(Quota::new(QuotaOwner::Address(address), *self.0.get(&Some(address))?))
     }
 
     /// The quota that names an address, or else the default.
     #[must_use]
     pub fn of(&self, address: IpAddr) -> Option<Quota> {
-        self.naming(address).or_else(|| Some(Quota::new(Holder::Address(address.to_canonical()), *self.0.get(&None)?)))
+        self.naming(address)
+            .or_else(|| Some(Quota::new(QuotaOwner::Address(address.to_canonical()), *self.0.get(&None)?)))
     }
 }
 
@@ -171,7 +172,7 @@ mod tests {
         assert_eq!(table.of_client(QuotaKind::Fetch, "alice", app), None);
         assert_eq!(table.of_client(kind, "bob", None).unwrap().limit, 5.0, "a missing client id escapes no default");
         for (limit, (entity, user, client_id)) in (1..).zip(levels) {
-            let holder = Holder::Clients { user: user.map(str::to_owned), client_id: client_id.map(str::to_owned) };
+            let holder = QuotaOwner::Clients { user: user.map(str::to_owned), client_id: client_id.map(str::to_owned) };
             assert!(table.limits_clients());
             assert_eq!(table.of_client(kind, "alice", app), Some(Quota { holder, limit: limit.into() }));
             table.set(&entity, kind.key(), None);
@@ -185,7 +186,7 @@ mod tests {
         let mut quotas = AddressQuotas::default();
         quotas.add(Some(plain), 7.0);
         quotas.add(None, 3.0);
-        assert_eq!(quotas.of(mapped), Some(Quota { holder: Holder::Address(plain), limit: 7.0 }));
+        assert_eq!(quotas.of(mapped), Some(Quota { holder: QuotaOwner::Address(plain), limit: 7.0 }));
         assert_eq!((quotas.naming(other), quotas.of(other).unwrap().limit), (None, 3.0));
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
-use dohle_log::{AppendError, Appended};
+use dohle_log::{AppendError, LogAppendInfo};
 use dohle_protocol::ErrorCode;
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
@@ -32,7 +32,7 @@ pub enum ProduceError {
     #[error("the timeout expired before the batch was committed")]
     TimedOut {
         /// The batch's position in the leader's log, if it was appended.
-        appended: Option<Appended>,
+        appended: Option<LogAppendInfo>,
     },
     /// The topic was deleted, or the partition moved away.
     #[error("the partition is no longer hosted here")]
@@ -61,13 +61,13 @@ impl ProduceError {
 }
 
 /// The outcome of one append.
-pub type AppendResult = Result<Appended, ProduceError>;
+pub type AppendResult = Result<LogAppendInfo, ProduceError>;
 
 /// The state of one append of a request.
 #[derive(Clone, Debug)]
 enum Slot {
     /// In progress, with its position once it is in the leader's log.
-    Waiting(Option<Appended>),
+    Waiting(Option<LogAppendInfo>),
     /// Completed.
     Done(AppendResult),
 }
@@ -108,7 +108,7 @@ impl AppendCompletion {
     }
 
     /// Notes that the append of slot `index` is in the leader's log but not yet complete.
-    pub(crate) fn note_appended(&self, index: usize, appended: &Appended) {
+    pub(crate) fn note_appended(&self, index: usize, appended: &LogAppendInfo) {
         if let Some(Slot::Waiting(known)) = self.slots.lock().get_mut(index) {
             *known = Some(*appended);
         }

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use dohle_log::Appended;
+use dohle_log::LogAppendInfo;
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::validation::ValidatedBatch;
 use parking_lot::Mutex;
@@ -60,12 +60,12 @@ impl PendingAppend {
 }
 
 /// A batch that is in the log, and its place there.
-pub(crate) type WrittenAppend = (PendingAppend, Appended);
+pub(crate) type WrittenAppend = (PendingAppend, LogAppendInfo);
 
 /// An append that is in the leader's log and waits for the disk or the high watermark.
 struct DelayedAppend {
     end_offset: Offset,
-    appended: Appended,
+    appended: LogAppendInfo,
     completion: Arc<AppendCompletion>,
     index: usize,
 }

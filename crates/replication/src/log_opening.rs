@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_config::TopicConfig;
-use dohle_log::{LogError, OpenOptions, PartitionLog, PartitionMetadata, PlacedBy, is_partition_folder};
+use dohle_log::{LogError, OpenOptions, PartitionLog, PartitionMetadata, PartitionOrigin, is_partition_folder};
 use dohle_metadata::{Image, PartitionImage, TopicImage};
 use dohle_model::{DirectoryId, Offset, TopicId, TopicPartition};
 use dohle_seams::{Fault, OffloadExt, RandomnessExt};
@@ -471,7 +471,7 @@ pub(crate) fn signed_metadata(
     metadata_offset: i64,
 ) -> PartitionMetadata {
     let cluster_id = directory.log_directory().meta().cluster_id.clone();
-    PartitionMetadata { topic_id, placed_by: Some(PlacedBy { cluster_id, metadata_offset }) }
+    PartitionMetadata { topic_id, placed_by: Some(PartitionOrigin { cluster_id, metadata_offset }) }
 }
 
 /// Whether this cluster's metadata, known up to `metadata_offset`, has placed a partition here. Where it no longer does, the

@@ -575,19 +575,19 @@ impl Partition {
         self.with_open_log(|log| log.producers()).ok_or_else(|| self.why_not_leading())
     }
 
-    /// See [`PartitionLog::begin_inquiry`]. Fails while the log is in use; [`Self::begin_inquiry`] then waits.
-    pub fn try_begin_inquiry(
+    /// See [`PartitionLog::begin_verification`]. Fails while the log is in use; [`Self::begin_verification`] then waits.
+    pub fn try_begin_verification(
         &self,
         header: &BatchHeader,
         has_own_epoch: bool,
     ) -> Result<Option<TransactionCheck>, LogInUse> {
         let mut log = LockedLog { partition: self, log: Some(self.log.try_lock().ok_or(LogInUse)?) };
-        Ok(log.begin_inquiry(header, has_own_epoch, self.environment.clock.now_ms()))
+        Ok(log.begin_verification(header, has_own_epoch, self.environment.clock.now_ms()))
     }
 
-    /// See [`PartitionLog::begin_inquiry`]. Blocks.
-    pub fn begin_inquiry(&self, header: &BatchHeader, has_own_epoch: bool) -> Option<TransactionCheck> {
-        self.lock_log().begin_inquiry(header, has_own_epoch, self.environment.clock.now_ms())
+    /// See [`PartitionLog::begin_verification`]. Blocks.
+    pub fn begin_verification(&self, header: &BatchHeader, has_own_epoch: bool) -> Option<TransactionCheck> {
+        self.lock_log().begin_verification(header, has_own_epoch, self.environment.clock.now_ms())
     }
 
     /// Every record before this offset is known to be on disk.

@@ -38,21 +38,21 @@ impl Account {
     pub fn begin(&self, nonce: &str) -> Exchange {
         let Some(hash) = self.hash else {
             let token = format!("\0{}\0{}", self.user, self.password).into_bytes();
-            return Exchange { token, awaited: Awaited::Success };
+            return Exchange { token, awaited: ExpectedMessage::Success };
         };
         let (client, token) = ScramClient::begin(hash, &self.user, &self.password, nonce);
-        Exchange { token, awaited: Awaited::Challenge(client) }
+        Exchange { token, awaited: ExpectedMessage::Challenge(client) }
     }
 }
 
 /// A login that has a token to send.
 pub struct Exchange {
     token: Vec<u8>,
-    awaited: Awaited,
+    awaited: ExpectedMessage,
 }
 
 /// The server's answer to the token.
-enum Awaited {
+enum ExpectedMessage {
     Success,
     /// Nothing, or the reason why a bearer token is refused.
     SuccessOrStatus,
@@ -66,7 +66,7 @@ impl Exchange {
     /// Begins a login with OAUTHBEARER (RFC 7628), whose first message contains the bearer token.
     #[must_use]
     pub fn of_bearer(message: Vec<u8>) -> Self {
-        Self { token: message, awaited: Awaited::SuccessOrStatus }
+        Self { token: message, awaited: ExpectedMessage::SuccessOrStatus }
     }
 
     /// The content of the next SaslAuthenticate request.
@@ -81,15 +81,15 @@ impl Exchange {
     /// If the token is malformed, or the server does not prove that it knows the user.
     pub fn advance(self, answer: &[u8]) -> Result<Option<Self>, ScramError> {
         match self.awaited {
-            Awaited::Success => Ok(None),
-            Awaited::SuccessOrStatus if answer.is_empty() => Ok(None),
+            ExpectedMessage::Success => Ok(None),
+            ExpectedMessage::SuccessOrStatus if answer.is_empty() => Ok(None),
             // The server ends the login once the client has acknowledged the reason.
-            Awaited::SuccessOrStatus => Ok(Some(Self { token: vec![1], awaited: Awaited::Failure })),
-            Awaited::Failure => Err(ScramError::InvalidCredentials),
-            Awaited::Challenge(mut client) => {
-                Ok(Some(Self { token: client.prove(answer)?, awaited: Awaited::Signature(client) }))
+            ExpectedMessage::SuccessOrStatus => Ok(Some(Self { token: vec![1], awaited: ExpectedMessage::Failure })),
+            ExpectedMessage::Failure => Err(ScramError::InvalidCredentials),
+            ExpectedMessage::Challenge(mut client) => {
+                Ok(Some(Self { token: client.prove(answer)?, awaited: ExpectedMessage::Signature(client) }))
             }
-            Awaited::Signature(client) => client.verify(answer).map(|()| None),
+            ExpectedMessage::Signature(client) => client.verify(answer).map(|()| None),
         }
     }
 }

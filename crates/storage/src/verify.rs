@@ -12,7 +12,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
 use clap::Args;
-use dohle_log::{Finding, StoredLog, StoredLogs, Verified};
+use dohle_log::{CheckedAmount, Finding, StoredLog, StoredLogs};
 use dohle_seams::live::ThreadPool;
 use dohle_seams::{Disk, Offload};
 use tokio::time::Instant;
@@ -43,7 +43,7 @@ pub struct VerifyOptions {
 
 enum Event {
     Finding(Finding),
-    Done(Verified),
+    Done(CheckedAmount),
 }
 
 /// Checks all folders. Returns success if nothing is wrong.
@@ -72,7 +72,7 @@ pub(crate) fn run(disk: &Arc<dyn Disk>, options: &VerifyOptions, out: &mut dyn W
     }
     let (verified, found) = verify(logs, out)?;
     problems += found;
-    let Verified { partitions, segments, batches, records, bytes, kept_files } = verified;
+    let CheckedAmount { partitions, segments, batches, records, bytes, kept_files } = verified;
     if kept_files > 0 {
         let files = count(kept_files, "file");
         writeln!(out, "{files} with data that earlier starts have removed from damaged logs (*.damaged)")?;
@@ -92,7 +92,7 @@ pub(crate) fn run(disk: &Arc<dyn Disk>, options: &VerifyOptions, out: &mut dyn W
 }
 
 /// Checks the logs in parallel, the largest first. Returns what was checked, and the number of problems.
-fn verify(mut logs: Vec<StoredLog>, out: &mut dyn Write) -> anyhow::Result<(Verified, usize)> {
+fn verify(mut logs: Vec<StoredLog>, out: &mut dyn Write) -> anyhow::Result<(CheckedAmount, usize)> {
     logs.sort_by_key(|log| std::cmp::Reverse(log.size_bytes()));
     let count = logs.len() as u64;
     let total = logs.iter().map(StoredLog::size_bytes).sum();
@@ -121,8 +121,8 @@ fn print(
     events: &Receiver<Event>,
     progress: &Progress,
     out: &mut dyn Write,
-) -> anyhow::Result<((Verified, u64), usize)> {
-    let (mut verified, mut done, mut problems) = (Verified::default(), 0, 0);
+) -> anyhow::Result<((CheckedAmount, u64), usize)> {
+    let (mut verified, mut done, mut problems) = (CheckedAmount::default(), 0, 0);
     let mut next_report = Instant::now() + progress.interval;
     loop {
         match events.recv_timeout(next_report.saturating_duration_since(Instant::now())) {

@@ -6,6 +6,6 @@ pub(crate) mod coordinators;
 pub(crate) mod internal_topics;
 pub(crate) mod lag;
 pub(crate) mod producer_ids;
-pub(crate) mod transaction_inquiries;
 pub(crate) mod transaction_markers;
+pub(crate) mod transaction_verification;
 pub(crate) mod transactional_appends;

@@ -9,7 +9,7 @@ use dohle_protocol::validation::ValidatedBatch;
 use dohle_replication::Partition;
 use dohle_transaction_coordinator::ProducerIdAndEpoch;
 
-use crate::coordination::transaction_inquiries::{self, ClientKind};
+use crate::coordination::transaction_verification::{self, ClientKind};
 use crate::state::BrokerState;
 
 /// The first version of Produce whose clients know that a transaction must be aborted.
@@ -60,9 +60,9 @@ impl TransactionalRequest {
     ) -> bool {
         let mut must_ask = false;
         for (partition, batch) in batches.filter(|(_, batch)| batch.header.is_transactional()) {
-            let check = transaction_inquiries::begin(broker, partition, &batch.header, self.client).await;
+            let check = transaction_verification::begin(broker, partition, &batch.header, self.client).await;
             batch.transaction = check.unwrap_or(TransactionCheck::IsOpen);
-            must_ask |= is_inquiry(batch.transaction);
+            must_ask |= is_verification(batch.transaction);
         }
         must_ask
     }
@@ -73,19 +73,20 @@ impl TransactionalRequest {
         broker: &Arc<BrokerState>,
         batches: &[(&Arc<Partition>, &ValidatedBatch)],
     ) -> Vec<ErrorCode> {
-        let asked = batches.iter().filter(|(_, batch)| is_inquiry(batch.transaction));
+        let asked = batches.iter().filter(|(_, batch)| is_verification(batch.transaction));
         let partitions: Vec<TopicPartition> = asked.map(|(partition, _)| partition.topic_partition().clone()).collect();
         let answers =
-            transaction_inquiries::ask(broker, &self.transactional_id, self.producer, &partitions, self.client).await;
+            transaction_verification::ask(broker, &self.transactional_id, self.producer, &partitions, self.client)
+                .await;
         let mut answers = answers.into_iter();
         let mut error_of = |batch: &ValidatedBatch| {
-            if is_inquiry(batch.transaction) { answers.next().unwrap_or(ErrorCode::None) } else { ErrorCode::None }
+            if is_verification(batch.transaction) { answers.next().unwrap_or(ErrorCode::None) } else { ErrorCode::None }
         };
         batches.iter().map(|(_, batch)| error_of(batch)).collect()
     }
 }
 
-fn is_inquiry(check: TransactionCheck) -> bool {
+fn is_verification(check: TransactionCheck) -> bool {
     matches!(check, TransactionCheck::Verified(_))
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_config::{CompressionType, TimestampType, TopicConfig};
-use dohle_log::{AppendError, Appended};
+use dohle_log::{AppendError, LogAppendInfo};
 use dohle_metadata::Image;
 use dohle_model::{PartitionIndex, TopicId, TopicPartition};
 use dohle_network::{CloseReason, Outcome, Response};
@@ -383,7 +383,7 @@ fn with_log_start(outcome: PartitionOutcome, partition: &Partition) -> Partition
     PartitionOutcome { log_start_offset: partition.reader().log_start_offset().0, ..outcome }
 }
 
-fn appended_outcome(appended: &Appended) -> PartitionOutcome {
+fn appended_outcome(appended: &LogAppendInfo) -> PartitionOutcome {
     PartitionOutcome {
         base_offset: appended.base_offset.0,
         log_append_time_ms: appended.log_append_time_ms,

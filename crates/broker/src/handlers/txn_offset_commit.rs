@@ -15,7 +15,7 @@ use dohle_transaction_coordinator::ProducerIdAndEpoch;
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
 use crate::coordination::internal_topics::CONSUMER_OFFSETS;
-use crate::coordination::transaction_inquiries::{self, ClientKind};
+use crate::coordination::transaction_verification::{self, ClientKind};
 use crate::request::api::{Api, Authorization};
 
 impl Api for TxnOffsetCommitRequest {
@@ -92,14 +92,14 @@ async fn verify_transaction(
     // The header of the batch that the group coordinator will write.
     let batch = BatchBuilder::default().producer(producer.id, producer.epoch, -1).transactional().build();
     let header = BatchHeader::decode(&batch).expect("built here");
-    let Some(check) = transaction_inquiries::begin(broker, partition, &header, client).await else {
+    let Some(check) = transaction_verification::begin(broker, partition, &header, client).await else {
         return Ok(TransactionCheck::IsOpen);
     };
     if check == TransactionCheck::Nothing {
         return Ok(check);
     }
     let asked = [TopicPartition { topic: CONSUMER_OFFSETS.into(), partition: index }];
-    let errors = transaction_inquiries::ask(broker, &request.transactional_id, producer, &asked, client).await;
+    let errors = transaction_verification::ask(broker, &request.transactional_id, producer, &asked, client).await;
     match errors[0] {
         ErrorCode::None => Ok(check),
         ErrorCode::NotEnoughReplicas => Err(ErrorCode::CoordinatorNotAvailable),

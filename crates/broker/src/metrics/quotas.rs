@@ -1,6 +1,6 @@
 //! The metrics of quotas.
 
-use dohle_quotas::{Holder, QuotaKind, Usage};
+use dohle_quotas::{QuotaKind, QuotaOwner, Usage};
 
 use super::*;
 
@@ -27,7 +27,7 @@ fn labels(usage: &Usage) -> [String; 4] {
     };
     let resource = format!("{:?}", usage.kind);
     match &usage.holder {
-        Holder::Clients { user, client_id } => [resource, label(user), label(client_id), String::new()],
-        Holder::Address(address) => [resource, String::new(), String::new(), address.to_string()],
+        QuotaOwner::Clients { user, client_id } => [resource, label(user), label(client_id), String::new()],
+        QuotaOwner::Address(address) => [resource, String::new(), String::new(), address.to_string()],
     }
 }

@@ -30,8 +30,8 @@ use tokio::time::{Instant, timeout_at};
 use crate::authentication::{Authenticators, SaslConfigError, ScramUsers};
 use crate::coordination::coordinators::Coordinators;
 use crate::coordination::producer_ids::ProducerIds;
-use crate::coordination::transaction_inquiries::TransactionInquiries;
 use crate::coordination::transaction_markers::{self, Outbox};
+use crate::coordination::transaction_verification::TransactionVerifier;
 use crate::dispatch::broker_apis::BrokerApis;
 use crate::dispatch::dispatcher::Dispatcher;
 use crate::fetching::sessions::FetchSessions;
@@ -253,7 +253,7 @@ fn broker_state(
         replicas,
         coordinators,
         producer_ids,
-        inquiries: TransactionInquiries::new(Arc::clone(&peers), environment.data_runtime.clone()),
+        verifications: TransactionVerifier::new(Arc::clone(&peers), environment.data_runtime.clone()),
         topic_creation: TopicCreation::new(
             Arc::clone(config),
             controller.clone(),

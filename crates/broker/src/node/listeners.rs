@@ -5,7 +5,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use dohle_config::{Advertised, Listener, ServerConfig};
+use dohle_config::{AdvertisedAddress, Listener, ServerConfig};
 use dohle_network::{Acceptor, Connect, ListenerOptions};
 use dohle_protocol::messages::broker_registration_request;
 use futures_util::future::{BoxFuture, join_all};
@@ -100,9 +100,9 @@ impl Listeners {
     pub(crate) fn registered(&self, host: &str) -> Vec<broker_registration_request::Listener> {
         let endpoint = |opened: &BoundListener| {
             let (host, port) = match &opened.listener.advertised {
-                Advertised::Address { host, port } => (host.clone(), *port),
-                Advertised::LocalAddress { port } => (host.to_owned(), *port),
-                Advertised::Nowhere => return None,
+                AdvertisedAddress::Address { host, port } => (host.clone(), *port),
+                AdvertisedAddress::LocalAddress { port } => (host.to_owned(), *port),
+                AdvertisedAddress::Nowhere => return None,
             };
             let port = if port == 0 { opened.acceptors[0].local_address().port() } else { port };
             Some(broker_registration_request::Listener {

@@ -33,7 +33,7 @@ const PROBE_MAX: Duration = Duration::from_secs(1);
 /// Replicas use the lanes from 0 on.
 const LAG_LANE: usize = usize::MAX;
 const MARKER_LANE: usize = usize::MAX - 1;
-const INQUIRY_LANE: usize = usize::MAX - 2;
+const VERIFICATION_LANE: usize = usize::MAX - 2;
 
 /// The connections without a request, by broker and lane.
 type IdleConnections = BTreeMap<(BrokerId, usize), Vec<Client>>;
@@ -184,7 +184,7 @@ impl BrokerConnections {
         request: &AddPartitionsToTxnRequest,
         deadline: Instant,
     ) -> Result<AddPartitionsToTxnResponse, PeerError> {
-        self.call(coordinator, INQUIRY_LANE, request, deadline).await
+        self.call(coordinator, VERIFICATION_LANE, request, deadline).await
     }
 }
 

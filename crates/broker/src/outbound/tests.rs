@@ -13,7 +13,7 @@ use dohle_network::{
     Acceptor, ByteStream, Connect, Connection, ConnectionLimits, ListenerOptions, Outcome, Response, Server, Service,
 };
 use dohle_oauth::OAuthContext;
-use dohle_protocol::header::{RequestHeader, Responder, encode_response_header_of};
+use dohle_protocol::header::{RequestHeader, ResponderRole, encode_response_header_of};
 use dohle_protocol::messages::api_versions_response::ApiVersion;
 use dohle_protocol::messages::describe_quorum_response::{PartitionData, TopicData};
 use dohle_protocol::messages::{ApiVersionsResponse, CreateTopicsRequest, DescribeQuorumResponse};
@@ -57,7 +57,7 @@ impl Service for SlowController {
         let RequestHeader { api_key, api_version, correlation_id, .. } =
             RequestHeader::decode(&mut Reader::new(&frame)).unwrap();
         let (key, mut writer) = (ApiKey::from_code(api_key).unwrap(), Response::writer());
-        let active = Responder::Competent { metadata_offset: None };
+        let active = ResponderRole::Active { metadata_offset: None };
         encode_response_header_of(&mut writer, key, api_version, correlation_id, &active);
         match key {
             ApiKey::ApiVersions => {

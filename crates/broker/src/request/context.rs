@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use dohle_config::{Advertised, Listener};
+use dohle_config::{AdvertisedAddress, Listener};
 use dohle_group_coordinator::RequestInfo;
 use dohle_metadata::features::GROUP_VERSION;
 use dohle_metadata::{BrokerImage, Image, PartitionImage, TopicImage};
@@ -32,7 +32,7 @@ impl ClientListener {
     /// the client is already connected to.
     pub(crate) fn endpoint_of(&self, own: &BrokerState, broker: &BrokerImage) -> Option<(String, u16)> {
         let endpoint = broker.endpoints.iter().find(|endpoint| *endpoint.name == *self.name)?;
-        let has_no_host = |listener: &Listener| matches!(listener.advertised, Advertised::LocalAddress { .. });
+        let has_no_host = |listener: &Listener| matches!(listener.advertised, AdvertisedAddress::LocalAddress { .. });
         let mut own_listeners = own.config.listeners.iter();
         if broker.id == own.node_id
             && own_listeners.any(|listener| *listener.name == *self.name && has_no_host(listener))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dohle_controller::Requester;
 use dohle_network::{Connection, Outcome, Response};
-use dohle_protocol::header::{Responder, encode_response_header_of};
+use dohle_protocol::header::{ResponderRole, encode_response_header_of};
 use dohle_protocol::{ApiKey, DecodeError, Message, Reader};
 use futures_util::future::BoxFuture;
 
@@ -15,10 +15,10 @@ use crate::request::api::{Api, Authorization, Completion};
 use crate::request::metering::Meter;
 
 /// A response, and what its header says about this node.
-pub(crate) type ResponseAndResponder<R> = (R, Responder);
+pub(crate) type ResponseAndResponder<R> = (R, ResponderRole);
 
 /// The header of a response that points to no other controller and names no offset.
-pub(crate) const NO_REDIRECTION: Responder = Responder::Competent { metadata_offset: None };
+pub(crate) const NO_REDIRECTION: ResponderRole = ResponderRole::Active { metadata_offset: None };
 
 /// The allowed part of a request with the function that completes its response, or the response to a denied request.
 pub(crate) type Authorized<Q> = Result<(Q, Completion<<Q as dohle_protocol::Request>::Response>), Outcome>;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dohle_metadata::Image;
 use dohle_network::{Acceptor, Connection, ConnectionLimits, ListenerOptions, Outcome, Response, Server, Service};
-use dohle_protocol::header::{RequestHeader, Responder, encode_response_header_of};
+use dohle_protocol::header::{RequestHeader, ResponderRole, encode_response_header_of};
 use dohle_protocol::messages::{ApiVersionsResponse, FollowMetadataRequest, FollowMetadataResponse};
 use dohle_protocol::{ApiKey, Message, Reader};
 use dohle_quorum::replay_response;
@@ -45,7 +45,7 @@ impl Service for Successor {
         let RequestHeader { api_key, api_version, correlation_id, .. } =
             RequestHeader::decode(&mut Reader::new(&frame)).unwrap();
         let (key, mut writer) = (ApiKey::from_code(api_key).unwrap(), Response::writer());
-        let responder = Responder::Competent { metadata_offset: None };
+        let responder = ResponderRole::Active { metadata_offset: None };
         encode_response_header_of(&mut writer, key, api_version, correlation_id, &responder);
         match key {
             ApiKey::ApiVersions => ApiVersionsResponse::default().encode(&mut writer, api_version),

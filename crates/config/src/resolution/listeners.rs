@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Resolution;
-use crate::listener::{Advertised, Endpoint, Listener, SecurityProtocol, parse_endpoints, parse_protocols};
+use crate::listener::{AdvertisedAddress, Endpoint, Listener, SecurityProtocol, parse_endpoints, parse_protocols};
 use crate::value::Value;
 
 /// The listeners of a node, by purpose.
@@ -55,7 +55,7 @@ impl Resolution<'_> {
                 Some(named) => advertise(named),
                 // Other controllers need the address, even if the property names those for clients only.
                 None if advertised.is_none() || is_controllers => advertise(&endpoint),
-                None => Advertised::Nowhere,
+                None => AdvertisedAddress::Nowhere,
             };
             let protocol = protocols[&endpoint.name];
             let Endpoint { name, host, port } = endpoint;
@@ -154,9 +154,9 @@ impl Resolution<'_> {
     }
 }
 
-fn advertise(endpoint: &Endpoint) -> Advertised {
+fn advertise(endpoint: &Endpoint) -> AdvertisedAddress {
     match &endpoint.host {
-        Some(host) => Advertised::Address { host: host.clone(), port: endpoint.port },
-        None => Advertised::LocalAddress { port: endpoint.port },
+        Some(host) => AdvertisedAddress::Address { host: host.clone(), port: endpoint.port },
+        None => AdvertisedAddress::LocalAddress { port: endpoint.port },
     }
 }

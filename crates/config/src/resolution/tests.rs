@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::roles::Roles;
 use super::*;
-use crate::listener::Advertised;
+use crate::listener::AdvertisedAddress;
 
 const COMBINED: &[(&str, &str)] = &[
     ("process.roles", "broker,controller"),
@@ -258,7 +258,7 @@ fn listeners_and_advertised_addresses() {
     let (config, _) = resolve_with(&[]).unwrap();
     assert_eq!(config.listeners.len(), 1);
     assert_eq!((config.listeners[0].host.as_deref(), config.listeners[0].port), (None, 9092));
-    assert_eq!(config.listeners[0].advertised, Advertised::LocalAddress { port: 9092 });
+    assert_eq!(config.listeners[0].advertised, AdvertisedAddress::LocalAddress { port: 9092 });
     assert_eq!(config.controller_listeners[0].to_string(), "CONTROLLER://:9093");
     assert_eq!(config.inter_broker_listener_name, "PLAINTEXT");
 
@@ -268,11 +268,11 @@ fn listeners_and_advertised_addresses() {
         "advertised.listeners=PLAINTEXT://kafka.example:19092",
     ])
     .unwrap();
-    let address = Advertised::Address { host: "kafka.example".to_owned(), port: 19092 };
+    let address = AdvertisedAddress::Address { host: "kafka.example".to_owned(), port: 19092 };
     assert_eq!((config.listeners[0].host.as_deref(), &config.listeners[0].advertised), (None, &address));
     assert_eq!(config.listeners[1].to_string(), "INTERNAL://[::1]:9094");
-    assert_eq!(config.listeners[1].advertised, Advertised::Nowhere);
-    assert_eq!(config.controller_listeners[0].advertised, Advertised::LocalAddress { port: 9093 });
+    assert_eq!(config.listeners[1].advertised, AdvertisedAddress::Nowhere);
+    assert_eq!(config.controller_listeners[0].advertised, AdvertisedAddress::LocalAddress { port: 9093 });
 }
 
 #[test]
@@ -280,7 +280,7 @@ fn node_without_file_needs_no_settings() {
     let (config, warnings) = ServerConfig::resolve(&Settings::built_in()).unwrap();
     assert_eq!(warnings, Vec::<String>::new());
     assert_eq!(config.node_id, BrokerId(1));
-    let address = Advertised::Address { host: "localhost".to_owned(), port: 9092 };
+    let address = AdvertisedAddress::Address { host: "localhost".to_owned(), port: 9092 };
     assert_eq!((config.listeners[0].host.as_deref(), &config.listeners[0].advertised), (Some("localhost"), &address));
     assert!(config.controller_listeners.is_empty());
     assert_eq!(config.log_dirs, [PathBuf::from("./data")]);
@@ -288,7 +288,7 @@ fn node_without_file_needs_no_settings() {
     assert_eq!(config.offsets_topic_replication_factor, 1);
     assert_eq!(config.group_initial_rebalance_delay_ms, 3000);
     let open = ServerConfig::zero_config(Some("0.0.0.0:9000")).unwrap();
-    assert_eq!(open.listeners[0].advertised, Advertised::LocalAddress { port: 9000 });
+    assert_eq!(open.listeners[0].advertised, AdvertisedAddress::LocalAddress { port: 9000 });
 }
 
 #[test]

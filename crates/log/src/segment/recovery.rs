@@ -13,7 +13,7 @@ use super::{BatchPosition, RELATIVE_MAX, Segment, invalid_batch};
 use crate::batch_search::find_valid_batch;
 use crate::batch_walk::{BatchWalk, LOOKUP_BYTES, SWEEP_BYTES};
 use crate::folder::{FileRole, Folder};
-use crate::kept_aside::{self, KeptAside};
+use crate::kept_aside::{self, QuarantinedData};
 use crate::segment_index::SegmentIndex;
 use crate::transaction_index::TransactionIndex;
 use crate::waiting::Waiting;
@@ -23,20 +23,20 @@ const REBUILT_INTERVAL_BYTES: usize = 4096;
 
 /// The result of recovering a segment.
 #[derive(Debug)]
-pub(crate) struct Recovered {
+pub(crate) struct RecoveryResult {
     /// The leader epoch and base offset of each batch that starts an epoch.
     pub(crate) epochs: Vec<(i32, i64)>,
     /// The number of bytes truncated after the last valid batch.
     pub(crate) cut_bytes: u64,
     /// Where these bytes are, if valid batches follow the damage.
-    pub(crate) kept: Option<KeptAside>,
+    pub(crate) kept: Option<QuarantinedData>,
     /// Damaged places that were once durable. The batches after them remain in the log.
-    pub(crate) damaged: Vec<DamagedPlace>,
+    pub(crate) damaged: Vec<CorruptRange>,
 }
 
 /// Bytes without a valid batch between others.
 #[derive(Clone, Debug)]
-pub(crate) struct DamagedPlace {
+pub(crate) struct CorruptRange {
     pub(crate) bytes: Range<u64>,
     /// The offsets that may have been there.
     pub(crate) offsets: Range<Offset>,
@@ -48,10 +48,10 @@ pub(super) fn damage_at(
     bytes: Range<u64>,
     next_offset: Offset,
     base_offset: Offset,
-) -> io::Result<Option<DamagedPlace>> {
+) -> io::Result<Option<CorruptRange>> {
     let offsets = next_offset..Offset(base_offset.0.saturating_add(RELATIVE_MAX + 1));
     let next = find_valid_batch(file, bytes.start + 1..bytes.end, &offsets)?;
-    Ok(next.map(|next| DamagedPlace {
+    Ok(next.map(|next| CorruptRange {
         bytes: bytes.start..next.position,
         offsets: next_offset..Offset(next.header.base_offset),
     }))
@@ -141,13 +141,13 @@ impl Segment {
         index_size_bytes: usize,
         index_interval_bytes: usize,
         now_ms: i64,
-    ) -> io::Result<(Self, Recovered)> {
+    ) -> io::Result<(Self, RecoveryResult)> {
         let file = folder.disk.open(&folder.file(base_offset, "log"), OpenMode::ReadWrite)?;
         let size = file.size_bytes()?;
         let index = SegmentIndex::create(folder, base_offset, index_size_bytes, FileRole::Current)?;
         folder.remove_if_there(&folder.file(base_offset, "txnindex"))?;
         let segment = Self::new(folder, base_offset, index, now_ms);
-        let mut recovered = Recovered { epochs: Vec::new(), cut_bytes: 0, kept: None, damaged: Vec::new() };
+        let mut recovered = RecoveryResult { epochs: Vec::new(), cut_bytes: 0, kept: None, damaged: Vec::new() };
         let mut walk = BatchWalk::new(Arc::clone(&file), 0, size, SWEEP_BYTES);
         let mut next_offset = base_offset.0;
         loop {

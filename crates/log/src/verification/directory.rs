@@ -7,7 +7,7 @@ use std::sync::Arc;
 use dohle_model::{Offset, TopicPartition};
 use dohle_seams::Disk;
 
-use super::{Circumstances, Finding, StoredLog, StoredLogs};
+use super::{CheckContext, Finding, StoredLog, StoredLogs};
 use crate::folder::base_offset_of;
 use crate::log_directory::{
     CLEAN_SHUTDOWN, CLEANED_ENDS, CleanShutdown, HIGH_WATERMARKS, LOG_START_OFFSETS, LogDirectory, LogDirectoryError,
@@ -158,7 +158,7 @@ impl Directory {
                 .copied()
                 .unwrap_or_default()
         };
-        let circumstances = Circumstances {
+        let circumstances = CheckContext {
             is_running: self.is_running,
             is_clean: self.is_clean && !self.is_running,
             recovery_point: offset(&self.recovery_points),

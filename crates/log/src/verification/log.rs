@@ -14,7 +14,7 @@ use dohle_seams::{Disk, DiskFile, OpenMode};
 use super::directory::unreadable;
 use super::indexes::Indexes;
 use super::transactions::Transactions;
-use super::{Circumstances, Finding, StoredLog, Verified};
+use super::{CheckContext, CheckedAmount, Finding, StoredLog};
 use crate::batch_search::{FoundBatch, SMALL_BYTES, find_valid_batch, has_right_crc};
 use crate::batch_walk::{BatchWalk, SWEEP_BYTES};
 use crate::folder::{base_offset_of, is_kept_aside};
@@ -31,15 +31,17 @@ const ATTEMPTS_MAX: usize = 3;
 const PROGRESS_BYTES: u64 = 1024 * 1024;
 
 /// Checks the log, and calls `progress` with the number of bytes read since the last call.
-pub(super) fn verify(log: &StoredLog, report: &mut dyn FnMut(Finding), progress: &mut dyn FnMut(u64)) -> Verified {
+pub(super) fn verify(log: &StoredLog, report: &mut dyn FnMut(Finding), progress: &mut dyn FnMut(u64)) -> CheckedAmount {
     let check = LogCheck { disk: &log.disk, folder: &log.folder, circumstances: log.circumstances };
     match check.run(report, progress) {
         Ok(verified) => verified,
         // Deleted meanwhile.
-        Err(error) if error.kind() == io::ErrorKind::NotFound && log.circumstances.is_running => Verified::default(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound && log.circumstances.is_running => {
+            CheckedAmount::default()
+        }
         Err(error) => {
             report(unreadable(&log.folder, &error));
-            Verified::default()
+            CheckedAmount::default()
         }
     }
 }
@@ -47,13 +49,13 @@ pub(super) fn verify(log: &StoredLog, report: &mut dyn FnMut(Finding), progress:
 struct LogCheck<'a> {
     disk: &'a Arc<dyn Disk>,
     folder: &'a Path,
-    circumstances: Circumstances,
+    circumstances: CheckContext,
 }
 
 /// What is known from the segments read so far.
 #[derive(Clone)]
-struct Sofar {
-    verified: Verified,
+struct ScanState {
+    verified: CheckedAmount,
     next_offset: Offset,
     transactions: Transactions,
     /// Whether there is a gap between two offsets that no damage explains. Compaction leaves them behind.
@@ -65,19 +67,19 @@ struct Sofar {
 }
 
 /// A segment that is being read.
-struct Reading<'a> {
+struct SegmentScan<'a> {
     path: PathBuf,
     file: Arc<dyn DiskFile>,
     size: u64,
     /// All offsets that the segment may contain.
     offsets: Range<Offset>,
     is_last: bool,
-    sofar: &'a mut Sofar,
+    sofar: &'a mut ScanState,
     findings: Vec<Finding>,
 }
 
 impl LogCheck<'_> {
-    fn run(&self, report: &mut dyn FnMut(Finding), progress: &mut dyn FnMut(u64)) -> io::Result<Verified> {
+    fn run(&self, report: &mut dyn FnMut(Finding), progress: &mut dyn FnMut(u64)) -> io::Result<CheckedAmount> {
         let entries = self.disk.list(self.folder)?;
         let offsets_of = |suffix: &str| -> Vec<Offset> {
             entries.iter().filter_map(|entry| base_offset_of(&entry.name, suffix)).collect()
@@ -95,11 +97,11 @@ impl LogCheck<'_> {
             self.check_snapshot(snapshot, report);
         }
         let start = bases.first().copied().unwrap_or_default();
-        let mut sofar = Sofar {
-            verified: Verified {
+        let mut sofar = ScanState {
+            verified: CheckedAmount {
                 partitions: 1,
                 kept_files: entries.iter().filter(|entry| is_kept_aside(&entry.name)).count() as u64,
-                ..Verified::default()
+                ..CheckedAmount::default()
             },
             next_offset: start,
             transactions: Transactions::new(&**self.disk, self.folder, start),
@@ -168,7 +170,7 @@ impl LogCheck<'_> {
 
     /// Compares the end of the log with the checkpoints of the log directory.
     fn check_end(&self, end: Offset, report: &mut dyn FnMut(Finding)) {
-        let Circumstances { recovery_point, high_watermark, log_start_offset, .. } = self.circumstances;
+        let CheckContext { recovery_point, high_watermark, log_start_offset, .. } = self.circumstances;
         let durable = recovery_point.max(high_watermark);
         if log_start_offset > end {
             let problem = format!("the log ends at offset {end}, but its first readable offset is {log_start_offset}");
@@ -189,7 +191,7 @@ impl LogCheck<'_> {
         base: Offset,
         next_base: Option<Offset>,
         epochs: &[(LeaderEpoch, Offset)],
-        sofar: &mut Sofar,
+        sofar: &mut ScanState,
         report: &mut dyn FnMut(Finding),
         progress: &mut dyn FnMut(u64),
     ) {
@@ -212,7 +214,7 @@ impl LogCheck<'_> {
                 Ok(findings) if findings.is_empty() => return,
                 // Deleted meanwhile.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    *sofar = Sofar { next_offset: next_base.unwrap_or(base), has_gaps: true, ..before.clone() };
+                    *sofar = ScanState { next_offset: next_base.unwrap_or(base), has_gaps: true, ..before.clone() };
                     return;
                 }
                 Ok(findings) if is_unchanged => {
@@ -239,7 +241,7 @@ impl LogCheck<'_> {
         base: Offset,
         next_base: Option<Offset>,
         epochs: &[(LeaderEpoch, Offset)],
-        sofar: &mut Sofar,
+        sofar: &mut ScanState,
         progress: &mut dyn FnMut(u64),
     ) -> io::Result<Vec<Finding>> {
         // Opened first: a running node may add batches and their entries at any time.
@@ -248,7 +250,7 @@ impl LogCheck<'_> {
         let file = self.disk.open(path, OpenMode::Read)?;
         let size = file.size_bytes()?;
         let end = Offset(base.0.saturating_add(RELATIVE_MAX + 1)).min(next_base.unwrap_or(Offset(i64::MAX)));
-        let mut reading = Reading {
+        let mut reading = SegmentScan {
             path: path.to_owned(),
             file: Arc::clone(&file),
             size,
@@ -342,7 +344,7 @@ fn cannot_be_read(offsets: &Range<Offset>) -> String {
     }
 }
 
-impl Reading<'_> {
+impl SegmentScan<'_> {
     fn report(&mut self, finding: Finding) {
         self.findings.push(finding);
     }
@@ -375,7 +377,7 @@ impl Reading<'_> {
         &mut self,
         position: u64,
         header: Option<BatchHeader>,
-        circumstances: &Circumstances,
+        circumstances: &CheckContext,
     ) -> io::Result<Option<u64>> {
         let expected = self.sofar.next_offset;
         let next = find_valid_batch(&self.file, position + 1..self.size, &(expected..self.offsets.end))?;
@@ -468,11 +470,11 @@ fn is_zero(file: &dyn DiskFile, bytes: Range<u64>) -> io::Result<bool> {
 /// Compares the epochs of the batches with the checkpoint.
 struct EpochCheck<'a> {
     entries: &'a [(LeaderEpoch, Offset)],
-    circumstances: Circumstances,
+    circumstances: CheckContext,
 }
 
 impl<'a> EpochCheck<'a> {
-    fn new(entries: &'a [(LeaderEpoch, Offset)], circumstances: Circumstances) -> Self {
+    fn new(entries: &'a [(LeaderEpoch, Offset)], circumstances: CheckContext) -> Self {
         Self { entries, circumstances }
     }
 
@@ -485,7 +487,7 @@ impl<'a> EpochCheck<'a> {
         if epoch.0 < 0 || expected == Some(epoch) {
             return None;
         }
-        let Circumstances { is_running, is_clean, recovery_point, log_start_offset, .. } = self.circumstances;
+        let CheckContext { is_running, is_clean, recovery_point, log_start_offset, .. } = self.circumstances;
         let latest = self.entries.last().map(|(epoch, _)| *epoch);
         // The checkpoint may lack the epochs of the newest batches. The next start adds them.
         let is_new =

@@ -20,7 +20,7 @@ const REBUILT: &str = "consumers of committed records may see aborted ones, or m
                        the next start rebuilds it";
 
 /// An entry, or a transaction that needs one, by its producer and the offset of its marker.
-type ByMarker<T> = BTreeMap<(ProducerId, Offset), T>;
+type MarkerKey<T> = BTreeMap<(ProducerId, Offset), T>;
 
 /// The transactions in the segments read so far.
 #[derive(Clone, Default)]
@@ -30,11 +30,11 @@ pub(super) struct Transactions {
     /// The aborted transactions with a marker in the current segment.
     aborted: Vec<AbortedTransaction>,
     /// Markers of aborted transactions whose records are unknown.
-    without_records: ByMarker<()>,
+    without_records: MarkerKey<()>,
     /// Aborted transactions that the index of their segment lacks, and the path of that index.
-    missing: ByMarker<(AbortedTransaction, PathBuf)>,
+    missing: MarkerKey<(AbortedTransaction, PathBuf)>,
     /// Entries without an aborted transaction in the same segment, and their place.
-    surplus: ByMarker<(AbortedTransaction, PathBuf, u64)>,
+    surplus: MarkerKey<(AbortedTransaction, PathBuf, u64)>,
     /// Whether damaged batches may have begun or ended transactions.
     is_uncertain: bool,
 }
@@ -93,7 +93,7 @@ impl Transactions {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             other => other?,
         };
-        let mut expected: ByMarker<AbortedTransaction> =
+        let mut expected: MarkerKey<AbortedTransaction> =
             self.aborted.drain(..).map(|entry| ((entry.producer_id, entry.last_offset), entry)).collect();
         let mut last = None;
         for (at, entry) in bytes.chunks(ENTRY_BYTES).enumerate() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dohle_config::TopicConfig;
-use dohle_log::{AppendError, Appended, LogSlice, OpenFiles, OpenOptions, PartitionLog, Waiting};
+use dohle_log::{AppendError, LogAppendInfo, LogSlice, OpenFiles, OpenOptions, PartitionLog, Waiting};
 use dohle_model::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicName, TopicPartition, Uuid};
 use dohle_protocol::compression::Compression;
 use dohle_protocol::record_batch::{BatchBuilder, BatchHeader, crc_is_right, records};
@@ -121,11 +121,14 @@ pub(crate) fn validated(batch: BatchBuilder) -> ValidatedBatch {
     validate(batch.build(), &rules, NOW).unwrap()
 }
 
-pub(crate) fn append_all(log: &mut PartitionLog, batches: &[ValidatedBatch]) -> Vec<Result<Appended, AppendError>> {
+pub(crate) fn append_all(
+    log: &mut PartitionLog,
+    batches: &[ValidatedBatch],
+) -> Vec<Result<LogAppendInfo, AppendError>> {
     log.append_as_leader(&batches.iter().collect::<Vec<_>>(), LeaderEpoch(3), NOW)
 }
 
-pub(crate) fn append(log: &mut PartitionLog, sent: &Sent, tag: u32) -> Result<Appended, AppendError> {
+pub(crate) fn append(log: &mut PartitionLog, sent: &Sent, tag: u32) -> Result<LogAppendInfo, AppendError> {
     append_all(log, &[sent.batch(tag)]).remove(0)
 }
 

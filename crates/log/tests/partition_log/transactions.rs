@@ -339,13 +339,13 @@ fn confirmation_of_a_transaction_ends_with_the_leadership() {
     let mut builder = BatchBuilder::default().producer(7, 0, 0).transactional();
     builder.record(NOW, Some(b"k"), Some(b"late"), &[]);
     let mut late = ValidatedBatch::own(builder.build(), TransactionCheck::IsOpen).unwrap();
-    late.transaction = log.begin_inquiry(&late.header, true, NOW).unwrap();
+    late.transaction = log.begin_verification(&late.header, true, NOW).unwrap();
     let mut other = BatchBuilder::default();
     other.record(NOW, Some(b"k"), Some(b"of another leader"), &[]);
     log.append_as_follower(&other.build(), LeaderEpoch(4), NOW).unwrap();
     let refused = append_all(&mut log, std::slice::from_ref(&late)).remove(0);
     assert!(matches!(refused, Err(AppendError::Producer(_))), "{refused:?}");
-    late.transaction = log.begin_inquiry(&late.header, true, NOW).unwrap();
+    late.transaction = log.begin_verification(&late.header, true, NOW).unwrap();
     append_all(&mut log, &[late]).remove(0).unwrap();
 }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use dohle_log::{Finding, LogDirectory, MetaProperties, StoredLogs, Verified};
+use dohle_log::{CheckedAmount, Finding, LogDirectory, MetaProperties, StoredLogs};
 use dohle_model::{DirectoryId, Offset, Uuid};
 use dohle_seams::simulated::SimulatedDisk;
 use dohle_seams::{Disk, OpenMode};
@@ -12,10 +12,10 @@ use dohle_seams::{Disk, OpenMode};
 use crate::support::*;
 
 /// Checks the logs in a folder.
-pub(crate) fn verify(disk: &Arc<SimulatedDisk>, folder: &str) -> (Verified, Vec<Finding>) {
+pub(crate) fn verify(disk: &Arc<SimulatedDisk>, folder: &str) -> (CheckedAmount, Vec<Finding>) {
     let disk = Arc::clone(disk) as Arc<dyn Disk>;
     let StoredLogs { logs, mut findings, .. } = StoredLogs::find(&disk, Path::new(folder)).unwrap();
-    let (mut verified, progress) = (Verified::default(), AtomicU64::new(0));
+    let (mut verified, progress) = (CheckedAmount::default(), AtomicU64::new(0));
     for log in &logs {
         verified.add(&log.verify(&progress, &mut |finding| findings.push(finding)));
     }

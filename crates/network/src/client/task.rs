@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::{Buf, Bytes, BytesMut};
-use dohle_protocol::header::{RequestHeader, Responder, decode_responder};
+use dohle_protocol::header::{RequestHeader, ResponderRole, decode_responder};
 use dohle_protocol::{ApiKey, Reader, Writer};
 use dohle_seams::workers::rescuable;
 use tokio::runtime::Handle;
@@ -279,8 +279,8 @@ impl ClientTask {
             return Err(invalid(format!("received response {correlation_id}, expected {expected}")));
         }
         let mut read = || match decode_responder(&mut reader, api_key, version)? {
-            Responder::Inactive(active) => Err(CallError::Redirected(active)),
-            Responder::Competent { metadata_offset } => {
+            ResponderRole::Inactive(active) => Err(CallError::Redirected(active)),
+            ResponderRole::Active { metadata_offset } => {
                 Ok(ClientResponse { body: frame.slice(reader.position()..), version, metadata_offset })
             }
         };

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use dohle_network::Outcome;
 use dohle_protocol::DecodeError;
-use dohle_protocol::header::Responder;
+use dohle_protocol::header::ResponderRole;
 
 use crate::controller_change::{Forwarded, if_authorized};
 use crate::request::api::Completion;
@@ -43,7 +43,7 @@ async fn decide_request<Q: Forwarded>(
         let answer = controller.decide_here(request, requester, if_authorized(state.authorizer.clone())).await;
         let metadata_offset = awaits_change.then(|| controller.image().metadata_offset());
         let responder =
-            state.redirection(&listener, answer.as_ref().err()).unwrap_or(Responder::Competent { metadata_offset });
+            state.redirection(&listener, answer.as_ref().err()).unwrap_or(ResponderRole::Active { metadata_offset });
         let mut response = Q::in_form_of(answer.unwrap_or_else(|error| error_response(&error)), version);
         complete(&mut response);
         (response, responder)

@@ -2,7 +2,7 @@
 
 use dohle_controller::Requester;
 use dohle_network::Outcome;
-use dohle_protocol::header::Responder;
+use dohle_protocol::header::ResponderRole;
 use dohle_protocol::messages::{ConsensusRequest, ConsensusResponse, FollowMetadataRequest, FollowMetadataResponse};
 use dohle_protocol::{DecodeError, ErrorCode};
 use dohle_quorum::{ReplicaService, VoterRequest};
@@ -27,7 +27,7 @@ pub(crate) async fn follow_metadata(context: ControllerContext<'_>) -> Result<Ou
     // Metadata that has arrived since may have ACLs that deny this request. The feed only tells another cluster of its mistake.
     if context.precedes_metadata && request.cluster_id == context.state.cluster_id {
         // A broker tries again after a pause.
-        let responder = if request.controller_id < 0 { Responder::Inactive(None) } else { NO_REDIRECTION };
+        let responder = if request.controller_id < 0 { ResponderRole::Inactive(None) } else { NO_REDIRECTION };
         return Ok(Outcome::Now(context.encoder()((FollowMetadataResponse::default(), responder))));
     }
     let feed = context.state.feed.clone();

@@ -1,4 +1,4 @@
-//! The inquiries of a leader at transaction coordinators (KIP-890). Before the first batch of a transaction is appended, its
+//! The state of transaction verification (KIP-890). Before the first batch of a transaction is appended, its
 //! coordinator must confirm that the partition belongs to the transaction. Otherwise a delayed batch could open a transaction
 //! that is never ended.
 
@@ -13,7 +13,7 @@ use dohle_protocol::validation::ValidatedBatch;
 use crate::producer_state::{ProducerStateError, ProducerStates};
 
 #[derive(Clone, Copy, Debug)]
-struct Inquiry {
+struct VerificationStateEntry {
     number: u32,
     began_ms: i64,
     epoch: ProducerEpoch,
@@ -23,31 +23,31 @@ struct Inquiry {
     bumps_epochs: bool,
 }
 
-/// The inquiries that no append has used yet. Most partitions never have any.
+/// The verifications that no append has used yet. Most partitions never have any.
 #[derive(Debug, Default)]
-pub(crate) struct TransactionInquiries(Option<Box<Inquiries>>);
+pub(crate) struct VerificationStates(Option<Box<VerificationEntries>>);
 
 #[derive(Debug, Default)]
-struct Inquiries {
-    open: BTreeMap<ProducerId, Inquiry>,
-    /// The number of inquiries so far.
+struct VerificationEntries {
+    open: BTreeMap<ProducerId, VerificationStateEntry>,
+    /// The number of verifications so far.
     count: u32,
 }
 
-impl TransactionInquiries {
-    /// Begins an inquiry for a producer, or joins the one that is open. Returns its number.
+impl VerificationStates {
+    /// Begins a verification for a producer, or joins the one that is open. Returns its number.
     pub(crate) fn begin(&mut self, header: &BatchHeader, bumps_epochs: bool, now_ms: i64) -> u32 {
         let (epoch, sequence) = (ProducerEpoch(header.producer_epoch), header.base_sequence);
-        let Inquiries { open, count } = &mut **self.0.get_or_insert_default();
-        let inquiry = open.entry(ProducerId(header.producer_id)).or_insert_with(|| {
+        let VerificationEntries { open, count } = &mut **self.0.get_or_insert_default();
+        let verification = open.entry(ProducerId(header.producer_id)).or_insert_with(|| {
             *count += 1;
-            Inquiry { number: *count, began_ms: now_ms, epoch, lowest_sequence: sequence, bumps_epochs }
+            VerificationStateEntry { number: *count, began_ms: now_ms, epoch, lowest_sequence: sequence, bumps_epochs }
         });
-        if epoch > inquiry.epoch || (epoch == inquiry.epoch && sequence < inquiry.lowest_sequence) {
-            inquiry.epoch = epoch;
-            inquiry.lowest_sequence = sequence;
+        if epoch > verification.epoch || (epoch == verification.epoch && sequence < verification.lowest_sequence) {
+            verification.epoch = epoch;
+            verification.lowest_sequence = sequence;
         }
-        inquiry.number
+        verification.number
     }
 
     /// Checks that a batch may open a transaction if it would do so.
@@ -58,52 +58,55 @@ impl TransactionInquiries {
         }
         producers.check_epoch(header)?;
         let producer_id = ProducerId(header.producer_id);
-        let inquiry = self.0.as_ref().and_then(|inquiries| inquiries.open.get(&producer_id));
+        let verification = self.0.as_ref().and_then(|verifications| verifications.open.get(&producer_id));
         let may_begin = match batch.transaction {
             TransactionCheck::Nothing => true,
-            TransactionCheck::Verified(number) => inquiry.is_some_and(|inquiry| inquiry.number == number),
+            TransactionCheck::Verified(number) => {
+                verification.is_some_and(|verification| verification.number == number)
+            }
             TransactionCheck::IsOpen | TransactionCheck::HasNewEpoch => false,
         };
         if !may_begin && !producers.has_open_transaction(header) {
             return Err(ProducerStateError::TransactionState(producer_id));
         }
         let sent = header.base_sequence;
-        let skips = |inquiry: &Inquiry| {
-            sent > inquiry.lowest_sequence || (sent > 0 && inquiry.bumps_epochs && producers.is_new(header))
+        let skips = |verification: &VerificationStateEntry| {
+            sent > verification.lowest_sequence || (sent > 0 && verification.bumps_epochs && producers.is_new(header))
         };
-        if sent >= 0 && inquiry.is_some_and(skips) {
+        if sent >= 0 && verification.is_some_and(skips) {
             let last_offset = producers.last_offset(producer_id);
             return Err(ProducerStateError::OutOfOrder { producer_id, sent, last: -1, last_offset });
         }
         Ok(())
     }
 
-    /// Ends the inquiry of a producer whose batch or marker was appended. The coordinator may still be ending the transaction before
+    /// Ends the verification of a producer whose batch or marker was appended. The coordinator may still be ending the transaction before
     /// the one that is asked about. If each transaction has a new epoch, the marker of the former has the epoch of the latter.
     pub(crate) fn end(&mut self, header: &BatchHeader) {
         let (producer_id, epoch) = (ProducerId(header.producer_id), ProducerEpoch(header.producer_epoch));
-        if let Some(inquiries) = &mut self.0
-            && let Entry::Occupied(open) = inquiries.open.entry(producer_id)
+        if let Some(verifications) = &mut self.0
+            && let Entry::Occupied(open) = verifications.open.entry(producer_id)
         {
-            let inquiry = open.get();
-            let is_of_transaction_before = header.is_control() && inquiry.bumps_epochs && epoch <= inquiry.epoch;
+            let verification = open.get();
+            let is_of_transaction_before =
+                header.is_control() && verification.bumps_epochs && epoch <= verification.epoch;
             if !is_of_transaction_before {
                 open.remove();
             }
         }
     }
 
-    /// Forgets all inquiries: another broker leads, and may begin and end transactions.
+    /// Forgets all verifications: another broker leads, and may begin and end transactions.
     pub(crate) fn forget(&mut self) {
-        if let Some(inquiries) = &mut self.0 {
-            inquiries.open.clear();
+        if let Some(verifications) = &mut self.0 {
+            verifications.open.clear();
         }
     }
 
-    /// Forgets inquiries that have remained without an append.
+    /// Forgets verifications that have remained without an append.
     pub(crate) fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
-        if let Some(inquiries) = &mut self.0 {
-            inquiries.open.retain(|_, inquiry| now_ms.saturating_sub(inquiry.began_ms) < expiration_ms);
+        if let Some(verifications) = &mut self.0 {
+            verifications.open.retain(|_, verification| now_ms.saturating_sub(verification.began_ms) < expiration_ms);
         }
     }
 }
@@ -123,39 +126,39 @@ mod tests {
 
     #[test]
     fn only_a_current_confirmation_lets_a_transaction_begin() {
-        let (mut inquiries, mut producers) = (TransactionInquiries::default(), ProducerStates::default());
+        let (mut verifications, mut producers) = (VerificationStates::default(), ProducerStates::default());
         let refused = Err(ProducerStateError::TransactionState(ProducerId(7)));
         let first = batch(0, 0, TransactionCheck::IsOpen);
-        assert_eq!(inquiries.check(&first, &producers), refused);
-        let number = inquiries.begin(&first.header, false, 0);
-        assert_eq!(inquiries.begin(&batch(0, 1, TransactionCheck::IsOpen).header, false, 0), number);
-        assert_eq!(inquiries.check(&batch(0, 0, TransactionCheck::Verified(number)), &producers), Ok(()));
-        let later = inquiries.check(&batch(0, 1, TransactionCheck::Verified(number)), &producers);
+        assert_eq!(verifications.check(&first, &producers), refused);
+        let number = verifications.begin(&first.header, false, 0);
+        assert_eq!(verifications.begin(&batch(0, 1, TransactionCheck::IsOpen).header, false, 0), number);
+        assert_eq!(verifications.check(&batch(0, 0, TransactionCheck::Verified(number)), &producers), Ok(()));
+        let later = verifications.check(&batch(0, 1, TransactionCheck::Verified(number)), &producers);
         assert!(matches!(later, Err(ProducerStateError::OutOfOrder { .. })), "the first batch is on its way");
         producers.update(&first.header, None);
-        inquiries.end(&first.header);
-        assert_eq!(inquiries.check(&batch(0, 1, TransactionCheck::IsOpen), &producers), Ok(()), "it is open");
+        verifications.end(&first.header);
+        assert_eq!(verifications.check(&batch(0, 1, TransactionCheck::IsOpen), &producers), Ok(()), "it is open");
         let abort = TransactionMarker { is_commit: false, coordinator_epoch: 0 };
         let marker = ValidatedBatch::own(abort.encode(7, 0, 2), TransactionCheck::Nothing).unwrap();
         producers.update(&marker.header, Some(abort));
         let late = batch(0, 1, TransactionCheck::Verified(number));
-        assert_eq!(inquiries.check(&late, &producers), refused, "confirmed before the marker");
-        inquiries.begin(&late.header, false, 0);
-        assert_eq!(inquiries.check(&late, &producers), refused, "confirmed by an earlier inquiry");
+        assert_eq!(verifications.check(&late, &producers), refused, "confirmed before the marker");
+        verifications.begin(&late.header, false, 0);
+        assert_eq!(verifications.check(&late, &producers), refused, "confirmed by an earlier verification");
     }
 
     #[test]
-    fn marker_of_the_transaction_before_leaves_the_inquiry_open() {
-        let (mut inquiries, mut producers) = (TransactionInquiries::default(), ProducerStates::default());
+    fn marker_of_the_transaction_before_leaves_the_verification_open() {
+        let (mut verifications, mut producers) = (VerificationStates::default(), ProducerStates::default());
         producers.update(&batch(1, 0, TransactionCheck::IsOpen).header, None);
         let next = batch(2, 0, TransactionCheck::IsOpen);
-        let number = inquiries.begin(&next.header, true, 0);
+        let number = verifications.begin(&next.header, true, 0);
         let commit = TransactionMarker { is_commit: true, coordinator_epoch: 0 };
         let mut end = |epoch| {
             let marker = ValidatedBatch::own(commit.encode(7, epoch, 2), TransactionCheck::HasNewEpoch).unwrap();
             producers.update(&marker.header, Some(commit));
-            inquiries.end(&marker.header);
-            inquiries.check(&batch(epoch, 0, TransactionCheck::Verified(number)), &producers).is_ok()
+            verifications.end(&marker.header);
+            verifications.check(&batch(epoch, 0, TransactionCheck::Verified(number)), &producers).is_ok()
         };
         assert!(end(2), "it has the epoch of the next transaction");
         assert!(!end(3), "it ends the transaction that was asked about");
@@ -163,11 +166,11 @@ mod tests {
 
     #[test]
     fn producers_with_a_new_epoch_for_each_transaction_begin_with_sequence_0() {
-        let (mut inquiries, producers) = (TransactionInquiries::default(), ProducerStates::default());
-        let number = inquiries.begin(&batch(1, 4, TransactionCheck::IsOpen).header, true, 0);
-        let result = inquiries.check(&batch(1, 4, TransactionCheck::Verified(number)), &producers);
+        let (mut verifications, producers) = (VerificationStates::default(), ProducerStates::default());
+        let number = verifications.begin(&batch(1, 4, TransactionCheck::IsOpen).header, true, 0);
+        let result = verifications.check(&batch(1, 4, TransactionCheck::Verified(number)), &producers);
         assert!(matches!(result, Err(ProducerStateError::OutOfOrder { .. })));
-        inquiries.expire(100, 100);
-        assert_ne!(inquiries.begin(&batch(1, 4, TransactionCheck::IsOpen).header, true, 0), number);
+        verifications.expire(100, 100);
+        assert_ne!(verifications.begin(&batch(1, 4, TransactionCheck::IsOpen).header, true, 0), number);
     }
 }

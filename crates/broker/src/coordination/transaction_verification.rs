@@ -49,11 +49,11 @@ pub(crate) async fn begin(
         return Some(TransactionCheck::Nothing);
     }
     let has_own_epoch = client == ClientKind::WritesOnly;
-    if let Ok(check) = partition.try_begin_inquiry(header, has_own_epoch) {
+    if let Ok(check) = partition.try_begin_verification(header, has_own_epoch) {
         return check;
     }
     let (directory, partition, header) = (Arc::clone(partition.directory()), Arc::clone(partition), *header);
-    let check = directory.pools().reads.run(move || partition.begin_inquiry(&header, has_own_epoch));
+    let check = directory.pools().reads.run(move || partition.begin_verification(&header, has_own_epoch));
     // In a directory that has failed, the append is refused anyway.
     directory.unless_failed(check).await.flatten()
 }
@@ -80,7 +80,7 @@ pub(crate) async fn ask(
     drop(image);
     if leader != broker.node_id {
         let answer = tokio::select! {
-            answer = broker.inquiries.ask(leader, transactional_id, producer, by_topic, client) => answer,
+            answer = broker.verifications.ask(leader, transactional_id, producer, by_topic, client) => answer,
             () = broker.wait_for_fencing(leader) => Err(ErrorCode::CoordinatorNotAvailable),
         };
         return match answer {
@@ -109,9 +109,9 @@ pub(crate) async fn ask(
 
 /// The questions to coordinators on other brokers.
 #[derive(Debug)]
-pub(crate) struct TransactionInquiries(GatheredCalls<AddPartitionsToTxnTransaction, AddPartitionsToTxnResult>);
+pub(crate) struct TransactionVerifier(GatheredCalls<AddPartitionsToTxnTransaction, AddPartitionsToTxnResult>);
 
-impl TransactionInquiries {
+impl TransactionVerifier {
     /// `runtime` runs the background work.
     pub(crate) fn new(peers: Arc<BrokerConnections>, runtime: Handle) -> Self {
         let send = move |coordinator, transactions| -> BoxFuture<'static, _> {
