@@ -112,7 +112,7 @@ const BELOW_DOHLE: [&str; 13] = [
 const KEPT_IN: [(&str, &[&str]); 2] = [("openraft", &["quorum"]), ("rocksdb", &["quorum-rocksdb"])];
 
 /// The upper modules of `broker`, each with the only other module that may use it.
-const BROKER_LAYERS: [(&str, &str); 2] = [("dispatch", "node"), ("handlers", "dispatch")];
+const BROKER_LAYERS: [(&str, &str); 3] = [("node", "lib"), ("dispatch", "node"), ("handlers", "dispatch")];
 
 /// Each workspace crate, by its name without `dohle-`, with all its direct dependencies.
 type Graph = BTreeMap<String, BTreeSet<String>>;

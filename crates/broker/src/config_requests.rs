@@ -14,7 +14,7 @@ use dohle_protocol::messages::incremental_alter_configs_request::AlterableConfig
 use dohle_security::Operation;
 
 use crate::authorization::access::Access;
-use crate::node::loggers::{LogLevel, Loggers, ROOT};
+use crate::loggers::{LogLevel, Loggers, ROOT};
 use crate::state::BrokerState;
 
 /// Error code and message. The message is `None` if Kafka has none.
@@ -237,7 +237,7 @@ fn new_level(loggers: &dyn Loggers, change: &AlterableConfig) -> Result<Option<L
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::loggers::RememberedLevels;
+    use crate::loggers::RememberedLevels;
 
     fn change(name: &str, config_operation: i8, value: &str) -> AlterableConfig {
         AlterableConfig { name: name.to_owned(), config_operation, value: Some(value.to_owned()) }

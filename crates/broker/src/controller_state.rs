@@ -11,8 +11,8 @@ use dohle_quorum::{ControllerHandle, MetadataFeed, QuorumError, ReplicaService};
 use dohle_seams::Environment;
 
 use crate::authorization::access::{Access, AuditedAuthorizer};
-use crate::node::loggers::Loggers;
-use crate::node::newest_metadata::NewestMetadata;
+use crate::loggers::Loggers;
+use crate::newest_metadata::NewestMetadata;
 use crate::outbound::lost_brokers::LostBrokers;
 use crate::request::errors::RequestErrors;
 use crate::request::metering::ClientQuotaManager;

@@ -24,6 +24,7 @@ const MOVED: &[(&str, &str)] = &[
     ("dohle_broker::lag", "dohle_broker::coordination::lag"),
     ("dohle_broker::lifecycle", "dohle_broker::node::lifecycle"),
     ("dohle_broker::lost_brokers", "dohle_broker::outbound::lost_brokers"),
+    ("dohle_broker::node::newest_metadata", "dohle_broker::newest_metadata"),
     ("dohle_broker::node_directories", "dohle_broker::node::directories"),
     ("dohle_broker::replica_directories", "dohle_broker::node::replica_directories"),
     ("dohle_broker::request_context", "dohle_broker::request::context"),

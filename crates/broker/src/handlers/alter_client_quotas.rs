@@ -10,7 +10,7 @@ use dohle_security::Operation;
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};
 use crate::controller_change::{ErrorResponse, Forwarded, error_fields, forward};
-use crate::node::address_quotas::addresses_of;
+use crate::listen::addresses_of;
 use crate::request::api::{Api, Authorization};
 
 impl Api for AlterClientQuotasRequest {

@@ -18,7 +18,7 @@ use dohle_security::Operation;
 
 use super::{Answer, INVALID_REQUEST, RequestContext};
 use crate::authorization::access::{Access, message};
-use crate::node::loggers::{LogLevel, Loggers};
+use crate::loggers::{LogLevel, Loggers};
 use crate::request::api::{Api, Authorization};
 
 impl Api for DescribeConfigsRequest {

@@ -1,6 +1,5 @@
 //! Passes the quotas of addresses to the listeners. A task of its own does this, so that a slow name server delays no other metadata.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,20 +8,11 @@ use dohle_metadata::Image;
 use dohle_network::LiveLimits;
 use dohle_quotas::{AddressQuotas, QuotaWindow};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use crate::node::listeners::Listen;
+use crate::listen::{Listen, addresses_of};
 
-const RESOLUTION_MAX: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_secs(60);
-
-/// The addresses that the name of an entity stands for. Empty if it cannot be resolved within ten seconds.
-pub(crate) async fn addresses_of(host: &str, network: &dyn Listen) -> Vec<IpAddr> {
-    match host.trim_start_matches('[').trim_end_matches(']').parse() {
-        Ok(address) => vec![address],
-        Err(_) => timeout(RESOLUTION_MAX, network.resolve(host)).await.ok().and_then(Result::ok).unwrap_or_default(),
-    }
-}
 
 /// Follows the published metadata until the broker stops.
 pub(crate) async fn follow(

@@ -10,7 +10,7 @@ use dohle_config::ServerConfig;
 use dohle_network::{ConnectionLimits, ListenerLimits, LiveLimits};
 use tokio::sync::Mutex;
 
-use crate::node::listeners::Listen;
+use crate::listen::Listen;
 
 /// A setting that turns out to be invalid when it is applied.
 #[derive(Debug, thiserror::Error)]

@@ -7,8 +7,8 @@ use dohle_network::ConnectionLimits;
 use dohle_seams::Environment;
 
 use crate::authorization::access::AuditedAuthorizer;
-use crate::node::listeners::Listen;
-use crate::node::loggers::Loggers;
+use crate::listen::Listen;
+use crate::loggers::Loggers;
 use crate::outbound::dialer::Dialer;
 use crate::request::errors::RequestErrors;
 use crate::request::metering::ClientQuotaManager;

@@ -11,7 +11,7 @@ use dohle_metadata::{Delta, Image};
 use dohle_model::BrokerId;
 use dohle_quorum::DeltaSubscription;
 
-use crate::node::listeners::Listen;
+use crate::listen::Listen;
 
 /// Tracks the dynamic settings of this node. Owned by the task that follows the metadata.
 #[derive(Debug)]

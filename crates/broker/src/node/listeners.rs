@@ -1,52 +1,15 @@
 //! Opens the listeners of a node and describes them to the controller.
 
-use std::fmt::Debug;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::net::SocketAddr;
 
-use dohle_config::{AdvertisedAddress, Listener, ServerConfig};
-use dohle_network::{Acceptor, Connect, ListenerOptions};
+use dohle_config::{AdvertisedAddress, Listener};
+use dohle_network::{Acceptor, ListenerOptions};
 use dohle_protocol::messages::broker_registration_request;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::join_all;
 use tokio::runtime::Handle;
 
-/// The abstraction of the network that a node listens on and connects to other nodes through.
-pub trait Listen: Connect + Debug {
-    /// Listens on every address of the listener's host, with one acceptor per address. Connections wait in the backlog
-    /// until the node serves them.
-    ///
-    /// # Errors
-    /// Returns the network's error, such as `AddrInUse` or a host without an address.
-    fn listen<'a>(&'a self, listener: &'a Listener) -> BoxFuture<'a, io::Result<Vec<Box<dyn Acceptor>>>>;
-
-    /// Resolves the addresses of a host.
-    ///
-    /// # Errors
-    /// Returns the network's error, or an error if the host has no address.
-    fn resolve<'a>(&'a self, host: &'a str) -> BoxFuture<'a, io::Result<Vec<IpAddr>>>;
-
-    /// Tries the key and trust stores that `config` names, and changes nothing.
-    ///
-    /// # Errors
-    /// The reason why they could not replace those in use.
-    fn check_stores(&self, config: ServerConfig) -> BoxFuture<'_, Result<(), String>> {
-        let _ = config;
-        Box::pin(async { Ok(()) })
-    }
-
-    /// Lets new connections use the key and trust stores that `config` names. Logs those that cannot be used, and keeps the former
-    /// ones. Waits for a disk only for a limited time.
-    fn use_stores(&self, config: Arc<ServerConfig>) -> BoxFuture<'_, ()> {
-        let _ = config;
-        Box::pin(async {})
-    }
-
-    /// Returns how many connections the system can handle on all listeners together, or `None` if unknown.
-    fn connections_max(&self) -> Option<usize> {
-        None
-    }
-}
+use crate::listen::Listen;
 
 /// A listener that cannot be opened.
 #[derive(Debug, thiserror::Error)]

@@ -3,7 +3,7 @@
 //! First the log directories are locked and the sockets bound, because these fail most often. The controller starts
 //! before the broker, because it processes the broker's registration.
 
-pub(crate) mod address_quotas;
+mod address_quotas;
 pub(crate) mod broker_role;
 pub(crate) mod connection_settings;
 mod context;
@@ -14,8 +14,6 @@ pub(crate) mod dynamic_settings;
 pub(crate) mod failure;
 pub(crate) mod lifecycle;
 pub(crate) mod listeners;
-pub(crate) mod loggers;
-pub(crate) mod newest_metadata;
 pub(crate) mod publisher;
 pub(crate) mod removed_directories;
 pub(crate) mod replica_directories;
@@ -37,6 +35,8 @@ use tokio::task::JoinSet;
 use crate::authentication::SaslConfigError;
 use crate::authorization::access::AuditedAuthorizer;
 use crate::authorization::ineffective_acls::warn_of_ineffective_acls;
+use crate::listen::Listen;
+use crate::loggers::Loggers;
 use crate::metrics::{NodeMonitor, Sources};
 use crate::node::broker_role::{BrokerError, BrokerOptions, BrokerRole};
 use crate::node::connection_settings::{SettingError, connection_limits};
@@ -45,8 +45,7 @@ use crate::node::controller_role::{ControllerError, ControllerOptions, Controlle
 use crate::node::directories::{Directories, DirectoriesError, open_directories};
 use crate::node::dynamic_settings::DynamicSettings;
 use crate::node::failure::{Failures, NodeFailure};
-use crate::node::listeners::{Listen, ListenError, Listeners};
-use crate::node::loggers::Loggers;
+use crate::node::listeners::{ListenError, Listeners};
 use crate::outbound::controller_connections::ControllerConnections;
 use crate::outbound::dialer::Dialer;
 use crate::outbound::replica_connections::ReplicaConnections;
