@@ -114,6 +114,8 @@ fn contains(base: &GeneralName<'_>, name: &GeneralName<'_>) -> Option<bool> {
         (GeneralName::DirectoryName(base), GeneralName::DirectoryName(name)) => {
             CanonicalName::of(name).begins_with(&CanonicalName::of(base))
         }
+        // Implementations disagree on whether a dot alone stands for every host or for none.
+        (GeneralName::DNSName("."), GeneralName::DNSName(_)) => None,
         (GeneralName::DNSName(base), GeneralName::DNSName(name)) => {
             let (base, name) =
                 (base.trim_end_matches('.').to_ascii_lowercase(), name.trim_end_matches('.').to_ascii_lowercase());

@@ -226,6 +226,8 @@ fn hosts_and_addresses_stay_within_the_constraints() {
         expect(&[root(), excludes(issuing(), subtree), certificate], outside);
     }
     expect(&[root(), excludes(issuing(), domain("secret.example.com")), host("*.example.com")], "do not permit");
+    expect(&[root(), permits(issuing(), domain(".")), host("example.com")], "do not permit");
+    expect(&[root(), excludes(issuing(), domain(".")), host("example.com")], "do not permit");
     expect(&[root(), permits(issuing(), domain("example.com")), host("10.1.2.3")], VALID);
     // Permits URIs of the host `a`.
     let uris = || critical(issuing(), 30, "3007a0053003860161");
