@@ -13,7 +13,7 @@ use dohle_client::{Admin, Cluster};
 
 use crate::options::{BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::tool::{Ended, Failure, Output, block_on, command_config, read_properties, warn};
-use entities::Entities;
+use entities::{Entities, EntityType};
 
 const PURPOSE: &str = "This tool helps to manipulate and describe entity config for a topic, client, user, broker, ip, client-metrics or group";
 
@@ -107,7 +107,7 @@ struct Changes {
 }
 
 impl Changes {
-    fn of(options: &Options) -> Result<Self, Failure> {
+    fn of(options: &Options, are_loggers: bool) -> Result<Self, Failure> {
         let mut set = BTreeMap::new();
         if let Some(file) = options.value("add-config-file")? {
             let properties = read_properties(file)?;
@@ -117,7 +117,9 @@ impl Changes {
         if let Some(text) = options.value("add-config")? {
             set.extend(parse_settings(text)?);
         }
-        let is_valid = |name: &&String| name.chars().all(|c| c.is_ascii_alphanumeric() || "$._-".contains(c));
+        // The loggers of Dohle's modules have colons in their names.
+        let signs = if are_loggers { "$._-:" } else { "$._-" };
+        let is_valid = |name: &&String| name.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c));
         if let Some(wrong) = set.keys().find(|name| !is_valid(name)) {
             return Err(Failure::text(format!("Invalid character found for config key: {wrong}")));
         }
@@ -162,7 +164,7 @@ async fn alter(options: &Options, entities: &Entities, admin: &Admin, out: &mut 
     if entities.types.len() != entities.names.len() {
         return Err(Failure::text("An entity name must be specified for every entity type"));
     }
-    let changes = Changes::of(options)?;
+    let changes = Changes::of(options, entities.types == [EntityType::BrokerLoggers])?;
     let (kind, name) = (entities.types[0], entities.names[0].as_str());
     if kind.has_quotas() {
         quotas::alter(entities, &changes, admin).await?;

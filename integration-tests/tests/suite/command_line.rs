@@ -23,7 +23,7 @@ pub(crate) const CLUSTER: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 type Test = fn() -> Result<()>;
 
 pub(crate) fn trials(_: &Arc<Suite>) -> Vec<Trial> {
-    let tests: [(&str, Test); 12] = [
+    let tests: [(&str, Test); 13] = [
         ("version", version),
         ("storage_random_uuid", random_uuid),
         ("storage_format_and_info", format_and_info),
@@ -35,6 +35,7 @@ pub(crate) fn trials(_: &Arc<Suite>) -> Vec<Trial> {
         ("server_refuses_a_folder_in_use", refuses_a_folder_in_use),
         ("server_shuts_down_cleanly", shuts_down_cleanly),
         ("server_logs_as_json", logs_as_json),
+        ("levels_of_modules_are_set", levels_of_modules_are_set),
         ("status_names_what_is_wrong", status_names_what_is_wrong),
     ];
     let trial = |(name, test): (&str, Test)| {
@@ -64,6 +65,29 @@ fn logs_as_json() -> Result<()> {
         let entry: serde_json::Value = serde_json::from_str(&line).with_context(|| format!("not JSON: {line}"))?;
         ensure!(["timestamp", "level", "message"].iter().all(|field| entry[field].is_string()), "{line}");
     }
+    Ok(())
+}
+
+fn levels_of_modules_are_set() -> Result<()> {
+    let folder = TempDir::new()?;
+    let (mut server, port) = quick_server(folder.path())?;
+    wait_until_listening(&mut server, port)?;
+    let address = format!("127.0.0.1:{port}");
+    let configs = |more: &[&str]| {
+        dohle(&[&["kafka-configs", "--bootstrap-server", &address, "--broker-logger", "1"], more].concat())
+    };
+    // The second name is a former one of the same module.
+    for (name, level) in [("dohle_broker::node::lifecycle", "DEBUG"), ("dohle_broker::lifecycle", "WARN")] {
+        let said = configs(&["--alter", "--add-config", &format!("{name}={level}")])?;
+        ensure!(said.status.success(), "{said:?}");
+        let levels = configs(&["--describe"])?.output;
+        ensure!(
+            levels.iter().any(|line| line.contains(&format!("dohle_broker::node::lifecycle={level} "))),
+            "{levels:?}"
+        );
+    }
+    let said = configs(&["--alter", "--add-config", "dohle_broker::nobody=INFO"])?;
+    ensure!(!said.status.success() && format!("{said:?}").contains("does not exist"), "{said:?}");
     Ok(())
 }
 

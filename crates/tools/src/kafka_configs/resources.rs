@@ -32,7 +32,9 @@ pub(super) async fn alter(kind: EntityType, name: &str, changes: &Changes, admin
     if kind == EntityType::BrokerLoggers {
         let known = admin.describe_configs(std::slice::from_ref(&resource), &DescribeConfigsOptions::default()).await;
         let known: BTreeSet<String> = only(known)?.into_iter().map(|setting| setting.name).collect();
-        let unknown: Vec<_> = changes.iter().map(|(name, _)| name).filter(|name| !known.contains(*name)).collect();
+        // Dohle lists neither the former names of its modules nor those that have not logged yet, so it judges such names itself.
+        let is_unknown = |name: &&String| !known.contains(*name) && !name.contains("::");
+        let unknown: Vec<_> = changes.iter().map(|(name, _)| name).filter(is_unknown).collect();
         if !unknown.is_empty() {
             return Err(Failure::text(format!("Invalid broker logger(s): {}", java::joined(unknown, ","))));
         }
