@@ -16,7 +16,7 @@ fn random<const SIZE: usize>() -> [u8; SIZE] {
 
 /// Text that no other login contains.
 pub(crate) fn nonce() -> String {
-    random::<NONCE_BYTES>().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(random::<NONCE_BYTES>())
 }
 
 /// The change that gives a user this password for a mechanism. The password itself does not leave the client.

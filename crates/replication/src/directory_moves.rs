@@ -268,7 +268,7 @@ impl ReplicaManager {
             running.remove(&key);
             return;
         }
-        let unique = self.environment().randomness.uuid().0.iter().map(|byte| format!("{byte:02x}")).collect();
+        let unique = hex::encode(self.environment().randomness.uuid().0);
         let started = Arc::new(Move {
             partition: Arc::clone(partition),
             target: Arc::clone(target),

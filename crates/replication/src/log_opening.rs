@@ -306,8 +306,7 @@ impl ReplicaManager {
         topic_partition: &TopicPartition,
         suffix: &str,
     ) -> io::Result<std::path::PathBuf> {
-        let bytes = self.environment().randomness.uuid().0;
-        let unique: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let unique = hex::encode(self.environment().randomness.uuid().0);
         directory.log_directory().set_aside(topic_partition, &unique, suffix)
     }
 

@@ -1,6 +1,5 @@
 //! The SASL mechanisms of listeners: they check the tokens of clients. Credentials and randomness are passed in.
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
@@ -213,11 +212,7 @@ fn plain(users: &LoginModule, token: &[u8]) -> Result<String, &'static str> {
 pub(crate) fn nonce(randomness: &dyn Randomness) -> String {
     let mut bytes = [0; 18];
     randomness.fill(&mut bytes);
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    hex::encode(bytes)
 }
 
 fn warn_of_empty_password(listener: &str, mechanism: &str, user: &str) {

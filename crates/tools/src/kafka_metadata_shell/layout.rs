@@ -188,8 +188,7 @@ fn entity_name(entity: &QuotaEntity) -> String {
 }
 
 fn credential(it: &ScramCredential) -> Node {
-    let hex = |bytes: &[u8]| java::joined(bytes.iter().map(|byte| format!("{byte:02x}")), "");
-    let [salt, stored, server] = [&it.salt, &it.stored_key, &it.server_key].map(|bytes| hex(bytes));
+    let [salt, stored, server] = [&it.salt, &it.stored_key, &it.server_key].map(hex::encode);
     object(
         "ScramCredentialData",
         &[("salt", &salt), ("storedKey", &stored), ("serverKey", &server), ("iterations", &it.iterations)],
