@@ -85,17 +85,7 @@ impl GroupCoordinator {
     fn unique_suffix(&self) -> String {
         let mut bytes = [0_u8; 16];
         self.0.randomness.fill(&mut bytes);
-        bytes[6] = (bytes[6] & 0x0f) | 0x40;
-        bytes[8] = (bytes[8] & 0x3f) | 0x80;
-        let number = u128::from_be_bytes(bytes);
-        format!(
-            "{:08x}-{:04x}-{:04x}-{:04x}-{:012x}",
-            number >> 96,
-            (number >> 80) & 0xffff,
-            (number >> 64) & 0xffff,
-            (number >> 48) & 0xffff,
-            number & 0xffff_ffff_ffff
-        )
+        uuid::Builder::from_random_bytes(bytes).into_uuid().to_string()
     }
 
     /// SyncGroup, versions 0 to 5. Resolves when the leader's assignment is stored.
