@@ -22,7 +22,7 @@ use crate::group_config::built_in_assignor;
 use crate::listener_security::names_foreign_handler;
 use crate::property::{DefaultValue, Property, Scope, Support, properties};
 use crate::references::is_detail;
-use crate::server_config::{REPLICA_SELECTORS, DerivedFields, ServerConfig, Sources};
+use crate::server_config::{DerivedFields, REPLICA_SELECTORS, ServerConfig, Sources};
 use crate::settings::{ConfigError, ConfigErrors, Origin, Setting, Settings};
 use crate::slips::instead_of;
 use crate::topic_config::TopicConfig;

@@ -1,10 +1,15 @@
 //! The signals that stop the server.
 
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::Context;
 use dohle_seams::{Disk, OpenMode};
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::time::Instant;
+
+/// `timeout` and `make` pass a signal on to their child, which may also receive it as a member of their process group.
+const ECHO: Duration = Duration::from_secs(1);
 
 /// SIGTERM, SIGINT and SIGHUP, which a terminal sends when it is closed.
 pub(crate) struct Signals {
@@ -38,9 +43,16 @@ impl Signals {
         }
     }
 
-    /// Like [`Self::next`], but ignores SIGHUP: a closed terminal sends it more than once, from the kernel and the shell.
+    /// Waits for a signal that follows the first one on purpose. It ignores SIGHUP, which a closed terminal sends from the kernel and
+    /// from the shell, and all signals within [`ECHO`].
     pub(crate) async fn next_deliberate(&mut self) -> &'static str {
-        deliberate(&mut self.terminate, &mut self.interrupt).await
+        let began = Instant::now();
+        loop {
+            let signal = deliberate(&mut self.terminate, &mut self.interrupt).await;
+            if began.elapsed() >= ECHO {
+                return signal;
+            }
+        }
     }
 }
 
@@ -75,7 +87,26 @@ fn ignores(status: &str, signal: i32) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::ignores;
+    use dohle_seams::live::LiveDisk;
+    use futures_util::FutureExt as _;
+    use rustix::process::{Signal, getpid, kill_process};
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn echo_of_a_signal_is_no_second_signal() {
+        let mut signals = Signals::listen(&LiveDisk).unwrap();
+        let mut witness = signal(SignalKind::terminate()).unwrap();
+        let mut second = std::pin::pin!(signals.next_deliberate());
+        assert_eq!(second.as_mut().now_or_never(), None);
+        kill_process(getpid(), Signal::TERM).unwrap();
+        witness.recv().await;
+        assert_eq!(second.as_mut().now_or_never(), None);
+        advance(ECHO).await;
+        kill_process(getpid(), Signal::INT).unwrap();
+        assert_eq!(second.await, "SIGINT");
+    }
 
     #[test]
     fn ignored_signals_are_read_from_the_process_status() {
