@@ -26,6 +26,8 @@ use subscription::{TopicLookup, Topics};
 const FAR: Duration = Duration::from_secs(365 * 24 * 3600);
 /// The time that a request to the coordinator gets when reading ends, or the time of its operation is over.
 const LAST_ANSWER: Duration = Duration::from_millis(500);
+/// A commit that is always due would keep the consumer from fetching while it has no position to commit.
+const COMMIT_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 /// The receiver of the records.
 pub trait Sink {
@@ -125,6 +127,7 @@ impl Consumer {
         let cluster = Cluster::of_kind(ClientKind::Consumer, properties, client_id, report)?;
         let commits = properties.flag("enable.auto.commit", true)? && group.is_some();
         let records_max = properties.number("max.poll.records", 500usize)?.max(1);
+        let commit_interval = commits.then(|| properties.milliseconds("auto.commit.interval.ms", 5000)).transpose()?;
         Ok(Self {
             feed: Feed::new(Fetcher::new(cluster.clone(), properties)?, records_max),
             lookup: TopicLookup::new(subscription, properties)?,
@@ -133,7 +136,7 @@ impl Consumer {
             rebalance: Some(Rebalance::Join),
             only,
             unassigned: Some(Instant::now()),
-            commit_interval: commits.then(|| properties.milliseconds("auto.commit.interval.ms", 5000)).transpose()?,
+            commit_interval: commit_interval.map(|interval| interval.max(COMMIT_INTERVAL_MIN)),
             committed: BTreeMap::new(),
             cluster,
         })

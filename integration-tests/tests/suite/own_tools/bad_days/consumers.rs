@@ -18,8 +18,9 @@ use crate::monitoring::get;
 use crate::stage::same;
 use crate::tool_cluster::{ToolCluster, call, start, until};
 
-pub(super) const CASES: [Case; 12] = [
+pub(super) const CASES: [Case; 13] = [
     ("records_that_were_not_written_are_not_committed", full_disk),
+    ("consumer_reads_without_a_pause_between_commits", no_commit_interval),
     ("consumer_goes_on_committing_while_its_output_blocks", blocked_output),
     ("consumer_whose_output_blocks_leaves_only_after_its_poll_interval_and_repeats_nothing", poll_interval),
     ("offline_partition_stops_no_other_and_is_read_when_it_returns", offline_partition),
@@ -57,6 +58,16 @@ fn full_disk() -> Result<()> {
     ensure!(ended.status.code() == Some(1) && ended.text().contains("Unable to write"), "{ended:?}");
     let next = consume(&format!("{topic} --max-messages 2"), "")?.succeed(PATIENCE)?;
     ensure!(next.output == ["a", "b"], "{next:?}");
+    Ok(())
+}
+
+fn no_commit_interval() -> Result<()> {
+    let (_cluster, topic) = with_orders(1, "1", &[])?;
+    produce(&topic, "a\n")?;
+    // A heartbeat would give the consumer time to fetch.
+    let options = "--command-property auto.commit.interval.ms=0 --command-property heartbeat.interval.ms=600000";
+    let ended = consume(&format!("{topic} --max-messages 1 {options}"), "")?.succeed(PATIENCE)?;
+    ensure!(ended.output == ["a"], "{ended:?}");
     Ok(())
 }
 
