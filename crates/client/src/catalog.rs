@@ -154,7 +154,9 @@ mod tests {
 
     #[test]
     fn piece_of_a_secret_on_a_line_of_its_own_is_not_shown() {
-        let shown = warnings(ClientKind::Admin, &file("# a key that lacks its backslashes\nMIIEvQIBADANBg+kqhki/G9w0"));
-        assert_eq!(shown, ["Unknown properties have no effect: the one on line 2"]);
+        for secret in ["MIIEvQIBADANBg+kqhki/G9w0", "Summer_2024", "eyJhbGci.eyJzdWIi.c2ln", "c2Vj_mV0cw=="] {
+            let shown = warnings(ClientKind::Admin, &file(&format!("# a backslash is missing\n{secret}")));
+            assert_eq!(shown, ["Unknown properties have no effect: the one on line 2"]);
+        }
     }
 }

@@ -140,7 +140,7 @@ impl Properties {
             let slip = slip.or(earlier.map(|earlier| format!("it replaces the value on line {earlier}")));
             properties.set(name, &value);
             properties.lines.insert(name.to_owned(), line);
-            let subject = if is_plain_name(name) { format!(", {name}") } else { String::new() };
+            let subject = if is_plain_entry(name, &value) { format!(", {name}") } else { String::new() };
             properties
                 .slips
                 .extend(slip.map(|slip| (name.to_owned(), format!("Properties file, line {line}{subject}: {slip}"))));
@@ -159,9 +159,10 @@ impl Properties {
         self.values.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// How a message refers to a property. A strange name in a file may be the rest of a key or password from the line before.
+    /// How a message refers to a property. In a file, a strange name or one without a value may be the rest of a key or password from
+    /// the line before.
     pub(crate) fn shown_name(&self, name: &str) -> String {
-        match self.lines.get(name).filter(|_| !is_plain_name(name)) {
+        match self.lines.get(name).filter(|_| !is_plain_entry(name, &self.values[name])) {
             Some(line) => format!("the one on line {line}"),
             None => name.to_owned(),
         }
@@ -294,9 +295,12 @@ impl Properties {
     }
 }
 
-/// Whether a text has the form of a property's name: words of letters and digits with dots or underscores between them.
-fn is_plain_name(name: &str) -> bool {
-    name.contains(['.', '_']) && name.chars().all(|it| it.is_ascii_alphanumeric() || matches!(it, '.' | '_' | '-'))
+/// Whether a line has the form of a property: words of letters and digits with dots or underscores between them, and a value that
+/// is more than the padding of Base64.
+fn is_plain_entry(name: &str, value: &str) -> bool {
+    !value.trim().trim_matches('=').is_empty()
+        && name.contains(['.', '_'])
+        && name.chars().all(|it| it.is_ascii_alphanumeric() || matches!(it, '.' | '_' | '-'))
 }
 
 impl IntoIterator for Properties {
