@@ -69,6 +69,11 @@ impl Node {
     pub(crate) fn new(id: i32, host: String, port: i32, rack: Option<String>) -> Self {
         Self { id, host, port: u16::try_from(port).unwrap_or(0), rack, is_fenced: false }
     }
+
+    /// The host and the port, as [`Connection::address`] has them.
+    pub(crate) fn address(&self) -> String {
+        format!("{}:{}", self.host, self.port)
+    }
 }
 
 /// A handle to a cluster. Clones are cheap, and share the connections and the known nodes. Each has a deadline of its own.
@@ -97,8 +102,9 @@ struct Shared {
 struct State {
     nodes: BTreeMap<i32, Node>,
     idle: BTreeMap<Route, Vec<Connection>>,
-    /// The address that last accepted a connection for [`Route::Any`]. It is tried first, so that a dead one costs its timeout once.
-    last_reached: Option<(String, u16)>,
+    /// The address that is tried first for [`Route::Any`], so that a dead one costs its timeout once: the last one that has accepted a
+    /// connection, or its substitute after a failure.
+    preferred: Option<(String, u16)>,
     /// The warnings that were reported.
     reported: BTreeSet<String>,
 }
@@ -341,6 +347,7 @@ impl Cluster {
             self.return_connection(route, connection);
         } else {
             self.disconnect(route);
+            self.avoid(connection.address());
         }
         response
     }
@@ -434,19 +441,40 @@ impl Cluster {
         self.state().idle.remove(&route);
     }
 
+    /// Lets [`Route::Any`] lead to another node than the one at `address`, whose connection has failed. If that node hangs, asking it
+    /// for its successor would cost `request.timeout.ms` again for each of its names.
+    pub(crate) fn avoid(&self, address: &str) {
+        let mut state = self.state();
+        let others = state.nodes.values().filter(|node| node.address() != address);
+        let others: Vec<(String, u16)> = others.map(|node| (node.host.clone(), node.port)).collect();
+        // A bootstrap address may be another name of the same node.
+        let is_elsewhere = state.preferred.as_ref().is_some_and(|it| others.contains(it));
+        if let Some(other) = others.into_iter().next().filter(|_| !is_elsewhere) {
+            state.preferred = Some(other);
+            state.idle.remove(&Route::Any);
+        }
+    }
+
+    /// Like [`avoid`](Self::avoid), for the node with this id.
+    pub(crate) fn avoid_node(&self, id: i32) {
+        if let Some(node) = self.known_node(id) {
+            self.avoid(&node.address());
+        }
+    }
+
     async fn open_any(&self) -> Result<Connection, ClientError> {
         let addresses: Vec<(String, u16)> = {
             let state = self.state();
             let known = state.nodes.values().map(|node| (node.host.clone(), node.port));
             let all = self.shared.bootstrap.iter().cloned().chain(known);
-            let others = all.filter(|address| state.last_reached.as_ref() != Some(address));
-            state.last_reached.iter().cloned().chain(others).collect()
+            let others = all.filter(|address| state.preferred.as_ref() != Some(address));
+            state.preferred.iter().cloned().chain(others).collect()
         };
         let mut failure = ClientError::Disconnected("there is no address".to_owned());
         for (host, port) in addresses {
             match self.open_address(&host, port).await {
                 Ok(connection) => {
-                    self.state().last_reached = Some((host, port));
+                    self.state().preferred = Some((host, port));
                     return Ok(connection);
                 }
                 Err(error @ ClientError::Disconnected(_)) => failure = error,

@@ -72,7 +72,7 @@ impl Connection {
 
     /// Whether the connection was opened to the current address of a node.
     pub(crate) fn leads_to(&self, node: &Node) -> bool {
-        self.address == format!("{}:{}", node.host, node.port)
+        self.address == node.address()
     }
 
     /// Whether the connection is known to be closed, as brokers do with idle ones.

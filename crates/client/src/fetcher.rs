@@ -346,6 +346,7 @@ impl Fetcher {
             }
             Event::Ended(error) => {
                 self.tasks.remove(&id.broker);
+                self.cluster.avoid_node(id.broker.0);
                 for state in self.partitions.values_mut() {
                     state.read_replica.take_if(|(replica, _)| *replica == id.broker);
                 }

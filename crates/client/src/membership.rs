@@ -106,7 +106,8 @@ impl Membership {
     /// Sends a request to the coordinator, in a version not above the given one.
     async fn call<Q: Request>(&mut self, version: i16, request: &Q) -> Result<Q::Response, ClientError> {
         let mut connection = self.take_connection().await?;
-        let response = connection.call_at_most(version, request).await?;
+        let response = connection.call_at_most(version, request).await;
+        let response = response.inspect_err(|_| self.cluster.avoid(connection.address()))?;
         self.coordinator = Some(connection);
         Ok(response)
     }

@@ -167,6 +167,16 @@ impl Producer {
             {
                 return true;
             }
+            // Without responses, a broker refuses records by closing the connection. Mostly it is no longer the leader.
+            Some(Channel::Open { connection, last_used, .. }) if self.settings.acks == 0 && connection.has_ended() => {
+                let text = format!("{} has closed the connection", connection.address());
+                if now - *last_used <= self.settings.idle_max {
+                    self.cluster.warn_once(format!("{text}. With acks=0, the last records for it may be lost"));
+                }
+                self.channels.remove(&leader);
+                self.note_failure(&ClientError::Disconnected(text), |partition| partition.leader == Some(leader));
+                return false;
+            }
             _ => {}
         }
         let cluster = self.cluster.operation_within("produce", Duration::ZERO);
@@ -269,6 +279,7 @@ impl Producer {
             }
             Event::Connected(leader, Err(error)) => {
                 self.channels.remove(&leader);
+                self.cluster.avoid_node(leader.0);
                 if error.is_temporary() {
                     self.cluster.warn_once(error.message());
                 }
@@ -310,6 +321,7 @@ impl Producer {
 
     /// Closes a connection. All its requests have failed.
     fn disconnect(&mut self, leader: BrokerId, error: &ClientError) {
+        self.cluster.avoid_node(leader.0);
         if let Some(Channel::Open { in_flight, .. }) = self.channels.remove(&leader) {
             self.complete(in_flight.into_iter().flat_map(|(_, batches)| batches), &Err(error.clone()));
         }

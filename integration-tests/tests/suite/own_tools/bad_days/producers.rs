@@ -1,9 +1,12 @@
 //! The console producer when its input or the brokers fail, and its choice of partitions.
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
 use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::ports::free_port;
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
+use rustix::process::Signal;
 
 use super::{Case, produce, with_orders};
 use crate::stage::same;
@@ -12,12 +15,14 @@ use crate::tool_cluster::{call, start, until};
 const ROUND_ROBIN: &str =
     "--command-property partitioner.class=org.apache.kafka.clients.producer.RoundRobinPartitioner";
 
-pub(super) const CASES: [Case; 8] = [
+pub(super) const CASES: [Case; 10] = [
     ("lines_before_a_bad_one_are_sent", bad_line),
     ("producer_without_a_broker_ends_and_names_its_loss", no_broker),
     ("round_robin_partitioner_takes_turns", round_robin),
     ("short_runs_and_new_partitions_get_their_share", shares),
     ("offline_partition_delays_no_other_and_gets_its_records_when_it_returns", offline_partition),
+    ("producer_without_acknowledgements_follows_a_new_leader", without_acknowledgements),
+    ("leader_that_hangs_is_not_asked_for_its_successor", hanging_leader),
     ("records_are_reported_when_their_retries_or_their_time_are_used_up", retries),
     ("lines_around_refused_ones_arrive_once_and_in_order", refused_lines),
     ("compression_level_has_an_effect", compression_level),
@@ -87,6 +92,52 @@ fn offline_partition() -> Result<()> {
     let read = call(&format!("kafka-console-consumer {topic} --partition 1 --offset 0 --max-messages 50"))?;
     same("the records of partition 1", &(0..50).map(|number| number.to_string()).collect::<Vec<_>>(), &read)?;
     until(&offsets, |lines| lines == ["orders:0:50", "orders:1:50"])
+}
+
+fn without_acknowledgements() -> Result<()> {
+    let (mut cluster, topic) = with_orders(2, "2:1", &[])?;
+    let observer = Observer::new(&cluster.address())?;
+    let has = |value: &str| observer.records("orders").is_ok_and(|records| records.iter().any(|it| it.value == value));
+    let described = |words: &str| {
+        until(&format!("kafka-topics {topic} --describe"), |lines| lines.iter().any(|line| line.contains(words)))
+    };
+    cluster.nodes[2].stop()?;
+    described("Leader: 1")?;
+    let mut producer = start(&format!("kafka-console-producer {topic} --request-required-acks 0 --timeout 0"))?;
+    producer.write("before\n")?;
+    wait_for("the first record", PATIENCE, || has("before").then_some(()))?;
+    cluster.nodes.start(2)?;
+    let election = format!("kafka-leader-election {topic} --partition 0 --election-type preferred");
+    until(&election, |_| true)?;
+    described("Leader: 2")?;
+    wait_for("a warning, and records at the new leader", PATIENCE, || {
+        producer.write("after\n").ok()?;
+        producer.wait_for_error(&["may be lost"], Duration::ZERO).ok()?;
+        producer.write("warned\n").ok().filter(|()| has("warned"))
+    })
+}
+
+fn hanging_leader() -> Result<()> {
+    let settings = ["broker.session.timeout.ms=2000", "broker.heartbeat.interval.ms=200"];
+    let (cluster, _) = with_orders(2, "2:1", &settings)?;
+    let observer = Observer::new(&cluster.address())?;
+    // Only requests for metadata use this name of the leader.
+    let bootstrap = format!("localhost:{}", cluster.nodes[2].address().rsplit(':').next().unwrap_or_default());
+    let options = "--topic orders --timeout 0 --request-timeout-ms 3000";
+    let mut producer = start(&format!("kafka-console-producer --bootstrap-server {bootstrap} {options}"))?;
+    producer.write("before\n")?;
+    wait_for("the first record", PATIENCE, || observer.watermarks("orders", 0).ok().filter(|it| it.1 == 1))?;
+    cluster.nodes[2].signal(Signal::STOP)?;
+    producer.write("after\n")?;
+    producer.close_input();
+    let ended = producer.succeed(PATIENCE);
+    cluster.nodes[2].signal(Signal::CONT)?;
+    let ended = ended?;
+    let mut later = ended.errors.iter().skip_while(|line| !line.contains("Retrying"));
+    ensure!(!later.any(|line| line.contains(&bootstrap) || line.contains("ERROR")), "{ended:?}");
+    until(&format!("kafka-get-offsets --bootstrap-server {} --topic orders", cluster.address()), |lines| {
+        lines == ["orders:0:2"]
+    })
 }
 
 fn retries() -> Result<()> {
