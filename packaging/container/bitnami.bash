@@ -123,8 +123,9 @@ add_stores() {
 }
 
 read_users() {
-    IFS=',; ' read -r -a PASSWORDS <<<"${KAFKA_CLIENT_PASSWORDS:-$KAFKA_BROKER_PASSWORD}"
-    IFS=',; ' read -r -a USERS <<<"${KAFKA_CLIENT_USERS:-${KAFKA_BROKER_USER:-${PASSWORDS[0]:+user}}}"
+    # A file may have a line for each.
+    IFS=$',; \r\n' read -r -d '' -a PASSWORDS <<<"${KAFKA_CLIENT_PASSWORDS:-$KAFKA_BROKER_PASSWORD}" || :
+    IFS=$',; \r\n' read -r -d '' -a USERS <<<"${KAFKA_CLIENT_USERS:-${KAFKA_BROKER_USER:-${PASSWORDS[0]:+user}}}" || :
     if [ ${#USERS[@]} -ne ${#PASSWORDS[@]} ]; then
         fail "KAFKA_CLIENT_USERS has ${#USERS[@]} names, but KAFKA_CLIENT_PASSWORDS has ${#PASSWORDS[@]} passwords: set one for each user"
     fi
@@ -250,6 +251,8 @@ scram_credentials() {
         credentials[$name]=$password
     done
     for name in "${!credentials[@]}"; do
+        [[ ${credentials[$name]} != @(\"*|*\") ]] ||
+            say "With ${name%%=*}, the quotes at the ends of the password of ${name#*name=} are not part of it"
         echo "$name,password=${credentials[$name]}]"
     done
 }
@@ -261,7 +264,8 @@ write_client_files() {
     for file in "$BITNAMI_OWN"/{producer,consumer}.properties; do
         [ ! -e "$file" ] || is_sample "$file" || is_generated "$file" || continue
         # They contain passwords.
-        (umask 077 && rm -f "$file" && printf '%s\n' "$MARK" bootstrap.servers=localhost:9092 "${CLIENT_LINES[@]}" >"$file") 2>/dev/null ||
+        (umask 077 && rm -f "$file" && printf '%s\n' "$(byte_order_mark_for "${CLIENT_LINES[@]}")$MARK" \
+            bootstrap.servers=localhost:9092 "${CLIENT_LINES[@]}" >"$file") 2>/dev/null ||
             say "user $UID cannot write $file, so it lacks the settings for TLS and SASL"
     done
 }
@@ -283,7 +287,8 @@ run_init_scripts() {
             if [ -x "$file" ] && ! grep -q $'\r$' "$file"; then
                 "$file"
             else
-                bash -c "$(text_of "$file")" "$file"
+                # As an argument, the passwords in the script would show in the list of processes.
+                bash -c '. /dev/fd/3' "$file" 3< <(text_of "$file")
             fi || fail "$file has failed, so the node does not start"
         fi
     done

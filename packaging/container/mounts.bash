@@ -133,6 +133,9 @@ check_writable() {
 check_volumes() {
     local folders folder point certainty volume='' unused=()
     local -A is_used
+    if [[ ${SETTINGS[log.dirs]:-${SETTINGS[log.dir]}}${SETTINGS[metadata.log.dir]} == *\$\{* ]]; then
+        say "A config provider names a log directory, so the image cannot check that the records are on a volume"
+    fi
     mapfile -t folders < <(log_directories)
     [ ${#folders[@]} -gt 0 ] || return 0
     for folder in "${folders[@]}"; do
@@ -167,8 +170,8 @@ mounted_files() {
     for point in "${!MOUNTS[@]}"; do
         # Kubernetes keeps the files of a volume in folders such as `..data`, and links to them. A node may have thousands of partitions.
         find -L "$point" -maxdepth 3 ! -path "$point" \( -name '..*' -o -type d -regex '.*/[^/]*-[0-9]+' ! -name 'kafka-*' \) -prune -o \
-            -type f -size -1024k \( -name '*.properties' -o -name '*.conf' -o -name '*.config' -o -name '*.cfg' -o -name 'log4j*.yaml' \) \
-            ! -name meta.properties -print 2>/dev/null || :
+            -type f -size -1024k \( -name '*.properties' -o -name '*.conf' -o -name '*.config' -o -name '*.cfg' -o -name 'log4j*.yaml' \
+            -o -name 'server.y*ml' \) ! -name meta.properties -print 2>/dev/null || :
     done
 }
 
@@ -191,7 +194,9 @@ check_files() {
             say "$file has no effect: set DOHLE_LOG, for example to warn"
         elif [ ! -r "$file" ]; then
             say "$file has no effect, and user $UID cannot read it"
-        elif grep -q 'KafkaServer' "$file"; then
+        elif [[ $file == *.y?(a)ml ]]; then
+            say "$file has no effect: only the command \"server --config $file\" reads it"
+        elif text_of "$file" | grep -q 'KafkaServer'; then
             say "$file has no effect: name it in KAFKA_OPTS, as -Djava.security.auth.login.config=$file"
         elif properties_of "$file" | grep -qE "^($OF_NODES)="; then
             keep_protections "$file" "$reason"

@@ -21,7 +21,12 @@ fail() {
 }
 
 is_generated() {
-    [ -f "$1" ] && grep -qsxF "$MARK" "$1"
+    [ -f "$1" ] && grep -qsF "$MARK" "$1"
+}
+
+# Whether `configure` has written a file from variables alone.
+is_from_variables() {
+    [ "$(text_of "$1" | head -n 1)" = "$MARK" ]
 }
 
 # Whether a file is still the one that came with the image.
@@ -29,9 +34,43 @@ is_sample() {
     cmp -s "$1" "/usr/lib/dohle/samples$1"
 }
 
-# Prints a file with a single value, without the byte-order mark and the line ends that editors on Windows add.
+# Prints a file. UTF-16, which PowerShell writes, becomes UTF-8 with a byte-order mark, so that lines can be read and added.
+contents_of() {
+    local order
+    case "$(od -An -tx1 -N2 "$1")" in
+    " ff fe" | " "??" 00") order=little ;;
+    " fe ff" | " 00 "??) order=big ;;
+    *)
+        cat "$1"
+        return ;;
+    esac
+    od -An -v -tu2 -w2 --endian="$order" "$1" | LC_ALL=C awk '
+        function part(shift) { return 128 + int(code / shift) % 64 }
+        BEGIN { printf "\357\273\277" }
+        { code = $1 }
+        code == 65279 { next }
+        code >= 55296 && code < 56320 { high = code - 55296; next }
+        code >= 56320 && code < 57344 { code = 65536 + high * 1024 + code - 56320 }
+        code < 128 { printf "%c", code; next }
+        code < 2048 { printf "%c%c", 192 + int(code / 64), part(1); next }
+        code < 65536 { printf "%c%c%c", 224 + int(code / 4096), part(64), part(1); next }
+        { printf "%c%c%c%c", 240 + int(code / 262144), part(4096), part(64), part(1) }
+    '
+}
+
+# Prints a file without the byte-order mark and the line ends that editors on Windows add.
 text_of() {
-    LC_ALL=C sed -e '1s/^\xef\xbb\xbf//' -e 's/\r$//' "$1"
+    contents_of "$1" | LC_ALL=C sed -e '1s/^\xef\xbb\xbf//' -e 's/\r$//' -e 's/\r/\n/g'
+}
+
+# Whether standard input has only ASCII.
+is_ascii() {
+    ! LC_ALL=C grep -q $'[\x80-\xff]'
+}
+
+# Prints the byte-order mark that a file with these lines needs. Without it, a password would be read as Latin-1.
+byte_order_mark_for() {
+    is_ascii <<<"$*" || printf '\xef\xbb\xbf'
 }
 
 # Prints a text in capitals, without spaces.
@@ -70,13 +109,12 @@ generated_file() {
 
 # Prints each property of a file as NAME=VALUE, in one line. Escapes stay as they are.
 properties_of() {
-    LC_ALL=C awk '
-        NR == 1 { sub(/^\357\273\277/, "") }
-        { sub(/\r$/, ""); sub(/^[ \t]+/, "") }
+    text_of "$1" | LC_ALL=C awk '
+        { sub(/^[ \t]+/, "") }
         line == "" && /^([#!]|$)/ { next }
         match($0, /\\+$/) && RLENGTH % 2 { line = line substr($0, 1, length($0) - 1); next }
         { line = line $0; sub(/[ \t]+$/, "", line); sub(/[ \t]*[=: \t][ \t]*/, "=", line); print line; line = "" }
-    ' "$1"
+    '
 }
 
 # Usage: set_property NAME VALUE
@@ -113,14 +151,18 @@ read_file() {
 
 # Sets the properties that variables name.
 read_variables() {
-    local entry name
+    local entry name value folders=''
     while read -r -d '' entry; do
-        name=${entry%%=*}
-        [[ $name == KAFKA_?* && -n ${entry#*=} ]] || continue
+        name=${entry%%=*} value=${entry#*=}
+        [[ $name == KAFKA_?* && $value =~ [^[:space:]](.*[^[:space:]])? ]] || continue
+        value=${BASH_REMATCH[0]}
         name=${name#KAFKA_} && name=${name#CFG_} && name=${name,,}
         name=${name//___/-} && name=${name//_/.} && name=${name//../_}
-        set_property "$name" "${entry#*=}"
+        set_property "$name" "$value"
+        [ "$name" != log.dirs ] || folders=$value
     done < <(env -0 | LC_ALL=C sort -z)
+    # Among variables, log.dirs takes precedence over log.dir.
+    [ -z "$folders" ] || set_property log.dirs "$folders"
 }
 
 # Prints the variable that sets a property.
@@ -166,11 +208,16 @@ protections() {
     done
 }
 
+# Prints what a file demands and SETTINGS do not, in one line.
+lost_protections() {
+    comm -23 <(read_file "$1" && protections | sort -u) <(protections | sort -u) | paste -s -d , | sed 's/,/, /g'
+}
+
 # Ends the container if a file demands something that SETTINGS do not. Usage: keep_protections FILE REASON
 keep_protections() {
     local lost
-    lost=$(comm -23 <(read_file "$1" && protections | sort -u) <(protections | sort -u) | paste -s -d ,)
-    [ -z "$lost" ] || fail "$1 demands ${lost//,/, }, and the node would start without: $2"
+    lost=$(lost_protections "$1")
+    [ -z "$lost" ] || fail "$1 demands $lost, and the node would start without: $2"
 }
 
 # Bitnami's image takes this file without being told.
