@@ -171,7 +171,7 @@ mounted_files() {
         # Kubernetes keeps the files of a volume in folders such as `..data`, and links to them. A node may have thousands of partitions.
         find -L "$point" -maxdepth 3 ! -path "$point" \( -name '..*' -o -type d -regex '.*/[^/]*-[0-9]+' ! -name 'kafka-*' \) -prune -o \
             -type f -size -1024k \( -name '*.properties' -o -name '*.conf' -o -name '*.config' -o -name '*.cfg' -o -name 'log4j*.yaml' \
-            -o -name 'server.y*ml' \) ! -name meta.properties -print 2>/dev/null || :
+            -o -name 'server.y*ml' -o -name 'server.properties.*' \) ! -name meta.properties -print 2>/dev/null || :
     done
 }
 
@@ -194,6 +194,8 @@ check_files() {
             say "$file has no effect: set DOHLE_LOG, for example to warn"
         elif [ ! -r "$file" ]; then
             say "$file has no effect, and user $UID cannot read it"
+        elif [[ $file == */server.properties.* ]]; then
+            say "$file has no effect, unless a script of yours makes the settings file from it"
         elif [[ $file == *.y?(a)ml ]]; then
             say "$file has no effect: only the command \"server --config $file\" reads it"
         elif text_of "$file" | grep -q 'KafkaServer'; then

@@ -34,6 +34,7 @@ pub(super) const CASES: &[Case] = &[
     ("unwritable volumes", unwritable_volumes_are_refused_with_the_remedy),
     ("settings files", settings_files_take_effect),
     ("unused files", unused_files_are_named_or_refused),
+    ("UTF-16", files_in_utf_16_count_like_others),
     ("users", any_user_starts_a_node_on_a_read_only_root),
 ];
 
@@ -62,6 +63,9 @@ fn records_are_not_lost_beside_a_volume(engine: &Engine<'_>) -> Result<()> {
     with_volume.clone().set("KAFKA_LOG_DIRS", "/tmp/kraft-combined-logs").refuses(lost)?;
     with_volume.clone().set("KAFKA_METADATA_LOG_DIR", "/tmp/metadata").refuses(lost)?;
     with_volume.clone().command("server --data /tmp/own").refuses(lost)?;
+    with_volume.clone().command("dohle server --data /tmp/own").refuses(lost)?;
+    let outranked = with_volume.clone().set("KAFKA_LOG_DIR", "/var/lib/kafka/data");
+    outranked.set("KAFKA_CFG_LOG_DIRS", "/tmp/own").refuses(lost)?;
     with_volume.command("/opt/kafka/bin/kafka-server-start.sh /opt/kafka/config/server.properties").refuses(lost)?;
     engine.container()?.mount("/kafka", &engine.volume()?).refuses("a volume is mounted at /kafka")?;
     let log = engine.container()?.mount("/samples/data", &engine.volume()?).serves(CREATE)?;
@@ -116,8 +120,22 @@ fn unused_files_are_named_or_refused(engine: &Engine<'_>) -> Result<()> {
     let overridden = engine.container()?.mount("/bitnami/kafka/config/server.properties", &secured);
     overridden.set("KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP", "USERS:PLAINTEXT").refuses("demands SASL")?;
     let harmless = engine.container()?.mount("/config/broker.properties", &engine.file("num.partitions=3")?);
+    let harmless = harmless.mount("/config/server.properties.template", &secured);
     let log = harmless.mount("/client.properties", &engine.file("security.protocol=SASL_SSL")?).serves(CREATE)?;
     ensure!(log.contains("/config/broker.properties has no effect") && !log.contains("client.properties"), "{log}");
+    ensure!(log.contains("/config/server.properties.template has no effect"), "{log}");
+    Ok(())
+}
+
+/// PowerShell writes files in this encoding.
+fn files_in_utf_16_count_like_others(engine: &Engine<'_>) -> Result<()> {
+    let (file, volume) = (engine.file("")?, engine.volume()?);
+    let text = format!("\u{feff}{}", NODE.replace('\n', "\r\n"));
+    fs::write(&file, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>())?;
+    engine.container()?.mount("/config/broker.properties", &file).refuses("broker.properties demands SASL")?;
+    let container = engine.container()?.mount("/var/lib/kafka/data", &volume);
+    container.mount("/etc/kafka/server.properties", &file).serves(LOG_IN)?;
+    ensure!(volume.join("meta.properties").exists(), "the volume is not used");
     Ok(())
 }
 
