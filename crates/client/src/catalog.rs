@@ -38,6 +38,12 @@ fn column(kind: ClientKind) -> impl Iterator<Item = (&'static str, &'static str)
         .filter_map(move |row| Some((row.split('\t').next()?, row.split('\t').nth(1 + kind as usize)?)))
 }
 
+fn is_property_of_nodes(name: &str) -> bool {
+    [Scope::Broker, Scope::Authorizer, Scope::Dohle]
+        .into_iter()
+        .any(|scope| node_properties().find(scope, name).is_some())
+}
+
 /// Lines about the properties that will not have the effect that their user expects. No line contains a secret.
 pub(crate) fn warnings(kind: ClientKind, properties: &Properties) -> Vec<String> {
     // An unknown protocol is an error of its own.
@@ -47,7 +53,7 @@ pub(crate) fn warnings(kind: ClientKind, properties: &Properties) -> Vec<String>
         let cell = column(kind).find(|(known, _)| *known == name).map(|(_, cell)| cell);
         match cell {
             // Some tools take the file of a node.
-            None if node_properties().find(Scope::Broker, name).is_some() => {}
+            None if is_property_of_nodes(name) => {}
             None if PREFIXES.iter().any(|prefix| name.starts_with(prefix)) => {}
             None => unknown.push(properties.shown_name(name)),
             Some("-") => {}
