@@ -115,7 +115,10 @@ fn serves_beside_a_frozen_disk(disk: &mut LoopDisk) -> Result<()> {
     let mut witnesses = Vec::new();
     for leader in [1, 2] {
         let topic = topics_in(&observer, &nodes[1].data(), leader, 1)?.remove(0);
-        witnesses.push(Witness::of(&nodes[leader].address(), &topic)?);
+        // The leader may learn of the topic later than the broker that has answered.
+        witnesses.push(wait_for("the leader of a witness", PATIENCE, || {
+            Witness::of(&nodes[leader].address(), &topic).ok()
+        })?);
     }
     let frozen = disk.freeze()?;
     let mut others_are_served =
