@@ -64,7 +64,8 @@ pub(crate) struct RunOptions {
     /// Exact number of rounds, instead of as many as each row needs.
     #[arg(long, value_name = "COUNT")]
     pub(crate) rounds: Option<usize>,
-    /// Time limit for the full form in minutes. Rows get only their minimum of rounds if the run would exceed it.
+    /// Time limit for the full form in minutes. Rows get only their minimum of rounds if the run would exceed it: five
+    /// for those with real clients and for unstable ones, and two for the others.
     #[arg(long, value_name = "MINUTES", default_value_t = 52)]
     pub(crate) minutes: u64,
     /// Shortens and shrinks all measurements by this factor. A factor below 1 checks that everything works, but its

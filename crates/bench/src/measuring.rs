@@ -159,7 +159,6 @@ impl<'a> Measuring<'a> {
         let seconds = self.round_seconds(&result.spec);
         match need(result, &servers) {
             Need::Required => true,
-            Need::Unstable => self.has_time(seconds, 0.0),
             // What the README says is worth more than a further round of a later case.
             Need::Wanted if result.spec.headline => self.has_time(seconds, 0.0),
             Need::Wanted => self.has_time(seconds, RESERVE),

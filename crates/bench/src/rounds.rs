@@ -11,17 +11,15 @@ const HEADLINE_ROUNDS_MAX: usize = 7;
 /// How much a case needs another round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// It has not had its minimum, which no time limit takes away.
+    /// It has not had its minimum, which is five rounds while its figures are unstable. No time limit takes these away.
     Required,
-    /// Its figures are unstable.
-    Unstable,
     /// It has had fewer rounds than its definition asks for.
     Wanted,
     /// It has had enough.
     None,
 }
 
-/// The number of rounds that a case gets even if time is short. A single one would not show whether it is stable.
+/// The number of rounds that a stable case gets even if time is short. A single one would not show whether it is stable.
 pub(crate) fn required(spec: &Spec) -> usize {
     if spec.headline { ENOUGH_ROUNDS } else { spec.rounds.saturating_sub(1).max(2) }
 }
@@ -34,10 +32,8 @@ pub(crate) fn need(case: &CaseResult, servers: &[&str]) -> Need {
         servers.iter().filter_map(|server| case.figures(metric, server)).any(|figures| figures.is_unstable())
     });
     let most = if HEADLINES.iter().any(|line| line.case == spec.name) { HEADLINE_ROUNDS_MAX } else { ENOUGH_ROUNDS };
-    if done < required(spec) {
+    if done < required(spec) || is_unstable && done < ENOUGH_ROUNDS {
         Need::Required
-    } else if is_unstable && done < ENOUGH_ROUNDS {
-        Need::Unstable
     } else if done < spec.rounds || is_unstable && done < most {
         Need::Wanted
     } else {
@@ -66,7 +62,7 @@ mod tests {
     fn unstable_case_gets_five_rounds() {
         let kafka = [5.0, 9.0, 5.0, 9.0, 7.0];
         let needs = [2, 4, 5].map(|rounds| need(&case(&kafka[..rounds]), &BOTH));
-        assert_eq!(needs, [Need::Unstable, Need::Unstable, Need::None]);
+        assert_eq!(needs, [Need::Required, Need::Required, Need::None]);
     }
 
     #[test]
