@@ -30,10 +30,8 @@ listener.security.protocol.map: PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT
 # Maximum number of workers; there is at most one per core.
 num.io.threads: 8
 
-# Sizes in bytes of the socket buffers and of the largest request.
+# Size in bytes of the largest request.
 socket:
-  send.buffer.bytes: 102400
-  receive.buffer.bytes: 102400
   request.max.bytes: 104857600
 
 # For topics that are created without a number of partitions.
