@@ -417,7 +417,8 @@ impl ControllerHandle {
             ControllerLocation::Local { metrics, .. } => {
                 let image = self.image();
                 let mut state = QuorumState::read(metrics, &image)?;
-                state.observers.extend(self.publications.observers.describe(&image));
+                let brokers = self.publications.observers.describe(&image, &state);
+                state.observers.extend(brokers);
                 Ok(state)
             }
             ControllerLocation::Remote(_) => Err(QuorumError::NotController { leader: None }),

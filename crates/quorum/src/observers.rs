@@ -8,7 +8,7 @@ use dohle_model::{BrokerId, DirectoryId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::quorum_state::{Progress, ReplicaState};
+use crate::quorum_state::{Progress, QuorumState, ReplicaState};
 use crate::replica::{Endpoints, ReplicaKey};
 
 /// An observer that has not asked for so long is gone. As in Kafka.
@@ -38,9 +38,12 @@ impl Observers {
         observers.insert(node, Observer { end, fetched: now, caught_up });
     }
 
-    /// The observers that are registered as brokers.
-    pub(crate) fn describe(&self, image: &Image) -> Vec<ReplicaState> {
-        let observers = self.0.lock();
+    /// The observers that are registered as brokers. A node that has become a controller since its last request is a member of
+    /// `quorum`, which describes it already.
+    pub(crate) fn describe(&self, image: &Image, quorum: &QuorumState) -> Vec<ReplicaState> {
+        let is_member = |node: i32| quorum.voters.iter().chain(&quorum.observers).any(|it| it.replica.id == node);
+        let mut observers = self.0.lock();
+        observers.retain(|node, observer| observer.fetched.elapsed() < SILENCE_MAX && !is_member(*node));
         let describe = |(node, observer): (&i32, &Observer)| {
             let broker = image.broker(BrokerId(*node))?;
             // The first log directory also holds the metadata, unless the broker is configured otherwise.

@@ -122,6 +122,25 @@ fn controllers_join_by_themselves_also_with_a_new_disk() {
 }
 
 #[test]
+fn broker_that_becomes_a_voter_is_no_longer_an_observer() {
+    let mut cluster = Cluster::with_one_founder(3, true);
+    cluster.reconfigure(
+        2,
+        "\nprocess.roles=broker\nlisteners=PLAINTEXT://10.0.0.2:9092\ncontroller.quorum.auto.join.enable=false\n",
+    );
+    cluster.start(&[1, 2]);
+    wait_for_members(&mut cluster, 1, &[(1, 1)], &[2]);
+    cluster.stop(2);
+    cluster.reconfigure(
+        2,
+        "\nprocess.roles=broker,controller\nlisteners=PLAINTEXT://10.0.0.2:9092,CONTROLLER://10.0.0.2:9093\n\
+         controller.quorum.auto.join.enable=true\n",
+    );
+    cluster.start(&[2]);
+    wait_for_members(&mut cluster, 1, &[(1, 1), (2, 2)], &[]);
+}
+
+#[test]
 fn controller_without_a_vote_can_be_restarted() {
     let mut cluster = Cluster::with_one_founder(4, false);
     cluster.start(NODES);
