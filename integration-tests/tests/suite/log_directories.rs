@@ -195,7 +195,10 @@ fn starts_with_damaged_files() -> Result<()> {
         let path = data.join(name);
         let content = std::fs::read(&path)?;
         std::fs::write(&path, "")?;
-        one_line(name, &start_in(&data)?, words)?;
+        let said = start_in(&data)?;
+        one_line(name, &said, words)?;
+        let last = said.errors.last().context("no output")?;
+        ensure!(last.matches(words[1]).count() == 1, "{name}: the message is repeated in {last:?}");
         std::fs::write(&path, content)?;
     }
     broker.start_again()?;

@@ -76,7 +76,7 @@ pub enum BrokerError {
     #[error(transparent)]
     RemovedDirectory(#[from] RemovedDirectory),
     /// The logs cannot be opened.
-    #[error("{}", chain(.0))]
+    #[error(transparent)]
     Logs(#[from] StartError),
     /// Nobody could log in on a listener.
     #[error(transparent)]
@@ -87,16 +87,6 @@ pub enum BrokerError {
     /// The node failed during startup.
     #[error(transparent)]
     Failed(#[from] NodeFailure),
-}
-
-fn chain(error: &StartError) -> String {
-    let mut text = error.to_string();
-    let mut cause = std::error::Error::source(error);
-    while let Some(error) = cause {
-        text = format!("{text}: {error}");
-        cause = error.source();
-    }
-    text
 }
 
 /// A running broker.
