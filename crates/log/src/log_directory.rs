@@ -163,7 +163,12 @@ impl LogDirectory {
         let node_id = properties.get("node.id").and_then(|id| id.parse().ok());
         let directory_id = match properties.get("directory.id") {
             Some(id) => DirectoryId(id.parse().map_err(|_| malformed("directory.id is not a uuid"))?),
-            None => return Err(malformed("directory.id is missing")),
+            None => {
+                return Err(malformed(
+                    "directory.id is missing. If the folder is that of an Apache Kafka before 3.7, start a later Kafka \
+                     with it once, which adds the id",
+                ));
+            }
         };
         Ok(MetaProperties {
             cluster_id: (*cluster_id).to_owned(),
