@@ -8,6 +8,8 @@ import java.util.Collection;
 import java.util.List;
 import java.util.Optional;
 import java.util.regex.Pattern;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 
 /**
  * Determines which missing capability makes a test fail on Dohle that passes on Kafka. The rules are in a file with one
@@ -15,14 +17,15 @@ import java.util.regex.Pattern;
  * the module and the invocation, and a pattern for the failure and the API keys of the requests sent. Lines that start
  * with {@code #} are comments.
  *
- * <p>A rule must not hide the next fault. So it may not match any failure whatever, and if it matches all tests of a
- * class, it may not match a failure that many causes share.
+ * <p>A rule must not hide the next fault. So it may not match an outcome whatever its reason, nor all tests of a class.
+ * Only a rule for a failure that names its cause may leave the test open, with the pattern {@code .}. No rule applies to
+ * a test that was not run.
  */
 final class Capabilities {
     private record Rule(String capability, Pattern test, Pattern failure) {}
 
-    /** The failure of a test that was not run, for rules that match on the test's name alone. */
-    static final String NOT_RUN = "not run yet";
+    /** The pattern of a rule that recognises the capability by the failure alone. */
+    private static final String ANY_TEST = ".";
 
     /** No test has this name, and no failure has this text. */
     private static final String UNKNOWN = "qzj";
@@ -48,8 +51,13 @@ final class Capabilities {
      * @throws IOException also if a line is malformed or matches too much
      */
     Capabilities(Path file, Collection<Result.Id> tests) throws IOException {
-        List<String> unknownTests = tests.stream()
-            .map(id -> name(new Result.Id(id.module(), id.type(), UNKNOWN, ""))).distinct().toList();
+        // A pattern that names its methods matches none of these, so one that matches them all covers the class.
+        Collection<List<String>> classesWithOtherMethods = tests.stream().collect(Collectors.groupingBy(
+            id -> id.module() + " " + id.type(),
+            Collectors.mapping(
+                id -> name(new Result.Id(id.module(), id.type(), id.method() + UNKNOWN, id.parameters())),
+                Collectors.toList()))).values();
+        List<String> anyOutcome = Stream.of(Result.Outcome.values()).map(it -> it.label() + " " + UNKNOWN).toList();
         for (String line : Files.readAllLines(file)) {
             if (!line.isBlank() && !line.startsWith("#")) {
                 String[] fields = line.split("\t");
@@ -57,10 +65,12 @@ final class Capabilities {
                     throw new IOException(file + ": expected three fields: " + line);
                 }
                 Rule rule = new Rule(fields[0], Pattern.compile(fields[1]), Pattern.compile(fields[2]));
-                if (matchesFailure(rule, List.of("failed " + UNKNOWN, "timeout " + UNKNOWN))) {
+                if (matchesFailure(rule, anyOutcome)) {
                     throw new IOException(file + ": name the failure, or the line excuses any: " + line);
                 }
-                if (matchesFailure(rule, COMMON_FAILURES) && unknownTests.stream().anyMatch(rule.test().asPredicate())) {
+                boolean coversClass = fields[1].equals(ANY_TEST) ? matchesFailure(rule, COMMON_FAILURES)
+                    : classesWithOtherMethods.stream().anyMatch(all -> all.stream().allMatch(rule.test().asPredicate()));
+                if (coversClass) {
                     throw new IOException(file + ": name the methods, or the line excuses a whole class: " + line);
                 }
                 rules.add(rule);
@@ -75,14 +85,6 @@ final class Capabilities {
 
     private static String name(Result.Id id) {
         return id.module() + " " + id;
-    }
-
-    /**
-     * What a test waits for that was not run. For some tests the name is sufficient, and running them would take
-     * minutes.
-     */
-    Optional<String> missing(Result.Id id) {
-        return missing(id, new Result(id, "-", Result.Outcome.NOT_RUN, 0, "", NOT_RUN));
     }
 
     /**

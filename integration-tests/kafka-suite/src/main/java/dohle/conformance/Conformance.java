@@ -11,9 +11,9 @@ public final class Conformance {
                                 [--failed | --listed | --passed-on PEER [--able]] [--missing] [--jobs N]
             Run tests; by default all that match the filters. --failed: invocations that failed in their last run;
             --listed: invocations recorded as passing; --passed-on: invocations that passed in the last run on this
-            peer; --able: exclude tests whose names match a capability that Dohle lacks. --missing: exclude
-            invocations, or classes if used alone, that were run before. --jobs: number of classes to run
-            concurrently.
+            peer; --able: exclude tests that docs/compatibility.md counts as waiting for a capability or as not
+            run. --missing: exclude invocations, or classes if used alone, that were run before. --jobs: number of
+            classes to run concurrently.
         scripts/conformance record [--peer dohle|kafka]
             Copy the results of runs into the recorded results of the suite, and write docs/compatibility.md.
         scripts/conformance slice --turn NUMBER [--minutes N] [--jobs N]

@@ -19,6 +19,15 @@ final class KafkaTestsSection {
         - The numbers are invocations: a method that runs with several clusters or parameters counts several times.
         - *Applicable*: the test says something about a broker outside the test's own JVM.
         """;
+    private static final String NOT_RUN = """
+        ### Tests that were not run
+
+        Another %d tests pass on Kafka and were not run on Dohle. They count as not passed, and are attributed to no
+        capability.
+
+        | Module | Class | Tests |
+        | --- | --- | --: |
+        """;
     private static final String SINGLE_TESTS = """
         ### Results of individual tests
 
@@ -42,6 +51,7 @@ final class KafkaTestsSection {
     String text() {
         modules();
         missing(standing.modules().stream().flatMap(module -> standing.gaps(module).stream()).toList());
+        notRun(standing.modules().stream().flatMap(module -> standing.notRun(module).stream()).toList());
         return text.append(SINGLE_TESTS).toString();
     }
 
@@ -67,7 +77,8 @@ final class KafkaTestsSection {
     private void missing(List<Standing.Gap> gaps) {
         SortedMap<String, Integer> counts = new TreeMap<>();
         gaps.forEach(gap -> gap.waitsFor().ifPresent(capability -> counts.merge(capability, 1, Integer::sum)));
-        text.append("### Missing capabilities\n\nThe other tests that pass on Kafka wait for these capabilities:\n\n");
+        text.append("### Missing capabilities\n\n");
+        text.append("These tests pass on Kafka and fail on Dohle, for want of a capability:\n\n");
         text.append("| Capability | Tests |\n| --- | --: |\n");
         counts.forEach((capability, count) -> text.append(String.format("| %s | %d |%n", capability, count)));
         text.append('\n');
@@ -78,6 +89,17 @@ final class KafkaTestsSection {
                 text.append(String.format("- %s: %s%n", escape(gap.id().toString()), escape(gap.words()))));
             text.append('\n');
         }
+    }
+
+    private void notRun(List<Result.Id> tests) {
+        if (tests.isEmpty()) {
+            return;
+        }
+        text.append(String.format(NOT_RUN, tests.size()));
+        SortedMap<String, Integer> counts = new TreeMap<>();
+        tests.forEach(id -> counts.merge(id.module() + " | `" + id.testClass() + "`", 1, Integer::sum));
+        counts.forEach((testClass, count) -> text.append(String.format("| %s | %d |%n", testClass, count)));
+        text.append('\n');
     }
 
     /** Escapes characters with a meaning in Markdown. */

@@ -37,9 +37,7 @@ final class LedgerCommand {
     }
 
     private static String text() throws IOException {
-        Standing standing = new Standing(
-            Recorded.read(Peer.KAFKA), Recorded.read(Peer.DOHLE),
-            Capabilities.recorded());
+        Standing standing = Standing.recorded();
         return HEAD + new KafkaTestsSection(standing).text()
             + ClientsSection.text(suite()) + DeviationsSection.text(suite()) + ToolsSection.text(suite(), standing);
     }

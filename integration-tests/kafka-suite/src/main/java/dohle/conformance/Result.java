@@ -21,9 +21,7 @@ public record Result(Id id, String cluster, Outcome outcome, double seconds, Str
         /** The test was aborted because it took too long. */
         TIMEOUT,
         /** The test does not apply to a broker outside the JVM. */
-        NOT_APPLICABLE,
-        /** The test was not run. Results do not contain this outcome. */
-        NOT_RUN;
+        NOT_APPLICABLE;
 
         String label() {
             return name().toLowerCase(Locale.ROOT).replace('_', '-');

@@ -47,17 +47,24 @@ final class RunCommand {
             .toList();
         Optional<Stream<Result>> chosen = chosen(options, known.values());
         if (chosen.isPresent()) {
-            Capabilities capabilities = Capabilities.recorded();
+            Set<Result.Id> excluded = options.has("able") ? waitingOrNotRun(Standing.recorded()) : Set.of();
             return Work.of(chosen.get().map(Result::id)
                 .filter(id -> methods.matcher(id.method()).find())
                 .filter(id -> !options.has("missing") || !known.containsKey(id))
-                .filter(id -> !options.has("able") || capabilities.missing(id).isEmpty())
+                .filter(id -> !excluded.contains(id))
                 .collect(Collectors.toSet()), tests);
         }
         return tests.stream()
             .filter(test -> !options.has("missing") || known.keySet().stream().noneMatch(test::holds))
             .map(test -> new Work(test, options.value("method").orElse(""), Set.of()))
             .toList();
+    }
+
+    /** The invocations that wait for a capability or were not run. Most of them would wait for their timeouts. */
+    private static Set<Result.Id> waitingOrNotRun(Standing standing) {
+        return standing.modules().stream().flatMap(module -> Stream.concat(standing.notRun(module).stream(),
+            standing.gaps(module).stream().filter(gap -> gap.waitsFor().isPresent()).map(Standing.Gap::id)))
+            .collect(Collectors.toSet());
     }
 
     /** The results of the invocations to run, if the options select individual invocations. */

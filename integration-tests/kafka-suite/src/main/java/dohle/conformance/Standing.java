@@ -1,5 +1,6 @@
 package dohle.conformance;
 
+import java.io.IOException;
 import java.util.ArrayList;
 import java.util.HashSet;
 import java.util.List;
@@ -26,7 +27,7 @@ final class Standing {
     }
 
     /**
-     * An invocation that passes on Kafka but not on Dohle.
+     * An invocation that passes on Kafka, and was run on Dohle without passing.
      *
      * @param waitsFor the missing capability; empty if the failure is a fault of Dohle
      * @param words the outcome and reason on Dohle
@@ -41,6 +42,11 @@ final class Standing {
         this.kafka = kafka;
         this.dohle = dohle;
         this.capabilities = capabilities;
+    }
+
+    /** Compares the recorded results. */
+    static Standing recorded() throws IOException {
+        return new Standing(Recorded.read(Peer.KAFKA), Recorded.read(Peer.DOHLE), Capabilities.recorded());
     }
 
     /** The modules whose tests were run on Kafka. */
@@ -88,17 +94,26 @@ final class Standing {
         return new Count(applicable ? 1 : 0, passes ? 1 : 0, follows ? 1 : 0);
     }
 
-    /** The invocations that pass on Kafka but not on Dohle, in order. */
+    /** The invocations that pass on Kafka, and were run on Dohle without passing, in order. */
     List<Gap> gaps(String module) {
         List<Gap> gaps = new ArrayList<>();
-        for (Result onKafka : kafka.values()) {
-            Result onDohle = onDohle(onKafka.id());
-            if (onKafka.id().module().equals(module) && onKafka.outcome() == Result.Outcome.PASSED
-                && (onDohle == null || onDohle.outcome() != Result.Outcome.PASSED)) {
-                gaps.add(gap(onKafka.id(), onDohle));
+        for (Result.Id id : passedOnKafka(module)) {
+            Result onDohle = onDohle(id);
+            if (onDohle != null && onDohle.outcome() != Result.Outcome.PASSED) {
+                gaps.add(new Gap(id, capabilities.missing(id, onDohle), onDohle.outcome().label() + ": " + onDohle.reason()));
             }
         }
         return gaps;
+    }
+
+    /** The invocations that pass on Kafka and have no result on Dohle, in order. */
+    List<Result.Id> notRun(String module) {
+        return passedOnKafka(module).stream().filter(id -> onDohle(id) == null).toList();
+    }
+
+    private List<Result.Id> passedOnKafka(String module) {
+        return kafka.values().stream().filter(result -> result.outcome() == Result.Outcome.PASSED).map(Result::id)
+            .filter(id -> id.module().equals(module)).toList();
     }
 
     /**
@@ -109,13 +124,5 @@ final class Standing {
         return Stream.of(id, new Result.Id(id.module(), id.type(), id.method(), ""),
                 new Result.Id(id.module(), id.testClass(), "*", ""))
             .map(dohle::get).filter(Objects::nonNull).findFirst().orElse(null);
-    }
-
-    private Gap gap(Result.Id id, Result onDohle) {
-        if (onDohle == null) {
-            String missing = capabilities.missing(id).orElse(Capabilities.NOT_RUN);
-            return new Gap(id, Optional.of(missing), Capabilities.NOT_RUN);
-        }
-        return new Gap(id, capabilities.missing(id, onDohle), onDohle.outcome().label() + ": " + onDohle.reason());
     }
 }

@@ -42,18 +42,26 @@ final class CapabilitiesTest {
 
     @Test
     void ruleMustNameTheFailure() {
-        for (String failure : List.of(".", ".*", "^failed", "^timeout", "NO|", "apis=")) {
+        for (String failure : List.of(".", ".*", "^failed", "^timeout", "^not-applicable", "NO|", "apis=")) {
             assertRefused("core SomeTest\\.test ", failure, "name the failure");
         }
     }
 
     @Test
-    void ruleForCommonFailureMustNameTheMethods() throws IOException {
-        for (String failure : List.of("given up", "AssertionFailedError", "expected: <true>")) {
-            for (String test : List.of(".", "tools SomeTest\\.", "SomeTest\\.\\w+")) {
+    void ruleMustNotCoverClassWhateverItsFailure() throws IOException {
+        for (String failure : List.of("given up", "expected: <true>", "SHARE_FETCH", "^not-run")) {
+            for (String test : List.of("^", "tools SomeTest\\.", "SomeTest\\.\\w+", "SomeTest\\.test", "\\[combined]")) {
                 assertRefused(test, failure, "name the methods");
             }
             rules("some\ttools SomeTest\\.test$\t" + failure);
         }
+    }
+
+    @Test
+    void ruleForAnyTestMustNotMatchCommonFailure() throws IOException {
+        for (String failure : List.of("given up", "AssertionFailedError", "expected: <true>")) {
+            assertRefused(".", failure, "name the methods");
+        }
+        rules("some\t.\tSHARE_FETCH");
     }
 }

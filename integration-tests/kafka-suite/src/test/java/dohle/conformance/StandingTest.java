@@ -45,18 +45,20 @@ final class StandingTest {
             all(result("first", Result.Outcome.PASSED, ""), result("second", Result.Outcome.PASSED, "")),
             all(new Result(method, "-", Result.Outcome.FAILED, 0, "", "given up")),
             capabilities(folder, "something\ttools SomeTest\\.first\tgiven up\n"));
-        assertEquals(List.of("something", "not run yet"),
+        assertEquals(List.of("something"),
             standing.gaps("tools").stream().map(gap -> gap.waitsFor().orElseThrow()).toList());
+        assertEquals(List.of("second"), standing.notRun("tools").stream().map(Result.Id::method).toList());
     }
 
     @Test
-    void nameDeterminesCapabilityOfTestThatWasNotRun(@TempDir Path folder) throws IOException {
+    void testThatWasNotRunWaitsForNoCapability(@TempDir Path folder) throws IOException {
         Standing standing = new Standing(
             all(result("first", Result.Outcome.PASSED, ""), result("second", Result.Outcome.PASSED, "")),
             all(),
-            capabilities(folder, "something\ttools SomeTest\\.first\t^not-run\n"));
-        assertEquals(List.of("something", "not run yet"),
-            standing.gaps("tools").stream().map(gap -> gap.waitsFor().orElseThrow()).toList());
+            capabilities(folder, "something\ttools SomeTest\\.first\tgiven up\n"));
+        assertEquals(List.of(), standing.gaps("tools"));
+        assertEquals(List.of("first", "second"), standing.notRun("tools").stream().map(Result.Id::method).toList());
+        assertEquals(new Standing.Count(2, 2, 0), standing.count("tools"));
     }
 
     @Test
