@@ -25,6 +25,11 @@ pub(crate) fn format(
     for credential in &options.add_scram {
         new_cluster.add_account(scram_option::parse(credential, randomness)?);
     }
+    for path in &options.add_scram_file {
+        for credential in scram_option::read_file(path, randomness)? {
+            new_cluster.add_account(credential);
+        }
+    }
     let metadata_directory_id = choose_voters(randomness, config, options, &mut new_cluster)?;
     log_directories::has_metadata(disk, config)?;
     let mut unformatted = Vec::new();

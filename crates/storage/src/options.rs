@@ -77,6 +77,10 @@ pub struct FormatOptions {
     /// Initial SCRAM credential of the cluster, as MECHANISM=[name=USER,password=PASSWORD]; may be repeated
     #[arg(long, short = 'S', value_name = "CREDENTIAL")]
     pub add_scram: Vec<String>,
+
+    /// File or pipe with a value of --add-scram on each line, which keeps passwords out of the list of processes; may be repeated
+    #[arg(long, value_name = "FILE")]
+    pub add_scram_file: Vec<PathBuf>,
 }
 
 /// The options of `version-mapping`.

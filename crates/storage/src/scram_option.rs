@@ -1,4 +1,6 @@
-//! The option `--add-scram` of `dohle storage format`: `SCRAM-SHA-512=[name=alice,password=secret]`.
+//! The options `--add-scram` and `--add-scram-file` of `dohle storage format`: `SCRAM-SHA-512=[name=alice,password=secret]`.
+
+use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
@@ -8,6 +10,29 @@ use dohle_seams::Randomness;
 use dohle_security::scram::{ITERATIONS_MAX, ITERATIONS_MIN, ScramHash};
 
 const SALT_BYTES: usize = 32;
+
+/// Reads the credentials in a file or a pipe.
+pub(crate) fn read_file(path: &Path, randomness: &dyn Randomness) -> anyhow::Result<Vec<UserScramCredentialRecord>> {
+    #[expect(clippy::disallowed_methods, reason = "a Disk cannot read pipes")]
+    let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    parse_lines(&bytes, randomness).with_context(|| path.display().to_string())
+}
+
+/// Parses a credential on each line, except for empty lines and comments.
+fn parse_lines(bytes: &[u8], randomness: &dyn Randomness) -> anyhow::Result<Vec<UserScramCredentialRecord>> {
+    let text = dohle_config::unicode_text(bytes).map_err(anyhow::Error::msg)?.replace("\r\n", "\n");
+    let mut credentials = Vec::new();
+    for (number, line) in (1_usize..).zip(text.split(['\n', '\r']).map(str::trim)) {
+        if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+        // Nobody could log in with a password that was misread.
+        ensure!(!line.contains(char::REPLACEMENT_CHARACTER), "line {number} is not UTF-8: save the file as UTF-8");
+        credentials.push(parse(line, randomness).with_context(|| format!("line {number}"))?);
+    }
+    ensure!(!credentials.is_empty(), "the file has no credential");
+    Ok(credentials)
+}
 
 /// Parses a credential. Instead of the password, `saltedpassword` may be given together with `salt`, both in base64.
 pub(crate) fn parse(text: &str, randomness: &dyn Randomness) -> anyhow::Result<UserScramCredentialRecord> {
@@ -78,6 +103,34 @@ mod tests {
         let (salt, salted) = (STANDARD.encode(&made.salt), STANDARD.encode(salted));
         let text = format!("SCRAM-SHA-512=[name=alice,iterations=8192,salt=\"{salt}\",saltedpassword=\"{salted}\"]");
         assert_eq!(parse(&text, &randomness).unwrap(), made);
+    }
+
+    #[test]
+    fn file_has_a_credential_on_each_line() {
+        let (first, second) = ("SCRAM-SHA-256=[name=ada,password=gr\u{fc}n]", "SCRAM-SHA-512=[name=bob,password=b c]");
+        let randomness = SeededRandomness::new(1);
+        let expected = [first, second].map(|text| parse(text, &randomness).unwrap());
+        let from_windows = format!("\u{feff}# Users\r\n{first} \r\n\r\n{second}");
+        for bytes in [
+            format!("{first}\n{second}\n").into_bytes(),
+            format!("{first}\r{second}\r").into_bytes(),
+            from_windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            from_windows.into_bytes(),
+        ] {
+            assert_eq!(parse_lines(&bytes, &SeededRandomness::new(1)).unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn mistakes_in_a_file_are_named_with_their_line() {
+        for (bytes, words) in [
+            (&b"# Users\r\n\r\nSCRAM-SHA-256=[name=a]"[..], "line 3: --add-scram: you must supply one of"),
+            (b"SCRAM-SHA-256=[name=a,password=gr\xfcn]", "line 1 is not UTF-8"),
+            (b"# Users\n", "has no credential"),
+        ] {
+            let error = format!("{:#}", parse_lines(bytes, &SeededRandomness::new(1)).unwrap_err());
+            assert!(error.contains(words), "{error}");
+        }
     }
 
     #[test]
