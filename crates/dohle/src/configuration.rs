@@ -5,9 +5,12 @@ use std::path::Path;
 use anyhow::Context;
 use dohle_config::{Origin, ReferenceSource, ServerConfig, Settings};
 use dohle_seams::Disk;
+use dohle_security::jaas::JavaOptions;
 
 use crate::command_line::ServerOptions;
 use crate::jaas_file;
+
+const JAVA_OPTIONS: &str = "KAFKA_OPTS";
 
 /// Reads a configuration file.
 fn read(disk: &dyn Disk, path: &Path) -> anyhow::Result<Settings> {
@@ -28,7 +31,11 @@ fn read_environment(settings: &mut Settings) -> Option<String> {
     // Variables that are not UTF-8 name no property.
     let variables =
         std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    let report = settings.set_environment(variables);
+    let mut report = settings.set_environment(variables);
+    // This variable names no property, but `complete` reads its JAAS file.
+    if JavaOptions(&java_options()).jaas_file().is_some() {
+        report.used.extend(report.ignored.extract_if(.., |name| name == JAVA_OPTIONS));
+    }
     let ignored =
         if report.ignored.is_empty() { String::new() } else { format!("; ignored: {}", report.ignored.join(", ")) };
     let is_empty = report.used.is_empty() && report.ignored.is_empty();
@@ -62,7 +69,11 @@ pub(crate) fn load(disk: &dyn Disk, options: &ServerOptions) -> anyhow::Result<(
 /// Adds what the settings refer to.
 fn complete(settings: &mut Settings, disk: &dyn Disk) -> anyhow::Result<()> {
     settings.resolve_references(&HostSource(disk));
-    jaas_file::apply(settings, disk, &std::env::var("KAFKA_OPTS").unwrap_or_default())
+    jaas_file::apply(settings, disk, &java_options())
+}
+
+fn java_options() -> String {
+    std::env::var(JAVA_OPTIONS).unwrap_or_default()
 }
 
 /// The disk, and the environment of this process.
