@@ -18,9 +18,19 @@ user_variables() {
     set_variables KAFKA_CLIENT_{USERS,PASSWORDS} KAFKA_{BROKER,INTER_BROKER,CONTROLLER}_{USER,PASSWORD}
 }
 
+# Prints the path of the JAAS file in KAFKA_OPTS if it has logins for the listeners, and not only for ZooKeeper or the tools.
+server_jaas_file() {
+    ! has_server_login "$(jaas_file)" || jaas_file
+}
+
 # Prints the names of the variables for TLS that are set.
 tls_variables() {
     set_variables KAFKA_CERTIFICATE_PASSWORD "${!KAFKA_TLS_@}"
+}
+
+# Prints the names of the variables for stores in Apache's and Confluent's images that are set.
+store_variables() {
+    set_variables KAFKA_SSL_{KEY,TRUST}STORE_FILENAME KAFKA_SSL_{KEYSTORE,TRUSTSTORE,KEY}_CREDENTIALS
 }
 
 # Prints the names of all variables that are set, and that only this file reads.
@@ -50,13 +60,10 @@ add_aliases() {
         KAFKA_CONTROLLER_QUORUM_VOTERS_COMMAND:controller.quorum.voters; do
         variable=${pair%:*} && value=${!variable}
         [ -n "$value" ] || continue
-        if [ -n "$(value_from_variables "${pair#*:}")" ]; then
-            say "$variable has no effect: another variable sets ${pair#*:}"
-            continue
-        elif [[ $variable == *_COMMAND ]]; then
+        if [[ $variable == *_COMMAND && -z $(value_from_variables "${pair#*:}") ]]; then
             value=$(bash -c "$value") && [ -n "$value" ] || fail "The command in $variable fails, or prints nothing"
         fi
-        add "${pair#*:}" "$value"
+        add_for_variable "$variable" "${pair#*:}" "$value"
     done
 }
 
@@ -84,7 +91,7 @@ add_pem() {
 add_stores() {
     local type=${KAFKA_TLS_TYPE:-JKS} keys trusted variable name
     if [[ $(listener_protocols) != *SSL* ]]; then
-        name_unused "no listener has the protocol SSL or SASL_SSL" "$(tls_variables)" "$(certificate_file '')"
+        name_unused "no listener has the protocol SSL or SASL_SSL" "$(tls_variables)" "$(store_variables)" "$(certificate_file '')"
         return
     fi
     type=${type^^}
@@ -112,14 +119,61 @@ add_stores() {
             [ "$type" = PEM ] || add_for_both "$name" "$KAFKA_CERTIFICATE_PASSWORD"
         done
     fi
-    # That image demands certificates of clients unless it is told otherwise, or has a settings file.
-    if [[ -n $KAFKA_TLS_CLIENT_AUTH || -n $keys && -z $1 ]]; then
-        add_default ssl.client.auth "${KAFKA_TLS_CLIENT_AUTH:-required}"
+    if [ -n "$KAFKA_TLS_CLIENT_AUTH" ]; then
+        add_for_variable KAFKA_TLS_CLIENT_AUTH ssl.client.auth "$KAFKA_TLS_CLIENT_AUTH"
+    # That image demands certificates of clients unless it is told otherwise, or has a settings file of the user.
+    elif [ -n "$keys" ] && { [ -z "$1" ] || began_as_sample "$1"; }; then
+        add_default ssl.client.auth required
     fi
     for variable in $(tls_variables); do
         [[ $variable =~ ^KAFKA_TLS_(.+)_CLIENT_AUTH$ ]] || continue
-        add_default "listener.name.${BASH_REMATCH[1],,}.ssl.client.auth" "${!variable}"
+        name=${BASH_REMATCH[1]}
+        if listener_protocols | grep -qE "^$name:(SASL_)?SSL$"; then
+            add_for_variable "$variable" "listener.name.${name,,}.ssl.client.auth" "${!variable}"
+        else
+            say "$variable has no effect: there is no listener $name with the protocol SSL or SASL_SSL"
+        fi
     done
+}
+
+listener_lines() {
+    properties_of "$1" | grep -E '^(advertised\.)?listeners='
+}
+
+# Whether the user has named the listeners, and with them their protocols. Usage: has_chosen_listeners SETTINGS_FILE
+has_chosen_listeners() {
+    local lines
+    [ -z "$(value_from_variables listeners)$(value_from_variables advertised.listeners)" ] || return 0
+    [ -n "$1" ] && lines=$(listener_lines "$1") || return 1
+    ! began_as_sample "$1" || [ "$lines" != "$(listener_lines "$SAMPLE")" ]
+}
+
+# Prints the variables and files that are only of use to a listener with SASL or TLS.
+credentials() {
+    local name
+    user_variables
+    server_jaas_file
+    set_variables KAFKA_CERTIFICATE_PASSWORD KAFKA_SSL_KEYSTORE_FILENAME KAFKA_{,CFG_}SSL_KEYSTORE_{LOCATION,KEY}
+    for name in "${!KAFKA_TLS_@}" KAFKA_{,CFG_}SSL_CLIENT_AUTH; do
+        [[ $name != *CLIENT_AUTH || ${!name,,} != required ]] || echo "$name"
+    done
+    certificate_file kafka.keystore.jks
+    certificate_file kafka.keystore.pem
+}
+
+# Ends the container if it would be open by accident. Published files set users and stores beside listeners that they declare as
+# PLAINTEXT, and the other images start with them. Usage: check_plaintext HAS_CHOSEN_LISTENERS
+check_plaintext() {
+    local unused
+    [[ ${ALLOW_PLAINTEXT_LISTENER,,} != @(yes|true|1) && $(listener_protocols) != *:@(SASL_|SSL)* ]] || return 0
+    if [ -n "$ALLOW_PLAINTEXT_LISTENER" ]; then
+        fail "ALLOW_PLAINTEXT_LISTENER is $ALLOW_PLAINTEXT_LISTENER, but no listener has SASL or TLS: give one such a protocol in" \
+            "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP, or set ALLOW_PLAINTEXT_LISTENER=yes"
+    fi
+    [[ -z $1 && ${SETTINGS[process.roles]} != controller ]] || return 0
+    unused=$(credentials)
+    [ -z "$unused" ] || fail "The default listener is open to everybody, and would not use ${unused//$'\n'/, }: name a listener with" \
+        "SASL or TLS in KAFKA_LISTENERS, or set ALLOW_PLAINTEXT_LISTENER=yes"
 }
 
 read_users() {
@@ -159,6 +213,7 @@ add_login_modules() {
     mechanisms=${SETTINGS[$prefix.sasl.enabled.mechanisms]:-${SETTINGS[sasl.enabled.mechanisms]}}
     for mechanism in ${mechanisms//,/ }; do
         name=$prefix.${mechanism,,}.sasl.jaas.config options=''
+        [[ $mechanism != PLAIN || -z ${SETTINGS[$name]} ]] || say "At the listener $1, the users for PLAIN are those of $name alone"
         [[ $mechanism == @(PLAIN|SCRAM-*) && -z ${SETTINGS[$name]} ]] || continue
         if [ "$mechanism" = "$own_mechanism" ]; then
             [ -n "$password" ] || fail "Nodes log in at the listener $1, and there is no default password: set KAFKA_$2_PASSWORD"
@@ -193,7 +248,9 @@ add_users() {
     local entry listener role has_file=''
     [[ $KAFKA_OPTS != *java.security.auth.login.config* ]] || has_file=yes
     if [[ $(listener_protocols) != *:SASL_* ]]; then
-        [ "${SETTINGS[process.roles]}" = controller ] || name_unused "no listener has the protocol SASL_PLAINTEXT or SASL_SSL" "$(user_variables)"
+        [ "${SETTINGS[process.roles]}" != controller ] || return 0
+        name_unused "no listener has the protocol SASL_PLAINTEXT or SASL_SSL, so clients need no password" "$(user_variables)" \
+            "$(server_jaas_file)"
         return
     fi
     if [ -z "$(user_variables)" ]; then
@@ -218,10 +275,11 @@ add_users() {
 
 # Prints the mechanisms for which the JAAS file has a module.
 mechanisms_of_jaas_file() {
-    local file=${KAFKA_OPTS##*java.security.auth.login.config=} mechanisms=''
-    file=${file%% *}
-    ! grep -qs PlainLoginModule "$file" || mechanisms=,PLAIN
-    ! grep -qs ScramLoginModule "$file" || mechanisms+=,SCRAM-SHA-256,SCRAM-SHA-512
+    local text mechanisms=''
+    # The node reports a file that it cannot read.
+    text=$(text_of "$(jaas_file)" 2>/dev/null)
+    [[ $text != *PlainLoginModule* ]] || mechanisms=,PLAIN
+    [[ $text != *ScramLoginModule* ]] || mechanisms+=,SCRAM-SHA-256,SCRAM-SHA-512
     echo "${mechanisms#,}"
 }
 

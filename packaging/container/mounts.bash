@@ -1,10 +1,15 @@
 #!/bin/bash
-# Finds out what is mounted, so that no volume and no settings file is passed over in silence. Needs settings.bash.
+# Finds out what is mounted, so that no volume and no settings file is passed over in silence. Needs settings.bash,
+# and protections.bash for `check_files`.
 
 # Where the images of Bitnami, Confluent and Apache, and Kafka's sample files, have the log directory.
 DATA_FOLDERS=(/bitnami/kafka/data /var/lib/kafka/data /tmp/{kraft-combined,kafka,kraft-broker,kraft-controller}-logs)
 # Properties by which the file of a node differs from that of a client.
 OF_NODES='process\.roles|(node|broker)\.id|(advertised\.)?listeners|(listener|log)\.[^=]*|num\.partitions|authorizer\.class\.name'
+OF_NODES+='|(controller|inter\.broker|offsets\.topic|transaction\.state)\.[^=]*|auto\.create\.topics\.enable|default\.replication\.factor'
+OF_NODES+='|message\.max\.bytes|min\.insync\.replicas|ssl\.client\.auth|sasl\.enabled\.mechanisms|super\.users'
+# Words in the names of files that are for other programs than a node.
+OF_OTHERS='client|producer|consumer|admin|command|tools|connect|mirror|registry|zookeeper|jaas|jmx|krb5|password|credential'
 # The first of the places for a settings file.
 SETTINGS_FILE=/mnt/shared/config/server.properties
 
@@ -164,21 +169,55 @@ check_volumes() {
     done
 }
 
-# Prints the mounted files that may have settings.
+# Prints the mounted files that may have settings, and the mounted folders that the user cannot look into.
 mounted_files() {
     local point
     for point in "${!MOUNTS[@]}"; do
         # Kubernetes keeps the files of a volume in folders such as `..data`, and links to them. A node may have thousands of partitions.
-        find -L "$point" -maxdepth 3 ! -path "$point" \( -name '..*' -o -type d -regex '.*/[^/]*-[0-9]+' ! -name 'kafka-*' \) -prune -o \
-            -type f -size -1024k \( -name '*.properties' -o -name '*.conf' -o -name '*.config' -o -name '*.cfg' -o -name 'log4j*.yaml' \
-            -o -name 'server.y*ml' -o -name 'server.properties.*' \) ! -name meta.properties -print 2>/dev/null || :
+        find -L "$point" -maxdepth 3 -regextype posix-extended ! -path "$point" \( -name '..*' -o -name lost+found -o \
+            -type d -regex '.*/[^/]*-[0-9]+' ! -regex '.*/(kafka|broker|controller|node|server|conf|config)-([^/]*-)?[0-9]+' \) -prune -o \
+            -type d ! \( -readable -executable \) -print -prune -o \
+            ! -type p -size -1024k \( -name '*.properties' -o -name '*.properties.*' -o -name 'log4j*.yaml' -o -name 'server.y*ml' \
+            -o ! -type d \( -name '*.conf' -o -name '*.config' -o -name '*.cfg' \) \) ! -name 'meta.properties*' -print 2>/dev/null ||
+            [ -e "$point" ] || echo "$point"
     done
 }
 
-# Whether a setting or KAFKA_OPTS names a file, as config providers do. Bitnami's image has the user's files in two places.
+# Whether the node reads a file as its JAAS file or through a config provider. Bitnami's image has the user's files in two places.
 is_named() {
-    local named="${SETTINGS[*]} $KAFKA_OPTS" twin=/opt/bitnami/kafka/config/${1##*/}
-    [[ $named == *"$1"* || $twin -ef $1 && $named == *"$twin"* ]]
+    local path jaas twin=/opt/bitnami/kafka/config/${1##*/} paths=("$1")
+    jaas=$(jaas_file)
+    [[ ! $twin -ef $1 ]] || paths+=("$twin")
+    for path in "${paths[@]}"; do
+        [[ $path != "$jaas" && ${SETTINGS[*]} != *:"$path":* ]] || return 0
+    done
+    return 1
+}
+
+# Whether the name of a file or folder suggests that it has settings of a node.
+suggests_settings() {
+    local name=${1##*/}
+    if [ -d "$1" ]; then
+        [[ ${name,,} =~ conf|settings|properties && ! ${name,,} =~ $OF_OTHERS ]]
+    else
+        [[ ${name,,} =~ \.properties|server|broker|controller|kafka|kraft && ! ${name,,} =~ $OF_OTHERS ]] && ! is_spare_copy "$1"
+    fi
+}
+
+is_spare_copy() {
+    [[ $1 == *.@(bak|backup|old|orig|original|example|sample|default|dist) ]]
+}
+
+# Names a file or folder that the user cannot read, and ends the container if it may have settings of a node.
+check_unreadable() {
+    local cause="user $UID cannot read $1"
+    [[ ! -L $1 || -e $1 ]] || cause="$1 is a link to $(readlink "$1"), which user $UID cannot reach in the container"
+    # A setting may name a file in a folder that cannot be listed.
+    [[ ! -d $1 || "${SETTINGS[*]} $KAFKA_OPTS" != *"$1"/* ]] || return 0
+    if suggests_settings "$1"; then
+        fail "The node might start without a security setting, because $cause: make it readable, or do not mount it"
+    fi
+    say "$1 has no effect: $cause"
 }
 
 # Names the files with settings that have no effect, and ends the container if security depends on one.
@@ -192,16 +231,22 @@ check_files() {
             continue
         elif [[ ${file##*/} == *log4j* ]]; then
             say "$file has no effect: set DOHLE_LOG, for example to warn"
-        elif [ ! -r "$file" ]; then
-            say "$file has no effect, and user $UID cannot read it"
-        elif [[ $file == */server.properties.* ]]; then
-            say "$file has no effect, unless a script of yours makes the settings file from it"
-        elif [[ $file == *.y?(a)ml ]]; then
+        elif [[ ! -r $file || -d $file && ! -x $file ]]; then
+            check_unreadable "$file"
+        elif [ -d "$file" ]; then
+            [[ $file != *.properties ]] || say "$file has no effect: it is a folder, so the file is probably missing on the host"
+        elif [ ! -f "$file" ]; then
+            continue
+        elif is_yaml "$file"; then
+            keep_protections "$file" "only the command \"server --config $file\" reads it"
             say "$file has no effect: only the command \"server --config $file\" reads it"
-        elif text_of "$file" | grep -q 'KafkaServer'; then
+        elif has_server_login "$file"; then
             say "$file has no effect: name it in KAFKA_OPTS, as -Djava.security.auth.login.config=$file"
+        elif [[ ${file##*/} == @(server|kafka).properties.* ]]; then
+            is_spare_copy "$file" || keep_protections "$file" "$reason"
+            say "$file has no effect, unless a script of yours makes the settings file from it"
         elif properties_of "$file" | grep -qE "^($OF_NODES)="; then
-            keep_protections "$file" "$reason"
+            is_spare_copy "$file" || keep_protections "$file" "$reason"
             say "$file has no effect: $reason"
         fi
     done < <({ mounted_files; printf '%s\n' "$@"; } | sort -u)

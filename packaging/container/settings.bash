@@ -5,6 +5,8 @@
 MARK='# Written at each start of the container.'
 # Scripts made for Confluent's image expect the first. The others serve if it is the user's, or if the root is read-only.
 PLACES=(/etc/kafka/kafka.properties {/tmp,/dev/shm,/opt/kafka/config,/opt/bitnami/kafka/config}/dohle-"$UID".properties)
+# The sample files differ from this one only in their log directory and their voters.
+SAMPLE=/usr/lib/dohle/samples/etc/kafka/server.properties
 
 # The value of each property.
 declare -A SETTINGS
@@ -32,6 +34,11 @@ is_from_variables() {
 # Whether a file is still the one that came with the image.
 is_sample() {
     cmp -s "$1" "/usr/lib/dohle/samples$1"
+}
+
+# Whether a file is one that came with the image, with or without changes by a script.
+began_as_sample() {
+    [ "$(text_of "$1" | head -n 1)" = "$(head -n 1 "$SAMPLE")" ]
 }
 
 # Prints a file. UTF-16, which PowerShell writes, becomes UTF-8 with a byte-order mark, so that lines can be read and added.
@@ -73,9 +80,9 @@ byte_order_mark_for() {
     is_ascii <<<"$*" || printf '\xef\xbb\xbf'
 }
 
-# Prints a text in capitals, without spaces.
+# Prints a list of names in capitals, without spaces, and without the backslashes that Java writes before colons.
 upper() {
-    local text=${1// /}
+    local text=${1//[[:space:]\\]/}
     echo "${text^^}"
 }
 
@@ -107,13 +114,45 @@ generated_file() {
     echo "${PLACES[0]}"
 }
 
+is_yaml() {
+    [[ $1 == *.yaml || $1 == *.yml ]]
+}
+
+# Prints each property of a YAML file as NAME=VALUE. It follows nested names and lists, but no anchors and no maps in braces.
+properties_of_yaml() {
+    text_of "$1" | LC_ALL=C awk '
+        function flush() { if (value != "") print name "=" value; value = "" }
+        function plain(text) { gsub(/^[ \t]+|[ \t]+$/, "", text); gsub(/["\047]|^\[ *| *\]$/, "", text); return text }
+        { sub(/(^|[ \t])#.*/, "") }
+        /^[ \t]*$|^---/ { next }
+        { match($0, /^ */); indent = RLENGTH }
+        /^ *- / { sub(/^ *- /, ""); value = value (value == "" ? "" : ",") plain($0); next }
+        !match($0, /^ *[^ ]+:([ \t]|$)/) { value = value (value == "" ? "" : " ") plain($0); next }
+        {
+            flush()
+            key = substr($0, 1, RLENGTH); value = plain(substr($0, RLENGTH + 1))
+            sub(/:[ \t]?$/, "", key); sub(/^[>|][-+]?$/, "", value)
+            while (depth && indents[depth] >= indent) depth--
+            name = (depth ? names[depth] "." : "") plain(key)
+            names[++depth] = name; indents[depth] = indent
+        }
+        END { flush() }
+    '
+}
+
 # Prints each property of a file as NAME=VALUE, in one line. Escapes stay as they are.
 properties_of() {
+    if is_yaml "$1"; then
+        properties_of_yaml "$1"
+        return
+    fi
     text_of "$1" | LC_ALL=C awk '
+        function finish() { sub(/[ \t]+$/, "", line); sub(/[ \t]*[=: \t][ \t]*/, "=", line); print line; line = "" }
         { sub(/^[ \t]+/, "") }
         line == "" && /^([#!]|$)/ { next }
         match($0, /\\+$/) && RLENGTH % 2 { line = line substr($0, 1, length($0) - 1); next }
-        { line = line $0; sub(/[ \t]+$/, "", line); sub(/[ \t]*[=: \t][ \t]*/, "=", line); print line; line = "" }
+        { line = line $0; finish() }
+        END { if (line != "") finish() }
     '
 }
 
@@ -140,13 +179,36 @@ add_default() {
     [ -n "${SETTINGS[$1]+set}" ] || add "$@"
 }
 
-# Replaces SETTINGS by the properties of a file.
-read_file() {
+# Sets a property for a variable that the node does not read itself. Like all variables, it takes precedence over the file.
+# Usage: add_for_variable VARIABLE NAME VALUE
+add_for_variable() {
+    if [ -n "$(value_from_variables "$2")" ]; then
+        say "$1 has no effect: another variable sets $2"
+    else
+        add "$2" "$3"
+    fi
+}
+
+# Sets the properties of a file over SETTINGS.
+apply_file() {
     local line
-    SETTINGS=()
     while read -r line; do
         [[ $line != [!=]*=* ]] || SETTINGS[${line%%=*}]=${line#*=}
     done < <(properties_of "$1")
+}
+
+# Replaces SETTINGS by the properties of a file.
+read_file() {
+    SETTINGS=()
+    apply_file "$1"
+}
+
+# Sets the property that a variable names. Usage: set_variable VARIABLE VALUE
+set_variable() {
+    local name=${1#KAFKA_}
+    name=${name#CFG_} && name=${name,,}
+    name=${name//___/-} && name=${name//_/.} && name=${name//../_}
+    [ -z "$name" ] || set_property "$name" "$2"
 }
 
 # Sets the properties that variables name.
@@ -156,10 +218,8 @@ read_variables() {
         name=${entry%%=*} value=${entry#*=}
         [[ $name == KAFKA_?* && $value =~ [^[:space:]](.*[^[:space:]])? ]] || continue
         value=${BASH_REMATCH[0]}
-        name=${name#KAFKA_} && name=${name#CFG_} && name=${name,,}
-        name=${name//___/-} && name=${name//_/.} && name=${name//../_}
-        set_property "$name" "$value"
-        [ "$name" != log.dirs ] || folders=$value
+        set_variable "$name" "$value"
+        [[ $name != KAFKA_?(CFG_)LOG_DIRS ]] || folders=$value
     done < <(env -0 | LC_ALL=C sort -z)
     # Among variables, log.dirs takes precedence over log.dir.
     [ -z "$folders" ] || set_property log.dirs "$folders"
@@ -179,45 +239,21 @@ value_from_variables() {
     printenv "$variable" "KAFKA_CFG_${variable#KAFKA_}" || :
 }
 
+# Prints the security protocol of a listener. Usage: protocol_of NAME [PROTOCOL_UNLESS_MAPPED]
+protocol_of() {
+    local protocol=${2:-$1}
+    [[ ! ,$(upper "${SETTINGS[listener.security.protocol.map]}") =~ ,"$1":([A-Z_]+) ]] || protocol=${BASH_REMATCH[1]}
+    [[ $protocol == @(SSL|SASL_SSL|SASL_PLAINTEXT) ]] || protocol=PLAINTEXT
+    echo "$protocol"
+}
+
 # Prints NAME:PROTOCOL for each listener that the node opens, and for the one at which it reaches the controllers.
 listener_protocols() {
-    local listeners map listener protocol
-    listeners=$(upper "${SETTINGS[listeners]:-${SETTINGS[advertised.listeners]}},${SETTINGS[controller.listener.names]%%,*}")
-    map=,$(upper "${SETTINGS[listener.security.protocol.map]}")
+    local listeners listener
+    listeners=$(upper "${SETTINGS[listeners]:-${SETTINGS[advertised.listeners]:-PLAINTEXT}},${SETTINGS[controller.listener.names]%%,*}")
     for listener in ${listeners//,/ }; do
-        listener=${listener%%:*} && protocol=$listener
-        [[ ! $map =~ ,"$listener":([A-Z_]+) ]] || protocol=${BASH_REMATCH[1]}
-        [[ $protocol == @(SSL|SASL_SSL|SASL_PLAINTEXT) ]] || protocol=PLAINTEXT
-        echo "$listener:$protocol"
+        echo "${listener%%:*}:$(protocol_of "${listener%%:*}")"
     done | sort -u
-}
-
-# Prints what SETTINGS demand of clients, a line for each.
-protections() {
-    local listeners=${SETTINGS[listeners]}${SETTINGS[advertised.listeners]} listener name
-    for listener in $(listener_protocols); do
-        [[ $listener != *:SASL_* ]] || echo SASL
-        [[ $listener != *SSL ]] || echo TLS
-    done
-    for name in "${!SETTINGS[@]}"; do
-        case "$name=${SETTINGS[$name]}" in
-        authorizer.class.name=?*) echo "an authorizer" ;;
-        *ssl.client.auth=required) echo "client certificates" ;;
-        listener.name.*.sasl.jaas.config=?*) [ -n "$listeners" ] || echo SASL ;;
-        esac
-    done
-}
-
-# Prints what a file demands and SETTINGS do not, in one line.
-lost_protections() {
-    comm -23 <(read_file "$1" && protections | sort -u) <(protections | sort -u) | paste -s -d , | sed 's/,/, /g'
-}
-
-# Ends the container if a file demands something that SETTINGS do not. Usage: keep_protections FILE REASON
-keep_protections() {
-    local lost
-    lost=$(lost_protections "$1")
-    [ -z "$lost" ] || fail "$1 demands $lost, and the node would start without: $2"
 }
 
 # Bitnami's image takes this file without being told.
@@ -228,6 +264,16 @@ find_jaas_file() {
             export KAFKA_OPTS="$KAFKA_OPTS -Djava.security.auth.login.config=$file"
         fi
     done
+}
+
+# Prints the path of the JAAS file that KAFKA_OPTS names, if there is one.
+jaas_file() {
+    [[ ! $KAFKA_OPTS =~ .*java\.security\.auth\.login\.config=+[\"\']?(file:(//)?)?([^[:space:]\"\']+) ]] || echo "${BASH_REMATCH[3]}"
+}
+
+# Whether a file is a JAAS file with a section for the listeners of a node.
+has_server_login() {
+    [[ -f $1 && -r $1 ]] && text_of "$1" | grep -qE '^[^#=]*KafkaServer[[:space:]]*(\{|$)'
 }
 
 # Replaces the program by the node. Probes look for a process with `kafka` in its command line.

@@ -5,6 +5,7 @@ pub(crate) mod deployment;
 mod engine;
 mod kubernetes;
 mod mounts;
+mod protections;
 mod published_ports;
 mod variables;
 
@@ -39,7 +40,7 @@ pub(crate) fn all_ways_lead_to_a_broker(context: &Path) -> Result<()> {
     // While the image is as it was built.
     let deployments = [kubernetes::samples()?, compose::of_the_manual()?, compose::samples()?];
     in_parallel(deployments.iter().flatten(), |deployment| deployment.check(&image.root, &image.command))?;
-    in_parallel([mounts::CASES, variables::CASES, bitnami::CASES].concat(), |(name, case)| {
+    in_parallel([mounts::CASES, protections::CASES, variables::CASES, bitnami::CASES].concat(), |(name, case)| {
         case(&Engine::new(&image.root)?).context(name)
     })?;
     image.runs_own_commands().context("dohle server")?;

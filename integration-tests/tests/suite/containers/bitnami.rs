@@ -1,6 +1,7 @@
 //! The variables and folders that only Bitnami's image has: users, certificates, and scripts for the first start.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
@@ -43,6 +44,7 @@ refused() { ! limit=1000 "$@"; }
 
 pub(super) const CASES: &[Case] = &[
     ("Bitnami's users", users_log_in_with_their_passwords),
+    ("passwords for SCRAM", passwords_for_scram_are_on_no_command_line),
     ("Bitnami's missing passwords", no_password_has_a_default),
     ("Bitnami's stores", stores_in_certs_are_used_and_clients_need_certificates),
     ("Bitnami's PEM files", pem_files_in_certs_are_used),
@@ -68,6 +70,23 @@ fn users_log_in_with_their_passwords(engine: &Engine<'_>) -> Result<()> {
     let changed = node.mount("/run/secrets/users", &passwords).set("KAFKA_CLIENT_PASSWORDS_FILE", "/run/secrets/users");
     let log = serves_client(&changed, "login PLAIN ada new && login PLAIN bob newer && login SCRAM-SHA-512 ada first")?;
     ensure!(log.contains("only set the users for SCRAM at the first start"), "{log}");
+    Ok(())
+}
+
+/// Every user of the machine can read the command line of a process.
+fn passwords_for_scram_are_on_no_command_line(engine: &Engine<'_>) -> Result<()> {
+    let witness = engine.file("#!/bin/sh\necho \"called: $*\" >&2\nexec /usr/bin/dohle \"$@\"")?;
+    fs::set_permissions(&witness, fs::Permissions::from_mode(0o755))?;
+    let node = engine.container()?.mount("/usr/sbin/dohle", &witness).set_all(NODE).set_all(WITH_USERS).set(
+        "STORAGE_FORMAT_ARGS",
+        "--add-scram SCRAM-SHA-256=[name=cy,password=fourth] -r 4.2 -SSCRAM-SHA-512=[name=di,password=fifth]",
+    );
+    let log = serves_client(
+        &node,
+        "login SCRAM-SHA-512 bob second && login SCRAM-SHA-256 cy fourth && login SCRAM-SHA-512 di fifth",
+    )?;
+    let format = log.lines().find(|line| line.starts_with("called: storage format")).context(log.clone())?;
+    ensure!(format.contains(" -r 4.2") && !format.contains("password"), "{format}");
     Ok(())
 }
 
@@ -98,8 +117,17 @@ fn stores_in_certs_are_used_and_clients_need_certificates(engine: &Engine<'_>) -
     let node =
         node.mount("/run/secrets/stores", &password).set("KAFKA_CERTIFICATE_PASSWORD_FILE", "/run/secrets/stores");
     let without_certificate = r#"list security.protocol=SSL "$(grep truststore $own)""#;
-    serves_client(&node, &format!(r#"list security.protocol=SSL "$(<$own)" && refused {without_certificate}"#))?;
+    let demands_certificates = format!(r#"list security.protocol=SSL "$(<$own)" && refused {without_certificate}"#);
+    serves_client(&node, &demands_certificates)?;
     serves_client(&node.clone().set("KAFKA_TLS_SSL_CLIENT_AUTH", "none"), without_certificate)?;
+    // The variable takes precedence over a file, and a script that only adds to the sample file turns nothing off.
+    let with_file = node.clone().mount("/etc/kafka/server.properties", &engine.file("ssl.client.auth=none")?);
+    let with_file = with_file.set("KAFKA_CFG_CONTROLLER_LISTENER_NAMES", "CONTROLLER");
+    serves_client(&with_file.set("KAFKA_TLS_CLIENT_AUTH", "required"), &demands_certificates)?;
+    let changed =
+        node.clone().command("sh -c 'echo num.partitions=2 >>/etc/kafka/kraft/server.properties; exec /run.sh'");
+    let changed = changed.set_all("KAFKA_LOG_DIRS=/data\nKAFKA_CFG_ADVERTISED_LISTENERS=SSL://localhost:9092");
+    serves_client(&changed, &demands_certificates)?;
     node.set("KAFKA_TLS_TYPE", "PEM").refuses("has no kafka.keystore.pem")
 }
 
@@ -129,7 +157,7 @@ fn mounted_files_are_found_in_both_folders(engine: &Engine<'_>) -> Result<()> {
     let with_file =
         with_file.set("KAFKA_OPTS", "-Djava.security.auth.login.config=/opt/bitnami/kafka/config/users.conf");
     let log = serves_client(&with_file, "login PLAIN ada pw")?;
-    ensure!(!log.contains("has no effect"), "{log}");
+    ensure!(!log.contains("has no effect") && !log.contains("ignored: KAFKA_OPTS"), "{log}");
     // The name of the listener has one underscore, as that image expects it.
     let inline = node.set("KAFKA_CFG_LISTENER_NAME_SASL_PLAINTEXT_PLAIN_SASL_JAAS_CONFIG", module);
     serves_client(&inline.set("KAFKA_CFG_SASL_ENABLED_MECHANISMS", "PLAIN"), "login PLAIN ada pw").map(drop)
@@ -159,14 +187,11 @@ fn other_variables_take_effect_or_are_named(engine: &Engine<'_>) -> Result<()> {
          KAFKA_NODE_ID_COMMAND=echo $((3 + 4))
          KAFKA_CONTROLLER_QUORUM_VOTERS_COMMAND=echo 7@localhost:9093
          KAFKA_MAX_MESSAGE_BYTES=5000
-         KAFKA_CLIENT_USERS=ada
          KAFKA_TLS_TYPE=PEM",
     );
     let log = node.serves(&format!(
         "{CREATE} && kafka-configs --bootstrap-server localhost:9092 --describe --all --broker 7 | grep ' message.max.bytes=5000 '"
     ))?;
-    for name in ["KAFKA_CLIENT_USERS", "KAFKA_TLS_TYPE"] {
-        ensure!(log.contains(&format!("{name} has no effect: no listener has the protocol")), "{log}");
-    }
+    ensure!(log.contains("KAFKA_TLS_TYPE has no effect: no listener has the protocol"), "{log}");
     Ok(())
 }

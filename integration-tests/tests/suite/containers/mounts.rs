@@ -12,7 +12,8 @@ const LOG_IN: &str = r#"kafka-topics --bootstrap-server localhost:9092 --list --
     security.protocol=SASL_PLAINTEXT sasl.mechanism=PLAIN \
     'sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required username="ada" password="pw";')"#;
 
-const NODE: &str = "process.roles=broker,controller
+/// The settings of a node whose listener `USERS` demands a login.
+pub(super) const NODE: &str = "process.roles=broker,controller
 node.id=1
 controller.quorum.voters=1@localhost:9093
 controller.listener.names=CONTROLLER
@@ -64,6 +65,9 @@ fn records_are_not_lost_beside_a_volume(engine: &Engine<'_>) -> Result<()> {
     with_volume.clone().set("KAFKA_METADATA_LOG_DIR", "/tmp/metadata").refuses(lost)?;
     with_volume.clone().command("server --data /tmp/own").refuses(lost)?;
     with_volume.clone().command("dohle server --data /tmp/own").refuses(lost)?;
+    with_volume.clone().command("kafka-run-class -name node kafka.Kafka --data /tmp/own").refuses(lost)?;
+    let yaml = engine.file("log:\n  retention.hours: 1\n  dirs:\n    - /tmp/own # Not on the volume.\n")?;
+    with_volume.clone().mount("/node.yaml", &yaml).command("server --config /node.yaml").refuses(lost)?;
     let outranked = with_volume.clone().set("KAFKA_LOG_DIR", "/var/lib/kafka/data");
     outranked.set("KAFKA_CFG_LOG_DIRS", "/tmp/own").refuses(lost)?;
     with_volume.command("/opt/kafka/bin/kafka-server-start.sh /opt/kafka/config/server.properties").refuses(lost)?;
@@ -117,13 +121,11 @@ fn unused_files_are_named_or_refused(engine: &Engine<'_>) -> Result<()> {
     let folder = engine.volume()?;
     fs::copy(&secured, folder.join("broker.properties"))?;
     engine.container()?.mount("/config-1", &folder).refuses("/config-1/broker.properties demands SASL")?;
-    let overridden = engine.container()?.mount("/bitnami/kafka/config/server.properties", &secured);
-    overridden.set("KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP", "USERS:PLAINTEXT").refuses("demands SASL")?;
     let harmless = engine.container()?.mount("/config/broker.properties", &engine.file("num.partitions=3")?);
-    let harmless = harmless.mount("/config/server.properties.template", &secured);
+    let harmless = harmless.mount("/config/server.properties.orig", &secured);
     let log = harmless.mount("/client.properties", &engine.file("security.protocol=SASL_SSL")?).serves(CREATE)?;
     ensure!(log.contains("/config/broker.properties has no effect") && !log.contains("client.properties"), "{log}");
-    ensure!(log.contains("/config/server.properties.template has no effect"), "{log}");
+    ensure!(log.contains("/config/server.properties.orig has no effect"), "{log}");
     Ok(())
 }
 

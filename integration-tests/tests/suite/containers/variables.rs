@@ -14,6 +14,7 @@ pub(super) const CASES: &[Case] = &[
     ("variables", variables_reach_the_node),
     ("cluster ids", cluster_id_is_used_unless_the_data_has_another),
     ("older variables", variables_for_older_images_start_a_node),
+    ("-daemon", script_goes_on_beside_a_node_in_the_background),
     ("quorum", formatted_controller_needs_no_options_for_its_quorum),
 ];
 
@@ -21,8 +22,11 @@ fn variables_reach_the_node(engine: &Engine<'_>) -> Result<()> {
     // Without roles, with a name that not every shell passes on, and with a password in a file.
     let secrets = engine.container()?.mount("/etc/kafka/secrets/key", &engine.file("pass\\word")?);
     let secrets = secrets.set("KAFKA_SSL_KEY_CREDENTIALS", "key").set("KAFKA_WITH-HYPHEN", "1");
+    let secrets = secrets.set_all("CONFLUENT_METRICS_ENABLE=true\nKAFKA_NUM_PARTITIONS=2\nKAFKA_CFG_NUM_PARTITIONS=3");
     let log = secrets.serves(r"grep -zxF 'KAFKA_SSL_KEY_PASSWORD=pass\word' /proc/$node/environ")?;
-    ensure!(log.contains("KAFKA_WITH-HYPHEN"), "{log}");
+    for words in ["KAFKA_WITH-HYPHEN", "CONFLUENT_METRICS_ENABLE has no effect", "CFG_NUM_PARTITIONS has no effect"] {
+        ensure!(log.contains(words), "{log}");
+    }
     let missing = engine.container()?.set("KAFKA_SSL_KEY_CREDENTIALS", "key");
     missing.refuses("cannot read /etc/kafka/secrets/key")?;
     let few = engine.container()?.set("KAFKA_CFG_PROCESS_ROLES", "controller,broker").set("KAFKA_CFG_NODE_ID", "0");
@@ -57,6 +61,14 @@ fn variables_for_older_images_start_a_node(engine: &Engine<'_>) -> Result<()> {
         engine.container()?.set_all(variables).serves(CREATE).context(variables)?;
     }
     Ok(())
+}
+
+fn script_goes_on_beside_a_node_in_the_background(engine: &Engine<'_>) -> Result<()> {
+    let container = engine.container()?.command(
+        r#"sh -c 'trap "exit 0" TERM; kafka-server-start -daemon --data /data && touch /tmp/returned; tail -f /dev/null & wait'"#,
+    );
+    let list = "kafka-run-class kafka.admin.TopicCommand --bootstrap-server localhost:9092 --list | grep -x orders";
+    container.serves(&format!("{CREATE} && {list} && test -e /tmp/returned")).map(drop)
 }
 
 fn formatted_controller_needs_no_options_for_its_quorum(engine: &Engine<'_>) -> Result<()> {
