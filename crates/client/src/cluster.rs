@@ -10,10 +10,10 @@ use std::time::Duration;
 use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
 use dohle_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse, MetadataRequest, MetadataResponse};
 use dohle_protocol::{ErrorCode, Message, Request};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::catalog::{ClientKind, warnings};
-use crate::connection::{Connection, ConnectionOptions};
+use crate::connection::{Connection, ConnectionOptions, REQUEST_TIME_MIN, no_answer};
 use crate::coordinators::find_coordinators;
 use crate::errors::ClientError;
 use crate::leaders::unanswered;
@@ -22,6 +22,8 @@ use crate::security::Security;
 
 /// The number of idle connections that are kept for each route. Further ones are closed after their request.
 pub(crate) const IDLE_CONNECTIONS_MAX: usize = 8;
+/// The default of `default.api.timeout.ms`. As in Java, a longer `request.timeout.ms` raises it.
+const API_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Which kind of node the bootstrap addresses belong to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +84,8 @@ pub struct Cluster {
     shared: Arc<Shared>,
     /// The name of the call under way in the Java client, for the text of its errors.
     operation: &'static str,
-    deadline: Instant,
+    /// `None` if each request is sent once, and only `request.timeout.ms` ends it.
+    deadline: Option<Instant>,
     retries: bool,
 }
 
@@ -139,16 +142,20 @@ impl Cluster {
             connect_timeout: properties.milliseconds("socket.connection.setup.timeout.ms", 10_000)?,
             security: Security::new(properties)?,
         };
+        let api_timeout = match properties.get("default.api.timeout.ms") {
+            Some(_) => properties.milliseconds("default.api.timeout.ms", 0)?,
+            None => API_TIMEOUT.max(options.request_timeout),
+        };
         let shared = Shared {
             bootstrap,
             endpoint,
             options,
-            api_timeout: properties.milliseconds("default.api.timeout.ms", 60_000)?,
+            api_timeout,
             retry_backoff: properties.milliseconds("retry.backoff.ms", 100)?,
             report,
             state: Mutex::default(),
         };
-        Ok(Self { shared: Arc::new(shared), operation: "fetchMetadata", deadline: Instant::now(), retries: true })
+        Ok(Self { shared: Arc::new(shared), operation: "fetchMetadata", deadline: None, retries: true })
     }
 
     /// A handle whose calls fail with their first transient error, for callers that report why a node does not answer.
@@ -179,10 +186,15 @@ impl Cluster {
         self.operation_within(name, self.api_timeout())
     }
 
-    /// Like [`operation`](Self::operation), until `time` has passed. Without any time, each request is sent once.
+    /// Like [`operation`](Self::operation), until `time` has passed. That also ends a request that is under way.
     #[must_use]
     pub fn operation_within(&self, name: &'static str, time: Duration) -> Self {
-        Self { operation: name, deadline: Instant::now() + time, ..self.clone() }
+        Self { operation: name, deadline: Some(Instant::now() + time), ..self.clone() }
+    }
+
+    /// A handle that sends each request once, for callers that plan their retries themselves.
+    pub(crate) fn single_attempt(&self, name: &'static str) -> Self {
+        Self { operation: name, deadline: None, ..self.clone() }
     }
 
     /// Uses this handle for the next [`operation`](Self::operation).
@@ -193,14 +205,23 @@ impl Cluster {
     /// Uses this handle for the next [`operation_within`](Self::operation_within).
     pub fn begin_within(&mut self, name: &'static str, time: Duration) {
         self.operation = name;
-        self.deadline = Instant::now() + time;
+        self.deadline = Some(Instant::now() + time);
+    }
+
+    /// Uses this handle for the next [`single_attempt`](Self::single_attempt).
+    pub(crate) fn begin_single_attempt(&mut self, name: &'static str) {
+        (self.operation, self.deadline) = (name, None);
+    }
+
+    /// The time until the operation must have ended, if it has a deadline.
+    fn remaining(&self) -> Option<Duration> {
+        self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))
     }
 
     /// The time until the operation must have ended, in milliseconds, for the field of a request.
     #[must_use]
     pub fn remaining_ms(&self) -> i32 {
-        let remaining =
-            self.deadline.saturating_duration_since(Instant::now()).min(self.shared.options.request_timeout);
+        let remaining = self.remaining().unwrap_or(Duration::MAX).min(self.shared.options.request_timeout);
         i32::try_from(remaining.as_millis()).unwrap_or(i32::MAX)
     }
 
@@ -212,7 +233,7 @@ impl Cluster {
         if !self.retries {
             return Err(error.clone());
         }
-        if Instant::now() + self.shared.retry_backoff >= self.deadline {
+        if self.remaining().is_none_or(|remaining| remaining <= self.shared.retry_backoff) {
             let text = match error {
                 ClientError::Disconnected(_) => {
                     format!("Timed out waiting for a node assignment. Call: {}", self.operation)
@@ -342,7 +363,8 @@ impl Cluster {
     ) -> Result<Q::Response, ClientError> {
         let mut connection = self.take_connection(route).await?;
         // A call that fails or is cancelled closes its connection, where the next request could wait behind it.
-        let response = connection.call_at_most(version, request).await;
+        let response = within(self.remaining(), connection.call_at_most(version, request)).await;
+        let response = response.unwrap_or_else(|| Err(no_answer(connection.address())));
         if response.is_ok() || matches!(response, Err(ClientError::Unsupported(_))) {
             self.return_connection(route, connection);
         } else {
@@ -433,7 +455,12 @@ impl Cluster {
     /// # Errors
     /// [`ClientError::Disconnected`] if the address does not answer, and the errors of TLS and the login.
     pub async fn open_address(&self, host: &str, port: u16) -> Result<Connection, ClientError> {
-        Connection::open(host, port, &self.shared.options).await
+        self.open_within(self.remaining(), host, port).await
+    }
+
+    async fn open_within(&self, time: Option<Duration>, host: &str, port: u16) -> Result<Connection, ClientError> {
+        let opened = within(time, Box::pin(Connection::open(host, port, &self.shared.options))).await;
+        opened.unwrap_or_else(|| Err(no_answer(&format!("{host}:{port}"))))
     }
 
     /// Closes the idle connections for a route, after an error. The next use opens another one.
@@ -471,8 +498,11 @@ impl Cluster {
             state.preferred.iter().cloned().chain(others).collect()
         };
         let mut failure = ClientError::Disconnected("there is no address".to_owned());
-        for (host, port) in addresses {
-            match self.open_address(&host, port).await {
+        let mut addresses = addresses.into_iter().peekable();
+        while let Some((host, port)) = addresses.next() {
+            // A node that hangs must leave time for the others.
+            let time = self.remaining().map(|time| if addresses.peek().is_some() { time / 2 } else { time });
+            match self.open_within(time, &host, port).await {
                 Ok(connection) => {
                     self.state().preferred = Some((host, port));
                     return Ok(connection);
@@ -487,7 +517,8 @@ impl Cluster {
 
     async fn open_active_controller(&self) -> Result<Connection, ClientError> {
         let mut first = self.open_any().await?;
-        let described = first.call(&self.describe_request()).await?;
+        let described = within(self.remaining(), first.call(&self.describe_request())).await;
+        let described = described.ok_or_else(|| no_answer(first.address()))??;
         let active = self.described_nodes(&described)?.into_iter().find(|node| node.id == described.controller_id);
         let active = active.ok_or_else(|| ClientError::Disconnected("no controller is active".to_owned()))?;
         if first.leads_to(&active) { Ok(first) } else { self.open_address(&active.host, active.port).await }
@@ -580,6 +611,14 @@ impl Cluster {
                 other => return other.map(Route::Node),
             }
         }
+    }
+}
+
+/// Gives a request the time that its operation has left, if that is limited. `None` if it takes longer.
+async fn within<T>(time: Option<Duration>, request: impl Future<Output = T>) -> Option<T> {
+    match time {
+        Some(time) => timeout(time.max(REQUEST_TIME_MIN), request).await.ok(),
+        None => Some(request.await),
     }
 }
 

@@ -15,6 +15,9 @@ use crate::errors::ClientError;
 use crate::login;
 use crate::security::Security;
 
+/// The time that a request gets even if that of its operation or batch is over, so that the last attempt can tell the real error.
+pub(crate) const REQUEST_TIME_MIN: Duration = Duration::from_millis(500);
+
 /// The parts of the properties that concern each connection.
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectionOptions {
@@ -102,7 +105,7 @@ impl Connection {
     /// # Errors
     /// See [`call`](Self::call).
     pub async fn call_at_most<Q: Request>(&mut self, version: i16, request: &Q) -> Result<Q::Response, ClientError> {
-        let mut pending = self.send(version, request).await?;
+        let mut pending = self.send(version, request, self.options.request_timeout).await?;
         self.receive(&mut pending).await
     }
 
@@ -119,13 +122,14 @@ impl Connection {
         self.receive(&mut pending).await
     }
 
-    /// Sends a request in a version not above the given one, without waiting for its response.
+    /// Sends a request in a version not above the given one, without waiting for its response, which may take `patience`.
     pub(crate) async fn send<Q: Request>(
         &self,
         version: i16,
         request: &Q,
+        patience: Duration,
     ) -> Result<PendingClientResponse, ClientError> {
-        self.queue(Call::new(request, self.version_of::<Q>()?.min(version)), self.options.request_timeout).await
+        self.queue(Call::new(request, self.version_of::<Q>()?.min(version)), patience).await
     }
 
     /// Like [`send`](Self::send), for a request that gets no response. Returns once it is written.
@@ -151,10 +155,15 @@ impl Connection {
     }
 }
 
+/// The error of a node that has not answered in time.
+pub(crate) fn no_answer(address: &str) -> ClientError {
+    ClientError::Disconnected(format!("{address} did not answer in time"))
+}
+
 /// Unless `protocol_fits`, a connection that ends names the property that is probably the reason.
 fn client_error(error: CallError, address: &str, protocol_fits: bool) -> ClientError {
     match error {
-        CallError::TimedOut => ClientError::Disconnected(format!("{address} did not answer in time")),
+        CallError::TimedOut => no_answer(address),
         CallError::Closed(error) => {
             let hint = if protocol_fits { "" } else { ". If it expects TLS or SASL, set security.protocol" };
             ClientError::Disconnected(format!("{address} has closed the connection: {error}{hint}"))

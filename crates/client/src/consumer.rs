@@ -251,7 +251,7 @@ impl Consumer {
     async fn refresh_topics(&mut self, sink: &mut impl Sink) -> Result<(), End> {
         // A broker that does not answer must not cost the member its session.
         let patience = self.membership.as_ref().map_or(FAR, Membership::pause_max);
-        let lookup = timeout(patience, self.lookup.topics(&self.cluster, Duration::ZERO));
+        let lookup = timeout(patience, self.lookup.topics(self.cluster.single_attempt("metadata")));
         let Ok(found) = self.feed.during(sink, lookup).await? else { return Ok(()) };
         let mut topics = self.topics.clone();
         topics.extend(found.map_err(failure)?.0);

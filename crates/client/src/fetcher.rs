@@ -249,7 +249,7 @@ impl Fetcher {
             if due > Instant::now() {
                 tokio::time::sleep_until(due).await;
             }
-            cluster.operation_within("fetch", Duration::ZERO).metadata(Some(&topics)).await
+            cluster.single_attempt("fetch").metadata(Some(&topics)).await
         };
         self.lookup = Some((due, Box::pin(lookup)));
     }

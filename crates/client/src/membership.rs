@@ -174,7 +174,7 @@ impl Membership {
     /// If the group has expelled the member for good.
     pub(crate) async fn heartbeat(&mut self) -> Result<bool, ClientError> {
         // The next heartbeat is the next attempt.
-        self.cluster.begin_within("heartbeat", Duration::ZERO);
+        self.cluster.begin_single_attempt("heartbeat");
         let beaten = match self.assignment {
             Some(_) => self.report_assignment().await,
             None => self.classic_heartbeat().await.map(|()| false),
@@ -316,7 +316,10 @@ impl Membership {
             retention_time_ms: -1,
             topics,
         };
-        self.cluster.begin_within("offsetCommit", patience);
+        match patience {
+            Duration::ZERO => self.cluster.begin_single_attempt("offsetCommit"),
+            _ => self.cluster.begin_within("offsetCommit", patience),
+        }
         loop {
             let committed = self.call(COMMIT_VERSION_MAX, &request).await.and_then(|committed| {
                 let mut partitions = committed.topics.iter().flat_map(|topic| &topic.partitions);
@@ -334,7 +337,7 @@ impl Membership {
 
     /// Leaves the group, so that the others need not wait for the session to end. A static member keeps its partitions until then.
     pub(crate) async fn leave(&mut self) {
-        self.cluster.begin_within("leaveGroup", Duration::ZERO);
+        self.cluster.begin_single_attempt("leaveGroup");
         (self.is_expelled, self.has_lost_partitions) = (true, true);
         // The session ends by itself otherwise.
         let _ = match self.assignment {

@@ -151,7 +151,7 @@ impl Producer {
             self.current = PartitionIndex(i32::try_from(index).unwrap_or(0));
         }
         if self.settings.is_idempotent && self.producer.is_none() {
-            self.producer = Some(self.init_producer_id(cluster).await?);
+            self.producer = Some(self.init_producer_id().await?);
         }
         Ok(())
     }
@@ -186,10 +186,8 @@ impl Producer {
     }
 
     /// Gets a producer id, with which brokers recognize retries.
-    fn init_producer_id(
-        &self,
-        cluster: Cluster,
-    ) -> impl Future<Output = Result<ProducerIdAndEpoch, ClientError>> + use<> {
+    fn init_producer_id(&self) -> impl Future<Output = Result<ProducerIdAndEpoch, ClientError>> + use<> {
+        let cluster = self.cluster.operation_within("initProducerId", self.settings.max_block);
         let request = InitProducerIdRequest {
             transactional_id: self.transactional_id.clone(),
             transaction_timeout_ms: self.settings.transaction_timeout_ms,

@@ -17,7 +17,7 @@ use entities::{Entities, EntityType};
 
 const PURPOSE: &str = "This tool helps to manipulate and describe entity config for a topic, client, user, broker, ip, client-metrics or group";
 
-/// Kafka's tool sets this limit for each call, whatever the properties say.
+/// Kafka's tool has this limit for each call.
 const TIMEOUT_MS: &str = "30000";
 
 pub(crate) const OPTIONS: [Spec; 24] = [
@@ -90,7 +90,7 @@ fn shown(arguments: &[String]) -> String {
 
 fn connect(options: &Options) -> Result<Admin, Failure> {
     let mut properties = command_config(options)?;
-    properties.set("default.api.timeout.ms", TIMEOUT_MS);
+    properties.set_default("default.api.timeout.ms", TIMEOUT_MS);
     if let Some(controllers) = options.value("bootstrap-controller")? {
         properties.set("bootstrap.controllers", controllers);
     } else if let Some(servers) = options.value("bootstrap-server")? {

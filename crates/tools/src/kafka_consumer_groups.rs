@@ -93,8 +93,10 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
 fn connect(options: &Options) -> Result<Admin, Failure> {
     let mut properties: Properties = command_config(options)?;
     properties.set("bootstrap.servers", options.value("bootstrap-server")?.unwrap_or_default());
-    let timeout = options.number::<u64>("timeout")?.unwrap_or(30_000);
-    properties.set("default.api.timeout.ms", &timeout.to_string());
+    match options.number::<u64>("timeout")? {
+        Some(timeout) => properties.set("default.api.timeout.ms", &timeout.to_string()),
+        None => properties.set_default("default.api.timeout.ms", "30000"),
+    }
     Ok(Admin::new(Cluster::new(&properties, "kafka-consumer-groups", warn)?))
 }
 

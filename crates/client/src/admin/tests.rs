@@ -183,6 +183,35 @@ async fn cancelled_call_leaves_no_connection_that_waits() {
     timeout(PATIENCE, admin.list_groups_of(1, &[], &[])).await.unwrap().unwrap();
 }
 
+/// A client with further properties, whose first bootstrap server accepts connections and never answers.
+async fn admin_with_frozen_server(next: &str, lines: &str) -> (TcpListener, Admin) {
+    let frozen = TcpListener::bind((HOST, 0)).await.unwrap();
+    let file = format!("bootstrap.servers={},{next}\nrequest.timeout.ms=600000\n{lines}", frozen.local_addr().unwrap());
+    (frozen, Admin::new(Cluster::new(&Properties::from_file(file.as_bytes()).unwrap(), "test", |_| {}).unwrap()))
+}
+
+#[tokio::test]
+async fn api_timeout_ends_a_connection_attempt_and_a_request_that_are_under_way() {
+    let (brokers, _) = Brokers::start(4).await;
+    brokers.holds.send_replace(true);
+    for next in [String::new(), format!("{HOST}:{}", brokers.port(1))] {
+        let (_frozen, admin) = admin_with_frozen_server(&next, "default.api.timeout.ms=100").await;
+        let described = timeout(PATIENCE, admin.describe_log_dirs(&[1].into())).await.unwrap();
+        assert!(matches!(described[&1], Err(ClientError::TimedOut(_))), "{described:?}");
+    }
+    brokers.wait_for(1, ApiKey::DescribeLogDirs).await;
+}
+
+#[tokio::test]
+async fn frozen_bootstrap_server_leaves_time_for_the_next_one() {
+    let (brokers, _) = Brokers::start(4).await;
+    let next = format!("{HOST}:{}", brokers.port(1));
+    let (_frozen, admin) = admin_with_frozen_server(&next, "default.api.timeout.ms=3000").await;
+    let began = tokio::time::Instant::now();
+    assert_eq!(timeout(PATIENCE, admin.list_node_ids()).await.unwrap().unwrap(), [1, 2].into());
+    assert!(began.elapsed() < Duration::from_secs(3));
+}
+
 #[tokio::test]
 async fn calls_in_turn_share_their_connections() {
     let (brokers, admin) = Brokers::start(4).await;

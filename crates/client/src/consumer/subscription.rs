@@ -49,7 +49,7 @@ impl TopicLookup {
     /// Waits until there is a topic to read, however long that takes.
     pub(super) async fn wait_for_topics(&self, cluster: &Cluster) -> Result<Topics, ClientError> {
         loop {
-            let (topics, missing) = self.topics(cluster, REFRESH_MAX).await?;
+            let (topics, missing) = self.topics(cluster.operation("metadata")).await?;
             if !topics.is_empty() {
                 return Ok(topics);
             }
@@ -58,12 +58,8 @@ impl TopicLookup {
         }
     }
 
-    /// The topics to read that brokers name within `patience`, and a text about one that is not there yet.
-    pub(super) async fn topics(
-        &self,
-        cluster: &Cluster,
-        patience: Duration,
-    ) -> Result<(Topics, Option<String>), ClientError> {
+    /// The topics to read that brokers name within the time of an operation, and a text about one that is not there yet.
+    pub(super) async fn topics(&self, operation: Cluster) -> Result<(Topics, Option<String>), ClientError> {
         let named = match &self.subscription {
             Subscription::Topic(name) => Some(MetadataRequestTopic { name: Some(name.clone()), ..Default::default() }),
             Subscription::Matching(_) => None,
@@ -75,7 +71,7 @@ impl TopicLookup {
             ..Default::default()
         };
         let (mut topics, mut missing) = (Topics::new(), None);
-        let found = match cluster.operation_within("metadata", patience).call(Route::Any, &request).await {
+        let found = match operation.call(Route::Any, &request).await {
             Err(error) if error.is_temporary() => Vec::new(),
             other => other?.topics,
         };

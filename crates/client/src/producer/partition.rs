@@ -168,10 +168,14 @@ impl Partition {
         None
     }
 
-    /// The time at which the next batch is given up. A batch that only waits behind others that succeed does not age.
+    /// The time at which the next batch is given up.
     pub(super) fn expiry(&self, delivery_timeout: Duration) -> Option<Instant> {
-        let created = self.queue.front()?.created;
-        Some(self.last_success.map_or(created, |success| success.max(created)) + delivery_timeout)
+        Some(self.ages_since(self.queue.front()?) + delivery_timeout)
+    }
+
+    /// The time from which `delivery.timeout.ms` counts. A batch that only waits behind others that succeed does not age.
+    pub(super) fn ages_since(&self, batch: &Batch) -> Instant {
+        self.last_success.map_or(batch.created, |success| success.max(batch.created))
     }
 
     /// Gives up the next batch, because its time is over.

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use super::partition::{Batch, Partition};
 use super::{Delivery, Producer, fetch_metadata, transaction};
 use crate::cluster::Route;
-use crate::connection::Connection;
+use crate::connection::{Connection, REQUEST_TIME_MIN};
 use crate::errors::ClientError;
 use crate::leaders::unanswered;
 
@@ -108,7 +108,7 @@ impl Producer {
             self.retry_due = Some(now + self.backoff);
         }
         if self.lookup_due().is_some_and(|due| due <= now) {
-            let cluster = self.cluster.operation_within("metadata", Duration::ZERO);
+            let cluster = self.cluster.single_attempt("metadata");
             self.lookup = Some(Box::pin(fetch_metadata(cluster, self.topic.clone())));
             self.retry_due = None;
         }
@@ -179,7 +179,7 @@ impl Producer {
             }
             _ => {}
         }
-        let cluster = self.cluster.operation_within("produce", Duration::ZERO);
+        let cluster = self.cluster.single_attempt("produce");
         let opening = async move { cluster.open(Route::Node(leader.0)).await };
         self.channels.insert(leader, Channel::Connecting(Box::pin(opening)));
         false
@@ -190,7 +190,7 @@ impl Producer {
         let next = self.producer.and_then(|(id, epoch)| Some((id, ProducerEpoch(epoch.0.checked_add(1)?))));
         let next = match next {
             Some(next) => Ok(next),
-            None => self.init_producer_id(self.cluster.operation("initProducerId")).await,
+            None => self.init_producer_id().await,
         };
         match next {
             Ok(next) => {
@@ -214,13 +214,14 @@ impl Producer {
             topic_data: vec![TopicProduceData { name: self.topic.clone(), topic_id: self.topic_id, partition_data }],
         };
         let version = if self.transactional_id.is_some() { transaction::PRODUCE_VERSION_MAX } else { i16::MAX };
+        let patience = self.patience_for(&batches);
         let Some(Channel::Open { connection, in_flight, last_used }) = self.channels.get_mut(&leader) else {
             unreachable!("batches are taken only for an open connection")
         };
         *last_used = Instant::now();
         let sent = match self.settings.acks {
             0 => connection.write(version, &request).await.map(|()| None),
-            _ => connection.send(version, &request).await.map(Some),
+            _ => connection.send(version, &request, patience).await.map(Some),
         };
         match sent {
             Ok(Some(pending)) => in_flight.push_back((pending, batches)),
@@ -230,6 +231,14 @@ impl Producer {
                 self.complete(batches, &Err(error));
             }
         }
+    }
+
+    /// How long the response to these batches may take: `request.timeout.ms`, unless all of them expire earlier.
+    fn patience_for(&self, batches: &[Batch]) -> Duration {
+        let ages = batches.iter().map(|batch| self.partitions[&batch.partition].ages_since(batch));
+        let remaining =
+            self.settings.delivery_timeout.saturating_sub(ages.max().map_or(Duration::ZERO, |it| it.elapsed()));
+        remaining.max(REQUEST_TIME_MIN).min(self.settings.request_timeout)
     }
 
     fn encode(&self, batch: &Batch) -> PartitionProduceData {

@@ -67,7 +67,7 @@ impl Producer {
             committed: true,
         };
         let check = |ended: &EndTxnResponse| ClientError::check(ended.error_code, None);
-        self.cluster.begin("commitTransaction");
+        self.cluster.begin_within("commitTransaction", self.settings.max_block);
         self.cluster.ask_coordinator((CoordinatorKind::Transaction, id), END_VERSION_MAX, &request, check).await?;
         self.partitions.values_mut().for_each(|partition| partition.is_in_transaction = false);
         Ok(())

@@ -15,7 +15,7 @@ use crate::tool_cluster::{call, start, until};
 const ROUND_ROBIN: &str =
     "--command-property partitioner.class=org.apache.kafka.clients.producer.RoundRobinPartitioner";
 
-pub(super) const CASES: [Case; 10] = [
+pub(super) const CASES: [Case; 11] = [
     ("lines_before_a_bad_one_are_sent", bad_line),
     ("producer_without_a_broker_ends_and_names_its_loss", no_broker),
     ("round_robin_partitioner_takes_turns", round_robin),
@@ -23,6 +23,7 @@ pub(super) const CASES: [Case; 10] = [
     ("offline_partition_delays_no_other_and_gets_its_records_when_it_returns", offline_partition),
     ("producer_without_acknowledgements_follows_a_new_leader", without_acknowledgements),
     ("leader_that_hangs_is_not_asked_for_its_successor", hanging_leader),
+    ("time_limits_of_a_producer_end_its_wait_for_a_frozen_broker", frozen_broker),
     ("records_are_reported_when_their_retries_or_their_time_are_used_up", retries),
     ("lines_around_refused_ones_arrive_once_and_in_order", refused_lines),
     ("compression_level_has_an_effect", compression_level),
@@ -138,6 +139,25 @@ fn hanging_leader() -> Result<()> {
     until(&format!("kafka-get-offsets --bootstrap-server {} --topic orders", cluster.address()), |lines| {
         lines == ["orders:0:2"]
     })
+}
+
+fn frozen_broker() -> Result<()> {
+    let (cluster, topic) = with_orders(1, "1", &[])?;
+    let observer = Observer::new(&cluster.address())?;
+    let options = format!("{topic} --sync --request-timeout-ms 600000");
+    let mut connected =
+        start(&format!("kafka-console-producer {options} --command-property delivery.timeout.ms=2000"))?;
+    connected.write("before\n")?;
+    wait_for("the first record", PATIENCE, || observer.watermarks("orders", 0).ok().filter(|it| it.1 == 1))?;
+    cluster.nodes[1].signal(Signal::STOP)?;
+    connected.write("after\n")?;
+    let ended = [connected.finish(PATIENCE), produce(&format!("{options} --max-block-ms 200"), "a\n")];
+    cluster.nodes[1].signal(Signal::CONT)?;
+    for (ended, words) in ended.into_iter().zip(["Expiring 1 record(s)", "TimeoutException"]) {
+        let ended = ended?;
+        ensure!(ended.status.code() == Some(1) && ended.text().contains(words), "{ended:?}");
+    }
+    Ok(())
 }
 
 fn retries() -> Result<()> {
