@@ -146,6 +146,19 @@ mod tests {
     }
 
     #[test]
+    fn values_that_java_refuses_are_refused() {
+        for (kind, name, value) in [
+            (ClientKind::Consumer, "heartbeat.interval.ms", 45_000),
+            (ClientKind::Consumer, "max.poll.records", 0),
+            (ClientKind::Consumer, "max.partition.fetch.bytes", -1),
+            (ClientKind::Producer, "max.in.flight.requests.per.connection", 0),
+        ] {
+            let error = prepare(kind, &format!("{name}={value}")).unwrap_err();
+            assert!(error.to_string().contains(name), "{error}");
+        }
+    }
+
+    #[test]
     fn properties_without_an_effect_are_named() {
         let lines = "retries=3\nacks=all\nclient.dns.lookup=use_all_dns_ips\nenable.metrics.push=true\nlog.dirs=/data\n\
                      security.protocl=SSL\nssl.truststore.location=t.jks";

@@ -135,7 +135,7 @@ impl Cluster {
     ) -> Result<Self, PropertyError> {
         // A warning may explain an error that follows.
         warnings(kind, properties).iter().for_each(|text| report(text));
-        let (endpoint, bootstrap) = properties.bootstrap()?;
+        let (endpoint, bootstrap) = properties.bootstrap(kind)?;
         let options = ConnectionOptions {
             client_id: properties.get("client.id").filter(|id| !id.is_empty()).unwrap_or(client_id).to_owned(),
             request_timeout: properties.milliseconds("request.timeout.ms", 30_000)?,
@@ -293,9 +293,11 @@ impl Cluster {
         Ok(if self.known_node(id).is_some() { Route::Node(id) } else { Route::Any })
     }
 
-    /// Reports a failed connection, once for each cause, and waits before the next attempt.
+    /// Reports a failed connection, once for each cause, and waits before the next attempt. Without retries, the caller reports it.
     pub(crate) async fn wait_for_node(&self, error: &ClientError) -> Result<(), ClientError> {
-        self.warn_once(error.message());
+        if self.retries {
+            self.warn_once(error.message());
+        }
         self.wait_after(error).await
     }
 

@@ -126,7 +126,7 @@ impl Consumer {
     ) -> Result<Self, PropertyError> {
         let cluster = Cluster::of_kind(ClientKind::Consumer, properties, client_id, report)?;
         let commits = properties.flag("enable.auto.commit", true)? && group.is_some();
-        let records_max = properties.number("max.poll.records", 500usize)?.max(1);
+        let records_max = properties.number_from("max.poll.records", 1, 500)?.unsigned_abs() as usize;
         let commit_interval = commits.then(|| properties.milliseconds("auto.commit.interval.ms", 5000)).transpose()?;
         Ok(Self {
             feed: Feed::new(Fetcher::new(cluster.clone(), properties)?, records_max),

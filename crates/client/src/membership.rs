@@ -76,15 +76,21 @@ impl Membership {
             let reason = format!("{name} cannot be set when group.protocol={}", protocol.to_ascii_uppercase());
             return Err(PropertyError::value(name, value, &reason));
         }
+        let session_timeout = properties.milliseconds("session.timeout.ms", 45_000)?;
+        let heartbeat_interval = properties.milliseconds("heartbeat.interval.ms", 3000)?;
+        // The group would expel the member again and again, and others would repeat its records.
+        if heartbeat_interval >= session_timeout {
+            return Err(PropertyError::Conflict("heartbeat.interval.ms must be lower than session.timeout.ms"));
+        }
         Ok(Self {
             group: group.to_owned(),
             instance: properties.text("group.instance.id").map(str::to_owned),
             rack: properties.text("client.rack").map(str::to_owned),
-            session_timeout: properties.milliseconds("session.timeout.ms", 45_000)?,
+            session_timeout,
             rebalance_timeout: properties.milliseconds("max.poll.interval.ms", 300_000)?,
             member_id: String::new(),
             generation: -1,
-            heartbeat_interval: properties.milliseconds("heartbeat.interval.ms", 3000)?,
+            heartbeat_interval,
             assignment,
             assignors: Assignor::list(properties, |text| cluster.warn(text)),
             owned: (BTreeSet::new(), -1),

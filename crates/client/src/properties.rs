@@ -7,6 +7,7 @@ use std::time::Duration;
 use dohle_config::properties_file::{self, Entry};
 use dohle_config::{Providers, ReferenceSource};
 
+use crate::catalog::ClientKind;
 use crate::cluster::Endpoint;
 
 /// Why properties cannot be used.
@@ -193,6 +194,7 @@ impl Properties {
     pub fn set(&mut self, name: &str, value: &str) {
         self.values.insert(name.to_owned(), value.to_owned());
         self.slips.remove(name);
+        self.lines.remove(name);
     }
 
     /// Sets a property unless it has a value.
@@ -230,6 +232,16 @@ impl Properties {
         })
     }
 
+    /// Like [`number`](Self::number), for an `INT` with a lower bound.
+    pub(crate) fn number_from(&self, name: &str, min: i32, default: i32) -> Result<i32, PropertyError> {
+        match self.number(name, default)? {
+            low if low < min => {
+                Err(PropertyError::value(name, &low.to_string(), &format!("Value must be at least {min}")))
+            }
+            number => Ok(number),
+        }
+    }
+
     /// The value of a property in milliseconds, or `default`.
     ///
     /// # Errors
@@ -263,17 +275,20 @@ impl Properties {
         Err(PropertyError::not_supported(name, class, "Java classes need Kafka's own tools"))
     }
 
-    /// The addresses in `bootstrap.servers` or `bootstrap.controllers`, whichever is set.
+    /// The addresses in `bootstrap.servers` or `bootstrap.controllers`, whichever is set. The controllers count only for an
+    /// administrative client, and those of a file only if no brokers are named, so that the command line wins.
     ///
     /// # Errors
     /// [`PropertyError::Value`] if there is none, or one is not `HOST:PORT`. [`PropertyError::Reference`] for any property.
-    pub fn bootstrap(&self) -> Result<(Endpoint, Vec<(String, u16)>), PropertyError> {
+    pub fn bootstrap(&self, kind: ClientKind) -> Result<(Endpoint, Vec<(String, u16)>), PropertyError> {
         if let Some(reason) = &self.unresolved {
             return Err(PropertyError::Reference(reason.clone()));
         }
-        let (endpoint, name) = match self.get("bootstrap.controllers") {
-            Some(_) => (Endpoint::Controller, "bootstrap.controllers"),
-            None => (Endpoint::Broker, "bootstrap.servers"),
+        let (servers, controllers) = ("bootstrap.servers", "bootstrap.controllers");
+        let is_replaced = self.text(servers).is_some() && self.lines.contains_key(controllers);
+        let (endpoint, name) = match kind {
+            ClientKind::Admin if self.get(controllers).is_some() && !is_replaced => (Endpoint::Controller, controllers),
+            _ => (Endpoint::Broker, servers),
         };
         let value = self.get(name).unwrap_or_default();
         let mut addresses = Vec::new();
@@ -321,7 +336,7 @@ mod tests {
         let bootstrap = |value| {
             let mut properties = Properties::default();
             properties.set("bootstrap.servers", value);
-            properties.bootstrap().map(|(_, addresses)| addresses)
+            properties.bootstrap(ClientKind::Admin).map(|(_, addresses)| addresses)
         };
         let expected = vec![("a".to_owned(), 1), ("::1".to_owned(), 2)];
         assert_eq!(bootstrap("a:1, [::1]:2,").unwrap(), expected);
@@ -329,6 +344,18 @@ mod tests {
         for wrong in ["", "a", "a:b", ":1", "a:70000"] {
             bootstrap(wrong).unwrap_err();
         }
+    }
+
+    #[test]
+    fn address_of_the_command_line_wins_over_both_kinds_in_a_file() {
+        let host = |kind, option| {
+            let mut properties = Properties::from_file(b"bootstrap.servers=b:1\nbootstrap.controllers=c:1").unwrap();
+            properties.set(option, "option:1");
+            properties.bootstrap(kind).map(|(endpoint, mut addresses)| (endpoint, addresses.remove(0).0)).unwrap()
+        };
+        assert_eq!(host(ClientKind::Admin, "bootstrap.servers"), (Endpoint::Broker, "option".to_owned()));
+        assert_eq!(host(ClientKind::Admin, "bootstrap.controllers"), (Endpoint::Controller, "option".to_owned()));
+        assert_eq!(host(ClientKind::Producer, "bootstrap.controllers"), (Endpoint::Broker, "b".to_owned()));
     }
 
     #[test]

@@ -124,8 +124,14 @@ fn properties(options: &Options) -> Result<Properties, Failure> {
         properties.set("receive.buffer.bytes", size);
     }
     properties.set("bootstrap.servers", options.text("bootstrap-server")?);
-    properties.set("max.partition.fetch.bytes", &options.number("fetch-size")?.unwrap_or(1 << 20).to_string());
-    properties.set("auto.offset.reset", if options.has("from-latest") { "latest" } else { "earliest" });
+    if let Some(size) = options.number::<i32>("fetch-size")? {
+        properties.set("max.partition.fetch.bytes", &size.to_string());
+    }
+    let reset = if options.has("from-latest") { "latest" } else { "earliest" };
+    if properties.get("auto.offset.reset").is_some_and(|given| given != reset) {
+        warn("auto.offset.reset has no effect in this tool, where --from-latest decides");
+    }
+    properties.set("auto.offset.reset", reset);
     Ok(properties)
 }
 

@@ -102,7 +102,11 @@ fn status_names_what_is_wrong() -> Result<()> {
     let said = wait_for("the failure", PATIENCE, || status(&nodes).ok().filter(|said| !said.status.success()))?;
     ensure!(said.output.iter().any(|line| line.starts_with("- broker 3 is down: ")), "{said:?}");
     let nobody = dohle(&["status", "--bootstrap-server", &format!("localhost:{}", free_port())])?;
-    ensure!(nobody.status.code() == Some(1) && nobody.output.is_empty(), "{nobody:?}");
+    ensure!(nobody.status.code() == Some(1) && nobody.output.is_empty() && nobody.errors.len() == 1, "{nobody:?}");
+    let file = nodes.folder().join("client.properties");
+    std::fs::write(&file, format!("bootstrap.servers={}\nsecurity.protocl=SSL", nodes[1].address()))?;
+    let warned = dohle(&["status", "--command-config", &file.to_string_lossy()])?;
+    ensure!(warned.errors == ["warning: Unknown properties have no effect: security.protocl"], "{warned:?}");
     Ok(())
 }
 

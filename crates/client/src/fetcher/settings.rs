@@ -80,10 +80,10 @@ impl Settings {
         };
         Ok(Self {
             reset: Reset::parse(properties.get("auto.offset.reset").unwrap_or("latest"))?,
-            max_wait_ms: properties.number("fetch.max.wait.ms", 500)?,
-            min_bytes: properties.number("fetch.min.bytes", 1)?,
-            max_bytes: properties.number("fetch.max.bytes", 52_428_800)?,
-            partition_bytes: properties.number("max.partition.fetch.bytes", 1_048_576)?,
+            max_wait_ms: properties.number_from("fetch.max.wait.ms", 0, 500)?,
+            min_bytes: properties.number_from("fetch.min.bytes", 0, 1)?,
+            max_bytes: properties.number_from("fetch.max.bytes", 0, 52_428_800)?,
+            partition_bytes: properties.number_from("max.partition.fetch.bytes", 0, 1_048_576)?,
             is_committed_only,
             checks_crcs: properties.flag("check.crcs", true)?,
             backoff: properties.milliseconds("retry.backoff.ms", 100)?,

@@ -87,7 +87,7 @@ impl Settings {
         properties.refuse_classes(&["interceptor.classes"])?;
         let retries = properties.number("retries", u32::MAX)?;
         let is_idempotent = is_idempotent(properties, acks, retries)?;
-        let mut in_flight_max = properties.number(IN_FLIGHT, IDEMPOTENT_IN_FLIGHT_MAX)?.max(1);
+        let mut in_flight_max = properties.number_from(IN_FLIGHT, 1, 5)?.unsigned_abs() as usize;
         if is_idempotent && in_flight_max > IDEMPOTENT_IN_FLIGHT_MAX {
             in_flight_max = IDEMPOTENT_IN_FLIGHT_MAX;
             report(&format!("{IN_FLIGHT} is lowered to {in_flight_max}, because the producer is idempotent"));

@@ -65,7 +65,8 @@ fn no_commit_interval() -> Result<()> {
     let (_cluster, topic) = with_orders(1, "1", &[])?;
     produce(&topic, "a\n")?;
     // A heartbeat would give the consumer time to fetch.
-    let options = "--command-property auto.commit.interval.ms=0 --command-property heartbeat.interval.ms=600000";
+    let options = "--command-property auto.commit.interval.ms=0 --command-property heartbeat.interval.ms=600000 \
+                   --command-property session.timeout.ms=900000";
     let ended = consume(&format!("{topic} --max-messages 1 {options}"), "")?.succeed(PATIENCE)?;
     ensure!(ended.output == ["a"], "{ended:?}");
     Ok(())
