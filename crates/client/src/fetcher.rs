@@ -351,7 +351,7 @@ impl Fetcher {
                     state.read_replica.take_if(|(replica, _)| *replica == id.broker);
                 }
                 self.look_up_soon();
-                if !error.is_transient() {
+                if !error.is_transient() && error.code() != Some(ErrorCode::UnknownServerError) {
                     return Err(error.into());
                 }
                 self.cluster.warn_once(error.message());
@@ -393,6 +393,10 @@ impl Fetcher {
                     ));
                     state.start = reset;
                 }
+                // Java's consumer tries again, too.
+                (Some(ErrorCode::UnknownServerError), ..) => {
+                    self.cluster.warn_once(format!("Retrying partition {topic}-{index} after {error}"));
+                }
                 (code, ..) if code == Some(ErrorCode::CorruptMessage) || !error.is_transient() => {
                     return Err(error.into());
                 }
@@ -420,6 +424,19 @@ mod tests {
         assert_eq!(state.update(&metadata(2, 5, &[2]), now), Some(BrokerId(2)));
         assert_eq!(state.update(&metadata(1, 4, &[1, 2]), now), None);
         assert_eq!(state.update(&metadata(1, 6, &[1, 2]), now), Some(BrokerId(1)));
+    }
+
+    #[test]
+    fn unknown_server_error_does_not_end_reading() {
+        let properties = Properties::from_file(b"bootstrap.servers=localhost:9092").unwrap();
+        let mut fetcher = Fetcher::new(Cluster::new(&properties, "test", |_| {}).unwrap(), &properties).unwrap();
+        let assignment = BTreeMap::from([(("t".to_owned(), 0), Start::At(7.into()))]);
+        fetcher.assign(assignment.clone());
+        for (code, goes_on) in [(ErrorCode::UnknownServerError, true), (ErrorCode::TopicAuthorizationFailed, false)] {
+            let failed = PartitionEvent::Failed(ClientError::refused(code.code(), None));
+            assert_eq!(fetcher.recover(("t".to_owned(), 0), failed).is_ok(), goes_on, "{code:?}");
+        }
+        assert_eq!(fetcher.assignment(), assignment);
     }
 
     #[test]
