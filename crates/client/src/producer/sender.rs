@@ -219,6 +219,8 @@ impl Producer {
             unreachable!("batches are taken only for an open connection")
         };
         *last_used = Instant::now();
+        // The success of an earlier request extends the time of these batches, and its timeout ends this request, too.
+        let patience = if in_flight.is_empty() { patience } else { self.settings.request_timeout };
         let sent = match self.settings.acks {
             0 => connection.write(version, &request).await.map(|()| None),
             _ => connection.send(version, &request, patience).await.map(Some),
