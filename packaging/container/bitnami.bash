@@ -148,7 +148,18 @@ has_chosen_listeners() {
     ! began_as_sample "$1" || [ "$lines" != "$(listener_lines "$SAMPLE")" ]
 }
 
-# Prints the variables and files that are only of use to a listener with SASL or TLS.
+# Prints the variables and properties that are only of use to a listener for clients with SASL.
+client_logins() {
+    local name controllers
+    controllers=,$(upper "${SETTINGS[controller.listener.names]}"),
+    set_variables KAFKA_CLIENT_{USERS,PASSWORDS}
+    for name in "${!SETTINGS[@]}"; do
+        [[ -n ${SETTINGS[$name]} && $name =~ ^listener\.name\.([^.]+)\..*sasl\.jaas\.config$ ]] || continue
+        [[ $controllers == *,"${BASH_REMATCH[1]^^}",* ]] || echo "$name"
+    done
+}
+
+# Prints the variables, files and properties that are only of use to a listener with SASL or TLS.
 credentials() {
     local name
     user_variables
@@ -159,19 +170,29 @@ credentials() {
     done
     certificate_file kafka.keystore.jks
     certificate_file kafka.keystore.pem
+    client_logins
+    for name in ssl.keystore.{location,key}; do
+        [[ -z ${SETTINGS[$name]} || -n $(value_from_variables "$name") ]] || echo "$name"
+    done
 }
 
 # Ends the container if it would be open by accident. Published files set users and stores beside listeners that they declare as
 # PLAINTEXT, and the other images start with them. Usage: check_plaintext HAS_CHOSEN_LISTENERS
 check_plaintext() {
-    local unused
-    [[ ${ALLOW_PLAINTEXT_LISTENER,,} != @(yes|true|1) && $(listener_protocols) != *:@(SASL_|SSL)* ]] || return 0
-    if [ -n "$ALLOW_PLAINTEXT_LISTENER" ]; then
-        fail "ALLOW_PLAINTEXT_LISTENER is $ALLOW_PLAINTEXT_LISTENER, but no listener has SASL or TLS: give one such a protocol in" \
+    # In the list form of a compose file, quotes become part of the value.
+    local allowed=${ALLOW_PLAINTEXT_LISTENER//[\"\']/} secured unused
+    [[ ${allowed,,} != @(yes|true|1) ]] || return 0
+    secured=$(listener_protocols | sed -nE 's/:(SASL_|SSL).*//p')
+    if [[ -z $secured && -n $allowed ]]; then
+        fail "ALLOW_PLAINTEXT_LISTENER is $allowed, but no listener has SASL or TLS: give one such a protocol in" \
             "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP, or set ALLOW_PLAINTEXT_LISTENER=yes"
     fi
     [[ -z $1 && ${SETTINGS[process.roles]} != controller ]] || return 0
-    unused=$(credentials)
+    if [ -z "$secured" ]; then
+        unused=$(credentials | awk '!seen[$0]++')
+    elif [ "$secured" = "$(upper "${SETTINGS[controller.listener.names]%%,*}")" ]; then
+        unused=$(client_logins)
+    fi
     [ -z "$unused" ] || fail "The default listener is open to everybody, and would not use ${unused//$'\n'/, }: name a listener with" \
         "SASL or TLS in KAFKA_LISTENERS, or set ALLOW_PLAINTEXT_LISTENER=yes"
 }

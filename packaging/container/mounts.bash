@@ -7,7 +7,7 @@ DATA_FOLDERS=(/bitnami/kafka/data /var/lib/kafka/data /tmp/{kraft-combined,kafka
 # Properties by which the file of a node differs from that of a client.
 OF_NODES='process\.roles|(node|broker)\.id|(advertised\.)?listeners|(listener|log)\.[^=]*|num\.partitions|authorizer\.class\.name'
 OF_NODES+='|(controller|inter\.broker|offsets\.topic|transaction\.state)\.[^=]*|auto\.create\.topics\.enable|default\.replication\.factor'
-OF_NODES+='|message\.max\.bytes|min\.insync\.replicas|ssl\.client\.auth|sasl\.enabled\.mechanisms|super\.users'
+OF_NODES+='|message\.max\.bytes|min\.insync\.replicas|sasl\.enabled\.mechanisms|super\.users'
 # Words in the names of files that are for other programs than a node.
 OF_OTHERS='client|producer|consumer|admin|command|tools|connect|mirror|registry|zookeeper|jaas|jmx|krb5|password|credential'
 # The first of the places for a settings file.
@@ -204,6 +204,13 @@ suggests_settings() {
     fi
 }
 
+has_node_properties() {
+    local name=${1##*/} properties=$OF_NODES
+    # People copy this line into the files of clients, too.
+    [[ ${name,,} =~ $OF_OTHERS ]] || properties+='|ssl\.client\.auth'
+    properties_of "$1" | grep -qE "^($properties)="
+}
+
 is_spare_copy() {
     [[ $1 == *.@(bak|backup|old|orig|original|example|sample|default|dist) ]]
 }
@@ -245,7 +252,7 @@ check_files() {
         elif [[ ${file##*/} == @(server|kafka).properties.* ]]; then
             is_spare_copy "$file" || keep_protections "$file" "$reason"
             say "$file has no effect, unless a script of yours makes the settings file from it"
-        elif properties_of "$file" | grep -qE "^($OF_NODES)="; then
+        elif has_node_properties "$file"; then
             is_spare_copy "$file" || keep_protections "$file" "$reason"
             say "$file has no effect: $reason"
         fi

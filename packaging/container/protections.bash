@@ -37,13 +37,15 @@ protections_at_any_listener() {
     done
 }
 
-# Prints what SETTINGS demand of the whole node, a line for each. Usage: node_protections ROLES
+# Prints what SETTINGS demand of the whole node, a line for each. ALLOW_EVERYONE stands for allow.everyone.if.no.acl.found if that is
+# not set: a file that leaves it out demands nothing, but a node then needs ACLs. Usage: node_protections ROLES ALLOW_EVERYONE
 node_protections() {
+    local allows_everyone=${SETTINGS[allow.everyone.if.no.acl.found]:-$2}
     # Brokers and controllers may share a file, whose listeners for clients a controller does not open.
     [ "$1" = controller ] || protections_at_any_listener
     [ -n "${SETTINGS[authorizer.class.name]}" ] || return 0
     echo "an authorizer"
-    [ "${SETTINGS[allow.everyone.if.no.acl.found],,}" = true ] || echo "an ACL for each access"
+    [ "${allows_everyone,,}" != false ] || echo "an ACL for each access"
 }
 
 # Prints what SETTINGS demand of a listener of the node, a line for each. One that they do not list must be as protected as theirs at
@@ -71,7 +73,7 @@ missing_lines() {
 # Prints what other settings demand and SETTINGS do not, in one line. The arguments are a command that turns SETTINGS into those.
 lost_protections() {
     local roles=${SETTINGS[process.roles]} lost listener name protocol listed
-    lost=$(missing_lines "$("$@" && node_protections "$roles")" "$(node_protections "$roles")")
+    lost=$(missing_lines "$("$@" && node_protections "$roles" true)" "$(node_protections "$roles" false)")
     [ -z "$lost" ] || { echo "$lost" && return; }
     for listener in $(listener_protocols); do
         name=${listener%:*} protocol=${listener#*:}

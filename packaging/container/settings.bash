@@ -180,9 +180,10 @@ add_default() {
 }
 
 # Sets a property for a variable that the node does not read itself. Like all variables, it takes precedence over the file.
-# Usage: add_for_variable VARIABLE NAME VALUE
+# Needs protections.bash. Usage: add_for_variable VARIABLE NAME VALUE
 add_for_variable() {
     if [ -n "$(value_from_variables "$2")" ]; then
+        keep_protections_of "$1" "another variable sets $2. Remove one of the two" set_property "$2" "$3"
         say "$1 has no effect: another variable sets $2"
     else
         add "$2" "$3"

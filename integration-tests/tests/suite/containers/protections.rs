@@ -31,7 +31,8 @@ fn variables_take_no_protection_from_a_file(engine: &Engine<'_>) -> Result<()> {
     }
     let more = "listeners=USERS://:9092,CONTROLLER://:9093,TLS://:9094,OPEN://:9095\nssl.client.auth=required\n\
                 listener.security.protocol.map=USERS:SASL_SSL,CONTROLLER:SSL,TLS:SSL,OPEN:PLAINTEXT\n\
-                authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+                authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+                allow.everyone.if.no.acl.found=false";
     let more = engine.file(&format!("{NODE}{more}"))?;
     for (file, variables, lost) in [
         (
@@ -75,7 +76,10 @@ fn no_way_of_starting_loses_a_protection(engine: &Engine<'_>) -> Result<()> {
     );
     appended.refuses("kafka.properties demands TLS")?;
     let twice = open.set("KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP", "USERS:SSL");
-    twice.refuses("KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP demands TLS")
+    twice.refuses("KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP demands TLS")?;
+    let tls = engine.container()?.set("KAFKA_LISTENERS", "SSL://:9092").set("KAFKA_SSL_KEYSTORE_LOCATION", "/node.jks");
+    let contradicted = tls.set_all("KAFKA_TLS_CLIENT_AUTH=required\nKAFKA_CFG_SSL_CLIENT_AUTH=none");
+    contradicted.refuses("KAFKA_TLS_CLIENT_AUTH demands client certificates")
 }
 
 fn variables_may_move_and_drop_protected_listeners(engine: &Engine<'_>) -> Result<()> {
@@ -87,6 +91,12 @@ fn variables_may_move_and_drop_protected_listeners(engine: &Engine<'_>) -> Resul
         let container = engine.container()?.mount(FILE, &engine.file(NODE)?).set_all(variables);
         container.command(ONLY_CHECK).serves("true").context(variables)?;
     }
+    // The file leaves this property to the variable.
+    let authorizer = format!("{NODE}authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer");
+    let container = engine.container()?.mount(FILE, &engine.file(&authorizer)?);
+    container.set("KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND", "true").command(ONLY_CHECK).serves("true")?;
+    let of_client = engine.file("security.protocol=SSL\nssl.client.auth=required")?;
+    engine.container()?.mount("/config/client-ssl.properties", &of_client).serves(CREATE)?;
     Ok(())
 }
 
@@ -149,9 +159,17 @@ fn credentials_need_a_listener_unless_the_node_is_open_on_purpose(engine: &Engin
             .mount(path, &engine.file("KafkaServer {\n};")?)
             .refuses(&format!("would not use {path}"))?;
     }
+    let login = engine.container()?.set("KAFKA_LISTENER_NAME_CLIENT_PLAIN_SASL_JAAS_CONFIG", "Module required;");
+    login.refuses("would not use listener.name.client.plain.sasl.jaas.config")?;
+    let secured_controller = users.clone().set_all(
+        "KAFKA_CONTROLLER_LISTENER_NAMES=CONTROLLER\nKAFKA_SSL_KEYSTORE_LOCATION=/node.jks\n\
+         KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL",
+    );
+    secured_controller.refuses("would not use KAFKA_CLIENT_USERS")?;
     let declared = users.clone().set("KAFKA_CFG_LISTENERS", "PLAINTEXT://:9092");
     declared.clone().set("ALLOW_PLAINTEXT_LISTENER", "no").refuses("is no, but no listener has SASL or TLS")?;
-    for container in [declared, users.set("ALLOW_PLAINTEXT_LISTENER", "yes")] {
+    let allowed = |value| users.clone().set("ALLOW_PLAINTEXT_LISTENER", value);
+    for container in [declared, allowed("yes"), allowed("\"yes\"")] {
         let log = container.serves("kafka-topics --bootstrap-server localhost:9092 --list")?;
         ensure!(log.contains("KAFKA_CLIENT_USERS has no effect: no listener has the protocol SASL_"), "{log}");
     }
