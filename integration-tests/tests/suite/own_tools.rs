@@ -303,6 +303,7 @@ fn every_option_is_called() -> Result<()> {
             options.extend(self::help(&[&tool, command])?.iter().filter_map(|line| option_of(line)));
         }
         ensure!(options.len() > 1, "{tool}: {help:?}");
+        options.retain(|option| !OWN_OPTIONS.contains(&option.as_str()));
         missing.extend(options.into_iter().map(|option| (tool.clone(), option)).filter(|it| !called.contains(it)));
     }
     ensure!(missing.is_empty(), "no script in own_tools has a call with {missing:?}");
@@ -311,6 +312,8 @@ fn every_option_is_called() -> Result<()> {
 
 /// Commands that Kafka's tools do not have.
 const OWN_COMMANDS: [&str; 4] = ["adopt", "help", "release", "verify"];
+/// Options that Kafka's tools do not have. The tests of the image use them.
+const OWN_OPTIONS: [&str; 1] = ["--add-scram-file"];
 
 fn help(call: &[&str]) -> Result<Vec<String>> {
     let mut command = Command::new(binary()?);
