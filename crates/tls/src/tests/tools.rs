@@ -247,9 +247,12 @@ async fn java_clients_prove_their_name_each_time() {
         TlsOptions { keys: store.clone(), trust: store, client_auth: ClientAuth::Required, ..TlsOptions::default() };
     let tls = ServerTls::new(&options).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let client = tokio::process::Command::new("java")
+    // Clones share the compiled test, so the one in which it was compiled may be gone.
+    let source = folder.path().join("Peer.java");
+    std::fs::write(&source, include_str!("Peer.java")).unwrap();
+    let mut client = tokio::process::Command::new("java")
         .arg(FAST.trim_start_matches("-J"))
-        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tests/Peer.java"))
+        .arg(source)
         .arg(folder.path().join("all.p12"))
         .args(["secret1", &listener.local_addr().unwrap().port().to_string()])
         .stdout(Stdio::piped())
@@ -258,7 +261,10 @@ async fn java_clients_prove_their_name_each_time() {
         .unwrap();
     // The second connection of each version resumes the session of the first.
     for _ in 0..4 {
-        let (stream, peer) = listener.accept().await.unwrap();
+        let (stream, peer) = tokio::select! {
+            accepted = listener.accept() => accepted.unwrap(),
+            _ = client.wait() => panic!("the client has ended: {:?}", client.wait_with_output().await),
+        };
         let mut server = tls.accept(Box::new(TcpByteStream::new(stream, peer).unwrap()));
         established(&mut server).await.unwrap();
         assert_eq!(server.peer_certificate_name(), Some("CN=client,O=Dohle"));
