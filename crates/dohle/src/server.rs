@@ -18,8 +18,8 @@ use dohle_seams::workers::DataRuntime;
 use dohle_seams::{Environment, Offload};
 use dohle_storage::log_directories;
 use sd_notify::NotifyState;
-use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::runtime::{Builder, Runtime};
+use tokio::time::Instant;
 
 use crate::command_line::ServerOptions;
 use crate::monitoring::Monitoring;
@@ -106,7 +106,6 @@ fn raise_open_files_limit() -> Option<u64> {
 
 async fn serve(start: StartParameters, mut signals: Signals, started: Instant) -> anyhow::Result<ExitCode> {
     let (config, cluster_id) = (start.config.clone(), start.cluster_id.clone());
-    let environment = start.environment.clone();
     let monitoring = Monitoring::start(config.monitoring_listener(), &start.environment).await;
     let node = tokio::select! {
         node = start_node(start) => node?,
@@ -129,27 +128,14 @@ async fn serve(start: StartParameters, mut signals: Signals, started: Instant) -
     };
     tracing::info!(signal, "stopping");
     tell_service_manager(NotifyState::Stopping);
-    let stall_max = Duration::from_millis(u64::try_from(config.broker_session_timeout_ms).unwrap_or(0));
     tokio::select! {
         () = node.shutdown() => tracing::info!("stopped"),
-        _ = environment.data_runtime.spawn(until_blocked(environment.control_runtime.clone(), stall_max)) => {
-            tracing::error!("the disk with the metadata does not answer; the next start will recover the logs");
-            log_queue::exit_with_failure();
-        }
         signal = signals.next_deliberate() => {
             tracing::warn!(signal, "stopped immediately by a second signal; the next start will recover the logs");
             log_queue::exit_with_failure();
         }
     }
     Ok(ExitCode::SUCCESS)
-}
-
-/// Ends once the control runtime has run no task for `limit`. A controller writes its log there, so a stalled disk also stops the
-/// timers that would end a shutdown.
-async fn until_blocked(control: Handle, limit: Duration) {
-    while timeout(limit, control.spawn(async {})).await.is_ok() {
-        sleep(limit / 4).await;
-    }
 }
 
 /// Reports the state to systemd, if it has started the process and wants to know.

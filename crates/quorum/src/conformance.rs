@@ -31,9 +31,10 @@ impl<G: Send + Sync + 'static> StoreBuilder<Types, LogStore, StateMachine, G> fo
             environment.disk.create_directories(&folder)?;
             let (disk, offload) = (environment.disk, environment.offload);
             let synced_end = SyncedEnd::open(Arc::clone(&disk), Arc::clone(&offload), &folder)?;
+            let log = LogStore::new(store, Arc::new(synced_end), Arc::clone(&offload));
             let publications = Arc::new(Publications::default());
             let machine = StateMachine::open(disk, offload, folder, true, publications, watch::channel(0).0)?;
-            Ok((guard, LogStore::new(store, Arc::new(synced_end)), machine))
+            Ok((guard, log, machine))
         })();
         built.map_err(|error: io::Error| StorageError::from_io_error(ErrorSubject::Store, ErrorVerb::Read, error))
     }

@@ -1,11 +1,15 @@
 //! Adapts a store to the consensus library, and encodes entries, votes and positions in our own formats.
+//!
+//! The library's tasks share their thread with the heartbeats and the jobs of all log directories, so each of their calls of the
+//! store is offloaded. The library awaits one change before it makes the next, which keeps them in order.
 
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
-use dohle_seams::{DiskProgress, Operation};
+use bytes::Bytes;
+use dohle_seams::{DiskProgress, Offload, OffloadExt, Operation};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
 use tokio::sync::oneshot;
@@ -23,6 +27,8 @@ const SENT_BYTES_MAX: usize = 1024 * 1024;
 pub(crate) struct LogStore {
     store: Arc<dyn MetadataLogStore>,
     synced_end: Arc<SyncedEnd>,
+    offload: Arc<dyn Offload>,
+    reads: Arc<DiskProgress>,
     writes: Arc<DiskProgress>,
     syncs: Arc<DiskProgress>,
 }
@@ -32,19 +38,36 @@ pub(crate) fn position(log_id: &LogId) -> Position {
 }
 
 impl LogStore {
-    pub(crate) fn new(store: Arc<dyn MetadataLogStore>, synced_end: Arc<SyncedEnd>) -> Self {
-        Self { store, synced_end, writes: Arc::default(), syncs: Arc::default() }
+    pub(crate) fn new(store: Arc<dyn MetadataLogStore>, synced_end: Arc<SyncedEnd>, offload: Arc<dyn Offload>) -> Self {
+        Self { store, synced_end, offload, reads: Arc::default(), writes: Arc::default(), syncs: Arc::default() }
     }
 
-    /// Shows whether the disk still finishes writes, and syncs. They are apart because the system's cache may accept writes
-    /// for a disk that hangs.
-    pub(crate) fn progress(&self) -> [Arc<DiskProgress>; 2] {
-        [Arc::clone(&self.writes), Arc::clone(&self.syncs)]
+    /// Shows whether the disk still finishes each kind of operation. They are apart because the system's cache may serve reads and
+    /// accept writes for a disk that hangs.
+    pub(crate) fn progress(&self) -> Vec<(&'static str, Arc<DiskProgress>)> {
+        let kinds = [("write", &self.writes), ("write", &self.syncs), ("read", &self.reads)];
+        kinds.map(|(name, progress)| (name, Arc::clone(progress))).into()
     }
 
-    fn write(&self, change: Change) -> io::Result<()> {
-        let _operation = Operation::begin(&*self.writes);
-        self.store.write(change)
+    async fn offloaded<T: Send + 'static>(
+        &self,
+        progress: &Arc<DiskProgress>,
+        call: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> T {
+        let (this, operation) = (self.clone(), Operation::begin(Arc::clone(progress)));
+        let work = move || {
+            let _operation = operation;
+            call(&this)
+        };
+        self.offload.run(work).await
+    }
+
+    async fn write(&self, change: Change) -> io::Result<()> {
+        self.offloaded(&self.writes, |log| log.store.write(change)).await
+    }
+
+    async fn value(&self, value: StoredValue) -> io::Result<Option<Bytes>> {
+        self.offloaded(&self.reads, move |log| log.store.value(value)).await
     }
 
     fn call_when_synced(&self, when_durable: SyncCallback) {
@@ -55,7 +78,7 @@ impl LogStore {
         }));
     }
 
-    /// The position of the last entry, or of the last removed one if the log is empty.
+    /// The position of the last entry, or of the last removed one if the log is empty. Blocks.
     pub(crate) fn end(&self) -> io::Result<Option<LogId>> {
         match self.store.last_entry()? {
             Some(entry) => codec::decode_entry_log_id(&entry).map(Some),
@@ -63,7 +86,7 @@ impl LogStore {
         }
     }
 
-    /// The position of the last entry that was removed because a snapshot includes it.
+    /// The position of the last entry that was removed because a snapshot includes it. Blocks.
     pub(crate) fn purged(&self) -> io::Result<Option<LogId>> {
         self.store.value(StoredValue::Purged)?.map(|bytes| codec::decode_log_id(&bytes)).transpose()
     }
@@ -87,7 +110,7 @@ impl LogStore {
     pub(crate) fn restart_after(&self, end: LogId) -> io::Result<()> {
         let value = codec::encode_log_id(&end);
         let values = vec![(StoredValue::Purged, value.clone()), (StoredValue::Committed, value)];
-        self.write(Change { removed: Some(0..u64::MAX), values, ..Change::default() })
+        self.store.write(Change { removed: Some(0..u64::MAX), values, ..Change::default() })
     }
 
     fn read(&self, indexes: Range<u64>, size_bytes_max: usize) -> io::Result<Vec<Entry>> {
@@ -131,15 +154,16 @@ impl RaftLogReader<Types> for LogStore {
         &mut self,
         range: RB,
     ) -> Result<Vec<Entry>, io::Error> {
-        self.read(indexes(&range), usize::MAX)
+        let indexes = indexes(&range);
+        self.offloaded(&self.reads, |log| log.read(indexes, usize::MAX)).await
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        self.store.value(StoredValue::Vote)?.map(|bytes| codec::decode_vote(&bytes)).transpose()
+        self.value(StoredValue::Vote).await?.map(|bytes| codec::decode_vote(&bytes)).transpose()
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        self.read(start..end, SENT_BYTES_MAX)
+        self.offloaded(&self.reads, move |log| log.read(start..end, SENT_BYTES_MAX)).await
     }
 }
 
@@ -147,7 +171,8 @@ impl RaftLogStorage<Types> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<Types>, io::Error> {
-        Ok(LogState { last_purged_log_id: self.purged()?, last_log_id: self.end()? })
+        let state = |log: &Self| Ok(LogState { last_purged_log_id: log.purged()?, last_log_id: log.end()? });
+        self.offloaded(&self.reads, state).await
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -156,7 +181,7 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let values = vec![(StoredValue::Vote, codec::encode_vote(vote))];
-        self.write(Change { values, ..Change::default() })?;
+        self.write(Change { values, ..Change::default() }).await?;
         self.sync().await
     }
 
@@ -164,11 +189,11 @@ impl RaftLogStorage<Types> for LogStore {
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         let Some(committed) = committed else { return Ok(()) };
         let values = vec![(StoredValue::Committed, codec::encode_log_id(&committed))];
-        self.write(Change { values, ..Change::default() })
+        self.write(Change { values, ..Change::default() }).await
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        self.store.value(StoredValue::Committed)?.map(|bytes| codec::decode_log_id(&bytes)).transpose()
+        self.value(StoredValue::Committed).await?.map(|bytes| codec::decode_log_id(&bytes)).transpose()
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> Result<(), io::Error>
@@ -177,12 +202,12 @@ impl RaftLogStorage<Types> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let mut last = None;
-        let appended = entries.into_iter().map(|entry| {
+        let encode = |entry: Entry| {
             last = Some(position(&entry.log_id));
             (entry.log_id.index, codec::encode_entry(&entry))
-        });
-        let appended = appended.collect();
-        self.write(Change { appended, ..Change::default() })?;
+        };
+        let appended = entries.into_iter().map(encode).collect();
+        self.write(Change { appended, ..Change::default() }).await?;
         let (synced_end, generation) = (Arc::clone(&self.synced_end), self.synced_end.generation());
         self.call_when_synced(Box::new(move |result| {
             if let (Ok(()), Some(last)) = (&result, last) {
@@ -196,7 +221,7 @@ impl RaftLogStorage<Types> for LogStore {
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         self.synced_end.truncate(last_log_id.as_ref().map(position)).await?;
         let start = last_log_id.map_or(0, |last| last.index + 1);
-        self.write(Change { removed: Some(start..u64::MAX), ..Change::default() })
+        self.write(Change { removed: Some(start..u64::MAX), ..Change::default() }).await
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
@@ -205,5 +230,6 @@ impl RaftLogStorage<Types> for LogStore {
             values: vec![(StoredValue::Purged, codec::encode_log_id(&log_id))],
             ..Change::default()
         })
+        .await
     }
 }

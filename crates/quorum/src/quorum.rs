@@ -12,7 +12,6 @@ use dohle_config::ServerConfig;
 use dohle_controller::ControllerSettings;
 use dohle_model::DirectoryId;
 use dohle_protocol::records::metadata::UserScramCredentialRecord;
-use dohle_seams::workers::rescuable;
 use dohle_seams::{Environment, Offload, OffloadExt, RandomnessExt};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -49,6 +48,8 @@ use crate::{snapshot, snapshot_trigger, stalls};
 
 /// Threads for the files of the log and of the vote.
 const LOG_THREADS: usize = 4;
+/// The pool for the store's reads and writes, which normally hit the page cache and must not wait behind a sync.
+pub(crate) const STORE_POOL: &str = "quorum-store";
 /// Threads for snapshots: one is written while another is received.
 const SNAPSHOT_THREADS: usize = 2;
 /// How many operations may wait for the controller. Further callers wait until there is room.
@@ -101,7 +102,7 @@ pub struct Quorum {
     active_in: watch::Receiver<Option<u64>>,
     failure: watch::Receiver<Option<QuorumFailure>>,
     first_accounts: Vec<UserScramCredentialRecord>,
-    /// The time after which a disk that finishes no write counts as failed.
+    /// The time after which a disk that finishes no write or no read counts as failed.
     stall_max: Duration,
     tasks: Tasks,
 }
@@ -357,7 +358,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let stalls = stalls::watch(progress, folder.clone(), quorum.stall_max, failure_sender.clone());
     let watched = watch_for_failure(raft.clone(), actor.run(), failure_sender);
     quorum.tasks.0.extend([
-        environment.data_runtime.spawn(rescuable(stalls)),
+        tokio::spawn(stalls),
         tokio::spawn(SeededRuntime::scope(environment.randomness.below(u64::MAX), watched)),
         tokio::spawn(snapshot_trigger::run(raft.clone(), Arc::clone(config), unsnapshotted_bytes)),
         tokio::spawn(Arc::clone(&quorum.synced_end).keep()),
@@ -570,7 +571,7 @@ fn open(
     let offload = &environment.offload;
     let opened = (|| {
         let synced_end = Arc::new(SyncedEnd::open(Arc::clone(disk), Arc::clone(offload), folder).map_err(storage())?);
-        let log = LogStore::new(Arc::clone(&store), Arc::clone(&synced_end));
+        let log = LogStore::new(Arc::clone(&store), Arc::clone(&synced_end), offload.pool(STORE_POOL, 1));
         let mut end = log.end().map_err(storage())?.as_ref().map(position);
         if end < synced_end.get() {
             let show = |position: Option<(u64, u64)>| {

@@ -192,7 +192,9 @@ impl Metrics {
 
     /// The host and port of the leader, if this replica is the leader or in contact with it.
     pub(crate) fn live_leader(&self) -> Option<(String, u16)> {
-        let is_live = self.leads() || !self.timeouts.is_leader_missing(Instant::now());
+        // A former leader whose disk is stalled hears its successor, but cannot take note of it.
+        let was_elected = is_leader(&self.latest.borrow_watched());
+        let is_live = if was_elected { self.leads() } else { self.timeouts.follows_leader(Instant::now()) };
         let leader = self.latest.borrow_watched().current_leader.filter(|_| is_live)?;
         let endpoint = self.endpoints_of(leader).0.into_iter().next().filter(|endpoint| !endpoint.host.is_empty())?;
         Some((endpoint.host, endpoint.port))

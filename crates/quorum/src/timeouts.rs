@@ -104,6 +104,12 @@ impl Timeouts {
         state.unanswered == 0 && state.last_contact.is_none_or(|contact| now >= contact + timeout)
     }
 
+    /// Whether a leader is in contact, and this replica keeps up with it. One whose disk is stalled would not learn of a successor.
+    pub(crate) fn follows_leader(&self, now: Instant) -> bool {
+        let has_answered = self.state.lock().last_contact.is_some_and(|contact| now < contact + self.max);
+        has_answered && !self.is_leader_missing(now)
+    }
+
     /// Records how long another replica took to answer a small message.
     pub(crate) fn on_round_trip(&self, time: Duration, now: Instant) {
         if time < self.max {
@@ -225,5 +231,13 @@ mod tests {
         assert!(!timeouts.is_leader_missing(Instant::now()));
         drop(append);
         assert_eq!(waits_for(&timeouts), 150);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn replica_that_cannot_answer_does_not_vouch_for_its_leader() {
+        let timeouts = follower(50 * MS).await;
+        let _append = timeouts.on_append(leader(1), Instant::now());
+        assert!(timeouts.follows_leader(Instant::now() + 1000 * MS));
+        assert!(!timeouts.follows_leader(Instant::now() + 2000 * MS));
     }
 }

@@ -10,6 +10,7 @@ use dohle_integration_tests::process::Running;
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
 use libtest_mimic::{Completion, Trial};
 use rustix::fs::{CWD, Mode, mkfifoat};
+use rustix::process::Signal;
 
 use crate::raw_connection::{FETCH, RECORD, RawConnection, Witness, batch, frame, header, produce_request, produced};
 use crate::stage::trial_with_brokers;
@@ -22,18 +23,26 @@ const PRODUCERS: usize = 4;
 pub(crate) fn trials() -> Vec<Trial> {
     vec![
         trial_with_brokers("stalled_disks::frozen_disk_stops_only_its_own_partitions", || {
-            let folder = temporary_folder()?;
-            let Ok(mut disk) = LoopDisk::mount(folder.path()) else {
-                return Ok(Completion::ignored_with(
-                    "SKIPPED, missing: mkfs.ext4, or the permission to mount a loop device",
-                ));
-            };
-            serves_beside_a_frozen_disk(&mut disk).map(|()| Completion::Completed)
+            with_loop_disk(serves_beside_a_frozen_disk)
+        }),
+        trial_with_brokers("stalled_disks::frozen_metadata_disk_stops_no_partition", || {
+            with_loop_disk(serves_beside_frozen_metadata)
+        }),
+        trial_with_brokers("stalled_disks::frozen_metadata_disk_does_not_hold_up_a_shutdown", || {
+            with_loop_disk(stops_beside_frozen_metadata)
         }),
         trial_with_brokers("stalled_disks::file_that_never_opens_stops_only_its_own_directory", || {
             serves_beside_a_file_that_never_opens().map(|()| Completion::Completed)
         }),
     ]
+}
+
+fn with_loop_disk(test: fn(&mut LoopDisk) -> Result<()>) -> Result<Completion> {
+    let folder = temporary_folder()?;
+    let Ok(mut disk) = LoopDisk::mount(folder.path()) else {
+        return Ok(Completion::ignored_with("SKIPPED, missing: mkfs.ext4, or the permission to mount a loop device"));
+    };
+    test(&mut disk).map(|()| Completion::Completed)
 }
 
 /// A file system that can be frozen. It disappears with the process that holds it.
@@ -79,12 +88,17 @@ impl Drop for Frozen<'_> {
     }
 }
 
-/// Creates topics with one partition on both brokers until `count` of them have this leader, and are in this log directory.
-fn topics_in(observer: &Observer, directory: &Path, leader: i32, count: usize) -> Result<Vec<String>> {
+/// Creates topics with one partition and so many replicas until `count` of them have this leader, and are in this log directory.
+fn topics_in(
+    observer: &Observer,
+    directory: &Path,
+    (leader, replicas): (i32, i32),
+    count: usize,
+) -> Result<Vec<String>> {
     let mut found = Vec::new();
     for number in observer.topics()?.len()..200 {
         let topic = format!("topic-{number}");
-        observer.create_replicated_topic(&topic, 1, 2, &[])?;
+        observer.create_replicated_topic(&topic, 1, replicas, &[])?;
         // A partition whose folder appears later is only left out.
         if observer.leaders(&topic)? == [leader] && directory.join(format!("{topic}-0")).exists() {
             found.push(topic);
@@ -110,11 +124,11 @@ fn serves_beside_a_frozen_disk(disk: &mut LoopDisk) -> Result<()> {
     let mut nodes = builder.node(1, |node| node.log_directories.push(second.clone())).start()?;
     let observer = Observer::new(&nodes.bootstrap())?;
     wait_for("both brokers", PATIENCE, || observer.brokers().ok().filter(|count| *count == 2))?;
-    let stalled = topics_in(&observer, &second, 1, PRODUCERS)?;
-    let followed = topics_in(&observer, &second, 2, 1)?.remove(0);
+    let stalled = topics_in(&observer, &second, (1, 2), PRODUCERS)?;
+    let followed = topics_in(&observer, &second, (2, 2), 1)?.remove(0);
     let mut witnesses = Vec::new();
     for leader in [1, 2] {
-        let topic = topics_in(&observer, &nodes[1].data(), leader, 1)?.remove(0);
+        let topic = topics_in(&observer, &nodes[1].data(), (leader, 2), 1)?.remove(0);
         // The leader may learn of the topic later than the broker that has answered.
         witnesses.push(wait_for("the leader of a witness", PATIENCE, || {
             Witness::of(&nodes[leader].address(), &topic).ok()
@@ -152,6 +166,65 @@ fn serves_beside_a_frozen_disk(disk: &mut LoopDisk) -> Result<()> {
     let (status, log) = nodes[1].wait_for_exit()?;
     ensure!(status.success(), "{status}: {log:#?}");
     Ok(())
+}
+
+/// The disk with the metadata of the active controller takes no writes. Its broker leads a partition on another disk, and has to
+/// shrink the ISR for the next acknowledgement: this needs its timers, its connections to other nodes, and another controller.
+fn serves_beside_frozen_metadata(disk: &mut LoopDisk) -> Result<()> {
+    let metadata = disk.path("metadata").display().to_string();
+    let roles = [(1, Roles::Combined), (2, Roles::Combined), (3, Roles::Combined), (4, Roles::Broker)];
+    let builder = with_roles(roles)?.settings("replica.lag.time.max.ms=1500\nbroker.session.timeout.ms=12000");
+    let mut nodes = builder.node(3, |node| node.set(&format!("metadata.log.dir={metadata}"))).start()?;
+    // Among equally complete logs, a controller hands over to the highest id.
+    make_active_controller(&mut nodes, 3)?;
+    let observer = Observer::new(&nodes.bootstrap())?;
+    wait_for("all brokers", PATIENCE, || observer.brokers().ok().filter(|count| *count == 4))?;
+    let topic = topics_in(&observer, &nodes[3].data(), (3, 4), 1)?.remove(0);
+    let mut witness =
+        wait_for("the leader of the witness", PATIENCE, || Witness::of(&nodes[3].address(), &topic).ok())?;
+
+    let frozen = disk.freeze()?;
+    nodes[4].signal(Signal::STOP)?;
+    witness.looks().with_context(|| nodes.last_words())?;
+
+    // As in Kafka, a node cannot go on without its metadata log directory.
+    nodes[3].wait_for_log(&["the node has failed", &metadata, "no write has finished"])?;
+    drop(frozen);
+    let (status, log) = nodes[3].wait_for_exit()?;
+    ensure!(!status.success(), "{status}: {log:#?}");
+    Ok(())
+}
+
+/// Restarts each other active controller, which hands over, until it is the turn of `wanted`.
+fn make_active_controller(nodes: &mut Nodes, wanted: i32) -> Result<()> {
+    let is_active = |nodes: &Nodes, id: i32| {
+        let latest = nodes[id].log().into_iter().rfind(|line| line.contains("the active controller term="));
+        latest.is_some_and(|line| !line.contains("no longer"))
+    };
+    for _ in 0..20 {
+        let active = wait_for("an active controller", PATIENCE, || (1..=3).find(|id| is_active(nodes, *id)))?;
+        if active == wanted {
+            return Ok(());
+        }
+        nodes.restart(active)?;
+        nodes[active].wait_for_log(&["ready"])?;
+    }
+    anyhow::bail!("node {wanted} does not become the active controller")
+}
+
+/// A node is stopped while the disk with its metadata takes no writes.
+fn stops_beside_frozen_metadata(disk: &mut LoopDisk) -> Result<()> {
+    let settings = format!("{SETTINGS}\nmetadata.log.dir={}", disk.path("metadata").display());
+    let mut nodes = combined(1)?.settings(&settings).start()?;
+    Observer::new(&nodes.bootstrap())?.create_topic("records", 1, &[])?;
+    Witness::of(&nodes.bootstrap(), "records")?;
+
+    let frozen = disk.freeze()?;
+    nodes[1].process()?.terminate();
+    nodes[1].wait_for_log(&["dohle::server", "stopped"]).with_context(|| nodes.last_words())?;
+    ensure!(nodes[1].data().join(".kafka_cleanshutdown").exists(), "the working disk was not closed cleanly");
+    drop(frozen);
+    nodes[1].wait_for_exit().map(drop)
 }
 
 /// A Fetch request for the start of partition 0 of each topic.

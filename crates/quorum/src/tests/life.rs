@@ -138,9 +138,10 @@ fn broker_without_heartbeats_is_fenced_when_its_session_expires() {
         let mut machine = Machine::new(4);
         let quorum = machine.start().await;
         let controller = quorum.controller();
+        // The session begins with the last heartbeat, before its response.
+        let started = Instant::now();
         join(&controller, 1).await;
         let mut subscription = quorum.subscribe();
-        let started = Instant::now();
         let delta = subscription.next().await.unwrap();
         assert!(delta.to.broker(BrokerId(1)).unwrap().fenced);
         let timeout = Duration::from_millis(u64::try_from(machine.config.broker_session_timeout_ms).unwrap());

@@ -95,7 +95,9 @@ impl Offload for Slow {
 
     fn pool(&self, name: &'static str, threads_max: usize) -> Arc<dyn Offload> {
         let (randomness, is_alive) = (Arc::clone(&self.randomness), Arc::clone(&self.is_alive));
-        Arc::new(Self { inner: self.inner.pool(name, threads_max), randomness, max: self.max, is_alive })
+        // Only a sync of the store waits for the disk.
+        let max = if name == crate::quorum::STORE_POOL { self.max / 100 } else { self.max };
+        Arc::new(Self { inner: self.inner.pool(name, threads_max), randomness, max, is_alive })
     }
 
     fn pause(&self, time: Duration) {
