@@ -142,8 +142,10 @@ pub(crate) fn play(
         carries_on(&observer, &idempotent, &reader).with_context(|| format!("before kill {kill} of {kills}"))?;
         brokers.interrupt(kill, &producers_continue)?;
     }
-    let idempotent = acknowledged(idempotent)?;
-    let plain = acknowledged(plain)?;
+    // A new leader may refuse a repeated batch just before it leads, and then accept the next one, because it has copied the first
+    // from its predecessor. As with Kafka, a producer with several requests in flight then learns of the later batch first.
+    let idempotent = acknowledged(idempotent, brokers.replicas() == 1)?;
+    let plain = acknowledged(plain, true)?;
     for partition in 0..2 {
         if let Some(last) = idempotent.iter().rev().find(|record| record.partition == partition) {
             reader.wait_for_line(&Event::Received(last.clone()).to_string(), PATIENCE)?;
@@ -187,13 +189,15 @@ fn carries_on(observer: &Observer, producer: &Running, reader: &Running) -> Resu
     })?
 }
 
-/// Stops a producer and returns its acknowledged records by partition and offset. Within a partition they must have
-/// been acknowledged in that order; otherwise the broker answered a request before an earlier one.
-fn acknowledged(producer: Running) -> Result<Vec<Record>> {
+/// Stops a producer and returns its acknowledged records by partition and offset. No offset may be acknowledged twice. With
+/// `is_in_order`, those of a partition must have been acknowledged in that order; otherwise the broker answered a request before an
+/// earlier one.
+fn acknowledged(producer: Running, is_in_order: bool) -> Result<Vec<Record>> {
     let mut records = acked(&Event::parse_all(&producer.succeed(PATIENCE)?.output)?);
-    records.sort_by_key(|record| record.partition);
-    let falls = records.windows(2).find(|pair| pair[0] >= pair[1]);
-    ensure!(falls.is_none(), "acknowledged out of order: {falls:?}");
+    records.sort_by_key(|record| (record.partition, (!is_in_order).then_some(record.offset)));
+    let falls =
+        records.windows(2).find(|pair| (pair[0].partition, pair[0].offset) >= (pair[1].partition, pair[1].offset));
+    ensure!(falls.is_none(), "acknowledged twice, or out of order: {falls:?}");
     Ok(records)
 }
 
