@@ -12,13 +12,17 @@ use crate::rounds::{Need, need, required};
 use crate::rows::Case;
 use crate::rows::spec::{Sample, Spec};
 use crate::session::{Conditions, Slot, mixed_load_seconds};
-use crate::steadiness::{WarmUp, passes_min};
+use crate::steadiness::{WarmUp, count_first_round_as_warming, passes_min, still_warming};
 
 const FAILURES_MAX: usize = 2;
 /// Approximate time to start a JVM.
 const START_SECONDS: f64 = 6.0;
 /// A round that is merely wanted must leave this share of the remaining time for cases that turn out unstable.
 const RESERVE: f64 = 0.3;
+/// Warming is given up after this many times its usual duration, so that a run always ends.
+const WARMING_PATIENCE: f64 = 10.0;
+/// The most rounds of a case that are repeated because the cost was still falling.
+const REPEATED_ROUNDS_MAX: usize = 10;
 
 /// The servers of a run, and its time.
 pub(crate) struct Measuring<'a> {
@@ -96,11 +100,8 @@ impl<'a> Measuring<'a> {
     fn preparation_seconds(&self, spec: &Spec, earlier: &[Spec]) -> f64 {
         let is_new = spec.fresh || !earlier.iter().any(|other| (other.cluster, other.tls) == (spec.cluster, spec.tls));
         let start = if is_new { START_SECONDS + mixed_load_seconds(spec) } else { 0.0 };
-        // Headline cases are usually steady after about half their time, and the others after two or three passes.
-        let passes =
-            if spec.headline { spec.warming_seconds / 2.0 } else { spec.warming_seconds.min(2.5 * spec.seconds) };
         let warmed = self.slots.iter().filter(|slot| slot.launcher.wants_warming()).count();
-        (start + passes) * self.conditions.scale * warmed as f64
+        (start + spec.warming_seconds) * self.conditions.scale * warmed as f64
     }
 
     fn measure_case(&mut self, case: &dyn Case, preparation_seconds: f64) -> Result<CaseResult> {
@@ -123,8 +124,17 @@ impl<'a> Measuring<'a> {
         self.prepare_all(case, &mut entrants, &mut result)?;
         self.progress.advance(preparation_seconds);
         let round_seconds = self.round_seconds(&result.spec);
-        while self.goes_on(&result, &entrants) {
-            let round = result.rounds.len();
+        let mut repeated = 0;
+        loop {
+            if !self.goes_on(&result, &entrants) {
+                if repeated == REPEATED_ROUNDS_MAX || still_warming(&result).is_empty() {
+                    break;
+                }
+                count_first_round_as_warming(&mut result);
+                repeated += 1;
+                continue;
+            }
+            let round = result.rounds.len() + repeated;
             if round >= self.planned_rounds(&result.spec) {
                 self.progress.add(round_seconds);
             }
@@ -139,8 +149,8 @@ impl<'a> Measuring<'a> {
             }
             self.progress.advance(round_seconds);
         }
-        for (server, warm_up) in &mut result.warm_ups {
-            warm_up.review(&result.spec, result.rounds.iter().filter_map(|round| round.samples.get(server)));
+        for server in still_warming(&result) {
+            result.warm_ups.entry(server).and_modify(|warm_up| warm_up.steady = false);
         }
         for entrant in entrants.iter_mut().filter(|entrant| entrant.prepared.is_some()) {
             let outcome = self.slots[entrant.slot].context(self.conditions).and_then(|context| case.clean(&context));
@@ -198,11 +208,11 @@ impl<'a> Measuring<'a> {
         Ok(())
     }
 
-    /// Repeats the case until its cost is steady, or its time for warming is over.
+    /// Repeats the case until its cost is steady.
     fn warm(&self, case: &dyn Case, spec: &Spec, entrant: &Entrant) -> Result<WarmUp> {
         let (mut warm_up, began) = (WarmUp::default(), Instant::now());
         for pass in 0.. {
-            let is_late = warm_up.seconds >= spec.warming_seconds * self.conditions.scale;
+            let is_late = warm_up.seconds >= WARMING_PATIENCE * spec.warming_seconds * self.conditions.scale;
             if warm_up.steady || is_late && pass >= passes_min(spec) {
                 break;
             }

@@ -98,6 +98,7 @@ impl Slot {
     pub(crate) fn takes_part(&self, spec: &Spec) -> bool {
         match self.launcher.role() {
             Role::Floor => spec.floor,
+            Role::Peer | Role::Kafka if !spec.own_settings.is_empty() => false,
             // The command of another broker starts a single server with a single listener.
             Role::Peer => !spec.cluster && !spec.tls,
             Role::Ours | Role::Kafka => true,

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::results::CaseResult;
 use crate::rows::spec::{Better, Metric, Sample, Spec};
 use crate::statistics::Summary;
 
@@ -10,8 +11,10 @@ const GAIN: f64 = 0.05;
 /// If the rounds cost this much less than every pass, the warming ended on a plateau, not at the bottom.
 const LATER_GAIN: f64 = 0.1;
 
-/// A pass that costs this much more than the cheapest one was disturbed, and does not show that the cost is steady.
+/// A pass that costs this much more than a recent one was disturbed, and does not show that the cost is steady.
 const DISTURBED: f64 = 0.3;
+/// The number of passes that count as recent. One lucky pass must not make all later ones look disturbed.
+const RECENT: usize = 3;
 
 /// The fewest passes that can show a steady cost.
 pub(crate) fn passes_min(spec: &Spec) -> usize {
@@ -23,7 +26,7 @@ pub(crate) fn passes_min(spec: &Spec) -> usize {
 pub(crate) struct WarmUp {
     /// The cost of each pass.
     pub(crate) costs: Vec<f64>,
-    /// The duration of all passes.
+    /// The duration of the passes before the first round.
     pub(crate) seconds: f64,
     /// Whether the cost has stopped falling.
     pub(crate) steady: bool,
@@ -35,17 +38,35 @@ impl WarmUp {
         self.costs.extend(cost(spec, sample));
         let needed = passes_min(spec) - 1;
         let (earlier, latest) = self.costs.split_at(self.costs.len().saturating_sub(needed));
-        let cheapest = earlier.iter().copied().fold(f64::INFINITY, f64::min);
-        let level = cheapest * (1.0 - GAIN)..=cheapest * (1.0 + DISTURBED);
+        let recent = &earlier[earlier.len().saturating_sub(RECENT)..];
+        let level = cheapest(earlier) * (1.0 - GAIN)..=cheapest(recent) * (1.0 + DISTURBED);
         self.steady = !earlier.is_empty() && latest.iter().all(|cost| level.contains(cost));
     }
 
-    /// Takes back that the cost was steady if the measured rounds show otherwise.
-    pub(crate) fn review<'a>(&mut self, spec: &Spec, rounds: impl Iterator<Item = &'a Sample>) {
-        let cheapest = self.costs.iter().copied().fold(f64::INFINITY, f64::min);
+    /// Whether the measured rounds show that the cost went on falling after the last pass.
+    fn ended_early<'a>(&self, spec: &Spec, rounds: impl Iterator<Item = &'a Sample>) -> bool {
         let measured = Summary::of(rounds.filter_map(|sample| cost(spec, sample)));
-        self.steady &= measured.is_none_or(|measured| measured.median >= cheapest * (1.0 - LATER_GAIN));
+        !self.costs.is_empty() && measured.is_some_and(|it| it.median < cheapest(&self.costs) * (1.0 - LATER_GAIN))
     }
+}
+
+/// The servers whose cost went on falling during the rounds of a case.
+pub(crate) fn still_warming(case: &CaseResult) -> Vec<String> {
+    let rounds = |server| case.rounds.iter().filter_map(move |round| round.samples.get(server));
+    let early = case.warm_ups.iter().filter(|(server, warm_up)| warm_up.ended_early(&case.spec, rounds(*server)));
+    early.map(|(server, _)| server.clone()).collect()
+}
+
+/// Turns the first round of a case into a pass. All servers lose it, whatever their figures, so that they go on taking turns.
+pub(crate) fn count_first_round_as_warming(case: &mut CaseResult) {
+    let round = case.rounds.remove(0);
+    for (server, warm_up) in &mut case.warm_ups {
+        warm_up.costs.extend(round.samples.get(server).and_then(|sample| cost(&case.spec, sample)));
+    }
+}
+
+fn cheapest(costs: &[f64]) -> f64 {
+    costs.iter().copied().fold(f64::INFINITY, f64::min)
 }
 
 /// The broker's CPU time if the case measures it, since latencies vary too much to show a trend. Lower is better.
@@ -88,12 +109,22 @@ mod tests {
     }
 
     #[test]
-    fn cost_that_falls_during_the_rounds_was_not_steady() {
-        for (measured, expected) in [(9.5, true), (8.0, false)] {
-            let mut warm_up = WarmUp { costs: vec![10.0, 10.0], seconds: 1.0, steady: true };
-            warm_up.review(&spec(), [Sample::default().with("cpu", measured)].iter());
-            assert_eq!(warm_up.steady, expected);
+    fn one_lucky_pass_does_not_prolong_the_warming_for_ever() {
+        assert!(!is_steady(&spec(), &[10.0, 5.0, 8.0, 8.0, 8.0]));
+        assert!(is_steady(&spec(), &[10.0, 5.0, 8.0, 8.0, 8.0, 8.0]));
+    }
+
+    #[test]
+    fn rounds_count_as_warming_while_the_cost_falls() {
+        let mut case = results(&[9.0, 7.0, 6.8, 6.9].map(|kafka| (1.0, 1.0, kafka))).cases.remove(0);
+        case.warm_ups.insert("kafka".to_owned(), WarmUp { costs: vec![10.0, 10.0], seconds: 1.0, steady: true });
+        for _ in 0..2 {
+            assert_eq!(still_warming(&case), ["kafka"]);
+            count_first_round_as_warming(&mut case);
         }
+        assert!(still_warming(&case).is_empty());
+        assert_eq!(case.warm_ups["kafka"].costs, [10.0, 10.0, 9.0, 7.0]);
+        assert_eq!((case.rounds_of("dohle"), case.rounds_of("kafka")), (2, 2));
     }
 
     #[test]

@@ -123,6 +123,8 @@ impl<'a> Judged<'a> {
 
     /// Returns `one / other` if lower is better, and `other / one` otherwise. Figures that are not positive have no ratio.
     fn worse_over_better(&self, metric: &Metric, one: &str, other: &str) -> Option<Finding> {
+        // A broker that is still warming looks worse than it is.
+        let are_warm = [one, other].iter().all(|server| self.case.warm_ups.get(*server).is_none_or(|it| it.steady));
         let (one, other) = (self.case.figures(metric, one)?, self.case.figures(metric, other)?);
         let (above, below) = if metric.better == Better::Lower { (one, other) } else { (other, one) };
         let (numerator, denominator) = (rounded(above.median), rounded(below.median));
@@ -130,7 +132,7 @@ impl<'a> Judged<'a> {
             value: rounded(numerator / denominator),
             low: above.low / below.high,
             high: above.high / below.low,
-            is_stable: self.is_stable(one) && self.is_stable(other),
+            is_stable: are_warm && self.is_stable(one) && self.is_stable(other),
         })
     }
 

@@ -125,6 +125,30 @@ impl ConsumerGroup {
         self.run_until("stable", |group| group.members.iter().all(|member| member.epoch == group.members[0].epoch))
     }
 
+    /// Spreads the heartbeats evenly over the next interval again. After a pause, they would all be due at once.
+    pub(crate) fn resume(&mut self) {
+        self.schedule_within(INTERVAL);
+    }
+
+    /// Lets each member send a heartbeat at once, so that its session outlasts a pause.
+    ///
+    /// # Errors
+    /// As for [`Self::join`].
+    pub(crate) fn renew_sessions(&mut self) -> Result<()> {
+        self.due.clear();
+        self.run_until("answered", |group| group.members.iter().all(|member| member.in_flight == 0))?;
+        let began = Instant::now();
+        self.schedule_within(Duration::ZERO);
+        let is_renewed = |member: &Member| member.in_flight == 0 && member.sent_at >= began;
+        self.run_until("renewed", |group| group.members.iter().all(is_renewed))
+    }
+
+    fn schedule_within(&mut self, time: Duration) {
+        let (now, count) = (Instant::now(), self.members.len() as f64);
+        let waiting = self.members.iter().enumerate().filter(|(_, member)| member.in_flight == 0);
+        self.due = waiting.map(|(index, _)| Reverse((now + time.mul_f64(index as f64 / count), index))).collect();
+    }
+
     /// Sends heartbeats for some time. Returns the number of responses.
     ///
     /// # Errors

@@ -58,17 +58,19 @@ fn overview(results: &Results) -> String {
         }
     }
     let page = format!("{FOLDER}/{DETAILS}");
+    let gaps = match shortfalls::doubts(results).len() {
+        0 => String::new(),
+        count => format!("- The measurement has [{count} gaps]({page}#gaps-in-the-measurement).\n"),
+    };
     format!(
         "\n`make bench` repeats the measurement, with the binary of the packages and a live Apache Kafka.\n\n\
          - It has {} cases. In {} of them, [Kafka is ahead]({page}#where-kafka-is-ahead) in at least one metric, by more than 2 %.\n\
          - Of our [goals]({page}#goals), {met} are met and [{missed} are missed]({page}#missed-goals), for \
          [these reasons](decisions/hot-paths.md#limits). {open} have no verdict,\n  because a figure is unstable or missing.\n\
-         - The measurement has [{} gaps]({page}#gaps-in-the-measurement).\n\
-         - The [results]({page}#all-figures) show every figure with its spread, [how it is measured]({page}#how-it-is-measured), and\n  \
+         {gaps}- The [results]({page}#all-figures) show every figure with its spread, [how it is measured]({page}#how-it-is-measured), and\n  \
          [how to run a part alone]({page}#reproducing-the-results).\n",
         results.cases.len(),
         shortfalls::behind(results).len(),
-        shortfalls::doubts(results).len(),
     )
 }
 
@@ -121,7 +123,8 @@ fn rows(results: &Results) -> String {
         for (server, warm_up) in &case.warm_ups {
             let (passes, seconds) = (warm_up.costs.len(), warm_up.seconds);
             let outcome = if warm_up.steady { "steady" } else { "**not seen to be steady**" };
-            let _ = write!(text, " Warming of {server}: {outcome} after pass {passes} ({seconds:.0} s).");
+            let _ =
+                write!(text, " Warming of {server}: {outcome} after pass {passes} ({seconds:.0} s before the rounds).");
         }
         if let Some(measured) = &case.measured {
             let _ = write!(text, " Measured in a run of its own: {measured}.");

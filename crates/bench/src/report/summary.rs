@@ -125,13 +125,11 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn kafka_that_was_not_steady_is_named() {
+    fn kafka_that_was_not_steady_is_named_and_not_compared() {
         let mut results = failover([3.0; 5]);
         results.cases[0].warm_ups.insert("kafka".to_owned(), WarmUp::default());
         let text = summary(&results, ".");
-        assert!(
-            text.lines().any(|line| line.contains("kill -9") && line.contains("†")) && text.contains("not yet steady")
-        );
+        assert!(text.contains("9.00 us † | unstable: no claim") && text.contains("not yet steady"), "{text}");
     }
 
     #[test]

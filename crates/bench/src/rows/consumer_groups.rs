@@ -1,5 +1,8 @@
 //! Rows 24 and 25: a large group with the consumer protocol (KIP-848), while it grows and while it is stable.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
@@ -75,7 +78,7 @@ impl Case for Rebalance {
             floor: false,
             fresh: true,
             rounds: LONG_ROUNDS,
-            seconds: 40.0,
+            seconds: 25.0,
             // Each round begins with the joins of a thousand members, which warm the code that the newcomers use.
             warming_seconds: 0.0,
             ..Spec::new(24, "consumer-rebalance", about, metrics)
@@ -88,6 +91,7 @@ impl Case for Rebalance {
             about: format!("as consumer-rebalance, but Dohle has `{HOLDING}`").into(),
             goals: vec![goal(MOVED, 1.1), goal(GAP_MAX, 50.0)],
             own_settings: vec![HOLDING.into()],
+            seconds: 14.0,
             ..spec
         }
     }
@@ -115,7 +119,27 @@ impl Case for Rebalance {
 }
 
 /// Row 25.
-pub(super) struct Heartbeats;
+#[derive(Default)]
+pub(super) struct Heartbeats {
+    /// The group of each server, which stays for all rounds. To form one takes twice as long as a round.
+    groups: RefCell<BTreeMap<SocketAddr, ConsumerGroup>>,
+}
+
+impl Heartbeats {
+    /// Takes the group of the previous round, or forms one.
+    fn stable_group(&self, context: &Context<'_>) -> Result<ConsumerGroup> {
+        let mut groups = self.groups.borrow_mut();
+        // No session may expire during a measurement. A group that fails here is formed again in its own server's turn.
+        groups.retain(|_, group| group.renew_sessions().is_ok());
+        if let Some(mut group) = groups.remove(&context.running.address()) {
+            group.resume();
+            return Ok(group);
+        }
+        let mut group = form(context, members(context))?;
+        group.settle()?;
+        Ok(group)
+    }
+}
 
 impl Case for Heartbeats {
     fn spec(&self) -> Spec {
@@ -130,7 +154,8 @@ impl Case for Heartbeats {
             goals: vec![goal(BUSY_CPU), goal(PACED_CPU)],
             fresh: true,
             rounds: LONG_ROUNDS,
-            seconds: 20.0,
+            seconds: 9.0,
+            warming_seconds: 45.0,
             ..Spec::new(25, "consumer-heartbeats", about, metrics)
         }
     }
@@ -140,8 +165,7 @@ impl Case for Heartbeats {
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
-        let mut group = form(context, members(context))?;
-        group.settle()?;
+        let mut group = self.stable_group(context)?;
         let before = context.running.cpu().now()?;
         let paced = group.run_for(INTERVAL)?;
         let cpu = context.running.cpu().now()?.saturating_sub(before);
@@ -152,9 +176,13 @@ impl Case for Heartbeats {
         context.run_closed(context.window(2.0), 1, &mut heartbeats)?;
         let busy = context.run_closed(context.window(1.0), 1, &mut heartbeats)?;
         ensure!(paced > 0 && busy.closed.requests > 0, "no heartbeats were answered");
-        group.leave()?;
+        self.groups.borrow_mut().insert(context.running.address(), group);
         Ok(Sample::default()
             .with(BUSY_CPU, busy.cpu_micros_per_request())
             .with(PACED_CPU, cpu.as_secs_f64() * 1e6 / paced as f64))
+    }
+
+    fn clean(&self, context: &Context<'_>) -> Result<()> {
+        self.groups.borrow_mut().remove(&context.running.address()).map_or(Ok(()), ConsumerGroup::leave)
     }
 }

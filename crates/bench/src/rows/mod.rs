@@ -79,7 +79,7 @@ pub(crate) fn all() -> Vec<Box<dyn Case>> {
     cases.extend(tls::cases());
     cases.push(Box::new(consumer_groups::Rebalance { holds_heartbeats: false }));
     cases.push(Box::new(consumer_groups::Rebalance { holds_heartbeats: true }));
-    cases.push(Box::new(consumer_groups::Heartbeats));
+    cases.push(Box::new(consumer_groups::Heartbeats::default()));
     cases.extend(tools::cases());
     cases.extend(java_client::cases());
     cases.push(Box::new(failover::Failover));

@@ -36,7 +36,7 @@ pub(crate) struct Spec {
     pub(crate) rounds: usize,
     /// Approximate time for one server in one round at full length, in seconds.
     pub(crate) seconds: f64,
-    /// Warming for this case ends after this many seconds, even if the cost is not steady. 0 means no warming.
+    /// About how long Kafka usually takes until its cost is steady, in seconds. 0 means no warming.
     #[serde(default)]
     pub(crate) warming_seconds: f64,
     /// Whether the case is one of those that the README draws on. These make no claim with fewer than five rounds.
@@ -54,7 +54,7 @@ pub(crate) struct Spec {
     /// Whether the load goes to a listener with TLS.
     #[serde(default)]
     pub(crate) tls: bool,
-    /// Properties that only Dohle has, as `name=value`, for a single server without TLS.
+    /// Properties that only Dohle has, as `name=value`, for a single server without TLS. Only Dohle runs such a case.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) own_settings: Vec<Text>,
     /// Whether the case needs freshly started servers.
