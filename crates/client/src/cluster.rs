@@ -140,7 +140,7 @@ impl Cluster {
             client_id: properties.get("client.id").filter(|id| !id.is_empty()).unwrap_or(client_id).to_owned(),
             request_timeout: properties.milliseconds("request.timeout.ms", 30_000)?,
             connect_timeout: properties.milliseconds("socket.connection.setup.timeout.ms", 10_000)?,
-            security: Security::new(properties)?,
+            security: Security::new(properties, report)?,
         };
         let api_timeout = match properties.get("default.api.timeout.ms") {
             Some(_) => properties.milliseconds("default.api.timeout.ms", 0)?,

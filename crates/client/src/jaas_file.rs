@@ -7,18 +7,21 @@ use dohle_security::jaas::{JavaOptions, LoginModule, parse_file};
 
 const SECTION: &str = "KafkaClient";
 
-/// The first module of the section for clients, or `None` if no file is named.
+/// The first module of the section for clients that `fits` the mechanism, or else its first one. `None` if no file is named.
 ///
 /// # Errors
 /// If the file cannot be read, or has no such module. The message names the file, and no password.
-pub(crate) fn module(machine: &dyn ReferenceSource) -> Result<Option<LoginModule>, String> {
+pub(crate) fn module(
+    machine: &dyn ReferenceSource,
+    fits: &dyn Fn(&LoginModule) -> bool,
+) -> Result<Option<LoginModule>, String> {
     let options = machine.variable("KAFKA_OPTS").unwrap_or_default();
     let options = JavaOptions(&options);
     let Some(path) = options.jaas_file() else { return Ok(None) };
     let read = || {
         let bytes = machine.file(Path::new(path)).map_err(|error| error.to_string())?;
         let sections = parse_file(&unicode_text(&bytes)?)?;
-        let first = sections.get(SECTION).and_then(|modules| modules.first());
+        let first = sections.get(SECTION).and_then(|modules| modules.iter().find(|it| fits(it)).or(modules.first()));
         options.expand(first.ok_or_else(|| format!("Could not find a '{SECTION}' entry in the JAAS configuration"))?)
     };
     read().map(Some).map_err(|error| format!("{path}, which KAFKA_OPTS names: {error}"))

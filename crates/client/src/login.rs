@@ -21,6 +21,7 @@ use crate::{bearer, jaas_file};
 const MECHANISM: &str = "sasl.mechanism";
 const JAAS: &str = "sasl.jaas.config";
 const TOKEN_ENDPOINT: &str = "sasl.oauthbearer.token.endpoint.url";
+const TOKEN_MODULE: &str = "OAuthBearerLoginModule";
 /// Java classes that replace how a client logs in.
 const CLASSES: [&str; 2] = ["sasl.client.callback.handler.class", "sasl.login.class"];
 /// Appears in errors instead of a value with a password, as in Java.
@@ -57,7 +58,7 @@ impl Login {
         }
         let own = if hash.is_some() { "scram.ScramLoginModule" } else { "plain.PlainLoginModule" };
         let line = format!("org.apache.kafka.common.security.{own} required username=\"USER\" password=\"PASSWORD\";");
-        let Some(module) = login_module(properties, machine)? else {
+        let Some(module) = login_module(properties, machine, &|module| check(module, hash).is_ok())? else {
             return Err(PropertyError::value(
                 JAAS,
                 "null",
@@ -73,9 +74,11 @@ impl Login {
     }
 
     fn with_token(properties: &Properties, machine: &dyn ReferenceSource) -> Result<Self, PropertyError> {
+        // The source of the tokens would take a mistyped value for `false`.
+        properties.flag("sasl.oauthbearer.header.urlencode", false)?;
         // The module has nothing to add if the properties name the client.
-        let empty = || LoginModule { class: "OAuthBearerLoginModule".to_owned(), options: BTreeMap::new() };
-        let module = match login_module(properties, machine) {
+        let empty = || LoginModule { class: TOKEN_MODULE.to_owned(), options: BTreeMap::new() };
+        let module = match login_module(properties, machine, &|module| module.kind() == TOKEN_MODULE) {
             // A file for a broker beside the tool has no section for clients.
             Err(PropertyError::JaasFile(_)) if properties.text(TOKEN_ENDPOINT).is_some() => empty(),
             found => found?.unwrap_or_else(empty),
@@ -127,18 +130,24 @@ pub(crate) fn refusal(error: LoginError, address: &str) -> ClientError {
     }
 }
 
-/// The module in the properties, or else that in the JAAS file.
-fn login_module(properties: &Properties, machine: &dyn ReferenceSource) -> Result<Option<LoginModule>, PropertyError> {
+/// The module in the properties, or else the one in the JAAS file that `fits` the mechanism.
+fn login_module(
+    properties: &Properties,
+    machine: &dyn ReferenceSource,
+    fits: &dyn Fn(&LoginModule) -> bool,
+) -> Result<Option<LoginModule>, PropertyError> {
     match properties.text(JAAS) {
         Some(text) => parse_module(text).map(Some).map_err(|reason| PropertyError::value(JAAS, HIDDEN, &reason)),
-        None => jaas_file::module(machine).map_err(PropertyError::JaasFile),
+        None => jaas_file::module(machine, fits).map_err(PropertyError::JaasFile),
     }
 }
 
 /// Refuses modules that do not contain the account, with the reason.
 fn check(module: &LoginModule, hash: Option<ScramHash>) -> Result<(), String> {
     match (module.kind(), hash) {
-        ("ScramLoginModule", _) if module.options.get("tokenauth").is_some_and(|value| value == "true") => {
+        ("ScramLoginModule", _)
+            if module.options.get("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true")) =>
+        {
             Err("tokenauth: delegation tokens are not supported".to_owned())
         }
         // Java logs in with PLAIN whichever of the two it is.
@@ -181,6 +190,13 @@ mod tests {
         };
         let file = "KafkaClient { a.PlainLoginModule required username='file' password='${secret}'; };";
         assert_eq!(account("", file), "file:s3");
+        let two =
+            "KafkaClient { a.Krb5LoginModule optional; a.PlainLoginModule required username=second password=p; };";
+        assert_eq!(account("", two), "second:p");
+        assert_eq!(
+            account("sasl.login.class=org.apache.kafka.common.security.authenticator.DefaultLogin", file),
+            "file:s3"
+        );
         assert_eq!(account("sasl.jaas.config=a.PlainLoginModule required username=own password=p;", file), "own:p");
         assert_eq!(
             account("", "KafkaServer { a.PlainLoginModule required; };"),
@@ -214,6 +230,7 @@ mod tests {
         for (lines, words) in [
             (String::new(), "sasl.mechanism=GSSAPI is not supported: it is the default: set sasl.mechanism=SCRAM"),
             ("sasl.mechanism=OAUTHBEARER".to_owned(), "there is no token to log in with"),
+            ("sasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.header.urlencode=yes".to_owned(), "either true or false"),
             ("sasl.client.callback.handler.class=x.Y".to_owned(), "sasl.client.callback.handler.class=x.Y is not"),
             (
                 "sasl.mechanism=PLAIN\nsasl.login.callback.handler.class=x.Y".to_owned(),
@@ -227,7 +244,7 @@ mod tests {
                 "PlainLoginModule does not log in with SCRAM-SHA-256",
             ),
             (
-                format!("sasl.mechanism=SCRAM-SHA-256\nsasl.jaas.config=x.ScramLoginModule {ACCOUNT} tokenauth=true;"),
+                format!("sasl.mechanism=SCRAM-SHA-256\nsasl.jaas.config=x.ScramLoginModule {ACCOUNT} tokenauth=True;"),
                 "delegation tokens",
             ),
             (

@@ -91,6 +91,17 @@ const LONG: [&str; 8] = [
     "socket.connection.setup.timeout.ms",
 ];
 
+const SECURITY_PACKAGE: &str = "org.apache.kafka.common.security.";
+/// The classes in that package that the Java client uses unless a property names another one.
+const DEFAULT_CLASSES: [&str; 6] = [
+    "authenticator.AbstractLogin$DefaultLoginCallbackHandler",
+    "authenticator.DefaultLogin",
+    "authenticator.SaslClientCallbackHandler",
+    "oauthbearer.internals.OAuthBearerSaslClientCallbackHandler",
+    "oauthbearer.internals.OAuthBearerRefreshingLogin",
+    "ssl.DefaultSslEngineFactory",
+];
+
 /// Client properties by name. Later values win. A client warns of those that it does not use.
 #[derive(Clone, Debug, Default)]
 pub struct Properties {
@@ -266,12 +277,15 @@ impl Properties {
         self.get(name).filter(|value| !value.is_empty())
     }
 
-    /// Refuses properties that name Java classes, which must not be ignored.
+    /// Refuses properties that name Java classes, which must not be ignored. Those that Java uses by default for TLS and SASL pass.
     ///
     /// # Errors
     /// [`PropertyError::NotSupported`]
     pub(crate) fn refuse_classes(&self, names: &[&str]) -> Result<(), PropertyError> {
-        let Some((name, class)) = names.iter().find_map(|name| Some((name, self.text(name)?))) else { return Ok(()) };
+        let is_default =
+            |class: &str| class.strip_prefix(SECURITY_PACKAGE).is_some_and(|it| DEFAULT_CLASSES.contains(&it));
+        let mut classes = names.iter().filter_map(|name| Some((name, self.text(name)?)));
+        let Some((name, class)) = classes.find(|(_, class)| !is_default(class)) else { return Ok(()) };
         Err(PropertyError::not_supported(name, class, "Java classes need Kafka's own tools"))
     }
 

@@ -51,17 +51,17 @@ pub(crate) fn protocol(properties: &Properties) -> Result<(bool, bool), Property
 }
 
 impl Security {
-    /// Reads the properties, and the key and trust stores if the protocol needs them.
+    /// Reads the properties, and the key and trust stores if the protocol needs them. `report` receives warnings.
     ///
     /// # Errors
     /// If a property or a store cannot be used, or needs something that this release does not support.
-    pub(crate) fn new(properties: &Properties) -> Result<Self, PropertyError> {
+    pub(crate) fn new(properties: &Properties, report: fn(&str)) -> Result<Self, PropertyError> {
         let (has_tls, has_login) = protocol(properties)?;
         let size = |name| properties.number(name, -1i32).map(|size| u32::try_from(size).ok());
         let buffers = SocketBuffers { send: size("send.buffer.bytes")?, receive: size("receive.buffer.bytes")? };
         // The account first: mistakes in it are found without reading a store.
         let login = has_login.then(|| Login::new(properties, &Machine)).transpose()?;
-        let tls = has_tls.then(|| tls_properties::client(properties)).transpose()?;
+        let tls = has_tls.then(|| tls_properties::client(properties, &Machine, &report)).transpose()?;
         Ok(Self { tls, login, has_keys: tls_properties::has_keys(properties), buffers })
     }
 
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     fn security(lines: &str) -> Result<Security, PropertyError> {
-        Security::new(&Properties::from_file(lines.as_bytes()).unwrap().resolved())
+        Security::new(&Properties::from_file(lines.as_bytes()).unwrap().resolved(), |_| {})
     }
 
     #[test]
