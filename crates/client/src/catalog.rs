@@ -19,6 +19,20 @@ const TABLE: &str = include_str!("../properties.tsv");
 /// The beginnings of names that the user continues: the settings of providers, and those of a node's listeners.
 const PREFIXES: [&str; 2] = ["config.providers.", "listener.name."];
 
+/// The properties of a consumer that only concern its group.
+const OF_GROUPS: [&str; 10] = [
+    "auto.commit.interval.ms",
+    "enable.auto.commit",
+    "group.id",
+    "group.instance.id",
+    "group.protocol",
+    "group.remote.assignor",
+    "heartbeat.interval.ms",
+    "max.poll.interval.ms",
+    "partition.assignment.strategy",
+    "session.timeout.ms",
+];
+
 /// Which of Java's clients a tool stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientKind {
@@ -44,11 +58,32 @@ fn is_property_of_nodes(name: &str) -> bool {
         .any(|scope| node_properties().find(scope, name).is_some())
 }
 
+fn is_for_tls(name: &str) -> bool {
+    name.starts_with("ssl.") || name == "security.providers"
+}
+
+/// Whether only OAUTHBEARER uses a property. Every mechanism checks the classes of its login.
+fn is_for_tokens(name: &str) -> bool {
+    name.starts_with("sasl.oauthbearer.") || name.starts_with("sasl.login.") && !name.ends_with(".class")
+}
+
+/// A line that names the properties which have no effect in a consumer without a group, if there are any.
+#[must_use]
+pub fn warning_without_group(properties: &Properties) -> Option<String> {
+    // Such a consumer does follow `enable.auto.commit=false`.
+    let unused = properties
+        .iter()
+        .filter(|(name, value)| OF_GROUPS.contains(name) && !value.is_empty() && !value.eq_ignore_ascii_case("false"));
+    let names: Vec<&str> = unused.map(|(name, _)| name).collect();
+    (!names.is_empty()).then(|| format!("These properties have no effect without a group: {}", names.join(", ")))
+}
+
 /// Lines about the properties that will not have the effect that their user expects. No line contains a secret.
 pub(crate) fn warnings(kind: ClientKind, properties: &Properties) -> Vec<String> {
     // An unknown protocol is an error of its own.
     let (has_tls, has_login) = protocol(properties).unwrap_or((true, true));
-    let [mut unknown, mut ignored, mut unprotected] = [const { Vec::new() }; 3];
+    let mechanism = properties.text("sasl.mechanism").filter(|name| *name != dohle_oauth::MECHANISM);
+    let [mut unknown, mut ignored, mut unprotected, mut of_tokens] = [const { Vec::new() }; 4];
     for (name, value) in properties.iter() {
         let cell = column(kind).find(|(known, _)| *known == name).map(|(_, cell)| cell);
         match cell {
@@ -58,9 +93,10 @@ pub(crate) fn warnings(kind: ClientKind, properties: &Properties) -> Vec<String>
             None => unknown.push(properties.shown_name(name)),
             Some("-") => {}
             Some(_) if value.trim().is_empty() => {}
-            Some(_) if name.starts_with("ssl.") && !has_tls || name.starts_with("sasl.") && !has_login => {
+            Some(_) if is_for_tls(name) && !has_tls || name.starts_with("sasl.") && !has_login => {
                 unprotected.push(name.to_owned());
             }
+            Some("used") if mechanism.is_some() && is_for_tokens(name) => of_tokens.push(name.to_owned()),
             Some("ignored") => ignored.push(name.to_owned()),
             Some(cell) if cell.strip_prefix('=').is_some_and(|only| !only.eq_ignore_ascii_case(value.trim())) => {
                 ignored.push(name.to_owned());
@@ -73,6 +109,7 @@ pub(crate) fn warnings(kind: ClientKind, properties: &Properties) -> Vec<String>
         ("Unknown properties have no effect".to_owned(), unknown),
         ("These properties have no effect in this tool".to_owned(), ignored),
         (format!("These properties have no effect with security.protocol={in_use}"), unprotected),
+        (format!("These properties have no effect with sasl.mechanism={}", mechanism.unwrap_or_default()), of_tokens),
     ];
     let lists = lists.into_iter().filter(|(_, names)| !names.is_empty());
     properties.slips().cloned().chain(lists.map(|(words, names)| format!("{words}: {}", names.join(", ")))).collect()
@@ -169,6 +206,17 @@ mod tests {
         ];
         assert_eq!(warnings(ClientKind::Admin, &file(lines)), expected);
         assert_eq!(warnings(ClientKind::Producer, &file("retries=3\nacks=all\ngroup.id=g")), [""; 0]);
+    }
+
+    #[test]
+    fn properties_of_another_mechanism_or_protocol_are_named() {
+        let lines = "security.protocol=SASL_PLAINTEXT\nsasl.oauthbearer.scope=a\nsasl.login.read.timeout.ms=1";
+        assert_eq!(warnings(ClientKind::Admin, &file(&format!("{lines}\nsasl.mechanism=OAUTHBEARER"))), [""; 0]);
+        let expected = [
+            "These properties have no effect with security.protocol=SASL_PLAINTEXT: security.providers",
+            "These properties have no effect with sasl.mechanism=PLAIN: sasl.login.read.timeout.ms, sasl.oauthbearer.scope",
+        ];
+        assert_eq!(warnings(ClientKind::Admin, &file(&format!("{lines}\n{PLAIN}\nsecurity.providers=x.Y"))), expected);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use dohle_network::{Call, CallError, Client, ClientOptions, PendingClientRespons
 use dohle_protocol::messages::ApiVersionsResponse;
 use dohle_protocol::{Message, Request};
 use tokio::runtime::Handle;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::cluster::Node;
 use crate::errors::ClientError;
@@ -35,6 +35,8 @@ pub struct Connection {
     options: ConnectionOptions,
     /// Whether the node has answered more than the question for its versions, which it answers without a login, too.
     has_answered: bool,
+    /// The end of the last `throttle_time_ms`. The node reads no request until then, so one that is sent earlier could time out.
+    throttled_until: Option<Instant>,
 }
 
 impl Connection {
@@ -49,7 +51,9 @@ impl Connection {
         let has_login = credentials.is_some();
         let who = ClientOptions { client_id: client_id.clone(), is_node: false, credentials };
         match Client::open(stream, who, &Handle::current(), Instant::now() + *request_timeout).await {
-            Ok(client) => Ok(Self { client, address, options: options.clone(), has_answered: has_login }),
+            Ok(client) => {
+                Ok(Self { client, address, options: options.clone(), has_answered: has_login, throttled_until: None })
+            }
             // With TLS 1.3, a server refuses the certificate of a client only after the handshake.
             Err(CallError::Closed(error)) if error.kind() == ErrorKind::InvalidData => Err(match security.has_tls() {
                 true => security.refusal(&address, &error.to_string()),
@@ -83,6 +87,11 @@ impl Connection {
         self.client.has_ended()
     }
 
+    /// The time before which no request leaves, if the node has ever throttled the connection.
+    pub(crate) fn throttled_until(&self) -> Option<Instant> {
+        self.throttled_until
+    }
+
     /// The highest version of an API that both sides speak.
     ///
     /// # Errors
@@ -91,7 +100,8 @@ impl Connection {
         self.client.version_of::<Q>().map_err(|error| self.error(error))
     }
 
-    /// Sends a request in the highest common version.
+    /// Sends a request in the highest common version. It waits for the `throttle_time_ms` of the last response first, which does not
+    /// count against `request.timeout.ms`.
     ///
     /// # Errors
     /// Any but [`ClientError::TimedOut`]; [`ClientError::Refused`] only if the client must log in again, and cannot. After
@@ -143,16 +153,28 @@ impl Connection {
     pub(crate) async fn receive<R: Message>(&mut self, pending: &mut PendingClientResponse) -> Result<R, ClientError> {
         let answer = pending.wait().await.map_err(|error| self.error(error))?;
         self.has_answered = true;
-        Ok(answer.decode()?)
+        let mut response: R = answer.decode()?;
+        if let Some(&mut throttle_time_ms) = response.throttle_time_ms_mut().filter(|time_ms| **time_ms > 0) {
+            self.throttled_until = self.throttled_until.max(Some(Instant::now() + throttle_time(throttle_time_ms)));
+        }
+        Ok(response)
     }
 
     async fn queue(&self, call: Call, patience: Duration) -> Result<PendingClientResponse, ClientError> {
+        if let Some(until) = self.throttled_until.filter(|until| *until > Instant::now()) {
+            sleep_until(until).await;
+        }
         self.client.send(call, Instant::now() + patience).await.map_err(|error| self.error(error))
     }
 
     fn error(&self, error: CallError) -> ClientError {
         client_error(error, &self.address, self.has_answered || self.options.security.has_tls())
     }
+}
+
+/// Reads the field `throttle_time_ms` of a response.
+pub(crate) fn throttle_time(throttle_time_ms: i32) -> Duration {
+    Duration::from_millis(u64::try_from(throttle_time_ms).unwrap_or(0))
 }
 
 /// The error of a node that has not answered in time.

@@ -5,14 +5,18 @@
 
 mod feed;
 mod subscription;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::catalog::ClientKind;
+use crate::catalog::{ClientKind, warning_without_group};
 use crate::cluster::Cluster;
 use crate::errors::ClientError;
 use crate::fetcher::{ConsumerRecord, Fetcher, PartitionName, Position, Start};
@@ -20,7 +24,7 @@ use crate::membership::Membership;
 use crate::properties::{Properties, PropertyError};
 use feed::{End, Feed};
 pub use subscription::Subscription;
-use subscription::{TopicLookup, Topics};
+use subscription::{TopicLookup, Topics, have_changed};
 
 /// Stands for a time that never ends.
 const FAR: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -89,11 +93,19 @@ enum Rebalance {
     Apply(BTreeSet<PartitionName>),
 }
 
+/// The result of a lookup of the topics.
+struct TopicUpdate {
+    /// Those of the subscription.
+    topics: Topics,
+    /// Whether the consumer has assigned other partitions than there are now, as the leader of its group.
+    is_assignment_outdated: bool,
+}
+
 /// A consumer with its connections.
 pub struct Consumer {
     cluster: Cluster,
     feed: Feed,
-    lookup: TopicLookup,
+    lookup: Arc<TopicLookup>,
     /// The topics that were found. One that is missing for a while stays, and so keeps its positions.
     topics: Topics,
     membership: Option<Membership>,
@@ -109,7 +121,7 @@ pub struct Consumer {
 }
 
 impl Consumer {
-    /// The usual time for the last commit before partitions are given up. Java's consumer has the same.
+    /// The usual time for the last commit when the consumer is closed. Java's consumer has the same.
     pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
     /// Prepares to read. Without a group, it reads all partitions, or `only` one from a given start. `report` receives warnings.
@@ -125,12 +137,15 @@ impl Consumer {
         report: fn(&str),
     ) -> Result<Self, PropertyError> {
         let cluster = Cluster::of_kind(ClientKind::Consumer, properties, client_id, report)?;
+        if let Some(text) = warning_without_group(properties).filter(|_| group.is_none()) {
+            report(&text);
+        }
         let commits = properties.flag("enable.auto.commit", true)? && group.is_some();
         let records_max = properties.number_from("max.poll.records", 1, 500)?.unsigned_abs() as usize;
         let commit_interval = commits.then(|| properties.milliseconds("auto.commit.interval.ms", 5000)).transpose()?;
         Ok(Self {
             feed: Feed::new(Fetcher::new(cluster.clone(), properties)?, records_max),
-            lookup: TopicLookup::new(subscription, properties)?,
+            lookup: Arc::new(TopicLookup::new(subscription, properties)?),
             topics: Topics::new(),
             membership: group.map(|group| Membership::new(cluster.clone(), group, properties)).transpose()?,
             rebalance: Some(Rebalance::Join),
@@ -183,16 +198,23 @@ impl Consumer {
         if self.topics.is_empty() {
             self.topics = self.feed.during(sink, self.lookup.wait_for_topics(&self.cluster)).await?.map_err(failure)?;
         }
-        let (mut heartbeat, mut commit, mut refresh) = (Instant::now(), Instant::now(), Instant::now());
+        let (mut commit, mut refresh_due) = (Instant::now(), Instant::now() + self.lookup.interval);
+        let mut refresh = self.refresh_at(refresh_due);
         let mut is_first = true;
         loop {
-            if self.membership.as_ref().is_some_and(Membership::is_expelled) {
-                self.rebalance = Some(Rebalance::Join);
+            match &self.membership {
+                Some(membership) if membership.is_expelled() => self.rebalance = Some(Rebalance::Join),
+                // An assignment that waits is applied first.
+                Some(membership) if membership.must_join() && self.rebalance.is_none() => {
+                    self.rebalance = Some(Rebalance::Join);
+                }
+                _ => {}
             }
             self.feed.is_paused = self.rebalance.is_some();
             let busy_since = self.feed.busy_since();
             if busy_since.is_none() && self.rebalance.is_some() {
                 self.advance_rebalance(sink).await?;
+                refresh = self.refresh_at(refresh_due);
                 // The time for the first join does not count as a wait for records.
                 if self.rebalance.is_none() && std::mem::take(&mut is_first) {
                     self.feed.wait_at_most(patience);
@@ -200,25 +222,26 @@ impl Consumer {
                 continue;
             }
             let member = self.membership.as_ref().filter(|membership| !membership.is_expelled());
-            let heartbeat_due = heartbeat + member.map_or(FAR, Membership::heartbeat_interval);
-            let poll_due = busy_since.unwrap_or_else(Instant::now) + member.map_or(FAR, Membership::poll_interval_max);
+            let now = Instant::now();
+            let heartbeat_due = member.map_or(now + FAR, Membership::heartbeat_due);
+            let poll_due = busy_since.unwrap_or(now) + member.map_or(FAR, Membership::poll_interval_max);
             let commit_due = commit + member.and(self.commit_interval).unwrap_or(FAR);
-            let (refresh_due, now) = (refresh + self.lookup.interval, Instant::now());
             if busy_since.is_some() && poll_due <= now {
                 self.leave_for_slow_sink(sink).await?;
             } else if heartbeat_due <= now {
                 self.heartbeat(sink).await?;
-                heartbeat = Instant::now();
             } else if commit_due <= now {
                 self.commit(sink, Duration::ZERO).await?;
                 commit = Instant::now();
-            } else if refresh_due <= now {
-                self.refresh_topics(sink).await?;
-                refresh = Instant::now();
             } else {
                 tokio::select! {
                     biased;
-                    () = sleep_until(heartbeat_due.min(poll_due).min(commit_due).min(refresh_due)) => {}
+                    () = sleep_until(heartbeat_due.min(poll_due).min(commit_due)) => {}
+                    found = &mut refresh => {
+                        self.update_topics(found.map_err(failure)?);
+                        refresh_due = Instant::now() + self.lookup.interval;
+                        refresh = self.refresh_at(refresh_due);
+                    }
                     stepped = self.feed.step(sink) => stepped?,
                 }
             }
@@ -227,11 +250,8 @@ impl Consumer {
 
     async fn heartbeat(&mut self, sink: &mut impl Sink) -> Result<(), End> {
         let Some(membership) = &mut self.membership else { return Ok(()) };
-        let (must_join, end) = to_its_end(&mut self.feed, sink, membership.heartbeat()).await?;
-        if must_join.map_err(failure)? {
-            // An assignment that waits is applied first; the next heartbeat then asks to join again.
-            self.rebalance.get_or_insert(Rebalance::Join);
-        }
+        let (beaten, end) = to_its_end(&mut self.feed, sink, membership.heartbeat()).await?;
+        beaten.map_err(failure)?;
         end.map_or(Ok(()), Err)
     }
 
@@ -248,17 +268,29 @@ impl Consumer {
         end.map_or(Ok(()), Err)
     }
 
-    async fn refresh_topics(&mut self, sink: &mut impl Sink) -> Result<(), End> {
-        // A broker that does not answer must not cost the member its session.
-        let patience = self.membership.as_ref().map_or(FAR, Membership::pause_max);
-        let lookup = timeout(patience, self.lookup.topics(self.cluster.single_attempt("metadata")));
-        let Ok(found) = self.feed.during(sink, lookup).await? else { return Ok(()) };
+    /// Looks up the topics at a time, beside all other work: a broker that does not answer must not cost the member its session.
+    fn refresh_at(&self, due: Instant) -> BoxFuture<'static, Result<TopicUpdate, ClientError>> {
+        let (lookup, operation) = (Arc::clone(&self.lookup), self.cluster.single_attempt("metadata"));
+        let group_topics = self.membership.as_ref().map(Membership::group_topics).cloned().unwrap_or_default();
+        Box::pin(async move {
+            sleep_until(due).await;
+            let (topics, _) = lookup.topics(operation.clone()).await?;
+            Ok(TopicUpdate { topics, is_assignment_outdated: have_changed(&operation, &group_topics).await? })
+        })
+    }
+
+    fn update_topics(&mut self, update: TopicUpdate) {
         let mut topics = self.topics.clone();
-        topics.extend(found.map_err(failure)?.0);
-        if topics != self.topics && self.rebalance.is_none() {
+        topics.extend(update.topics);
+        if (topics != self.topics || update.is_assignment_outdated) && self.rebalance.is_none() {
             (self.topics, self.rebalance) = (topics, Some(Rebalance::Join));
         }
-        Ok(())
+    }
+
+    /// Commits before partitions pass to other members. As in Java, that may take as long as the group waits for this one.
+    async fn commit_for_rebalance(&mut self, sink: &mut impl Sink) -> Result<(), End> {
+        let patience = self.membership.as_ref().map_or(Duration::ZERO, Membership::poll_interval_max);
+        self.commit(sink, patience).await
     }
 
     /// Lets other members have the partitions, because the sink has blocked for `max.poll.interval.ms`.
@@ -295,7 +327,7 @@ impl Consumer {
         if self.feed.positions() != self.committed
             && self.membership.as_ref().is_some_and(|it| !it.has_lost_partitions())
         {
-            self.commit(sink, Self::CLOSE_TIMEOUT).await?;
+            self.commit_for_rebalance(sink).await?;
         }
         let Some(membership) = &mut self.membership else { return Ok(()) };
         if !membership.keeps_partitions() {
@@ -315,7 +347,7 @@ impl Consumer {
         let must_revoke = self.membership.as_ref().is_some_and(|membership| membership.must_revoke(&assigned));
         if must_revoke {
             // The partitions have no reader until this member joins again.
-            self.commit(sink, Self::CLOSE_TIMEOUT).await?;
+            self.commit_for_rebalance(sink).await?;
         }
         let Some(membership) = &mut self.membership else { return Ok(()) };
         let mut starts = self.feed.assignment();
@@ -326,7 +358,15 @@ impl Consumer {
         let is_kept = |partition: &PartitionName| membership.keeps_partitions() && starts.contains_key(partition);
         let open: BTreeSet<PartitionName> = assigned.iter().filter(|partition| !is_kept(partition)).cloned().collect();
         let found = self.feed.during(sink, membership.committed(&open)).await?;
-        let Some(mut found) = unless_temporary(&self.cluster, found)? else { return Ok(()) };
+        let Some(found) = unless_temporary(&self.cluster, found)? else { return Ok(()) };
+        let Some(mut found) = found else {
+            // Positions from before a loss of the partitions do not count until they are compared with the committed ones.
+            if !membership.has_lost_partitions() {
+                membership.own(assigned);
+            }
+            self.rebalance = Some(Rebalance::Join);
+            return Ok(());
+        };
         for partition in open {
             let committed = found.remove(&partition);
             // If no other member has committed meanwhile, the consumer's own position is the latest.

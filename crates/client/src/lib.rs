@@ -23,13 +23,15 @@ mod periods;
 mod producer;
 mod properties;
 mod scatter;
+#[cfg(test)]
+mod scripted_broker;
 mod security;
 #[cfg(test)]
 mod tests;
 mod tls_properties;
 
 pub use admin::Admin;
-pub use catalog::ClientKind;
+pub use catalog::{ClientKind, warning_without_group};
 pub use cluster::{Cluster, CoordinatorKind, Endpoint, Node, Route};
 pub use connection::Connection;
 pub use consumer::{Consumer, ConsumerError, ReadOutcome, Sink, Subscription};

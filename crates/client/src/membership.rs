@@ -12,6 +12,7 @@ use dohle_protocol::messages::offset_commit_request::{OffsetCommitRequestPartiti
 use dohle_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use dohle_protocol::messages::{OffsetCommitRequest, OffsetFetchRequest};
 use dohle_protocol::{ErrorCode, Request};
+use tokio::time::{Instant, sleep_until};
 
 use crate::cluster::{Cluster, CoordinatorKind};
 use crate::connection::Connection;
@@ -41,6 +42,12 @@ pub(crate) struct Membership {
     /// The generation of a classic group, or the member epoch.
     generation: i32,
     heartbeat_interval: Duration,
+    /// When the last heartbeat has ended, or another request that renews the session.
+    last_heartbeat: Instant,
+    /// Whether a heartbeat has asked the member to join again.
+    must_join: bool,
+    /// The topics of all members with the numbers of partitions that are assigned, if this one leads a classic group.
+    group_topics: BTreeMap<String, usize>,
     /// `None` in the classic protocol.
     assignment: Option<Assignment>,
     /// Those that the member offers in the classic protocol, the preferred one first.
@@ -91,6 +98,9 @@ impl Membership {
             member_id: String::new(),
             generation: -1,
             heartbeat_interval,
+            last_heartbeat: Instant::now(),
+            must_join: false,
+            group_topics: BTreeMap::new(),
             assignment,
             assignors: Assignor::list(properties, |text| cluster.warn(text)),
             owned: (BTreeSet::new(), -1),
@@ -119,13 +129,34 @@ impl Membership {
     }
 
     /// Notes an error of the coordinator. Returns it if trying again is useless.
-    async fn recover(&mut self, error: ClientError) -> Result<(), ClientError> {
-        if error.is_transient() {
-            self.coordinator = None;
-        } else if !self.is_outdated(&error) {
-            return Err(error);
+    fn recover(&mut self, error: &ClientError) -> Result<(), ClientError> {
+        match error.code() {
+            // The node is still the coordinator.
+            Some(ErrorCode::UnstableOffsetCommit | ErrorCode::CoordinatorLoadInProgress) => {}
+            _ if error.is_transient() => self.coordinator = None,
+            _ if self.is_outdated(error) => {}
+            _ => return Err(error.clone()),
         }
-        self.cluster.wait_after(&error).await
+        Ok(())
+    }
+
+    /// Like [`Cluster::wait_after`], with heartbeats.
+    async fn wait_after(&mut self, error: &ClientError) -> Result<(), ClientError> {
+        let operation = self.cluster.clone();
+        self.with_heartbeats(operation.wait_after(error)).await?
+    }
+
+    /// Keeps the session alive until `work` is finished, if the member has one.
+    async fn with_heartbeats<T>(&mut self, work: impl Future<Output = T>) -> Result<T, ClientError> {
+        let mut work = std::pin::pin!(work);
+        loop {
+            let (due, has_session) = (self.heartbeat_due(), !self.is_expelled && self.generation > 0);
+            tokio::select! {
+                biased;
+                () = sleep_until(due), if has_session => self.heartbeat().await?,
+                done = &mut work => return Ok(done),
+            }
+        }
     }
 
     /// Whether an error means that the member must join again. Forgets the state that the group no longer accepts.
@@ -159,11 +190,15 @@ impl Membership {
             };
             match joined {
                 Ok(assigned) => {
-                    self.is_expelled = false;
+                    (self.is_expelled, self.must_join) = (false, false);
                     return Ok(Some(assigned));
                 }
                 Err(error) if error.code() == Some(ErrorCode::MemberIdRequired) => {}
-                Err(error) => self.recover(error).await?,
+                // The next attempt takes the place of a heartbeat, whose generation might be over.
+                Err(error) => {
+                    self.recover(&error)?;
+                    self.cluster.wait_after(&error).await?;
+                }
             }
         }
         Ok(None)
@@ -174,35 +209,43 @@ impl Membership {
         (self.owned, self.has_lost_partitions) = ((partitions, self.generation), self.is_expelled);
     }
 
-    /// Tells the coordinator that this member is alive. Returns whether it must join again.
+    /// Tells the coordinator that this member is alive, and learns whether it [must join](Self::must_join) again.
     ///
     /// # Errors
     /// If the group has expelled the member for good.
-    pub(crate) async fn heartbeat(&mut self) -> Result<bool, ClientError> {
-        // The next heartbeat is the next attempt.
+    pub(crate) async fn heartbeat(&mut self) -> Result<(), ClientError> {
+        // The next heartbeat is the next attempt. An operation that waits meanwhile keeps its deadline.
+        let operation = self.cluster.clone();
         self.cluster.begin_single_attempt("heartbeat");
         let beaten = match self.assignment {
             Some(_) => self.report_assignment().await,
             None => self.classic_heartbeat().await.map(|()| false),
         };
+        (self.cluster, self.last_heartbeat) = (operation, Instant::now());
         match beaten {
-            Err(error) if self.is_outdated(&error) => Ok(true),
-            Err(error) if error.is_temporary() => {
-                self.coordinator = None;
-                Ok(false)
-            }
-            must_join => must_join,
+            Ok(must_join) => self.must_join |= must_join,
+            Err(error) if self.is_outdated(&error) => self.must_join = true,
+            Err(error) if error.is_temporary() => self.coordinator = None,
+            Err(error) => return Err(error),
         }
+        Ok(())
     }
 
-    /// The time between heartbeats. With `group.protocol=consumer`, the coordinator sets it.
-    pub(crate) fn heartbeat_interval(&self) -> Duration {
-        if self.coordinator.is_some() { self.heartbeat_interval } else { self.heartbeat_interval.min(SEARCH_INTERVAL) }
+    /// The time of the next heartbeat. With `group.protocol=consumer`, the coordinator sets the interval.
+    pub(crate) fn heartbeat_due(&self) -> Instant {
+        let interval_max = if self.coordinator.is_some() { Duration::MAX } else { SEARCH_INTERVAL };
+        self.last_heartbeat + self.heartbeat_interval.min(interval_max)
     }
 
-    /// The time by which a heartbeat may be late without danger to the session.
-    pub(crate) fn pause_max(&self) -> Duration {
-        self.session_timeout / 3
+    /// Whether the group rebalances, has other partitions for the member, or does not have the member any longer.
+    pub(crate) fn must_join(&self) -> bool {
+        self.must_join || self.is_expelled
+    }
+
+    /// The topics of all members with the numbers of partitions that are assigned, if this one leads a classic group. The leader
+    /// starts a rebalance if they change, because the other members cannot.
+    pub(crate) fn group_topics(&self) -> &BTreeMap<String, usize> {
+        &self.group_topics
     }
 
     /// The value of `max.poll.interval.ms`.
@@ -236,16 +279,17 @@ impl Membership {
         self.reads_while_joining() && !self.owned.0.is_subset(assigned)
     }
 
-    /// The committed offsets of partitions. Those without one are missing.
+    /// The committed offsets of partitions. Those without one are missing. `None` if the member must join again while it waits for
+    /// them, for example for a transaction that has sent offsets.
     ///
     /// # Errors
     /// If the coordinator refuses or does not answer in time.
     pub(crate) async fn committed(
         &mut self,
         partitions: &BTreeSet<PartitionName>,
-    ) -> Result<BTreeMap<PartitionName, Position>, ClientError> {
+    ) -> Result<Option<BTreeMap<PartitionName, Position>>, ClientError> {
         if partitions.is_empty() {
-            return Ok(BTreeMap::new());
+            return Ok(Some(BTreeMap::new()));
         }
         let topics =
             by_topic(partitions).map(|(name, partition_indexes)| OffsetFetchRequestTopic { name, partition_indexes });
@@ -273,9 +317,11 @@ impl Membership {
                 }
                 Ok(committed)
             });
-            match found {
-                Ok(committed) => return Ok(committed),
-                Err(error) => self.recover(error).await?,
+            let Err(error) = &found else { return found.map(Some) };
+            self.recover(error)?;
+            self.wait_after(error).await?;
+            if self.must_join() {
+                return Ok(None);
             }
         }
     }
@@ -291,11 +337,6 @@ impl Membership {
     ) -> Result<(), ClientError> {
         if positions.is_empty() {
             return Ok(());
-        }
-        // A group without members would accept the offsets, and those of a successor might be overwritten.
-        if self.has_lost_partitions {
-            let reason = "the consumer is no longer part of its group";
-            return Err(ClientError::refused(ErrorCode::UnknownMemberId.code(), Some(reason)));
         }
         let mut topics: Vec<OffsetCommitRequestTopic> = Vec::new();
         for ((name, index), position) in positions {
@@ -314,7 +355,7 @@ impl Membership {
                 }),
             }
         }
-        let request = OffsetCommitRequest {
+        let mut request = OffsetCommitRequest {
             group_id: self.group.clone(),
             generation_id_or_member_epoch: self.generation,
             member_id: self.member_id.clone(),
@@ -327,17 +368,28 @@ impl Membership {
             _ => self.cluster.begin_within("offsetCommit", patience),
         }
         loop {
+            // A group without members would accept the offsets, and those of a successor might be overwritten.
+            if self.has_lost_partitions {
+                let reason = "the consumer is no longer part of its group";
+                return Err(ClientError::refused(ErrorCode::UnknownMemberId.code(), Some(reason)));
+            }
+            // A heartbeat may have brought a new epoch.
+            request.generation_id_or_member_epoch = self.generation;
             let committed = self.call(COMMIT_VERSION_MAX, &request).await.and_then(|committed| {
                 let mut partitions = committed.topics.iter().flat_map(|topic| &topic.partitions);
                 partitions.try_for_each(|partition| ClientError::check(partition.error_code, None))
             });
-            match committed {
+            let Err(error) = committed else { return Ok(()) };
+            match error.code() {
+                // The response with the new epoch was lost.
+                Some(ErrorCode::StaleMemberEpoch) if !patience.is_zero() => self.heartbeat().await?,
                 // A topic that was deleted does not come back by waiting.
-                Err(error) if error.is_transient() && error.code() != Some(ErrorCode::UnknownTopicOrPartition) => {
-                    self.recover(error).await?;
+                code if error.is_transient() && code != Some(ErrorCode::UnknownTopicOrPartition) => {
+                    self.recover(&error)?;
                 }
-                other => return other,
+                _ => return Err(error),
             }
+            self.wait_after(&error).await?;
         }
     }
 

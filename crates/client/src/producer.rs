@@ -7,6 +7,8 @@ mod key_hash;
 mod partition;
 mod sender;
 mod settings;
+#[cfg(test)]
+mod tests;
 mod transaction;
 
 use std::collections::BTreeMap;

@@ -15,6 +15,7 @@ use std::fmt::Debug;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_protocol::header::{ActiveController, ForwardedClient};
@@ -142,6 +143,11 @@ pub struct PendingClientResponse {
 }
 
 impl PendingClientResponse {
+    /// Moves the deadline of the request, for example by the time for which the peer has muted the connection.
+    pub fn extend(&mut self, time: Duration) {
+        self.deadline += time;
+    }
+
     /// Waits for the response until the deadline of the request. May be cancelled and called again, but not after it has returned.
     ///
     /// # Errors

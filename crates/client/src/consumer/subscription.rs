@@ -91,3 +91,18 @@ impl TopicLookup {
         Ok((topics, missing))
     }
 }
+
+/// Whether one of the topics has another number of partitions by now. One that is missing for a while has not changed.
+pub(super) async fn have_changed(operation: &Cluster, topics: &Topics) -> Result<bool, ClientError> {
+    if topics.is_empty() {
+        return Ok(false);
+    }
+    let names: Vec<String> = topics.keys().cloned().collect();
+    let found = match operation.metadata(Some(&names)).await {
+        Err(error) if error.is_temporary() => Vec::new(),
+        other => other?.topics,
+    };
+    Ok(found.iter().filter(|topic| !topic.partitions.is_empty()).any(|topic| {
+        topic.name.as_ref().and_then(|name| topics.get(name)).is_some_and(|count| *count != topic.partitions.len())
+    }))
+}

@@ -121,7 +121,9 @@ impl TaskState {
             let response = connection.call(&request).await?;
             ClientError::check(response.error_code, None)?;
             let mut answered = response.responses.iter().flat_map(|topic| &topic.partitions);
-            let is_empty = answered.all(|data| data.records.as_ref().is_none_or(|records| records.is_empty()));
+            // A broker withholds records from a client that it throttles.
+            let is_empty = response.throttle_time_ms == 0
+                && answered.all(|data| data.records.as_ref().is_none_or(|records| records.is_empty()));
             let mut lagging = None;
             for topic in response.responses {
                 // A version has either names or ids.

@@ -3,7 +3,7 @@
 //! A member with the cooperative protocol claims its partitions when it joins. Any other gives them up first, which is safe in a
 //! cooperative group, too.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dohle_protocol::messages::join_group_request::JoinGroupRequestProtocol;
@@ -12,11 +12,11 @@ use dohle_protocol::messages::leave_group_request::MemberIdentity;
 use dohle_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use dohle_protocol::messages::{HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, SyncGroupRequest};
 use dohle_protocol::{ErrorCode, Request};
+use tokio::time::Instant;
 
 use super::assignors::Assignor;
 use super::embedded::{self, Ownership};
 use super::{Membership, milliseconds};
-use crate::cluster::Cluster;
 use crate::errors::ClientError;
 use crate::fetcher::PartitionName;
 
@@ -47,12 +47,12 @@ impl Membership {
         }
         ClientError::check(joined.error_code, None)?;
         self.member_id = joined.member_id;
-        self.generation = joined.generation_id;
-        let is_leader = joined.leader == self.member_id && !joined.skip_assignment;
+        (self.generation, self.is_expelled, self.last_heartbeat) = (joined.generation_id, false, Instant::now());
+        self.group_topics.clear();
         let chosen = self.assignors.iter().find(|assignor| Some(assignor.name()) == joined.protocol_name.as_deref());
         let assignor = chosen.copied().unwrap_or(Assignor::Range);
-        let assignments =
-            if is_leader { assignments(&self.cluster, assignor, &joined.members).await? } else { Vec::new() };
+        let is_leader = joined.leader == self.member_id;
+        let assignments = if is_leader { self.assign(assignor, &joined.members).await? } else { Vec::new() };
         let request = SyncGroupRequest {
             group_id: self.group.clone(),
             generation_id: self.generation,
@@ -60,7 +60,8 @@ impl Membership {
             group_instance_id: self.instance.clone(),
             protocol_type: Some(PROTOCOL_TYPE.to_owned()),
             protocol_name: joined.protocol_name,
-            assignments,
+            // A static leader that has returned only watches the topics.
+            assignments: if joined.skip_assignment { Vec::new() } else { assignments },
         };
         let synced = self.call_in_rebalance(&request).await?;
         ClientError::check(synced.error_code, None)?;
@@ -97,29 +98,36 @@ impl Membership {
         };
         self.call(i16::MAX, &request).await.map(drop)
     }
-}
 
-/// Divides the partitions among the members, as the leader of the group.
-async fn assignments(
-    cluster: &Cluster,
-    assignor: Assignor,
-    members: &[JoinGroupResponseMember],
-) -> Result<Vec<SyncGroupRequestAssignment>, ClientError> {
-    // Static members keep their places in this order when they return with another id.
-    let mut members: Vec<_> = members.iter().collect();
-    members.sort_by_key(|it| (it.group_instance_id.is_none(), it.group_instance_id.as_ref(), &it.member_id));
-    let subscribers = members.iter().map(|member| embedded::subscriber(assignor, &member.metadata));
-    let subscribers = subscribers.collect::<Result<Vec<_>, _>>()?;
-    let topics: BTreeSet<&String> = subscribers.iter().flat_map(|subscriber| &subscriber.topics).collect();
-    let topics: Vec<String> = topics.into_iter().cloned().collect();
-    // The wait for the other members may have used up the time of the join.
-    let metadata = cluster.operation("metadata").metadata(Some(&topics)).await?;
-    let counts: BTreeMap<String, usize> =
-        metadata.topics.into_iter().filter_map(|topic| Some((topic.name?, topic.partitions.len()))).collect();
-    let assignment =
-        |(member, partitions): (&JoinGroupResponseMember, BTreeSet<PartitionName>)| SyncGroupRequestAssignment {
-            member_id: member.member_id.clone(),
-            assignment: embedded::assignment(&partitions),
-        };
-    Ok(members.into_iter().zip(assignor.divide(&subscribers, &counts)).map(assignment).collect())
+    /// Divides the partitions among the members, as the leader of the group.
+    async fn assign(
+        &mut self,
+        assignor: Assignor,
+        members: &[JoinGroupResponseMember],
+    ) -> Result<Vec<SyncGroupRequestAssignment>, ClientError> {
+        // Static members keep their places in this order when they return with another id.
+        let mut members: Vec<_> = members.iter().collect();
+        members.sort_by_key(|it| (it.group_instance_id.is_none(), it.group_instance_id.as_ref(), &it.member_id));
+        let subscribers = members.iter().map(|member| embedded::subscriber(assignor, &member.metadata));
+        let subscribers = subscribers.collect::<Result<Vec<_>, _>>()?;
+        let topics: BTreeSet<&String> = subscribers.iter().flat_map(|subscriber| &subscriber.topics).collect();
+        let topics: Vec<String> = topics.into_iter().cloned().collect();
+        // The wait for the other members may have used up the time of the join.
+        self.cluster.begin("metadata");
+        let operation = self.cluster.clone();
+        for topic in self.with_heartbeats(operation.metadata(Some(&topics))).await??.topics {
+            let name = topic.name.unwrap_or_default();
+            match ClientError::check_topic(topic.error_code, &name) {
+                // As in Java, a leader that may not see a topic of the group makes room for another one.
+                Err(error) if !error.is_transient() => return Err(error),
+                _ => drop(self.group_topics.insert(name, topic.partitions.len())),
+            }
+        }
+        let assignment =
+            |(member, partitions): (&JoinGroupResponseMember, BTreeSet<PartitionName>)| SyncGroupRequestAssignment {
+                member_id: member.member_id.clone(),
+                assignment: embedded::assignment(&partitions),
+            };
+        Ok(members.into_iter().zip(assignor.divide(&subscribers, &self.group_topics)).map(assignment).collect())
+    }
 }

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dohle_model::Uuid;
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::ConsumerGroupHeartbeatRequest;
 use dohle_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use dohle_seams::RandomnessExt;
 use dohle_seams::live::LiveRandomness;
+use tokio::time::Instant;
 
 use super::{Membership, milliseconds};
 use crate::errors::ClientError;
@@ -29,6 +31,8 @@ pub(super) struct Assignment {
     owned: Partitions,
     /// Those that the coordinator named last.
     target: Partitions,
+    /// The names of the topics in `target`. They are kept, so that a broker whose metadata lags costs the member no partition.
+    names: BTreeMap<Uuid, String>,
 }
 
 impl Assignment {
@@ -54,22 +58,39 @@ impl Membership {
             (self.member_id, self.generation) = (LiveRandomness.uuid().to_string(), 0);
         }
         self.assignment().topics = topics.to_vec();
-        let known = self.cluster.metadata(Some(topics)).await?.topics;
-        let names: BTreeMap<Uuid, String> =
-            known.into_iter().filter_map(|topic| Some((topic.topic_id, topic.name?))).collect();
         loop {
             self.report_assignment().await?;
-            let assignment = self.assignment();
+            // The member has a session now, even if it was expelled before.
+            self.is_expelled = false;
+            self.find_names(topics).await?;
+            if self.is_expelled {
+                continue;
+            }
+            let Assignment { owned, target, names, .. } = self.assignment();
+            names.retain(|id, _| target.contains_key(id));
             // A topic that the metadata lacks stays unconfirmed, so the next heartbeat leads here again.
-            let mut readable = assignment.target.clone();
+            let mut readable = target.clone();
             readable.retain(|id, _| names.contains_key(id));
-            if readable == assignment.owned {
+            if readable == *owned {
+                let names = &*names;
                 let named =
                     readable.iter().flat_map(|(id, indexes)| indexes.iter().map(|index| (names[id].clone(), *index)));
                 return Ok(named.collect());
             }
-            assignment.owned = readable;
+            *owned = readable;
         }
+    }
+
+    /// Looks up the ids of the subscribed topics, if the coordinator has named one that is new.
+    async fn find_names(&mut self, topics: &[String]) -> Result<(), ClientError> {
+        let Assignment { target, names, .. } = self.assignment();
+        if target.keys().all(|id| names.contains_key(id)) {
+            return Ok(());
+        }
+        let operation = self.cluster.clone();
+        let known = self.with_heartbeats(operation.metadata(Some(topics))).await??.topics;
+        self.assignment().names.extend(known.into_iter().filter_map(|topic| Some((topic.topic_id, topic.name?))));
+        Ok(())
     }
 
     /// Sends a heartbeat with all fields, so that a lost one needs no special care. Returns whether the partitions must change.
@@ -90,9 +111,12 @@ impl Membership {
             topic_partitions: Some(owned.collect()),
             ..identity
         };
-        let answer = self.call(i16::MAX, &request).await?;
-        ClientError::check(answer.error_code, answer.error_message.as_deref())?;
-        self.generation = answer.member_epoch;
+        let answer = self
+            .call(i16::MAX, &request)
+            .await
+            .and_then(|answer| ClientError::check(answer.error_code, answer.error_message.as_deref()).map(|()| answer));
+        let answer = answer.map_err(with_remedy)?;
+        (self.generation, self.last_heartbeat) = (answer.member_epoch, Instant::now());
         self.heartbeat_interval = Duration::from_millis(answer.heartbeat_interval_ms.unsigned_abs().into());
         let assignment = self.assignment();
         if let Some(assigned) = answer.assignment {
@@ -121,4 +145,13 @@ impl Membership {
             ..Default::default()
         }
     }
+}
+
+/// Names the property to change if the cluster lacks the protocol, or has turned it off.
+fn with_remedy(error: ClientError) -> ClientError {
+    if matches!(error, ClientError::Unsupported(_)) || error.code() == Some(ErrorCode::UnsupportedVersion) {
+        let text = "The cluster does not support the CONSUMER group protocol. Set group.protocol=classic.";
+        return ClientError::Unsupported(text.to_owned());
+    }
+    error
 }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use super::partition::{Batch, Partition};
 use super::{Delivery, Producer, fetch_metadata, transaction};
 use crate::cluster::Route;
-use crate::connection::{Connection, REQUEST_TIME_MIN};
+use crate::connection::{Connection, REQUEST_TIME_MIN, throttle_time};
 use crate::errors::ClientError;
 use crate::leaders::unanswered;
 
@@ -114,20 +114,26 @@ impl Producer {
         }
     }
 
-    /// Like [`Partition::due`], and `None` if the connection to the leader takes no request now.
+    /// Like [`Partition::due`], but not while the leader throttles the producer. `None` if the connection takes no request now.
     fn due(&self, partition: &Partition, linger: Duration) -> Option<(Instant, BrokerId)> {
-        partition.due(linger, self.settings.batch_bytes).filter(|(_, leader)| match self.channels.get(leader) {
-            Some(Channel::Open { in_flight, .. }) => in_flight.len() < self.settings.in_flight_max,
-            Some(Channel::Connecting(_)) => false,
-            None => true,
-        })
+        let (due, leader) = partition.due(linger, self.settings.batch_bytes)?;
+        match self.channels.get(&leader) {
+            Some(Channel::Open { connection, in_flight, .. }) if in_flight.len() < self.settings.in_flight_max => {
+                Some((connection.throttled_until().map_or(due, |until| until.max(due)), leader))
+            }
+            Some(_) => None,
+            None => Some((due, leader)),
+        }
     }
 
     /// Sends each leader one request with the batches that are due, oldest first. Returns whether there were any.
     async fn send_ready(&mut self, linger: Duration) -> bool {
         let now = Instant::now();
-        let due = self.partitions.iter().filter_map(|(index, partition)| Some((self.due(partition, linger)?, *index)));
-        let mut due: Vec<_> = due.filter(|((due, _), _)| *due <= now).collect();
+        let is_due = |partition: &Partition| self.due(partition, linger).is_some_and(|(due, _)| due <= now);
+        // The end of a throttle time is the same for all batches, and would hide their ages.
+        let due = self.partitions.iter().filter(|(_, partition)| is_due(partition));
+        let due = due.filter_map(|(index, it)| Some((it.due(linger, self.settings.batch_bytes)?, *index)));
+        let mut due: Vec<_> = due.collect();
         due.sort_unstable();
         let mut requests: BTreeMap<BrokerId, (usize, Vec<Batch>)> = BTreeMap::new();
         for ((_, leader), index) in due {
@@ -305,6 +311,8 @@ impl Producer {
     fn take_response(&mut self, leader: BrokerId, response: ProduceResponse) {
         let Some(Channel::Open { in_flight, .. }) = self.channels.get_mut(&leader) else { return };
         let Some((_, batches)) = in_flight.pop_front() else { return };
+        // The leader reads the requests behind this one only after the throttle time.
+        in_flight.iter_mut().for_each(|(pending, _)| pending.extend(throttle_time(response.throttle_time_ms)));
         let partitions = response.responses.into_iter().flat_map(|topic| topic.partition_responses);
         let mut results: BTreeMap<_, _> =
             partitions.map(|it| (it.index, ClientError::check(it.error_code, it.error_message.as_deref()))).collect();
