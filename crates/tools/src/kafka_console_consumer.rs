@@ -12,11 +12,11 @@ use dohle_client::{Consumer, ConsumerRecord, Properties, Sink, Start};
 
 use crate::consumer::{ToolSink, consume, subscription};
 use crate::formatter::Formatter;
-use crate::java;
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::standard_output::StandardOutput;
 use crate::tool::{Ended, Failure, Output, block_on, log_time, warn};
 use crate::tool_properties::merged;
+use crate::{java, standard_error};
 
 const PURPOSE: &str = "This tool helps to read data from Kafka topics and outputs it to standard output.";
 
@@ -85,6 +85,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let mut printing = Printing {
         formatter: Formatter::named(options.value("formatter")?, &formatter_properties(&options)?)?,
         skips_errors: options.has("skip-message-on-error"),
+        has_skipped: false,
         count: 0,
         failure: None,
         is_closed: false,
@@ -93,23 +94,25 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         ends: None,
     };
     output.out.flush()?;
-    let ended = block_on(consume(consumer, &mut printing, timeout));
-    let count = printing.count;
-    if let Err(failure @ (Failure::Client(_) | Failure::Text(_))) = &ended {
-        writeln!(
-            output.err,
-            "[{}] ERROR Error processing message, terminating consumer process:\n{failure}",
-            log_time()
-        )?;
-    }
-    writeln!(output.err, "Processed a total of {count} messages")?;
-    if let Some(failure) = printing.failure {
-        writeln!(output.err, "[{}] ERROR Unknown error when running consumer:\n{failure}", log_time())?;
-    }
+    let status = block_on(standard_error::in_background(async {
+        let ended = consume(consumer, &mut printing, timeout).await;
+        if let Err(failure @ (Failure::Client(_) | Failure::Text(_))) = &ended {
+            report("Error processing message, terminating consumer process:", failure);
+        }
+        standard_error::write_line(format!("Processed a total of {} messages", printing.count));
+        if let Some(failure) = &printing.failure {
+            report("Unknown error when running consumer:", failure);
+        }
+        Ok(ended.unwrap_or(ExitCode::SUCCESS))
+    }))?;
     if options.has("enable-systest-events") {
         writeln!(output.out, "shutdown_complete")?;
     }
-    Ok(ended.unwrap_or(ExitCode::SUCCESS))
+    Ok(status)
+}
+
+fn report(words: &str, failure: &Failure) {
+    standard_error::write_line(format!("[{}] ERROR {words}\n{failure}", log_time()));
 }
 
 /// Checks the options. Returns the properties of the consumer, and its group.
@@ -190,6 +193,8 @@ fn formatter_properties(options: &Options) -> Result<Properties, Failure> {
 struct Printing {
     formatter: Formatter,
     skips_errors: bool,
+    /// Whether lines about skipped records may still wait for standard error.
+    has_skipped: bool,
     count: u64,
     max: Option<u64>,
     /// Why a record could not be formatted or written.
@@ -216,8 +221,8 @@ impl Printing {
                     self.failure = Some(failure);
                     break;
                 }
-                let words = "Error processing message, skipping this message:";
-                let _ = writeln!(std::io::stderr(), "[{}] ERROR {words}\n{failure}", log_time());
+                report("Error processing message, skipping this message:", &failure);
+                self.has_skipped = true;
             }
         }
         self.out.begin(text);
@@ -231,11 +236,16 @@ impl Sink for Printing {
         if self.ends.is_none() {
             self.ends = Some(self.begin(records));
         }
+        // A skipped record counts as read only once it is reported.
+        if self.has_skipped {
+            standard_error::flush().await;
+            self.has_skipped = false;
+        }
         let (written, error) = self.out.outcome().await;
         let taken = self.ends.take().unwrap_or_default().partition_point(|end| *end <= written);
         self.count += taken as u64;
         let Some(error) = error else { return taken };
-        let _ = writeln!(std::io::stderr(), "Unable to write to standard out, closing consumer.");
+        standard_error::write_line("Unable to write to standard out, closing consumer.".to_owned());
         // The reader of a closed pipe has seen enough.
         self.is_closed = error.kind() == ErrorKind::BrokenPipe;
         self.failure = (!self.is_closed).then(|| error.into());

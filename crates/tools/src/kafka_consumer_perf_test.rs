@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use crate::consumer::{ToolSink, consume, subscription};
 use crate::measurement::{Volume, mebibytes, write_metrics};
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
+use crate::standard_error::in_background;
 use crate::times::DateFormat;
 use crate::tool::{Ended, Failure, Output, block_on, now_ms, warn};
 use crate::tool_properties::merged;
@@ -52,6 +53,9 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let properties = properties(&options)?;
     let new_group = format!("perf-consumer-{}", LiveRandomness.below(100_000));
     let group = options.value("group")?.unwrap_or(&new_group);
+    if properties.get("group.id").is_some_and(|given| given != group) {
+        warn("group.id has no effect in this tool, where --group decides");
+    }
     let consumer = Consumer::new(&properties, CLIENT_ID, subscription(&options)?, Some(group), None, warn)?;
     let interval = Duration::from_millis(options.number("reporting-interval")?.unwrap_or(5000));
     if interval.is_zero() {
@@ -78,7 +82,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         )?;
     }
     meter.out.flush()?;
-    let status = block_on(consume(consumer, &mut meter, Some(timeout)))?;
+    let status = block_on(in_background(consume(consumer, &mut meter, Some(timeout))))?;
     let Meter { total, dates, interval, out, .. } = meter;
     if interval.is_none() {
         let ended_ms = began_ms + i64::try_from(total.length.as_millis()).unwrap_or(0);

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_client::admin::{Execution, NewTopic, only};
-use dohle_client::{Admin, ClientKind, Cluster, Fetcher, PartitionName, Producer, ProducerRecord, Start};
+use dohle_client::{
+    Admin, ClientKind, Cluster, Fetcher, PartitionName, Producer, ProducerRecord, Start, warning_without_group,
+};
 use tokio::time::{Instant, timeout};
 
 use crate::measurement::Latencies;
@@ -97,6 +99,9 @@ async fn measure(options: &Options, count: u32, out: &mut dyn Write) -> Ended {
     properties.set("bootstrap.servers", options.text("bootstrap-server")?);
     properties.set("acks", options.text("producer-acks")?);
     let cluster = &Cluster::of_kind(ClientKind::Consumer, &properties, CLIENT_ID, warn_once)?;
+    if let Some(text) = warning_without_group(&properties) {
+        warn(&text);
+    }
     let mut fetcher = Fetcher::new(cluster.clone(), &properties)?;
     let mut producer = Producer::new(&properties, CLIENT_ID, topic, warn_once)?;
     let partitions = find_or_create(cluster, topic, out).await?;

@@ -45,6 +45,7 @@ mod payloads;
 mod record_json;
 mod segment_file;
 mod signals;
+mod standard_error;
 mod standard_input;
 mod standard_output;
 mod table;

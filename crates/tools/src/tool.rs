@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use dohle_client::{Admin, ClientError, Cluster, Properties, PropertyError};
 
 use crate::options::Options;
-use crate::{files, times};
+use crate::{files, standard_error, times};
 
 /// The version of Kafka that the tools correspond to.
 pub const KAFKA_VERSION: &str = "4.3.1";
@@ -183,8 +183,7 @@ pub(crate) fn prepare(properties: &Properties, client_id: &str) -> Result<Cluste
 
 /// Reports a problem that does not end the tool.
 pub(crate) fn warn(text: &str) {
-    // There is nobody left to report an error to.
-    let _ = writeln!(std::io::stderr(), "[{}] WARN {text}", log_time());
+    standard_error::write_line(format!("[{}] WARN {text}", log_time()));
 }
 
 /// The time in milliseconds since 1970.

@@ -18,11 +18,14 @@ use crate::monitoring::get;
 use crate::stage::same;
 use crate::tool_cluster::{ToolCluster, call, start, until};
 
-pub(super) const CASES: [Case; 13] = [
+pub(super) const CASES: [Case; 16] = [
     ("records_that_were_not_written_are_not_committed", full_disk),
     ("consumer_reads_without_a_pause_between_commits", no_commit_interval),
     ("consumer_goes_on_committing_while_its_output_blocks", blocked_output),
     ("consumer_whose_output_blocks_leaves_only_after_its_poll_interval_and_repeats_nothing", poll_interval),
+    ("consumer_whose_errors_block_still_attends_to_its_group", blocked_errors),
+    ("consumer_whose_errors_block_ends_after_a_signal", signal_while_errors_block),
+    ("properties_of_groups_are_named_where_they_have_no_effect", group_properties),
     ("offline_partition_stops_no_other_and_is_read_when_it_returns", offline_partition),
     ("leader_that_hangs_stops_no_other", hanging_leader),
     ("damaged_batch_is_named_and_not_printed", damaged_batches),
@@ -126,6 +129,63 @@ fn poll_interval() -> Result<()> {
     consumer.succeed(PATIENCE)?;
     ensure!(read == lines, "lines of these lengths: {:?}", read.iter().map(String::len).collect::<Vec<_>>());
     same("the last offset", &[Some(3)], &[committed(&observer)])
+}
+
+/// Starts a consumer whose standard error is a full pipe, and waits until it has left its group.
+fn with_blocked_errors() -> Result<(ToolCluster, Running, PathBuf)> {
+    let (cluster, topic) = with_orders(1, "1", &[])?;
+    // The reports of these records are more than a pipe holds.
+    produce(&topic, &"no number\n".repeat(1000))?;
+    let pipe = pipe(&cluster)?;
+    let options = "--max-messages 1000 --skip-message-on-error --command-property max.poll.interval.ms=1000 \
+                   --command-property session.timeout.ms=600000 \
+                   --value-deserializer org.apache.kafka.common.serialization.IntegerDeserializer";
+    let consumer = consume(&format!("{topic} {options}"), &format!("2<>{}", pipe.display()))?;
+    // A consumer that hangs as a whole would neither commit nor leave.
+    let observer = Observer::new(&cluster.address())?;
+    wait_for("a commit", PATIENCE, || committed(&observer))?;
+    wait_for("an empty group", PATIENCE, || observer.groups().ok().filter(|groups| groups["billing"] == "Empty"))?;
+    Ok((cluster, consumer, pipe))
+}
+
+fn signal_while_errors_block() -> Result<()> {
+    let (_cluster, consumer, _) = with_blocked_errors()?;
+    consumer.terminate();
+    same("the status", &[Some(143)], &[consumer.finish(PATIENCE)?.status.code()])
+}
+
+fn blocked_errors() -> Result<()> {
+    let (_cluster, consumer, pipe) = with_blocked_errors()?;
+    let mut cat = Command::new("cat");
+    cat.arg(&pipe);
+    let errors = Running::start("cat", cat)?.succeed(PATIENCE)?.output;
+    consumer.succeed(PATIENCE)?;
+    same("the reports", &[1000], &[errors.iter().filter(|line| line.contains("skipping this message")).count()])
+}
+
+fn group_properties() -> Result<()> {
+    let (cluster, topic) = with_orders(1, "1", &[])?;
+    produce(&topic, "a\n")?;
+    let file = cluster.nodes.folder().join("consumer.properties");
+    fs::write(&file, "group.id=billing\n")?;
+    let console = "kafka-console-consumer --from-beginning --max-messages 1 --command-property session.timeout.ms=9000 \
+                   --command-property enable.auto.commit=false";
+    let of_file = |tool: &str| format!("{tool} --num-records 1 --command-config {}", file.display());
+    for (line, warning) in [
+        (console.to_owned(), Some("These properties have no effect without a group: session.timeout.ms")),
+        (format!("{console} --group billing"), None),
+        (of_file("kafka-consumer-perf-test"), Some("group.id has no effect in this tool, where --group decides")),
+        (
+            of_file("kafka-e2e-latency --producer-acks all --record-size 1"),
+            Some("These properties have no effect without a group: group.id"),
+        ),
+    ] {
+        let errors = start(&format!("{line} {topic}"))?.succeed(PATIENCE)?.errors;
+        let warnings = errors.iter().filter_map(|line| Some(line.split_once("WARN ")?.1));
+        let found: Vec<&str> = warnings.filter(|text| text.contains("no effect")).collect();
+        same(&line, warning.as_slice(), &found)?;
+    }
+    Ok(())
 }
 
 fn hanging_leader() -> Result<()> {
