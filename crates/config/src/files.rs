@@ -64,7 +64,7 @@ impl Settings {
         // The parser rejects tabs in lines that are otherwise empty.
         let text = text.replace("\r\n", "\n").replace('\r', "\n");
         let text: String = text.lines().flat_map(|line| [line.trim_end(), "\n"]).collect();
-        match serde_yaml::from_str::<Yaml>(&text) {
+        match serde_yaml::from_str(&text).and_then(|mut document| merge_maps(&mut document).map(|()| document)) {
             Err(error) => return Err(settings.unreadable(format!("{error}{}", yaml_advice(&text)))),
             Ok(Yaml::Null) => {}
             Ok(Yaml::Mapping(map)) => settings.add_yaml("", &map),
@@ -118,6 +118,17 @@ impl Settings {
     fn unreadable(&self, message: String) -> ConfigErrors {
         ConfigErrors(vec![ConfigError { origin: self.source(), message }])
     }
+}
+
+/// Replaces each merge key (`<<: *anchor`) by the entries of its map.
+fn merge_maps(value: &mut Yaml) -> Result<(), serde_yaml::Error> {
+    // The library works from the top, and would lose the merge keys of the maps that it merges.
+    match value {
+        Yaml::Mapping(map) => map.values_mut().try_for_each(merge_maps)?,
+        Yaml::Sequence(entries) => entries.iter_mut().try_for_each(merge_maps)?,
+        _ => {}
+    }
+    value.apply_merge()
 }
 
 /// Explains a common cause of errors that YAML's own message does not name.

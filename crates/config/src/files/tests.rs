@@ -20,6 +20,17 @@ fn yaml_is_flat_or_nested() {
 }
 
 #[test]
+fn merge_keys_of_yaml_bring_their_entries() {
+    for (text, expected) in [
+        ("a: &a {x: 1, y: 1}\nb: &b {<<: *a, y: 2}\n<<: *b\n", "a.x=1 a.y=1 b.x=1 b.y=2 x=1 y=2"),
+        ("<<: [{<<: {x: 1}}, {<<: {y: 2}, x: 2}]", "x=1 y=2"),
+    ] {
+        let lines: Vec<String> = yaml(text).unwrap().iter().map(|(name, value)| format!("{name}={value}")).collect();
+        assert_eq!(lines.join(" "), expected);
+    }
+}
+
+#[test]
 fn all_errors_of_yaml_are_reported() {
     let message = yaml("a: {b: 1}\na.b: 2\nc:\nd: [{e: 1}]\n").unwrap_err();
     assert!(message.contains("x.yaml: a.b is set twice"), "{message}");
