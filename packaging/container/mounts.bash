@@ -8,6 +8,9 @@ DATA_FOLDERS=(/bitnami/kafka/data /var/lib/kafka/data /tmp/{kraft-combined,kafka
 OF_NODES='process\.roles|(node|broker)\.id|(advertised\.)?listeners|(listener|log)\.[^=]*|num\.partitions|authorizer\.class\.name'
 OF_NODES+='|(controller|inter\.broker|offsets\.topic|transaction\.state)\.[^=]*|auto\.create\.topics\.enable|default\.replication\.factor'
 OF_NODES+='|message\.max\.bytes|min\.insync\.replicas|sasl\.enabled\.mechanisms|super\.users'
+# Those that the YAML of other programs does not have.
+ONLY_OF_NODES='process\.roles|(node|broker)\.id|(advertised\.)?listeners|listener\.(name|security)\.[^=]*|log\.dirs|num\.partitions'
+ONLY_OF_NODES+='|authorizer\.class\.name|sasl\.enabled\.mechanisms|ssl\.client\.auth|super\.users'
 # Words in the names of files that are for other programs than a node.
 OF_OTHERS='client|producer|consumer|admin|command|tools|connect|mirror|registry|zookeeper|jaas|jmx|krb5|password|credential'
 # The first of the places for a settings file.
@@ -177,8 +180,9 @@ mounted_files() {
         find -L "$point" -maxdepth 3 -regextype posix-extended ! -path "$point" \( -name '..*' -o -name lost+found -o \
             -type d -regex '.*/[^/]*-[0-9]+' ! -regex '.*/(kafka|broker|controller|node|server|conf|config)-([^/]*-)?[0-9]+' \) -prune -o \
             -type d ! \( -readable -executable \) -print -prune -o \
-            ! -type p -size -1024k \( -name '*.properties' -o -name '*.properties.*' -o -name 'log4j*.yaml' -o -name 'server.y*ml' \
-            -o ! -type d \( -name '*.conf' -o -name '*.config' -o -name '*.cfg' \) \) ! -name 'meta.properties*' -print 2>/dev/null ||
+            ! -type p -size -1024k \( -name '*.properties' -o -name '*.properties.*' \
+            -o ! -type d \( -iname '*.yaml' -o -iname '*.yml' -o -name '*.conf' -o -name '*.config' -o -name '*.cfg' \) \) \
+            ! -name 'meta.properties*' -print 2>/dev/null ||
             [ -e "$point" ] || echo "$point"
     done
 }
@@ -204,6 +208,10 @@ suggests_settings() {
     fi
 }
 
+is_named_for_node() {
+    [[ ${1,,} == */@(server|dohle).y?(a)ml ]]
+}
+
 has_node_properties() {
     local name=${1##*/} properties=$OF_NODES
     # People copy this line into the files of clients, too.
@@ -221,10 +229,24 @@ check_unreadable() {
     [[ ! -L $1 || -e $1 ]] || cause="$1 is a link to $(readlink "$1"), which user $UID cannot reach in the container"
     # A setting may name a file in a folder that cannot be listed.
     [[ ! -d $1 || "${SETTINGS[*]} $KAFKA_OPTS" != *"$1"/* ]] || return 0
-    if suggests_settings "$1"; then
+    if suggests_settings "$1" && { ! is_yaml "$1" || is_named_for_node "$1"; }; then
         fail "The node might start without a security setting, because $cause: make it readable, or do not mount it"
     fi
     say "$1 has no effect: $cause"
+}
+
+# Names a YAML file with settings of a node, and ends the container if security may depend on it. Most YAML is for other programs.
+check_unused_yaml() {
+    local reason="only the command \"server --config $1\" reads it" mistake
+    if mistake=$(properties_of "$1" 2>&1 >/dev/null); then
+        is_named_for_node "$1" || properties_of "$1" | grep -qE "^($ONLY_OF_NODES)=" || return 0
+        keep_protections "$1" "$reason"
+    elif ! is_named_for_node "$1" && ! text_of "$1" | grep -qE "^[{\"']*($ONLY_OF_NODES)[\"']? *[:=]"; then
+        return 0
+    elif text_of "$1" | grep -qiE '^[^#]*(sasl|ssl|authorizer)'; then
+        fail "The node might start without a security setting, because $1 cannot be parsed: correct it, or do not mount it. $mistake"
+    fi
+    say "$1 has no effect: $reason"
 }
 
 # Names the files with settings that have no effect, and ends the container if security depends on one.
@@ -245,8 +267,7 @@ check_files() {
         elif [ ! -f "$file" ]; then
             continue
         elif is_yaml "$file"; then
-            keep_protections "$file" "only the command \"server --config $file\" reads it"
-            say "$file has no effect: only the command \"server --config $file\" reads it"
+            check_unused_yaml "$file"
         elif has_server_login "$file"; then
             say "$file has no effect: name it in KAFKA_OPTS, as -Djava.security.auth.login.config=$file"
         elif [[ ${file##*/} == @(server|kafka).properties.* ]]; then

@@ -115,35 +115,13 @@ generated_file() {
 }
 
 is_yaml() {
-    [[ $1 == *.yaml || $1 == *.yml ]]
+    [[ ${1,,} == *.y?(a)ml ]]
 }
 
-# Prints each property of a YAML file as NAME=VALUE. It follows nested names and lists, but no anchors and no maps in braces.
-properties_of_yaml() {
-    text_of "$1" | LC_ALL=C awk '
-        function flush() { if (value != "") print name "=" value; value = "" }
-        function plain(text) { gsub(/^[ \t]+|[ \t]+$/, "", text); gsub(/["\047]|^\[ *| *\]$/, "", text); return text }
-        { sub(/(^|[ \t])#.*/, "") }
-        /^[ \t]*$|^---/ { next }
-        { match($0, /^ */); indent = RLENGTH }
-        /^ *- / { sub(/^ *- /, ""); value = value (value == "" ? "" : ",") plain($0); next }
-        !match($0, /^ *[^ ]+:([ \t]|$)/) { value = value (value == "" ? "" : " ") plain($0); next }
-        {
-            flush()
-            key = substr($0, 1, RLENGTH); value = plain(substr($0, RLENGTH + 1))
-            sub(/:[ \t]?$/, "", key); sub(/^[>|][-+]?$/, "", value)
-            while (depth && indents[depth] >= indent) depth--
-            name = (depth ? names[depth] "." : "") plain(key)
-            names[++depth] = name; indents[depth] = indent
-        }
-        END { flush() }
-    '
-}
-
-# Prints each property of a file as NAME=VALUE, in one line. Escapes stay as they are.
+# Prints each property of a file as NAME=VALUE, in one line. Escapes stay as they are. Fails if a YAML file cannot be parsed.
 properties_of() {
     if is_yaml "$1"; then
-        properties_of_yaml "$1"
+        dohle file-properties -- "$1"
         return
     fi
     text_of "$1" | LC_ALL=C awk '

@@ -34,6 +34,12 @@ pub(crate) enum Command {
         /// The shell. For bash, add `source <(dohle completion bash)` to ~/.bashrc
         shell: dohle_tools::Shell,
     },
+    /// Print the properties of a settings file as a node reads them, for the start scripts of the image
+    #[command(hide = true)]
+    FileProperties {
+        /// The file
+        file: PathBuf,
+    },
 }
 
 /// Lists Kafka's tools, which have options of their own.

@@ -1,5 +1,6 @@
 //! Loads and validates the configuration from the command line, the environment and the configuration file.
 
+use std::io::{ErrorKind, Write};
 use std::path::Path;
 
 use anyhow::Context;
@@ -24,6 +25,18 @@ fn read(disk: &dyn Disk, path: &Path) -> anyhow::Result<Settings> {
         format!("cannot read the configuration file {shown}{advice}")
     })?;
     Ok(Settings::from_file(&shown, &bytes)?)
+}
+
+/// Prints each property of a configuration file as `NAME=VALUE`, in one line. Neither names nor values are checked.
+pub(crate) fn print_file(disk: &dyn Disk, path: &Path, out: &mut dyn Write) -> anyhow::Result<()> {
+    let settings = read(disk, path)?;
+    let lines =
+        settings.iter().map(|(name, setting)| format!("{name}={}", setting.value).replace(['\r', '\n'], " ") + "\n");
+    match out.write_all(lines.collect::<String>().as_bytes()) {
+        // The reader of a closed pipe has found its line.
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error.into()),
+        _ => Ok(()),
+    }
 }
 
 /// Applies `KAFKA_*` variables, and returns a line for the log that lists the ones used.

@@ -75,6 +75,9 @@ fn main() -> ExitCode {
             let script = dohle_tools::completion_script(*shell, CommandLine::command());
             std::io::stdout().write_all(&script).map(|()| ExitCode::SUCCESS).map_err(anyhow::Error::from)
         }
+        Command::FileProperties { file } => {
+            configuration::print_file(&LiveDisk, file, &mut std::io::stdout().lock()).map(|()| ExitCode::SUCCESS)
+        }
         Command::Storage(command) => dohle_storage::run(
             command,
             &|path| configuration::load_for_storage(&LiveDisk, path),

@@ -20,6 +20,7 @@ pub(super) const CASES: &[Case] = &[
     ("overridden files and scripts", no_way_of_starting_loses_a_protection),
     ("harmless variables", variables_may_move_and_drop_protected_listeners),
     ("files of other forms", unused_files_of_any_form_keep_their_protections),
+    ("YAML", yaml_of_any_form_is_checked),
     ("unreadable files", unreadable_settings_are_refused_and_other_files_named),
     ("unused credentials", credentials_need_a_listener_unless_the_node_is_open_on_purpose),
 ];
@@ -117,6 +118,38 @@ fn unused_files_of_any_form_keep_their_protections(engine: &Engine<'_>) -> Resul
     let named =
         engine.container()?.mount("/config", &folder).set("KAFKA_CONF_FILE", "/config/broker-1/server.properties");
     named.refuses("/config/broker-1/server.properties demands SASL")
+}
+
+fn yaml_of_any_form_is_checked(engine: &Engine<'_>) -> Result<()> {
+    let lost = "demands TLS";
+    for text in [
+        "{listeners: 'USERS://:9092', listener: {security.protocol.map: 'USERS:SSL'}}",
+        "x-map: &map USERS:SSL\nlisteners: USERS://:9092\nlistener.security.protocol.map: *map\n",
+        "x-tls: &tls\n  security.protocol.map: USERS:SSL\nlisteners: [\n  'USERS://:9092'\n]\nlistener:\n  <<: *tls\n",
+    ] {
+        let container = engine.container()?.mount("/node.YML", &engine.file(text)?);
+        container.refuses(&format!("/node.YML {lost}")).context(text)?;
+        container.set_all(OPEN_MAP).command("server -c/node.YML").refuses(lost).context(text)?;
+    }
+    let volume = engine.container()?.mount("/var/lib/kafka/data", &engine.volume()?);
+    let beside = volume.clone().mount("/node.yaml", &engine.file("log: {dirs: [/tmp/own]}")?);
+    beside.command("server /node.yaml").refuses("The records in /tmp/own would be lost")?;
+    volume.command("server <(echo log.dirs=/tmp/own)").refuses("is a pipe")?;
+    let broken = engine.container()?.mount("/node.yaml", &engine.file("listeners: [SSL://:9092")?);
+    broken.refuses("because /node.yaml cannot be parsed")?;
+    broken.command("server /node.yaml").refuses("/node.yaml: did not find expected")?;
+
+    let node = "{process.roles: [broker, controller], node.id: 1, log: {dirs: /data}, listeners: 'PLAINTEXT://:9092,\
+                CONTROLLER://:9093', controller: {listener.names: CONTROLLER, quorum.voters: '1@localhost:9093'}, \
+                advertised.listeners: 'PLAINTEXT://localhost:9092'}";
+    let of_others =
+        engine.file("log: {level: info}\nservices: {kafka: {environment: {KAFKA_LISTENERS: 'SSL://:9092'}}}")?;
+    let good = engine.container()?.mount("/node.yaml", &engine.file(node)?).mount("/kafka-compose.yaml", &of_others);
+    let start =
+        "sh -c 'dohle storage format -t 4L6g3nShT-eMCtK--X86sw -c /node.yaml && exec kafka-server-start /node.yaml'";
+    let log = good.command(start).serves(CREATE)?;
+    ensure!(!log.contains("kafka-compose.yaml"), "{log}");
+    Ok(())
 }
 
 /// Takes all rights from the user of the container.

@@ -15,6 +15,7 @@ pub(super) const CASES: &[Case] = &[
     ("cluster ids", cluster_id_is_used_unless_the_data_has_another),
     ("older variables", variables_for_older_images_start_a_node),
     ("-daemon", script_goes_on_beside_a_node_in_the_background),
+    ("commands", every_command_of_the_binary_is_found),
     ("quorum", formatted_controller_needs_no_options_for_its_quorum),
 ];
 
@@ -69,6 +70,13 @@ fn script_goes_on_beside_a_node_in_the_background(engine: &Engine<'_>) -> Result
     );
     let list = "kafka-run-class kafka.admin.TopicCommand --bootstrap-server localhost:9092 --list | grep -x orders";
     container.serves(&format!("{CREATE} && {list} && test -e /tmp/returned")).map(drop)
+}
+
+fn every_command_of_the_binary_is_found(engine: &Engine<'_>) -> Result<()> {
+    // A shell has the status 126 or 127 for a command that it cannot run. Some of Kafka's tools have 1 after their help.
+    let script = r#"names=$(dohle --help | awk '/^  [a-z]/ { print $1 }') && [[ $names == *certificates*kafka-topics* ]] &&
+        for name in $names; do entrypoint $name --help >/dev/null; [ $? -le 1 ] || exit 1; done"#;
+    engine.container()?.serves(script).map(drop)
 }
 
 fn formatted_controller_needs_no_options_for_its_quorum(engine: &Engine<'_>) -> Result<()> {
