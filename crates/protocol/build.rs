@@ -276,7 +276,7 @@ fn records(lines: &[Vec<String>], samples: &mut Samples) -> String {
         );
     }
     let mut out = String::new();
-    let modules: [(&str, &[&str], &str); 5] = [
+    let modules: [(&str, &[&str], &str); 6] = [
         ("metadata", &["metadata"], "Records of the cluster metadata log."),
         ("group", &["group-key", "group-value"], "Records of `__consumer_offsets`: keys and values."),
         (
@@ -284,6 +284,7 @@ fn records(lines: &[Vec<String>], samples: &mut Samples) -> String {
             &["transaction-key", "transaction-value"],
             "Records of `__transaction_state`: keys and values.",
         ),
+        ("share", &["share-key", "share-value"], "Records of `__share_group_state`: keys and values."),
         ("embedded", &["embedded"], "Data that clients embed in group metadata and assignments."),
         ("control", &["control"], "Contents of control records."),
     ];

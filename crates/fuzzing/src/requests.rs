@@ -90,6 +90,7 @@ requests! {
     DescribeDelegationToken DescribeDelegationTokenRequest,
     DescribeGroups DescribeGroupsRequest,
     DescribeLag DescribeLagRequest,
+    DescribeShareGroupHealth DescribeShareGroupHealthRequest,
     DescribeLogDirs DescribeLogDirsRequest,
     DescribeProducers DescribeProducersRequest,
     DescribeQuorum DescribeQuorumRequest,

@@ -1,6 +1,6 @@
 //! Records of the metadata log and of internal topics, generated from `schema/records.tsv`.
 //!
-//! In `__consumer_offsets`, a key consists of an int16 type and the fields of the key (version 0), and a value consists
+//! In the internal topics, a key consists of an int16 type and the fields of the key (version 0), and a value consists
 //! of an int16 version and the fields of the value. [`encode_versioned`] and [`decode_versioned`] handle the leading
 //! number.
 
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::wire::{DecodeError, Message, Reader, Writer};
 use metadata::MetadataRecord;
 
-pub use generated::{control, embedded, group, metadata, transaction};
+pub use generated::{control, embedded, group, metadata, share, transaction};
 
 mod generated {
     #![allow(clippy::all, reason = "the same code is generated for all schemas")]
