@@ -33,6 +33,8 @@ pub struct Effects<C: Coordinator> {
     pub is_applied_first: bool,
     /// The producer in whose transaction the records are written, if any.
     pub transaction: Option<TransactionalProducer>,
+    /// The offset before which the log's records are deleted, once everything that the log then contains is committed.
+    pub redundant_before: Option<i64>,
 }
 
 /// A producer with an open transaction.
@@ -57,6 +59,7 @@ impl<C: Coordinator> Default for Effects<C> {
             may_be_split: false,
             is_applied_first: false,
             transaction: None,
+            redundant_before: None,
         }
     }
 }
@@ -81,6 +84,12 @@ impl<C: Coordinator> Effects<C> {
     /// Writes the decision's records as a part of a producer's transaction. They take effect when it commits.
     pub fn write_in_transaction(&mut self, producer: TransactionalProducer) {
         self.transaction = Some(producer);
+    }
+
+    /// Deletes the records before `offset` from the log, once the records that make them redundant are committed. Nothing is
+    /// deleted if that fails, so a coordinator asks again from time to time.
+    pub fn delete_records_before(&mut self, offset: i64) {
+        self.redundant_before = Some(offset);
     }
 
     /// Answers a request, either the current one or one that was kept waiting, once everything that the decision has

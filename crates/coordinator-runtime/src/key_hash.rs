@@ -1,11 +1,16 @@
 //! Maps keys to partitions of an internal topic.
 
-/// Returns the partition for `key`: the absolute value of Java's `String.hashCode`, which is computed over UTF-16
-/// units, modulo `partition_count`. A hash of `i32::MIN` counts as 0. `partition_count` must be positive.
+/// Returns the partition for `key`: its [`key_hash`] modulo `partition_count`, which must be positive.
 #[must_use]
 pub fn partition_for(key: &str, partition_count: i32) -> i32 {
+    key_hash(key) % partition_count
+}
+
+/// Returns the absolute value of Java's `String.hashCode`, which is computed over UTF-16 units. A hash of `i32::MIN` counts as 0.
+#[must_use]
+pub fn key_hash(key: &str) -> i32 {
     let hash = key.encode_utf16().fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
-    hash.checked_abs().unwrap_or(0) % partition_count
+    hash.checked_abs().unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -51,7 +51,7 @@ mod timers;
 pub use coordinator::{Coordinator, Input, Now, RecordPosition, ReplayError};
 pub use effects::{Effects, TimerChange, TransactionalProducer};
 pub use error::CoordinatorError;
-pub use key_hash::partition_for;
+pub use key_hash::{key_hash, partition_for};
 pub use partition_logs::{AppendedRange, LedPartition, LogAccessError, LogBounds, PartitionLogs};
 pub use reply::{DeferredReply, ImmediateReplies, ReplyFuture, Responder};
 pub use runtime::{CoordinatorRuntime, RuntimeConfig};

@@ -15,6 +15,7 @@ use crate::{AppendedRange, LedPartition, LogAccessError, LogBounds, PartitionLog
 #[derive(Debug, Default)]
 struct MemoryLog {
     batches: Vec<Bytes>,
+    start_offset: i64,
     end_offset: i64,
     high_watermark: i64,
 }
@@ -64,6 +65,24 @@ impl MemoryLogs {
             log.high_watermark = log.end_offset;
         }
         self.advanced.send_modify(|count| *count += 1);
+    }
+
+    /// Removes the batches that are not committed, as a takeover by a follower without them does.
+    ///
+    /// # Panics
+    /// If a batch is malformed.
+    pub fn truncate_uncommitted(&self) {
+        for log in self.state().logs.values_mut() {
+            let header = |batch: &Bytes| BatchHeader::decode(batch).expect("batches are checked when appended");
+            log.batches.retain(|batch| header(batch).last_offset() < log.high_watermark);
+            log.end_offset = log.high_watermark;
+        }
+    }
+
+    /// Returns the offset before which the records of a partition are deleted. [`Self::records`] still returns them.
+    #[must_use]
+    pub fn start_offset(&self, partition: i32) -> i64 {
+        self.state().logs.get(&partition).map_or(0, |log| log.start_offset)
     }
 
     /// Blocks appends, or lets them proceed again.
@@ -154,9 +173,15 @@ impl PartitionLogs for MemoryLogs {
     }
 
     fn bounds(&self, led: LedPartition) -> Result<LogBounds, LogAccessError> {
-        let state = self.state();
-        let log_end_offset = state.logs.get(&led.partition).map_or(0, |log| log.end_offset);
-        Ok(LogBounds { log_start_offset: 0, log_end_offset })
+        let log_end_offset = self.state().logs.get(&led.partition).map_or(0, |log| log.end_offset);
+        Ok(LogBounds { log_start_offset: self.start_offset(led.partition), log_end_offset })
+    }
+
+    fn delete_records(&self, led: LedPartition, offset: i64) {
+        let mut state = self.state();
+        let log = state.logs.entry(led.partition).or_default();
+        assert!(offset <= log.high_watermark, "only committed records may be deleted");
+        log.start_offset = log.start_offset.max(offset);
     }
 
     fn read(&self, led: LedPartition, offset: i64, max_bytes: usize) -> BoxFuture<'_, Result<Bytes, LogAccessError>> {

@@ -100,6 +100,10 @@ pub trait PartitionLogs: Send + Sync + 'static {
         None
     }
 
+    /// Starts deleting the records before `offset`, which is not above the high watermark, and returns at once. Later records
+    /// have made them redundant, so it is also correct to keep them, which is the default.
+    fn delete_records(&self, _led: LedPartition, _offset: i64) {}
+
     /// The codec for new batches.
     fn codec(&self) -> Compression {
         Compression::None

@@ -96,6 +96,8 @@ pub(crate) struct ShardOptions {
 enum DeferredEvent<C: Coordinator> {
     Reply(DeferredReply),
     Completion(C::Completion),
+    /// The records before this offset are redundant.
+    Deletion(i64),
 }
 
 /// A turn that is waiting for the high watermark.
@@ -395,6 +397,7 @@ impl<C: Coordinator> Shard<C> {
         }
         self.deferred.extend(self.effects.replies.drain(..).map(DeferredEvent::Reply));
         self.deferred.extend(self.effects.completions.drain(..).map(DeferredEvent::Completion));
+        self.deferred.extend(self.effects.redundant_before.take().map(DeferredEvent::Deletion));
         let mut records = std::mem::take(&mut self.effects.records);
         let may_be_split = std::mem::take(&mut self.effects.may_be_split);
         let transaction = self.effects.transaction.take().filter(|_| !records.is_empty());
@@ -539,6 +542,7 @@ impl<C: Coordinator> Shard<C> {
                 match waiting {
                     DeferredEvent::Reply(reply) => reply.send(Ok(())),
                     DeferredEvent::Completion(completion) => self.completed.push_back((completion, Ok(()))),
+                    DeferredEvent::Deletion(offset) => self.options.logs.delete_records(self.options.led, offset),
                 }
             }
         }
@@ -549,6 +553,7 @@ impl<C: Coordinator> Shard<C> {
             match waiting {
                 DeferredEvent::Reply(reply) => reply.send(Err(error)),
                 DeferredEvent::Completion(completion) => self.completed.push_back((completion, Err(error))),
+                DeferredEvent::Deletion(_) => {}
             }
         }
     }
