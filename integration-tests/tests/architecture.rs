@@ -9,7 +9,7 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 use dohle_integration_tests::checkout::package_folder;
 
 /// The workspace crates that each crate may depend on. The list is kept minimal: adding an edge is a design decision.
-const ALLOWED: [(&str, &[&str]); 30] = [
+const ALLOWED: [(&str, &[&str]); 32] = [
     ("model", &[]),
     ("seams", &["model"]),
     ("config", &["model"]),
@@ -27,6 +27,8 @@ const ALLOWED: [(&str, &[&str]); 30] = [
     ("coordinator-runtime", &["protocol", "seams"]),
     ("group-coordinator", &["model", "protocol", "coordinator-runtime", "seams"]),
     ("transaction-coordinator", &["model", "protocol", "coordinator-runtime", "seams"]),
+    ("share-coordinator", &["model", "protocol", "coordinator-runtime", "seams"]),
+    ("share-partitions", &["model", "protocol"]),
     ("network", &["protocol", "security", "quotas", "seams"]),
     ("tls", &["network"]),
     ("oauth", &["network", "seams", "security", "tls"]),
@@ -40,7 +42,18 @@ const ALLOWED: [(&str, &[&str]); 30] = [
     // Reads and writes the files of a node. The binary passes in the quorum's store.
     (
         "storage",
-        &["model", "seams", "config", "group-coordinator", "log", "metadata", "protocol", "quorum", "security"],
+        &[
+            "model",
+            "seams",
+            "config",
+            "group-coordinator",
+            "log",
+            "metadata",
+            "protocol",
+            "quorum",
+            "security",
+            "share-coordinator",
+        ],
     ),
     ("dohle", &BELOW_DOHLE),
     // Feeds hostile bytes to everything that parses bytes.
@@ -53,6 +66,7 @@ const ALLOWED: [(&str, &[&str]); 30] = [
             "log",
             "coordinator-runtime",
             "group-coordinator",
+            "share-coordinator",
             "network",
             "seams",
             "oauth",
@@ -71,7 +85,7 @@ const ALLOWED: [(&str, &[&str]); 30] = [
 ];
 
 /// Everything except the quorum's store, which `dohle` passes in.
-const BELOW_BROKER: [&str; 16] = [
+const BELOW_BROKER: [&str; 18] = [
     "oauth",
     "model",
     "seams",
@@ -87,6 +101,8 @@ const BELOW_BROKER: [&str; 16] = [
     "coordinator-runtime",
     "group-coordinator",
     "transaction-coordinator",
+    "share-coordinator",
+    "share-partitions",
     "network",
 ];
 

@@ -1,0 +1,172 @@
+//! The state of one share partition: which record a change needs, and what a record does to it.
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dohle_model::LeaderEpoch;
+
+use crate::batches::StateBatches;
+use crate::records::{RecordValue, ShareRecord, ShareSnapshot, ShareUpdate};
+use crate::{
+    InitialState, SharePartitionKey, ShareState, ShareStateError, StateSummary, StateUpdate,
+    UNINITIALIZED_DELIVERY_COMPLETE_COUNT, UNINITIALIZED_START_OFFSET,
+};
+
+/// The leader epoch of an update that does not change it.
+const NO_LEADER_EPOCH: LeaderEpoch = LeaderEpoch(-1);
+
+/// A share partition as its records describe it.
+#[derive(Debug)]
+pub(crate) struct StoredState {
+    /// The last snapshot with all later updates.
+    current: ShareSnapshot,
+    /// The highest leader epoch of any record. It outlasts an initialization, whose snapshot has the leader epoch 0.
+    leader_epoch_max: LeaderEpoch,
+    updates_since_snapshot: usize,
+    /// The offset of the first record that a load needs.
+    snapshot_offset: i64,
+}
+
+impl StoredState {
+    /// A state before its first record, which is at `offset`. That record is an update if pruning has removed the snapshot before
+    /// it. A later snapshot or tombstone then replaces the incomplete state.
+    fn empty(offset: i64) -> Self {
+        Self {
+            current: ShareSnapshot { start_offset: UNINITIALIZED_START_OFFSET, ..ShareSnapshot::default() },
+            leader_epoch_max: LeaderEpoch(0),
+            updates_since_snapshot: 0,
+            snapshot_offset: offset,
+        }
+    }
+
+    fn apply_snapshot(&mut self, snapshot: ShareSnapshot, offset: i64) {
+        let leader_epoch_max = self.leader_epoch_max.max(snapshot.leader_epoch);
+        *self = Self { current: snapshot, leader_epoch_max, updates_since_snapshot: 0, snapshot_offset: offset };
+    }
+
+    fn apply_update(&mut self, update: &ShareUpdate) {
+        self.leader_epoch_max = self.leader_epoch_max.max(update.leader_epoch);
+        self.updates_since_snapshot += 1;
+        merge(&mut self.current, update);
+    }
+
+    pub(crate) fn snapshot_offset(&self) -> i64 {
+        self.snapshot_offset
+    }
+
+    pub(crate) fn share_state(&self) -> ShareState {
+        let ShareSnapshot { state_epoch, start_offset, ref state_batches, .. } = self.current;
+        ShareState { state_epoch, start_offset, state_batches: state_batches.as_slice().to_vec() }
+    }
+
+    pub(crate) fn summary(&self) -> StateSummary {
+        let ShareSnapshot { state_epoch, leader_epoch, start_offset, delivery_complete_count, .. } = self.current;
+        StateSummary { state_epoch, leader_epoch, start_offset, delivery_complete_count }
+    }
+
+    pub(crate) fn check_leader_epoch(&self, leader_epoch: LeaderEpoch) -> Result<(), ShareStateError> {
+        if leader_epoch < self.leader_epoch_max { Err(ShareStateError::FENCED_LEADER_EPOCH) } else { Ok(()) }
+    }
+
+    pub(crate) fn check_state_epoch(&self, state_epoch: i32) -> Result<(), ShareStateError> {
+        if state_epoch < self.current.state_epoch { Err(ShareStateError::FENCED_STATE_EPOCH) } else { Ok(()) }
+    }
+
+    /// The snapshot that replaces `earlier`, or begins a share partition.
+    pub(crate) fn initial_snapshot(earlier: Option<&Self>, state: InitialState, now_ms: i64) -> ShareSnapshot {
+        let has_start_offset = state.start_offset != UNINITIALIZED_START_OFFSET;
+        ShareSnapshot {
+            snapshot_epoch: earlier.map_or(0, Self::next_snapshot_epoch),
+            state_epoch: state.state_epoch,
+            leader_epoch: LeaderEpoch(0),
+            start_offset: state.start_offset,
+            delivery_complete_count: if has_start_offset { 0 } else { UNINITIALIZED_DELIVERY_COMPLETE_COUNT },
+            create_timestamp_ms: now_ms,
+            write_timestamp_ms: now_ms,
+            state_batches: StateBatches::default(),
+        }
+    }
+
+    /// The update that stores the epoch of a leader that reads the state, unless it is stored already.
+    pub(crate) fn update_for_read(&self, leader_epoch: LeaderEpoch) -> Option<ShareUpdate> {
+        // The highest epoch would not do here: after an initialization, it is only in records that pruning will remove.
+        (leader_epoch != self.current.leader_epoch).then(|| ShareUpdate {
+            snapshot_epoch: self.current.snapshot_epoch,
+            leader_epoch,
+            start_offset: self.current.start_offset,
+            delivery_complete_count: self.current.delivery_complete_count,
+            state_batches: StateBatches::default(),
+        })
+    }
+
+    /// The update for a write. A write that arrives late lowers neither the start offset nor the delivery complete count.
+    pub(crate) fn update_for_write(&self, write: StateUpdate) -> ShareUpdate {
+        let current = &self.current;
+        let start_offset = write.start_offset.max(current.start_offset);
+        ShareUpdate {
+            snapshot_epoch: current.snapshot_epoch,
+            leader_epoch: current.leader_epoch,
+            start_offset,
+            delivery_complete_count: match write.start_offset.cmp(&current.start_offset) {
+                Ordering::Less => current.delivery_complete_count,
+                Ordering::Equal => current.delivery_complete_count.max(write.delivery_complete_count),
+                Ordering::Greater => write.delivery_complete_count,
+            },
+            state_batches: StateBatches::combined(write.state_batches, start_offset),
+        }
+    }
+
+    /// The record for an update: the update itself, or a snapshot with it if the last one has enough updates.
+    pub(crate) fn record_for(&self, update: ShareUpdate, updates_per_snapshot: usize, now_ms: i64) -> RecordValue {
+        if self.updates_since_snapshot < updates_per_snapshot {
+            return RecordValue::Update(update);
+        }
+        let mut snapshot = ShareSnapshot { create_timestamp_ms: now_ms, ..self.cold_snapshot(now_ms) };
+        merge(&mut snapshot, &update);
+        RecordValue::Snapshot(snapshot)
+    }
+
+    /// Whether the last snapshot was written only because the one before was old.
+    pub(crate) fn has_cold_snapshot(&self) -> bool {
+        self.current.create_timestamp_ms != self.current.write_timestamp_ms
+    }
+
+    /// The time since the last snapshot.
+    pub(crate) fn snapshot_age(&self, now_ms: i64) -> Duration {
+        Duration::from_millis(u64::try_from(now_ms.saturating_sub(self.current.write_timestamp_ms)).unwrap_or(0))
+    }
+
+    /// A snapshot that changes nothing.
+    pub(crate) fn cold_snapshot(&self, now_ms: i64) -> ShareSnapshot {
+        ShareSnapshot { snapshot_epoch: self.next_snapshot_epoch(), write_timestamp_ms: now_ms, ..self.current.clone() }
+    }
+
+    fn next_snapshot_epoch(&self) -> i32 {
+        self.current.snapshot_epoch.wrapping_add(1)
+    }
+}
+
+/// Applies the record at `offset` to the state of its share partition.
+pub(crate) fn apply(states: &mut BTreeMap<SharePartitionKey, StoredState>, record: ShareRecord, offset: i64) {
+    let (ShareRecord { key, value }, empty) = (record, || StoredState::empty(offset));
+    match value {
+        RecordValue::Snapshot(snapshot) => states.entry(key).or_insert_with(empty).apply_snapshot(snapshot, offset),
+        RecordValue::Update(update) => states.entry(key).or_insert_with(empty).apply_update(&update),
+        RecordValue::Tombstone => {
+            states.remove(&key);
+        }
+    }
+}
+
+/// Applies an update as Kafka does, so that both derive the same state from a log. Kafka 4.3 writes updates that lower the start offset.
+fn merge(snapshot: &mut ShareSnapshot, update: &ShareUpdate) {
+    if update.start_offset != UNINITIALIZED_START_OFFSET {
+        snapshot.start_offset = update.start_offset;
+    }
+    if update.leader_epoch != NO_LEADER_EPOCH {
+        snapshot.leader_epoch = update.leader_epoch;
+    }
+    snapshot.delivery_complete_count = update.delivery_complete_count;
+    snapshot.state_batches.update(&update.state_batches, snapshot.start_offset);
+}
