@@ -16,6 +16,7 @@ pub mod produce_view;
 pub mod record_batches;
 pub mod requests;
 pub mod responses_of_fetch;
+pub mod share_state;
 
 /// Code that processes untrusted bytes.
 #[derive(Clone, Copy, Debug)]
@@ -31,13 +32,14 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 10] = [
+pub const TARGETS: [Target; 11] = [
     Target { name: "frames", run: frames::run, seeds: frames::seeds, cost: 8 },
     Target { name: "requests", run: requests::run, seeds: requests::seeds, cost: 1 },
     Target { name: "produce_view", run: produce_view::run, seeds: produce_view::seeds, cost: 1 },
     Target { name: "responses_of_fetch", run: responses_of_fetch::run, seeds: responses_of_fetch::seeds, cost: 1 },
     Target { name: "record_batches", run: record_batches::run, seeds: record_batches::seeds, cost: 8 },
     Target { name: "group_metadata", run: group_metadata::run, seeds: group_metadata::seeds, cost: 30 },
+    Target { name: "share_state", run: share_state::run, seeds: share_state::seeds, cost: 30 },
     Target { name: "log_opening", run: log_opening::run, seeds: log_opening::seeds, cost: 8 },
     Target { name: "logins", run: logins::run, seeds: logins::seeds, cost: 4 },
     Target { name: "bearer_tokens", run: bearer_tokens::run, seeds: bearer_tokens::seeds, cost: 20 },

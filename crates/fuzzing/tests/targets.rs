@@ -97,6 +97,7 @@ tests! {
     responses_of_fetch
     record_batches
     group_metadata
+    share_state
     log_opening
     logins
     bearer_tokens
