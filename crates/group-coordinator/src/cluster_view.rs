@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use dohle_model::{TopicId, TopicName};
+use dohle_model::{PartitionIndex, TopicId, TopicName};
 
 use crate::config::GroupSettings;
 
@@ -18,7 +18,15 @@ pub struct KnownTopic {
     pub partition_count: i32,
 }
 
-/// A change of the metadata that matters to consumer groups. They read their settings again after any, so the default stands for a
+impl KnownTopic {
+    /// All its partitions, in ascending order.
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = (TopicId, PartitionIndex)> + use<> {
+        let id = self.id;
+        (0..self.partition_count).map(move |index| (id, PartitionIndex(index)))
+    }
+}
+
+/// A change of the metadata that matters to consumer and share groups. They read their settings again after any, so the default stands for a
 /// change of settings alone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MetadataChange {
@@ -43,6 +51,8 @@ pub trait ClusterView: Send + Sync + 'static {
     fn racks(&self, id: TopicId) -> Vec<Vec<String>>;
     /// Returns the effective settings of a consumer group.
     fn group_settings(&self, group_id: &str) -> GroupSettings;
+    /// Returns the effective settings of a share group.
+    fn share_group_settings(&self, group_id: &str) -> GroupSettings;
 }
 
 /// A cluster without racks that never changes, for tests and fuzzing.
@@ -67,6 +77,10 @@ impl ClusterView for FixedCluster {
     }
 
     fn group_settings(&self, _: &str) -> GroupSettings {
+        GroupSettings::default()
+    }
+
+    fn share_group_settings(&self, _: &str) -> GroupSettings {
         GroupSettings::default()
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::consumer::assignors::Assignor;
 
-/// The settings that each consumer group can have for itself.
+/// The settings that each consumer group can have for itself. Those of a share group start with `share.` instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupSettings {
     /// How long a member may be silent (`consumer.session.timeout.ms`).
@@ -49,6 +49,11 @@ pub struct GroupCoordinatorConfig {
     pub group_size_max: usize,
     /// Maximum number of members in a consumer group (`group.consumer.max.size`).
     pub consumer_group_size_max: usize,
+    /// Maximum number of members in a share group (`group.share.max.size`).
+    pub share_group_size_max: usize,
+    /// How long an attempt to initialize share partitions may take before it is given up and repeated
+    /// (`group.share.initialize.retry.interval.ms`).
+    pub share_initialize_retry_interval: Duration,
     /// The assignors that members may ask for; the first is the default (`group.consumer.assignors`).
     pub assignors: Vec<Assignor>,
     /// `group.consumer.migration.policy`.
@@ -83,6 +88,8 @@ impl Default for GroupCoordinatorConfig {
             initial_rebalance_delay: Duration::from_secs(3),
             group_size_max: i32::MAX as usize,
             consumer_group_size_max: i32::MAX as usize,
+            share_group_size_max: 200,
+            share_initialize_retry_interval: Duration::from_secs(30),
             assignors: vec![Assignor::Uniform, Assignor::Range],
             migration: MigrationPolicy { upgrades: true, downgrades: true },
             holds_heartbeats: false,

@@ -12,6 +12,7 @@ use crate::offsets::commit::Commit;
 use crate::offsets::fetch::Fetch;
 use crate::offsets::store::CommittedOffset;
 use crate::records::GroupRecord;
+use crate::share::group::ShareGroup;
 
 /// A group. Its kind decides which rules apply to its members.
 #[derive(Debug)]
@@ -20,6 +21,8 @@ pub(crate) enum Group {
     Classic(ClassicGroup),
     /// The coordinator computes the assignment (KIP-848).
     Consumer(ConsumerGroup),
+    /// The members share partitions, and acknowledge records instead of committing offsets (KIP-932).
+    Share(ShareGroup),
 }
 
 /// Kafka's message for a group that does not exist, or is not of this kind.
@@ -37,6 +40,7 @@ impl Group {
         match self {
             Self::Classic(group) => &group.id,
             Self::Consumer(group) => &group.id,
+            Self::Share(group) => &group.id,
         }
     }
 
@@ -45,6 +49,7 @@ impl Group {
         match self {
             Self::Classic(_) => "classic",
             Self::Consumer(_) => ConsumerGroup::TYPE,
+            Self::Share(_) => ShareGroup::TYPE,
         }
     }
 
@@ -53,6 +58,7 @@ impl Group {
         match self {
             Self::Classic(group) => group.state.to_string(),
             Self::Consumer(group) => group.state().to_owned(),
+            Self::Share(group) => group.state().to_owned(),
         }
     }
 
@@ -61,6 +67,7 @@ impl Group {
         match self {
             Self::Classic(group) => group.protocol_type.as_deref().unwrap_or_default(),
             Self::Consumer(_) => CONSUMER_PROTOCOL_TYPE,
+            Self::Share(_) => ShareGroup::TYPE,
         }
     }
 
@@ -68,6 +75,7 @@ impl Group {
         match self {
             Self::Classic(group) => group.members.len(),
             Self::Consumer(group) => group.members.size(),
+            Self::Share(group) => group.members.size(),
         }
     }
 
@@ -76,6 +84,7 @@ impl Group {
         match self {
             Self::Classic(group) => group.last_rebalance,
             Self::Consumer(group) => group.epoch.cause,
+            Self::Share(group) => group.epoch.cause,
         }
     }
 
@@ -84,6 +93,7 @@ impl Group {
         match self {
             Self::Classic(group) => vec![GroupRecord::Group { group_id: Arc::clone(&group.id), value: None }],
             Self::Consumer(group) => GroupRecord::tombstones_of(group).collect(),
+            Self::Share(group) => group.tombstones().into_iter().map(|record| group.log_record(record)).collect(),
         }
     }
 
@@ -92,14 +102,25 @@ impl Group {
         match self {
             Self::Classic(group) => group.state == GroupState::Empty,
             Self::Consumer(group) => group.members.is_empty(),
+            Self::Share(group) => group.members.is_empty(),
         }
+    }
+
+    /// Whether the group stays until it is deleted, however long it is unused.
+    pub(crate) fn is_permanent(&self) -> bool {
+        matches!(self, Self::Share(_))
+    }
+
+    /// Whether the share coordinator may have state of the group whose deletion has not begun.
+    pub(crate) fn has_share_state(&self) -> bool {
+        matches!(self, Self::Share(group) if group.state_partitions.has_live_topics())
     }
 
     /// Whether a member is about to join a group that is still empty.
     pub(crate) fn awaits_members(&self) -> bool {
         match self {
             Self::Classic(group) => !group.pending_joins.is_empty(),
-            Self::Consumer(_) => false,
+            Self::Consumer(_) | Self::Share(_) => false,
         }
     }
 
@@ -112,13 +133,14 @@ impl Group {
                 Ok(Arc::clone(&group.id))
             }
             Self::Consumer(group) => group.validate_commit(commit).map(|()| Arc::clone(&group.id)),
+            Self::Share(_) => Err(ErrorCode::GroupIdNotFound),
         }
     }
 
     /// Checks that the sender of a fetch may read the offsets.
     pub(crate) fn validate_fetch(&self, fetch: &Fetch) -> Result<(), ErrorCode> {
         match self {
-            Self::Classic(_) => Ok(()),
+            Self::Classic(_) | Self::Share(_) => Ok(()),
             Self::Consumer(group) => group.validate_fetch(fetch),
         }
     }
@@ -127,7 +149,7 @@ impl Group {
     pub(crate) fn unused_since_ms(&self, topic: &str, committed: &CommittedOffset) -> Option<i64> {
         match self {
             Self::Classic(group) => group.unused_since_ms(topic, committed),
-            Self::Consumer(_) => (!self.is_reading(topic)).then_some(committed.commit_timestamp_ms),
+            Self::Consumer(_) | Self::Share(_) => (!self.is_reading(topic)).then_some(committed.commit_timestamp_ms),
         }
     }
 
@@ -135,7 +157,7 @@ impl Group {
     pub(crate) fn has_known_subscriptions(&self) -> bool {
         match self {
             Self::Classic(group) => group.uses_consumer_protocol(),
-            Self::Consumer(_) => true,
+            Self::Consumer(_) | Self::Share(_) => true,
         }
     }
 
@@ -144,6 +166,7 @@ impl Group {
         match self {
             Self::Classic(group) => group.state != GroupState::Empty && group.is_subscribed_to(topic),
             Self::Consumer(group) => group.topics.of(topic) > 0,
+            Self::Share(group) => group.subscribed_topics().of(topic) > 0,
         }
     }
 }

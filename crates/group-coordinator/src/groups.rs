@@ -10,6 +10,8 @@ use crate::consumer::group::ConsumerGroup;
 use crate::consumer::records::ConsumerRecord;
 use crate::group::Group;
 use crate::modern::group::ModernGroup as _;
+use crate::share::group::ShareGroup;
+use crate::share::records::ShareRecord;
 
 /// The groups by id.
 #[derive(Debug, Default)]
@@ -28,7 +30,7 @@ impl Groups {
     pub(crate) fn classic_mut(&mut self, id: &str) -> Option<&mut ClassicGroup> {
         match self.0.get_mut(id)? {
             Group::Classic(group) => Some(group),
-            Group::Consumer(_) => None,
+            Group::Consumer(_) | Group::Share(_) => None,
         }
     }
 
@@ -69,6 +71,20 @@ impl Groups {
                 let mut group = ConsumerGroup::new(Arc::clone(id));
                 group.apply(record);
                 self.insert(Group::Consumer(group));
+            }
+        }
+    }
+
+    /// Applies a record of a share group. Any record but a tombstone creates the group, in place of one of another type.
+    pub(crate) fn apply_share_record(&mut self, id: &Arc<str>, record: &ShareRecord) {
+        match self.0.get_mut(id) {
+            Some(Group::Share(_)) if *record == ShareRecord::Epoch(None) => self.remove(id),
+            Some(Group::Share(group)) => group.apply(record),
+            _ if record.is_tombstone() => {}
+            _ => {
+                let mut group = ShareGroup::new(Arc::clone(id));
+                group.apply(record);
+                self.insert(Group::Share(group));
             }
         }
     }

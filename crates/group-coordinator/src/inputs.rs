@@ -25,6 +25,7 @@ use crate::consumer::heartbeat::{Heartbeat, HeartbeatReply};
 use crate::error::GroupError;
 use crate::offsets::commit::{Commit, CommitResult};
 use crate::offsets::fetch::Fetch;
+use crate::share::manager::ShareRequest;
 use crate::summary::GroupSummary;
 
 /// The requests that a shard accepts, each with the responder for its reply.
@@ -46,6 +47,7 @@ pub(crate) enum GroupRequest {
     },
     ConsumerHeartbeat(Box<Heartbeat>, Responder<Result<HeartbeatReply, GroupError>>),
     DescribeConsumerGroup(String, Responder<Result<DescribedConsumerGroup, GroupError>>),
+    Share(ShareRequest),
     Commit(Commit, Responder<CommitResult>),
     Fetch(Fetch, Responder<OffsetFetchResponseGroup>),
     DeleteOffsets(OffsetDeleteRequest, Responder<OffsetDeleteResponse>),

@@ -1,4 +1,4 @@
-//! Consumer groups and committed offsets.
+//! Consumer groups, share groups and committed offsets.
 //!
 //! [`GroupCoordinator`] takes the generated requests and returns complete responses, with errors in the form that the
 //! request's version expects. Behind it, each partition of `__consumer_offsets` has a shard whose rules are pure: they
@@ -9,10 +9,11 @@
 //! replacement of a static member. A coordinator that loads the log continues from the last snapshot: groups with
 //! members are `Stable`, and members that were joining have to ask again.
 //!
-//! The members and assignments of a consumer group (KIP-848) are all in the log, so the next coordinator continues exactly there.
+//! The members and assignments of a consumer group (KIP-848) or a share group (KIP-932) are all in the log, so the next coordinator
+//! continues exactly there. The progress of a share group is stored elsewhere, and reached through a [`SharePersister`].
 //!
-//! Loading ignores the records of share and streams groups, with one warning per type. They stay in the log until another group
-//! takes their id. The committed offsets of such groups are served.
+//! Loading ignores the records of streams groups, with one warning per type. They stay in the log until another group takes their
+//! id. The committed offsets of such groups are served.
 
 mod classic;
 mod cluster_view;
@@ -28,6 +29,7 @@ mod offsets;
 mod records;
 mod service;
 mod shard;
+mod share;
 mod stale_records;
 mod summary;
 #[cfg(test)]
@@ -37,6 +39,8 @@ mod unserved;
 pub use cluster_view::{ClusterView, FixedCluster, KnownTopic, MetadataChange, TopicFilter};
 pub use config::{GroupCoordinatorConfig, GroupSettings, MigrationPolicy};
 pub use consumer::assignors::Assignor;
+pub use error::GroupError;
 pub use service::{GroupCoordinator, RequestInfo};
+pub use share::persister::SharePersister;
 pub use stale_records::{RawRecord, StaleRecords};
 pub use summary::GroupSummary;

@@ -15,6 +15,7 @@ use crate::consumer::group::ConsumerGroup;
 use crate::consumer::records::ConsumerRecord;
 use crate::offsets::OffsetRecord;
 use crate::offsets::store::CommittedOffset;
+use crate::share::records::ShareRecord;
 use crate::stale_records::RawRecord;
 
 /// The version used to write group metadata.
@@ -33,6 +34,8 @@ pub(crate) enum GroupRecord {
     Group { group_id: Arc<str>, value: Option<GroupMetadataValue> },
     /// A part of a consumer group.
     Consumer { group_id: Arc<str>, record: ConsumerRecord },
+    /// A part of a share group.
+    Share { group_id: Arc<str>, record: ShareRecord },
     /// The classic group that replaces a consumer group, and its record, which has only a part of it.
     Downgrade(Box<(ClassicGroup, GroupMetadataValue)>),
     /// A record that tidies up the log, and changes no group.
@@ -59,10 +62,12 @@ impl GroupRecord {
         group.tombstones().into_iter().map(|record| Self::Consumer { group_id: Arc::clone(&group.id), record })
     }
 
-    /// The id that the record claims for a classic or consumer group.
+    /// The id that the record claims for a classic, consumer or share group.
     pub(crate) fn claimed_id(&self) -> Option<&str> {
         match self {
-            Self::Group { group_id, .. } | Self::Consumer { group_id, .. } => Some(group_id),
+            Self::Group { group_id, .. } | Self::Consumer { group_id, .. } | Self::Share { group_id, .. } => {
+                Some(group_id)
+            }
             Self::Offset(_) | Self::Downgrade(_) | Self::Raw(_) => None,
         }
     }
@@ -88,6 +93,7 @@ impl GroupRecord {
             }
             Self::Group { group_id, value: metadata } => encode_classic_group(group_id, metadata.as_ref(), key, value),
             Self::Consumer { group_id, record } => record.encode(group_id, key, value),
+            Self::Share { group_id, record } => record.encode(group_id, key, value),
             Self::Downgrade(downgrade) => encode_classic_group(&downgrade.0.id, Some(&downgrade.1), key, value),
             Self::Raw((raw_key, raw_value)) => {
                 key.raw(raw_key);
@@ -120,6 +126,10 @@ impl GroupRecord {
                 let key = GroupMetadataKey::decode(&mut reader, 0)?;
                 let value = value.map(decode_versioned::<GroupMetadataValue>).transpose()?;
                 Ok(Self::Group { group_id: key.group.into(), value })
+            }
+            kind if ShareRecord::TYPES.contains(&kind) => {
+                let (group_id, record) = ShareRecord::decode(kind, &mut reader, value)?;
+                Ok(Self::Share { group_id: group_id.into(), record })
             }
             kind => {
                 let (group_id, record) = ConsumerRecord::decode(kind, &mut reader, value)?;
@@ -181,7 +191,7 @@ mod tests {
         let (key, value) = encoded(&offset_record(None));
         assert_eq!(value, None);
         assert_eq!(decoded(&key, None), offset_record(None));
-        let unknown = Bytes::from_static(&[0, 11, 0, 1, b'g']);
-        assert_eq!(GroupRecord::decode(&unknown, None).err(), Some(ReplayError::UnknownType(11)));
+        let unknown = Bytes::from_static(&[0, 17, 0, 1, b'g']);
+        assert_eq!(GroupRecord::decode(&unknown, None).err(), Some(ReplayError::UnknownType(17)));
     }
 }

@@ -7,18 +7,23 @@ mod consumer_groups;
 mod offset_commit;
 mod offset_deletion;
 mod offset_fetch;
+mod share_groups;
+mod share_offsets;
+mod share_state;
 
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use dohle_coordinator_runtime::{
-    CoordinatorRuntime, PartitionLogs, ReplyFuture, Responder, RuntimeConfig, partition_for,
+    CoordinatorError, CoordinatorRuntime, PartitionLogs, ReplyFuture, Responder, RuntimeConfig, partition_for,
 };
 use dohle_seams::{Environment, Randomness};
+use tokio::runtime::Handle;
 
 use crate::cluster_view::{ClusterView, TopicFilter};
 use crate::config::GroupCoordinatorConfig;
+use crate::error::GroupError;
 use crate::inputs::GroupRequest;
 use crate::shard::GroupShard;
 
@@ -43,6 +48,8 @@ struct Shared {
     runtime: CoordinatorRuntime<GroupShard>,
     cluster: Arc<dyn ClusterView>,
     randomness: Arc<dyn Randomness>,
+    /// Runs the changes of share groups' state, which outlast the requests that start them.
+    tasks: Handle,
     /// Set once the topic exists and fixed from then on: a different count would map groups to other partitions.
     partition_count: OnceLock<i32>,
 }
@@ -78,12 +85,12 @@ impl GroupCoordinator {
             batch_bytes_max: config.batch_bytes_max,
             load_buffer_bytes: config.load_buffer_bytes,
         };
-        let randomness = Arc::clone(&environment.randomness);
+        let (randomness, tasks) = (Arc::clone(&environment.randomness), environment.data_runtime.clone());
         let shard_config = Arc::clone(&config);
         let shard_cluster = Arc::clone(&cluster);
         let new_shard = move |_partition| GroupShard::new(Arc::clone(&shard_config), Arc::clone(&shard_cluster));
         let runtime = CoordinatorRuntime::new(runtime_config, logs, environment, new_shard);
-        Self(Arc::new(Shared { config, runtime, cluster, randomness, partition_count: OnceLock::new() }))
+        Self(Arc::new(Shared { config, runtime, cluster, randomness, tasks, partition_count: OnceLock::new() }))
     }
 
     /// Loads a partition of `__consumer_offsets` after this broker became its leader. Must be called in the order of
@@ -134,4 +141,21 @@ impl GroupCoordinator {
     ) -> ReplyFuture<T> {
         self.0.runtime.request(self.partition_for(group_id), request)
     }
+}
+
+/// Merges the errors of the runtime with those of a decision.
+fn flatten<T>(reply: Result<Result<T, GroupError>, CoordinatorError>) -> Result<T, GroupError> {
+    reply.unwrap_or_else(|error| match error {
+        // The error code alone would not tell the operator what to change.
+        CoordinatorError::RecordsTooLarge => Err(GroupError::new(
+            error.error_code(),
+            "The records of the group exceed max.message.bytes of __consumer_offsets.",
+        )),
+        _ => Err(error.error_code().into()),
+    })
+}
+
+/// Whether Java's `trim` leaves nothing of a text.
+fn is_blank(text: &str) -> bool {
+    text.bytes().all(|byte| byte <= b' ')
 }

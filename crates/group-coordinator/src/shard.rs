@@ -21,6 +21,7 @@ use crate::modern::manager::ModernGroupManager;
 use crate::offsets::OffsetManager;
 use crate::offsets::expiry::schedule_expiry;
 use crate::records::GroupRecord;
+use crate::share::manager::ShareGroupManager;
 use crate::stale_records::StaleRecords;
 use crate::summary::summarize;
 use crate::unserved::UnservedGroups;
@@ -39,6 +40,7 @@ struct ShardState {
     groups: Groups,
     offsets: OffsetManager,
     consumer_groups: ModernGroupManager<ConsumerGroup>,
+    share_groups: ShareGroupManager,
     /// Only filled while the log is loaded.
     stale_records: StaleRecords,
     unserved: UnservedGroups,
@@ -76,13 +78,15 @@ impl Coordinator for GroupShard {
     }
 
     fn needs_settled_state(&self, input: &Input<Self>) -> bool {
-        matches!(
-            input,
+        match input {
             Input::Timer(GroupTimer::Expiry)
-                | Input::Request(
-                    GroupRequest::DeleteGroup(..) | GroupRequest::DeleteOffsets(..) | GroupRequest::TopicsDeleted(..)
-                )
-        )
+            | Input::Request(
+                GroupRequest::DeleteGroup(..) | GroupRequest::DeleteOffsets(..) | GroupRequest::TopicsDeleted(..),
+            ) => true,
+            // A commit in the same turn may create a simple group with this id, and Kafka cannot load a log that has both.
+            Input::Request(GroupRequest::Share(request)) => request.may_create_group(),
+            _ => false,
+        }
     }
 
     fn decide(&mut self, input: Input<Self>, now: Now, effects: &mut GroupEffects) {
@@ -112,6 +116,10 @@ impl Coordinator for GroupShard {
                 groups.apply_consumer_record(&group_id, &record);
                 offsets.keep_group(groups, &group_id);
             }
+            GroupRecord::Share { group_id, record } => {
+                groups.apply_share_record(&group_id, &record);
+                offsets.keep_group(groups, &group_id);
+            }
         }
     }
 }
@@ -127,16 +135,28 @@ impl ShardState {
         }
         self.unserved = UnservedGroups::new(stale_records);
         for id in self.groups.iter().map(|group| Arc::clone(group.id())).collect::<Vec<_>>() {
-            match self.groups.classic_mut(&id) {
-                Some(group) => group.resume(context),
-                None => self.consumer_groups.draft(&self.groups, context, &id).restart_all_sessions(context.effects),
+            match self.groups.get_mut(&id) {
+                Some(Group::Classic(group)) => group.resume(context),
+                // Releases without share groups accepted commits under their ids. The consumers that rely on these keep the id.
+                Some(group @ Group::Share(_))
+                    if self.offsets.has_offsets(&id) || self.offsets.has_pending_offsets(&id) =>
+                {
+                    tracing::info!(group_id = %id, "removing a share group whose id has committed offsets");
+                    context.effects.records.extend(group.tombstones());
+                    // Kafka would serve no offsets that the tombstones leave without a group.
+                    let value = Some(ClassicGroup::created_value(context.now.wall_ms));
+                    context.effects.append(GroupRecord::Group { group_id: id, value });
+                    context.effects.allow_split();
+                }
+                Some(Group::Share(_)) => self.share_groups.restart_all_sessions(&self.groups, context, &id),
+                _ => self.consumer_groups.draft(&self.groups, context, &id).restart_all_sessions(context.effects),
             }
         }
         schedule_expiry(context);
     }
 
     fn request(&mut self, context: &mut Context<'_>, request: GroupRequest) {
-        let Self { groups, offsets, consumer_groups, .. } = self;
+        let Self { groups, offsets, consumer_groups, share_groups, .. } = self;
         match request {
             // In a consumer group, generations and assignments come from the log, so these replies wait for it.
             GroupRequest::Join(join, responder) if groups.is_live_consumer_group(&join.group_id) => {
@@ -180,6 +200,7 @@ impl ShardState {
                 let described = consumer::describe::describe(groups, context, group_id);
                 context.effects.reply_at_once(responder, described);
             }
+            GroupRequest::Share(request) => share_groups.request(groups, context, request),
             GroupRequest::Commit(commit, responder) => match offsets.commit(groups, context, &commit) {
                 Ok(refused) => context.effects.reply(responder, Ok(refused)),
                 Err(code) => context.reply_to_member(responder, code.code(), Err(code)),
@@ -203,17 +224,19 @@ impl ShardState {
             }
             GroupRequest::TopicsDeleted(topics, responder) => {
                 offsets.delete_offsets_of_topics(&topics, context.effects);
+                share_groups.forget_topics(groups, context, &topics);
                 context.effects.reply(responder, ());
             }
             GroupRequest::MetadataChanged(change, responder) => {
                 consumer_groups.metadata_changed(&change, context.config);
+                share_groups.sessions.metadata_changed(&change, context.config);
                 context.effects.reply_at_once(responder, ());
             }
         }
     }
 
     fn timer_expired(&mut self, context: &mut Context<'_>, timer: GroupTimer) {
-        let Self { groups, offsets, consumer_groups, .. } = self;
+        let Self { groups, offsets, consumer_groups, share_groups, .. } = self;
         match timer {
             GroupTimer::Session { group_id, member_id } => {
                 if let Some(group) = groups.classic_mut(&group_id) {
@@ -232,6 +255,8 @@ impl ShardState {
             }
             GroupTimer::MemberDeadline { group_id, member_id } => {
                 removal::check_deadlines(consumer_groups, groups, context, &group_id, &member_id);
+                // The id may have passed to a group of another type, so both may have a session to end.
+                share_groups.check_deadline(groups, context, &group_id, &member_id);
             }
             GroupTimer::AssignmentInterval { group_id } => consumer_groups.assignment_interval_ended(groups, &group_id),
             GroupTimer::Expiry => {
@@ -247,7 +272,7 @@ impl ShardState {
         completion: GroupCompletion,
         result: Result<(), CoordinatorError>,
     ) {
-        let Self { groups, offsets, consumer_groups, .. } = self;
+        let Self { groups, offsets, consumer_groups, share_groups, .. } = self;
         match completion {
             GroupCompletion::Assigned { group_id, generation_id, assignments } => {
                 if let Some(group) = groups.classic_mut(&group_id) {
@@ -263,7 +288,10 @@ impl ShardState {
                     groups.remove(&group_id);
                 }
             }
-            GroupCompletion::MetadataRefreshed { group_id } => consumer_groups.forget_metadata(&group_id),
+            GroupCompletion::MetadataRefreshed { group_id } => {
+                consumer_groups.forget_metadata(&group_id);
+                share_groups.sessions.forget_metadata(&group_id);
+            }
             GroupCompletion::StaticMemberReplaced { group_id, former, new_id } => {
                 if let Some(group) = groups.classic_mut(&group_id) {
                     group.undo_static_replacement(context, *former, &new_id);
@@ -285,6 +313,10 @@ impl GroupShard {
 
     pub(crate) fn consumer_groups(&self) -> &ModernGroupManager<ConsumerGroup> {
         &self.state.consumer_groups
+    }
+
+    pub(crate) fn share_groups(&self) -> &ShareGroupManager {
+        &self.state.share_groups
     }
 
     pub(crate) fn config_mut(&mut self) -> &mut GroupCoordinatorConfig {

@@ -24,7 +24,7 @@ struct RecordTypes {
 
 const CLASSIC: RecordTypes = RecordTypes { types: &[GroupMetadataKey::TYPE], epochs: &[], is_served: true };
 const CONSUMER: RecordTypes = RecordTypes { types: &[8, 7, 6, 5, 16, 4, 3], epochs: &[6, 3], is_served: true };
-const SHARE: RecordTypes = RecordTypes { types: &[14, 13, 12, 10, 9, 15, 11], epochs: &[12, 11], is_served: false };
+const SHARE: RecordTypes = RecordTypes { types: &[14, 13, 12, 10, 9, 15, 11], epochs: &[12, 11], is_served: true };
 const STREAMS: RecordTypes = RecordTypes { types: &[22, 21, 20, 19, 18, 17, 23], epochs: &[20, 17], is_served: false };
 const GROUP_TYPES: [&RecordTypes; 4] = [&CLASSIC, &CONSUMER, &SHARE, &STREAMS];
 
@@ -92,7 +92,7 @@ impl StaleRecords {
         })
     }
 
-    /// The share and streams groups, each with the tombstones to append before another group takes its id.
+    /// The streams groups, each with the tombstones to append before another group takes its id.
     pub(crate) fn into_unserved(self) -> BTreeMap<String, Vec<RawRecord>> {
         let unserved = self.0.into_iter().filter(|(_, records)| records.kind().is_some_and(|kind| !kind.is_served));
         let with_tombstones = unserved.map(|(group_id, records)| {

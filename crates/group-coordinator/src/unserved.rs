@@ -1,4 +1,4 @@
-//! The share and streams groups of an adopted log. They are not served, and stay in the log until another group takes their id.
+//! The streams groups of an adopted log. They are not served, and stay in the log until another group takes their id.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use dohle_config::{ServerConfig, group_number};
+use dohle_config::{ServerConfig, ShareGroupConfig, group_number};
 use dohle_group_coordinator::{ClusterView, GroupSettings, KnownTopic, MetadataChange};
 use dohle_metadata::{Delta, Image, TopicImage};
 use dohle_model::{BrokerId, TopicId};
@@ -35,6 +35,12 @@ impl ClusterView for PublishedCluster {
         replicas(&image, id).map(racks_of).collect()
     }
 
+    fn share_group_settings(&self, group_id: &str) -> GroupSettings {
+        let ShareGroupConfig { session_timeout, heartbeat_interval, assignment_interval, .. } =
+            ShareGroupConfig::resolve(&self.settings.load(), &self.image.load().group_overrides(group_id));
+        GroupSettings { session_timeout, heartbeat_interval, assignment_interval }
+    }
+
     fn group_settings(&self, group_id: &str) -> GroupSettings {
         let (server, overrides) = (self.settings.load(), self.image.load().group_overrides(group_id));
         let time = |name| Duration::from_millis(u64::try_from(group_number(&server, &overrides, name)).unwrap_or(0));
@@ -46,7 +52,7 @@ impl ClusterView for PublishedCluster {
     }
 }
 
-/// The part of a change that matters to consumer groups, if any. The frequent ones, of leaders and in-sync replicas, do not.
+/// The part of a change that matters to consumer and share groups, if any. The frequent ones, of leaders and in-sync replicas, do not.
 pub(crate) fn change_for_groups(Delta { from, to, touched, .. }: &Delta) -> Option<MetadataChange> {
     let ids = touched.topics().filter(|id| !replicas(from, *id).eq(replicas(to, *id)));
     let topics = ids.filter_map(|id| to.topic_by_id(id).or_else(|| from.topic_by_id(id)));

@@ -1,4 +1,4 @@
-//! How far consumer groups are behind: in records, and in time.
+//! How far groups are behind: in records, and in time.
 //!
 //! The coordinator of a group knows its committed offsets; the leader of a partition knows the end of the log and when it
 //! grew. So coordinators ask the leaders, with one request for each.
@@ -61,20 +61,12 @@ pub(crate) async fn collect(state: &Arc<BrokerState>, groups: &[GroupSummary]) -
     }
     let (groups, omitted) = groups.split_at(reported);
     let deadline = Instant::now() + REQUEST_TIMEOUT;
-    let requests = requests(&image, groups);
-    let answers = requests.into_iter().map(|(leader, request)| async move {
-        if leader == state.node_id {
-            // A disk that hangs may take longer than another broker.
-            let response = timeout_at(deadline, describe(&state.replicas, &request)).await.ok()?;
-            return Some((request, response));
-        }
-        match state.peers.describe_lag(leader, &request, deadline).await {
-            Ok(response) => Some((request, response)),
-            Err(error) => {
-                tracing::debug!(%leader, %error, "the lag in partitions of this leader is not known");
-                None
-            }
-        }
+    let committed = groups.iter().flat_map(|group| &group.offsets).filter_map(|(topic, partition, offset)| {
+        Some((image.topic(topic)?.id, PartitionIndex(*partition), Some(*offset)))
+    });
+    let answers = requests(&image, committed).into_iter().map(|(leader, request)| async move {
+        let response = ask(state, leader, &request, deadline).await?;
+        Some((request, response))
     });
     let known: BTreeMap<_, _> = join_all(answers).await.into_iter().flatten().flat_map(results).collect();
     let mut lags = Vec::new();
@@ -98,6 +90,43 @@ pub(crate) async fn collect(state: &Arc<BrokerState>, groups: &[GroupSummary]) -
     Lags { lags, groups_omitted: omitted.len() }
 }
 
+/// Returns the high watermarks of partitions, or the error codes of their leaders. A partition is missing if it has no leader, or
+/// if that has not answered by the `deadline`.
+pub(crate) async fn end_offsets(
+    state: &BrokerState,
+    partitions: &[(TopicId, PartitionIndex)],
+    deadline: Instant,
+) -> BTreeMap<(TopicId, PartitionIndex), Result<i64, i16>> {
+    let requests = requests(&state.image.load(), partitions.iter().map(|(topic, index)| (*topic, *index, None)));
+    let answers =
+        requests.into_iter().map(|(leader, request)| async move { ask(state, leader, &request, deadline).await });
+    let mut ends = BTreeMap::new();
+    for topic in join_all(answers).await.into_iter().flatten().flat_map(|response| response.topics) {
+        for LagPartitionResult { partition_index, error_code, end_offset, .. } in topic.partitions {
+            let end = if error_code == ErrorCode::None.code() { Ok(end_offset) } else { Err(error_code) };
+            ends.insert((TopicId(topic.topic_id), PartitionIndex(partition_index)), end);
+        }
+    }
+    ends
+}
+
+/// Sends a request to a leader, which may be this broker. Returns `None` if there is no response by the `deadline`.
+async fn ask(
+    state: &BrokerState,
+    leader: BrokerId,
+    request: &DescribeLagRequest,
+    deadline: Instant,
+) -> Option<DescribeLagResponse> {
+    if leader == state.node_id {
+        // A disk that hangs may take longer than another broker.
+        return timeout_at(deadline, describe(&state.replicas, request)).await.ok();
+    }
+    let response = state.peers.describe_lag(leader, request, deadline).await;
+    response
+        .inspect_err(|error| tracing::debug!(%leader, %error, "the lag in partitions of this leader is not known"))
+        .ok()
+}
+
 /// The answer for one partition.
 struct PartitionLag {
     end_offset: i64,
@@ -119,16 +148,17 @@ fn results(
     })
 }
 
-/// Asks each leader for the partitions that the groups have offsets of.
-fn requests(image: &Image, groups: &[GroupSummary]) -> BTreeMap<BrokerId, DescribeLagRequest> {
+/// Asks each leader for the ends of its partitions, and for the ages of the records at the offsets that are given.
+fn requests(
+    image: &Image,
+    wanted: impl Iterator<Item = (TopicId, PartitionIndex, Option<i64>)>,
+) -> BTreeMap<BrokerId, DescribeLagRequest> {
     let mut by_leader: BTreeMap<BrokerId, BTreeMap<TopicId, BTreeMap<i32, Vec<i64>>>> = BTreeMap::new();
-    for (topic, partition, offset) in groups.iter().flat_map(|group| &group.offsets) {
-        let Some(topic) = image.topic(topic) else { continue };
-        let Some(leader) = topic.partition(PartitionIndex(*partition)).and_then(|partition| partition.leader) else {
+    for (topic, partition, offset) in wanted {
+        let Some(leader) = image.topic_by_id(topic).and_then(|topic| topic.partition(partition)?.leader) else {
             continue;
         };
-        let topics = by_leader.entry(leader).or_default();
-        topics.entry(topic.id).or_default().entry(*partition).or_default().push(*offset);
+        by_leader.entry(leader).or_default().entry(topic).or_default().entry(partition.0).or_default().extend(offset);
     }
     let topic = |(id, partitions): (TopicId, BTreeMap<i32, Vec<i64>>)| LagTopic {
         topic_id: id.0,

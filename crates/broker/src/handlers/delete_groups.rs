@@ -1,4 +1,6 @@
-//! DeleteGroups (API key 42): deletes groups without members, and their offsets (KIP-229).
+//! DeleteGroups (API key 42): deletes groups without members, and their offsets (KIP-229) or share partitions (KIP-932).
+
+use std::sync::Arc;
 
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::delete_groups_response::DeletableGroupResult;
@@ -21,7 +23,6 @@ impl Api for DeleteGroupsRequest {
 
 /// Forwards the request to the group coordinator, which responds once the underlying state is committed.
 pub(crate) async fn handle(context: &RequestContext<'_>, request: DeleteGroupsRequest) -> Answer<DeleteGroupsResponse> {
-    let groups = context.broker.coordinators.groups.clone();
-    let info = context.group_request_info();
-    Answer::Later(Box::pin(async move { groups.delete_groups(&info, request).await }))
+    let broker = Arc::clone(context.broker);
+    Answer::Later(Box::pin(async move { broker.coordinators.groups.delete_groups(request, &broker.share_state).await }))
 }

@@ -1,35 +1,61 @@
-//! ShareGroupDescribe (API key 77): always refused, because share groups (KIP-932) are not supported.
+//! ShareGroupDescribe (API key 77): the members, epochs and assignments of share groups (KIP-932).
 
+use std::collections::BTreeSet;
+
+use dohle_metadata::features::has_share_groups;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::share_group_describe_response::DescribedGroup;
 use dohle_protocol::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
-use dohle_security::Operation;
+use dohle_security::{Operation, ResourceType};
 
+use super::authorized_operations::GROUP_OPERATIONS;
 use super::{Answer, RequestContext};
-use crate::authorization::access::{Access, message};
+use crate::authorization::access::Access;
 use crate::request::api::{Api, Authorization};
 
 impl Api for ShareGroupDescribeRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<ShareGroupDescribeResponse> {
         let denied: Vec<String> = self.group_ids.extract_if(.., |id| !access.group(Operation::Describe, id)).collect();
+        let access = access.clone();
         Authorization::partial(move |response: &mut ShareGroupDescribeResponse| {
-            response.groups.extend(denied.into_iter().map(|group_id| DescribedGroup {
-                group_id,
-                error_code: ErrorCode::GroupAuthorizationFailed.code(),
-                error_message: message(ErrorCode::GroupAuthorizationFailed),
-                ..Default::default()
-            }));
+            response.groups.iter_mut().for_each(|group| restrict(group, &access));
+            response.groups.splice(..0, denied.into_iter().map(|id| refusal(id, ErrorCode::GroupAuthorizationFailed)));
         })
     }
 }
 
-/// Refuses every group, as Kafka does with the feature disabled.
+fn refusal(group_id: String, error: ErrorCode) -> DescribedGroup {
+    DescribedGroup { group_id, error_code: error.code(), ..Default::default() }
+}
+
+/// Hides a group that reads a topic which the client may not see.
+fn restrict(group: &mut DescribedGroup, access: &Access) {
+    let assigned = group.members.iter().flat_map(|member| &member.assignment.topic_partitions);
+    let topics: BTreeSet<_> = assigned.map(|topic| &topic.topic_name).collect();
+    if !topics.into_iter().all(|name| access.topic(Operation::Describe, name)) {
+        *group = refusal(std::mem::take(&mut group.group_id), ErrorCode::TopicAuthorizationFailed);
+        group.error_message =
+            Some("The group has described topic(s) that the client is not authorized to describe.".to_owned());
+    } else if group.authorized_operations != i32::MIN {
+        group.authorized_operations = access.operations(GROUP_OPERATIONS, ResourceType::Group, &group.group_id);
+    }
+}
+
+/// Forwards the request to the group coordinator.
 pub(crate) async fn handle(
-    _: &RequestContext<'_>,
+    context: &RequestContext<'_>,
     request: ShareGroupDescribeRequest,
 ) -> Answer<ShareGroupDescribeResponse> {
-    let error_code = ErrorCode::UnsupportedVersion.code();
-    let refuse = |group_id| DescribedGroup { group_id, error_code, ..Default::default() };
-    let groups = request.group_ids.into_iter().map(refuse).collect();
-    Answer::Now(ShareGroupDescribeResponse { groups, ..Default::default() })
+    if !has_share_groups(&context.image) {
+        let groups = request.group_ids.into_iter().map(|id| refusal(id, ErrorCode::UnsupportedVersion)).collect();
+        return Answer::Now(ShareGroupDescribeResponse { groups, ..Default::default() });
+    }
+    let coordinator = context.broker.coordinators.groups.clone();
+    Answer::Later(Box::pin(async move {
+        let mut groups = coordinator.share_group_describe(request.group_ids).await;
+        for group in groups.iter_mut().filter(|group| request.include_authorized_operations && group.error_code == 0) {
+            group.authorized_operations = GROUP_OPERATIONS;
+        }
+        ShareGroupDescribeResponse { groups, ..Default::default() }
+    }))
 }

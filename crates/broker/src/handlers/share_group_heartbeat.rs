@@ -1,29 +1,40 @@
-//! ShareGroupHeartbeat (API key 76): always refused, because share groups (KIP-932) are not supported.
+//! ShareGroupHeartbeat (API key 76): keeps a member in its share group, and gives it its partitions (KIP-932).
 
+use std::sync::Arc;
+
+use dohle_metadata::features::has_share_groups;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
-use crate::authorization::access::{Access, message};
+use crate::authorization::access::Access;
 use crate::request::api::{Api, Authorization};
 
 impl Api for ShareGroupHeartbeatRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<ShareGroupHeartbeatResponse> {
-        Authorization::all_or_nothing(access.group(Operation::Read, &self.group_id), || ShareGroupHeartbeatResponse {
-            error_code: ErrorCode::GroupAuthorizationFailed.code(),
-            error_message: message(ErrorCode::GroupAuthorizationFailed),
-            ..Default::default()
-        })
+        if !access.group(Operation::Read, &self.group_id) {
+            return Authorization::Denied(refusal(ErrorCode::GroupAuthorizationFailed));
+        }
+        let sees_all = self.subscribed_topic_names.iter().flatten().all(|name| access.topic(Operation::Describe, name));
+        Authorization::all_or_nothing(sees_all, || refusal(ErrorCode::TopicAuthorizationFailed))
     }
 }
 
-/// Refuses the request as Kafka does with the feature disabled. If this API were not advertised, clients would wait for
-/// a coordinator that supports it.
+fn refusal(error: ErrorCode) -> ShareGroupHeartbeatResponse {
+    ShareGroupHeartbeatResponse { error_code: error.code(), ..Default::default() }
+}
+
+/// Forwards the request to the group coordinator.
 pub(crate) async fn handle(
-    _: &RequestContext<'_>,
-    _: ShareGroupHeartbeatRequest,
+    context: &RequestContext<'_>,
+    request: ShareGroupHeartbeatRequest,
 ) -> Answer<ShareGroupHeartbeatResponse> {
-    let error_code = ErrorCode::UnsupportedVersion.code();
-    Answer::Now(ShareGroupHeartbeatResponse { error_code, ..Default::default() })
+    if !has_share_groups(&context.image) {
+        return Answer::Now(refusal(ErrorCode::UnsupportedVersion));
+    }
+    let (broker, info) = (Arc::clone(context.broker), context.group_request_info());
+    Answer::Later(Box::pin(async move {
+        broker.coordinators.groups.share_group_heartbeat(info, request, &broker.share_state).await
+    }))
 }

@@ -74,6 +74,9 @@ pub(crate) fn join(groups: &mut Groups, context: &mut Context<'_>, join: &Join, 
     if let Some(group) = groups.classic_mut(&join.group_id) {
         return group.join(context, responder, join);
     }
+    if matches!(groups.get(&join.group_id), Some(Group::Share(_))) {
+        return refuse_join(context, responder, "", ErrorCode::InconsistentGroupProtocol);
+    }
     if !join.member_id.is_empty() {
         return refuse_join(context, responder, &join.member_id, ErrorCode::UnknownMemberId);
     }

@@ -16,6 +16,7 @@ use crate::group::Group;
 use crate::modern::epochs::{AssignmentEpoch, GroupEpoch};
 use crate::modern::group::ModernGroup;
 use crate::modern::partitions::{Partition, Partitions};
+use crate::modern::records::replace;
 use crate::modern::sessions::GroupSessions;
 use crate::modern::subscriptions::NameCounts;
 use crate::modern::target_assignment::TargetAssignment;
@@ -48,16 +49,6 @@ pub(crate) fn regex_of(member: &Member) -> Option<&str> {
     member.subscribed_topic_regex.as_deref().filter(|pattern| !pattern.is_empty())
 }
 
-/// Sets or removes an entry, and returns the former value.
-fn replace<V>(map: &mut Map<Arc<str>, Arc<V>>, key: &Arc<str>, value: Option<&Arc<V>>) -> Option<Arc<V>> {
-    let former = map.get(key).cloned();
-    match value {
-        Some(value) => map.insert_mut(Arc::clone(key), Arc::clone(value)),
-        None => drop(map.remove_mut(key)),
-    }
-    former
-}
-
 impl ModernGroup for ConsumerGroup {
     const TYPE: &'static str = "consumer";
     type Record = ConsumerRecord;
@@ -83,7 +74,7 @@ impl ModernGroup for ConsumerGroup {
     fn of(group: &Group) -> Option<&Self> {
         match group {
             Group::Consumer(group) => Some(group),
-            Group::Classic(_) => None,
+            Group::Classic(_) | Group::Share(_) => None,
         }
     }
 

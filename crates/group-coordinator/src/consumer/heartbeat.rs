@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use dohle_coordinator_runtime::Responder;
 use dohle_protocol::ErrorCode;
@@ -21,7 +20,7 @@ use crate::group::Group;
 use crate::groups::Groups;
 use crate::modern::epochs::{JOIN_EPOCH, STATIC_LEAVE_EPOCH, validate_member_epoch};
 use crate::modern::group::ModernGroup as _;
-use crate::modern::heartbeat_timing::{HeartbeatKind, HeartbeatTiming};
+use crate::modern::heartbeat_timing::{HeartbeatKind, HeartbeatTiming, interval_ms};
 use crate::modern::manager::ModernGroupManager;
 use crate::modern::partitions::{Partitions, by_topic, of_topic};
 use crate::modern::sessions::{HeartbeatArrival, RebalanceStep};
@@ -186,8 +185,10 @@ impl ConsumerDraft<'_> {
     }
 
     fn admit_member(&mut self, request: &ConsumerGroupHeartbeatRequest) -> Result<Arc<str>, GroupError> {
-        if let Some(Group::Classic(classic)) = self.former {
-            self.upgrade(classic)?;
+        match self.former {
+            Some(Group::Classic(classic)) => self.upgrade(classic)?,
+            Some(Group::Share(_)) => return Err(ConsumerGroup::not_found(&request.group_id, self.former)),
+            Some(Group::Consumer(_)) | None => {}
         }
         self.check_group_size(&request.member_id)?;
         let id: Arc<str> = request.member_id.as_str().into();
@@ -330,10 +331,6 @@ fn has_details(request: &ConsumerGroupHeartbeatRequest) -> bool {
         || request.subscribed_topic_regex.is_some()
         || request.rack_id.is_some()
         || request.server_assignor.is_some()
-}
-
-fn interval_ms(interval: Duration) -> i32 {
-    i32::try_from(interval.as_millis()).unwrap_or(i32::MAX)
 }
 
 fn assignment_of(current: &CurrentAssignment) -> Assignment {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dohle_coordinator_runtime::ReplayError;
-use dohle_protocol::records::decode_versioned;
 use dohle_protocol::records::group::consumer_group_current_member_assignment_value::TopicPartitions;
 use dohle_protocol::records::group::consumer_group_target_assignment_member_value::TopicPartition;
 use dohle_protocol::records::group::{
@@ -18,11 +17,12 @@ use dohle_protocol::records::group::{
     ConsumerGroupTargetAssignmentMetadataKey as TargetMetadataKey,
     ConsumerGroupTargetAssignmentMetadataValue as TargetMetadataValue,
 };
-use dohle_protocol::{DecodeError, Message, Reader, Writer};
+use dohle_protocol::{Message as _, Reader, Writer};
 
 use super::reconciliation::{CurrentAssignment, MemberState};
 use crate::modern::epochs::{AssignmentEpoch, GroupEpoch};
 use crate::modern::partitions::{Partition, Partitions, by_topic, of_topic};
+use crate::modern::records::{read, write};
 use crate::modern::subscriptions::sorted;
 
 /// A member's description of itself. The names of its topics are sorted and distinct.
@@ -138,17 +138,6 @@ impl ConsumerRecord {
             kind => return Err(ReplayError::UnknownType(kind)),
         })
     }
-}
-
-fn write<M: Message>(message: Option<&M>, value: &mut Writer) -> bool {
-    let Some(message) = message else { return false };
-    value.int16(0);
-    message.encode(value, 0);
-    true
-}
-
-fn read<M: Message>(value: Option<&Bytes>) -> Result<Option<M>, DecodeError> {
-    value.map(decode_versioned).transpose()
 }
 
 fn member_of(mut member: Member) -> Arc<Member> {

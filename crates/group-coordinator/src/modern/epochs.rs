@@ -34,6 +34,11 @@ pub(crate) struct AssignmentEpoch {
     pub(crate) timestamp_ms: i64,
 }
 
+impl AssignmentEpoch {
+    /// The assignment epoch of a group without records.
+    pub(crate) const INITIAL: Self = Self { number: GroupEpoch::INITIAL.number, timestamp_ms: 0 };
+}
+
 /// Checks the epoch that a member has `sent` against the `known` one. A smaller one passes if the member `has_missed_response`.
 ///
 /// # Errors

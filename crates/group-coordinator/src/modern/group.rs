@@ -60,8 +60,12 @@ pub(crate) trait ModernGroup: Clone + 'static {
     /// # Errors
     /// `GROUP_ID_NOT_FOUND`.
     fn require<'a>(id: &str, found: Option<&'a Group>) -> Result<&'a Self, GroupError> {
-        let error = || GroupError::new(ErrorCode::GroupIdNotFound, not_found_message(id, Self::TYPE, found));
-        found.and_then(Self::of).ok_or_else(error)
+        found.and_then(Self::of).ok_or_else(|| Self::not_found(id, found))
+    }
+
+    /// The error for an id under which no group, or one of another type, was `found`.
+    fn not_found(id: &str, found: Option<&Group>) -> GroupError {
+        GroupError::new(ErrorCode::GroupIdNotFound, not_found_message(id, Self::TYPE, found))
     }
 
     fn assignment_epoch(&self) -> i32 {

@@ -16,6 +16,11 @@ const JOIN_HOLD: Duration = Duration::from_millis(100);
 /// The time that a new target may take to reach the held heartbeats of a large group. A hold that ends earlier would just miss it.
 pub(crate) const TARGET_DELAY_MAX: Duration = Duration::from_millis(200);
 
+/// A heartbeat interval as responses have it.
+pub(crate) fn interval_ms(interval: Duration) -> i32 {
+    i32::try_from(interval.as_millis()).unwrap_or(i32::MAX)
+}
+
 /// The kinds of heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HeartbeatKind {

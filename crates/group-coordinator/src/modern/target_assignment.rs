@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rpds::RedBlackTreeMapSync as Map;
 
-use super::epochs::{AssignmentEpoch, GroupEpoch};
+use super::epochs::AssignmentEpoch;
 
 /// The target of each member, an `A`. Clones share their memory.
 #[derive(Clone, Debug, PartialEq)]
@@ -17,7 +17,7 @@ pub(crate) struct TargetAssignment<A> {
 impl<A> TargetAssignment<A> {
     /// The target of a group without records.
     pub(crate) fn new() -> Self {
-        Self { epoch: AssignmentEpoch { number: GroupEpoch::INITIAL.number, timestamp_ms: 0 }, members: Map::default() }
+        Self { epoch: AssignmentEpoch::INITIAL, members: Map::default() }
     }
 
     /// `None` for a member that has joined since the target was computed.

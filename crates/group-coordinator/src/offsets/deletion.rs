@@ -7,6 +7,7 @@ use dohle_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 
 use super::{OffsetManager, tombstone};
 use crate::context::GroupEffects;
+use crate::group::Group;
 use crate::groups::Groups;
 
 impl OffsetManager {
@@ -33,7 +34,8 @@ impl OffsetManager {
     /// Deletes an empty group and its offsets (DeleteGroups).
     pub(crate) fn delete_group(&self, groups: &Groups, group_id: &str, effects: &mut GroupEffects) -> ErrorCode {
         let Some(group) = groups.get(group_id) else { return ErrorCode::GroupIdNotFound };
-        if !group.is_empty() {
+        // The state of a share group is deleted first. If it has some now, the group has been used since.
+        if !group.is_empty() || group.has_share_state() {
             return ErrorCode::NonEmptyGroup;
         }
         effects.allow_split();
@@ -60,7 +62,7 @@ impl OffsetManager {
     ) -> OffsetDeleteResponse {
         let refuse =
             |code: ErrorCode| OffsetDeleteResponse { error_code: code.code(), ..OffsetDeleteResponse::default() };
-        let Some(group) = groups.get(&request.group_id) else {
+        let Some(group) = groups.get(&request.group_id).filter(|group| !matches!(group, Group::Share(_))) else {
             return refuse(ErrorCode::GroupIdNotFound);
         };
         if !group.is_empty() && !group.has_known_subscriptions() {

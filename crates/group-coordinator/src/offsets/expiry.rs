@@ -46,8 +46,9 @@ impl OffsetManager {
             }
             let in_use = keeps_offsets
                 || !group.is_empty()
+                || group.is_permanent()
                 || group.awaits_members()
-                || self.pending.of_group(group_id).next().is_some();
+                || self.has_pending_offsets(group_id);
             if !in_use {
                 tracing::info!(%group_id, "removing an unused group");
                 effects.records.extend(group.tombstones());

@@ -47,6 +47,10 @@ impl OffsetManager {
         self.committed.of_group(group_id).is_some()
     }
 
+    pub(crate) fn has_pending_offsets(&self, group_id: &str) -> bool {
+        self.pending.of_group(group_id).next().is_some()
+    }
+
     /// Applies a record that is in the log. The first offset of a missing group creates a simple group.
     pub(crate) fn apply(&mut self, groups: &mut Groups, record: OffsetRecord, position: RecordPosition) {
         let OffsetRecord { group_id, topic, partition, committed } = record;

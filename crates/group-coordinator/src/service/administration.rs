@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dohle_coordinator_runtime::CoordinatorError;
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::delete_groups_response::DeletableGroupResult;
 use dohle_protocol::messages::describe_groups_response::DescribedGroup;
 use dohle_protocol::messages::{
@@ -12,7 +13,9 @@ use dohle_protocol::messages::{
 use futures_util::future::join_all;
 
 use super::{GroupCoordinator, RequestInfo};
+use crate::error::GroupError;
 use crate::inputs::GroupRequest;
+use crate::share::persister::SharePersister;
 use crate::summary::GroupSummary;
 
 impl GroupCoordinator {
@@ -64,15 +67,25 @@ impl GroupCoordinator {
         replies.into_iter().filter_map(Result::ok).flatten().collect()
     }
 
-    /// DeleteGroups, versions 0 to 2: removes empty groups and their offsets. A group that is named more than once is
-    /// deleted and reported once.
-    pub async fn delete_groups(&self, _info: &RequestInfo, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
+    /// DeleteGroups, versions 0 to 2: removes empty groups with their offsets, or with their state in the `persister`. A group that
+    /// is named more than once is deleted and reported once.
+    pub async fn delete_groups(
+        &self,
+        request: DeleteGroupsRequest,
+        persister: &impl SharePersister,
+    ) -> DeleteGroupsResponse {
         let group_ids: BTreeSet<String> = request.groups_names.into_iter().collect();
         let deletions = group_ids.into_iter().map(|group_id| async move {
-            let deletion = |responder| GroupRequest::DeleteGroup(group_id.clone(), responder);
-            let code = self.request(&group_id, deletion).await.unwrap_or_else(CoordinatorError::error_code);
+            let code = self.delete_group(&group_id, persister).await.unwrap_or_else(ErrorCode::from);
             DeletableGroupResult { group_id, error_code: code.code() }
         });
         DeleteGroupsResponse { results: join_all(deletions).await, ..DeleteGroupsResponse::default() }
+    }
+
+    async fn delete_group(&self, group_id: &str, persister: &impl SharePersister) -> Result<ErrorCode, GroupError> {
+        // The lock keeps a joining member from creating new state before the group is gone.
+        let _lock = self.delete_share_group_state(group_id, persister).await?;
+        let reply = self.request(group_id, |responder| GroupRequest::DeleteGroup(group_id.to_owned(), responder)).await;
+        Ok(reply.unwrap_or_else(CoordinatorError::error_code))
     }
 }

@@ -3,7 +3,6 @@
 use std::pin::pin;
 use std::sync::Arc;
 
-use dohle_coordinator_runtime::CoordinatorError;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use dohle_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
@@ -11,7 +10,7 @@ use dohle_seams::RandomnessExt as _;
 use futures_util::future::join_all;
 use tokio::time::sleep_until;
 
-use super::{GroupCoordinator, RequestInfo};
+use super::{GroupCoordinator, RequestInfo, flatten, is_blank};
 use crate::cluster_view::MetadataChange;
 use crate::consumer::assignors::Assignor;
 use crate::consumer::heartbeat::{Heartbeat, HeartbeatReply, Hold, UNCHANGED_TIMEOUT};
@@ -97,20 +96,8 @@ impl GroupCoordinator {
     }
 }
 
-fn flatten<T>(reply: Result<Result<T, GroupError>, CoordinatorError>) -> Result<T, GroupError> {
-    reply.unwrap_or_else(|error| match error {
-        // The error code alone would not tell the operator what to change.
-        CoordinatorError::RecordsTooLarge => Err(GroupError::new(
-            error.error_code(),
-            "The records of the group exceed max.message.bytes of __consumer_offsets.",
-        )),
-        _ => Err(error.error_code().into()),
-    })
-}
-
 /// The checks that do not depend on the group, in Kafka's order and with its messages.
 fn validate(request: &ConsumerGroupHeartbeatRequest, version: i16, assignors: &[Assignor]) -> Result<(), GroupError> {
-    let is_blank = |text: &str| text.bytes().all(|byte| byte <= b' ');
     let epoch = request.member_epoch;
     let joins = epoch == JOIN_EPOCH;
     let needs_member_id = version >= 1 || (epoch > STATIC_LEAVE_EPOCH && !joins);

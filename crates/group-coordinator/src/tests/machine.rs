@@ -1,6 +1,6 @@
 //! A shard without a runtime: tests supply inputs and time by hand, and records are applied immediately.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -59,6 +59,10 @@ impl ClusterView for Topics {
     }
 
     fn group_settings(&self, _: &str) -> GroupSettings {
+        GroupSettings::default()
+    }
+
+    fn share_group_settings(&self, _: &str) -> GroupSettings {
         GroupSettings::default()
     }
 }
@@ -325,6 +329,16 @@ impl Machine {
 
     pub(crate) fn has_group(&self) -> bool {
         self.shard.groups().get(GROUP).is_some()
+    }
+}
+
+/// Removes the records before `cleaned` that have a successor before `known`, as a compaction that is under way does.
+pub(crate) fn compact(machine: &mut Machine, cleaned: usize, known: usize) {
+    let mut later = BTreeSet::new();
+    for index in (0..known).rev() {
+        if !later.insert(machine.log[index].0.clone()) && index < cleaned {
+            machine.log.remove(index);
+        }
     }
 }
 

@@ -6,4 +6,5 @@ mod membership;
 mod offsets;
 mod replay;
 mod service;
+mod share;
 mod simulation;

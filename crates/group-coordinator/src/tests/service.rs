@@ -26,6 +26,7 @@ use dohle_protocol::messages::{
 use dohle_seams::simulated::{SimulatedDisk, world};
 
 use super::machine::subscription;
+use super::share::MemoryPersister;
 use crate::{FixedCluster, GroupCoordinator, GroupCoordinatorConfig, KnownTopic, RequestInfo, TopicFilter};
 
 const GROUP: &str = "group";
@@ -521,7 +522,7 @@ async fn groups_and_offsets_can_be_deleted() {
     assert_eq!(response.groups[0].topics[0].partitions.len(), 1);
 
     let delete = DeleteGroupsRequest { groups_names: vec![GROUP.to_owned(), "missing".to_owned()] };
-    let response = service.groups.delete_groups(&version(2), delete).await;
+    let response = service.groups.delete_groups(delete, &MemoryPersister::default()).await;
     let codes: Vec<_> = response.results.iter().map(|result| result.error_code).collect();
     assert_eq!(codes, [0, is(ErrorCode::GroupIdNotFound)]);
     service.elect(2).await;

@@ -1,23 +1,12 @@
 //! Random histories of a group, with lost responses, failed appends, changing topics and changing coordinators.
 
-use std::collections::BTreeSet;
-
 use dohle_coordinator_runtime::CoordinatorError;
 use dohle_model::PartitionIndex;
 use dohle_seams::RandomnessExt as _;
 use dohle_seams::simulated::SeededRandomness;
 
 use super::*;
-
-/// Removes the records before `cleaned` that have a successor before `known`, as a compaction that is under way does.
-pub(super) fn compact(machine: &mut Machine, cleaned: usize, known: usize) {
-    let mut later = BTreeSet::new();
-    for index in (0..known).rev() {
-        if !later.insert(machine.log[index].0.clone()) && index < cleaned {
-            machine.log.remove(index);
-        }
-    }
-}
+use crate::tests::machine::compact;
 
 fn change_coordinator(machine: &mut Machine, cleaned: usize, known: usize, seed: u64) {
     compact(machine, cleaned, known);

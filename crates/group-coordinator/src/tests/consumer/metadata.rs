@@ -32,6 +32,10 @@ impl ClusterView for WatchedCluster {
     fn group_settings(&self, group_id: &str) -> GroupSettings {
         self.0.group_settings(group_id)
     }
+
+    fn share_group_settings(&self, group_id: &str) -> GroupSettings {
+        self.0.share_group_settings(group_id)
+    }
 }
 
 fn subscriber(pattern: &str) -> Client {

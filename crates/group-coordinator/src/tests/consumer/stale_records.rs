@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::histories::compact;
 use super::*;
+use crate::tests::machine::compact;
 
 /// The types of the records from an index on, with a minus for tombstones.
 fn types(machine: &Machine, from: usize) -> Vec<i16> {

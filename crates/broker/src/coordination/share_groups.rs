@@ -1,0 +1,198 @@
+//! Connects share groups to their state: the group coordinator creates and deletes it, and operators read offsets and lags from it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use dohle_group_coordinator::{GroupError, SharePersister};
+use dohle_metadata::Image;
+use dohle_model::{PartitionIndex, TopicId};
+use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as RequestedGroup;
+use dohle_protocol::messages::describe_share_group_offsets_response::{
+    DescribeShareGroupOffsetsResponseGroup as DescribedGroup,
+    DescribeShareGroupOffsetsResponsePartition as DescribedPartition,
+    DescribeShareGroupOffsetsResponseTopic as DescribedTopic,
+};
+use dohle_share_coordinator::{
+    InitialState, SharePartitionKey, ShareStateError, StateSummary, UNINITIALIZED_DELIVERY_COMPLETE_COUNT,
+    UNINITIALIZED_START_OFFSET,
+};
+use futures_util::future::join_all;
+use tokio::time::Instant;
+
+use crate::coordination::lag;
+use crate::coordination::share_state::ShareStatePersister;
+use crate::state::BrokerState;
+
+/// How long the leader of a partition may take to name its end.
+const END_OFFSET_TIMEOUT: Duration = Duration::from_secs(5);
+
+type Partition = (TopicId, PartitionIndex);
+
+impl SharePersister for ShareStatePersister {
+    async fn initialize_state(
+        &self,
+        group_id: &Arc<str>,
+        (topic_id, partition): Partition,
+        state_epoch: i32,
+        start_offset: i64,
+    ) -> Result<(), GroupError> {
+        let key = SharePartitionKey::new(Arc::clone(group_id), topic_id, partition);
+        self.initialize(&key, InitialState { state_epoch, start_offset }).await.map_err(group_error)
+    }
+
+    async fn state_epoch(&self, group_id: &Arc<str>, (topic_id, partition): Partition) -> Result<i32, GroupError> {
+        let key = SharePartitionKey::new(Arc::clone(group_id), topic_id, partition);
+        self.read_summary(&key).await.map(|summary| summary.state_epoch).map_err(group_error)
+    }
+
+    async fn delete_state(&self, group_id: &Arc<str>, (topic_id, partition): Partition) -> Result<(), GroupError> {
+        self.delete(&SharePartitionKey::new(Arc::clone(group_id), topic_id, partition)).await.map_err(group_error)
+    }
+}
+
+fn group_error(error: ShareStateError) -> GroupError {
+    GroupError { code: error.code, message: Some(error.message.into_owned()) }
+}
+
+/// Describes the offsets of a group in the requested partitions, or in all that it has initialized. As in Kafka, only the latter
+/// needs the group's coordinator. A partition that is named more than once is reported once.
+pub(crate) async fn describe_offsets(state: &BrokerState, image: &Image, group: RequestedGroup) -> DescribedGroup {
+    let RequestedGroup { group_id, topics } = group;
+    let mut requested = BTreeMap::<String, BTreeSet<i32>>::new();
+    if let Some(topics) = topics {
+        for topic in topics {
+            requested.entry(topic.topic_name).or_default().extend(topic.partitions);
+        }
+    } else {
+        let partitions = match state.coordinators.groups.initialized_share_partitions(&group_id).await {
+            Ok(partitions) => partitions,
+            Err(error) => {
+                let GroupError { code, message } = error.with_default_message();
+                return DescribedGroup {
+                    group_id,
+                    error_code: code.code(),
+                    error_message: message,
+                    topics: Vec::new(),
+                };
+            }
+        };
+        for (topic_id, index) in partitions {
+            if let Some(topic) = image.topic_by_id(topic_id) {
+                requested.entry(topic.name.to_string()).or_default().insert(index.0);
+            }
+        }
+    }
+
+    let mut existing = Vec::new();
+    for (topic, indexes) in requested.iter().filter_map(|(name, indexes)| Some((image.topic(name)?, indexes))) {
+        let indexes = indexes.iter().copied().map(PartitionIndex).filter(|index| topic.partition(*index).is_some());
+        existing.extend(indexes.map(|index| (topic.id, index)));
+    }
+    let mut described = describe_partitions(state, &group_id.as_str().into(), existing).await;
+
+    let mut topics = Vec::new();
+    for (topic_name, indexes) in requested {
+        let id = image.topic(&topic_name).map(|topic| topic.id).unwrap_or_default();
+        let describe = |index| described.remove(&(id, PartitionIndex(index))).unwrap_or_else(|| without_offset(index));
+        topics.push(DescribedTopic {
+            topic_name,
+            topic_id: id.0,
+            partitions: indexes.into_iter().map(describe).collect(),
+        });
+    }
+    // Kafka reports unknown topics last.
+    topics.sort_by_key(|topic| topic.topic_id.is_zero());
+    DescribedGroup { group_id, topics, ..DescribedGroup::default() }
+}
+
+/// The description of a partition in which a group has no offset.
+pub(crate) fn without_offset(partition_index: i32) -> DescribedPartition {
+    DescribedPartition { partition_index, start_offset: UNINITIALIZED_START_OFFSET, ..DescribedPartition::default() }
+}
+
+/// Reads the start offsets from the share coordinators, and then the ends from the leaders, so that no start is past its end.
+async fn describe_partitions(
+    state: &BrokerState,
+    group_id: &Arc<str>,
+    partitions: Vec<Partition>,
+) -> BTreeMap<Partition, DescribedPartition> {
+    let reads = partitions.into_iter().map(|partition| async move {
+        let key = SharePartitionKey::new(Arc::clone(group_id), partition.0, partition.1);
+        (partition, state.share_state.read_summary(&key).await)
+    });
+    let summaries = join_all(reads).await;
+    let started: Vec<_> =
+        summaries.iter().filter(|(_, read)| read.as_ref().is_ok_and(has_lag)).map(|it| it.0).collect();
+    let ends = lag::end_offsets(state, &started, Instant::now() + END_OFFSET_TIMEOUT).await;
+    let describe = |(partition, summary): (Partition, _)| {
+        let end = ends.get(&partition).copied().unwrap_or(Err(ErrorCode::LeaderNotAvailable.code()));
+        (partition, describe_partition(partition.1.0, summary, end))
+    };
+    summaries.into_iter().map(describe).collect()
+}
+
+/// Whether it is known how many records a group has finished.
+fn has_lag(summary: &StateSummary) -> bool {
+    summary.start_offset != UNINITIALIZED_START_OFFSET
+        && summary.delivery_complete_count != UNINITIALIZED_DELIVERY_COMPLETE_COUNT
+}
+
+/// The lag counts the records from the start offset on that are neither acknowledged nor archived. Unlike Kafka, this does not report
+/// state that cannot be read as missing.
+fn describe_partition(
+    index: i32,
+    summary: Result<StateSummary, ShareStateError>,
+    end_offset: Result<i64, i16>,
+) -> DescribedPartition {
+    let failed =
+        |error_code, message| DescribedPartition { error_code, error_message: Some(message), ..without_offset(index) };
+    let summary = match summary {
+        Ok(summary) => summary,
+        Err(error) => return failed(error.code.code(), error.message.into_owned()),
+    };
+    let StateSummary { start_offset, leader_epoch, delivery_complete_count, .. } = summary;
+    let described = DescribedPartition { start_offset, leader_epoch: leader_epoch.0, ..without_offset(index) };
+    match end_offset {
+        _ if !has_lag(&summary) => described,
+        Ok(end) => {
+            let lag = end.saturating_sub(start_offset).saturating_sub(delivery_complete_count.into());
+            DescribedPartition { lag, ..described }
+        }
+        Err(error_code) => {
+            failed(error_code, "The leader of the partition has not reported its end offset.".to_owned())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dohle_model::LeaderEpoch;
+
+    use super::*;
+
+    const NO_LEADER: i16 = ErrorCode::LeaderNotAvailable.code();
+
+    fn described(summary: Result<StateSummary, ShareStateError>, end_offset: Result<i64, i16>) -> (i64, i64, i16) {
+        let partition = describe_partition(0, summary, end_offset);
+        (partition.start_offset, partition.lag, partition.error_code)
+    }
+
+    #[test]
+    fn the_lag_leaves_out_finished_records_after_the_start_offset() {
+        let summary =
+            StateSummary { state_epoch: 1, leader_epoch: LeaderEpoch(0), start_offset: 10, delivery_complete_count: 3 };
+        assert_eq!(described(Ok(summary), Ok(25)), (10, 12, 0));
+        assert_eq!(described(Ok(summary), Err(NO_LEADER)), (-1, -1, NO_LEADER));
+        let uncounted = StateSummary { delivery_complete_count: UNINITIALIZED_DELIVERY_COMPLETE_COUNT, ..summary };
+        assert_eq!(described(Ok(uncounted), Err(NO_LEADER)), (10, -1, 0));
+    }
+
+    #[test]
+    fn unreadable_state_is_not_reported_as_missing() {
+        let error = ShareStateError::new(ErrorCode::CoordinatorNotAvailable, "no coordinator");
+        assert_eq!(described(Err(error), Ok(25)), (-1, -1, ErrorCode::CoordinatorNotAvailable.code()));
+        assert_eq!(described(Ok(StateSummary::UNINITIALIZED), Err(NO_LEADER)), (-1, -1, 0));
+    }
+}

@@ -1,0 +1,220 @@
+//! The state of a share group: the latest record of each key.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dohle_protocol::ErrorCode;
+use rpds::RedBlackTreeMapSync as Map;
+
+use super::records::{CurrentAssignment, Member, ShareRecord};
+use super::state_partitions::StatePartitions;
+use crate::cluster_view::ClusterView;
+use crate::config::{GroupCoordinatorConfig, GroupSettings};
+use crate::error::GroupError;
+use crate::group::Group;
+use crate::modern::draft::Draft;
+use crate::modern::epochs::{AssignmentEpoch, GroupEpoch, JOIN_EPOCH};
+use crate::modern::group::ModernGroup;
+use crate::modern::partitions::{Partition, Partitions};
+use crate::modern::records::replace;
+use crate::modern::sessions::GroupSessions;
+use crate::modern::subscriptions::NameCounts;
+use crate::modern::target_assignment::TargetAssignment;
+use crate::records::GroupRecord;
+
+static NO_PARTITIONS: Partitions = Partitions::new();
+static INITIAL_ASSIGNMENT: CurrentAssignment =
+    CurrentAssignment { epoch: JOIN_EPOCH, previous_epoch: -1, assigned: Partitions::new() };
+
+/// A share group. Clones share their memory. Records may arrive in any order, and with gaps that compaction has left.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct ShareGroup {
+    pub(crate) id: Arc<str>,
+    pub(crate) epoch: GroupEpoch,
+    pub(crate) members: Map<Arc<str>, Arc<Member>>,
+    pub(crate) state_partitions: Arc<StatePartitions>,
+    targets: TargetAssignment<Partitions>,
+    current_assignments: Map<Arc<str>, Arc<CurrentAssignment>>,
+    /// The topics that members subscribe to.
+    topics: NameCounts,
+}
+
+/// The draft of a decision about a share group.
+pub(crate) type ShareDraft<'a> = Draft<'a, ShareGroup>;
+
+impl ModernGroup for ShareGroup {
+    const TYPE: &'static str = "share";
+    type Record = ShareRecord;
+    type Assignment = Partitions;
+
+    fn new(id: Arc<str>) -> Self {
+        Self {
+            id,
+            epoch: GroupEpoch::INITIAL,
+            members: Map::default(),
+            state_partitions: Arc::default(),
+            targets: TargetAssignment::new(),
+            current_assignments: Map::default(),
+            topics: NameCounts::default(),
+        }
+    }
+
+    fn of(group: &Group) -> Option<&Self> {
+        match group {
+            Group::Share(group) => Some(group),
+            Group::Classic(_) | Group::Consumer(_) => None,
+        }
+    }
+
+    fn settings(cluster: &dyn ClusterView, id: &str) -> GroupSettings {
+        cluster.share_group_settings(id)
+    }
+
+    fn size_max(config: &GroupCoordinatorConfig) -> usize {
+        config.share_group_size_max
+    }
+
+    fn id(&self) -> &Arc<str> {
+        &self.id
+    }
+
+    fn epoch(&self) -> GroupEpoch {
+        self.epoch
+    }
+
+    fn target_assignment(&self) -> &TargetAssignment<Partitions> {
+        &self.targets
+    }
+
+    fn subscribed_topics(&self) -> &NameCounts {
+        &self.topics
+    }
+
+    fn member_count(&self) -> usize {
+        self.members.size()
+    }
+
+    fn has_member(&self, member_id: &str) -> bool {
+        self.members.contains_key(member_id)
+    }
+
+    fn has_pending_revocation(&self, _: &str) -> bool {
+        false
+    }
+
+    fn epoch_record(epoch: GroupEpoch) -> ShareRecord {
+        ShareRecord::Epoch(Some(epoch))
+    }
+
+    fn assignment_epoch_record(epoch: AssignmentEpoch) -> ShareRecord {
+        ShareRecord::TargetAssignmentMetadata(Some(epoch))
+    }
+
+    fn target_record(member_id: Arc<str>, target: Partitions) -> ShareRecord {
+        ShareRecord::TargetAssignment(member_id, Some(Arc::new(target)))
+    }
+
+    fn log_record(&self, record: ShareRecord) -> GroupRecord {
+        GroupRecord::Share { group_id: Arc::clone(&self.id), record }
+    }
+
+    fn apply(&mut self, record: &ShareRecord) {
+        match record {
+            ShareRecord::Epoch(epoch) => self.epoch = epoch.unwrap_or(GroupEpoch::INITIAL),
+            ShareRecord::TargetAssignmentMetadata(epoch) => {
+                self.targets.epoch = epoch.unwrap_or(AssignmentEpoch::INITIAL)
+            }
+            ShareRecord::Member(id, member) => {
+                let former = replace(&mut self.members, id, member.as_ref());
+                self.topics.add(former.iter().flat_map(|former| &former.subscribed_topic_names), -1);
+                self.topics.add(member.iter().flat_map(|member| &member.subscribed_topic_names), 1);
+            }
+            ShareRecord::TargetAssignment(id, target) => self.targets.set(id, target.as_ref()),
+            ShareRecord::CurrentAssignment(id, current) => {
+                replace(&mut self.current_assignments, id, current.as_ref());
+            }
+            ShareRecord::StatePartitions(partitions) => self.state_partitions = partitions.clone().unwrap_or_default(),
+        }
+    }
+
+    /// Members have no steps to take in a rebalance.
+    fn rebalance_timeout(&self, _: &str) -> Duration {
+        Duration::ZERO
+    }
+
+    /// Heartbeats of share groups are not held.
+    fn wake_affected_members(&self, _: &Self, _: &[GroupRecord], _: &mut GroupSessions) {}
+}
+
+impl ShareGroup {
+    /// Checks that an id is free, or belongs to a share group. Unlike the other types, a share group replaces no empty group.
+    ///
+    /// # Errors
+    /// `GROUP_ID_NOT_FOUND`.
+    pub(crate) fn check_id(id: &str, found: Option<&Group>) -> Result<(), GroupError> {
+        match found {
+            None | Some(Group::Share(_)) => Ok(()),
+            Some(_) => Err(Self::not_found(id, found)),
+        }
+    }
+
+    /// # Errors
+    /// `NON_EMPTY_GROUP` if the group has members.
+    pub(crate) fn check_empty(&self) -> Result<(), GroupError> {
+        if self.members.is_empty() { Ok(()) } else { Err(ErrorCode::NonEmptyGroup.into()) }
+    }
+
+    /// The tombstones of all records, in an order that Kafka's loader accepts.
+    pub(crate) fn tombstones(&self) -> Vec<ShareRecord> {
+        let ids: BTreeSet<_> =
+            self.members.keys().chain(self.current_assignments.keys()).chain(self.targets.member_ids()).collect();
+        let ids = || ids.iter().map(|id| Arc::clone(id));
+        let mut records: Vec<_> = ids().map(|id| ShareRecord::CurrentAssignment(id, None)).collect();
+        records.extend(ids().map(|id| ShareRecord::TargetAssignment(id, None)));
+        records.push(ShareRecord::TargetAssignmentMetadata(None));
+        records.extend(ids().map(|id| ShareRecord::Member(id, None)));
+        records.extend([ShareRecord::StatePartitions(None), ShareRecord::Epoch(None)]);
+        records
+    }
+
+    pub(crate) fn target(&self, member_id: &str) -> &Partitions {
+        self.targets.of(member_id).unwrap_or(&NO_PARTITIONS)
+    }
+
+    pub(crate) fn current_assignment(&self, member_id: &str) -> &CurrentAssignment {
+        self.current_assignments.get(member_id).map_or(&INITIAL_ASSIGNMENT, |current| current)
+    }
+
+    /// The initialized partitions of the topic that has this name now.
+    pub(crate) fn assignable_partitions(&self, name: &str, cluster: &dyn ClusterView) -> Vec<Partition> {
+        let Some(topic) = cluster.topic(name) else { return Vec::new() };
+        topic.partitions().filter(|partition| self.state_partitions.is_initialized(*partition)).collect()
+    }
+
+    /// Finds the sender of a request.
+    pub(crate) fn find_member(&self, member_id: &str) -> Result<&Arc<str>, GroupError> {
+        self.members.get_key_value(member_id).map(|(id, _)| id).ok_or_else(|| {
+            GroupError::new(
+                ErrorCode::UnknownMemberId,
+                format!("Member {member_id} is not a member of group {}.", self.id),
+            )
+        })
+    }
+
+    /// Kafka's name of the group's state.
+    pub(crate) fn state(&self) -> &'static str {
+        if self.members.is_empty() { "Empty" } else { "Stable" }
+    }
+}
+
+impl ShareDraft<'_> {
+    /// Changes which partitions have state. Writes no record if that stays the same.
+    pub(super) fn update_state_partitions(&mut self, change: impl FnOnce(&mut StatePartitions)) {
+        let mut partitions = StatePartitions::clone(&self.group.state_partitions);
+        change(&mut partitions);
+        if partitions != *self.group.state_partitions {
+            self.write(ShareRecord::StatePartitions(Some(Arc::new(partitions))));
+        }
+    }
+}

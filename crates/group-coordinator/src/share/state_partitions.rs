@@ -1,0 +1,93 @@
+//! Which partitions of a share group have state in the share coordinator.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dohle_model::TopicId;
+
+use crate::cluster_view::KnownTopic;
+use crate::modern::partitions::Partition;
+
+/// Some partitions of one topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct TopicPartitions {
+    pub(crate) name: String,
+    pub(crate) partitions: BTreeSet<i32>,
+}
+
+/// Partitions by the id of their topic.
+pub(crate) type Topics = BTreeMap<TopicId, TopicPartitions>;
+
+/// The content of a group's record of type 15. It may name topics that were deleted while the group had no coordinator.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct StatePartitions {
+    /// These may have state. A partition whose offset is being altered is initialized as well.
+    pub(crate) initializing: Topics,
+    /// These have state, and can be assigned.
+    pub(crate) initialized: Topics,
+    /// The names of the topics whose partitions may still have state.
+    pub(crate) deleting: BTreeMap<TopicId, String>,
+}
+
+fn contains(topics: &Topics, (topic, index): Partition) -> bool {
+    topics.get(&topic).is_some_and(|topic| topic.partitions.contains(&index.0))
+}
+
+fn insert(topics: &mut Topics, (topic, index): Partition, name: &str) {
+    let new = || TopicPartitions { name: name.to_owned(), partitions: BTreeSet::new() };
+    topics.entry(topic).or_insert_with(new).partitions.insert(index.0);
+}
+
+impl StatePartitions {
+    pub(crate) fn is_initializing(&self, partition: Partition) -> bool {
+        contains(&self.initializing, partition)
+    }
+
+    pub(crate) fn is_initialized(&self, partition: Partition) -> bool {
+        contains(&self.initialized, partition)
+    }
+
+    /// Whether any topic is initializing or initialized.
+    pub(crate) fn has_live_topics(&self) -> bool {
+        !self.initializing.is_empty() || !self.initialized.is_empty()
+    }
+
+    /// Whether a topic may have state.
+    pub(crate) fn has_topic(&self, topic: TopicId) -> bool {
+        self.initializing.contains_key(&topic)
+            || self.initialized.contains_key(&topic)
+            || self.deleting.contains_key(&topic)
+    }
+
+    /// The topics that may have state.
+    pub(crate) fn topic_ids(&self) -> BTreeSet<TopicId> {
+        self.initializing.keys().chain(self.initialized.keys()).chain(self.deleting.keys()).copied().collect()
+    }
+
+    pub(crate) fn start_initializing(&mut self, partition: Partition, topic_name: &str) {
+        self.deleting.remove(&partition.0);
+        insert(&mut self.initializing, partition, topic_name);
+    }
+
+    /// Does nothing if the topic was deleted in the meantime.
+    pub(crate) fn finish_initializing(&mut self, partition: Partition) {
+        let Some(topic) = self.initializing.get_mut(&partition.0) else { return };
+        if topic.partitions.remove(&partition.1.0) {
+            insert(&mut self.initialized, partition, &topic.name);
+        }
+        if topic.partitions.is_empty() {
+            self.initializing.remove(&partition.0);
+        }
+    }
+
+    pub(crate) fn start_deleting(&mut self, topic: &KnownTopic) {
+        self.remove(topic.id);
+        self.deleting.insert(topic.id, topic.name.to_string());
+    }
+
+    /// Forgets a topic that has no state any more.
+    pub(crate) fn remove(&mut self, topic: TopicId) {
+        self.initializing.remove(&topic);
+        self.initialized.remove(&topic);
+        self.deleting.remove(&topic);
+    }
+}
