@@ -52,6 +52,11 @@ impl BatchWalk {
         self.position = position;
     }
 
+    /// Sets the size of the next read from the file, up to [`SWEEP_BYTES`].
+    pub(crate) fn read_next(&mut self, size_bytes: usize) {
+        self.chunk_bytes = size_bytes.min(SWEEP_BYTES);
+    }
+
     /// Returns the next `size` bytes, or `None` if fewer are left.
     fn bytes(&mut self, size: usize) -> io::Result<Option<&[u8]>> {
         let left = self.end.saturating_sub(self.position);

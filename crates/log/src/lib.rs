@@ -47,7 +47,7 @@ pub use following::FollowError;
 pub use key_offsets::KeyMemory;
 pub use log_copy::{CopyError, CopyProgress, CopySource, LogCopy};
 pub use log_directory::{LogDirectory, LogDirectoryError, MetaProperties, SuffixedFolder, is_partition_folder};
-pub use log_reader::{LogReader, LogSlice};
+pub use log_reader::{BatchQuery, ListedBatch, LogReader, LogSlice};
 pub use move_record::MoveRecord;
 pub use open_files::OpenFiles;
 pub use open_options::OpenOptions;

@@ -1,5 +1,7 @@
 //! The readable side of a log: its bounds, segments and leader epochs. Reads never wait for an append.
 
+mod listing;
+
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -12,6 +14,7 @@ use dohle_protocol::record_batch::{BatchHeader, find_by_timestamp};
 use dohle_seams::DiskFile;
 use parking_lot::RwLock;
 
+pub use self::listing::{BatchQuery, ListedBatch};
 use crate::error::ReadError;
 use crate::leader_epochs::LeaderEpochs;
 use crate::segment::Segment;

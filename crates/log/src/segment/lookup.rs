@@ -97,6 +97,15 @@ impl Segment {
         }
     }
 
+    /// Calls `visit` with the batches from `position` on, until it returns false. Returns false without a call if their positions are
+    /// not in memory.
+    pub(crate) fn visit_recent_batches(&self, position: u64, visit: impl FnMut(&BatchPosition) -> bool) -> bool {
+        let inner = self.inner.read();
+        let Ok(first) = inner.tail.binary_search_by_key(&position, |batch| batch.position) else { return false };
+        inner.tail.range(first..).all(visit);
+        true
+    }
+
     /// Returns the first batch with a timestamp of at least `timestamp` whose last offset is at least `offset`. Blocks.
     pub(crate) fn find_timestamp(&self, timestamp: i64, offset: Offset) -> io::Result<Option<BatchPosition>> {
         let matches = |batch: &BatchPosition| batch.max_timestamp >= timestamp && batch.last_offset >= offset;

@@ -6,6 +6,7 @@ mod compaction;
 mod cutting;
 mod damage;
 mod files;
+mod listing;
 mod lives;
 mod reading;
 mod recovery;

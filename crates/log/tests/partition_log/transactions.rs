@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use dohle_config::TopicConfig;
-use dohle_log::{AppendError, LogCopy, OpenOptions, PartitionLog, Waiting};
+use dohle_log::{AppendError, BatchQuery, LogCopy, OpenOptions, PartitionLog, Waiting};
 use dohle_model::{LeaderEpoch, Offset, ProducerId};
 use dohle_protocol::record_batch::{BatchBuilder, BatchHeader, records};
 use dohle_protocol::transactions::{TransactionCheck, TransactionMarker};
@@ -27,7 +27,7 @@ pub(crate) type Keyed = (u8, u32);
 const COPY: &str = "/elsewhere/orders-0.future";
 
 /// Reads from `start` like the Java client with `read_committed`, so many bytes at a time, and returns the records with
-/// their offsets.
+/// their offsets. Also checks that a listing marks the batches which that client skips.
 pub(crate) fn committed(log: &PartitionLog, start: i64, read_bytes: usize) -> Vec<(i64, Keyed)> {
     let reader = log.reader();
     let bound = reader.last_stable_offset(reader.log_end_offset());
@@ -40,18 +40,31 @@ pub(crate) fn committed(log: &PartitionLog, start: i64, read_bytes: usize) -> Ve
         let mut aborted_producers = BTreeSet::new();
         let batches = batches_of(bytes_of(&slice));
         assert!(!batches.is_empty(), "no batch at {offset}");
-        for batch in batches {
+        let query = BatchQuery {
+            offset,
+            count: i64::MAX,
+            upper_bound: bound,
+            max_bytes: read_bytes,
+            at_least_one_batch: true,
+            marks_aborted: true,
+        };
+        let (_, listed) = reader.list_batches(&query, Waiting::ForDisk).unwrap();
+        assert_eq!(listed.len(), batches.len());
+        for (batch, listed) in batches.into_iter().zip(listed) {
             let header = BatchHeader::decode(&batch).unwrap();
             while let Some(begun) = aborted.next_if(|it| it.first_offset.0 <= header.last_offset()) {
                 aborted_producers.insert(begun.producer_id);
             }
             offset = Offset(header.last_offset() + 1);
             let producer_id = ProducerId(header.producer_id);
+            let is_aborted =
+                header.is_transactional() && !header.is_control() && aborted_producers.contains(&producer_id);
+            assert_eq!((listed.base_offset.0, listed.is_aborted), (header.base_offset, is_aborted));
             if header.is_control() {
                 if TransactionMarker::decode(&batch).is_some_and(|marker| !marker.is_commit) {
                     aborted_producers.remove(&producer_id);
                 }
-            } else if !header.is_transactional() || !aborted_producers.contains(&producer_id) {
+            } else if !is_aborted {
                 for record in records(&batch).unwrap().into_iter().filter(|record| record.offset >= start) {
                     let value = u32::from_be_bytes(record.value.unwrap()[..4].try_into().unwrap());
                     found.push((record.offset, (record.key.unwrap()[0], value)));

@@ -1,0 +1,138 @@
+//! Lists the batches in a part of the log, for readers that hand out single records.
+
+use std::io;
+use std::sync::Arc;
+
+use dohle_model::{Offset, ProducerId};
+
+use super::{LocatedRange, LogReader, LogSlice, ReadOptions, aborted_in};
+use crate::batch_walk::{BatchWalk, LOOKUP_BYTES};
+use crate::error::ReadError;
+use crate::segment::{BatchPosition, Segment};
+use crate::waiting::Waiting;
+
+/// From this size on, a read for each header costs less than copying the records between the headers.
+const LARGE_BATCH_BYTES: usize = 4096;
+
+/// The batches that [`LogReader::list_batches`] looks for.
+#[derive(Clone, Copy, Debug)]
+pub struct BatchQuery {
+    /// The first batch contains this offset, or is the first after it.
+    pub offset: Offset,
+    /// The number of offsets to cover, from `offset` or from the first batch, whichever is later. At least 1.
+    pub count: i64,
+    /// The offset below which all batches are.
+    pub upper_bound: Offset,
+    /// The size of all batches in bytes.
+    pub max_bytes: usize,
+    /// Whether the first batch may exceed `max_bytes`.
+    pub at_least_one_batch: bool,
+    /// Whether to mark aborted batches. `upper_bound` must then not be above the last stable offset.
+    pub marks_aborted: bool,
+}
+
+impl BatchQuery {
+    /// How many offsets are missing after `listed`, which is not empty.
+    fn missing_after(&self, listed: &[ListedBatch]) -> i64 {
+        let covered = listed[listed.len() - 1].last_offset.0 + 1 - listed[0].base_offset.max(self.offset).0;
+        self.count.saturating_sub(covered)
+    }
+}
+
+/// A complete batch in a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ListedBatch {
+    /// The first offset.
+    pub base_offset: Offset,
+    /// The last offset, inclusive.
+    pub last_offset: Offset,
+    /// The position in the file in bytes.
+    pub position: u64,
+    /// The size in bytes.
+    pub size_bytes: usize,
+    /// Whether it has records of an aborted transaction. The marker of the transaction does not.
+    pub is_aborted: bool,
+}
+
+impl From<&BatchPosition> for ListedBatch {
+    fn from(batch: &BatchPosition) -> Self {
+        let BatchPosition { base_offset, last_offset, position, size_bytes, .. } = *batch;
+        Self { base_offset, last_offset, position, size_bytes, is_aborted: false }
+    }
+}
+
+impl LogReader {
+    /// Returns consecutive batches of one segment, and the range of its file that they fill. There may be fewer than the query wants.
+    ///
+    /// # Errors
+    /// See [`read`](Self::read).
+    pub fn list_batches(
+        &self,
+        query: &BatchQuery,
+        waiting: Waiting,
+    ) -> Result<(LogSlice, Vec<ListedBatch>), ReadError> {
+        let BatchQuery { offset, upper_bound, max_bytes, at_least_one_batch, .. } = *query;
+        let wanted = ReadOptions { offset, max_bytes, upper_bound, at_least_one_batch, waiting };
+        Self::unless_deleted(|| {
+            let LocatedRange { slice, segments, at } = self.try_read(wanted)?;
+            if slice.size_bytes == 0 {
+                return Ok((slice, Vec::new()));
+            }
+            let segments = &segments[at..];
+            let batches = list(segments, &slice, query, waiting).map_err(ReadError::of(&segments[0]))?;
+            Ok((LogSlice { size_bytes: batches.iter().map(|batch| batch.size_bytes).sum(), ..slice }, batches))
+        })
+    }
+}
+
+/// Lists the batches of `slice`, which is in the first of `segments`.
+fn list(
+    segments: &[Arc<Segment>],
+    slice: &LogSlice,
+    query: &BatchQuery,
+    waiting: Waiting,
+) -> io::Result<Vec<ListedBatch>> {
+    if query.marks_aborted
+        && let [_, .., active] = segments
+    {
+        active.check_unlocked(waiting)?;
+    }
+    let has_aborted = query.marks_aborted && segments.iter().any(|segment| segment.has_aborted_since(query.offset));
+    let end = slice.position + slice.size_bytes as u64;
+    let mut listed = Vec::new();
+    let mut add = |batch: &BatchPosition| {
+        let fits = batch.position + batch.size_bytes as u64 <= end;
+        listed.extend(fits.then(|| ListedBatch::from(batch)));
+        fits && query.missing_after(&listed) > 0
+    };
+    // The positions in memory do not name the producers.
+    if !has_aborted && segments[0].visit_recent_batches(slice.position, &mut add) {
+        return Ok(listed);
+    }
+    let mut transactional = Vec::new();
+    let mut walk = BatchWalk::new(Arc::clone(&slice.file), slice.position, end, LOOKUP_BYTES).waiting(waiting);
+    while let Some(header) = walk.header()? {
+        if has_aborted && header.is_transactional() && !header.is_control() {
+            transactional.push((listed.len(), ProducerId(header.producer_id)));
+        }
+        listed.push(ListedBatch::from(&BatchPosition::new(&header, walk.position())));
+        let Ok(missing @ 1..) = usize::try_from(query.missing_after(&listed)) else { break };
+        walk.advance(&header);
+        // The following batches are probably like this one.
+        let batches_missing = missing.div_ceil(header.last_offset_delta.unsigned_abs() as usize + 1);
+        let is_large = header.size_bytes() >= LARGE_BATCH_BYTES;
+        walk.read_next(if is_large { LOOKUP_BYTES } else { batches_missing.saturating_mul(header.size_bytes()) });
+    }
+    if let (Some((first, _)), Some((last, _))) = (transactional.first(), transactional.last()) {
+        let range = listed[*first].base_offset..listed[*last].last_offset.plus(1);
+        let mut aborted = aborted_in(segments, &range, waiting)?;
+        aborted.sort_unstable_by_key(|transaction| (transaction.producer_id, transaction.last_offset));
+        for (at, producer) in transactional {
+            let batch = &mut listed[at];
+            let next = aborted.partition_point(|it| (it.producer_id, it.last_offset) < (producer, batch.base_offset));
+            batch.is_aborted =
+                aborted.get(next).is_some_and(|it| it.producer_id == producer && it.first_offset <= batch.last_offset);
+        }
+    }
+    Ok(listed)
+}
