@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::task::Waker;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -23,6 +24,8 @@ pub struct FetchWaiter {
     id: u64,
     awaited: AwaitedEnd,
     notify: Notify,
+    /// Takes the place of `notify`.
+    waker: Option<Waker>,
 }
 
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
@@ -31,7 +34,15 @@ impl FetchWaiter {
     /// Creates a waiter that is not registered anywhere yet.
     #[must_use]
     pub fn new(awaited: AwaitedEnd) -> Arc<Self> {
-        Arc::new(Self { id: NEXT_ID.fetch_add(1, Ordering::Relaxed), awaited, notify: Notify::new() })
+        Arc::new(Self { id: NEXT_ID.fetch_add(1, Ordering::Relaxed), awaited, notify: Notify::new(), waker: None })
+    }
+
+    /// Creates a waiter that calls `waker` at every change, for an owner that decides itself which of its fetches to wake. The call is
+    /// part of an append: it must be brief, and must not use the partition's locks or its watchers.
+    #[must_use]
+    pub fn with_waker(awaited: AwaitedEnd, waker: Waker) -> Arc<Self> {
+        let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
+        Arc::new(Self { id, awaited, notify: Notify::new(), waker: Some(waker) })
     }
 
     /// Waits until a watched partition has changed since the last call.
@@ -40,7 +51,10 @@ impl FetchWaiter {
     }
 
     fn wake(&self) {
-        self.notify.notify_one();
+        match &self.waker {
+            Some(waker) => waker.wake_by_ref(),
+            None => self.notify.notify_one(),
+        }
     }
 }
 
