@@ -1,0 +1,206 @@
+//! The states of consecutive offsets. They are kept by range, so the work depends on the number of different states, and not on the
+//! number of records.
+
+use std::ops::{Deref, DerefMut, Range};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The spans for which an empty window keeps its memory. A broker may have very many idle windows.
+const IDLE_CAPACITY: usize = 8;
+
+/// Why records go to the dead-letter queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeadLetterCause {
+    /// A member has rejected them.
+    Rejected,
+    /// Their last permitted delivery has failed.
+    DeliveryCountExceeded,
+}
+
+/// The acquisition lock of a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Lock {
+    pub(crate) member: Arc<str>,
+    pub(crate) expires: Duration,
+}
+
+/// How a delivery ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Available,
+    Acknowledged,
+    Archiving(DeadLetterCause),
+    Archived,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum RecordState {
+    Available,
+    Acquired(Lock),
+    /// The outcome takes effect once it is written. The lock applies again if the write fails.
+    InTransition(Lock, Outcome),
+    Acknowledged,
+    /// The records wait for their dead letters.
+    Archiving {
+        cause: DeadLetterCause,
+        is_being_sent: bool,
+    },
+    Archived,
+}
+
+impl RecordState {
+    /// Whether the delivery of the records is complete.
+    pub(crate) fn is_terminal(&self) -> bool {
+        matches!(self, Self::Acknowledged | Self::Archived)
+    }
+}
+
+impl From<Outcome> for RecordState {
+    fn from(outcome: Outcome) -> Self {
+        match outcome {
+            Outcome::Available => Self::Available,
+            Outcome::Acknowledged => Self::Acknowledged,
+            Outcome::Archiving(cause) => Self::Archiving { cause, is_being_sent: false },
+            Outcome::Archived => Self::Archived,
+        }
+    }
+}
+
+/// Whether the share coordinator knows a state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Persistence {
+    /// It knows the state, or does not need to.
+    Written,
+    /// The state goes with the next write, but does not cause one.
+    Deferred,
+    /// The state causes a write.
+    Due,
+    /// The state is part of the running write.
+    Writing,
+}
+
+impl Persistence {
+    /// Whether a write is due or running.
+    pub(crate) fn is_pending(self) -> bool {
+        matches!(self, Self::Due | Self::Writing)
+    }
+}
+
+/// Consecutive offsets in the same state.
+#[derive(Clone, Debug)]
+pub(crate) struct Span {
+    /// Never empty.
+    pub(crate) offsets: Range<i64>,
+    /// The offsets that were first acquired together with these, and are delivered together again: Kafka's in-flight batch.
+    /// `None` if nothing is known of a delivery.
+    pub(crate) batch: Option<Range<i64>>,
+    pub(crate) state: RecordState,
+    pub(crate) delivery_count: i16,
+    pub(crate) persistence: Persistence,
+}
+
+impl Span {
+    /// Offsets that have never been delivered.
+    pub(crate) fn undelivered(offsets: Range<i64>) -> Self {
+        let (state, persistence) = (RecordState::Available, Persistence::Written);
+        Self { offsets, batch: None, state, delivery_count: 0, persistence }
+    }
+
+    /// The number of offsets.
+    pub(crate) fn count(&self) -> i64 {
+        self.offsets.end.saturating_sub(self.offsets.start)
+    }
+
+    pub(crate) fn is_available(&self) -> bool {
+        matches!(self.state, RecordState::Available)
+    }
+
+    /// Archives offsets without a record to deliver. No write is needed, because the next leader would find the same in the log.
+    pub(crate) fn skip(&mut self) {
+        (self.state, self.persistence) = (RecordState::Archived, Persistence::Deferred);
+    }
+
+    fn is_like(&self, other: &Self) -> bool {
+        (self.delivery_count, self.persistence) == (other.delivery_count, other.persistence)
+            && self.state == other.state
+            && (self.batch == other.batch || self.state.is_terminal())
+    }
+}
+
+/// Spans in ascending order, each of which starts where the one before ends.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Spans(Vec<Span>);
+
+impl Spans {
+    /// Adds a span that starts at the end of the last one.
+    pub(crate) fn push(&mut self, span: Span) {
+        debug_assert!(
+            !span.offsets.is_empty() && self.last().is_none_or(|last| last.offsets.end == span.offsets.start)
+        );
+        self.0.push(span);
+    }
+
+    /// The position of the first span that ends after `offset`.
+    fn position(&self, offset: i64) -> usize {
+        self.partition_point(|span| span.offsets.end <= offset)
+    }
+
+    /// The spans that have any of `offsets`. The first and the last one may have others, too.
+    pub(crate) fn overlapping(&self, offsets: Range<i64>) -> impl Iterator<Item = &Span> {
+        let end = if offsets.is_empty() { i64::MIN } else { offsets.end };
+        self[self.position(offsets.start)..].iter().take_while(move |span| span.offsets.start < end)
+    }
+
+    /// Makes `offset` a border between spans, and returns the position of the span after it.
+    fn split_at(&mut self, offset: i64) -> usize {
+        let at = self.position(offset);
+        let Some(span) = self.0.get_mut(at).filter(|span| span.offsets.start < offset) else { return at };
+        let rest = Span { offsets: offset..span.offsets.end, ..span.clone() };
+        span.offsets.end = offset;
+        self.0.insert(at + 1, rest);
+        at + 1
+    }
+
+    /// The spans with exactly those of `offsets` that are here.
+    pub(crate) fn isolate(&mut self, offsets: Range<i64>) -> &mut [Span] {
+        if offsets.is_empty() {
+            return &mut [];
+        }
+        let (first, end) = (self.split_at(offsets.start), self.split_at(offsets.end));
+        &mut self.0[first..end]
+    }
+
+    /// Removes the offsets below `offset`.
+    pub(crate) fn remove_below(&mut self, offset: i64) {
+        let below = self.split_at(offset);
+        self.0.drain(..below);
+        if self.0.is_empty() {
+            self.0.shrink_to(IDLE_CAPACITY);
+        }
+    }
+
+    /// Joins neighbours that no longer differ.
+    pub(crate) fn merge(&mut self) {
+        self.0.dedup_by(|next, kept| {
+            let is_like = kept.is_like(next);
+            if is_like {
+                kept.offsets.end = next.offsets.end;
+            }
+            is_like
+        });
+    }
+}
+
+impl Deref for Spans {
+    type Target = [Span];
+
+    fn deref(&self) -> &[Span] {
+        &self.0
+    }
+}
+
+impl DerefMut for Spans {
+    fn deref_mut(&mut self) -> &mut [Span] {
+        &mut self.0
+    }
+}

@@ -1,0 +1,335 @@
+//! Random histories of a window, checked against a map from each offset to what members and the share coordinator know of it.
+//!
+//! Writes fail with and without an effect, leaders change, the log is compacted and loses its start. No record may be lost, be with two
+//! members under valid locks, exceed the delivery limit, or come again after its end was confirmed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use dohle_model::Offset;
+use dohle_seams::simulated::SeededRandomness;
+
+use super::{SETTINGS, batch, read};
+use crate::AcknowledgeType::{Accept, Gap, Reject, Release, Renew};
+use crate::{
+    AcknowledgeType, AcknowledgementBatch, Acknowledgements, AcquireLimits, AcquireMode, DeadLetterRange,
+    DeliveryState, LogBatch, Settings, StateBatch, StateWrite, Window,
+};
+
+const SEEDS: u64 = 300;
+const STEPS: usize = 400;
+const BATCH_RECORDS_MAX: i64 = 8;
+const MEMBERS: [&str; 3] = ["a", "b", "c"];
+
+/// A delivery that has not ended.
+#[derive(Clone, Copy, Debug)]
+struct Delivery {
+    member: &'static str,
+    expires: Duration,
+    count: i16,
+    /// What the member has said, and whether that is part of the running write.
+    acknowledged: Option<(AcknowledgeType, bool)>,
+}
+
+/// The state that a share coordinator keeps.
+#[derive(Debug, Default)]
+struct Coordinator {
+    start_offset: Offset,
+    states: BTreeMap<i64, (i16, DeliveryState)>,
+}
+
+impl Coordinator {
+    fn apply(&mut self, write: &StateWrite) {
+        self.start_offset = self.start_offset.max(write.start_offset);
+        for batch in &write.batches {
+            for offset in batch.first_offset.0..=batch.last_offset.0 {
+                let written = (batch.delivery_count, batch.state);
+                self.states.entry(offset).and_modify(|state| *state = written.max(*state)).or_insert(written);
+            }
+        }
+    }
+
+    fn batches(&self) -> Vec<StateBatch> {
+        let mut batches: Vec<StateBatch> = Vec::new();
+        for (&offset, &(delivery_count, state)) in self.states.range(self.start_offset.0..) {
+            let offset = Offset(offset);
+            match batches.last_mut() {
+                Some(last)
+                    if (last.last_offset.plus(1), last.delivery_count, last.state)
+                        == (offset, delivery_count, state) =>
+                {
+                    last.last_offset = offset;
+                }
+                _ => batches.push(StateBatch { first_offset: offset, last_offset: offset, state, delivery_count }),
+            }
+        }
+        batches
+    }
+}
+
+struct History {
+    seed: u64,
+    random: SeededRandomness,
+    settings: Settings,
+    now: Duration,
+    log: Vec<LogBatch>,
+    log_start: i64,
+    log_end: i64,
+    window: Window,
+    write: Option<StateWrite>,
+    sending: Vec<DeadLetterRange>,
+    coordinator: Coordinator,
+    deliveries: BTreeMap<i64, Delivery>,
+    /// The latest delivery count under the current leader.
+    counts: BTreeMap<i64, i16>,
+    /// The offsets whose end was confirmed to a member.
+    confirmed: BTreeSet<i64>,
+    /// The offsets that a member has accepted or called a gap, even without a confirmation.
+    accepted: BTreeSet<i64>,
+    /// The offsets that were rejected, or delivered for the last time.
+    discarded: BTreeSet<i64>,
+    dead_letters: BTreeSet<i64>,
+}
+
+impl History {
+    fn new(seed: u64) -> Self {
+        let random = SeededRandomness::new(seed);
+        let settings = Settings {
+            delivery_count_limit: 2 + (random.next() % 6) as i16,
+            max_record_locks: 5 + (random.next() % 60) as u32,
+            has_dead_letter_queue: random.next().is_multiple_of(2),
+            ..SETTINGS
+        };
+        Self {
+            seed,
+            random,
+            settings,
+            now: Duration::ZERO,
+            log: Vec::new(),
+            log_start: 0,
+            log_end: 0,
+            window: Window::restore(Offset(0), &[], &settings),
+            write: None,
+            sending: Vec::new(),
+            coordinator: Coordinator::default(),
+            deliveries: BTreeMap::new(),
+            counts: BTreeMap::new(),
+            confirmed: BTreeSet::new(),
+            accepted: BTreeSet::new(),
+            discarded: BTreeSet::new(),
+            dead_letters: BTreeSet::new(),
+        }
+    }
+
+    fn below(&self, bound: i64) -> i64 {
+        (self.random.next() % bound.unsigned_abs()) as i64
+    }
+
+    fn pick<T: Copy>(&self, choices: &[T]) -> T {
+        choices[self.below(choices.len() as i64) as usize]
+    }
+
+    fn step(&mut self) {
+        let member = self.pick(&MEMBERS);
+        match self.below(100) {
+            0..12 => self.produce(),
+            12..37 => self.fetch(member),
+            37..60 => self.acknowledge_own(member),
+            60..63 => {
+                let first = self.window.start_offset().0 + self.below(20);
+                self.acknowledge(member, first..=first + self.below(3), &[Accept]);
+            }
+            63..84 => self.write(self.below(8)),
+            84..90 => self.pass(Duration::from_secs(self.below(25).unsigned_abs())),
+            90..95 => self.send_dead_letters(),
+            95 | 96 => self.close_session(member),
+            97 => self.change_leader(),
+            // Compaction keeps the last batch.
+            98 if self.log.len() > 1 => drop(self.log.remove(self.below(self.log.len() as i64 - 1) as usize)),
+            _ => self.log_start = self.log_end.min(self.log_start + self.below(25)),
+        }
+    }
+
+    fn produce(&mut self) {
+        let last = self.log_end + self.below(BATCH_RECORDS_MAX);
+        self.log.push(LogBatch { is_aborted: self.below(8) == 0, ..batch(self.log_end, last) });
+        self.log_end = last + 1;
+    }
+
+    fn batch_of(&self, offset: i64) -> Option<&LogBatch> {
+        self.log.iter().find(|batch| (batch.base_offset.0..=batch.last_offset.0).contains(&offset))
+    }
+
+    fn fetch(&mut self, member: &'static str) {
+        let mode = self.pick(&[AcquireMode::BatchOptimized, AcquireMode::RecordLimit]);
+        let limits = AcquireLimits { mode, max_records: 1 + self.below(20) as i32, batch_size: self.below(12) as i32 };
+        self.window.advance_to_log_start(Offset(self.log_start));
+        let Some(plan) = self.window.plan_fetch(&limits, &self.settings) else { return };
+        let batches = read(&self.log, plan);
+        // A limit on the bytes may cut the read short.
+        let batches = &batches[..batches.len().min(1 + self.below(6) as usize)];
+        let read = (plan.fetch_offset, batches);
+        let acquired = self.window.acquire(&member.into(), &limits, read, self.now, &self.settings);
+        let seed = self.seed;
+        if !batches.is_empty() {
+            assert_ne!(self.window.next_fetch_offset(&self.settings), Some(plan.fetch_offset), "seed {seed}: stuck");
+        }
+        let total: i64 = acquired.iter().map(|records| records.count()).sum();
+        assert!(mode == AcquireMode::BatchOptimized || total <= limits.max_records.into(), "seed {seed}");
+        assert!(acquired.windows(2).all(|pair| pair[0].last_offset < pair[1].first_offset), "seed {seed}");
+        for records in acquired {
+            let (count, limit) = (records.delivery_count, self.settings.delivery_count_limit);
+            assert!(count <= limit, "seed {seed}: {records:?} exceeds the limit");
+            assert!(count < limit || limit == 2 || total == 1, "seed {seed}: {records:?} is not alone");
+            for offset in records.first_offset.0..=records.last_offset.0 {
+                assert!(!self.confirmed.contains(&offset), "seed {seed}: {offset} comes again");
+                assert!(self.batch_of(offset).is_none_or(|batch| !batch.is_aborted), "seed {seed}: {offset}");
+                let expires = self.now + self.settings.lock_duration;
+                let other = self.deliveries.insert(offset, Delivery { member, expires, count, acknowledged: None });
+                assert!(other.is_none(), "seed {seed}: {offset} is still with {other:?}");
+                let before = self.counts.insert(offset, count);
+                assert!(before.is_none_or(|before| before + 1 == count), "seed {seed}: {offset} after {before:?}");
+                if count == limit {
+                    self.discarded.insert(offset);
+                }
+            }
+        }
+    }
+
+    fn holds(&self, member: &str, offset: i64) -> bool {
+        self.deliveries.get(&offset).is_some_and(|it| it.member == member && it.acknowledged.is_none())
+    }
+
+    fn acknowledge_own(&mut self, member: &'static str) {
+        let held: Vec<_> = self.deliveries.keys().copied().filter(|offset| self.holds(member, *offset)).collect();
+        if held.is_empty() {
+            return;
+        }
+        let first = if self.below(2) == 0 { held[0] } else { self.pick(&held) };
+        let count = (first..=first + self.below(20)).take_while(|offset| self.holds(member, *offset)).count();
+        let kinds = [Accept, Accept, Accept, Release, Release, Release, Reject, Renew, Gap];
+        let types: Vec<_> = (0..self.pick(&[1, count])).map(|_| self.pick(&kinds)).collect();
+        self.acknowledge(member, first..=first + count as i64 - 1, &types);
+    }
+
+    fn acknowledge(&mut self, member: &'static str, offsets: RangeInclusive<i64>, types: &[AcknowledgeType]) {
+        let (first_offset, last_offset) = (Offset(*offsets.start()), Offset(*offsets.end()));
+        let codes = types.iter().map(|kind| *kind as i8).collect();
+        let batch = AcknowledgementBatch { first_offset, last_offset, types: codes };
+        let acknowledgements = Acknowledgements::new(vec![batch], true).unwrap();
+        let start = self.window.start_offset().0;
+        let is_valid = offsets.clone().all(|offset| offset < start || self.holds(member, offset));
+        let result = self.window.acknowledge(member, &acknowledgements, self.now, &self.settings);
+        assert_eq!(result.is_ok(), is_valid, "seed {}: {acknowledgements:?} of {member}: {result:?}", self.seed);
+        for (offset, &kind) in offsets.zip(types.iter().cycle()).filter(|_| is_valid) {
+            let Some(delivery) = self.deliveries.get_mut(&offset) else { continue };
+            match kind {
+                _ if offset < start => drop(self.deliveries.remove(&offset)),
+                Renew => delivery.expires = self.now + self.settings.lock_duration,
+                _ => delivery.acknowledged = Some((kind, false)),
+            }
+            match kind {
+                Accept | Gap => drop(self.accepted.insert(offset)),
+                Reject => drop(self.discarded.insert(offset)),
+                Release | Renew => {}
+            }
+        }
+    }
+
+    fn close_session(&mut self, member: &str) {
+        self.window.release_all(member, &self.settings);
+        for delivery in self.deliveries.values_mut().filter(|delivery| delivery.member == member) {
+            delivery.acknowledged.get_or_insert((Release, false));
+        }
+    }
+
+    /// Begins a write, or ends the running one. With `fate` 0 it is lost, and with 1 its response is.
+    fn write(&mut self, fate: i64) {
+        let Some(write) = self.write.take() else {
+            self.write = self.window.begin_write();
+            for (_, is_writing) in self.deliveries.values_mut().filter_map(|it| it.acknowledged.as_mut()) {
+                *is_writing = self.write.is_some();
+            }
+            return;
+        };
+        if fate != 0 {
+            self.coordinator.apply(&write);
+        }
+        let is_written = fate > 1;
+        self.window.end_write(is_written);
+        self.deliveries.retain(|offset, delivery| {
+            let Some((kind, _)) = delivery.acknowledged.take_if(|(_, is_writing)| *is_writing) else { return true };
+            let is_final = kind != Release || delivery.count >= self.settings.delivery_count_limit;
+            if is_written && is_final {
+                self.confirmed.insert(*offset);
+            }
+            !is_written
+        });
+    }
+
+    fn pass(&mut self, time: Duration) {
+        self.now += time;
+        self.window.expire_locks(self.now, &self.settings);
+        self.deliveries.retain(|_, delivery| delivery.acknowledged.is_some() || delivery.expires > self.now);
+    }
+
+    fn send_dead_letters(&mut self) {
+        for range in std::mem::replace(&mut self.sending, self.window.begin_dead_letters()) {
+            for offset in range.first_offset.0..=range.last_offset.0 {
+                assert!(self.discarded.contains(&offset), "seed {}: {offset} is no dead letter", self.seed);
+                self.dead_letters.insert(offset);
+            }
+            self.window.end_dead_letters(&range);
+        }
+    }
+
+    fn change_leader(&mut self) {
+        if self.write.is_some() {
+            self.write(self.below(2));
+        }
+        self.window = Window::restore(self.coordinator.start_offset, &self.coordinator.batches(), &self.settings);
+        self.sending.clear();
+        self.deliveries.clear();
+        self.counts.clear();
+    }
+
+    /// Lets one reliable member work until the window has passed the log, and checks that it has passed no record without a reason.
+    fn finish(&mut self) {
+        for _ in 0..4 * STEPS {
+            self.fetch("a");
+            let held: Vec<_> = self.deliveries.keys().copied().filter(|offset| self.holds("a", *offset)).collect();
+            for offset in held {
+                self.acknowledge("a", offset..=offset, &[Accept]);
+            }
+            self.write(2);
+            self.pass(Duration::from_secs(10));
+            self.send_dead_letters();
+            if self.window.start_offset().0 == self.log_end {
+                break;
+            }
+        }
+        let seed = self.seed;
+        assert_eq!((self.window.start_offset().0, self.window.span_count()), (self.log_end, 0), "seed {seed}");
+        let discarded = if self.settings.has_dead_letter_queue { &self.dead_letters } else { &self.discarded };
+        for offset in self.log_start..self.log_end {
+            let is_record = self.batch_of(offset).is_some_and(|batch| !batch.is_aborted);
+            let has_ended = self.accepted.contains(&offset) || discarded.contains(&offset);
+            assert!(!is_record || has_ended, "seed {seed}: {offset} is lost");
+        }
+    }
+}
+
+#[test]
+fn every_record_is_delivered_to_one_member_at_a_time_until_it_ends() {
+    let (mut confirmed, mut dead_letters) = (0, 0);
+    for seed in 0..SEEDS {
+        let mut history = History::new(seed);
+        for _ in 0..STEPS {
+            history.step();
+        }
+        (confirmed, dead_letters) = (confirmed + history.confirmed.len(), dead_letters + history.dead_letters.len());
+        history.finish();
+    }
+    assert!(confirmed > 5000 && dead_letters > 500, "too little has happened: {confirmed}, {dead_letters}");
+}

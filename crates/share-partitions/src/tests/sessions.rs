@@ -1,0 +1,75 @@
+//! The epochs, limits and partitions of sessions.
+
+use dohle_model::{PartitionIndex, TopicId, Uuid};
+
+use crate::{FINAL_EPOCH, FetchOutcome, INITIAL_EPOCH, SessionError, SessionKey, ShareSessionCache, TopicIdPartition};
+
+fn key(group_id: &str, member_id: &str) -> SessionKey {
+    SessionKey { group_id: group_id.into(), member_id: member_id.into() }
+}
+
+fn partition(index: i32) -> TopicIdPartition {
+    (TopicId(Uuid::ONE), PartitionIndex(index))
+}
+
+#[test]
+fn requests_follow_each_other_by_their_epochs() {
+    let (mut cache, key) = (ShareSessionCache::default(), key("g", "a"));
+    assert_eq!(cache.advance(&key, INITIAL_EPOCH).err(), Some(SessionError::InvalidEpoch));
+    assert_eq!(cache.advance(&key, FINAL_EPOCH).err(), Some(SessionError::NotFound));
+    cache.open(&key, 1, 10).unwrap();
+    let results = [2, 1, 1, -2, 2, FINAL_EPOCH].map(|epoch| cache.advance(&key, epoch).is_ok());
+    assert_eq!(results, [false, true, false, false, true, true]);
+}
+
+#[test]
+fn full_cache_only_replaces_sessions() {
+    let mut cache = ShareSessionCache::default();
+    cache.open(&key("g", "a"), 1, 1).unwrap();
+    assert_eq!(cache.open(&key("h", "a"), 2, 1).err(), Some(SessionError::LimitReached));
+    cache.open(&key("g", "a"), 2, 1).unwrap();
+    assert_eq!(cache.counts(), (1, 0));
+}
+
+#[test]
+fn connection_ends_the_sessions_that_are_still_its_own() {
+    let mut cache = ShareSessionCache::default();
+    for (member, connection) in [(key("g", "a"), 1), (key("g", "b"), 1), (key("h", "a"), 1), (key("g", "a"), 2)] {
+        cache.open(&member, connection, 10).unwrap();
+    }
+    assert_eq!(cache.close_connection(1), [key("g", "b"), key("h", "a")].into());
+    assert_eq!(["f", "g", "h"].map(|group| cache.has_group(&group.into())), [false, true, false]);
+    assert!(!cache.knows_connection(1) && cache.knows_connection(2));
+}
+
+#[test]
+fn member_of_a_replaced_or_closed_session_has_no_id() {
+    let (mut cache, key) = (ShareSessionCache::default(), key("g", "a"));
+    let [replaced, current] = [1, 2].map(|connection| cache.open(&key, connection, 10).unwrap().member());
+    assert_eq!((replaced.id(), current.id()), (None, Some(&key.member_id)));
+    cache.close(&key);
+    assert_eq!(current.id(), None);
+}
+
+#[test]
+fn partition_with_records_goes_last() {
+    let mut cache = ShareSessionCache::default();
+    let session = cache.open(&key("g", "a"), 1, 10).unwrap();
+    session.update([2, 0, 1].map(partition), []);
+    assert_eq!(session.begin_fetch(), [2, 0, 1].map(|index| (partition(index), true)));
+    session.end_fetch(partition(2), FetchOutcome::Records);
+    session.update([0, 3].map(partition), [partition(1)]);
+    assert_eq!(session.begin_fetch(), [(partition(0), false), (partition(2), false), (partition(3), true)]);
+}
+
+#[test]
+fn empty_partition_is_reported_once_after_it_was_added_or_has_failed() {
+    use FetchOutcome::{Empty, Failed, Records};
+    let (mut cache, key) = (ShareSessionCache::default(), key("g", "a"));
+    cache.open(&key, 1, 10).unwrap().update([partition(0)], []);
+    let session = cache.advance(&key, 1).unwrap();
+    session.update([0, 1].map(partition), []);
+    assert!(!session.end_fetch(partition(0), Empty));
+    let reported = [Empty, Empty, Records, Empty, Failed, Empty, Empty].map(|it| session.end_fetch(partition(1), it));
+    assert_eq!(reported, [true, false, true, false, true, true, false]);
+}

@@ -1,0 +1,312 @@
+//! The rules of a window, by example.
+
+use std::time::Duration;
+
+use dohle_model::Offset;
+
+use super::{SETTINGS, batch, read};
+use crate::AcknowledgeType::{Accept, Gap, Reject, Release, Renew};
+use crate::AcquireMode::{BatchOptimized, RecordLimit};
+use crate::{
+    AcknowledgeError, AcknowledgeType, AcknowledgementBatch, Acknowledgements, AcquireLimits, AcquireMode,
+    DeadLetterCause, DeliveryState, LogBatch, Settings, StateBatch, StateWrite, Window,
+};
+
+/// A window on a log.
+struct Queue {
+    window: Window,
+    log: Vec<LogBatch>,
+    settings: Settings,
+    batch_size: i32,
+    now: Duration,
+}
+
+impl Queue {
+    fn new(batches: &[(i64, i64)]) -> Self {
+        let log = batches.iter().map(|(base, last)| batch(*base, *last)).collect();
+        let window = Window::restore(Offset(0), &[], &SETTINGS);
+        Self { window, log, settings: SETTINGS, batch_size: 500, now: Duration::ZERO }
+    }
+
+    /// Returns the first offset, last offset and delivery count of each acquired range.
+    fn fetch_with(&mut self, member: &str, mode: AcquireMode, max_records: i32) -> Vec<(i64, i64, i16)> {
+        let limits = AcquireLimits { mode, max_records, batch_size: self.batch_size };
+        let Some(plan) = self.window.plan_fetch(&limits, &self.settings) else { return Vec::new() };
+        let read = (plan.fetch_offset, read(&self.log, plan));
+        let acquired = self.window.acquire(&member.into(), &limits, read, self.now, &self.settings);
+        acquired.iter().map(|it| (it.first_offset.0, it.last_offset.0, it.delivery_count)).collect()
+    }
+
+    fn fetch(&mut self, member: &str) -> Vec<(i64, i64, i16)> {
+        self.fetch_with(member, BatchOptimized, 500)
+    }
+
+    fn acknowledge(&mut self, member: &str, ranges: &[(i64, i64, AcknowledgeType)]) -> Result<bool, AcknowledgeError> {
+        let batches = ranges.iter().map(|(first, last, kind)| acknowledgement(*first, *last, &[*kind as i8]));
+        let acknowledgements = Acknowledgements::new(batches.collect(), true).unwrap();
+        self.window.acknowledge(member, &acknowledgements, self.now, &self.settings)
+    }
+
+    fn write(&mut self) -> StateWrite {
+        let write = self.window.begin_write().unwrap();
+        self.window.end_write(true);
+        write
+    }
+
+    fn commit(&mut self, member: &str, ranges: &[(i64, i64, AcknowledgeType)]) -> StateWrite {
+        assert_eq!(self.acknowledge(member, ranges), Ok(true));
+        self.write()
+    }
+
+    fn pass(&mut self, seconds: u64) {
+        self.now += Duration::from_secs(seconds);
+        self.window.expire_locks(self.now, &self.settings);
+    }
+
+    fn start(&self) -> i64 {
+        self.window.start_offset().0
+    }
+}
+
+fn acknowledgement(first: i64, last: i64, types: &[i8]) -> AcknowledgementBatch {
+    AcknowledgementBatch { first_offset: Offset(first), last_offset: Offset(last), types: types.to_vec() }
+}
+
+fn stored(first: i64, last: i64, state: DeliveryState, delivery_count: i16) -> StateBatch {
+    StateBatch { first_offset: Offset(first), last_offset: Offset(last), state, delivery_count }
+}
+
+#[test]
+fn whole_batches_are_acquired_unless_the_limit_is_strict() {
+    let mut queue = Queue::new(&[(0, 9), (10, 19), (20, 29)]);
+    assert_eq!(queue.fetch_with("a", BatchOptimized, 1), [(0, 9, 1)]);
+    assert_eq!(queue.fetch_with("b", RecordLimit, 3), [(10, 12, 1)]);
+    assert_eq!(queue.fetch_with("c", RecordLimit, 9), [(13, 19, 1), (20, 21, 1)]);
+    assert_eq!(queue.fetch_with("d", BatchOptimized, 1), [(22, 29, 1)]);
+    assert_eq!(queue.fetch("e"), []);
+}
+
+#[test]
+fn batch_size_divides_new_records_at_the_borders_of_batches() {
+    let mut queue = Queue::new(&[(0, 1), (2, 3), (4, 9), (10, 10), (11, 11)]);
+    queue.batch_size = 3;
+    assert_eq!(queue.fetch("a"), [(0, 3, 1), (4, 9, 1), (10, 11, 1)]);
+    queue.commit("a", &[(0, 11, Release)]);
+    assert_eq!(queue.fetch_with("b", BatchOptimized, 5), [(0, 3, 2), (4, 9, 2)]);
+}
+
+#[test]
+fn released_records_come_before_new_ones() {
+    let mut queue = Queue::new(&[(0, 4), (5, 9)]);
+    queue.fetch_with("a", BatchOptimized, 5);
+    let each = [Accept, Release, Reject, Gap, Release].map(|kind| kind as i8);
+    let acknowledgements = Acknowledgements::new(vec![acknowledgement(0, 4, &each)], false).unwrap();
+    assert_eq!(acknowledgements.counts(), [1, 1, 2, 1, 0]);
+    assert_eq!(queue.window.acknowledge("a", &acknowledgements, queue.now, &SETTINGS), Ok(true));
+    let batches = vec![
+        stored(0, 0, DeliveryState::Acknowledged, 1),
+        stored(1, 1, DeliveryState::Available, 1),
+        stored(2, 3, DeliveryState::Archived, 1),
+        stored(4, 4, DeliveryState::Available, 1),
+    ];
+    assert_eq!(queue.write(), StateWrite { start_offset: Offset(0), delivery_complete_count: 3, batches });
+    assert_eq!((queue.start(), queue.fetch("b")), (1, vec![(1, 1, 2), (4, 4, 2), (5, 9, 1)]));
+}
+
+#[test]
+fn malformed_acknowledgements_are_refused() {
+    for batches in [
+        vec![acknowledgement(1, 0, &[1])],
+        vec![acknowledgement(1, 0, &[])],
+        vec![acknowledgement(0, 0, &[])],
+        vec![acknowledgement(0, 2, &[1, 1])],
+        vec![acknowledgement(-1, i64::MAX, &[1, 1])],
+        vec![acknowledgement(-2, 0, &[1])],
+        vec![acknowledgement(0, 0, &[5])],
+        vec![acknowledgement(0, 0, &[-1])],
+        vec![acknowledgement(0, 0, &[Renew as i8])],
+        vec![acknowledgement(0, 5, &[1]), acknowledgement(4, 6, &[1])],
+    ] {
+        assert!(Acknowledgements::new(batches.clone(), false).is_err(), "{batches:?}");
+    }
+}
+
+#[test]
+fn acknowledgements_fail_together() {
+    let mut queue = Queue::new(&[(0, 4), (5, 9)]);
+    assert_eq!(queue.acknowledge("a", &[(0, 0, Accept)]), Err(AcknowledgeError::NothingInFlight));
+    queue.fetch_with("a", BatchOptimized, 5);
+    queue.fetch("b");
+    for (second, error) in [
+        ((5, 9, Accept), AcknowledgeError::BatchOfOtherMember),
+        ((4, 4, Accept), AcknowledgeError::OffsetNotAcquired),
+        ((9, i64::MAX, Accept), AcknowledgeError::LastOffsetNotInFlight),
+        ((10, 10, Accept), AcknowledgeError::FirstOffsetNotInFlight),
+    ] {
+        assert_eq!(queue.acknowledge("a", &[(0, 4, Accept), second]), Err(error));
+    }
+    assert_eq!((queue.window.begin_write(), queue.window.summary().acquired), (None, 10));
+}
+
+#[test]
+fn records_in_transition_return_to_their_member_if_the_write_fails() {
+    let mut queue = Queue::new(&[(0, 4)]);
+    queue.fetch("a");
+    queue.acknowledge("a", &[(0, 4, Release)]).unwrap();
+    queue.window.begin_write().unwrap();
+    assert_eq!(queue.acknowledge("a", &[(0, 4, Accept)]), Err(AcknowledgeError::BatchNotAcquired));
+    assert_eq!(queue.fetch("b"), []);
+    queue.window.end_write(false);
+    assert_eq!((queue.fetch("b"), queue.window.next_expiry()), (vec![], Some(SETTINGS.lock_duration)));
+    queue.commit("a", &[(0, 4, Accept)]);
+    assert_eq!(queue.start(), 5);
+}
+
+#[test]
+fn acknowledgements_during_a_write_share_the_next_one() {
+    let mut queue = Queue::new(&[(0, 0), (1, 1), (2, 2)]);
+    for (offset, member) in (0..).zip(["a", "b", "c"]) {
+        queue.fetch_with(member, BatchOptimized, 1);
+        queue.acknowledge(member, &[(offset, offset, Accept)]).unwrap();
+        assert_eq!(queue.window.begin_write().is_some(), offset == 0);
+    }
+    queue.window.end_write(true);
+    assert_eq!(queue.start(), 1);
+    assert_eq!(queue.write().batches, [stored(1, 2, DeliveryState::Acknowledged, 1)]);
+}
+
+#[test]
+fn lock_expires_unless_it_is_renewed() {
+    let mut queue = Queue::new(&[(0, 4)]);
+    queue.fetch("a");
+    queue.pass(20);
+    assert_eq!(queue.acknowledge("a", &[(3, 4, Renew)]), Ok(false));
+    queue.pass(10);
+    assert_eq!(queue.fetch("b"), [(0, 2, 2)], "an expiry does not wait for its write");
+    assert_eq!(queue.write().batches, [stored(0, 2, DeliveryState::Available, 1)]);
+    assert_eq!(queue.acknowledge("a", &[(2, 4, Accept)]), Err(AcknowledgeError::OffsetOfOtherMember));
+    assert_eq!(queue.window.next_expiry(), Some(Duration::from_secs(50)));
+    queue.settings.allows_renewal = false;
+    assert_eq!(queue.acknowledge("a", &[(3, 4, Renew)]), Err(AcknowledgeError::RenewalDisabled));
+}
+
+#[test]
+fn end_of_a_session_releases_only_its_records() {
+    let mut queue = Queue::new(&[(0, 4), (5, 9)]);
+    queue.fetch_with("a", BatchOptimized, 5);
+    queue.fetch("b");
+    queue.window.release_all("b", &SETTINGS);
+    queue.write();
+    assert_eq!(queue.fetch("c"), [(5, 9, 2)]);
+}
+
+#[test]
+fn batch_is_halved_near_the_delivery_limit_down_to_single_records() {
+    let mut queue = Queue::new(&[(0, 499)]);
+    queue.settings = Settings { delivery_count_limit: 10, max_record_locks: 2000, ..SETTINGS };
+    for (delivery, count) in (1..).zip([500, 500, 500, 500, 500, 250, 125, 62, 31, 1]) {
+        assert_eq!(queue.fetch("a"), [(0, count - 1, delivery)]);
+        queue.commit("a", &[(0, count - 1, Release)]);
+    }
+    assert_eq!((queue.start(), queue.fetch("a")), (1, vec![(1, 1, 10)]));
+}
+
+#[test]
+fn records_near_the_delivery_limit_do_not_travel_with_others() {
+    let mut queue = Queue::new(&[(0, 0), (1, 1), (2, 2)]);
+    let batches = [stored(0, 0, DeliveryState::Available, 1), stored(1, 1, DeliveryState::Available, 3)];
+    queue.window = Window::restore(Offset(0), &batches, &SETTINGS);
+    assert_eq!(["a", "b", "c"].map(|member| queue.fetch(member)), [[(0, 0, 2)], [(1, 1, 4)], [(2, 2, 1)]]);
+}
+
+#[test]
+fn one_unfinished_record_blocks_a_full_window() {
+    let log: Vec<_> = (0..200).map(|offset| (offset, offset)).collect();
+    let mut queue = Queue::new(&log);
+    assert_eq!(queue.fetch("a"), [(0, 99, 1)]);
+    assert_eq!(queue.window.blocking_offset(Offset(200), &SETTINGS), None);
+    for offset in 1..100 {
+        queue.commit("a", &[(offset, offset, Accept)]);
+    }
+    assert_eq!((queue.fetch("b"), queue.window.span_count()), (vec![], 2));
+    assert_eq!(queue.window.blocking_offset(Offset(200), &SETTINGS), Some(Offset(0)));
+    queue.commit("a", &[(0, 0, Release)]);
+    assert_eq!(queue.fetch("b"), [(0, 0, 2)]);
+    queue.commit("b", &[(0, 0, Accept)]);
+    assert_eq!(queue.fetch("b"), [(100, 199, 1)]);
+}
+
+#[test]
+fn offsets_that_compaction_has_removed_are_passed() {
+    let mut queue = Queue::new(&[(1000, 1004), (1010, 1014)]);
+    assert_eq!(queue.fetch("a"), [(1000, 1014, 1)]);
+    queue.commit("a", &[(1000, 1004, Release), (1005, 1009, Gap), (1010, 1014, Release)]);
+    queue.log.remove(0);
+    assert_eq!((queue.fetch("a"), queue.start()), (vec![(1010, 1014, 2)], 1010));
+}
+
+#[test]
+fn aborted_records_are_archived_and_do_not_fill_the_window() {
+    let mut queue = Queue::new(&[(0, 149), (150, 151), (152, 153), (154, 154)]);
+    (queue.log[0].is_aborted, queue.log[2].is_aborted) = (true, true);
+    assert_eq!((queue.fetch("a"), queue.start()), (vec![], 150));
+    assert_eq!(queue.fetch("a"), [(150, 151, 1), (154, 154, 1)]);
+    assert_eq!(queue.commit("a", &[(150, 151, Accept), (154, 154, Gap)]).delivery_complete_count, 5);
+    assert_eq!(queue.start(), 155);
+}
+
+#[test]
+fn records_below_the_log_start_are_given_up() {
+    let mut queue = Queue::new(&[(0, 9)]);
+    queue.fetch("a");
+    queue.window.advance_to_log_start(Offset(6));
+    assert_eq!(queue.acknowledge("a", &[(0, 2, Accept)]), Ok(false));
+    assert_eq!(queue.commit("a", &[(3, 9, Release)]).batches, [stored(6, 9, DeliveryState::Available, 1)]);
+    assert_eq!(queue.fetch("a"), [(6, 9, 2)]);
+}
+
+#[test]
+fn restored_window_delivers_the_gaps_between_its_batches() {
+    let mut queue = Queue::new(&[(0, 19), (20, 29)]);
+    let batches = [
+        stored(3, 4, DeliveryState::Acknowledged, 1),
+        stored(8, 9, DeliveryState::Archived, 1),
+        stored(12, 14, DeliveryState::Available, 2),
+    ];
+    queue.window = Window::restore(Offset(3), &batches, &SETTINGS);
+    assert_eq!(queue.fetch("a"), [(5, 7, 1), (10, 11, 1), (12, 14, 3), (15, 29, 1)]);
+}
+
+#[test]
+fn start_offset_of_a_new_group_is_written_with_its_first_delivery() {
+    let mut queue = Queue::new(&[(0, 4)]);
+    queue.window = Window::new(Offset(5));
+    assert_eq!((queue.fetch("a"), queue.window.begin_write()), (vec![], None));
+    queue.log.push(batch(5, 9));
+    queue.fetch("a");
+    assert_eq!(queue.write(), StateWrite { start_offset: Offset(5), delivery_complete_count: 0, batches: vec![] });
+    assert_eq!(queue.window.stored_start_offset(), Some(Offset(5)));
+}
+
+#[test]
+fn dead_letter_is_sent_between_two_writes() {
+    let mut queue = Queue::new(&[(0, 2)]);
+    queue.settings = Settings { has_dead_letter_queue: true, delivery_count_limit: 2, ..SETTINGS };
+    queue.fetch("a");
+    queue.acknowledge("a", &[(0, 0, Reject), (1, 1, Gap), (2, 2, Release)]).unwrap();
+    assert_eq!(queue.window.begin_dead_letters(), []);
+    assert_eq!(queue.write().batches[0], stored(0, 0, DeliveryState::Archiving, 1));
+    assert_eq!(queue.fetch("a"), [(2, 2, 2)]);
+    queue.pass(30);
+    queue.write();
+    let letters = queue.window.begin_dead_letters();
+    let causes: Vec<_> = letters.iter().map(|range| (range.first_offset.0, range.cause)).collect();
+    assert_eq!(causes, [(0, DeadLetterCause::Rejected), (2, DeadLetterCause::DeliveryCountExceeded)]);
+    assert_eq!((queue.start(), queue.window.begin_dead_letters()), (0, vec![]));
+    let archiving = [stored(0, 0, DeliveryState::Archiving, 1), stored(2, 2, DeliveryState::Archiving, 2)];
+    assert_eq!(Window::restore(Offset(0), &archiving, &queue.settings).begin_dead_letters(), letters);
+    for range in &letters {
+        queue.window.end_dead_letters(range);
+    }
+    assert_eq!((queue.write().delivery_complete_count, queue.start()), (3, 3));
+}

@@ -1,0 +1,181 @@
+//! The records in flight of one share group in one partition.
+//!
+//! The delivery of all records below the start offset is complete, and none from the end offset on has been delivered. The size of the
+//! window includes the finished records in between, so a single unfinished record stops the partition once the window is full.
+
+mod acknowledging;
+mod acquiring;
+mod writing;
+
+use std::time::Duration;
+
+use dohle_model::Offset;
+
+pub use acquiring::{AcquireLimits, AcquireMode, AcquiredRecords, FetchPlan, LogBatch};
+pub use writing::{DeadLetterRange, DeliveryState, StateBatch, StateWrite};
+
+use crate::spans::{DeadLetterCause, Outcome, Persistence, RecordState, Span, Spans};
+
+/// The settings of a group. They may change between any two calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Settings {
+    /// `share.record.lock.duration.ms`
+    pub lock_duration: Duration,
+    /// `share.delivery.count.limit`, at least 2.
+    pub delivery_count_limit: i16,
+    /// `share.partition.max.record.locks`: the size from which on the window takes no new records.
+    pub max_record_locks: u32,
+    /// `share.renew.acknowledge.enable`
+    pub allows_renewal: bool,
+    /// Whether the group has a dead-letter queue.
+    pub has_dead_letter_queue: bool,
+}
+
+impl Settings {
+    /// What becomes of records that cannot be processed.
+    fn discarded(&self, cause: DeadLetterCause) -> Outcome {
+        if self.has_dead_letter_queue { Outcome::Archiving(cause) } else { Outcome::Archived }
+    }
+
+    /// What becomes of records whose delivery ends without a result.
+    fn released(&self, delivery_count: i16) -> Outcome {
+        if delivery_count < self.delivery_count_limit {
+            return Outcome::Available;
+        }
+        self.discarded(DeadLetterCause::DeliveryCountExceeded)
+    }
+}
+
+/// A window at one moment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WindowSummary {
+    /// The first offset whose delivery is not complete.
+    pub start_offset: Offset,
+    /// The number of offsets in the window.
+    pub in_flight: u64,
+    /// How many of them are locked by members.
+    pub acquired: u64,
+    /// How many of them are acknowledged or archived.
+    pub complete: u64,
+    /// The deliveries after the first one of a record, since the window was created.
+    pub redeliveries: u64,
+    /// The records whose lock has expired, since the window was created.
+    pub expired_locks: u64,
+}
+
+/// The records in flight of one share group in one partition. Times are durations since any fixed moment.
+#[derive(Clone, Debug)]
+pub struct Window {
+    start: i64,
+    /// Every offset from `start` to the end.
+    spans: Spans,
+    /// The start offset that the share coordinator has confirmed.
+    stored_start: Option<Offset>,
+    /// Whether a write is due even if no span needs it.
+    is_start_due: bool,
+    /// The start offset in the running write, if there is one.
+    writing: Option<Offset>,
+    redeliveries: u64,
+    expired_locks: u64,
+}
+
+impl Window {
+    /// Creates the window of a group for which no start offset is stored yet.
+    #[must_use]
+    pub fn new(start_offset: Offset) -> Self {
+        Self {
+            start: start_offset.0,
+            spans: Spans::default(),
+            stored_start: None,
+            is_start_due: false,
+            writing: None,
+            redeliveries: 0,
+            expired_locks: 0,
+        }
+    }
+
+    /// The first offset whose delivery is not complete.
+    #[must_use]
+    pub fn start_offset(&self) -> Offset {
+        Offset(self.start)
+    }
+
+    /// The offset after the records in flight.
+    fn end(&self) -> i64 {
+        self.spans.last().map_or(self.start, |span| span.offsets.end)
+    }
+
+    /// How many more offsets fit. Negative if whole batches have exceeded the limit, or if it was lowered.
+    fn room(&self, settings: &Settings) -> i64 {
+        i64::from(settings.max_record_locks) - self.end().saturating_sub(self.start)
+    }
+
+    /// Gives up the records that the log no longer has. Acknowledgements of them succeed without an effect.
+    pub fn advance_to_log_start(&mut self, log_start_offset: Offset) {
+        if log_start_offset.0 > self.start {
+            self.start = log_start_offset.0;
+            self.spans.remove_below(self.start);
+            self.advance();
+        }
+    }
+
+    /// Moves the start offset past the finished records.
+    fn advance(&mut self) {
+        let is_finished = |span: &&Span| span.state.is_terminal() && !span.persistence.is_pending();
+        if let Some(last) = self.spans.iter().take_while(is_finished).last() {
+            self.start = last.offsets.end;
+            self.spans.remove_below(self.start);
+        }
+        self.spans.merge();
+    }
+
+    /// When the first lock expires. `None` if no records are acquired.
+    #[must_use]
+    pub fn next_expiry(&self) -> Option<Duration> {
+        let expiry = |span: &Span| match &span.state {
+            RecordState::Acquired(lock) => Some(lock.expires),
+            _ => None,
+        };
+        self.spans.iter().filter_map(expiry).min()
+    }
+
+    /// Releases the records whose locks have expired. They are available at once, even if the write fails.
+    pub fn expire_locks(&mut self, now: Duration, settings: &Settings) {
+        for span in self.spans.iter_mut() {
+            if matches!(&span.state, RecordState::Acquired(lock) if lock.expires <= now) {
+                span.state = settings.released(span.delivery_count).into();
+                span.persistence = Persistence::Due;
+                self.expired_locks += span.count().unsigned_abs();
+            }
+        }
+    }
+
+    /// Describes the window.
+    #[must_use]
+    pub fn summary(&self) -> WindowSummary {
+        let count = |is_counted: fn(&RecordState) -> bool| {
+            self.spans.iter().filter(|span| is_counted(&span.state)).map(|span| span.count().unsigned_abs()).sum()
+        };
+        WindowSummary {
+            start_offset: self.start_offset(),
+            in_flight: self.end().abs_diff(self.start),
+            acquired: count(|state| matches!(state, RecordState::Acquired(_))),
+            complete: count(RecordState::is_terminal),
+            redeliveries: self.redeliveries,
+            expired_locks: self.expired_locks,
+        }
+    }
+
+    /// The start offset, if it keeps the group from the records up to `log_end`: the window is full, and most of it is finished.
+    #[must_use]
+    pub fn blocking_offset(&self, log_end: Offset, settings: &Settings) -> Option<Offset> {
+        let WindowSummary { start_offset, in_flight, complete, .. } = self.summary();
+        (self.room(settings) <= 0 && self.end() < log_end.0 && complete > in_flight / 2).then_some(start_offset)
+    }
+
+    /// The number of ranges that the window keeps apart.
+    #[cfg(test)]
+    pub(crate) fn span_count(&self) -> usize {
+        self.spans.len()
+    }
+}

@@ -1,0 +1,317 @@
+//! Chooses the records for a fetch, and locks them.
+//!
+//! Released records come before new ones. As a batch nears the delivery limit, it is delivered in ever smaller parts and without
+//! other records, so that a record that kills its consumers is the only one to be archived.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dohle_model::Offset;
+
+use super::{Settings, Window};
+use crate::spans::{Lock, RecordState, Span};
+
+/// How strictly a fetch means its number of records (KIP-1206).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AcquireMode {
+    /// Whole batches are acquired, even beyond the number.
+    BatchOptimized,
+    /// The number is never exceeded.
+    RecordLimit,
+}
+
+/// How much a fetch wants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AcquireLimits {
+    /// How strictly `max_records` applies.
+    pub mode: AcquireMode,
+    /// The number of records. Nothing is acquired unless it is positive.
+    pub max_records: i32,
+    /// The number of new records from which on a further batch of the log starts another range.
+    pub batch_size: i32,
+}
+
+/// What to read from the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FetchPlan {
+    /// The first offset to deliver.
+    pub fetch_offset: Offset,
+    /// The number of offsets to cover, at least 1. They count from the first batch if that starts after `fetch_offset`.
+    pub count: i64,
+}
+
+/// A batch in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogBatch {
+    /// The first offset.
+    pub base_offset: Offset,
+    /// The last offset, inclusive.
+    pub last_offset: Offset,
+    /// Whether it belongs to an aborted transaction, and the group only reads committed records.
+    pub is_aborted: bool,
+}
+
+/// Consecutive offsets that a member has acquired. It acknowledges those without a record for the application as gaps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AcquiredRecords {
+    /// The first offset.
+    pub first_offset: Offset,
+    /// The last offset, inclusive.
+    pub last_offset: Offset,
+    /// The number of this delivery, from 1.
+    pub delivery_count: i16,
+}
+
+impl AcquiredRecords {
+    fn new(offsets: &Range<i64>, delivery_count: i16) -> Self {
+        Self { first_offset: Offset(offsets.start), last_offset: Offset(offsets.end - 1), delivery_count }
+    }
+
+    /// The number of offsets.
+    #[must_use]
+    pub fn count(&self) -> i64 {
+        self.last_offset.0 - self.first_offset.0 + 1
+    }
+}
+
+impl Window {
+    /// The first offset that a fetch could acquire, if the log has it. `None` if the window is full and nothing in it is available.
+    #[must_use]
+    pub fn next_fetch_offset(&self, settings: &Settings) -> Option<Offset> {
+        let available = self.spans.iter().find(|span| span.is_available()).map(|span| span.offsets.start);
+        available.or_else(|| (self.room(settings) > 0).then(|| self.end())).map(Offset)
+    }
+
+    /// How many records a fetch from `fetch_offset` may acquire, and the offset at which it has to stop.
+    fn allowance(&self, fetch_offset: i64, max_records: i32, settings: &Settings) -> (i64, i64) {
+        match self.room(settings) {
+            room @ 1.. => (room.min(max_records.into()), i64::MAX),
+            // A full window still delivers its released records.
+            _ => (self.end().saturating_sub(fetch_offset).min(max_records.into()), self.end()),
+        }
+    }
+
+    /// Says which part of the log [`Self::acquire`] needs. `None` if nothing can be acquired.
+    #[must_use]
+    pub fn plan_fetch(&self, limits: &AcquireLimits, settings: &Settings) -> Option<FetchPlan> {
+        let fetch_offset = self.next_fetch_offset(settings)?;
+        let (mut wanted, bound) = self.allowance(fetch_offset.0, limits.max_records, settings);
+        if wanted <= 0 {
+            return None;
+        }
+        let mut end = fetch_offset.0;
+        for span in self.spans.iter().filter(|span| span.is_available()) {
+            end = match (&span.batch, limits.mode) {
+                (Some(batch), AcquireMode::BatchOptimized) => batch.end,
+                _ => span.offsets.start + span.count().min(wanted),
+            };
+            wanted -= span.count();
+            if wanted <= 0 {
+                break;
+            }
+        }
+        if wanted > 0 && bound > self.end() {
+            end = self.end().saturating_add(wanted);
+        }
+        Some(FetchPlan { fetch_offset, count: end.saturating_sub(fetch_offset.0).max(1) })
+    }
+
+    /// Locks records in `batches` for `member`, and returns them in ascending order. `batches` are those that follow each other in the
+    /// log from `fetch_offset` on. The window may have changed since the fetch was planned.
+    ///
+    /// Offsets that compaction has removed before the first batch are archived, and so are aborted records. A further fetch may
+    /// therefore find records after one that has returned none.
+    pub fn acquire(
+        &mut self,
+        member: &Arc<str>,
+        limits: &AcquireLimits,
+        (fetch_offset, batches): (Offset, &[LogBatch]),
+        now: Duration,
+        settings: &Settings,
+    ) -> Vec<AcquiredRecords> {
+        let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return Vec::new() };
+        let (wanted, bound) = self.allowance(fetch_offset.0, limits.max_records, settings);
+        let has_gap = fetch_offset < first.base_offset;
+        if has_gap {
+            self.extend_to(first.base_offset.0);
+            let removed = self.spans.isolate(fetch_offset.0..first.base_offset.0);
+            removed.iter_mut().filter(|span| span.is_available()).for_each(Span::skip);
+        }
+        let offsets = first.base_offset.0.max(self.start)..bound.min(last.last_offset.0 + 1);
+        let lock = Lock { member: Arc::clone(member), expires: now + settings.lock_duration };
+        let mut acquisition =
+            Acquisition { window: self, settings, limits, batches, lock, wanted, acquired: Vec::new() };
+        acquisition.take(offsets);
+        let mut acquired = acquisition.acquired;
+        let has_aborted = batches.iter().any(|batch| batch.is_aborted);
+        if has_aborted {
+            acquired = self.skip_aborted(&acquired, batches);
+        }
+        if has_gap || has_aborted {
+            self.advance();
+        }
+        let repeated = acquired.iter().filter(|records| records.delivery_count > 1);
+        self.redeliveries += repeated.map(|records| records.count().unsigned_abs()).sum::<u64>();
+        // Otherwise the next leader would apply the reset policy again, and might start after these records.
+        self.is_start_due |= !acquired.is_empty() && self.stored_start.is_none() && self.writing.is_none();
+        acquired
+    }
+
+    /// Adds the undelivered offsets below `end`.
+    fn extend_to(&mut self, end: i64) {
+        let added = self.end()..end;
+        if !added.is_empty() {
+            self.spans.push(Span::undelivered(added));
+        }
+    }
+
+    /// Archives the aborted records among `acquired`, and returns the others.
+    fn skip_aborted(&mut self, acquired: &[AcquiredRecords], batches: &[LogBatch]) -> Vec<AcquiredRecords> {
+        let mut kept = Vec::with_capacity(acquired.len());
+        for records in acquired {
+            let mut rest = records.first_offset.0..records.last_offset.0 + 1;
+            let from = batches.partition_point(|batch| batch.last_offset < records.first_offset);
+            let overlapping = batches[from..].iter().take_while(|batch| batch.base_offset <= records.last_offset);
+            for batch in overlapping.filter(|batch| batch.is_aborted) {
+                let aborted = batch.base_offset.0.max(rest.start)..rest.end.min(batch.last_offset.0 + 1);
+                if rest.start < aborted.start {
+                    kept.push(AcquiredRecords::new(&(rest.start..aborted.start), records.delivery_count));
+                }
+                rest.start = aborted.end;
+                self.spans.isolate(aborted).iter_mut().for_each(Span::skip);
+            }
+            if !rest.is_empty() {
+                kept.push(AcquiredRecords::new(&rest, records.delivery_count));
+            }
+        }
+        kept
+    }
+}
+
+/// One call of [`Window::acquire`].
+struct Acquisition<'a> {
+    window: &'a mut Window,
+    settings: &'a Settings,
+    limits: &'a AcquireLimits,
+    batches: &'a [LogBatch],
+    lock: Lock,
+    /// How many more records the fetch wants. Negative once a whole batch has exceeded that.
+    wanted: i64,
+    acquired: Vec<AcquiredRecords>,
+}
+
+impl Acquisition<'_> {
+    /// Acquires available records among `offsets`, until the fetch has enough.
+    fn take(&mut self, mut offsets: Range<i64>) {
+        while self.wanted > 0 && !offsets.is_empty() {
+            let Some(span) = self.window.spans.overlapping(offsets.clone()).find(|span| span.is_available()) else {
+                return self.take_new(self.window.end().max(offsets.start)..offsets.end);
+            };
+            let start = span.offsets.start.max(offsets.start);
+            let Some(batch) = span.batch.clone() else {
+                offsets.start = span.offsets.end.min(offsets.end);
+                self.take_new(start..offsets.start);
+                continue;
+            };
+            offsets.start = batch.end.min(offsets.end);
+            let part = start..offsets.start;
+            let is_throttled = |span: &Span| span.is_available() && span.delivery_count >= self.throttled_from();
+            if self.window.spans.overlapping(part.clone()).any(is_throttled) {
+                if self.acquired.is_empty() {
+                    self.take_again(part, batch.end - batch.start);
+                }
+                return;
+            }
+            self.take_again(part, batch.end - batch.start);
+        }
+    }
+
+    /// The number of deliveries from which on a batch is split.
+    fn throttled_from(&self) -> i16 {
+        (self.settings.delivery_count_limit.saturating_add(1) / 2).max(2)
+    }
+
+    /// Acquires undelivered records from the start of `offsets`, which form new in-flight batches.
+    fn take_new(&mut self, mut offsets: Range<i64>) {
+        if offsets.is_empty() {
+            return;
+        }
+        let last_wanted = Offset(offsets.start.saturating_add(self.wanted - 1));
+        let containing = self.batches.get(self.batches.partition_point(|batch| batch.last_offset < last_wanted));
+        let last = containing.filter(|batch| batch.base_offset <= last_wanted).map_or(last_wanted, |it| it.last_offset);
+        offsets.end = offsets.end.min(last.0.saturating_add(1));
+        self.window.extend_to(offsets.end);
+        if self.limits.mode == AcquireMode::RecordLimit {
+            // The rest of the log's batch stays available.
+            let taken = offsets.start..offsets.end.min(last_wanted.0.saturating_add(1));
+            self.form_batch(offsets, taken);
+            return;
+        }
+        let (batches, batch_size) = (self.batches, i64::from(self.limits.batch_size).max(1));
+        for border in batches.iter().map(|batch| batch.base_offset.0) {
+            if border < offsets.end && border - offsets.start >= batch_size {
+                self.form_batch(offsets.start..border, offsets.start..border);
+                offsets.start = border;
+            }
+        }
+        self.form_batch(offsets.clone(), offsets);
+    }
+
+    fn form_batch(&mut self, batch: Range<i64>, taken: Range<i64>) {
+        for span in self.window.spans.isolate(batch.clone()) {
+            span.batch = Some(batch.clone());
+        }
+        self.acquired.push(AcquiredRecords::new(&taken, 1));
+        self.deliver(taken);
+    }
+
+    /// Acquires available records among `offsets`, which are part of one in-flight batch of `batch_count` offsets.
+    fn take_again(&mut self, mut offsets: Range<i64>, batch_count: i64) {
+        let (limit, throttled_from) = (self.settings.delivery_count_limit, self.throttled_from());
+        let (wanted_before, ranges_before) = (self.wanted, self.acquired.len());
+        // The size of this part of the batch. It is halved with each delivery.
+        let mut part_count = None;
+        loop {
+            let Some(span) = self.window.spans.overlapping(offsets.clone()).find(|span| span.is_available()) else {
+                return;
+            };
+            let (deliveries, taken) = (span.delivery_count, wanted_before - self.wanted);
+            let is_last_delivery = limit > 2 && deliveries == limit - 1;
+            if is_last_delivery && taken > 0 {
+                return;
+            }
+            if deliveries >= throttled_from {
+                let halvings = (deliveries - throttled_from + 1).unsigned_abs();
+                part_count.get_or_insert(batch_count.checked_shr(halvings.into()).unwrap_or(0).max(1));
+            }
+            let bounds = [
+                is_last_delivery.then_some(1),
+                (self.limits.mode == AcquireMode::RecordLimit).then_some(self.wanted),
+                part_count.map(|count| count - taken).filter(|left| *left > 0),
+            ];
+            let start = span.offsets.start.max(offsets.start);
+            let bound = bounds.into_iter().flatten().min().map_or(i64::MAX, |count| start.saturating_add(count));
+            offsets.start = span.offsets.end.min(offsets.end).min(bound);
+            let records = AcquiredRecords::new(&(start..offsets.start), deliveries.saturating_add(1));
+            match self.acquired[ranges_before..].last_mut() {
+                Some(last) if last.last_offset.0 + 1 == start && last.delivery_count == records.delivery_count => {
+                    last.last_offset = records.last_offset;
+                }
+                _ => self.acquired.push(records),
+            }
+            self.deliver(start..offsets.start);
+            if offsets.start == bound {
+                return;
+            }
+        }
+    }
+
+    fn deliver(&mut self, offsets: Range<i64>) {
+        self.wanted -= offsets.end - offsets.start;
+        for span in self.window.spans.isolate(offsets) {
+            span.state = RecordState::Acquired(self.lock.clone());
+            span.delivery_count = span.delivery_count.saturating_add(1);
+        }
+    }
+}

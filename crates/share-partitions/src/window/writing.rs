@@ -1,0 +1,229 @@
+//! What a window stores with the share coordinator, and what it sends to the dead-letter queue.
+//!
+//! One write runs at a time, and the next one carries everything that has changed in the meantime. Locks are not stored: a new leader
+//! delivers acquired records again.
+
+use std::ops::Range;
+
+use dohle_model::Offset;
+
+use super::{Settings, Window};
+use crate::spans::{DeadLetterCause, Outcome, Persistence, RecordState, Span};
+
+/// The state of records as the share coordinator stores it. Of two states with the same delivery count, it keeps the greater one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(i8)]
+pub enum DeliveryState {
+    /// The records are to be delivered.
+    Available = 0,
+    /// The records were processed.
+    Acknowledged = 2,
+    /// The records wait for their dead letters (KIP-1191).
+    Archiving = 3,
+    /// The records are not delivered again.
+    Archived = 4,
+}
+
+impl DeliveryState {
+    /// The state with this code. Acquired records, with code 1, have lost their lock and are available.
+    #[must_use]
+    pub fn from_code(code: i8) -> Option<Self> {
+        match code {
+            0 | 1 => Some(Self::Available),
+            2 => Some(Self::Acknowledged),
+            3 => Some(Self::Archiving),
+            4 => Some(Self::Archived),
+            _ => None,
+        }
+    }
+}
+
+/// Consecutive offsets with the same stored state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StateBatch {
+    /// The first offset.
+    pub first_offset: Offset,
+    /// The last offset, inclusive.
+    pub last_offset: Offset,
+    /// The state.
+    pub state: DeliveryState,
+    /// The number of deliveries that have ended.
+    pub delivery_count: i16,
+}
+
+impl StateBatch {
+    fn of(span: &Span) -> Self {
+        let (state, delivery_count) = match span.state {
+            // The end of the previous delivery may not be written yet.
+            RecordState::Acquired(_) => (DeliveryState::Available, span.delivery_count - 1),
+            RecordState::Available | RecordState::InTransition(_, Outcome::Available) => {
+                (DeliveryState::Available, span.delivery_count)
+            }
+            RecordState::Acknowledged | RecordState::InTransition(_, Outcome::Acknowledged) => {
+                (DeliveryState::Acknowledged, span.delivery_count)
+            }
+            RecordState::Archiving { .. } | RecordState::InTransition(_, Outcome::Archiving(_)) => {
+                (DeliveryState::Archiving, span.delivery_count)
+            }
+            RecordState::Archived | RecordState::InTransition(_, Outcome::Archived) => {
+                (DeliveryState::Archived, span.delivery_count)
+            }
+        };
+        Self {
+            first_offset: Offset(span.offsets.start),
+            last_offset: Offset(span.offsets.end - 1),
+            state,
+            delivery_count,
+        }
+    }
+}
+
+/// A change for the share coordinator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StateWrite {
+    /// The start offset before the change, as in Kafka. The next write has the one after it.
+    pub start_offset: Offset,
+    /// How many offsets from `start_offset` on are acknowledged or archived after the change.
+    pub delivery_complete_count: i32,
+    /// The offsets that have changed, in ascending order.
+    pub batches: Vec<StateBatch>,
+}
+
+/// Consecutive records for the dead-letter queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DeadLetterRange {
+    /// The first offset.
+    pub first_offset: Offset,
+    /// The last offset, inclusive.
+    pub last_offset: Offset,
+    /// How often the records were delivered.
+    pub delivery_count: i16,
+    /// Why they go there.
+    pub cause: DeadLetterCause,
+}
+
+impl Window {
+    /// Restores a window from the stored state. `batches` are in ascending order. The offsets between them are available.
+    #[must_use]
+    pub fn restore(start_offset: Offset, batches: &[StateBatch], settings: &Settings) -> Self {
+        let mut window = Self { stored_start: Some(start_offset), ..Self::new(start_offset) };
+        for batch in batches {
+            let end = window.end();
+            let offsets: Range<i64> = batch.first_offset.0.max(end)..batch.last_offset.0.saturating_add(1);
+            if offsets.is_empty() {
+                continue;
+            }
+            if end < offsets.start {
+                window.spans.push(Span::undelivered(end..offsets.start));
+            }
+            let delivery_count = batch.delivery_count.max(0);
+            let outcome = match batch.state {
+                DeliveryState::Available => Outcome::Available,
+                DeliveryState::Acknowledged => Outcome::Acknowledged,
+                // The cause is not stored.
+                DeliveryState::Archiving if delivery_count >= settings.delivery_count_limit => {
+                    Outcome::Archiving(DeadLetterCause::DeliveryCountExceeded)
+                }
+                DeliveryState::Archiving => Outcome::Archiving(DeadLetterCause::Rejected),
+                DeliveryState::Archived => Outcome::Archived,
+            };
+            let batch = Some(offsets.clone());
+            window.spans.push(Span { batch, state: outcome.into(), delivery_count, ..Span::undelivered(offsets) });
+        }
+        window.advance();
+        window
+    }
+
+    /// The start offset that the share coordinator has confirmed. `None` if it has none.
+    #[must_use]
+    pub fn stored_start_offset(&self) -> Option<Offset> {
+        self.stored_start
+    }
+
+    /// Whether [`Self::begin_write`] returns a write.
+    #[must_use]
+    pub fn is_write_due(&self) -> bool {
+        self.writing.is_none()
+            && (self.is_start_due || self.spans.iter().any(|span| span.persistence == Persistence::Due))
+    }
+
+    /// Returns all changes so far if a write is due and none is running. Report its end with [`Self::end_write`].
+    pub fn begin_write(&mut self) -> Option<StateWrite> {
+        if !self.is_write_due() {
+            return None;
+        }
+        (self.writing, self.is_start_due) = (Some(self.start_offset()), false);
+        let (mut batches, mut complete) = (Vec::<StateBatch>::new(), 0_i64);
+        for span in self.spans.iter_mut() {
+            let batch = StateBatch::of(span);
+            if matches!(batch.state, DeliveryState::Acknowledged | DeliveryState::Archived) {
+                complete = complete.saturating_add(span.count());
+            }
+            if span.persistence == Persistence::Written {
+                continue;
+            }
+            span.persistence = Persistence::Writing;
+            match batches.last_mut() {
+                Some(last)
+                    if last.last_offset.plus(1) == batch.first_offset
+                        && (last.state, last.delivery_count) == (batch.state, batch.delivery_count) =>
+                {
+                    last.last_offset = batch.last_offset;
+                }
+                _ => batches.push(batch),
+            }
+        }
+        let delivery_complete_count = i32::try_from(complete).unwrap_or(i32::MAX);
+        Some(StateWrite { start_offset: self.start_offset(), delivery_complete_count, batches })
+    }
+
+    /// Completes the transitions of the running write. If it has failed, their members hold the locks again, which may have expired
+    /// by now. Other changes remain, and go with the next write.
+    pub fn end_write(&mut self, is_written: bool) {
+        let start_offset = self.writing.take();
+        if is_written {
+            self.stored_start = start_offset;
+        }
+        for span in self.spans.iter_mut().filter(|span| span.persistence == Persistence::Writing) {
+            span.persistence = if is_written { Persistence::Written } else { Persistence::Deferred };
+            span.state = match std::mem::replace(&mut span.state, RecordState::Available) {
+                RecordState::InTransition(_, outcome) if is_written => outcome.into(),
+                RecordState::InTransition(lock, _) => RecordState::Acquired(lock),
+                state => state,
+            };
+        }
+        self.advance();
+    }
+
+    /// Returns the records whose dead letters are to be sent now. Report each range with [`Self::end_dead_letters`].
+    pub fn begin_dead_letters(&mut self) -> Vec<DeadLetterRange> {
+        let mut ranges: Vec<DeadLetterRange> = Vec::new();
+        for span in self.spans.iter_mut().filter(|span| !span.persistence.is_pending()) {
+            if let RecordState::Archiving { cause, is_being_sent } = &mut span.state
+                && !std::mem::replace(is_being_sent, true)
+            {
+                let (first_offset, last_offset) = (Offset(span.offsets.start), Offset(span.offsets.end - 1));
+                let (delivery_count, cause) = (span.delivery_count, *cause);
+                match ranges.last_mut() {
+                    Some(last)
+                        if last.last_offset.plus(1) == first_offset
+                            && (last.delivery_count, last.cause) == (delivery_count, cause) =>
+                    {
+                        last.last_offset = last_offset;
+                    }
+                    _ => ranges.push(DeadLetterRange { first_offset, last_offset, delivery_count, cause }),
+                }
+            }
+        }
+        ranges
+    }
+
+    /// Archives records whose dead letters were written or given up.
+    pub fn end_dead_letters(&mut self, range: &DeadLetterRange) {
+        for span in self.spans.isolate(range.first_offset.0..range.last_offset.0 + 1) {
+            if matches!(span.state, RecordState::Archiving { .. }) {
+                (span.state, span.persistence) = (RecordState::Archived, Persistence::Due);
+            }
+        }
+    }
+}
