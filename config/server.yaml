@@ -37,10 +37,13 @@ socket:
 # For topics that are created without a number of partitions.
 num.partitions: 1
 
-# Kafka's defaults for its internal topics are three replicas, two of them in sync. On a single node, consumer groups and
-# transactions would never start with them.
+# Kafka's defaults for its internal topics are three replicas, two of them in sync. On a single node, consumer groups,
+# share groups and transactions would never start with them.
 offsets.topic.replication.factor: 1
 transaction.state.log:
+  replication.factor: 1
+  min.isr: 1
+share.coordinator.state.topic:
   replication.factor: 1
   min.isr: 1
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::property::{Scope, properties};
 use crate::server_config::ServerConfig;
+use crate::share_group_config::DEAD_LETTER_TOPIC;
 use crate::value::Value;
 
 /// The settings with bounds, in the order in which Kafka checks them.
@@ -98,6 +99,9 @@ pub fn validate_group_configs(server: &ServerConfig, overrides: &BTreeMap<String
             return Err(format!("{session} must be greater than {heartbeat}"));
         }
     }
+    if overrides.get(DEAD_LETTER_TOPIC).is_some_and(|topic| topic.trim().starts_with("__")) {
+        return Err(format!("{DEAD_LETTER_TOPIC}: DLQ topic name must not start with '__'"));
+    }
     Ok(())
 }
 
@@ -186,6 +190,16 @@ mod tests {
             check(&[("consumer.session.timeout.ms", "a"), ("zzz", "5")]),
             Err("Unknown group config name: zzz".to_owned())
         );
+    }
+
+    /// The responses of Kafka 4.4.0. The prefix of the cluster is checked when a letter is written.
+    #[test]
+    fn dead_letter_topic_cannot_be_an_internal_one() {
+        let refusal = "errors.deadletterqueue.topic.name: DLQ topic name must not start with '__'";
+        assert_eq!(check(&[(DEAD_LETTER_TOPIC, " __consumer_offsets")]), Err(refusal.to_owned()));
+        for accepted in ["", "dlq.jobs", "_jobs"] {
+            assert_eq!(check(&[(DEAD_LETTER_TOPIC, accepted)]), Ok(()), "{accepted}");
+        }
     }
 
     #[test]

@@ -26,6 +26,7 @@ mod references;
 mod resolution;
 pub mod server_config;
 pub mod settings;
+mod share_group_config;
 mod slips;
 mod synonyms;
 pub mod topic_config;
@@ -49,7 +50,8 @@ pub use references::{Providers, ReferenceSource};
 pub use resolution::Roles;
 pub use server_config::{ConfigSource, ServerConfig};
 pub use settings::{ConfigError, ConfigErrors, Origin, Setting, Settings};
+pub use share_group_config::{DEAD_LETTER_SETTINGS, ShareGroupConfig};
 pub use topic_config::{
     CleanupPolicy, CompressionType, TimestampType, TopicConfig, validate_topic_config, validate_topic_configs,
 };
-pub use value::{ConfigType, Value};
+pub use value::{ConfigType, OffsetReset, Value};

@@ -1,4 +1,4 @@
-//! The table of all properties of Kafka 4.3 and of Dohle itself, from `properties.tsv`.
+//! The table of all properties of Kafka 4.3, of Kafka 4.4's dead-letter queues and of Dohle itself, from `properties.tsv`.
 
 use std::sync::OnceLock;
 

@@ -22,7 +22,7 @@ use crate::group_config::built_in_assignor;
 use crate::listener_security::names_foreign_handler;
 use crate::property::{DefaultValue, Property, Scope, Support, properties};
 use crate::references::is_detail;
-use crate::server_config::{DerivedFields, REPLICA_SELECTORS, ServerConfig, Sources};
+use crate::server_config::{DerivedFields, REPLICA_SELECTORS, SHARE_PERSISTERS, ServerConfig, Sources};
 use crate::settings::{ConfigError, ConfigErrors, Origin, Setting, Settings};
 use crate::slips::instead_of;
 use crate::topic_config::TopicConfig;
@@ -229,6 +229,7 @@ impl<'a> Resolution<'a> {
         self.check_internal_topics();
         self.check_limits();
         self.check_groups();
+        self.check_share_groups();
         self.check_replica_selector();
         self.check_authorizer();
     }
@@ -263,10 +264,10 @@ impl<'a> Resolution<'a> {
         self.require("log.cleaner.dedupe.buffer.size", per_thread > 1024 * 1024, || {
             "log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread.".to_owned()
         });
-        let codec = self.number("offsets.topic.compression.codec");
-        self.require("offsets.topic.compression.codec", (0..=4).contains(&codec), || {
-            format!("offsets.topic.compression.codec: Unknown compression type id: {codec}")
-        });
+        for name in ["offsets.topic.compression.codec", "share.coordinator.state.topic.compression.codec"] {
+            let codec = self.number(name);
+            self.require(name, (0..=4).contains(&codec), || format!("{name}: Unknown compression type id: {codec}"));
+        }
         let log_dirs = self.log_dirs();
         self.warn_of_windows_paths(&log_dirs);
         let cordoned = self.values.list("cordoned.log.dirs").to_vec();
@@ -395,12 +396,33 @@ impl<'a> Resolution<'a> {
                 format!("{heartbeat} must be less than {session}")
             });
         }
-        for setting in ["delivery.count.limit", "partition.max.record.locks", "record.lock.duration.ms"] {
-            self.check_within("share", setting);
-        }
         let (standby, max) = ("group.streams.num.standby.replicas", "group.streams.max.standby.replicas");
         self.require(standby, self.number(standby) <= self.number(max), || {
             format!("{standby} must be less than or equal to {max}")
+        });
+    }
+
+    fn check_share_groups(&mut self) {
+        const ASSIGNORS: &str = "group.share.assignors";
+        const PERSISTER: &str = "group.share.persister.class.name";
+        const SIMPLE_ASSIGNOR: [&str; 2] = ["simple", "org.apache.kafka.coordinator.group.assignor.SimpleAssignor"];
+        for setting in ["delivery.count.limit", "partition.max.record.locks", "record.lock.duration.ms"] {
+            self.check_within("share", setting);
+        }
+        let (sessions, size) = ("group.share.max.share.sessions", "group.share.max.size");
+        self.require(sessions, self.number(sessions) >= self.number(size), || {
+            format!("{sessions} must be greater than or equal to {size}")
+        });
+        let count = self.values.list(ASSIGNORS).len();
+        self.require(ASSIGNORS, count == 1, || {
+            format!("{ASSIGNORS} must contain exactly one assignor, but found {count}")
+        });
+        for class in self.values.list(ASSIGNORS).iter().filter(|class| !SIMPLE_ASSIGNOR.contains(&class.as_str())) {
+            self.warnings.push(format!("{ASSIGNORS}: {class} is ignored; Dohle has simple"));
+        }
+        let class = self.values.get(PERSISTER).text().unwrap_or_default();
+        self.require(PERSISTER, SHARE_PERSISTERS.contains(&class.as_str()), || {
+            format!("{PERSISTER}={class} is not supported: Java classes cannot be loaded. Remove it")
         });
     }
 

@@ -196,6 +196,8 @@ server_config! {
     cordoned_log_dirs: Vec<String> = "cordoned.log.dirs",
     default_replication_factor: i32 = "default.replication.factor",
     delete_topic_enable: bool = "delete.topic.enable",
+    errors_deadletterqueue_auto_create_topics_enable: bool = "errors.deadletterqueue.auto.create.topics.enable",
+    errors_deadletterqueue_topic_name_prefix: String = "errors.deadletterqueue.topic.name.prefix",
     fetch_max_bytes: i32 = "fetch.max.bytes",
     group_consumer_assignors: Vec<String> = "group.consumer.assignors",
     group_consumer_max_size: i32 = "group.consumer.max.size",
@@ -206,6 +208,10 @@ server_config! {
     group_max_session_timeout_ms: i32 = "group.max.session.timeout.ms",
     group_max_size: i32 = "group.max.size",
     group_min_session_timeout_ms: i32 = "group.min.session.timeout.ms",
+    group_share_initialize_retry_interval_ms: i32 = "group.share.initialize.retry.interval.ms",
+    group_share_max_share_sessions: i32 = "group.share.max.share.sessions",
+    group_share_max_size: i32 = "group.share.max.size",
+    group_share_persister_class_name: String = "group.share.persister.class.name",
     initial_broker_registration_timeout_ms: i32 = "initial.broker.registration.timeout.ms",
     leader_imbalance_check_interval_seconds: i64 = "leader.imbalance.check.interval.seconds",
     log_cleaner_backoff_ms: i64 = "log.cleaner.backoff.ms",
@@ -265,8 +271,16 @@ server_config! {
     replication_quota_window_num: i32 = "replication.quota.window.num",
     replication_quota_window_size_seconds: i32 = "replication.quota.window.size.seconds",
     request_timeout_ms: i32 = "request.timeout.ms",
+    share_coordinator_cold_partition_snapshot_interval_ms: i32 = "share.coordinator.cold.partition.snapshot.interval.ms",
+    share_coordinator_load_buffer_size: i32 = "share.coordinator.load.buffer.size",
+    share_coordinator_snapshot_update_records_per_snapshot: i32 = "share.coordinator.snapshot.update.records.per.snapshot",
+    share_coordinator_state_topic_compression_codec: i32 = "share.coordinator.state.topic.compression.codec",
+    share_coordinator_state_topic_min_isr: i16 = "share.coordinator.state.topic.min.isr",
     share_coordinator_state_topic_num_partitions: i32 = "share.coordinator.state.topic.num.partitions",
+    share_coordinator_state_topic_prune_interval_ms: i32 = "share.coordinator.state.topic.prune.interval.ms",
     share_coordinator_state_topic_replication_factor: i16 = "share.coordinator.state.topic.replication.factor",
+    share_coordinator_state_topic_segment_bytes: i32 = "share.coordinator.state.topic.segment.bytes",
+    share_coordinator_write_timeout_ms: i32 = "share.coordinator.write.timeout.ms",
     socket_connection_setup_timeout_max_ms: i64 = "socket.connection.setup.timeout.max.ms",
     socket_connection_setup_timeout_ms: i64 = "socket.connection.setup.timeout.ms",
     socket_listen_backlog_size: i32 = "socket.listen.backlog.size",
@@ -293,7 +307,20 @@ server_config! {
 pub(crate) const REPLICA_SELECTORS: [&str; 2] =
     ["org.apache.kafka.common.replica.RackAwareReplicaSelector", "org.apache.kafka.common.replica.LeaderSelector"];
 
+/// The persisters of Kafka. Only the first one stores the state of share groups.
+pub(crate) const SHARE_PERSISTERS: [&str; 3] = [
+    "org.apache.kafka.server.share.persister.DefaultStatePersister",
+    "org.apache.kafka.server.share.persister.NoOpStatePersister",
+    "",
+];
+
 impl ServerConfig {
+    /// Whether the state of share groups is stored (`group.share.persister.class.name`). Only tests turn that off.
+    #[must_use]
+    pub fn persists_share_state(&self) -> bool {
+        self.group_share_persister_class_name == SHARE_PERSISTERS[0]
+    }
+
     /// Whether consumers are directed to a replica in their own rack (`replica.selector.class`).
     #[must_use]
     pub fn selects_replicas_by_rack(&self) -> bool {

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::time::Duration;
 
 /// The type of a property, with its code in DescribeConfigs (KIP-569).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -319,7 +320,7 @@ impl Validator {
                 _ => Ok(()),
             },
             Self::OffsetReset => match value {
-                Value::Text(text) if !is_offset_reset(text) => Err(format!(
+                Value::Text(text) if OffsetReset::parse(text).is_none() => Err(format!(
                     "Invalid value `{text}` for configuration {name}. The value must be either 'earliest', 'latest' or of \
                      the format 'by_duration:<PnDTnHnMn.nS>'."
                 )),
@@ -341,38 +342,57 @@ fn is_throttled_replicas(entries: &[String]) -> bool {
         })
 }
 
-fn is_offset_reset(text: &str) -> bool {
-    match text.split_once(':') {
-        None => text == "latest" || text == "earliest",
-        Some(("by_duration", duration)) => is_iso_duration(duration),
-        Some(_) => false,
+/// Where a share group starts in a partition that it has not read before (`share.auto.offset.reset`, KIP-1106).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OffsetReset {
+    /// At the log start offset.
+    Earliest,
+    /// At the end of the log.
+    Latest,
+    /// At the first record that is at most this old.
+    ByDuration(Duration),
+}
+
+impl OffsetReset {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        match text {
+            "earliest" => Some(Self::Earliest),
+            "latest" => Some(Self::Latest),
+            _ => iso_duration(&text.strip_prefix("by_duration:")?.to_ascii_uppercase()).map(Self::ByDuration),
+        }
     }
 }
 
-/// `PnDTnHnMn.nS`: at least one part is required, and none may be negative.
-fn is_iso_duration(text: &str) -> bool {
-    let Some(text) = text.strip_prefix('P') else { return false };
-    let (days, time) = text.split_once('T').map_or((text, None), |(days, time)| (days, Some(time)));
-    let parts = |mut text: &str, units: &[char]| {
-        let mut found = 0;
-        for unit in units {
-            if let Some((number, rest)) = text.split_once(*unit) {
-                let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
-                let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-                if !digits(whole) || !digits(fraction) || (number.contains('.') && *unit != 'S') {
-                    return None;
-                }
-                text = rest;
-                found += 1;
-            }
+/// Parses `PnDTnHnMn.nS`. At least one part is required, and none may be negative.
+fn iso_duration(text: &str) -> Option<Duration> {
+    let text = text.strip_prefix('P')?;
+    match text.split_once('T') {
+        None => duration_parts(text, &[('D', 86_400)]),
+        Some((days, time)) => {
+            let days = if days.is_empty() { Duration::ZERO } else { duration_parts(days, &[('D', 86_400)])? };
+            days.checked_add(duration_parts(time, &[('H', 3600), ('M', 60), ('S', 1)])?)
         }
-        text.is_empty().then_some(found)
-    };
-    match (parts(days, &['D']), time.map(|time| parts(time, &['H', 'M', 'S']))) {
-        (Some(days), None) => days > 0,
-        (Some(_), Some(Some(times))) => times > 0,
-        _ => false,
     }
+}
+
+/// Adds up one or more numbers, each followed by one of `units`, which come in order and with their lengths in seconds.
+fn duration_parts(mut text: &str, units: &[(char, u64)]) -> Option<Duration> {
+    let number = |digits: &str| digits.parse::<u64>().ok().filter(|_| !digits.starts_with('+'));
+    let mut total = (!text.is_empty()).then_some(Duration::ZERO)?;
+    for (unit, seconds) in units {
+        let Some((amount, rest)) = text.split_once(*unit) else { continue };
+        let (whole, nanoseconds) = match amount.split_once('.') {
+            None => (amount, 0),
+            Some((whole, fraction)) if *unit == 'S' && fraction.len() <= 9 => {
+                (whole, number(&format!("{fraction:0<9}"))?)
+            }
+            Some(_) => return None,
+        };
+        let part = Duration::from_secs(number(whole)?.checked_mul(*seconds)?) + Duration::from_nanos(nanoseconds);
+        total = total.checked_add(part)?;
+        text = rest;
+    }
+    text.is_empty().then_some(total)
 }
 
 #[cfg(test)]
@@ -418,11 +438,20 @@ mod tests {
 
     #[test]
     fn offset_resets_are_validated() {
-        for good in ["latest", "earliest", "by_duration:P1D", "by_duration:PT1.5S", "by_duration:P2DT3H4M"] {
-            assert!(is_offset_reset(good), "{good}");
+        for (text, milliseconds) in [("P1D", 86_400_000), ("PT1.5S", 1500), ("P2DT3H4M", 183_840_000), ("pt1m", 60_000)]
+        {
+            let expected = OffsetReset::ByDuration(Duration::from_millis(milliseconds));
+            assert_eq!(OffsetReset::parse(&format!("by_duration:{text}")), Some(expected), "{text}");
         }
+        assert_eq!(
+            ["latest", "earliest"].map(OffsetReset::parse),
+            [OffsetReset::Latest, OffsetReset::Earliest].map(Some)
+        );
         for bad in ["", "none", "by_duration", "by_duration:", "by_duration:P", "by_duration:PT", "by_duration:-P1D"] {
-            assert!(!is_offset_reset(bad), "{bad}");
+            assert_eq!(OffsetReset::parse(bad), None, "{bad}");
+        }
+        for bad in ["P1DT", "P1.5D", "PT1S1M", "PT-1S", "P99999999999999999D"] {
+            assert_eq!(iso_duration(bad), None, "{bad}");
         }
     }
 }

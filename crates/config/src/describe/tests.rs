@@ -51,7 +51,7 @@ fn topic_descriptions() {
     ] {
         assert_eq!(show(&described, name), expected, "{name}");
     }
-    assert_eq!(described.len(), 33, "all except the internal one");
+    assert_eq!(described.len(), 34, "all except the internal one");
 }
 
 #[test]
@@ -212,7 +212,7 @@ fn dynamic_settings_are_listed_by_precedence() {
 fn new_topic_descriptions() {
     let server = with_layers("log.retention.hours=24\nmessage.max.bytes=1500000\n", &[("log.roll.ms", "5000")], &[]);
     let described = describe_new_topic(&server, &map(&[("segment.bytes", "3000000")]));
-    assert_eq!(described.len(), 33);
+    assert_eq!(described.len(), 34);
     for (name, expected) in [
         ("retention.ms", "86400000 4 LONG"),
         ("max.message.bytes", "1500000 4 INT"),
@@ -229,7 +229,7 @@ fn group_and_client_metrics_descriptions() {
     let overrides = map(&[("consumer.session.timeout.ms", "50000"), ("share.auto.offset.reset", "earliest")]);
     let server = with_layers("", &[("group.share.assignment.interval.ms", "7")], &[]);
     let described = describe_group(&server, &overrides, None, true, false);
-    assert_eq!(described.len(), 17);
+    assert_eq!(described.len(), 19);
     for (name, expected) in [
         (
             "consumer.session.timeout.ms",

@@ -17,7 +17,7 @@ struct InternalTopic {
     setting_count: i64,
 }
 
-const INTERNAL_TOPICS: [InternalTopic; 2] = [
+const INTERNAL_TOPICS: [InternalTopic; 3] = [
     InternalTopic {
         name: "__consumer_offsets",
         partitions: "offsets.topic.num.partitions",
@@ -28,6 +28,12 @@ const INTERNAL_TOPICS: [InternalTopic; 2] = [
         name: "__transaction_state",
         partitions: "transaction.state.log.num.partitions",
         segment_bytes: "transaction.state.log.segment.bytes",
+        setting_count: 5,
+    },
+    InternalTopic {
+        name: "__share_group_state",
+        partitions: "share.coordinator.state.topic.num.partitions",
+        segment_bytes: "share.coordinator.state.topic.segment.bytes",
         setting_count: 5,
     },
 ];

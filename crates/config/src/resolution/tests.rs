@@ -340,9 +340,35 @@ fn sample_of_kafka_is_valid() {
         "log.retention.check.interval.ms=300000",
     ])
     .unwrap();
-    assert_eq!(warnings.len(), 1, "share groups: {warnings:?}");
+    assert_eq!(warnings, [""; 0]);
     assert_eq!(config.controller_listeners.len(), 1);
     assert_eq!(config.topic_defaults, TopicConfig::default());
+}
+
+#[test]
+fn settings_with_which_share_groups_cannot_work_are_refused() {
+    let resolve = |setting: &str| {
+        let mut settings = Settings::built_in();
+        settings.set_override(setting).unwrap();
+        ServerConfig::resolve(&settings).map(|(config, _)| config).map_err(|errors| errors.to_string())
+    };
+    for (setting, words) in [
+        ("group.share.max.share.sessions=199", "must be greater than or equal to group.share.max.size"),
+        ("group.share.assignors=simple,other", "must contain exactly one assignor, but found 2"),
+        ("group.share.delivery.count.limit=11", "Value must be no more than 10"),
+        (
+            "group.share.record.lock.duration.ms=1000",
+            "greater than or equal to group.share.min.record.lock.duration.ms",
+        ),
+        ("group.share.persister.class.name=com.example.Persister", "Java classes cannot be loaded"),
+        ("share.coordinator.state.topic.compression.codec=5", "Unknown compression type id: 5"),
+        ("share.coordinator.state.topic.segment.bytes=100", "__share_group_state cannot be created"),
+    ] {
+        let refusal = resolve(setting).unwrap_err();
+        assert!(refusal.contains(words), "{refusal}");
+    }
+    assert!(resolve("group.share.max.share.sessions=200").unwrap().persists_share_state());
+    assert!(!resolve("group.share.persister.class.name=").unwrap().persists_share_state());
 }
 
 proptest! {
