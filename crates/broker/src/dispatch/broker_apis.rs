@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use crate::authorization::access::Access;
 use crate::dispatch::dispatcher::{Apis, Request};
 use crate::handlers::produce::{self, ProduceTurn};
-use crate::handlers::{self, fetch};
+use crate::handlers::{self, fetch, share_fetch};
 use crate::request::context::RequestContext;
 use crate::request::metering::Meter;
 use crate::state::BrokerState;
@@ -77,6 +77,7 @@ async fn dispatch(
             produce::Validation::Pending(validation) => Ok(validation.await),
         },
         ApiKey::Fetch => fetch::handle(context, body),
+        ApiKey::ShareFetch => share_fetch::handle(context, body),
         ApiKey::Metadata | ApiKey::FindCoordinator if has_peers(context) => {
             Box::pin(dispatch_after_election(context, key, body)).await
         }
@@ -102,7 +103,7 @@ async fn dispatch_after_election(
 ) -> Result<Outcome, DecodeError> {
     let broker = context.broker;
     let previous = context.connection.previous_api_key().and_then(ApiKey::from_code);
-    if broker.suspected.is_empty() && matches!(previous, Some(ApiKey::Produce | ApiKey::Fetch)) {
+    if broker.suspected.is_empty() && matches!(previous, Some(ApiKey::Produce | ApiKey::Fetch | ApiKey::ShareFetch)) {
         sleep(FIRST_SIGN_MAX).await;
     }
     broker.suspected.settled(&broker.image, broker.published.clone()).await;

@@ -1,28 +1,243 @@
-//! ShareFetch (API key 78): always refused, because share groups (KIP-932) are not supported.
+//! ShareFetch (API key 78): applies the acknowledgements of a share group's member, and acquires further records for it (KIP-932).
+//! Both go on at the same time, and the response waits for both.
 
-use dohle_protocol::ErrorCode;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dohle_model::{PartitionIndex, TopicId};
+use dohle_network::{Outcome, Response};
 use dohle_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
-use dohle_security::Operation;
+use dohle_protocol::{ApiKey, DecodeError, ErrorCode, VersionRange};
+use dohle_quotas::throttle_time_ms;
+use dohle_share_partitions::{
+    AcquireLimits, AcquireMode, FINAL_EPOCH, INITIAL_EPOCH, SessionError, SessionKey, SessionMember, ShareSession,
+    TopicIdPartition,
+};
+use tokio::time::{Instant, timeout_at};
 
-use super::{Answer, RequestContext};
-use crate::authorization::access::{Access, message};
-use crate::request::api::{Api, Authorization};
+use super::share_acknowledge::{
+    BatchesByPartition, TopicChecks, acknowledge, batch, current_leader, may_use_group, milliseconds, session_key,
+};
+use super::{Answer, RequestContext, decode, finish, response_writer};
+use crate::fetching::leader_hints::LeaderHints;
+use crate::request::context::ClientListener;
+use crate::request::metering::Meter;
+use crate::sharing::fetch::{Fetched, ShareFetch, ShareFetchLimits};
+use crate::sharing::partition::PendingAcknowledgement;
+use crate::sharing::response::{PartitionResponse, ShareFetchResult};
+use crate::state::BrokerState;
 
-impl Api for ShareFetchRequest {
-    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<ShareFetchResponse> {
-        Authorization::all_or_nothing(
-            access.group(Operation::Read, self.group_id.as_deref().unwrap_or_default()),
-            || ShareFetchResponse {
-                error_code: ErrorCode::GroupAuthorizationFailed.code(),
-                error_message: message(ErrorCode::GroupAuthorizationFailed),
-                ..Default::default()
-            },
-        )
-    }
+/// The supported versions.
+pub(crate) const VERSIONS: VersionRange = VersionRange::new(1, 2);
+
+/// The most partitions that a request may name or forget. Sessions change under a lock that all share groups need.
+const REQUEST_PARTITIONS_MAX: usize = 100_000;
+/// A session with more partitions that do not exist is closed, or its client could add further ones without end.
+const UNKNOWN_PARTITIONS_MAX: usize = 10_000;
+
+const BATCH_OPTIMIZED: i8 = 0;
+const RECORD_LIMIT: i8 = 1;
+
+pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outcome, DecodeError> {
+    let request: ShareFetchRequest = decode(context, body)?;
+    let refuse = |error| finish(context, ApiKey::ShareFetch, Answer::Now(refusal(error)));
+    Ok(serve(context, request).unwrap_or_else(refuse))
 }
 
-/// Refuses the request as Kafka does with the feature disabled.
-pub(crate) async fn handle(_: &RequestContext<'_>, _: ShareFetchRequest) -> Answer<ShareFetchResponse> {
-    let error_code = ErrorCode::UnsupportedVersion.code();
-    Answer::Now(ShareFetchResponse { error_code, ..Default::default() })
+fn refusal(error: ErrorCode) -> ShareFetchResponse {
+    ShareFetchResponse { error_code: error.code(), ..Default::default() }
+}
+
+/// The error is that of the whole request.
+fn serve(context: &RequestContext<'_>, mut request: ShareFetchRequest) -> Result<Outcome, ErrorCode> {
+    if context.access.as_ref().is_some_and(|access| !may_use_group(access, request.group_id.as_deref())) {
+        return Err(ErrorCode::GroupAuthorizationFailed);
+    }
+    let key = session_key(context, request.group_id.take(), request.member_id.take())?;
+    let limits = limits(context, &request)?;
+    let (manager, epoch) = (&context.broker.share_partitions, request.share_session_epoch);
+    let batches = take_acknowledgements(&mut request);
+    let named = request.topics.iter().map(|topic| topic.partitions.len());
+    let count: usize = named.chain(request.forgotten_topics_data.iter().map(|topic| topic.partitions.len())).sum();
+    if count > REQUEST_PARTITIONS_MAX || (epoch == INITIAL_EPOCH && !batches.is_empty()) {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    // A client that has gone, or has sent another request, does not wait for records.
+    let interrupted = context.connection.next_frame();
+    let use_session = |session: &mut ShareSession| (session.member(), update(session, &request));
+    let ((member, partitions), lock_duration) =
+        match manager.enter_session(&key, epoch, Some(context.connection), use_session) {
+            Ok(entered) => entered,
+            Err(error @ SessionError::LimitReached) => {
+                // Clients ask again at once, so the wait is their back-off.
+                let refused = async move {
+                    let _ = timeout_at(limits.deadline, interrupted).await;
+                    refusal(error.error_code())
+                };
+                return Ok(finish(context, ApiKey::ShareFetch, Answer::Later(Box::pin(refused))));
+            }
+            Err(error) => return Err(error.error_code()),
+        };
+    let mut checks = TopicChecks::new(context);
+    let acknowledged = acknowledge(context, &mut checks, &key, batches, request.is_renew_ack);
+    let (fetch, mut results) = start_fetch(context, &mut checks, (&key, member), limits, partitions);
+    let unknown = results.iter().filter(|(_, fetched)| {
+        matches!(fetched, Fetched::Failed(ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition))
+    });
+    if epoch == FINAL_EPOCH || unknown.count() > UNKNOWN_PARTITIONS_MAX {
+        manager.close_session(&key);
+    }
+    if request.is_renew_ack {
+        // As in Kafka, a renewal reports nothing but its acknowledgements.
+        results.clear();
+    }
+    let pending = PendingResponse {
+        broker: Arc::clone(context.broker),
+        listener: context.listener(),
+        version: context.header.api_version,
+        correlation_id: context.header.correlation_id,
+        meter: context.meter.clone(),
+        key,
+        is_incremental: epoch != INITIAL_EPOCH,
+        lock_duration,
+    };
+    Ok(Outcome::Later(Box::pin(async move {
+        results.extend(fetch.run(interrupted).await);
+        pending.respond(results, acknowledged).await
+    })))
+}
+
+fn limits(context: &RequestContext<'_>, request: &ShareFetchRequest) -> Result<ShareFetchLimits, ErrorCode> {
+    let ShareFetchRequest { max_wait_ms, min_bytes, max_bytes, max_records, batch_size, .. } = *request;
+    // A renewal must not wait for records, or its locks could expire before the response (KIP-1222).
+    if request.is_renew_ack && [max_wait_ms, min_bytes, max_bytes, max_records] != [0; 4] {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    let mode = match request.share_acquire_mode {
+        BATCH_OPTIMIZED => AcquireMode::BatchOptimized,
+        RECORD_LIMIT => AcquireMode::RecordLimit,
+        // Kafka fails with an unexpected exception.
+        _ => return Err(ErrorCode::UnknownServerError),
+    };
+    let bytes = |count: i32| usize::try_from(count).unwrap_or(0);
+    // Acquired records are always sent, and the delay follows them. A client that does not keep to it gets no further ones.
+    let quota_bytes = if context.meter.charge_fetched(0).is_zero() { context.meter.fetch_max_bytes() } else { 0 };
+    let max_bytes = bytes(max_bytes.min(context.broker.config.fetch_max_bytes)).min(quota_bytes);
+    Ok(ShareFetchLimits {
+        records: AcquireLimits { mode, max_records, batch_size },
+        deadline: Instant::now() + Duration::from_millis(u64::try_from(max_wait_ms).unwrap_or(0)),
+        min_bytes: bytes(min_bytes).min(max_bytes),
+        max_bytes,
+        files_max: context.broker.replicas.open_files().reader_max(),
+    })
+}
+
+/// Returns an entry for every partition of the request if any has acknowledgements, and otherwise none.
+fn take_acknowledgements(request: &mut ShareFetchRequest) -> BatchesByPartition {
+    let mut batches = BatchesByPartition::new();
+    if request.topics.iter().flat_map(|topic| &topic.partitions).all(|it| it.acknowledgement_batches.is_empty()) {
+        return batches;
+    }
+    for topic in &mut request.topics {
+        for partition in &mut topic.partitions {
+            let id = (TopicId(topic.topic_id), PartitionIndex(partition.partition_index));
+            let sent = partition.acknowledgement_batches.drain(..);
+            let sent = sent.map(|it| batch(it.first_offset, it.last_offset, it.acknowledge_types));
+            batches.entry(id).or_default().extend(sent);
+        }
+    }
+    batches
+}
+
+/// Applies a request to its session. Returns the partitions to fetch, each with whether it is new to the session.
+fn update(session: &mut ShareSession, request: &ShareFetchRequest) -> Vec<(TopicIdPartition, bool)> {
+    let epoch = request.share_session_epoch;
+    let named = request.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|partition| (TopicId(topic.topic_id), PartitionIndex(partition.partition_index)))
+    });
+    // A new session has nothing to forget.
+    let forgotten = request
+        .forgotten_topics_data
+        .iter()
+        .filter(|_| epoch != INITIAL_EPOCH)
+        .flat_map(|topic| topic.partitions.iter().map(|index| (TopicId(topic.topic_id), PartitionIndex(*index))));
+    session.update(named, forgotten);
+    if epoch == FINAL_EPOCH { Vec::new() } else { session.begin_fetch() }
+}
+
+/// Returns the fetch for the partitions that can be served, and the errors of the others.
+fn start_fetch(
+    context: &RequestContext<'_>,
+    checks: &mut TopicChecks<'_>,
+    (key, member): (&SessionKey, SessionMember),
+    limits: ShareFetchLimits,
+    mut partitions: Vec<(TopicIdPartition, bool)>,
+) -> (ShareFetch, Vec<(TopicIdPartition, Fetched)>) {
+    let wants_records = limits.records.max_records > 0 && limits.max_bytes > 0;
+    // A client that never waits and opens a session for each fetch would otherwise always find the state being read.
+    let may_verify = !wants_records || limits.deadline > Instant::now();
+    let mut failed = Vec::new();
+    partitions.retain_mut(|(id, is_new)| {
+        *is_new &= may_verify;
+        // Checked each time: any connection may continue any session, and the ACLs may have changed.
+        checks.check(*id).map_err(|error| failed.push((*id, Fetched::Failed(error)))).is_ok()
+    });
+    let find_log = |(topic_id, index)| context.partition_by_id(topic_id, index);
+    let found = context.broker.share_partitions.share_partitions(&key.group_id, &partitions, find_log);
+    let mut shares = Vec::with_capacity(found.len());
+    for ((id, _), share) in partitions.into_iter().zip(found).filter(|_| wants_records) {
+        match share {
+            Ok(share) => shares.push(share),
+            Err(error) => failed.push((id, Fetched::Failed(error))),
+        }
+    }
+    (ShareFetch::new(member, limits, shares), failed)
+}
+
+/// Everything needed to respond.
+struct PendingResponse {
+    broker: Arc<BrokerState>,
+    listener: ClientListener,
+    version: i16,
+    correlation_id: i32,
+    meter: Meter,
+    key: SessionKey,
+    /// Whether the response leaves out the partitions without news.
+    is_incremental: bool,
+    lock_duration: Duration,
+}
+
+impl PendingResponse {
+    async fn respond(
+        self,
+        mut fetched: Vec<(TopicIdPartition, Fetched)>,
+        acknowledged: Vec<(TopicIdPartition, PendingAcknowledgement)>,
+    ) -> Response {
+        self.broker.share_partitions.with_session(&self.key, |session| {
+            fetched.retain(|(id, fetched)| session.end_fetch(*id, fetched.outcome()) || !self.is_incremental);
+        });
+        let mut partitions: BTreeMap<_, PartitionResponse> =
+            fetched.into_iter().map(|(id, fetched)| (id, fetched.into())).collect();
+        for (id, pending) in acknowledged {
+            let refusal = pending.result().await.err();
+            partitions.entry(id).or_insert_with(|| Fetched::Nothing.into()).refusal = refusal;
+        }
+        let image = self.broker.image.load();
+        let mut hints = LeaderHints::new(&self.broker, &self.listener, &image);
+        for (id, partition) in &mut partitions {
+            let errors @ [fetch_error, _] = partition.errors();
+            partition.current_leader = current_leader(&mut hints, &image, *id, fetch_error);
+            for error in errors {
+                self.broker.request_errors.count(ApiKey::ShareFetch, error.code());
+            }
+        }
+        let acquisition_lock_timeout_ms = milliseconds(self.lock_duration);
+        let result =
+            ShareFetchResult { acquisition_lock_timeout_ms, partitions: &partitions, endpoints: hints.endpoints() };
+        let delay = self.meter.charge_fetched(result.estimated_bytes()).max(self.meter.delay_for_time());
+        let writer = response_writer(ApiKey::ShareFetch, self.version, self.correlation_id);
+        result.encode(writer, throttle_time_ms(delay)).with_throttle(delay)
+    }
 }

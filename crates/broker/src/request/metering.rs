@@ -39,7 +39,7 @@ impl ClientQuotaManager {
         let quota = |kind| table.of_client(kind, session.principal().name(), header.client_id.as_deref());
         let bytes = match ApiKey::from_code(header.api_key) {
             Some(ApiKey::Produce) => quota(QuotaKind::Produce),
-            Some(ApiKey::Fetch) => quota(QuotaKind::Fetch),
+            Some(ApiKey::Fetch | ApiKey::ShareFetch) => quota(QuotaKind::Fetch),
             _ => None,
         };
         let time = quota(QuotaKind::Request);
@@ -148,6 +148,12 @@ impl Meter {
         };
         let amount = size_bytes() as f64;
         quota_manager.fetched.lock().admit_in_turn(quota, *connection, amount, quota_manager.now())
+    }
+
+    /// Counts a response that is sent in any case, because its records are acquired, and returns the delay for it.
+    pub(crate) fn charge_fetched(&self, size_bytes: usize) -> Duration {
+        let Some((quota_manager, quota)) = self.bytes() else { return Duration::ZERO };
+        quota_manager.fetched.lock().charge(quota, size_bytes as f64, quota_manager.now())
     }
 
     /// Counts the rest of a fetch response, whose size is only known once it is encoded.

@@ -39,7 +39,9 @@ pub(super) fn highest_common(peer: &ApiVersionsResponse, api_key: ApiKey, own: V
     let Ok(index) = peer.api_keys.binary_search_by_key(&api_key.code(), |api| api.api_key) else {
         return match api_key {
             // Dohle does not advertise its own APIs, because Kafka's tools would list them. They grow by tagged fields.
-            ApiKey::FollowMetadata | ApiKey::Consensus | ApiKey::DescribeLag => Ok(own.max),
+            ApiKey::FollowMetadata | ApiKey::Consensus | ApiKey::DescribeLag | ApiKey::DescribeShareGroupHealth => {
+                Ok(own.max)
+            }
             // The controllers of earlier releases serve these without advertising them.
             ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => Ok(own.max),
             _ => Err(CallError::Unsupported(format!("The node does not support {name}"))),

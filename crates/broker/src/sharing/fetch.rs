@@ -1,0 +1,296 @@
+//! Acquires the records for a ShareFetch request: applies its limits to all partitions, and waits until there are any.
+//!
+//! As in Kafka, the first partition with records returns at least one batch whatever its size. Records are acquired only once they are
+//! in memory, so a slow disk neither blocks a worker nor uses up their locks.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dohle_log::{BatchQuery, ListedBatch, LogSlice, ReadError, Waiting};
+use dohle_protocol::ErrorCode;
+use dohle_replication::{Fetcher, Partition, TopicCount};
+use dohle_share_partitions::{AcquireLimits, AcquiredRecords, FetchOutcome, LogBatch, SessionMember, TopicIdPartition};
+use tokio::time::{Instant, sleep_until};
+
+use super::partition::{Acquirable, Availability, Claim, SharePartition, error_code};
+use super::waiters::Waiter;
+
+/// How long a disk that finishes no read may delay the request's partitions on other disks.
+const OTHER_DISK_WAIT_MAX: Duration = Duration::from_millis(250);
+
+/// The limits of a whole request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ShareFetchLimits {
+    pub(crate) records: AcquireLimits,
+    /// The time at which to respond with whatever there is.
+    pub(crate) deadline: Instant,
+    /// The size of the available records for an earlier response, in bytes.
+    pub(crate) min_bytes: usize,
+    /// The size of the records in bytes, of which each partition gets an equal part. A single batch may exceed it.
+    pub(crate) max_bytes: usize,
+    /// The maximum number of partitions with records in the response, since each may hold an open file.
+    pub(crate) files_max: usize,
+}
+
+/// What a fetch has found in a partition.
+#[derive(Debug)]
+pub(crate) enum Fetched {
+    Nothing,
+    /// The acquired records, and the batches from the first of them to the last.
+    Records(Vec<AcquiredRecords>, LogSlice),
+    Failed(ErrorCode),
+}
+
+impl Fetched {
+    pub(crate) fn outcome(&self) -> FetchOutcome {
+        match self {
+            Self::Nothing => FetchOutcome::Empty,
+            Self::Records(..) => FetchOutcome::Records,
+            Self::Failed(_) => FetchOutcome::Failed,
+        }
+    }
+}
+
+struct Target {
+    share: Arc<SharePartition>,
+    /// `None` while the partition could not be asked for records. Kafka leaves it out of the response then.
+    fetched: Option<Fetched>,
+    /// Whether its disk has not answered in time.
+    is_skipped: bool,
+}
+
+/// What follows a look at all partitions, in ascending order of urgency.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Step {
+    Wait,
+    /// A window has moved without a delivery, so the next look may find records.
+    LookAgain,
+    Respond,
+}
+
+/// A request in progress.
+pub(crate) struct ShareFetch {
+    member: SessionMember,
+    limits: ShareFetchLimits,
+    targets: Vec<Target>,
+    waiter: Arc<Waiter>,
+    /// The number of targets, from the first on, that may wake this request.
+    visited: usize,
+}
+
+type Listing = (LogSlice, Vec<ListedBatch>);
+
+impl ShareFetch {
+    pub(crate) fn new(member: SessionMember, limits: ShareFetchLimits, shares: Vec<Arc<SharePartition>>) -> Self {
+        let targets = shares.into_iter().map(|share| Target { share, fetched: None, is_skipped: false }).collect();
+        Self { member, limits, targets, waiter: Waiter::new(limits.min_bytes > 1), visited: 0 }
+    }
+
+    /// Acquires records, and waits for them until the deadline. `interrupted` ends the wait early, without records.
+    pub(crate) async fn run(mut self, interrupted: impl Future<Output = ()>) -> Vec<(TopicIdPartition, Fetched)> {
+        let mut interrupted = pin!(interrupted);
+        while !self.targets.is_empty() && self.member.id().is_some() {
+            let is_late = Instant::now() >= self.limits.deadline;
+            let step = if is_late || self.has_enough() { self.acquire().await } else { Step::Wait };
+            if is_late || step == Step::Respond {
+                break;
+            }
+            tokio::select! {
+                // Records that are acquired for a closed connection would lose one of their deliveries.
+                biased;
+                () = &mut interrupted => break,
+                () = tokio::task::yield_now(), if step == Step::LookAgain => {}
+                () = self.waiter.woken(), if step == Step::Wait => {}
+                () = sleep_until(self.limits.deadline) => if step == Step::Wait && self.limits.min_bytes <= 1 {
+                    break;
+                }
+            }
+        }
+        self.leave();
+        let result = |Target { share, fetched, .. }| {
+            let log = SharePartition::log(&share);
+            if let Some(Fetched::Records(_, slice)) = &fetched {
+                log.traffic().add(TopicCount::BytesOut, slice.size_bytes);
+            }
+            Some(((log.topic_id(), log.index()), fetched?))
+        };
+        std::mem::take(&mut self.targets).into_iter().filter_map(result).collect()
+    }
+
+    /// Passes on the records for which this request was woken.
+    fn leave(&mut self) {
+        for target in self.targets.iter().take(std::mem::take(&mut self.visited)) {
+            target.share.leave(&self.waiter);
+        }
+    }
+
+    fn partition_max_bytes(&self) -> usize {
+        (self.limits.max_bytes / self.targets.len()).max(1)
+    }
+
+    /// Whether the records to acquire may amount to `min_bytes`, or the client has to learn of something else.
+    fn has_enough(&mut self) -> bool {
+        if self.limits.min_bytes <= 1 {
+            return true;
+        }
+        self.visited = self.targets.len();
+        let (mut available, max_bytes) = (0, self.partition_max_bytes());
+        for Target { share, .. } in self.targets.iter().filter(|target| !target.is_skipped) {
+            let Acquirable { plan, end, .. } = match share.peek(&self.waiter, &self.limits.records) {
+                Availability::Records(acquirable) => acquirable,
+                Availability::Closed(_) => return true,
+                _ => continue,
+            };
+            let read = || share.log().reader().read(plan.fetch_offset, max_bytes, end, true, Waiting::Never);
+            match share.log().try_disk(read) {
+                Some(Ok(slice)) if !slice.more_follows => available += slice.size_bytes,
+                _ => return true,
+            }
+        }
+        available >= self.limits.min_bytes
+    }
+
+    /// Acquires what the partitions have now, in their order.
+    async fn acquire(&mut self) -> Step {
+        let (mut step, mut is_loading) = (Step::Wait, false);
+        let (mut limits, mut bytes_left, mut files) = (self.limits.records, self.limits.max_bytes, 0);
+        for index in 0..self.targets.len() {
+            if self.targets[index].is_skipped {
+                continue;
+            }
+            if files > 0 && (limits.max_records <= 0 || bytes_left == 0 || files >= self.limits.files_max) {
+                self.targets[index].fetched.get_or_insert(Fetched::Nothing);
+                continue;
+            }
+            self.visited = self.visited.max(index + 1);
+            let fetched = match self.targets[index].share.claim(&self.waiter, &limits) {
+                Availability::Loading => {
+                    is_loading = true;
+                    None
+                }
+                // The request waits as usual, or its client would ask again without a pause.
+                Availability::Failed(error) => error.map(Fetched::Failed),
+                Availability::Closed(error) => {
+                    step = Step::Respond;
+                    error.map(Fetched::Failed)
+                }
+                Availability::Full => None,
+                Availability::Empty => Some(Fetched::Nothing),
+                Availability::Records(claim) => {
+                    let max_bytes = self.partition_max_bytes().min(bytes_left);
+                    let fetched = self.acquire_in(index, claim, &limits, max_bytes, files == 0).await;
+                    step = step.max(if matches!(fetched, Fetched::Nothing) { Step::LookAgain } else { Step::Respond });
+                    Some(fetched)
+                }
+            };
+            if let Some(Fetched::Records(acquired, slice)) = &fetched {
+                let count = i32::try_from(acquired.iter().map(AcquiredRecords::count).sum::<i64>()).unwrap_or(i32::MAX);
+                limits.max_records = limits.max_records.saturating_sub(count);
+                (bytes_left, files) = (bytes_left.saturating_sub(slice.size_bytes), files + 1);
+            }
+            self.targets[index].fetched = fetched;
+        }
+        let has_asked = || self.targets.iter().any(|target| matches!(target.fetched, Some(Fetched::Nothing)));
+        if step == Step::Wait && self.limits.min_bytes == 0 && !is_loading && has_asked() {
+            Step::Respond
+        } else {
+            step
+        }
+    }
+
+    /// Reads the log of a target and acquires its records. `is_first` means that the response has no records yet.
+    async fn acquire_in(
+        &mut self,
+        index: usize,
+        claim: Claim,
+        limits: &AcquireLimits,
+        max_bytes: usize,
+        is_first: bool,
+    ) -> Fetched {
+        let Acquirable { plan, end, reads_committed } = claim.acquirable;
+        let query = BatchQuery {
+            offset: plan.fetch_offset,
+            count: plan.count,
+            upper_bound: end,
+            max_bytes,
+            at_least_one_batch: is_first,
+            marks_aborted: reads_committed,
+        };
+        let log = self.targets[index].share.log();
+        let listed = match log.try_disk(|| list_in_memory(log, &query)).unwrap_or(Err(ReadError::NotInMemory)) {
+            // The locks of the other records are running. This partition comes before theirs in the next request.
+            Err(ReadError::NotInMemory) if !is_first => None,
+            Err(ReadError::NotInMemory) => self.load(index, query).await,
+            listed => Some(listed),
+        };
+        let share = &self.targets[index].share;
+        if let Err(error) = share.check_leadership() {
+            return Fetched::Failed(error);
+        }
+        let (slice, listed) = match listed {
+            Some(Ok(listing)) => listing,
+            // The start of the log has just moved, and the next look follows it.
+            None | Some(Err(ReadError::OutOfRange { .. })) => return Fetched::Nothing,
+            Some(Err(error)) => return Fetched::Failed(error_code(&share.log().read_error(error))),
+        };
+        if listed.is_empty() {
+            if is_first {
+                claim.find_nothing();
+            }
+            return Fetched::Nothing;
+        }
+        let batch = |&ListedBatch { base_offset, last_offset, is_aborted, .. }| LogBatch {
+            base_offset,
+            last_offset,
+            is_aborted,
+        };
+        let acquired = claim.acquire(&self.member, limits, &listed.iter().map(batch).collect::<Vec<_>>());
+        let (Some(first), Some(last)) = (acquired.first(), acquired.last()) else { return Fetched::Nothing };
+        let position_of = |offset| listed.partition_point(|batch| batch.base_offset <= offset).saturating_sub(1);
+        let sent = &listed[position_of(first.first_offset)..=position_of(last.last_offset)];
+        let size_bytes = sent.iter().map(|batch| batch.size_bytes).sum();
+        Fetched::Records(acquired, LogSlice { position: sent[0].position, size_bytes, ..slice })
+    }
+
+    /// Lists and loads batches on a thread of their log directory. Returns `None`, and skips the target from then on, if the directory
+    /// has failed or keeps the request's other directories waiting.
+    async fn load(&mut self, index: usize, query: BatchQuery) -> Option<Result<Listing, ReadError>> {
+        // Other partitions must not count on this request in the meantime.
+        self.leave();
+        let log = Arc::clone(self.targets[index].share.log());
+        let directory = Arc::clone(log.directory());
+        let is_elsewhere = |target: &Target| !Arc::ptr_eq(target.share.log().directory(), &directory);
+        let patience = self.targets.iter().any(is_elsewhere).then_some(OTHER_DISK_WAIT_MAX);
+        let read = move || {
+            let _reading = log.directory().reading();
+            let (slice, listed) = log.reader().list_batches(&query, Waiting::ForDisk)?;
+            if slice.size_bytes > 0 {
+                let loaded = slice.file.load(slice.position, slice.size_bytes);
+                loaded.map_err(|error| log.reader().slice_error(query.offset, error))?;
+            }
+            Ok((slice, listed))
+        };
+        let listed = directory.read_for(Fetcher::Consumer, patience, read).await;
+        if listed.is_none() {
+            self.targets[index].is_skipped = true;
+            // The next request asks that disk again.
+            self.limits.deadline = self.limits.deadline.min(Instant::now() + OTHER_DISK_WAIT_MAX);
+        }
+        listed
+    }
+}
+
+impl Drop for ShareFetch {
+    fn drop(&mut self) {
+        self.leave();
+    }
+}
+
+/// Lists batches if both that and sending them need no disk.
+fn list_in_memory(log: &Partition, query: &BatchQuery) -> Result<Listing, ReadError> {
+    let (slice, listed) = log.reader().list_batches(query, Waiting::Never)?;
+    let is_in_memory =
+        slice.is_recent || listed.is_empty() || slice.file.is_in_memory(slice.position, slice.size_bytes);
+    if is_in_memory { Ok((slice, listed)) } else { Err(ReadError::NotInMemory) }
+}

@@ -1,0 +1,340 @@
+//! The side of share groups (KIP-932) that the leader of a partition serves: share sessions, and the share partitions that they use.
+//!
+//! A share partition is loaded by its first fetch. It is dropped with its leadership, when the share coordinator fences it, and when
+//! the last session of its group has ended. It has a task only while it reads or writes its state, sends dead letters or holds locks.
+
+pub(crate) mod dead_letters;
+pub(crate) mod fetch;
+pub(crate) mod partition;
+pub(crate) mod response;
+mod waiters;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use dohle_config::{ServerConfig, ShareGroupConfig};
+use dohle_metadata::features::has_share_groups;
+use dohle_metadata::{Delta, Image};
+use dohle_model::{Offset, PartitionIndex, TopicName};
+use dohle_network::Connection;
+use dohle_protocol::ErrorCode;
+use dohle_replication::Partition;
+use dohle_seams::Environment;
+use dohle_share_partitions::{
+    AcknowledgeType, Acknowledgements, INITIAL_EPOCH, SessionError, SessionKey, Settings, ShareSession,
+    ShareSessionCache, TopicIdPartition,
+};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout};
+
+use self::dead_letters::DeadLetterQueue;
+use self::partition::{GroupSettings, PendingAcknowledgement, Refusal, Services, SharePartition};
+use crate::coordination::share_state::ShareStatePersister;
+
+/// How long a shutdown waits for the writes of the sessions that it has ended. The next leader delivers those records in any case.
+const SHUTDOWN_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// What a [`SharePartitionManager`] works with.
+pub(crate) struct SharePartitionManagerOptions {
+    /// The broker's settings including dynamic overrides.
+    pub(crate) effective: Arc<ArcSwap<ServerConfig>>,
+    /// The metadata visible to requests.
+    pub(crate) image: Arc<ArcSwap<Image>>,
+    pub(crate) environment: Environment,
+    pub(crate) persister: ShareStatePersister,
+    pub(crate) dead_letters: DeadLetterQueue,
+}
+
+/// A share partition at one moment, for metrics.
+#[derive(Clone, Debug)]
+pub(crate) struct SharePartitionSnapshot {
+    pub(crate) group_id: Arc<str>,
+    pub(crate) topic: TopicName,
+    pub(crate) partition: PartitionIndex,
+    /// The records that members have acquired now.
+    pub(crate) acquired: u64,
+    /// The size of the window, including the finished records in it.
+    pub(crate) in_flight: u64,
+    /// Deliveries after a record's first one, since the share partition was loaded.
+    pub(crate) redeliveries: u64,
+    /// Records whose lock has expired, since the share partition was loaded.
+    pub(crate) expired_locks: u64,
+    /// The start offset, if the window is full, most of it is finished, and records wait behind it.
+    pub(crate) blocking_offset: Option<Offset>,
+}
+
+/// The records that members have acknowledged since the start of the broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct AcknowledgementCounts {
+    pub(crate) accepted: u64,
+    pub(crate) released: u64,
+    pub(crate) rejected: u64,
+    pub(crate) renewed: u64,
+}
+
+/// A group with sessions on this broker, or with writes that its last session has left.
+#[derive(Debug)]
+struct Group {
+    settings: GroupSettings,
+    partitions: BTreeMap<TopicIdPartition, Arc<SharePartition>>,
+}
+
+impl Group {
+    /// Closes and drops the share partitions for which `is_obsolete` is true.
+    fn drop_partitions(&mut self, is_obsolete: impl Fn(&SharePartition) -> bool) {
+        self.partitions.extract_if(.., |_, share| is_obsolete(share)).for_each(|(_, share)| share.close());
+    }
+}
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        self.drop_partitions(|_| true);
+    }
+}
+
+/// Locked before the state of a share partition, never after it.
+#[derive(Debug, Default)]
+struct Registry {
+    sessions: ShareSessionCache,
+    groups: BTreeMap<Arc<str>, Group>,
+}
+
+impl Registry {
+    /// Drops a group that has no sessions. Share partitions that are still writing remain, because a successor must not read their state
+    /// before that has ended. Returns one of them.
+    fn retire(&mut self, group_id: &Arc<str>) -> Option<Arc<SharePartition>> {
+        let group = self.groups.get_mut(group_id).filter(|_| !self.sessions.has_group(group_id))?;
+        group.drop_partitions(SharePartition::is_settled);
+        let unsettled = group.partitions.values().next().cloned();
+        if unsettled.is_none() {
+            self.groups.remove(group_id);
+        }
+        unsettled
+    }
+}
+
+#[derive(Debug)]
+struct Shared {
+    effective: Arc<ArcSwap<ServerConfig>>,
+    image: Arc<ArcSwap<Image>>,
+    services: Arc<Services>,
+    registry: Mutex<Registry>,
+}
+
+/// The share sessions and share partitions of a broker. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct SharePartitionManager(Arc<Shared>);
+
+/// Ends the sessions of a connection when the connection drops it.
+struct ConnectionSessions {
+    shared: Weak<Shared>,
+    connection: u64,
+}
+
+impl Drop for ConnectionSessions {
+    fn drop(&mut self) {
+        let Some(manager) = self.shared.upgrade().map(SharePartitionManager) else { return };
+        let mut registry = manager.0.registry.lock();
+        for key in registry.sessions.close_connection(self.connection) {
+            manager.release(&registry, &key);
+        }
+    }
+}
+
+impl SharePartitionManager {
+    pub(crate) fn new(options: SharePartitionManagerOptions) -> Self {
+        let SharePartitionManagerOptions { effective, image, environment, persister, dead_letters } = options;
+        let acknowledged = Mutex::default();
+        let services =
+            Arc::new(Services { environment, persister, dead_letters, origin: Instant::now(), acknowledged });
+        Self(Arc::new(Shared { effective, image, services, registry: Mutex::default() }))
+    }
+
+    fn settings_of(&self, group_id: &str) -> GroupSettings {
+        let config =
+            ShareGroupConfig::resolve(&self.0.effective.load(), &self.0.image.load().group_overrides(group_id));
+        GroupSettings {
+            window: Settings {
+                lock_duration: config.record_lock_duration,
+                delivery_count_limit: config.delivery_count_limit,
+                max_record_locks: config.partition_max_record_locks,
+                allows_renewal: config.renew_acknowledge_enable,
+                has_dead_letter_queue: self.0.services.dead_letters.applies_to(&config),
+            },
+            reads_committed: config.reads_committed,
+            auto_offset_reset: config.auto_offset_reset,
+        }
+    }
+
+    /// Admits a request with `epoch` to its session, and lets `use_session` work on that. With `opener`, the initial epoch opens a
+    /// session that ends with this connection. Also returns the duration of the group's locks.
+    ///
+    /// # Errors
+    /// If the request does not fit the session, or there is no room for a new one.
+    pub(crate) fn enter_session<T>(
+        &self,
+        key: &SessionKey,
+        epoch: i32,
+        opener: Option<&Connection>,
+        use_session: impl FnOnce(&mut ShareSession) -> T,
+    ) -> Result<(T, Duration), SessionError> {
+        let Registry { sessions, groups } = &mut *self.0.registry.lock();
+        let result = match opener.filter(|_| epoch == INITIAL_EPOCH) {
+            Some(connection) => {
+                let is_known = sessions.knows_connection(connection.id());
+                let sessions_max = usize::try_from(self.0.effective.load().group_share_max_share_sessions).unwrap_or(0);
+                let result = use_session(sessions.open(key, connection.id(), sessions_max)?);
+                if !is_known {
+                    connection
+                        .keep(ConnectionSessions { shared: Arc::downgrade(&self.0), connection: connection.id() });
+                }
+                result
+            }
+            None => use_session(sessions.advance(key, epoch)?),
+        };
+        let new_group = || Group { settings: self.settings_of(&key.group_id), partitions: BTreeMap::new() };
+        let group = groups.entry(Arc::clone(&key.group_id)).or_insert_with(new_group);
+        Ok((result, group.settings.window.lock_duration))
+    }
+
+    /// Lets `use_session` work on a session, if it still exists.
+    pub(crate) fn with_session(&self, key: &SessionKey, use_session: impl FnOnce(&mut ShareSession)) {
+        if let Some(session) = self.0.registry.lock().sessions.get_mut(key) {
+            use_session(session);
+        }
+    }
+
+    /// Ends a session, and releases the records of its member.
+    pub(crate) fn close_session(&self, key: &SessionKey) {
+        let mut registry = self.0.registry.lock();
+        if registry.sessions.close(key) {
+            self.release(&registry, key);
+        }
+    }
+
+    /// Releases the records of a session that has ended. The group's last one takes the share partitions with it.
+    fn release(&self, registry: &Registry, key: &SessionKey) {
+        let Some(group) = registry.groups.get(&key.group_id) else { return };
+        for share in group.partitions.values() {
+            share.release_all(&key.member_id);
+        }
+        if registry.sessions.has_group(&key.group_id) {
+            return;
+        }
+        let (shared, group_id) = (Arc::downgrade(&self.0), Arc::clone(&key.group_id));
+        self.0.services.spawn(async move {
+            while let Some(unsettled) = shared.upgrade().and_then(|shared| shared.registry.lock().retire(&group_id)) {
+                unsettled.settled().await;
+            }
+        });
+    }
+
+    /// Returns the share partition for each of `partitions`, and starts loading the new ones. `find_log` finds a hosted partition.
+    /// Where the flag is set, a loaded share partition first checks that the group's offsets have not been altered or deleted.
+    pub(crate) fn share_partitions(
+        &self,
+        group_id: &Arc<str>,
+        partitions: &[(TopicIdPartition, bool)],
+        find_log: impl Fn(TopicIdPartition) -> Result<Arc<Partition>, ErrorCode>,
+    ) -> Vec<Result<Arc<SharePartition>, ErrorCode>> {
+        let Registry { sessions, groups } = &mut *self.0.registry.lock();
+        // Another connection may have closed the session by now. Nobody would drop a new share partition then.
+        let Some(group) = groups.get_mut(group_id).filter(|_| sessions.has_group(group_id)) else { return Vec::new() };
+        let find = |&(id, verifies): &(TopicIdPartition, bool)| {
+            if let Some(share) = group.partitions.get(&id).filter(|share| share.is_current()) {
+                if verifies {
+                    share.verify();
+                }
+                return Ok(Arc::clone(share));
+            }
+            if let Some(obsolete) = group.partitions.remove(&id) {
+                obsolete.close();
+            }
+            let share = SharePartition::open(group_id, find_log(id)?, group.settings, &self.0.services)?;
+            group.partitions.insert(id, Arc::clone(&share));
+            Ok(share)
+        };
+        partitions.iter().map(find).collect()
+    }
+
+    /// Applies the acknowledgements of a member for one partition.
+    pub(crate) fn acknowledge(
+        &self,
+        key: &SessionKey,
+        id: TopicIdPartition,
+        acknowledgements: &Acknowledgements,
+    ) -> PendingAcknowledgement {
+        let share = self.0.registry.lock().groups.get(&key.group_id).and_then(|it| it.partitions.get(&id).cloned());
+        match share {
+            Some(share) => share.acknowledge(&key.member_id, acknowledgements),
+            // As in Kafka, also if the partition has moved to another leader.
+            None => PendingAcknowledgement::Done(Err(Refusal::new(
+                ErrorCode::UnknownTopicOrPartition,
+                "This server does not host this topic-partition.",
+            ))),
+        }
+    }
+
+    /// Follows a change of the metadata, once the replicas have their new roles and requests see the image.
+    pub(crate) fn metadata_applied(&self, delta: &Delta) {
+        let Registry { sessions, groups } = &mut *self.0.registry.lock();
+        if groups.is_empty() {
+            return;
+        }
+        if !has_share_groups(&delta.to) {
+            sessions.close_all();
+            groups.clear();
+            return;
+        }
+        let touched = &delta.touched;
+        let concerns_all = touched.features().next().is_some() || touched.broker_configs().next().is_some();
+        let (topics, configured): (BTreeSet<_>, BTreeSet<_>) =
+            (touched.topics().collect(), touched.group_configs().collect());
+        for (group_id, group) in groups {
+            if concerns_all || configured.contains(&**group_id) {
+                group.settings = self.settings_of(group_id);
+                group.partitions.values().for_each(|share| share.set_settings(group.settings));
+            }
+            if !topics.is_empty() {
+                group.drop_partitions(|share| topics.contains(&share.log().topic_id()) && !share.is_current());
+            }
+        }
+    }
+
+    fn all_partitions(&self) -> Vec<Arc<SharePartition>> {
+        self.0.registry.lock().groups.values().flat_map(|group| group.partitions.values().cloned()).collect()
+    }
+
+    /// Waits briefly for the running writes, and drops all share partitions. The listeners must be closed, and the coordinators not yet.
+    pub(crate) async fn shutdown(&self) {
+        let shares = self.all_partitions();
+        if timeout(SHUTDOWN_WAIT_MAX, join_all(shares.iter().map(|share| share.settled()))).await.is_err() {
+            tracing::info!("shutting down before the state of all share partitions is written");
+        }
+        self.0.registry.lock().groups.clear();
+    }
+
+    /// One entry for each share partition that is loaded.
+    pub(crate) fn snapshots(&self) -> Vec<SharePartitionSnapshot> {
+        self.all_partitions().iter().filter_map(|share| share.snapshot()).collect()
+    }
+
+    /// The number of share sessions, and of the partitions in them.
+    pub(crate) fn session_counts(&self) -> (usize, usize) {
+        self.0.registry.lock().sessions.counts()
+    }
+
+    /// The acknowledgements that have succeeded.
+    pub(crate) fn acknowledgement_counts(&self) -> AcknowledgementCounts {
+        let counts = *self.0.services.acknowledged.lock();
+        AcknowledgementCounts {
+            accepted: counts[AcknowledgeType::Accept as usize],
+            released: counts[AcknowledgeType::Release as usize],
+            rejected: counts[AcknowledgeType::Reject as usize],
+            renewed: counts[AcknowledgeType::Renew as usize],
+        }
+    }
+}

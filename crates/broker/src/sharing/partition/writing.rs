@@ -1,0 +1,137 @@
+//! Writes the changes of a share partition to its coordinator, and its dead letters to their topic.
+
+use std::sync::Arc;
+
+use dohle_protocol::ErrorCode;
+use dohle_share_coordinator::{ShareStateError, StateBatch, StateUpdate};
+use dohle_share_partitions::{DeadLetterRange, StateWrite};
+
+use super::{Phase, Refusal, SharePartition, State, UnwrittenAcknowledgement};
+use crate::sharing::dead_letters::{DeadLetters, LeadershipEnded};
+
+/// What a client learns of an error of the share coordinator.
+pub(super) fn refusal(error: ShareStateError) -> Refusal {
+    let code = match error.code {
+        ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable | ErrorCode::CoordinatorLoadInProgress => {
+            ErrorCode::CoordinatorNotAvailable
+        }
+        ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch => ErrorCode::NotLeaderOrFollower,
+        ErrorCode::UnknownTopicOrPartition => ErrorCode::UnknownTopicOrPartition,
+        _ => ErrorCode::UnknownServerError,
+    };
+    Refusal::new(code, error.message)
+}
+
+/// Whether an error means that the stored state no longer continues the window: another leader has read it, or it was altered or deleted.
+fn is_fencing(error: &ShareStateError) -> bool {
+    matches!(
+        error.code,
+        ErrorCode::FencedLeaderEpoch
+            | ErrorCode::FencedStateEpoch
+            | ErrorCode::InvalidRequest
+            | ErrorCode::UnknownTopicOrPartition
+    )
+}
+
+impl SharePartition {
+    /// Starts the task that writes, unless it runs or has nothing to do.
+    pub(super) fn write_if_due(self: &Arc<Self>, state: &mut State) {
+        if !state.is_writing && state.window.is_write_due() {
+            state.is_writing = true;
+            self.services.spawn(Arc::clone(self).write());
+        }
+    }
+
+    async fn write(self: Arc<Self>) {
+        while let Some((update, acknowledgements)) = self.begin_write() {
+            let result = self.services.persister.write(&self.key, update).await;
+            if let Err(error) = &result {
+                if is_fencing(error) {
+                    tracing::info!(share_partition = %self.key, %error, "a share partition is fenced");
+                    self.close();
+                } else {
+                    tracing::warn!(share_partition = %self.key, %error, "cannot write the state of a share partition");
+                }
+            }
+            self.end_write(result.is_ok());
+            self.reply(acknowledgements, &result.map_err(refusal));
+        }
+    }
+
+    /// Returns the next write and the acknowledgements in it, or ends the writing.
+    fn begin_write(&self) -> Option<(StateUpdate, Vec<UnwrittenAcknowledgement>)> {
+        let mut state = self.state.lock();
+        let acknowledgements = std::mem::take(&mut state.unwritten);
+        let Some(StateWrite { start_offset, delivery_complete_count, batches }) = state.window.begin_write() else {
+            state.is_writing = false;
+            drop(state);
+            // If there are any, the start of the log has passed their records.
+            self.reply(acknowledgements, &Ok(()));
+            self.settled.notify_waiters();
+            return None;
+        };
+        let state_batches = batches.into_iter().map(|batch| StateBatch {
+            first_offset: batch.first_offset.0,
+            last_offset: batch.last_offset.0,
+            delivery_state: batch.state as i8,
+            delivery_count: batch.delivery_count,
+        });
+        let update = StateUpdate {
+            state_epoch: state.state_epoch.expect("only a loaded window changes"),
+            leader_epoch: self.leader_epoch,
+            start_offset: start_offset.0,
+            delivery_complete_count,
+            state_batches: state_batches.collect(),
+        };
+        Some((update, acknowledgements))
+    }
+
+    fn end_write(self: &Arc<Self>, is_written: bool) {
+        let state = &mut *self.state.lock();
+        state.window.end_write(is_written);
+        if !is_written && let Some(next) = state.window.next_expiry() {
+            self.check_locks_at(state, next);
+        }
+        self.send_dead_letters(state);
+        self.wake_next(state);
+    }
+
+    fn reply(&self, acknowledgements: Vec<UnwrittenAcknowledgement>, result: &Result<(), Refusal>) {
+        for UnwrittenAcknowledgement { reply, counts } in acknowledgements {
+            if result.is_ok() {
+                self.services.count_acknowledged(counts);
+            }
+            // The connection may have closed.
+            let _ = reply.send(result.clone());
+        }
+    }
+
+    /// Starts sending the dead letters that are due, unless earlier ones are being sent.
+    pub(super) fn send_dead_letters(self: &Arc<Self>, state: &mut State) {
+        if state.phase != Phase::Active || state.dead_letter_task.is_some() {
+            return;
+        }
+        let ranges = state.window.begin_dead_letters();
+        if ranges.is_empty() {
+            return;
+        }
+        let share = Arc::clone(self);
+        state.dead_letter_task = Some(self.services.spawn(async move {
+            let (group_id, source) = (Arc::clone(share.key.group_id()), Arc::clone(&share.log));
+            match share.services.dead_letters.write(DeadLetters { group_id, source, ranges: ranges.clone() }).await {
+                Ok(()) => share.archive(&ranges),
+                Err(LeadershipEnded) => share.close(),
+            }
+        }));
+    }
+
+    fn archive(self: &Arc<Self>, ranges: &[DeadLetterRange]) {
+        let state = &mut *self.state.lock();
+        if state.dead_letter_task.take().is_some() {
+            ranges.iter().for_each(|range| state.window.end_dead_letters(range));
+            self.write_if_due(state);
+            self.send_dead_letters(state);
+            self.settled.notify_waiters();
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! The fetches that wait for one share partition.
+//!
+//! A record goes to one member, so only the fetch that has waited longest is woken. The next one is woken when that fetch has looked at
+//! the partition or has left, if records remain.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use tokio::sync::Notify;
+
+static NEXT_TICKET: AtomicU64 = AtomicU64::new(0);
+
+/// One fetch, shared by the share partitions that it waits for.
+#[derive(Debug)]
+pub(super) struct Waiter {
+    ticket: u64,
+    /// Whether it may leave records where they are, because it waits for more bytes. It must not hold up the others then.
+    is_selective: bool,
+    notify: Notify,
+}
+
+impl Waiter {
+    pub(super) fn new(is_selective: bool) -> Arc<Self> {
+        let ticket = NEXT_TICKET.fetch_add(1, Ordering::Relaxed);
+        Arc::new(Self { ticket, is_selective, notify: Notify::new() })
+    }
+
+    /// Waits until a partition has woken this fetch since the last call.
+    pub(super) async fn woken(&self) {
+        self.notify.notified().await;
+    }
+
+    /// Selective waiters come first, and then the others in the order of their arrival.
+    fn place(&self) -> (bool, u64) {
+        (!self.is_selective, self.ticket)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Waiters {
+    waiting: BTreeMap<(bool, u64), Arc<Waiter>>,
+    /// The ticket of the fetch that was woken and has not looked yet.
+    woken: Option<u64>,
+}
+
+impl Waiters {
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// Notes that a fetch looks at the partition now, and waits from now on.
+    pub(super) fn visit(&mut self, waiter: &Arc<Waiter>) {
+        self.woken.take_if(|ticket| *ticket == waiter.ticket);
+        self.waiting.entry(waiter.place()).or_insert_with(|| Arc::clone(waiter));
+    }
+
+    /// Removes a fetch. Returns whether it was woken in vain, so that another one has to be.
+    pub(super) fn leave(&mut self, waiter: &Waiter) -> bool {
+        self.waiting.remove(&waiter.place());
+        self.woken.take_if(|ticket| *ticket == waiter.ticket).is_some()
+    }
+
+    /// Wakes a fetch that takes whatever there is, unless one is on its way, and all that wait for more bytes.
+    pub(super) fn wake_next(&mut self) {
+        for waiter in self.waiting.values() {
+            if waiter.is_selective {
+                waiter.notify.notify_one();
+                continue;
+            }
+            if self.woken.is_none() {
+                self.woken = Some(waiter.ticket);
+                waiter.notify.notify_one();
+            }
+            return;
+        }
+    }
+
+    pub(super) fn wake_all(&self) {
+        self.waiting.values().for_each(|waiter| waiter.notify.notify_one());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn one_fetch_is_woken_at_a_time_beside_those_that_wait_for_more_bytes() {
+        let all = [false, false, true, false].map(Waiter::new);
+        let woken = || all.each_ref().map(|waiter| waiter.woken().now_or_never().is_some());
+        let mut waiters = Waiters::default();
+        all.iter().for_each(|waiter| waiters.visit(waiter));
+        waiters.wake_next();
+        assert_eq!(woken(), [true, false, true, false]);
+        waiters.wake_next();
+        assert_eq!(woken(), [false, false, true, false], "the first has yet to look");
+        assert!(!waiters.leave(&all[2]) && waiters.leave(&all[0]));
+        waiters.wake_next();
+        assert_eq!(woken(), [false, true, false, false]);
+        waiters.visit(&all[1]);
+        waiters.wake_next();
+        assert_eq!(woken(), [false, true, false, false], "it has found nothing, and keeps its place");
+    }
+}
