@@ -42,7 +42,7 @@ impl<T: Send + 'static, R: Send + 'static> GatheredCalls<T, R> {
         Self { queues: Mutex::default(), send: Arc::new(send), runtime }
     }
 
-    /// Calls a broker. The receiver fails if the call does.
+    /// Calls a broker. The receiver fails if the call does. Dropping it withdraws a call that is still waiting.
     pub(crate) fn call(&self, broker: BrokerId, call: T) -> oneshot::Receiver<R> {
         let (reply, answer) = oneshot::channel();
         let mut queues = self.queues.lock();
@@ -69,6 +69,11 @@ async fn deliver<T: Send + 'static, R: Send + 'static>(
         if queue.recv_many(&mut waiting, CALLS_MAX).await == 0 {
             return;
         }
+        // A caller that has given up may have succeeded elsewhere since, and its call could undo what came later.
+        waiting.retain(|(_, reply)| !reply.is_closed());
+        if waiting.is_empty() {
+            continue;
+        }
         let (calls, replies): (Vec<T>, Vec<_>) = waiting.into_iter().unzip();
         let sending = send(broker, calls);
         runtime.spawn(rescuable(async move {
@@ -85,6 +90,15 @@ async fn deliver<T: Send + 'static, R: Send + 'static>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn call_that_was_given_up_is_not_sent() {
+        let calls = GatheredCalls::new(Handle::current(), |_, numbers: Vec<usize>| {
+            Box::pin(async move { vec![numbers.clone(); numbers.len()] })
+        });
+        drop(calls.call(BrokerId(1), 1));
+        assert_eq!(calls.call(BrokerId(1), 2).await, Ok(vec![2]));
+    }
 
     #[tokio::test]
     async fn waiting_calls_share_the_next_request() {
