@@ -24,6 +24,7 @@ mod newest_metadata;
 mod node;
 mod outbound;
 mod request;
+mod sharing;
 mod state;
 mod topic_creation;
 

@@ -13,6 +13,7 @@ use dohle_seams::Environment;
 use crate::authorization::access::AuditedAuthorizer;
 use crate::coordination::coordinators::Coordinators;
 use crate::coordination::producer_ids::ProducerIds;
+use crate::coordination::share_state::ShareStatePersister;
 use crate::coordination::transaction_verification::TransactionVerifier;
 use crate::fetching::sessions::FetchSessions;
 use crate::large_batches::LargeBatchValidator;
@@ -22,6 +23,8 @@ use crate::outbound::peers::BrokerConnections;
 use crate::outbound::suspected_brokers::SuspectedBrokers;
 use crate::request::errors::RequestErrors;
 use crate::request::metering::ClientQuotaManager;
+use crate::sharing::SharePartitionManager;
+use crate::sharing::dead_letters::DeadLetterQueue;
 use crate::topic_creation::TopicCreation;
 
 /// The components used by handlers. Cheap to share; each component owns its own state.
@@ -47,7 +50,10 @@ pub(crate) struct BrokerState {
     pub(crate) peers: Arc<BrokerConnections>,
     pub(crate) producer_ids: Arc<ProducerIds>,
     pub(crate) verifications: TransactionVerifier,
-    pub(crate) topic_creation: TopicCreation,
+    pub(crate) share_state: ShareStatePersister,
+    pub(crate) share_partitions: SharePartitionManager,
+    pub(crate) dead_letters: DeadLetterQueue,
+    pub(crate) topic_creation: Arc<TopicCreation>,
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) large_batches: LargeBatchValidator,
     /// The use of quotas on this node.

@@ -14,7 +14,8 @@ use dohle_protocol::compression::Compression;
 use dohle_protocol::transactions::TransactionCheck;
 use dohle_protocol::validation::ValidatedBatch;
 use dohle_replication::{
-    AppendCompletion, AwaitedEnd, FetchWaiter, Partition, PartitionError, ProduceError, ReplicaManager, RequiredAcks,
+    AppendCompletion, AwaitedEnd, DeleteRecordsError, FetchWaiter, Partition, PartitionError, ProduceError,
+    ReplicaManager, RequiredAcks,
 };
 use dohle_seams::{Fault, OffloadExt};
 use futures_util::future::BoxFuture;
@@ -114,7 +115,7 @@ fn append_error(error: &ProduceError) -> LogAccessError {
 }
 
 /// Reads up to `max_bytes` of batches, or one that is larger. Blocks.
-fn read_records(partition: &Partition, offset: Offset, max_bytes: usize) -> Result<Bytes, PartitionError> {
+pub(crate) fn read_records(partition: &Partition, offset: Offset, max_bytes: usize) -> Result<Bytes, PartitionError> {
     let reader = partition.reader();
     let records = reader.read(offset, max_bytes, reader.log_end_offset(), true, Waiting::ForDisk).and_then(|slice| {
         let bytes = slice.file.read_region(slice.position, slice.size_bytes);
@@ -124,6 +125,24 @@ fn read_records(partition: &Partition, offset: Offset, max_bytes: usize) -> Resu
         whole.map_err(|error| reader.slice_error(offset, error))
     });
     records.map(Bytes::from).map_err(|error| partition.read_error(error))
+}
+
+/// Deletes the records before `offset`. Blocks.
+fn delete_redundant_records(partition: &Partition, offset: Offset) {
+    let topic_partition = partition.topic_partition();
+    // A power failure must not take the old records together with those that replace them.
+    if let Err(error) = partition.flush_log() {
+        tracing::debug!(%topic_partition, %error, "cannot flush a coordinator's log before pruning it");
+        return;
+    }
+    match partition.delete_records(Some(offset)) {
+        Ok(_) => tracing::debug!(%topic_partition, %offset, "pruned a coordinator's log"),
+        // The log grows without a limit until an operator changes this.
+        Err(error @ DeleteRecordsError::CompactedOnly) => {
+            tracing::warn!(%topic_partition, %error, "cannot prune a coordinator's log; set cleanup.policy=delete");
+        }
+        Err(error) => tracing::debug!(%topic_partition, %error, "cannot prune a coordinator's log"),
+    }
 }
 
 impl PartitionLogs for CoordinatorLogs {
@@ -182,6 +201,14 @@ impl PartitionLogs for CoordinatorLogs {
     fn high_watermark(&self, led: LedPartition) -> Option<i64> {
         let partition = self.partition(led.partition).ok()?;
         committed_in(&partition, led).ok()
+    }
+
+    fn delete_records(&self, led: LedPartition, offset: i64) {
+        let Ok(partition) = self.led_partition(led) else { return };
+        if partition.reader().log_start_offset().0 < offset {
+            let pool = Arc::clone(&partition.directory().pools().upkeep);
+            pool.spawn(Box::new(move || delete_redundant_records(&partition, Offset(offset))));
+        }
     }
 
     fn codec(&self) -> Compression {

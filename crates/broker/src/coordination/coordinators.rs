@@ -14,6 +14,7 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::compression::Compression;
 use dohle_replication::ReplicaManager;
 use dohle_seams::Environment;
+use dohle_share_coordinator::{ShareCoordinator, ShareCoordinatorConfig, TopicView};
 use dohle_transaction_coordinator::{
     MarkerOutbox, ProducerIdSource, TransactionCoordinator, TransactionCoordinatorConfig, TransactionDependencies,
 };
@@ -22,7 +23,7 @@ use tokio::time::timeout;
 
 use crate::coordination::cluster_view::PublishedCluster;
 use crate::coordination::coordinator_logs::CoordinatorLogs;
-use crate::coordination::internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use crate::coordination::internal_topics::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use crate::coordination::producer_ids::ProducerIds;
 
 /// How long a shutdown waits for the shards of a coordinator. One cannot end while its append waits for a disk.
@@ -33,6 +34,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct Coordinators {
     pub(crate) groups: GroupCoordinator,
     pub(crate) transactions: TransactionCoordinator,
+    pub(crate) shares: ShareCoordinator,
     replicas: Arc<ReplicaManager>,
 }
 
@@ -62,6 +64,29 @@ impl Shards for TransactionCoordinator {
     }
 }
 
+impl Shards for ShareCoordinator {
+    fn elected(&self, partition: i32, leader_epoch: i32) {
+        self.elected(partition, leader_epoch);
+    }
+
+    fn resigned(&self, partition: i32, leader_epoch: Option<i32>) {
+        self.resigned(partition, leader_epoch);
+    }
+}
+
+/// The topics in the metadata that requests see.
+struct PublishedTopics(Arc<ArcSwap<Image>>);
+
+impl TopicView for PublishedTopics {
+    fn partition_count(&self, topic_id: TopicId) -> Option<usize> {
+        Some(self.0.load().topic_by_id(topic_id)?.partition_count())
+    }
+
+    fn state_partition_count(&self) -> Option<usize> {
+        Some(self.0.load().topic(SHARE_GROUP_STATE)?.partition_count())
+    }
+}
+
 impl ProducerIdSource for ProducerIds {
     fn next(&self) -> BoxFuture<'_, Result<i64, ErrorCode>> {
         Box::pin(async move {
@@ -85,11 +110,9 @@ impl Coordinators {
     ) -> Self {
         let config = &settings.load();
         let logs = |topic, codec| Arc::new(CoordinatorLogs::new(topic, codec, Arc::clone(replicas), Arc::clone(image)));
-        let offsets_codec = i16::try_from(config.offsets_topic_compression_codec).ok();
-        let offsets_codec = offsets_codec.and_then(Compression::from_code).unwrap_or(Compression::None);
         let groups = GroupCoordinator::new(
             group_coordinator_config(config),
-            logs(CONSUMER_OFFSETS, offsets_codec),
+            logs(CONSUMER_OFFSETS, codec(config.offsets_topic_compression_codec)),
             Arc::new(PublishedCluster { image: Arc::clone(image), settings: Arc::clone(settings) }),
             environment.clone(),
         );
@@ -107,7 +130,13 @@ impl Coordinators {
             version: Arc::new(move || features.load().feature_level(TRANSACTION_VERSION).unwrap_or(0)),
         };
         let transactions = TransactionCoordinator::new(transaction_coordinator_config(config), dependencies);
-        let coordinators = Self { groups, transactions, replicas: Arc::clone(replicas) };
+        let shares = ShareCoordinator::new(
+            share_coordinator_config(config),
+            logs(SHARE_GROUP_STATE, codec(config.share_coordinator_state_topic_compression_codec)),
+            Arc::new(PublishedTopics(Arc::clone(image))),
+            environment.clone(),
+        );
+        let coordinators = Self { groups, transactions, shares, replicas: Arc::clone(replicas) };
         for (name, shards) in coordinators.by_topic() {
             if let Some(topic) = image.load().topic(name) {
                 coordinators.lead(shards, config.node_id, topic);
@@ -116,8 +145,8 @@ impl Coordinators {
         coordinators
     }
 
-    fn by_topic(&self) -> [(&'static str, &dyn Shards); 2] {
-        [(CONSUMER_OFFSETS, &self.groups), (TRANSACTION_STATE, &self.transactions)]
+    fn by_topic(&self) -> [(&'static str, &dyn Shards); 3] {
+        [(CONSUMER_OFFSETS, &self.groups), (TRANSACTION_STATE, &self.transactions), (SHARE_GROUP_STATE, &self.shares)]
     }
 
     /// Notifies the coordinators about the partitions that they gain or lose through a metadata change.
@@ -165,7 +194,8 @@ impl Coordinators {
     pub(crate) async fn shutdown(&self) {
         let transactions = timeout(SHUTDOWN_TIMEOUT, self.transactions.shutdown()).await;
         let groups = timeout(SHUTDOWN_TIMEOUT, self.groups.shutdown()).await;
-        if transactions.and(groups).is_err() {
+        let shares = timeout(SHUTDOWN_TIMEOUT, self.shares.shutdown()).await;
+        if transactions.and(groups).and(shares).is_err() {
             tracing::warn!("a coordinator waits for a disk; shutting down anyway");
         }
     }
@@ -177,6 +207,10 @@ fn milliseconds(value: i32) -> Duration {
 
 fn count(value: i32) -> usize {
     usize::try_from(value).unwrap_or(0)
+}
+
+fn codec(code: i32) -> Compression {
+    i16::try_from(code).ok().and_then(Compression::from_code).unwrap_or(Compression::None)
 }
 
 /// Derives the group coordinator's configuration from the node's.
@@ -193,6 +227,10 @@ fn group_coordinator_config(config: &ServerConfig) -> GroupCoordinatorConfig {
         initial_rebalance_delay: milliseconds(config.group_initial_rebalance_delay_ms),
         group_size_max: count(config.group_max_size),
         consumer_group_size_max: count(config.group_consumer_max_size),
+        share_group_size_max: count(config.group_share_max_size),
+        share_initialize_retry_interval: milliseconds(
+            config.group_share_initialize_retry_interval_ms.max(config.offsets_commit_timeout_ms),
+        ),
         assignors: if assignors.is_empty() { defaults.assignors } else { assignors },
         migration: MigrationPolicy { upgrades: allows("upgrade"), downgrades: allows("downgrade") },
         holds_heartbeats: config.holds_heartbeats(),
@@ -220,6 +258,20 @@ fn transaction_coordinator_config(config: &ServerConfig) -> TransactionCoordinat
         load_buffer_bytes: count(config.transaction_state_log_load_buffer_size),
         batch_bytes_max: count(config.topic_defaults.max_message_bytes),
         ..TransactionCoordinatorConfig::default()
+    }
+}
+
+/// Derives the share coordinator's configuration from the node's.
+fn share_coordinator_config(config: &ServerConfig) -> ShareCoordinatorConfig {
+    ShareCoordinatorConfig {
+        topic_partitions: config.share_coordinator_state_topic_num_partitions,
+        updates_per_snapshot: count(config.share_coordinator_snapshot_update_records_per_snapshot),
+        cold_snapshot_interval: milliseconds(config.share_coordinator_cold_partition_snapshot_interval_ms),
+        prune_interval: milliseconds(config.share_coordinator_state_topic_prune_interval_ms),
+        commit_timeout: milliseconds(config.share_coordinator_write_timeout_ms),
+        load_buffer_bytes: count(config.share_coordinator_load_buffer_size),
+        batch_bytes_max: count(config.topic_defaults.max_message_bytes),
+        ..ShareCoordinatorConfig::default()
     }
 }
 

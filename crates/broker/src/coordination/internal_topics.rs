@@ -7,9 +7,10 @@ use dohle_protocol::messages::create_topics_request::{CreatableTopic, CreatableT
 pub(crate) const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 /// The topic of the transaction coordinator.
 pub(crate) const TRANSACTION_STATE: &str = "__transaction_state";
+/// The topic of the share coordinator.
+pub(crate) const SHARE_GROUP_STATE: &str = "__share_group_state";
 
-/// Returns how a coordinator's topic is created. `None` for the topics of unsupported coordinators: their settings could not be
-/// changed later.
+/// Returns how a coordinator's topic is created. `None` for any other topic.
 pub(crate) fn creatable(name: &str, config: &ServerConfig) -> Option<CreatableTopic> {
     let (num_partitions, replication_factor, configs) = match name {
         CONSUMER_OFFSETS => (
@@ -30,6 +31,18 @@ pub(crate) fn creatable(name: &str, config: &ServerConfig) -> Option<CreatableTo
                 ("cleanup.policy", "compact".to_owned()),
                 ("min.insync.replicas", config.transaction_state_log_min_isr.to_string()),
                 ("segment.bytes", config.transaction_state_log_segment_bytes.to_string()),
+            ],
+        ),
+        SHARE_GROUP_STATE => (
+            config.share_coordinator_state_topic_num_partitions,
+            config.share_coordinator_state_topic_replication_factor,
+            vec![
+                // The coordinator deletes the records that it no longer needs.
+                ("cleanup.policy", "delete".to_owned()),
+                ("retention.ms", "-1".to_owned()),
+                ("compression.type", "producer".to_owned()),
+                ("min.insync.replicas", config.share_coordinator_state_topic_min_isr.to_string()),
+                ("segment.bytes", config.share_coordinator_state_topic_segment_bytes.to_string()),
             ],
         ),
         _ => return None,

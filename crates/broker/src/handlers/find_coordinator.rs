@@ -1,13 +1,14 @@
-//! FindCoordinator (API key 10): finds the coordinator of a group or a transactional id (KIP-98, KIP-699).
+//! FindCoordinator (API key 10): finds the coordinator of a group, a transactional id or a share partition (KIP-98, KIP-699, KIP-932).
 
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::find_coordinator_response::Coordinator;
 use dohle_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use dohle_security::Operation;
+use dohle_share_coordinator::SharePartitionKey;
 
 use super::{Answer, INVALID_REQUEST, RequestContext};
 use crate::authorization::access::{Access, message};
-use crate::coordination::internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use crate::coordination::internal_topics::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use crate::request::api::{Api, Authorization};
 
 impl Api for FindCoordinatorRequest {
@@ -97,10 +98,10 @@ fn find(context: &RequestContext<'_>, key: String, key_type: i8) -> Coordinator 
         GROUP => (CONSUMER_OFFSETS, coordinators.groups.partition_for(&key)),
         TRANSACTION => (TRANSACTION_STATE, coordinators.transactions.partition_for(&key)),
         SHARE if context.header.api_version < SHARE_FROM => return refuse(key, ErrorCode::InvalidRequest, ""),
-        // COORDINATOR_NOT_AVAILABLE would make clients retry forever.
-        SHARE => {
-            return refuse(key, ErrorCode::UnsupportedVersion, "Share groups are not supported by this broker yet.");
-        }
+        SHARE => match SharePartitionKey::parse(&key) {
+            Some(share_partition) => (SHARE_GROUP_STATE, coordinators.shares.partition_for(&share_partition)),
+            None => return refuse(key, ErrorCode::InvalidRequest, ""),
+        },
         _ => return refuse(key, ErrorCode::InvalidRequest, INVALID_REQUEST),
     };
     let Some(topic) = context.image.topic(name) else {

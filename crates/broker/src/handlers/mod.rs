@@ -23,6 +23,7 @@ mod delete_acls;
 mod delete_groups;
 mod delete_records;
 mod delete_share_group_offsets;
+mod delete_share_group_state;
 mod delete_topics;
 mod describe_acls;
 mod describe_client_quotas;
@@ -33,6 +34,7 @@ mod describe_lag;
 mod describe_log_dirs;
 mod describe_producers;
 mod describe_quorum;
+mod describe_share_group_health;
 mod describe_share_group_offsets;
 mod describe_topic_partitions;
 mod describe_transactions;
@@ -44,6 +46,7 @@ mod find_coordinator;
 mod heartbeat;
 mod incremental_alter_configs;
 mod init_producer_id;
+mod initialize_share_group_state;
 mod join_group;
 mod leave_group;
 mod list_config_resources;
@@ -57,19 +60,23 @@ mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
 pub(crate) mod produce;
+mod read_share_group_state;
+mod read_share_group_state_summary;
 mod remove_raft_voter;
 mod sasl_authenticate;
 mod sasl_handshake;
 mod share_acknowledge;
-mod share_fetch;
+pub(crate) mod share_fetch;
 mod share_group_describe;
 mod share_group_heartbeat;
+mod share_group_state;
 mod streams_group_describe;
 mod streams_group_heartbeat;
 mod sync_group;
 mod txn_offset_commit;
 mod unregister_broker;
 mod update_features;
+mod write_share_group_state;
 mod write_txn_markers;
 
 use std::sync::Arc;
@@ -82,18 +89,19 @@ use dohle_protocol::messages::{
     AlterConfigsRequest, AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, AlterShareGroupOffsetsRequest,
     AlterUserScramCredentialsRequest, ApiVersionsRequest, ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest,
     CreateAclsRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest, DeleteGroupsRequest,
-    DeleteRecordsRequest, DeleteShareGroupOffsetsRequest, DeleteTopicsRequest, DescribeAclsRequest,
-    DescribeClientQuotasRequest, DescribeClusterRequest, DescribeConfigsRequest, DescribeGroupsRequest,
-    DescribeLagRequest, DescribeLogDirsRequest, DescribeProducersRequest, DescribeQuorumRequest,
-    DescribeShareGroupOffsetsRequest, DescribeTopicPartitionsRequest, DescribeTransactionsRequest,
-    DescribeUserScramCredentialsRequest, ElectLeadersRequest, EndTxnRequest, FindCoordinatorRequest, HeartbeatRequest,
-    IncrementalAlterConfigsRequest, InitProducerIdRequest, JoinGroupRequest, LeaveGroupRequest,
-    ListConfigResourcesRequest, ListGroupsRequest, ListOffsetsRequest, ListPartitionReassignmentsRequest,
-    ListTransactionsRequest, MetadataRequest, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest,
-    OffsetForLeaderEpochRequest, RemoveRaftVoterRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
-    ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupDescribeRequest, ShareGroupHeartbeatRequest,
+    DeleteRecordsRequest, DeleteShareGroupOffsetsRequest, DeleteShareGroupStateRequest, DeleteTopicsRequest,
+    DescribeAclsRequest, DescribeClientQuotasRequest, DescribeClusterRequest, DescribeConfigsRequest,
+    DescribeGroupsRequest, DescribeLagRequest, DescribeLogDirsRequest, DescribeProducersRequest, DescribeQuorumRequest,
+    DescribeShareGroupHealthRequest, DescribeShareGroupOffsetsRequest, DescribeTopicPartitionsRequest,
+    DescribeTransactionsRequest, DescribeUserScramCredentialsRequest, ElectLeadersRequest, EndTxnRequest,
+    FindCoordinatorRequest, HeartbeatRequest, IncrementalAlterConfigsRequest, InitProducerIdRequest,
+    InitializeShareGroupStateRequest, JoinGroupRequest, LeaveGroupRequest, ListConfigResourcesRequest,
+    ListGroupsRequest, ListOffsetsRequest, ListPartitionReassignmentsRequest, ListTransactionsRequest, MetadataRequest,
+    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, OffsetForLeaderEpochRequest,
+    ReadShareGroupStateRequest, ReadShareGroupStateSummaryRequest, RemoveRaftVoterRequest, SaslAuthenticateRequest,
+    SaslHandshakeRequest, ShareAcknowledgeRequest, ShareGroupDescribeRequest, ShareGroupHeartbeatRequest,
     StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest, SyncGroupRequest, TxnOffsetCommitRequest,
-    UnregisterBrokerRequest, UpdateFeaturesRequest, WriteTxnMarkersRequest,
+    UnregisterBrokerRequest, UpdateFeaturesRequest, WriteShareGroupStateRequest, WriteTxnMarkersRequest,
 };
 use dohle_protocol::{ApiKey, DecodeError, Message, Reader, Request as _, VersionRange};
 
@@ -106,9 +114,6 @@ pub(crate) const INVALID_REQUEST: &str = "This most likely occurs because of a r
                                           library or the message was sent to an incompatible broker. See the broker \
                                           logs for more details.";
 
-/// Kafka's message for UNSUPPORTED_VERSION.
-const UNSUPPORTED_VERSION: &str = "The version of API is not supported.";
-
 /// Declares the handlers whose requests and responses are generated messages, by module.
 macro_rules! handlers {
     ($($module:ident: $request:ident),* $(,)?) => {
@@ -117,10 +122,11 @@ macro_rules! handlers {
             let mut apis = vec![
                 (ApiKey::Produce, produce::ADVERTISED_VERSIONS),
                 (ApiKey::Fetch, fetch::VERSIONS),
+                (ApiKey::ShareFetch, share_fetch::VERSIONS),
                 $(($request::KEY, $request::VERSIONS),)*
             ];
             // Only for other nodes of ours.
-            apis.retain(|(key, _)| *key != ApiKey::DescribeLag);
+            apis.retain(|(key, _)| !matches!(key, ApiKey::DescribeLag | ApiKey::DescribeShareGroupHealth));
             apis.sort_by_key(|(key, _)| *key);
             apis.into_iter()
         }
@@ -130,12 +136,13 @@ macro_rules! handlers {
             match key {
                 ApiKey::Produce => Some(produce::VERSIONS),
                 ApiKey::Fetch => Some(fetch::VERSIONS),
+                ApiKey::ShareFetch => Some(share_fetch::VERSIONS),
                 $($request::KEY => Some($request::VERSIONS),)*
                 _ => None,
             }
         }
 
-        /// Decodes, authorizes and handles a request of a served API other than Produce and Fetch.
+        /// Decodes, authorizes and handles a request of a served API other than Produce, Fetch and ShareFetch.
         pub(crate) async fn handle(
             context: &RequestContext<'_>,
             key: ApiKey,
@@ -177,6 +184,7 @@ handlers! {
     delete_groups: DeleteGroupsRequest,
     delete_records: DeleteRecordsRequest,
     delete_share_group_offsets: DeleteShareGroupOffsetsRequest,
+    delete_share_group_state: DeleteShareGroupStateRequest,
     delete_topics: DeleteTopicsRequest,
     describe_acls: DescribeAclsRequest,
     describe_client_quotas: DescribeClientQuotasRequest,
@@ -187,6 +195,7 @@ handlers! {
     describe_log_dirs: DescribeLogDirsRequest,
     describe_producers: DescribeProducersRequest,
     describe_quorum: DescribeQuorumRequest,
+    describe_share_group_health: DescribeShareGroupHealthRequest,
     describe_share_group_offsets: DescribeShareGroupOffsetsRequest,
     describe_topic_partitions: DescribeTopicPartitionsRequest,
     describe_transactions: DescribeTransactionsRequest,
@@ -197,6 +206,7 @@ handlers! {
     heartbeat: HeartbeatRequest,
     incremental_alter_configs: IncrementalAlterConfigsRequest,
     init_producer_id: InitProducerIdRequest,
+    initialize_share_group_state: InitializeShareGroupStateRequest,
     join_group: JoinGroupRequest,
     leave_group: LeaveGroupRequest,
     list_config_resources: ListConfigResourcesRequest,
@@ -209,11 +219,12 @@ handlers! {
     offset_delete: OffsetDeleteRequest,
     offset_fetch: OffsetFetchRequest,
     offset_for_leader_epoch: OffsetForLeaderEpochRequest,
+    read_share_group_state: ReadShareGroupStateRequest,
+    read_share_group_state_summary: ReadShareGroupStateSummaryRequest,
     remove_raft_voter: RemoveRaftVoterRequest,
     sasl_authenticate: SaslAuthenticateRequest,
     sasl_handshake: SaslHandshakeRequest,
     share_acknowledge: ShareAcknowledgeRequest,
-    share_fetch: ShareFetchRequest,
     share_group_describe: ShareGroupDescribeRequest,
     share_group_heartbeat: ShareGroupHeartbeatRequest,
     streams_group_describe: StreamsGroupDescribeRequest,
@@ -222,6 +233,7 @@ handlers! {
     txn_offset_commit: TxnOffsetCommitRequest,
     unregister_broker: UnregisterBrokerRequest,
     update_features: UpdateFeaturesRequest,
+    write_share_group_state: WriteShareGroupStateRequest,
     write_txn_markers: WriteTxnMarkersRequest,
 }
 

@@ -30,6 +30,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::authentication::{Authenticators, SaslConfigError, ScramUsers};
 use crate::coordination::coordinators::Coordinators;
 use crate::coordination::producer_ids::ProducerIds;
+use crate::coordination::share_state::ShareStatePersister;
 use crate::coordination::transaction_markers::{self, Outbox};
 use crate::coordination::transaction_verification::TransactionVerifier;
 use crate::dispatch::broker_apis::BrokerApis;
@@ -47,6 +48,8 @@ use crate::node::listeners::{ListenError, Listeners};
 use crate::node::publisher::MetadataPublisher;
 use crate::node::removed_directories::{self, RemovedDirectory};
 use crate::outbound::peers::{BrokerConnections, Routes};
+use crate::sharing::dead_letters::{DeadLetterQueue, DeadLetterQueueOptions};
+use crate::sharing::{SharePartitionManager, SharePartitionManagerOptions};
 use crate::state::BrokerState;
 use crate::topic_creation::TopicCreation;
 
@@ -94,6 +97,7 @@ pub enum BrokerError {
 pub(crate) struct BrokerRole {
     config: Arc<ServerConfig>,
     replicas: Arc<ReplicaManager>,
+    share_partitions: SharePartitionManager,
     coordinators: Coordinators,
     broker_epoch: BrokerEpoch,
     lifecycle: Arc<Lifecycle>,
@@ -145,6 +149,7 @@ impl BrokerRole {
             limits: Arc::clone(&followed_limits),
             replicas: Arc::clone(&replicas),
             image: Arc::clone(&state.image),
+            share_partitions: state.share_partitions.clone(),
             coordinators: state.coordinators.clone(),
             published: published_sender,
             lifecycle: Arc::clone(&lifecycle),
@@ -166,8 +171,19 @@ impl BrokerRole {
         let (image, published) = (Arc::clone(&state.image), state.published.clone());
         let quotas = address_quotas::follow(image, published, Arc::clone(network), server.live_limits(), window);
         tasks.spawn_on(quotas, runtime);
-        let (config, coordinators, state) = (Arc::clone(config), state.coordinators.clone(), Arc::downgrade(&state));
-        Ok(Self { config, replicas, coordinators, broker_epoch, lifecycle, server, addresses, state, failures, tasks })
+        Ok(Self {
+            config: Arc::clone(config),
+            replicas,
+            share_partitions: state.share_partitions.clone(),
+            coordinators: state.coordinators.clone(),
+            broker_epoch,
+            lifecycle,
+            server,
+            addresses,
+            state: Arc::downgrade(&state),
+            failures,
+            tasks,
+        })
     }
 
     /// An observer of the listeners.
@@ -177,7 +193,18 @@ impl BrokerRole {
 
     /// Shuts down cleanly: other brokers, if any, take over, requests are completed, and the logs are closed.
     pub(crate) async fn shutdown(self, grace: Duration) {
-        let Self { config, replicas, coordinators, broker_epoch, lifecycle, server, failures, tasks, .. } = self;
+        let Self {
+            config,
+            replicas,
+            share_partitions,
+            coordinators,
+            broker_epoch,
+            lifecycle,
+            server,
+            failures,
+            tasks,
+            ..
+        } = self;
         if config.controlled_shutdown_enable {
             tokio::select! {
                 () = lifecycle.controlled_shutdown() => {}
@@ -185,6 +212,8 @@ impl BrokerRole {
             }
         }
         server.shutdown(grace).await;
+        // Their last writes may need the share coordinator of this broker.
+        share_partitions.shutdown().await;
         coordinators.shutdown().await;
         drop(lifecycle);
         drop(tasks);
@@ -216,7 +245,7 @@ fn broker_connections(
     }
 }
 
-/// Starts the coordinators, and gathers all that requests need.
+/// Starts the coordinators and the share partitions, and gathers all that requests need.
 fn broker_state(
     context: &NodeContext,
     effective: Arc<ArcSwap<ServerConfig>>,
@@ -230,6 +259,25 @@ fn broker_state(
     let producer_ids = Arc::new(ProducerIds::new(controller.clone(), config.node_id));
     let coordinators =
         Coordinators::start(&effective, environment, &replicas, &image, Arc::clone(&producer_ids), Arc::new(outbox));
+    let runtime = environment.control_runtime.clone();
+    let topic_creation =
+        Arc::new(TopicCreation::new(Arc::clone(config), controller.clone(), authorizer.clone(), runtime));
+    let shares = coordinators.shares.clone();
+    let share_state = ShareStatePersister::new(config, shares, &peers, Arc::clone(&topic_creation), published.clone());
+    let dead_letters = DeadLetterQueue::new(DeadLetterQueueOptions {
+        effective: Arc::clone(&effective),
+        replicas: Arc::clone(&replicas),
+        peers: Arc::clone(&peers),
+        clock: Arc::clone(&environment.clock),
+        offload: Arc::clone(&environment.offload),
+    });
+    let share_partitions = SharePartitionManager::new(SharePartitionManagerOptions {
+        effective: Arc::clone(&effective),
+        image: Arc::clone(&image),
+        environment: environment.clone(),
+        persister: share_state.clone(),
+        dead_letters: dead_letters.clone(),
+    });
     BrokerState {
         node_id: config.node_id,
         cluster_id: context.cluster_id.clone(),
@@ -244,12 +292,10 @@ fn broker_state(
         coordinators,
         producer_ids,
         verifications: TransactionVerifier::new(Arc::clone(&peers), environment.data_runtime.clone()),
-        topic_creation: TopicCreation::new(
-            Arc::clone(config),
-            controller.clone(),
-            authorizer.clone(),
-            environment.control_runtime.clone(),
-        ),
+        share_state,
+        share_partitions,
+        dead_letters,
+        topic_creation,
         fetch_sessions: FetchSessions::new(
             usize::try_from(config.max_incremental_fetch_session_cache_slots).unwrap_or(0),
         ),

@@ -1,6 +1,6 @@
 //! Passes committed metadata to the components of the broker in a fixed order. First come the node's own settings, and
 //! the replica manager, which shows the image to requests once new partitions can be served. Then follow the
-//! coordinators. Last, requests that wait for their own change are notified.
+//! share partitions and the coordinators. Last, requests that wait for their own change are notified.
 
 use std::sync::Arc;
 
@@ -18,6 +18,7 @@ use crate::node::connection_settings::FollowedLimits;
 use crate::node::dynamic_settings::{DynamicSettings, warn_of_no_effect};
 use crate::node::lifecycle::Lifecycle;
 use crate::node::replica_directories::ReplicaDirectories;
+use crate::sharing::SharePartitionManager;
 
 /// The only task that updates the broker's view of its cluster.
 pub(crate) struct MetadataPublisher {
@@ -27,6 +28,7 @@ pub(crate) struct MetadataPublisher {
     pub(crate) limits: Arc<FollowedLimits>,
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) image: Arc<ArcSwap<Image>>,
+    pub(crate) share_partitions: SharePartitionManager,
     pub(crate) coordinators: Coordinators,
     /// The offset of the published image.
     pub(crate) published: watch::Sender<i64>,
@@ -73,6 +75,7 @@ impl MetadataPublisher {
             self.lifecycle.directories_cordoned(self.replicas.cordoned_directories());
         }
         self.replica_directories.check(delta.touched.topics());
+        self.share_partitions.metadata_applied(delta);
         self.coordinators.follow_leadership(self.node_id, delta);
         if let Some(change) = change_for_groups(delta) {
             self.runtime.spawn(self.coordinators.groups.on_metadata_changed(change));
@@ -82,8 +85,9 @@ impl MetadataPublisher {
         let deleted = deleted_topics(delta);
         if !deleted.is_empty() {
             // Runs in the background because it waits for commits, which must not delay the next change.
-            let groups = self.coordinators.groups.clone();
-            self.runtime.spawn(async move { groups.on_topics_deleted(&deleted).await });
+            let (groups, shares) = (self.coordinators.groups.clone(), self.coordinators.shares.clone());
+            self.runtime
+                .spawn(async move { tokio::join!(groups.on_topics_deleted(&deleted), shares.on_topics_deleted()) });
         }
     }
 }

@@ -1,0 +1,74 @@
+//! What the five APIs of the share coordinator have in common. Only brokers call them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use dohle_protocol::{ErrorCode, Request};
+use dohle_security::Operation;
+use dohle_share_coordinator::{SharePartitionKey, ShareStateError};
+use futures_util::future::join_all;
+
+use super::{Answer, RequestContext};
+use crate::authorization::access::{Access, message};
+use crate::coordination::share_state::messages::StateRequest;
+use crate::coordination::share_state::operations::StateOperation;
+use crate::request::api::Authorization;
+
+/// Allows the request if its client may act as a broker.
+pub(super) fn authorize<Q: StateRequest>(request: &mut Q, access: &Access) -> Authorization<Q::Response> {
+    Authorization::all_or_nothing(access.cluster(Operation::ClusterAction), || {
+        let code = ErrorCode::ClusterAuthorizationFailed;
+        let error = ShareStateError { code, message: message(code).unwrap_or_default().into() };
+        let (_, topics) = request.take_parts();
+        let results = topics.into_iter().map(|(topic_id, partitions)| {
+            (topic_id, partitions.into_iter().map(|(index, _)| (index, Err(error.clone()))).collect())
+        });
+        Q::response(results.collect())
+    })
+}
+
+/// What a request does with a topic that has no partitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum EmptyTopics {
+    /// It leaves the topic out.
+    Skipped,
+    /// It does nothing at all.
+    Refused,
+}
+
+/// Does the operation of each partition, and responds once all are committed. As in Kafka, the response to a request that is refused
+/// or has no group is empty, and a partition that is named twice has the result of its last operation.
+pub(super) fn handle<O: StateOperation>(
+    context: &RequestContext<'_>,
+    mut request: O::Request,
+    empty_topics: EmptyTopics,
+) -> Answer<<O::Request as Request>::Response> {
+    let (group_id, topics) = request.take_parts();
+    let has_empty_topic = topics.iter().any(|(_, partitions)| partitions.is_empty());
+    if group_id.is_empty() || (has_empty_topic && empty_topics == EmptyTopics::Refused) {
+        tracing::debug!(
+            group_id,
+            api = O::Request::KEY.name(),
+            "refused a request without a group or without partitions"
+        );
+        return Answer::Now(O::Request::response(Vec::new()));
+    }
+    let (group_id, coordinator) = (Arc::<str>::from(group_id), &context.broker.coordinators.shares);
+    let (mut partitions, mut started) = (Vec::new(), Vec::new());
+    for (topic_id, operations) in topics {
+        for (index, data) in operations {
+            let key = SharePartitionKey::new(Arc::clone(&group_id), topic_id, index);
+            partitions.push((topic_id, index));
+            started.push(O::from_data(data).start(coordinator, key));
+        }
+    }
+    Answer::Later(Box::pin(async move {
+        let outputs = join_all(started).await;
+        let mut by_topic = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for ((topic_id, index), output) in partitions.into_iter().zip(outputs) {
+            by_topic.entry(topic_id).or_default().insert(index, output.map(O::output_to_result));
+        }
+        let results = by_topic.into_iter().map(|(topic_id, partitions)| (topic_id, partitions.into_iter().collect()));
+        O::Request::response(results.collect())
+    }))
+}
