@@ -42,7 +42,7 @@ fn metadata_requests_create_topics() {
             ("wanted", true, true),
             ("unwanted", false, false),
             ("__transaction_state", true, true),
-            ("__share_group_state", true, false),
+            ("__share_group_state", true, true),
         ] {
             let first = metadata(&mut client, 9, &[Some(name)], create).await;
             assert_eq!(first.topics[0].error_code, unknown, "{name}");

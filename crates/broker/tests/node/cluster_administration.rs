@@ -203,6 +203,7 @@ fn feature_levels_are_returned_and_updated_in_every_version() {
                 (eligible, 1, 1),
                 ("group.version", 1, 1),
                 (metadata, 30, 30),
+                ("share.version", 2, 2),
                 (transaction, 2, 2),
                 (quorum, 1, 1),
             ];
@@ -214,6 +215,7 @@ fn feature_levels_are_returned_and_updated_in_every_version() {
                         (metadata, 7, 30),
                         (eligible, 0, 1),
                         ("group.version", 0, 1),
+                        ("share.version", 0, 2),
                         (transaction, 0, 2),
                         (quorum, 0, 1),
                     ],
@@ -228,7 +230,9 @@ fn feature_levels_are_returned_and_updated_in_every_version() {
                 ("metadata.version", 30, ErrorCode::None),
                 ("metadata.version", 31, ErrorCode::InvalidUpdateVersion),
                 ("eligible.leader.replicas.version", 1, ErrorCode::None),
-                ("share.version", 1, ErrorCode::InvalidUpdateVersion),
+                ("share.version", 2, ErrorCode::None),
+                ("share.version", 3, ErrorCode::InvalidUpdateVersion),
+                ("streams.version", 1, ErrorCode::InvalidUpdateVersion),
                 ("nope", 0, ErrorCode::InvalidUpdateVersion),
             ] {
                 let update =

@@ -7,12 +7,13 @@ use dohle_model::Uuid;
 use dohle_protocol::messages::ApiVersionsResponse;
 use dohle_protocol::{ApiKey, ErrorCode, Message, Reader};
 
+use crate::requests::share_groups::SHARE_GROUP;
 use crate::requests::transactions::TRANSACTIONAL_ID;
 use crate::requests::{GROUP, TOPIC, errors, request};
 use crate::simulation::{Client, World, simulate};
 
 /// Kafka 4.3's versions of the supported APIs.
-pub(crate) const ADVERTISED: [(ApiKey, i16, i16); 66] = [
+pub(crate) const ADVERTISED: [(ApiKey, i16, i16); 71] = [
     (ApiKey::Produce, 0, 13),
     (ApiKey::Fetch, 4, 18),
     (ApiKey::ListOffsets, 1, 11),
@@ -74,6 +75,11 @@ pub(crate) const ADVERTISED: [(ApiKey, i16, i16); 66] = [
     (ApiKey::ShareAcknowledge, 1, 2),
     (ApiKey::AddRaftVoter, 0, 1),
     (ApiKey::RemoveRaftVoter, 0, 0),
+    (ApiKey::InitializeShareGroupState, 0, 0),
+    (ApiKey::ReadShareGroupState, 0, 0),
+    (ApiKey::WriteShareGroupState, 0, 1),
+    (ApiKey::DeleteShareGroupState, 0, 0),
+    (ApiKey::ReadShareGroupStateSummary, 0, 1),
     (ApiKey::StreamsGroupHeartbeat, 0, 0),
     (ApiKey::StreamsGroupDescribe, 0, 0),
     (ApiKey::DescribeShareGroupOffsets, 0, 1),
@@ -97,15 +103,7 @@ fn expected_error(api: ApiKey, version: i16) -> ErrorCode {
         ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => ErrorCode::IllegalSaslState,
         ApiKey::ElectLeaders => ErrorCode::ElectionNotNeeded,
         ApiKey::DescribeUserScramCredentials => ErrorCode::ResourceNotFound,
-        ApiKey::ShareGroupHeartbeat
-        | ApiKey::ShareGroupDescribe
-        | ApiKey::ShareFetch
-        | ApiKey::ShareAcknowledge
-        | ApiKey::StreamsGroupHeartbeat
-        | ApiKey::StreamsGroupDescribe
-        | ApiKey::DescribeShareGroupOffsets
-        | ApiKey::AlterShareGroupOffsets
-        | ApiKey::DeleteShareGroupOffsets => ErrorCode::UnsupportedVersion,
+        ApiKey::StreamsGroupHeartbeat | ApiKey::StreamsGroupDescribe => ErrorCode::UnsupportedVersion,
         ApiKey::AddPartitionsToTxn | ApiKey::AddOffsetsToTxn | ApiKey::EndTxn | ApiKey::TxnOffsetCommit => {
             ErrorCode::InvalidProducerIdMapping
         }
@@ -118,7 +116,7 @@ fn expected_error(api: ApiKey, version: i16) -> ErrorCode {
     }
 }
 
-/// Waits for the coordinator of the group. Returns the id of the topic.
+/// Waits for all coordinators. Returns the id of the topic.
 pub(crate) async fn prepare(client: &mut Client) -> Uuid {
     client.create_topic(TOPIC, 1, &[]).await.unwrap();
     for version in 1..=6 {
@@ -128,6 +126,9 @@ pub(crate) async fn prepare(client: &mut Client) -> Uuid {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     while client.find_transaction_coordinator(TRANSACTIONAL_ID).await.unwrap().is_err() {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    while client.alter_share_offset(SHARE_GROUP, TOPIC, 0).await.unwrap().is_err() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let topics = client.metadata().await.unwrap().topics;

@@ -14,7 +14,7 @@ use crate::requests::{TOPIC, request};
 use crate::simulation::{World, simulate};
 
 /// APIs, with the versions around changes of their encoding.
-const SERVED: [(ApiKey, &[i16]); 27] = [
+const SERVED: [(ApiKey, &[i16]); 34] = [
     (ApiKey::Produce, &[3, 8, 9, 12, 13]),
     (ApiKey::Fetch, &[4, 7, 11, 12, 13, 15, 18]),
     (ApiKey::ListOffsets, &[1, 5, 6, 11]),
@@ -42,6 +42,13 @@ const SERVED: [(ApiKey, &[i16]); 27] = [
     (ApiKey::DescribeCluster, &[0, 2]),
     (ApiKey::DescribeProducers, &[0]),
     (ApiKey::DescribeTopicPartitions, &[0]),
+    (ApiKey::ShareGroupHeartbeat, &[1]),
+    (ApiKey::ShareFetch, &[2]),
+    (ApiKey::ShareAcknowledge, &[2]),
+    (ApiKey::InitializeShareGroupState, &[0]),
+    (ApiKey::WriteShareGroupState, &[1]),
+    (ApiKey::DescribeShareGroupOffsets, &[1]),
+    (ApiKey::AlterShareGroupOffsets, &[0]),
 ];
 
 thread_local! {

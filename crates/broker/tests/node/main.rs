@@ -18,6 +18,8 @@ mod quotas;
 mod refused_requests;
 mod repeated_names;
 mod requests;
+mod share_group_acls;
+mod share_groups;
 mod simulation;
 mod start_and_stop;
 mod transactions;

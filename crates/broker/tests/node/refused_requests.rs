@@ -147,8 +147,6 @@ fn coordinator_messages_match_kafka() {
         }
         let malformed = "This most likely occurs because of a request being malformed by the client library or the \
                          message was sent to an incompatible broker. See the broker logs for more details.";
-        let unsupported = ErrorCode::UnsupportedVersion.code();
-        let no_shares = "Share groups are not supported by this broker yet.";
         for (version, key_type, error, words) in [
             (1, 0, 0, "NONE"),
             (3, 0, 0, "NONE"),
@@ -158,7 +156,8 @@ fn coordinator_messages_match_kafka() {
             (4, 7, INVALID, malformed),
             (5, 2, INVALID, ""),
             (6, 0, 0, ""),
-            (6, 2, unsupported, no_shares),
+            // The key of a share partition also names a topic and a partition.
+            (6, 2, INVALID, ""),
             (1, 1, 0, "NONE"),
             (6, 1, 0, ""),
         ] {

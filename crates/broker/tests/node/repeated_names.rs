@@ -119,15 +119,34 @@ fn requests(api: ApiKey, version: i16, topic_id: Uuid, entries: &[Entry]) -> Vec
         ConsumerGroupDescribe => vec![list!(ConsumerGroupDescribeRequest: group_ids)],
         ShareGroupDescribe => vec![list!(ShareGroupDescribeRequest: group_ids)],
         StreamsGroupDescribe => vec![list!(StreamsGroupDescribeRequest: group_ids)],
-        DescribeShareGroupOffsets => vec![list!(DescribeShareGroupOffsetsRequest: groups.group_id)],
+        ShareGroupHeartbeat => vec![with_entries(
+            model,
+            |it: &mut ShareGroupHeartbeatRequest| it.subscribed_topic_names.as_mut(),
+            |it, name, _| *it = name,
+        )],
+        ShareFetch => {
+            vec![with_entries(model, |it: &mut ShareFetchRequest| Some(&mut it.topics), |it, _, id| it.topic_id = id)]
+        }
+        DescribeShareGroupOffsets => vec![
+            list!(DescribeShareGroupOffsetsRequest: groups.group_id),
+            with_entries(
+                model,
+                |it: &mut DescribeShareGroupOffsetsRequest| it.groups.first_mut()?.topics.as_mut(),
+                |it, name, _| it.topic_name = name,
+            ),
+        ],
+        AlterShareGroupOffsets => vec![list!(AlterShareGroupOffsetsRequest: topics.topic_name)],
+        DeleteShareGroupOffsets => vec![list!(DeleteShareGroupOffsetsRequest: topics.topic_name)],
+        // Each request needs the next epoch of a session, so `share_groups.rs` repeats its topics.
+        ShareAcknowledge => Vec::new(),
         // One check decides about the whole request, whatever it lists.
         JoinGroup | Heartbeat | LeaveGroup | SyncGroup | InitProducerId | AddOffsetsToTxn | EndTxn => Vec::new(),
         WriteTxnMarkers | DescribeAcls | CreateAcls | DeleteAcls | AlterReplicaLogDirs | DescribeLogDirs => Vec::new(),
         ElectLeaders | AlterPartitionReassignments | ListPartitionReassignments | ListConfigResources => Vec::new(),
         DescribeClientQuotas | AlterClientQuotas | DescribeUserScramCredentials => Vec::new(),
         AlterUserScramCredentials | DescribeQuorum | UpdateFeatures | UnregisterBroker => Vec::new(),
-        AddRaftVoter | RemoveRaftVoter | ShareGroupHeartbeat | ShareFetch | ShareAcknowledge => Vec::new(),
-        StreamsGroupHeartbeat | AlterShareGroupOffsets | DeleteShareGroupOffsets => Vec::new(),
+        AddRaftVoter | RemoveRaftVoter | StreamsGroupHeartbeat | InitializeShareGroupState => Vec::new(),
+        ReadShareGroupState | WriteShareGroupState | DeleteShareGroupState | ReadShareGroupStateSummary => Vec::new(),
         // These name no resource.
         ApiVersions | SaslHandshake | SaslAuthenticate | DescribeCluster | ListGroups | ListTransactions => Vec::new(),
         other => panic!("the lists of {} are not known", other.name()),

@@ -20,7 +20,7 @@ const GENERATIONS: [Versions; 6] = [
     Versions::NEWEST,
 ];
 
-async fn begin(client: &mut Client, transactional_id: &str, versions: Versions) -> Producer {
+pub(crate) async fn begin(client: &mut Client, transactional_id: &str, versions: Versions) -> Producer {
     while client.find_transaction_coordinator(transactional_id).await.unwrap().is_err() {
         sleep(Duration::from_millis(10)).await;
     }

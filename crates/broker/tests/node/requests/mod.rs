@@ -4,6 +4,7 @@
 
 mod administration;
 mod newer_groups;
+pub mod share_groups;
 pub mod transactions;
 
 use bytes::Bytes;
@@ -207,7 +208,9 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
             };
             encode(&request, version)
         }
-        other => administration::request(other, version),
+        other => {
+            share_groups::request(other, version, topic_id).unwrap_or_else(|| administration::request(other, version))
+        }
     }
 }
 
@@ -309,6 +312,8 @@ pub fn errors(api: ApiKey, version: i16, body: &Bytes) -> Vec<i16> {
                 .flat_map(|topic| topic.partitions.into_iter().map(|p| p.error_code).chain([topic.error_code]))
                 .collect()
         }
-        other => administration::errors(other, version, body),
+        other => {
+            share_groups::errors(other, version, body).unwrap_or_else(|| administration::errors(other, version, body))
+        }
     }
 }

@@ -1,8 +1,7 @@
-//! Requests for consumer groups (KIP-848), and for share groups and streams groups, which are always refused.
+//! Requests for consumer groups (KIP-848), and for streams groups, which are always refused.
 
 use bytes::Bytes;
 use dohle_protocol::ApiKey;
-use dohle_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use dohle_protocol::messages::*;
 
 use super::{GROUP, TOPIC, decode, encode};
@@ -29,27 +28,11 @@ pub fn request(api: ApiKey, version: i16) -> Bytes {
             &ConsumerGroupDescribeRequest { group_ids: vec![CONSUMER_GROUP.to_owned()], ..Default::default() },
             version,
         ),
-        ApiKey::ShareGroupHeartbeat => encode(&ShareGroupHeartbeatRequest { group_id, ..Default::default() }, version),
-        ApiKey::ShareGroupDescribe => encode(&ShareGroupDescribeRequest { group_ids, ..Default::default() }, version),
-        ApiKey::ShareFetch => encode(&ShareFetchRequest { group_id: Some(group_id), ..Default::default() }, version),
-        ApiKey::ShareAcknowledge => {
-            encode(&ShareAcknowledgeRequest { group_id: Some(group_id), ..Default::default() }, version)
-        }
         ApiKey::StreamsGroupHeartbeat => {
             encode(&StreamsGroupHeartbeatRequest { group_id, ..Default::default() }, version)
         }
         ApiKey::StreamsGroupDescribe => {
             encode(&StreamsGroupDescribeRequest { group_ids, ..Default::default() }, version)
-        }
-        ApiKey::DescribeShareGroupOffsets => {
-            let groups = vec![DescribeShareGroupOffsetsRequestGroup { group_id, ..Default::default() }];
-            encode(&DescribeShareGroupOffsetsRequest { groups }, version)
-        }
-        ApiKey::AlterShareGroupOffsets => {
-            encode(&AlterShareGroupOffsetsRequest { group_id, ..Default::default() }, version)
-        }
-        ApiKey::DeleteShareGroupOffsets => {
-            encode(&DeleteShareGroupOffsetsRequest { group_id, ..Default::default() }, version)
         }
         other => panic!("there is no request for {}", other.name()),
     }
@@ -67,21 +50,10 @@ pub fn errors(api: ApiKey, version: i16, body: &Bytes) -> Vec<i16> {
         ApiKey::ConsumerGroupDescribe => {
             decode!(ConsumerGroupDescribeResponse).groups.iter().map(|group| group.error_code).collect()
         }
-        ApiKey::ShareGroupHeartbeat => vec![decode!(ShareGroupHeartbeatResponse).error_code],
-        ApiKey::ShareGroupDescribe => {
-            decode!(ShareGroupDescribeResponse).groups.iter().map(|group| group.error_code).collect()
-        }
-        ApiKey::ShareFetch => vec![decode!(ShareFetchResponse).error_code],
-        ApiKey::ShareAcknowledge => vec![decode!(ShareAcknowledgeResponse).error_code],
         ApiKey::StreamsGroupHeartbeat => vec![decode!(StreamsGroupHeartbeatResponse).error_code],
         ApiKey::StreamsGroupDescribe => {
             decode!(StreamsGroupDescribeResponse).groups.iter().map(|group| group.error_code).collect()
         }
-        ApiKey::DescribeShareGroupOffsets => {
-            decode!(DescribeShareGroupOffsetsResponse).groups.iter().map(|group| group.error_code).collect()
-        }
-        ApiKey::AlterShareGroupOffsets => vec![decode!(AlterShareGroupOffsetsResponse).error_code],
-        ApiKey::DeleteShareGroupOffsets => vec![decode!(DeleteShareGroupOffsetsResponse).error_code],
         other => panic!("there is no response for {}", other.name()),
     }
 }

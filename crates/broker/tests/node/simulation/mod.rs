@@ -3,6 +3,7 @@
 //! A broker in a simulated environment. Disk, network, metadata store, clock and randomness are driven by one seed.
 
 mod client;
+pub mod share_consumer;
 pub mod transactions;
 
 use std::collections::BTreeMap;
