@@ -20,6 +20,7 @@ mod repeated_names;
 mod requests;
 mod share_group_acls;
 mod share_groups;
+mod share_state;
 mod simulation;
 mod start_and_stop;
 mod transactions;
