@@ -1,5 +1,7 @@
 //! Queues on a whole node: workers of a share group acquire records, acknowledge them, fail, and leave dead letters.
 
+mod fetches;
+
 use std::ops::Range;
 use std::time::Duration;
 

@@ -1,0 +1,191 @@
+//! What a waiting ShareFetch waits for, and what ends its wait or its session.
+
+use std::time::Duration;
+
+use dohle_model::Uuid;
+use dohle_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use dohle_protocol::messages::delete_topics_request::DeleteTopicState;
+use dohle_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
+use dohle_protocol::messages::{
+    DeleteRecordsRequest, DeleteRecordsResponse, DeleteTopicsRequest, DeleteTopicsResponse, ShareAcknowledgeRequest,
+    ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
+};
+use dohle_protocol::{ApiKey, ErrorCode};
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use super::{EARLIEST, GROUP, TOPIC, Worker, each, produce, start};
+use crate::simulation::share_consumer::{ACCEPT, RECORD_LIMIT, RELEASE, deliveries};
+use crate::simulation::simulate;
+
+const LONG_WAIT_MS: i32 = 20_000;
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Sends the worker's next fetch, with a long wait and a change.
+async fn fetch_with(worker: &mut Worker, change: impl FnOnce(&mut ShareFetchRequest)) -> ShareFetchResponse {
+    let mut request = worker.session.fetch_request(LONG_WAIT_MS, &[]);
+    change(&mut request);
+    worker.client.call(ApiKey::ShareFetch, 2, &request).await.unwrap()
+}
+
+fn offsets(response: &ShareFetchResponse) -> Vec<i64> {
+    deliveries(response).iter().map(|delivery| delivery.offset).collect()
+}
+
+#[test]
+fn one_batch_reaches_as_many_waiting_workers_as_it_has_records() {
+    simulate(1, |mut world| async move {
+        let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
+        let mut workers = Vec::new();
+        for id in ["a", "b", "c", "d"] {
+            let mut worker = Worker::join(&world, id).await;
+            (worker.session.acquire_mode, worker.session.max_records) = (RECORD_LIMIT, 1);
+            workers.push(worker);
+        }
+        let began = Instant::now();
+        let fetch = async |worker: &mut Worker| (worker.fetch_within(LONG_WAIT_MS).await, began.elapsed().as_secs());
+        let later = async {
+            sleep(SECOND).await;
+            produce(&mut client, 0..3).await;
+        };
+        let (mut fetched, ()) = tokio::join!(join_all(workers.iter_mut().map(|worker| fetch(worker))), later);
+        fetched.sort();
+        assert_eq!(fetched, [(vec![], 20), (vec![(0, 1)], 1), (vec![(1, 1)], 1), (vec![(2, 1)], 1)]);
+    });
+}
+
+#[test]
+fn fetch_that_waits_for_more_bytes_leaves_records_to_others_until_it_has_enough() {
+    simulate(2, |mut world| async move {
+        let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
+        let (mut patient, mut eager) = (Worker::join(&world, "patient").await, Worker::join(&world, "eager").await);
+        let began = Instant::now();
+        let producing = async {
+            for batch in [0..1, 1..2, 2..100] {
+                sleep(SECOND).await;
+                produce(&mut client, batch).await;
+            }
+        };
+        let second = async {
+            sleep(SECOND / 2).await;
+            eager.fetch_within(LONG_WAIT_MS).await
+        };
+        let (response, fetched, ()) =
+            tokio::join!(fetch_with(&mut patient, |it| it.min_bytes = 500), second, producing);
+        assert_eq!((fetched, offsets(&response), began.elapsed().as_secs()), (vec![(0, 1)], (1..100).collect(), 3));
+
+        produce(&mut client, 100..101).await;
+        let response = fetch_with(&mut patient, |it| it.min_bytes = 500).await;
+        assert_eq!((offsets(&response), began.elapsed().as_secs()), (vec![100], 23));
+    });
+}
+
+#[test]
+fn room_in_the_window_wakes_a_fetch() {
+    simulate(3, |mut world| async move {
+        let (_node, mut client) = start(&mut world, &[EARLIEST, ("share.partition.max.record.locks", "100")]).await;
+        produce(&mut client, 0..100).await;
+        produce(&mut client, 100..101).await;
+        let (mut first, mut second) = (Worker::join(&world, "first").await, Worker::join(&world, "second").await);
+        assert_eq!(first.fetch().await.len(), 100);
+        let began = Instant::now();
+        let later = async {
+            sleep(SECOND).await;
+            assert_eq!(first.acknowledge(&[(0, ACCEPT)]).await, Ok(()));
+        };
+        assert_eq!(tokio::join!(second.fetch_within(LONG_WAIT_MS), later).0, [(100, 1)]);
+        assert_eq!(began.elapsed().as_secs(), 1);
+    });
+}
+
+#[test]
+fn fetch_acquires_nothing_after_another_connection_has_closed_its_session() {
+    simulate(4, |mut world| async move {
+        let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
+        produce(&mut client, 0..1).await;
+        let (mut leaving, mut staying) = (Worker::join(&world, "leaving").await, Worker::join(&world, "staying").await);
+        assert_eq!((leaving.fetch().await, staying.fetch().await), (vec![(0, 1)], vec![]));
+        let close = ShareAcknowledgeRequest {
+            group_id: Some(GROUP.to_owned()),
+            member_id: Some(leaving.id.to_owned()),
+            share_session_epoch: -1,
+            ..Default::default()
+        };
+        let later = async {
+            sleep(SECOND).await;
+            let response: ShareAcknowledgeResponse = client.call(ApiKey::ShareAcknowledge, 2, &close).await.unwrap();
+            assert_eq!(response.error_code, 0);
+        };
+        assert_eq!(tokio::join!(leaving.fetch_within(LONG_WAIT_MS), later).0, []);
+        assert_eq!(staying.fetch().await, [(0, 2)]);
+    });
+}
+
+#[test]
+fn session_that_nobody_has_closed_does_not_hide_altered_offsets() {
+    simulate(5, |mut world| async move {
+        let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
+        produce(&mut client, 0..3).await;
+        let mut old = Worker::join(&world, "old").await;
+        assert_eq!(old.fetch().await.len(), 3);
+        assert_eq!(old.acknowledge(&each(0..3, ACCEPT)).await, Ok(()));
+        old.client.share_heartbeat(GROUP, (old.id, -1), TOPIC).await.unwrap().unwrap();
+        assert_eq!(client.alter_share_offset(GROUP, TOPIC, 2).await.unwrap(), Ok(()));
+        assert_eq!(Worker::join(&world, "new").await.fetch().await, [(2, 1)]);
+    });
+}
+
+#[test]
+fn acknowledgement_from_before_altered_offsets_is_fenced() {
+    simulate(6, |mut world| async move {
+        let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
+        produce(&mut client, 0..3).await;
+        let mut old = Worker::join(&world, "old").await;
+        assert_eq!(old.fetch().await.len(), 3);
+        old.client.share_heartbeat(GROUP, (old.id, -1), TOPIC).await.unwrap().unwrap();
+        assert_eq!(client.alter_share_offset(GROUP, TOPIC, 1).await.unwrap(), Ok(()));
+        assert_eq!(old.acknowledge(&each(0..3, ACCEPT)).await, Err(ErrorCode::NotLeaderOrFollower));
+        assert_eq!(old.fetch().await, [(1, 1), (2, 1)]);
+    });
+}
+
+#[test]
+fn deleted_records_are_passed_and_a_deleted_topic_ends_the_wait() {
+    simulate(7, |mut world| async move {
+        let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
+        produce(&mut client, 0..3).await;
+        let mut worker = Worker::join(&world, "one").await;
+        assert_eq!(worker.fetch().await.len(), 3);
+        assert_eq!(worker.acknowledge(&each(0..3, RELEASE)).await, Ok(()));
+        let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 2 }];
+        let topics = vec![DeleteRecordsTopic { name: TOPIC.to_owned(), partitions }];
+        let request = DeleteRecordsRequest { topics, timeout_ms: 1000 };
+        let _: DeleteRecordsResponse = client.call(ApiKey::DeleteRecords, 2, &request).await.unwrap();
+        assert_eq!(worker.fetch().await, [(2, 2)]);
+
+        let began = Instant::now();
+        let later = async {
+            sleep(SECOND).await;
+            let topics = vec![DeleteTopicState { name: Some(TOPIC.to_owned()), topic_id: Uuid::ZERO }];
+            let request = DeleteTopicsRequest { topics, timeout_ms: 1000, ..Default::default() };
+            let _: DeleteTopicsResponse = client.call(ApiKey::DeleteTopics, 6, &request).await.unwrap();
+        };
+        let (response, ()) = tokio::join!(fetch_with(&mut worker, |_| ()), later);
+        let error = response.responses[0].partitions[0].error_code;
+        assert_eq!((error, began.elapsed().as_secs()), (ErrorCode::UnknownTopicId.code(), 1));
+        assert_eq!(worker.acknowledge(&[(2, ACCEPT)]).await, Err(ErrorCode::UnknownTopicId));
+    });
+}
+
+#[test]
+fn session_with_too_many_unknown_partitions_is_closed() {
+    simulate(8, |mut world| async move {
+        let (_node, _) = start(&mut world, &[]).await;
+        let mut worker = Worker::join(&world, "one").await;
+        for (topic, expected) in [(7, ErrorCode::None), (8, ErrorCode::None), (9, ErrorCode::ShareSessionNotFound)] {
+            let partitions = (0..6000).map(|partition_index| FetchPartition { partition_index, ..Default::default() });
+            let topics = vec![FetchTopic { topic_id: Uuid([topic; 16]), partitions: partitions.collect() }];
+            assert_eq!(fetch_with(&mut worker, |it| it.topics = topics).await.error_code, expected.code());
+        }
+    });
+}
