@@ -64,6 +64,15 @@ const PROPERTIES: &[(&str, &[&str])] = &[
     ("transaction.state.log.load.buffer.size", &["1", "300", "3000"]),
     ("transaction.state.log.num.partitions", &["1", "2"]),
 ];
+/// The same for share groups.
+const SHARE_PROPERTIES: &[(&str, &[&str])] = &[
+    ("group.share.delivery.count.limit", &["2", "10"]),
+    ("group.share.partition.max.record.locks", &["100"]),
+    ("share.coordinator.cold.partition.snapshot.interval.ms", &["1000"]),
+    ("share.coordinator.load.buffer.size", &["1", "300"]),
+    ("share.coordinator.snapshot.update.records.per.snapshot", &["0", "5"]),
+    ("share.coordinator.state.topic.prune.interval.ms", &["500"]),
+];
 const TOPIC_SETTINGS: &[(&str, &[&str])] = &[
     ("compression.type", &["producer", "gzip", "zstd"]),
     ("flush.messages", &["1", "5"]),
@@ -258,6 +267,8 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
         properties
             .retain(|name, value| !name.starts_with("replica.fetch.") || !["500", "1000"].contains(&value.as_str()));
     }
+    clients.insert(Clients::Queue);
+    properties.extend(generator.settings(SHARE_PROPERTIES, 3));
     Scenario {
         nodes: generator.nodes,
         controllers: generator.controllers,

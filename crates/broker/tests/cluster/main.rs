@@ -27,10 +27,14 @@ mod logs;
 mod mixed_group;
 mod moves;
 mod node_rights;
+mod queue;
 mod readers;
 mod replication;
 mod runs;
 mod scenario;
+#[path = "../node/simulation/share_consumer.rs"]
+#[allow(dead_code, unreachable_pub, reason = "shared with the tests of a single node, which use other parts of it")]
+mod share_consumer;
 mod shrinking;
 mod slow_disks;
 mod throttling;

@@ -12,6 +12,7 @@ use crate::faults::carry_out;
 use crate::invariants::check_replicas_are_equal;
 use crate::ledger::{self, LEDGER, Ledger};
 use crate::mixed_group::{self, MixedGroup};
+use crate::queue::{self, Queue};
 use crate::readers::{self, Readers};
 use crate::scenario::{Clients, Scenario};
 use crate::topics;
@@ -113,6 +114,7 @@ struct Crowd {
     ledgers: Vec<Arc<Ledger>>,
     readers: Option<Arc<Readers>>,
     mixed: Option<Arc<MixedGroup>>,
+    queue: Option<Arc<Queue>>,
     faults_are_over: Arc<AtomicBool>,
     copiers_done: Arc<AtomicI32>,
     copiers_may_end: Arc<AtomicBool>,
@@ -166,6 +168,13 @@ impl Crowd {
         for mixed in mixed.iter().cycle().take(mixed_group::MEMBERS) {
             cluster.spawn(Arc::clone(mixed).run());
         }
+        let queue =
+            has(Clients::Queue).then(|| Queue::new(randomness, nodes, &cluster.network, Arc::clone(&workload.history)));
+        if let Some(queue) = &queue {
+            let prepared = Arc::clone(queue);
+            cluster.run(async move { prepared.prepare().await });
+            (0..queue::WORKERS).for_each(|_| cluster.spawn(Arc::clone(queue).run()));
+        }
         let faults_are_over = Arc::new(AtomicBool::new(false));
         if has(Clients::Topics) {
             let network = Arc::clone(&cluster.network);
@@ -175,7 +184,7 @@ impl Crowd {
             let gap_max = gap_max + GAP_ROUND_TRIPS * scenario.round_trip;
             cluster.spawn(watch(gap_max, Arc::clone(&workload), readers.clone(), Arc::clone(&faults_are_over)));
         }
-        Self { workload, ledgers, readers, mixed, faults_are_over, copiers_done, copiers_may_end, copiers }
+        Self { workload, ledgers, readers, mixed, queue, faults_are_over, copiers_done, copiers_may_end, copiers }
     }
 
     /// Waits until the members of each group share all partitions.
@@ -204,6 +213,7 @@ impl Crowd {
         workload.end();
         ledgers.iter().for_each(|ledger| ledger.end());
         self.readers.iter().for_each(|readers| readers.end());
+        self.queue.iter().for_each(|queue| queue.calm_down());
         cluster.run_for(LAST_REQUESTS);
         self.copiers_may_end.store(true, Ordering::Relaxed);
         cluster.wait_until("everything is copied", |_| self.copiers_done.load(Ordering::Relaxed) == self.copiers);
@@ -215,6 +225,9 @@ impl Crowd {
                 cluster.run(async move { workload.read_all(partition).await })
             };
             workload.history.check(partition, &content);
+            if let Some(queue) = self.queue.clone() {
+                cluster.run(async move { queue.check(partition, &content).await });
+            }
             if self.copiers > 0 {
                 let copier = workload.copier(partition);
                 cluster.run(async move { copier.check().await });
@@ -233,7 +246,8 @@ impl Crowd {
 /// Runs a scenario. Panics at the first violation.
 pub(crate) fn run(scenario: &Scenario) -> Report {
     let Scenario { nodes, randomness, controllers, .. } = *scenario;
-    let properties = format!("{}{}{}", readers::PROPERTIES, mixed_group::PROPERTIES, scenario.property_lines());
+    let of_clients = [readers::PROPERTIES, mixed_group::PROPERTIES, queue::PROPERTIES].concat();
+    let properties = of_clients + &scenario.property_lines();
     let mut cluster = Cluster::with_controllers(randomness, nodes, controllers, &properties);
     if scenario.is_secured {
         cluster.secure();

@@ -34,16 +34,19 @@ pub(crate) enum Clients {
     Mixed,
     /// Creates and deletes topics (`topics.rs`).
     Topics,
+    /// The workers of a share group (`queue.rs`). They only run in scenarios that name them.
+    Queue,
 }
 
 impl Clients {
-    const ALL: [(Self, &'static str); 6] = [
+    const ALL: [(Self, &'static str); 7] = [
         (Self::Orders, "orders"),
         (Self::Copies, "copies"),
         (Self::Ledger, "ledger"),
         (Self::Readers, "readers"),
         (Self::Mixed, "mixed"),
         (Self::Topics, "topics"),
+        (Self::Queue, "queue"),
     ];
 }
 
@@ -80,7 +83,7 @@ impl Default for Scenario {
             is_secured: false,
             round_trip: Duration::ZERO,
             randomness: 0,
-            clients: Clients::ALL.iter().map(|(clients, _)| *clients).collect(),
+            clients: Clients::ALL.iter().map(|(clients, _)| *clients).filter(|it| *it != Clients::Queue).collect(),
             gap_max: None,
             properties: Values::new(),
             topics: BTreeMap::new(),
