@@ -1,9 +1,13 @@
-//! Validates batches that decompress to unusually large sizes: on the pool for blocking work, and only a few at a time.
+//! The rules by which batches are validated, and the validation of those that decompress to unusually large sizes: on the pool for
+//! blocking work, and only a few at a time.
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dohle_config::{CompressionType, TimestampType, TopicConfig};
+use dohle_model::TopicPartition;
+use dohle_protocol::compression::Compression;
 use dohle_protocol::validation::{ValidatedBatch, ValidationError, ValidationRules, validate};
 use dohle_seams::{Offload, OffloadExt};
 use tokio::sync::Semaphore;
@@ -34,5 +38,56 @@ impl LargeBatchValidator {
     ) -> Result<ValidatedBatch, ValidationError> {
         let _permit = self.permits.acquire().await.expect("never closed");
         self.offload.run(move || meter.time_work(|| validate(records, &rules, now_ms))).await
+    }
+}
+
+/// Returns the topic's validation rules.
+pub(crate) fn validation_rules(
+    topic_partition: &TopicPartition,
+    config: &TopicConfig,
+    produce_version: i16,
+) -> ValidationRules {
+    let size = |bytes: i32| usize::try_from(bytes).unwrap_or(0);
+    let target_compression = match config.compression_type {
+        CompressionType::Producer => None,
+        CompressionType::Uncompressed => Some((Compression::None, None)),
+        CompressionType::Gzip => Some((Compression::Gzip, Some(config.compression_gzip_level))),
+        CompressionType::Snappy => Some((Compression::Snappy, None)),
+        CompressionType::Lz4 => Some((Compression::Lz4, Some(config.compression_lz4_level))),
+        CompressionType::Zstd => Some((Compression::Zstd, Some(config.compression_zstd_level))),
+    };
+    ValidationRules {
+        topic_partition: topic_partition.clone(),
+        max_message_bytes: size(config.max_message_bytes),
+        segment_bytes: size(config.segment_bytes),
+        log_append_time: config.message_timestamp_type == TimestampType::LogAppendTime,
+        timestamp_before_max_ms: config.message_timestamp_before_max_ms,
+        timestamp_after_max_ms: config.message_timestamp_after_max_ms,
+        compacted: config.cleanup_policy.compact,
+        target_compression,
+        produce_version,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dohle_model::PartitionIndex;
+
+    use super::*;
+
+    #[test]
+    fn validation_rules_match_the_topic_configuration() {
+        let config = TopicConfig {
+            compression_type: CompressionType::Zstd,
+            compression_zstd_level: 7,
+            message_timestamp_type: TimestampType::LogAppendTime,
+            max_message_bytes: 100,
+            ..TopicConfig::default()
+        };
+        let partition = TopicPartition { topic: "t".into(), partition: PartitionIndex(0) };
+        let stamped = validation_rules(&partition, &config, 9);
+        assert_eq!(stamped.target_compression, Some((Compression::Zstd, Some(7))));
+        assert_eq!((stamped.max_message_bytes, stamped.log_append_time, stamped.compacted), (100, true, false));
+        assert_eq!(validation_rules(&partition, &TopicConfig::default(), 9).target_compression, None);
     }
 }

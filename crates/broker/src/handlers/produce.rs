@@ -7,12 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_config::{CompressionType, TimestampType, TopicConfig};
 use dohle_log::{AppendError, LogAppendInfo};
 use dohle_metadata::Image;
-use dohle_model::{PartitionIndex, TopicId, TopicPartition};
+use dohle_model::{PartitionIndex, TopicId};
 use dohle_network::{CloseReason, Outcome, Response};
-use dohle_protocol::compression::Compression;
 use dohle_protocol::produce::{PartitionOutcome, ProducePartition, ProduceTopic, ProduceView, encode_response};
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::validation::{ValidatedBatch, ValidationError, ValidationRules, validate_small};
@@ -26,6 +24,7 @@ use super::{RequestContext, response_writer};
 use crate::authorization::access::Access;
 use crate::coordination::transactional_appends::TransactionalRequest;
 use crate::fetching::leader_hints::LeaderHints;
+use crate::large_batches::validation_rules;
 use crate::request::context::ClientListener;
 use crate::request::metering::Meter;
 use crate::state::BrokerState;
@@ -307,35 +306,11 @@ fn check(
     partition.check_leadership(None).map_err(|error| refuse(error.error_code()))?;
     // Missing records are treated like an empty batch.
     let records = asked.records.take().unwrap_or_default();
-    let rules = rules(partition.topic_partition(), &partition.config(), version);
+    let rules = validation_rules(partition.topic_partition(), &partition.config(), version);
     match validate_small(&records, &rules, now_ms, VALIDATED_AT_ONCE_BYTES_MAX) {
         Some(Ok(batch)) => Ok((partition, Batch::Validated(batch))),
         Some(Err(error)) => Err(invalid(error, &partition)),
         None => Ok((partition, Batch::Large(records, rules))),
-    }
-}
-
-/// Returns the topic's validation rules.
-fn rules(topic_partition: &TopicPartition, config: &TopicConfig, produce_version: i16) -> ValidationRules {
-    let size = |bytes: i32| usize::try_from(bytes).unwrap_or(0);
-    let target_compression = match config.compression_type {
-        CompressionType::Producer => None,
-        CompressionType::Uncompressed => Some((Compression::None, None)),
-        CompressionType::Gzip => Some((Compression::Gzip, Some(config.compression_gzip_level))),
-        CompressionType::Snappy => Some((Compression::Snappy, None)),
-        CompressionType::Lz4 => Some((Compression::Lz4, Some(config.compression_lz4_level))),
-        CompressionType::Zstd => Some((Compression::Zstd, Some(config.compression_zstd_level))),
-    };
-    ValidationRules {
-        topic_partition: topic_partition.clone(),
-        max_message_bytes: size(config.max_message_bytes),
-        segment_bytes: size(config.segment_bytes),
-        log_append_time: config.message_timestamp_type == TimestampType::LogAppendTime,
-        timestamp_before_max_ms: config.message_timestamp_before_max_ms,
-        timestamp_after_max_ms: config.message_timestamp_after_max_ms,
-        compacted: config.cleanup_policy.compact,
-        target_compression,
-        produce_version,
     }
 }
 
@@ -468,26 +443,5 @@ fn add_current_leaders(
                 outcome.current_leader = found.and_then(|topic| hints.of(topic, PartitionIndex(partition.index)));
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn validation_rules_match_the_topic_configuration() {
-        let config = TopicConfig {
-            compression_type: CompressionType::Zstd,
-            compression_zstd_level: 7,
-            message_timestamp_type: TimestampType::LogAppendTime,
-            max_message_bytes: 100,
-            ..TopicConfig::default()
-        };
-        let partition = TopicPartition { topic: "t".into(), partition: PartitionIndex(0) };
-        let stamped = rules(&partition, &config, 9);
-        assert_eq!(stamped.target_compression, Some((Compression::Zstd, Some(7))));
-        assert_eq!((stamped.max_message_bytes, stamped.log_append_time, stamped.compacted), (100, true, false));
-        assert_eq!(rules(&partition, &TopicConfig::default(), 9).target_compression, None);
     }
 }
