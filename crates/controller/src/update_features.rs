@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 
 use dohle_config::ServerConfig;
-use dohle_metadata::features::{self, ELIGIBLE_LEADER_REPLICAS, GROUP_VERSION, METADATA_VERSION, TRANSACTION_VERSION};
+use dohle_metadata::features::{
+    self, ELIGIBLE_LEADER_REPLICAS, GROUP_VERSION, METADATA_VERSION, SHARE_VERSION, TRANSACTION_VERSION,
+};
 use dohle_metadata::{FeatureRange, metadata_versions};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::update_features_request::FeatureUpdateKey;
@@ -20,7 +22,10 @@ const KRAFT_VERSION: &str = "kraft.version";
 
 /// The other features known to Kafka 4.3. Unsupported ones are off, and may be set to off explicitly.
 const OTHER_FEATURES: [&str; 5] =
-    [ELIGIBLE_LEADER_REPLICAS, GROUP_VERSION, "share.version", "streams.version", TRANSACTION_VERSION];
+    [ELIGIBLE_LEADER_REPLICAS, GROUP_VERSION, SHARE_VERSION, "streams.version", TRANSACTION_VERSION];
+
+/// The features that the first release lacks, with what they enable. Its controllers do not register.
+const LATER_FEATURES: [(&str, &str); 2] = [(GROUP_VERSION, "consumer groups"), (SHARE_VERSION, "share groups")];
 
 /// The range of a feature that is always off.
 const OFF: FeatureRange = FeatureRange { min: 0, max: 0 };
@@ -71,8 +76,12 @@ pub(crate) fn update_features(
     }
     if request.validate_only {
         records.clear();
-    } else if request.feature_updates.iter().any(|it| it.feature == GROUP_VERSION && it.max_version_level > 0) {
-        tracing::info!("consumer groups are enabled: nodes cannot return to a release without them any more");
+    } else {
+        for (feature, groups) in LATER_FEATURES {
+            if request.feature_updates.iter().any(|it| it.feature == feature && it.max_version_level > 0) {
+                tracing::info!("{groups} are enabled: nodes cannot return to a release without them any more");
+            }
+        }
     }
     let results = request.feature_updates.iter().map(|update| UpdatableFeatureResult {
         feature: update.feature.clone(),
@@ -92,10 +101,11 @@ fn nodes(context: &Context<'_>, feature: &str) -> Vec<(String, FeatureRange)> {
     let brokers = context.image.brokers().map(|broker| (format!("Broker {}", broker.id), range_in(&broker.features)));
     let others = context.image.controllers().filter(|controller| controller.id != local);
     let controllers = others.map(|other| (format!("Controller {}", other.id), range_in(&other.features)));
-    // Controllers of the first release do not register. They support all that this one does, except for consumer groups.
-    let first_release = if feature == GROUP_VERSION { OFF } else { own };
+    // A voter without a registration may run any release, so it cannot be relied on for more than the cluster has already.
+    let current = FeatureRange { min: 0, max: context.image.feature_level(feature).unwrap_or(0) };
+    let assumed = if LATER_FEATURES.iter().any(|(name, _)| *name == feature) { current } else { own };
     let unregistered = context.voters.iter().filter(|id| **id != local && context.image.controller(**id).is_none());
-    let unregistered = unregistered.map(|id| (format!("Controller {id}"), first_release));
+    let unregistered = unregistered.map(|id| (format!("Controller {id}"), assumed));
     [(format!("Local controller {local}"), own)]
         .into_iter()
         .chain(brokers)

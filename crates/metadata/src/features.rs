@@ -24,6 +24,16 @@ pub const GROUP_VERSION: &str = "group.version";
 /// The level of `metadata.version` from which new clusters have consumer groups.
 const GROUP_VERSION_1_BY_DEFAULT_FROM: i16 = 22;
 
+/// The feature that enables share groups (KIP-932), and from level 2 on their dead-letter queues (KIP-1191).
+pub const SHARE_VERSION: &str = "share.version";
+
+/// The level of `metadata.version` from which new clusters have share groups.
+const SHARE_VERSION_1_BY_DEFAULT_FROM: i16 = 28;
+
+/// The level of `metadata.version` from which new clusters have dead-letter queues. Kafka has them from 31 on, but level 2 does not
+/// depend on it.
+const SHARE_VERSION_2_BY_DEFAULT_FROM: i16 = 30;
+
 /// The feature that changes how transactions work (KIP-890). From level 2 on, each has an epoch of its own.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 
@@ -63,10 +73,11 @@ impl FeatureRange {
 }
 
 /// Every feature that this release supports, by name. Any other feature is off (level 0) and cannot be enabled.
-pub const SUPPORTED: [(&str, FeatureRange); 4] = [
+pub const SUPPORTED: [(&str, FeatureRange); 5] = [
     (METADATA_VERSION, metadata_versions::RANGE),
     (ELIGIBLE_LEADER_REPLICAS, FeatureRange { min: 0, max: 1 }),
     (GROUP_VERSION, FeatureRange { min: 0, max: 1 }),
+    (SHARE_VERSION, FeatureRange { min: 0, max: 2 }),
     (TRANSACTION_VERSION, FeatureRange { min: 0, max: 2 }),
 ];
 
@@ -75,20 +86,38 @@ pub const SUPPORTED: [(&str, FeatureRange); 4] = [
 pub const READABLE_RECORDS: (&str, FeatureRange) = ("dohle.readable.records", FeatureRange { min: 0, max: 1 });
 
 /// The levels at which a new cluster starts, unless it is formatted with others. Existing clusters keep theirs.
-pub const NEW_CLUSTER: [(&str, i16); 4] = new_cluster(METADATA_VERSION_LEVEL);
+pub const NEW_CLUSTER: [(&str, i16); 5] = new_cluster(METADATA_VERSION_LEVEL);
 
 /// The levels at which a new cluster with this level of `metadata.version` starts.
 #[must_use]
-pub const fn new_cluster(metadata_version: i16) -> [(&'static str, i16); 4] {
+pub const fn new_cluster(metadata_version: i16) -> [(&'static str, i16); 5] {
     let eligible = if metadata_version >= ELIGIBLE_LEADER_REPLICAS_BY_DEFAULT_FROM { 1 } else { 0 };
     let group = if metadata_version >= GROUP_VERSION_1_BY_DEFAULT_FROM { 1 } else { 0 };
+    let share = match metadata_version {
+        ..SHARE_VERSION_1_BY_DEFAULT_FROM => 0,
+        SHARE_VERSION_1_BY_DEFAULT_FROM..SHARE_VERSION_2_BY_DEFAULT_FROM => 1,
+        _ => 2,
+    };
     let transaction = if metadata_version >= TRANSACTION_VERSION_2_BY_DEFAULT_FROM { 2 } else { 0 };
     [
         (METADATA_VERSION, metadata_version),
         (ELIGIBLE_LEADER_REPLICAS, eligible),
         (GROUP_VERSION, group),
+        (SHARE_VERSION, share),
         (TRANSACTION_VERSION, transaction),
     ]
+}
+
+/// Whether share groups are enabled (KIP-932).
+#[must_use]
+pub fn has_share_groups(image: &Image) -> bool {
+    image.feature_level(SHARE_VERSION).is_some_and(|level| level >= 1)
+}
+
+/// Whether share groups can have dead-letter queues (KIP-1191).
+#[must_use]
+pub fn has_dead_letter_queues(image: &Image) -> bool {
+    image.feature_level(SHARE_VERSION).is_some_and(|level| level >= 2)
 }
 
 /// Whether log directories can be cordoned (KIP-1066).

@@ -10,9 +10,9 @@ use dohle_metadata::metadata_versions::{level_name, level_names, level_of};
 const FEATURES: [&str; 6] = [
     KRAFT_VERSION,
     features::TRANSACTION_VERSION,
-    "group.version",
+    features::GROUP_VERSION,
     features::ELIGIBLE_LEADER_REPLICAS,
-    "share.version",
+    features::SHARE_VERSION,
     "streams.version",
 ];
 /// The feature of the metadata quorum. Every quorum of this broker has its highest level.

@@ -1,7 +1,11 @@
 //! UpdateFeatures: results and messages are those of a Kafka 4.3.1 controller.
 
 use dohle_metadata::FeatureRange;
+use dohle_metadata::features::SHARE_VERSION;
+use dohle_model::Uuid;
 use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::ControllerRegistrationRequest;
+use dohle_protocol::messages::controller_registration_request::Feature;
 use dohle_protocol::messages::update_features_request::FeatureUpdateKey;
 use dohle_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use dohle_protocol::records::metadata::{FeatureLevelRecord, MetadataRecord};
@@ -124,7 +128,8 @@ fn unsupported_features_cannot_be_enabled() {
         ("metadata.version", 6, "Local controller 1 only supports versions 7-30"),
         ("metadata.version", 31, "Local controller 1 only supports versions 7-30"),
         ("transaction.version", 3, "Local controller 1 only supports versions 0-2"),
-        ("share.version", 1, "Local controller 1 does not support this feature."),
+        ("share.version", 3, "Local controller 1 only supports versions 0-2"),
+        ("streams.version", 1, "Local controller 1 does not support this feature."),
         ("kraft.version", 1, "Local controller 1 does not support this feature."),
     ] {
         let (response, records) = ask(&mut cluster, vec![update(feature, level, UPGRADE)], false);
@@ -172,4 +177,30 @@ fn consumer_groups_wait_for_voters_that_have_not_registered() {
     let (response, _) = ask(&mut cluster, vec![update("group.version", 1, UPGRADE)], false);
     assert!(response.error_message.unwrap().ends_with("Controller 7 does not support this feature."));
     assert_eq!(ask(&mut cluster, vec![update("transaction.version", 2, UPGRADE)], false).0.error_code, 0);
+}
+
+#[test]
+fn share_groups_wait_until_every_node_supports_them() {
+    let mut cluster = Cluster::of(&[1]);
+    cluster.controller.follow_voters(vec![1, 7]);
+    let refusal = |cluster: &mut Cluster, level, upgrade_type| {
+        ask(cluster, vec![update(SHARE_VERSION, level, upgrade_type)], false).0.error_message.unwrap_or_default()
+    };
+    let register_voter = |cluster: &mut Cluster, max_supported_version: u8| {
+        let name = SHARE_VERSION.to_owned();
+        let feature = Feature { name, min_supported_version: 0, max_supported_version: max_supported_version.into() };
+        let (features, incarnation_id) = (vec![feature], Uuid([max_supported_version; 16]));
+        let request =
+            ControllerRegistrationRequest { controller_id: 7, incarnation_id, features, ..Default::default() };
+        cluster.controller.register_controller(&request);
+        cluster.commit();
+    };
+    assert!(refusal(&mut cluster, 1, UPGRADE).ends_with("Controller 7 does not support this feature."));
+    register_voter(&mut cluster, 0);
+    assert!(refusal(&mut cluster, 1, UPGRADE).ends_with("Controller 7 does not support this feature."));
+    register_voter(&mut cluster, 2);
+    assert_eq!(refusal(&mut cluster, 2, UPGRADE), "");
+    cluster.controller.follow_voters(vec![1, 7, 8]);
+    assert_eq!(refusal(&mut cluster, 1, SAFE), "", "a voter that can follow level 2 can follow level 1");
+    assert!(refusal(&mut cluster, 2, UPGRADE).ends_with("Controller 8 only supports versions 0-1"));
 }

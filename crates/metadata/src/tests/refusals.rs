@@ -65,8 +65,8 @@ fn feature_levels() {
         );
     }
     check(
-        feature("share.version", 1),
-        "feature share.version is finalized at level 1, which this release does not support",
+        feature("share.version", 3),
+        "feature share.version is finalized at level 3, which this release does not support",
     );
 }
 

@@ -12,19 +12,21 @@ use crate::tool::Failure;
 struct Feature {
     name: &'static str,
     highest: i16,
-    /// The level of `metadata.version` from which a release has the highest level. Earlier releases have 0.
+    /// The level of a release that has the feature. Level 2 of `share.version` belongs to Kafka 4.4.
+    default: i16,
+    /// The level of `metadata.version` from which a release has the feature. Earlier releases have level 0.
     default_from: i16,
     /// The level of `metadata.version` that every level above 0 needs.
     requires: Option<i16>,
 }
 
 const FEATURES: [Feature; 6] = [
-    Feature { name: "kraft.version", highest: 1, default_from: 21, requires: None },
-    Feature { name: "transaction.version", highest: 2, default_from: 24, requires: None },
-    Feature { name: "group.version", highest: 1, default_from: 22, requires: None },
-    Feature { name: "eligible.leader.replicas.version", highest: 1, default_from: 26, requires: Some(23) },
-    Feature { name: "share.version", highest: 1, default_from: 28, requires: None },
-    Feature { name: "streams.version", highest: 1, default_from: 29, requires: None },
+    Feature { name: "kraft.version", highest: 1, default: 1, default_from: 21, requires: None },
+    Feature { name: "transaction.version", highest: 2, default: 2, default_from: 24, requires: None },
+    Feature { name: "group.version", highest: 1, default: 1, default_from: 22, requires: None },
+    Feature { name: "eligible.leader.replicas.version", highest: 1, default: 1, default_from: 26, requires: Some(23) },
+    Feature { name: "share.version", highest: 2, default: 1, default_from: 28, requires: None },
+    Feature { name: "streams.version", highest: 1, default: 1, default_from: 29, requires: None },
 ];
 
 /// The level of `metadata.version` of a release such as `4.0` or `4.0-IV1`.
@@ -37,7 +39,7 @@ pub(super) fn metadata_version(release: &str) -> Result<i16, Failure> {
 
 /// The levels of the other features in the release with this level of `metadata.version`.
 pub(super) fn levels(metadata_version: i16) -> [(&'static str, i16); 6] {
-    FEATURES.map(|feature| (feature.name, if metadata_version >= feature.default_from { feature.highest } else { 0 }))
+    FEATURES.map(|feature| (feature.name, if metadata_version >= feature.default_from { feature.default } else { 0 }))
 }
 
 /// Reads `NAME=LEVEL`.
