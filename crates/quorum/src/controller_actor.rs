@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_controller::{Controller, ControllerSettings};
+use dohle_metadata::features::METADATA_VERSION;
 use dohle_protocol::records::metadata::MetadataRecord;
 use dohle_seams::WallClock;
+use futures_util::future::join_all;
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::ClientWriteError;
@@ -17,6 +19,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::batch::{ApplyResult, Batch};
+use crate::network::ReplicaLink;
+use crate::new_cluster::lower_to_supported;
 use crate::operation::{Operation, OperationError, ResponseCallback};
 use crate::quorum_state::Metrics;
 use crate::subscription::Publications;
@@ -28,6 +32,8 @@ const BATCH_RECORDS_MAX: usize = 10_000;
 const RETRY: Duration = Duration::from_millis(10);
 /// How long the other replicas may take to confirm a new leader, in addition to its lease.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(1);
+/// How long the first leader of a cluster waits for the other voters to say which features they support.
+const FEATURES_WAIT_MAX: Duration = Duration::from_millis(500);
 /// How often a leader checks that it still has a majority.
 const MAJORITY_CHECK: Duration = Duration::from_millis(50);
 /// A timer that fires later than this indicates that the process was paused.
@@ -40,6 +46,7 @@ pub(crate) struct ControllerActor {
     pub(crate) server_metrics: ServerMetrics,
     pub(crate) metrics: Metrics,
     pub(crate) publications: Arc<Publications>,
+    pub(crate) replicas: Arc<dyn ReplicaLink>,
     pub(crate) mailbox: mpsc::Receiver<Operation>,
     pub(crate) settings: ControllerSettings,
     pub(crate) clock: Arc<dyn WallClock>,
@@ -107,6 +114,20 @@ impl ControllerActor {
         }
     }
 
+    /// Lowers the levels of a new cluster to what the other voters support, because a voter of an earlier release stops at a level
+    /// that it does not know. One that does not answer is taken to run this release: a cluster must be able to start without it.
+    async fn agree_on_initial_levels(&mut self) {
+        let (own_id, deadline) = (self.settings.config.node_id.0, Instant::now() + FEATURES_WAIT_MAX);
+        let others = self.metrics.voter_endpoints().into_iter().filter(|(id, _)| *id != own_id);
+        let replicas = &self.replicas;
+        let answers = others.map(|(id, endpoints)| async move {
+            Some((id, replicas.supported_features(endpoints.0.into_iter().next()?, deadline).await?))
+        });
+        for (voter, supported) in join_all(answers).await.into_iter().flatten() {
+            lower_to_supported(&mut self.settings.new_cluster_features, voter, &supported);
+        }
+    }
+
     /// Leads until leadership is lost.
     async fn lead(&mut self, term: u64) {
         // Afterwards everything committed earlier is applied, including this leader's own first entry, and no entry
@@ -125,6 +146,9 @@ impl ControllerActor {
         if i32::try_from(term).is_err() {
             tracing::error!(term, "the leader epoch exceeds the range of Kafka's epochs");
             return self.refuse_all().await;
+        }
+        if self.publications.image().feature_level(METADATA_VERSION).is_none() {
+            self.agree_on_initial_levels().await;
         }
         let mut controller = Controller::new(self.settings.clone(), self.publications.image(), self.epoch.elapsed());
         controller.activate();

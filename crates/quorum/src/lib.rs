@@ -49,7 +49,7 @@ mod voter_changes;
 #[cfg(test)]
 mod tests;
 
-pub use adoption::{AdoptedMetadata, Adoption, AdoptionError, Release, ReleaseError, ReleasedMetadata};
+pub use adoption::{AdoptedMetadata, Adoption, AdoptionError, Release, ReleaseError, ReleaseTarget, ReleasedMetadata};
 pub use controller_handle::{
     CLUSTER_METADATA, CommittedResponse, ControllerCall, ControllerHandle, ControllerLink, ControllerResponse,
     describe_quorum_request,

@@ -68,6 +68,9 @@ pub trait ReplicaLink: Send + Sync + Debug {
         message: ConsensusRequest,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<ConsensusResponse, QuorumError>>;
+
+    /// Returns the highest level that another controller supports of each feature, by name. `None` if it does not answer in time.
+    fn supported_features(&self, of: Endpoint, deadline: Instant) -> BoxFuture<'_, Option<BTreeMap<String, i16>>>;
 }
 
 /// The links of a node that is its whole cluster: there is nothing to reach.
@@ -83,6 +86,10 @@ impl ReplicaLink for StandaloneLink {
         _: Instant,
     ) -> BoxFuture<'_, Result<ConsensusResponse, QuorumError>> {
         Box::pin(async { Err(QuorumError::Unreachable("there are no other replicas".to_owned())) })
+    }
+
+    fn supported_features(&self, _: Endpoint, _: Instant) -> BoxFuture<'_, Option<BTreeMap<String, i16>>> {
+        Box::pin(async { None })
     }
 }
 

@@ -1,6 +1,7 @@
 //! The feature levels, the voters and the users with which a new cluster starts. The storage tool writes them to `bootstrap.checkpoint` in the
 //! metadata log directory, in Kafka's format, and the first controller reads them from there.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -135,6 +136,15 @@ impl NewCluster {
         snapshot::write_bootstrap(disk, &metadata_directory.join(FILE), records, self.founders())
     }
 
+    /// Removes the contents from a metadata log directory, if it has any. Blocks.
+    pub(crate) fn remove(disk: &dyn Disk, metadata_directory: &Path) -> io::Result<()> {
+        let path = metadata_directory.join(FILE);
+        if disk.facts(&path)?.is_some() {
+            disk.remove_file(&path)?;
+        }
+        disk.sync_directory(metadata_directory)
+    }
+
     /// Reads the contents from a metadata log directory. Returns the default if it was formatted without any, and ignores
     /// levels that this release does not support: those of Apache Kafka's tool. Blocks.
     pub(crate) fn read(disk: &Arc<dyn Disk>, metadata_directory: &Path) -> io::Result<Self> {
@@ -167,12 +177,38 @@ impl NewCluster {
     }
 }
 
+/// Lowers `levels` to the highest ones that another voter supports. A feature that it does not list is turned off. All releases
+/// support the same levels of `metadata.version`.
+pub(crate) fn lower_to_supported(levels: &mut [(String, i16)], voter: i32, supported: &BTreeMap<String, i16>) {
+    for (feature, level) in levels.iter_mut().filter(|(name, _)| name != features::METADATA_VERSION) {
+        let highest = supported.get(feature).copied().unwrap_or(0);
+        if *level > highest {
+            tracing::warn!(
+                feature,
+                level = highest,
+                voter,
+                "the new cluster starts at a lower level, because a voter runs an earlier release"
+            );
+            *level = highest;
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use dohle_seams::simulated::SimulatedDisk;
 
     use super::*;
     use crate::replica::Endpoint;
+
+    #[test]
+    fn share_version_follows_the_release() {
+        let level = |release| {
+            let levels = NewCluster::of_release(release).unwrap().into_levels();
+            levels.into_iter().find(|(name, _)| name == features::SHARE_VERSION).unwrap().1
+        };
+        assert_eq!(["4.1", "4.2-IV0", "4.2", "4.3"].map(level), [0, 1, 1, 2]);
+    }
 
     #[test]
     fn chosen_levels_are_read_again() {
@@ -183,6 +219,7 @@ mod tests {
             ("metadata.version", 30),
             ("eligible.leader.replicas.version", 1),
             ("group.version", 1),
+            ("share.version", 2),
             ("transaction.version", 2),
         ];
         let new = new.map(|(name, level)| (name.to_owned(), level));
@@ -190,10 +227,10 @@ mod tests {
         let mut cluster = NewCluster::default();
         cluster.write(&*disk, folder).unwrap();
         assert_eq!(levels(), new);
-        assert!(!cluster.set_level("eligible.leader.replicas.version", 2) && !cluster.set_level("share.version", 1));
+        assert!(!cluster.set_level("eligible.leader.replicas.version", 2) && !cluster.set_level("share.version", 3));
         assert!(cluster.set_level("eligible.leader.replicas.version", 0) && cluster.set_level("share.version", 0));
         cluster.write(&*disk, folder).unwrap();
-        assert_eq!(levels(), [new[0].clone(), new[2].clone(), new[3].clone()]);
+        assert_eq!(levels(), [new[0].clone(), new[2].clone(), new[4].clone()]);
         let endpoint = Endpoint { listener: "CONTROLLER".to_owned(), host: "controller-2".to_owned(), port: 9093 };
         let founders =
             vec![(ReplicaKey::from(1), Endpoints::default()), (ReplicaKey::from(2), Endpoints(vec![endpoint]))];

@@ -316,7 +316,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let durable_end = DurableEnd { log: Arc::clone(&synced_end), snapshots: machine.snapshots() };
     let (replica, progress) = (own_key(config.node_id.0, options.directory_id, &new_cluster), log.progress());
     let (reverted, reverted_replicas) = mpsc::channel(1);
-    let peers = startup.peers(options.replicas, replica, reverted);
+    let peers = startup.peers(Arc::clone(&options.replicas), replica, reverted);
     let (raft, metrics) = match startup.start_raft(peers, log, machine).await {
         Ok(started) => started,
         Err(error) => {
@@ -354,7 +354,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         }
     };
 
-    let actor = startup.controller_actor(&quorum, new_cluster, operations, active_sender);
+    let actor = startup.controller_actor(&quorum, options.replicas, new_cluster, operations, active_sender);
     let stalls = stalls::watch(progress, folder.clone(), quorum.stall_max, failure_sender.clone());
     let watched = watch_for_failure(raft.clone(), actor.run(), failure_sender);
     quorum.tasks.0.extend([
@@ -511,6 +511,7 @@ impl Startup {
     fn controller_actor(
         &self,
         quorum: &Quorum,
+        replicas: Arc<dyn ReplicaLink>,
         new_cluster: NewCluster,
         mailbox: mpsc::Receiver<Operation>,
         active_in: watch::Sender<Option<u64>>,
@@ -520,6 +521,7 @@ impl Startup {
             server_metrics: quorum.raft.server_metrics(),
             metrics: quorum.metrics.clone(),
             publications: Arc::clone(&self.publications),
+            replicas,
             mailbox,
             settings: ControllerSettings {
                 config: Arc::clone(&self.config),

@@ -383,7 +383,7 @@ fn voters(membership: &StoredMembership) -> VotersRecord {
     VotersRecord { version: 0, voters: membership.voter_ids().map(voter).collect() }
 }
 
-fn voter(key: &ReplicaKey, Endpoints(endpoints): &Endpoints) -> Voter {
+pub(crate) fn voter(key: &ReplicaKey, Endpoints(endpoints): &Endpoints) -> Voter {
     let endpoints = endpoints.iter().map(|endpoint| Endpoint {
         name: endpoint.listener.clone(),
         host: endpoint.host.clone(),

@@ -9,11 +9,13 @@ mod features;
 mod fixtures;
 mod format;
 mod info;
+mod internal_logs;
 mod leftovers;
 pub mod log_directories;
 mod options;
 mod release;
 mod scram_option;
+mod share_state;
 mod sizes;
 mod verify;
 
@@ -28,7 +30,8 @@ use dohle_seams::{Disk, RandomnessExt};
 
 pub use crate::adopt::OpenStore;
 pub use crate::options::{
-    DependencyOptions, FormatOptions, HandoverOptions, InfoOptions, MappingOptions, StorageCommand,
+    DependencyOptions, FormatOptions, HandoverOptions, InfoOptions, KafkaVersion, MappingOptions, ReleaseOptions,
+    StorageCommand,
 };
 pub use crate::sizes::size;
 pub use crate::verify::VerifyOptions;
@@ -73,8 +76,8 @@ pub fn run(
             Ok(ExitCode::SUCCESS)
         }
         StorageCommand::Release(options) => {
-            let config = load(&options.config)?;
-            release::release(&live_disk(), &config, options.dry_run, open_store, out)?;
+            let config = load(&options.handover.config)?;
+            release::release(&live_disk(), &config, options, open_store, out)?;
             Ok(ExitCode::SUCCESS)
         }
     }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 
 use crate::verify::VerifyOptions;
 
@@ -23,8 +23,8 @@ pub enum StorageCommand {
     Verify(VerifyOptions),
     /// Continue with the log directories of an Apache Kafka that consists of one node
     Adopt(HandoverOptions),
-    /// Give adopted log directories back to Apache Kafka
-    Release(HandoverOptions),
+    /// Hand the log directories of a single node over to Apache Kafka
+    Release(ReleaseOptions),
 }
 
 /// The options of `adopt` and `release`.
@@ -37,6 +37,29 @@ pub struct HandoverOptions {
     /// Print what would be done, without doing it
     #[arg(long)]
     pub dry_run: bool,
+}
+
+/// The options of `release`.
+#[derive(Debug, Args)]
+pub struct ReleaseOptions {
+    #[command(flatten)]
+    #[expect(missing_docs, reason = "a comment would replace the help text of the command")]
+    pub handover: HandoverOptions,
+
+    /// Version of the Kafka that continues [default: 4.4 for data that was adopted with share.version 2, else 4.3]
+    #[arg(long, value_name = "VERSION")]
+    pub kafka_version: Option<KafkaVersion>,
+}
+
+/// The versions of Apache Kafka that differ in what they can take over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum KafkaVersion {
+    /// Kafka 4.3 or earlier, which has no dead-letter queues
+    #[value(name = "4.3")]
+    V4_3,
+    /// Kafka 4.4 or later
+    #[value(name = "4.4")]
+    V4_4,
 }
 
 /// The options of `format`.

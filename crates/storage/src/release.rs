@@ -1,14 +1,17 @@
-//! `dohle storage release`: gives adopted log directories back to Apache Kafka.
+//! `dohle storage release`: hands the log directories of a single node over to Apache Kafka.
 
 use std::io::Write;
 use std::sync::Arc;
 
-use dohle_config::ServerConfig;
-use dohle_quorum::Release;
+use anyhow::ensure;
+use dohle_config::{Listener, ServerConfig};
+use dohle_metadata::ConfigResource;
+use dohle_quorum::{Endpoint, Endpoints, Release, ReleaseTarget, ReleasedMetadata};
 use dohle_seams::Disk;
 
 use crate::adopt::{LockedDirectories, OpenStore};
-use crate::leftovers;
+use crate::options::{KafkaVersion, ReleaseOptions};
+use crate::{leftovers, share_state};
 
 /// Releases the log directories of a node, or only prints what would happen.
 ///
@@ -17,30 +20,32 @@ use crate::leftovers;
 pub(crate) fn release(
     disk: &Arc<dyn Disk>,
     config: &ServerConfig,
-    is_dry_run: bool,
+    options: &ReleaseOptions,
     open_store: OpenStore<'_>,
     out: &mut dyn Write,
 ) -> anyhow::Result<()> {
     let directories = LockedDirectories::open(disk, config)?;
-    let release = Release::plan(disk, &config.metadata_log_dir, directories.replica, open_store)?;
+    ensure!(
+        !config.controller_listeners.is_empty() && !config.controller_addresses.is_empty(),
+        "Apache Kafka could not start with these settings: add a controller listener to listeners, and its address to \
+         controller.quorum.bootstrap.servers"
+    );
+    let target = ReleaseTarget {
+        has_dead_letter_queues: options.kafka_version.map(|version| version == KafkaVersion::V4_4),
+        dynamic_voter: config.static_voters.is_empty().then(|| controller_endpoints(config)),
+    };
+    let release = Release::plan(disk, &config.metadata_log_dir, directories.replica, &target, open_store)?;
     match release.found() {
         None => writeln!(out, "An earlier release was interrupted. Its last steps will be repeated.")?,
         Some(found) => {
             directories.check_shutdown("Dohle")?;
-            writeln!(
-                out,
-                "Found metadata up to offset {} in epoch {} (topics: {}, partitions: {}).",
-                found.end_offset, found.epoch, found.topics, found.partitions
-            )?;
-            writeln!(out, "Apache Kafka will continue there:")?;
-            writeln!(out, "  Records, committed offsets and settings stay as they are, in their folders.")?;
-            writeln!(out, "  Records of groups that other groups have replaced get their tombstones.")?;
-            for (name, present, new) in &found.restored {
-                writeln!(out, "  {name} changes from {present} back to {new}.")?;
+            if !found.has_dead_letter_queues {
+                share_state::check_no_letters_wait(disk, config, &directories.locked)?;
             }
+            describe(found, out)?;
         }
     }
-    if is_dry_run {
+    if options.handover.dry_run {
         writeln!(out, "Nothing was changed.")?;
         return Ok(());
     }
@@ -52,5 +57,50 @@ pub(crate) fn release(
     }
     release.carry_out()?;
     writeln!(out, "Released. Apache Kafka can start with the same configuration as before.")?;
+    Ok(())
+}
+
+/// The controller listeners. Apache Kafka replaces them by the advertised ones as soon as it leads.
+fn controller_endpoints(config: &ServerConfig) -> Endpoints {
+    let endpoint = |listener: &Listener| Endpoint {
+        listener: listener.name.clone(),
+        host: listener.host.clone().unwrap_or_else(|| "localhost".to_owned()),
+        port: listener.port,
+    };
+    Endpoints(config.controller_listeners.iter().map(endpoint).collect())
+}
+
+fn describe(found: &ReleasedMetadata, out: &mut dyn Write) -> anyhow::Result<()> {
+    writeln!(
+        out,
+        "Found metadata up to offset {} in epoch {} (topics: {}, partitions: {}).",
+        found.end_offset, found.epoch, found.topics, found.partitions
+    )?;
+    writeln!(out, "Apache Kafka will continue there:")?;
+    writeln!(out, "  Records, committed offsets and settings stay as they are, in their folders.")?;
+    writeln!(out, "  Records of groups that other groups have replaced get their tombstones.")?;
+    for (name, present, new) in &found.changed_levels {
+        if new > present {
+            writeln!(out, "  {name} changes from {present} back to {new}.")?;
+        } else {
+            writeln!(out, "  {name} changes from {present} to {new}, the highest level that Kafka 4.3 supports.")?;
+        }
+    }
+    if !found.removed_settings.is_empty() {
+        writeln!(
+            out,
+            "  Kafka 4.3 has no dead-letter queues. These settings are removed, unless you use --kafka-version 4.4:"
+        )?;
+    }
+    for (resource, name, value) in &found.removed_settings {
+        let owner = match resource {
+            ConfigResource::Topic(topic) => format!("the topic {topic}"),
+            ConfigResource::Group(group) => format!("the group {group}"),
+            ConfigResource::Broker(Some(id)) => format!("broker {id}"),
+            ConfigResource::Broker(None) => "all brokers".to_owned(),
+            ConfigResource::ClientMetrics(subscription) => format!("the subscription {subscription}"),
+        };
+        writeln!(out, "    {name}={value} of {owner}")?;
+    }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Data directories of an Apache Kafka that Dohle takes over and gives back.
 
 mod groups;
+mod share_groups;
 
 use std::sync::Arc;
 
@@ -23,6 +24,12 @@ pub(crate) fn trials(_suite: &Arc<Suite>) -> Vec<Trial> {
         trial_with_brokers("adoption::node_moves_from_kafka_to_dohle_and_back", || with_tools(|_| there_and_back())),
         trial_with_brokers("adoption::consumer_groups_move_from_kafka_to_dohle_and_back", || {
             with_tools(|_| groups::there_and_back())
+        }),
+        trial_with_brokers("adoption::share_groups_move_from_kafka_to_dohle_and_back", || {
+            with_tools(|_| share_groups::there_and_back())
+        }),
+        trial_with_brokers("adoption::founded_cluster_is_released_with_its_share_groups", || {
+            with_tools(|_| share_groups::founded_cluster_is_released())
         }),
     ]
 }
@@ -72,7 +79,7 @@ impl Node {
     }
 
     fn address(&self) -> String {
-        self.nodes.bootstrap()
+        self.nodes[1].address()
     }
 
     /// The checkpoints of the metadata, the newest last.
@@ -146,7 +153,7 @@ fn there_and_back() -> Result<()> {
     let refused = dohle(&["server", "--config", &node.file()])?;
     one_line("a plain start", &refused, &["Apache Kafka", "`dohle storage adopt --config FILE`"])?;
     let planned = node.storage(&["adopt", "--dry-run"])?;
-    ensure!(planned.status.success() && planned.text().contains("share.version changes from 1 to 0"), "{planned:?}");
+    ensure!(planned.status.success() && planned.text().contains("streams.version changes from 1 to 0"), "{planned:?}");
     ensure!(planned.text().contains("Nothing was changed") && node.storage(&["release"])?.status.code() == Some(1));
     let adopted = node.storage(&["adopt"])?;
     ensure!(adopted.status.success(), "{adopted:?}");
@@ -161,7 +168,7 @@ fn there_and_back() -> Result<()> {
     ensure!(!refused.status.success() && refused.text().contains("dohle storage release"), "{refused:?}");
     let released = node.storage(&["release"])?;
     ensure!(
-        released.status.success() && released.text().contains("share.version changes from 0 back to 1"),
+        released.status.success() && released.text().contains("streams.version changes from 0 back to 1"),
         "{released:?}"
     );
     let first = node.checkpoints()?;

@@ -1,5 +1,6 @@
 //! Connections between the controllers, for the messages of the metadata quorum.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -75,6 +76,16 @@ impl ReplicaLink for ReplicaConnections {
             count(&self.traffic.responses, 1);
             count(&self.traffic.received_bytes, answer.body.len() as u64);
             answer.decode().map_err(|error| unreachable(&error))
+        })
+    }
+
+    fn supported_features(&self, of: Endpoint, deadline: Instant) -> BoxFuture<'_, Option<BTreeMap<String, i16>>> {
+        Box::pin(async move {
+            // Every connection begins with ApiVersions.
+            let address = (of.host, of.port);
+            let client = timeout_at(deadline, self.pool.client(&address, Lane::Heartbeats)).await.ok()?.ok()?;
+            let supported = &client.versions().supported_features;
+            Some(supported.iter().map(|feature| (feature.name.clone(), feature.max_version)).collect())
         })
     }
 }

@@ -24,13 +24,13 @@ pub enum AdoptionError {
     Damaged(String),
     /// Other controllers have a vote.
     #[error(
-        "the metadata quorum has the voters {0:?}, but only a single node can be adopted: remove the other controllers first"
+        "the metadata quorum has the voters {0:?}, but only a single node can change between Apache Kafka and Dohle: remove the other controllers first"
     )]
     Voters(Vec<i32>),
     /// Other brokers are registered.
     #[error(
-        "the cluster has other brokers ({0:?}), but only a single node can be adopted: unregister them with \
-         `kafka-cluster.sh unregister` first"
+        "the cluster has other brokers ({0:?}), but only a single node can change between Apache Kafka and Dohle: \
+         unregister them with `kafka-cluster.sh unregister` first"
     )]
     OtherBrokers(Vec<i32>),
     /// A change of the metadata has not been completed.
@@ -95,9 +95,9 @@ pub enum ReleaseError {
     /// It has been given back already, or never been adopted.
     #[error("{0} holds the metadata of an Apache Kafka already")]
     Kafkas(PathBuf),
-    /// It comes from this broker.
-    #[error("{0} was not adopted from an Apache Kafka, so there is none to give it back to")]
-    NotAdopted(PathBuf),
+    /// The node has never run.
+    #[error("{0} holds no metadata, so there is nothing to release")]
+    Empty(PathBuf),
     /// The same conditions apply as to an adoption, and Apache Kafka's former metadata must be readable.
     #[error(transparent)]
     Condition(#[from] AdoptionError),

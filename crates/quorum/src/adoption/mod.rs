@@ -30,7 +30,7 @@ use self::kafkas_log::KafkaMetadata;
 pub(crate) use self::kafkas_log::KafkaQuorum;
 #[cfg(test)]
 pub(crate) use self::kafkas_log::read as read_kafkas;
-pub use self::release::{Release, ReleasedMetadata};
+pub use self::release::{Release, ReleaseTarget, ReleasedMetadata};
 use crate::codec;
 use crate::error::QuorumError;
 use crate::folder::{

@@ -1,4 +1,4 @@
-//! Gives adopted metadata back to Apache Kafka: the current metadata as one of its checkpoints, at the offset and epoch at
+//! Hands the metadata over to Apache Kafka: the current metadata as one of its checkpoints, at the offset and epoch at
 //! which this broker has stopped, and a `quorum-state`. There are no segments; Apache Kafka starts its log at the checkpoint.
 //!
 //! Steps, each of which can be repeated:
@@ -7,14 +7,17 @@
 //! 2. The store moves there. This decides: this broker refuses the folder from now on.
 //! 3. Apache Kafka's files replace those of this broker. `quorum-state` comes last: with it, Apache Kafka can start.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dohle_metadata::{Image, features};
+use dohle_config::DEAD_LETTER_SETTINGS;
+use dohle_metadata::features::SHARE_VERSION;
+use dohle_metadata::{ConfigResource, Image, features};
 use dohle_model::BrokerId;
+use dohle_protocol::records::control::VotersRecord;
 use dohle_protocol::records::metadata::{FeatureLevelRecord, MetadataRecord};
 use dohle_protocol::{Message, Writer};
 use dohle_seams::Disk;
@@ -23,9 +26,10 @@ use super::error::{AdoptionError, ReleaseError};
 use super::kafkas_log::{self, KafkaMetadata, KafkaQuorum};
 use super::{quorum_state, remove_folder};
 use crate::folder::{
-    ADOPTION_FOLDER, KAFKAS_VOTE, KEPT_FOLDER, METADATA_FOLDER, Owner, RELEASE_FOLDER, STORE_FOLDER, list, owner,
+    ADOPTION_FOLDER, KAFKAS_VOTE, KEPT_FOLDER, METADATA_FOLDER, OWNED, Owner, RELEASE_FOLDER, STORE_FOLDER, list, owner,
 };
-use crate::replica::ReplicaKey;
+use crate::new_cluster::NewCluster;
+use crate::replica::{Endpoints, ReplicaKey};
 use crate::snapshot::{self, SnapshotContents, SnapshotFile, parse_position};
 use crate::store::{MetadataLogStore, StoredValue};
 use crate::types::{LogId, StoredMembership, log_id};
@@ -33,6 +37,15 @@ use crate::{codec, error::QuorumError};
 
 /// How many bytes of entries are read at a time.
 const READ_BYTES: usize = 1024 * 1024;
+
+/// The Apache Kafka that continues with the metadata.
+#[derive(Clone, Debug, Default)]
+pub struct ReleaseTarget {
+    /// Whether it has dead-letter queues, as Kafka has from 4.4 on. With `None`, it has them if it had them before the adoption.
+    pub has_dead_letter_queues: Option<bool>,
+    /// Its controller listeners, or `None` if `controller.quorum.voters` names it. Only a cluster that was not adopted needs them.
+    pub dynamic_voter: Option<Endpoints>,
+}
 
 /// A planned release. Nothing has been changed yet.
 #[derive(Debug)]
@@ -64,8 +77,12 @@ pub struct ReleasedMetadata {
     pub topics: usize,
     /// The number of partitions.
     pub partitions: usize,
-    /// The features whose levels are restored: name, present level, new level.
-    pub restored: Vec<(String, i16, i16)>,
+    /// The features whose levels are restored, or lowered to those that Apache Kafka has: name, present level, new level.
+    pub changed_levels: Vec<(String, i16, i16)>,
+    /// Whether Apache Kafka is taken to have dead-letter queues.
+    pub has_dead_letter_queues: bool,
+    /// The settings of dead-letter queues that are removed otherwise: resource, name, value.
+    pub removed_settings: Vec<(ConfigResource, String, String)>,
 }
 
 impl Release {
@@ -78,13 +95,16 @@ impl Release {
         disk: &Arc<dyn Disk>,
         metadata_directory: &Path,
         replica: ReplicaKey,
+        target: &ReleaseTarget,
         open_store: &dyn Fn(&Path) -> io::Result<Arc<dyn MetadataLogStore>>,
     ) -> Result<Self, ReleaseError> {
         let folder = metadata_directory.join(METADATA_FOLDER);
         let is_there = |name: &str| disk.facts(&folder.join(name)).map(|facts| facts.is_some());
         let found = match owner(&**disk, metadata_directory)? {
-            Owner::Dohle if is_there(KEPT_FOLDER).map_err(QuorumError::storage(&folder))? => {
-                Some(find(disk, &folder, replica, open_store)?)
+            Owner::Dohle => {
+                let was_adopted = is_there(KEPT_FOLDER).map_err(QuorumError::storage(&folder))?;
+                let kafkas = was_adopted.then(|| kafkas_log::read(disk, &folder.join(KEPT_FOLDER))).transpose()?;
+                Some(find(disk, &folder, replica, kafkas, target, open_store)?)
             }
             Owner::Releasing => None,
             // Only the last clean-up is missing.
@@ -92,7 +112,7 @@ impl Release {
             Owner::Kafka => return Err(ReleaseError::Kafkas(folder)),
             Owner::Adopting => return Err(QuorumError::Interrupted { path: folder, command: "adopt" }.into()),
             Owner::StoreMissing => return Err(QuorumError::StoreMissing { path: folder.join(STORE_FOLDER) }.into()),
-            Owner::Nobody | Owner::Dohle => return Err(ReleaseError::NotAdopted(folder)),
+            Owner::Nobody => return Err(ReleaseError::Empty(folder)),
         };
         Ok(Self { disk: Arc::clone(disk), folder, found })
     }
@@ -130,6 +150,8 @@ impl Release {
         let ReleaseSource { records, last, last_decided_at_ms, quorum, vote, .. } = found;
         snapshot::write_for_kafka(&**disk, &release, last, *last_decided_at_ms, quorum, records)?;
         disk.replace_file(&release.join(KAFKAS_VOTE), vote.as_bytes())?;
+        // Without this mark, which a cluster that was not adopted lacks, nothing would tell that the next step was interrupted.
+        disk.replace_file(&self.folder.join(KAFKAS_VOTE), OWNED)?;
         disk.sync_directory(&self.folder)
     }
 
@@ -155,6 +177,10 @@ impl Release {
                 }
             }
             disk.sync_directory(folder)?;
+            // Apache Kafka 4.3 reads this file at every start and fails at the voters in it. It needs the file only for an empty log.
+            if let (None, Some(metadata_directory)) = (disk.facts(&folder.join(KEPT_FOLDER))?, folder.parent()) {
+                NewCluster::remove(&**disk, metadata_directory)?;
+            }
             disk.replace_file(&vote, &disk.read_to_end(&release.join(KAFKAS_VOTE))?)?;
         }
         // The folder of this release goes last, because it shows that something is left to do.
@@ -165,13 +191,15 @@ impl Release {
     }
 }
 
+/// `kafkas` is the metadata as it was adopted, or `None` if this broker has founded the cluster.
 fn find(
     disk: &Arc<dyn Disk>,
     folder: &Path,
     replica: ReplicaKey,
+    kafkas: Option<KafkaMetadata>,
+    target: &ReleaseTarget,
     open_store: &dyn Fn(&Path) -> io::Result<Arc<dyn MetadataLogStore>>,
 ) -> Result<ReleaseSource, ReleaseError> {
-    let kafkas = kafkas_log::read(disk, &folder.join(KEPT_FOLDER))?;
     let store_folder = folder.join(STORE_FOLDER);
     let store = open_store(&store_folder).map_err(QuorumError::storage(&store_folder))?;
     let read = read_current(disk, folder, &*store);
@@ -188,20 +216,24 @@ fn find(
     }
     // Apache Kafka takes broker epochs from offsets, and they must grow.
     let end_offset = (last.index + 1).max(u64::try_from(image.next_broker_epoch()).unwrap_or(0));
-    let restored = restored_levels(&kafkas, image);
+    let had_dead_letter_queues = kafkas.as_ref().is_some_and(|kafkas| features::has_dead_letter_queues(&kafkas.image));
+    let has_dead_letter_queues = target.has_dead_letter_queues.unwrap_or(had_dead_letter_queues);
     let summary = ReleasedMetadata {
         end_offset,
         epoch,
         topics: image.topic_count(),
         partitions: image.partitions().count(),
-        restored: restored.clone(),
+        changed_levels: changed_levels(kafkas.as_ref(), image, has_dead_letter_queues),
+        has_dead_letter_queues,
+        removed_settings: if has_dead_letter_queues { Vec::new() } else { dead_letter_settings(image) },
     };
+    let quorum = kafkas.map_or_else(|| founded_quorum(replica, target), |kafkas| kafkas.quorum);
     Ok(ReleaseSource {
-        records: records(image, &restored),
+        records: records(image, &summary),
         last: log_id(last.leader_id.term, end_offset - 1),
         last_decided_at_ms: contents.last_decided_at_ms,
-        vote: quorum_state::of_former_leader(replica.id, epoch, kafkas.quorum.kraft_version),
-        quorum: kafkas.quorum,
+        vote: quorum_state::of_former_leader(replica.id, epoch, quorum.kraft_version),
+        quorum,
         summary,
     })
 }
@@ -246,20 +278,54 @@ fn read_current(
     Ok((contents, last, term))
 }
 
-/// The features to restore: name, present level, new level. Those that were changed in the meantime stay.
-fn restored_levels(kafkas: &KafkaMetadata, image: &Image) -> Vec<(String, i16, i16)> {
+/// The quorum that Apache Kafka would have, had it formatted the folder with the same settings.
+fn founded_quorum(replica: ReplicaKey, target: &ReleaseTarget) -> KafkaQuorum {
+    let Some(endpoints) = &target.dynamic_voter else { return KafkaQuorum::default() };
+    let voters = VotersRecord { version: 0, voters: vec![snapshot::voter(&replica, endpoints)] };
+    KafkaQuorum { kraft_version: 1, voters: Some(voters) }
+}
+
+/// The features whose levels change: name, present level, new level. Levels that the adoption has lowered are restored, unless they
+/// were changed in the meantime.
+fn changed_levels(
+    kafkas: Option<&KafkaMetadata>,
+    image: &Image,
+    has_dead_letter_queues: bool,
+) -> Vec<(String, i16, i16)> {
     let level = |image: &Image, name: &str| image.feature_level(name).unwrap_or(0);
-    let changes = kafkas.lowered.iter().map(|(name, before)| (name.clone(), level(image, name), *before));
-    changes.filter(|(name, present, _)| *present == level(&kafkas.image, name)).collect()
+    let mut levels = BTreeMap::from([(SHARE_VERSION, level(image, SHARE_VERSION))]);
+    if let Some(kafkas) = kafkas {
+        // Earlier releases turned share groups off when they adopted a folder.
+        if !features::has_share_groups(image) {
+            levels.insert(SHARE_VERSION, level(&kafkas.image, SHARE_VERSION));
+        }
+        let unchanged = kafkas.lowered.iter().filter(|(name, _)| level(image, name) == level(&kafkas.image, name));
+        levels.extend(unchanged.map(|(name, before)| (name.as_str(), *before)));
+    }
+    if !has_dead_letter_queues {
+        levels.entry(SHARE_VERSION).and_modify(|level| *level = (*level).min(1));
+    }
+    let changes = levels.into_iter().map(|(name, new)| (name.to_owned(), level(image, name), new));
+    changes.filter(|(_, present, new)| present != new).collect()
+}
+
+/// The stored settings that Apache Kafka knows only from 4.4 on: resource, name, value.
+fn dead_letter_settings(image: &Image) -> Vec<(ConfigResource, String, String)> {
+    let settings = image.configured().flat_map(|resource| {
+        image.overrides(resource).into_iter().map(|(name, value)| (resource.clone(), name, value))
+    });
+    settings.filter(|(_, name, _)| name.starts_with(DEAD_LETTER_SETTINGS)).collect()
 }
 
 /// The records of a checkpoint, in the versions that belong to the level of `metadata.version`.
-fn records(image: &Image, restored: &[(String, i16, i16)]) -> Vec<Bytes> {
+fn records(image: &Image, summary: &ReleasedMetadata) -> Vec<Bytes> {
+    let ReleasedMetadata { changed_levels, has_dead_letter_queues, .. } = summary;
     let level =
         |(name, _, level): &(String, i16, i16)| FeatureLevelRecord { name: name.clone(), feature_level: *level };
-    let is_restored = |name: &str| restored.iter().any(|(restored, ..)| restored == name);
+    let is_changed = |name: &str| changed_levels.iter().any(|(changed, ..)| changed == name);
     let is_part = |record: &MetadataRecord| match record {
-        MetadataRecord::FeatureLevel(record) => !is_restored(&record.name),
+        MetadataRecord::FeatureLevel(record) => !is_changed(&record.name),
+        MetadataRecord::Config(record) => *has_dead_letter_queues || !record.name.starts_with(DEAD_LETTER_SETTINGS),
         // Keeps the next broker epoch in a snapshot of this broker. Apache Kafka takes it from the offset.
         MetadataRecord::RegisterBroker(record) => image.broker(BrokerId(record.broker_id)).is_some(),
         MetadataRecord::UnregisterBroker(_) => false,
@@ -267,7 +333,7 @@ fn records(image: &Image, restored: &[(String, i16, i16)]) -> Vec<Bytes> {
         _ => true,
     };
     let mut records: Vec<MetadataRecord> = image.to_records().into_iter().filter(is_part).collect();
-    records.extend(restored.iter().map(|restored| level(restored).into()));
+    records.extend(changed_levels.iter().map(|changed| level(changed).into()));
     // The meaning of all others depends on metadata.version.
     records.sort_by_key(|record| match record {
         MetadataRecord::FeatureLevel(record) if record.name == features::METADATA_VERSION => 0,

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_metadata::config_resource_type::GROUP;
 use dohle_metadata::{Image, features};
 use dohle_model::Uuid;
 use dohle_protocol::record_batch::{BatchBuilder, BatchHeader};
@@ -23,7 +24,10 @@ use crate::adoption::{KafkaQuorum, read_kafkas};
 use crate::folder::{Owner, owner};
 use crate::snapshot;
 use crate::types::log_id;
-use crate::{Adoption, FileStore, MetadataLogStore, QuorumError, Release, ReplicaKey, has_metadata_log};
+use crate::{
+    Adoption, FileStore, MetadataLogStore, NewCluster, QuorumError, Release, ReleaseTarget, ReplicaKey,
+    has_metadata_log,
+};
 
 const REPLICA: ReplicaKey = ReplicaKey { id: 1, directory: DIRECTORY };
 const VOTE: &str = r#"{"clusterId":"","leaderId":1,"leaderEpoch":4,"votedId":-1,"appliedOffset":0,"currentVoters":[{"voterId":1}],"data_version":0}"#;
@@ -155,8 +159,12 @@ fn adopt(disk: &Arc<SimulatedDisk>) -> Result<(), String> {
 }
 
 fn release(disk: &Arc<SimulatedDisk>) -> Result<(), String> {
+    release_to(disk, &ReleaseTarget::default())
+}
+
+fn release_to(disk: &Arc<SimulatedDisk>, target: &ReleaseTarget) -> Result<(), String> {
     let shared = Arc::clone(disk) as Arc<dyn Disk>;
-    let release = Release::plan(&shared, Path::new("/data"), REPLICA, &open_store(disk));
+    let release = Release::plan(&shared, Path::new("/data"), REPLICA, target, &open_store(disk));
     release.and_then(|release| release.carry_out()).map_err(|error| error.to_string())
 }
 
@@ -195,7 +203,7 @@ fn quorum_continues_where_kafka_has_stopped() {
         let found = plan.found().unwrap();
         assert_eq!((found.end_offset, found.epoch), (u64::try_from(log.next_offset).unwrap(), 4));
         assert_eq!((found.topics, found.partitions), (2, 4), "aborted changes do not count");
-        assert_eq!(found.lowered, [("share.version".to_owned(), 1, 0), ("streams.version".to_owned(), 1, 0)]);
+        assert_eq!(found.lowered, [("streams.version".to_owned(), 1, 0)]);
         plan.carry_out(&open_store(&machine.disk)).unwrap();
 
         let shared = Arc::clone(&machine.disk) as Arc<dyn Disk>;
@@ -206,7 +214,7 @@ fn quorum_continues_where_kafka_has_stopped() {
         let image = quorum.controller().image();
         assert!(image.metadata_offset() >= log.next_offset, "{}", image.metadata_offset());
         assert_eq!(image.next_producer_id(), 3000);
-        assert_eq!(image.feature_level("transaction.version"), Some(2));
+        assert_eq!(["share.version", "transaction.version"].map(|name| image.feature_level(name)), [Some(1), Some(2)]);
         assert_eq!(create_topic(&quorum.controller(), "orders").await.unwrap(), ErrorCode::TopicAlreadyExists);
         quorum.shutdown().await;
         let again = machine.start().await;
@@ -473,7 +481,7 @@ fn release_can_be_interrupted_at_every_step() {
                 let image = kafkas_image(&machine.disk).unwrap();
                 assert_eq!(contents(&image), contents(&expected), "step {changes}");
                 let plan = plan(&machine.disk).unwrap().found().unwrap();
-                assert_eq!(plan.lowered.len(), 2, "the former levels are restored: {plan:?}");
+                assert_eq!(plan.lowered.len(), 1, "the former levels are restored: {plan:?}");
                 assert!(i64::try_from(plan.end_offset).unwrap() > expected.metadata_offset() && plan.epoch >= 5);
                 adopt(&machine.disk).unwrap();
                 let quorum = machine.start().await;
@@ -490,19 +498,71 @@ fn release_can_be_interrupted_at_every_step() {
 }
 
 #[test]
-fn only_adopted_metadata_is_released() {
-    simulate(5, async {
-        let mut machine = Machine::new(5);
-        let error = release(&machine.disk).unwrap_err();
-        assert!(error.contains("was not adopted"), "{error}");
-        machine.start().await.shutdown().await;
-        let error = release(&machine.disk).unwrap_err();
-        assert!(error.contains("was not adopted"), "{error}");
-        let disk = SimulatedDisk::new(5);
-        write_folder(&disk, &usual_log());
-        let error = release(&disk).unwrap_err();
-        assert!(error.contains("the metadata of an Apache Kafka already"), "{error}");
-    });
+fn only_metadata_of_this_broker_is_released() {
+    let disk = SimulatedDisk::new(5);
+    let error = release(&disk).unwrap_err();
+    assert!(error.contains("nothing to release"), "{error}");
+    write_folder(&disk, &usual_log());
+    let error = release(&disk).unwrap_err();
+    assert!(error.contains("the metadata of an Apache Kafka already"), "{error}");
+}
+
+#[test]
+fn release_of_a_founded_cluster_can_be_interrupted_at_every_step() {
+    for changes in 0.. {
+        let is_complete = simulate(changes, async {
+            let mut machine = Machine::new(changes);
+            NewCluster::default().write(&*machine.disk, Path::new("/data")).unwrap();
+            let quorum = machine.start().await;
+            super::join(&quorum.controller(), 2).await;
+            assert_eq!(create_topic(&quorum.controller(), "new").await.unwrap(), ErrorCode::None);
+            quorum.shutdown().await;
+            let target = ReleaseTarget { dynamic_voter: Some(machine.endpoints()), ..ReleaseTarget::default() };
+            machine.disk.fail_after(Some(changes));
+            let result = release_to(&machine.disk, &target);
+            machine.disk.fail_after(None);
+            machine.disk.power_loss();
+            if owner_of(&machine.disk) == Owner::Dohle {
+                machine.start().await.shutdown().await;
+            }
+            if result.is_err() {
+                release_to(&machine.disk, &target).unwrap();
+            }
+            let released = read_kafkas(&(Arc::clone(&machine.disk) as Arc<dyn Disk>), &Machine::folder()).unwrap();
+            assert!(machine.disk.facts(Path::new("/data/bootstrap.checkpoint")).unwrap().is_none(), "step {changes}");
+            assert!(released.image.topic("new").is_some(), "step {changes}");
+            assert_eq!((released.image.feature_level("share.version"), released.quorum.kraft_version), (Some(1), 1));
+            assert_eq!(released.quorum.voters.unwrap().voters[0].voter_directory_id, DIRECTORY.0);
+            result.is_ok()
+        });
+        if is_complete {
+            return;
+        }
+    }
+}
+
+#[test]
+fn dead_letter_queues_are_released_only_to_a_kafka_that_has_them() {
+    const NAME: &str = "errors.deadletterqueue.topic.name";
+    for (adopted_at, has_dead_letter_queues, level, keeps_setting) in
+        [(1, None, 1, false), (2, None, 2, true), (2, Some(false), 1, false), (1, Some(true), 1, true)]
+    {
+        let disk = SimulatedDisk::new(6);
+        let mut log = usual_log();
+        let (resource_name, name, value) = ("workers".to_owned(), NAME.to_owned(), Some("dlq.jobs".to_owned()));
+        log.push([
+            feature("share.version", adopted_at),
+            ConfigRecord { resource_type: GROUP, resource_name, name, value }.into(),
+        ]);
+        write_folder(&disk, &log);
+        simulate(6, async {
+            adopt(&disk).unwrap();
+            release_to(&disk, &ReleaseTarget { has_dead_letter_queues, dynamic_voter: None }).unwrap();
+        });
+        let image = kafkas_image(&disk).unwrap();
+        let found = (image.feature_level("share.version"), image.group_overrides("workers").contains_key(NAME));
+        assert_eq!(found, (Some(level), keeps_setting), "from level {adopted_at} to {has_dead_letter_queues:?}");
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dohle_metadata::features::{SHARE_VERSION, SUPPORTED};
 use dohle_protocol::messages::{
     AddRaftVoterRequest, ConsensusRequest, ConsensusResponse, RemoveRaftVoterRequest, UpdateRaftVoterRequest,
 };
@@ -31,6 +32,8 @@ pub(super) struct Wire {
     /// The additional time that a part of a snapshot takes.
     snapshot_delay: Mutex<Duration>,
     feeds: Mutex<BTreeMap<u16, MetadataFeed>>,
+    /// The replicas that run a release without share groups.
+    pub(super) earlier: Mutex<BTreeSet<u16>>,
 }
 
 impl Wire {
@@ -120,6 +123,14 @@ impl ReplicaLink for Line {
             Ok(response)
         };
         Box::pin(async move { timeout_at(deadline, exchange).await.map_err(|_| QuorumError::TimedOut)? })
+    }
+
+    fn supported_features(&self, of: Endpoint, _: Instant) -> BoxFuture<'_, Option<BTreeMap<String, i16>>> {
+        let answers = self.wire.services.lock().contains_key(&of.port) && !self.wire.is_cut(self.from, of.port);
+        let is_earlier = self.wire.earlier.lock().contains(&of.port);
+        let known = SUPPORTED.into_iter().filter(|(name, _)| !is_earlier || *name != SHARE_VERSION);
+        let levels = known.map(|(name, range)| (name.to_owned(), range.max)).collect();
+        Box::pin(std::future::ready(answers.then_some(levels)))
     }
 }
 
