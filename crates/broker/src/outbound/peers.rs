@@ -13,7 +13,7 @@ use dohle_protocol::Request;
 use dohle_protocol::messages::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AlterPartitionRequest, AlterPartitionResponse,
     DescribeLagRequest, DescribeLagResponse, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
-    WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+    ProduceRequest, ProduceResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 use dohle_quorum::ControllerHandle;
 use dohle_replication::{PeerError, Peers};
@@ -34,6 +34,8 @@ const PROBE_MAX: Duration = Duration::from_secs(1);
 const LAG_LANE: usize = usize::MAX;
 const MARKER_LANE: usize = usize::MAX - 1;
 const VERIFICATION_LANE: usize = usize::MAX - 2;
+const DEAD_LETTER_LANE: usize = usize::MAX - 3;
+const SHARE_STATE_LANE: usize = usize::MAX - 4;
 
 /// The connections without a request, by broker and lane.
 type IdleConnections = BTreeMap<(BrokerId, usize), Vec<Client>>;
@@ -175,6 +177,26 @@ impl BrokerConnections {
         deadline: Instant,
     ) -> Result<WriteTxnMarkersResponse, PeerError> {
         self.call(leader, MARKER_LANE, request, deadline).await
+    }
+
+    /// Sends a request to a share coordinator.
+    pub(crate) async fn share_state<Q: Request>(
+        &self,
+        coordinator: BrokerId,
+        request: &Q,
+        deadline: Instant,
+    ) -> Result<Q::Response, PeerError> {
+        self.call(coordinator, SHARE_STATE_LANE, request, deadline).await
+    }
+
+    /// Appends dead letters to a partition of its leader.
+    pub(crate) async fn produce(
+        &self,
+        leader: BrokerId,
+        request: &ProduceRequest,
+        deadline: Instant,
+    ) -> Result<ProduceResponse, PeerError> {
+        self.call(leader, DEAD_LETTER_LANE, request, deadline).await
     }
 
     /// Asks a transaction coordinator to add partitions to transactions, or whether they contain them.
