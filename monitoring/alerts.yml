@@ -44,6 +44,18 @@ groups:
         for: 5m
         annotations:
           summary: "{{ $labels.consumergroup }} is {{ $value }} s behind in {{ $labels.topic }}"
+      - alert: RecordBlocksQueue
+        # The offset is the same for a minute. Under load, a window is often full for a moment.
+        expr: dohle_sharegroup_blocking_offset == dohle_sharegroup_blocking_offset offset 1m
+        annotations:
+          summary: "{{ $labels.group }} receives no new records of {{ $labels.topic }}-{{ $labels.partition }}: offset {{ $value }} is not finished"
+      - alert: DeadLettersGivenUp
+        # The second part covers the first letter, with which the series begins.
+        expr: >-
+          increase(dohle_sharegroup_dead_letters_given_up_total[10m]) > 0
+          or (dohle_sharegroup_dead_letters_given_up_total > 0 unless dohle_sharegroup_dead_letters_given_up_total offset 10m)
+        annotations:
+          summary: "Records of {{ $labels.group }} were archived without their dead letters: the log of {{ $labels.instance }} says why"
       - alert: BrokerBusy
         expr: kafka_network_socketserver_networkprocessoravgidle_percent < 0.2
         for: 10m

@@ -11,6 +11,7 @@ mod partitions;
 mod quotas;
 mod recent;
 mod requests;
+pub(crate) mod share_groups;
 mod values;
 
 pub use collection::NodeMonitor;
@@ -248,7 +249,7 @@ metrics! {
 
     GROUPS = Gauge "dohle_groups" ["state"], "The groups that this broker coordinates, by their state.";
     GROUPS_BY_PROTOCOL = Gauge "kafka_server_group_coordinator_metrics_group_count" ["protocol"],
-        "The groups that this broker coordinates, by their type: `classic` or `consumer`.";
+        "The groups that this broker coordinates, by their type: `classic`, `consumer` or `share`.";
     GROUP_MEMBERS = Gauge "kafka_consumergroup_members" ["consumergroup"], "The members of a group.";
     GROUP_OFFSET = Gauge "kafka_consumergroup_current_offset" ["consumergroup", "topic", "partition"],
         "The committed offset of a group, reported by its coordinator.";
@@ -260,6 +261,37 @@ metrics! {
         "When a group has rebalanced last, in seconds since 1970, and why.";
     GROUPS_OMITTED = Gauge "dohle_consumergroups_omitted" [],
         "Groups without lag metrics, because this broker coordinates groups with more than 10,000 committed offsets.";
+
+    SHARE_BACKLOG = Gauge "dohle_sharegroup_backlog" ["group", "topic", "partition"],
+        "The records that a [share group](queues.md#monitoring) has neither acknowledged nor archived, reported by its coordinator.";
+    SHARE_OLDEST_AGE = Gauge "dohle_sharegroup_oldest_record_age_seconds" ["group", "topic", "partition"],
+        "The age of the oldest of these records. 0 if there is none.";
+    SHARE_GROUPS_OMITTED = Gauge "dohle_sharegroups_omitted" [],
+        "Share groups without these two metrics, because this broker coordinates groups with more than 10,000 share partitions.";
+    SHARE_ACQUIRED = Gauge "dohle_sharegroup_acquired_records" ["group", "topic", "partition"],
+        "The records that members are working on, reported by the leader while the group has a session with it.";
+    SHARE_IN_FLIGHT = Gauge "kafka_server_sharepartitionmetrics_inflightmessagecount" ["group", "topic", "partition"],
+        "The records from the oldest unfinished one to the newest delivered one. `share.partition.max.record.locks` limits them.";
+    SHARE_REDELIVERIES = Counter "dohle_sharegroup_redeliveries_total" ["group", "topic", "partition"],
+        "Deliveries of records after their first one.";
+    SHARE_EXPIRED_LOCKS = Counter "kafka_server_sharepartitionmetrics_acquisitionlocktimeout_total" ["group", "topic", "partition"],
+        "Records whose lock has expired before they were acknowledged.";
+    SHARE_PARTITIONS_OMITTED = Gauge "dohle_sharepartitions_omitted" [],
+        "Share partitions without these four metrics, because this broker leads more than 10,000.";
+    SHARE_BLOCKING_OFFSET = Gauge "dohle_sharegroup_blocking_offset" ["group", "topic", "partition"],
+        "The offset of a record that [blocks its partition](queues.md#a-record-that-blocks-its-partition). Exists only while it does.";
+    SHARE_ACKNOWLEDGEMENTS = Counter "kafka_server_sharegroupmetrics_recordacknowledgements_total" ["ackType"],
+        "Acknowledged records, by type: `Accept`, `Release`, `Reject` or `Renew`.";
+    SHARE_SESSIONS = Gauge "kafka_server_sharesessioncache_sharesessionscount" [], "The share sessions with this broker.";
+    SHARE_SESSION_PARTITIONS = Gauge "kafka_server_sharesessioncache_sharepartitionscount" [], "The partitions in these sessions.";
+    DEAD_LETTERS = Count "kafka_server_sharegroupmetrics_deadletterqueuerecordcount_count" ["group"],
+        "Dead letters that this broker has written.";
+    DEAD_LETTERS_GIVEN_UP = Counter "dohle_sharegroup_dead_letters_given_up_total" ["group"],
+        "Records that were archived without their dead letter. The log names the offsets and the reason.";
+    DEAD_LETTER_REQUESTS = Counter "kafka_server_sharegroupmetrics_deadletterqueuetotalproducerequests_total" ["group"],
+        "Attempts to append a batch of dead letters.";
+    DEAD_LETTER_FAILED_REQUESTS = Counter "kafka_server_sharegroupmetrics_deadletterqueuefailedproducerequests_total" ["group"],
+        "Those of these attempts that have failed.";
 
     TOPIC_PARTITIONS = Gauge "kafka_topic_partitions" ["topic"],
         "The partitions of a topic, reported by the leader of the first one. This metric and the next ones are those of Kafka exporter.";

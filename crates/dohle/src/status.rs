@@ -1,4 +1,4 @@
-//! `dohle status`: the state of a cluster on one screen, from Kafka's own requests to its brokers.
+//! `dohle status`: the state of a cluster on one screen, from requests to its brokers.
 
 mod report;
 

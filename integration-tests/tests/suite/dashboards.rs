@@ -1,5 +1,7 @@
 //! Prometheus reads a cluster, and every expression of the dashboards and alerts finds data.
 
+mod queues;
+
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -185,7 +187,7 @@ fn every_panel_and_alert_finds_data(program: &Path) -> Result<()> {
     for (id, port) in (1..).zip(ports) {
         builder = builder.node(id, |node| node.set(&format!("monitoring.listener=127.0.0.1:{port}")));
     }
-    let nodes = builder.start()?;
+    let mut nodes = builder.start()?;
     let observer = Observer::new(&nodes.bootstrap())?;
     observer.create_topic("orders", 3, &[])?;
     observer.send_numbered("orders", 1, "order", 7)?;
@@ -198,7 +200,12 @@ fn every_panel_and_alert_finds_data(program: &Path) -> Result<()> {
     let compared = conditions.iter().filter_map(|alert| {
         [" > ", " < ", " == ", " != "].iter().find_map(|operator| Some(alert.rsplit_once(operator)?.0.to_owned()))
     });
-    let mut expressions: Vec<_> = panels()?.into_iter().chain(compared).collect();
+    let is_about_queues = |expression: &String| expression.contains("sharegroup");
+    let (mut of_queues, mut expressions): (Vec<_>, Vec<_>) =
+        panels()?.into_iter().chain(compared).partition(is_about_queues);
+    // This alert must fire. The other one does so only after a minute.
+    of_queues.retain(|expression| !expression.contains("given_up"));
+    of_queues.extend(conditions.iter().filter(|alert| alert.contains("given_up")).cloned());
     ensure!(expressions.len() > conditions.len() + 20, "expressions are missing: {expressions:?}");
     expressions.extend(GAUGES.iter().map(|metric| select(metric, STRIMZI)));
     expressions.extend(COUNTERS.iter().map(|metric| format!("irate({}[10s])", select(metric, STRIMZI))));
@@ -220,7 +227,7 @@ fn every_panel_and_alert_finds_data(program: &Path) -> Result<()> {
     for alert in &conditions {
         ensure!(series(port, alert)? == 0, "a healthy cluster raises an alert: {alert}");
     }
-    Ok(())
+    queues::check_trouble(&mut nodes, port, &of_queues).with_context(|| nodes.last_words())
 }
 
 fn ensure_running(process: &mut Running) -> Result<()> {

@@ -114,6 +114,7 @@ impl NodeMonitor {
             partitions::traffic(values, &state.replicas);
             partitions::directories(values, &state.replicas);
             partitions::compaction(values, &state.replicas);
+            share_groups::add_deliveries(values, state);
             values.by_label(&EXPORTER, [(env!("CARGO_PKG_VERSION"), 1)]);
         }
         connections(values, servers);

@@ -1,10 +1,11 @@
-//! The metrics of consumer groups, reported by their coordinators.
+//! The metrics of groups, reported by their coordinators.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_group_coordinator::GroupSummary;
+use futures_util::future::join;
 use tokio::time::timeout;
 
 use super::*;
@@ -12,7 +13,7 @@ use crate::coordination::lag::{self, GroupLag};
 use crate::state::BrokerState;
 
 /// Without enough in-sync replicas, a coordinator cannot answer. The metrics of groups are then left out.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+pub(super) const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 pub(super) async fn groups(values: &mut Values, state: &Arc<BrokerState>) {
     let Ok(groups) = timeout(ANSWER_MAX, state.coordinators.groups.summaries()).await else { return };
@@ -22,11 +23,13 @@ pub(super) async fn groups(values: &mut Values, state: &Arc<BrokerState>) {
     }
     values.by_label(&GROUPS, counts);
     let with_count = |kind| (kind, groups.iter().filter(|group| group.kind == kind).count());
-    values.by_label(&GROUPS_BY_PROTOCOL, ["classic", "consumer"].map(with_count));
+    values.by_label(&GROUPS_BY_PROTOCOL, ["classic", "consumer", "share"].map(with_count));
     values.by_label(&GROUP_MEMBERS, groups.iter().map(|group| (&*group.group_id, group.members)));
     values.all(&GROUP_REBALANCED, groups.iter().filter_map(rebalance));
 
-    let lag::Lags { lags, groups_omitted } = lag::collect(state, &groups).await;
+    let (lags, backlogs) = join(lag::collect(state, &groups), share_groups::backlogs(state, &groups)).await;
+    share_groups::add_backlogs(values, &backlogs);
+    let lag::Lags { lags, groups_omitted } = lags;
     let labels = |lag: &GroupLag| vec![lag.group_id.clone(), lag.topic.to_string(), lag.partition.to_string()];
     values.all(&GROUP_OFFSET, lags.iter().map(|lag| (labels(lag), lag.offset)));
     values.all(&GROUP_LAG, lags.iter().map(|lag| (labels(lag), lag.records)));

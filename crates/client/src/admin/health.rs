@@ -1,21 +1,27 @@
-//! Collects what shows whether a cluster is healthy, from Kafka's own requests to its brokers.
+//! Collects what shows whether a cluster is healthy, from Kafka's own requests to its brokers, and one of Dohle's for share groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dohle_protocol::messages::DescribeShareGroupHealthRequest;
+use dohle_protocol::messages::describe_share_group_health_response::ShareGroupHealth;
 use futures_util::future::{join, join_all};
 
 use super::{Admin, ConfigEntry, ConfigResourceType, DescribeConfigsOptions, LogDirDescription, QuorumInfo, only};
-use crate::cluster::Node;
+use crate::cluster::{Node, Route};
 use crate::errors::ClientError;
 
 const MIN_ISR: &str = "min.insync.replicas";
 /// Properties that ask for a number of brokers, what fails with fewer, and the topic that is then missing. Once it exists, the
 /// property has no effect.
-const REQUIREMENTS: [(&str, &str, Option<&str>); 3] = [
+const REQUIREMENTS: [(&str, &str, Option<&str>); 4] = [
     ("default.replication.factor", "topics without a replication factor of their own cannot be created", None),
     ("offsets.topic.replication.factor", "consumer groups cannot start", Some("__consumer_offsets")),
     ("transaction.state.log.replication.factor", "transactions cannot start", Some("__transaction_state")),
+    ("share.coordinator.state.topic.replication.factor", "share groups cannot start", Some(SHARE_GROUP_STATE)),
 ];
+const SHARE_GROUP_STATE: &str = "__share_group_state";
+/// How many of a share group's blocking records each broker names.
+const BLOCKING_RECORDS_MAX: i32 = 3;
 
 /// A cluster at one point in time.
 #[derive(Clone, Debug)]
@@ -30,6 +36,11 @@ pub struct ClusterHealth {
     pub topics: usize,
     /// Their partitions.
     pub partitions: Vec<PartitionHealth>,
+    /// The share groups by id, each summed up over the brokers that have answered. Its backlog and the age of its oldest record are
+    /// -1 if they are not known.
+    pub share_groups: BTreeMap<String, ShareGroupHealth>,
+    /// The brokers that are up, but have not reported on share groups. Apache Kafka never does.
+    pub silent_on_share_groups: Vec<i32>,
     /// What needs a certain number of brokers and has not been done yet.
     pub requirements: BTreeSet<BrokerRequirement>,
     /// What the client may not see.
@@ -43,6 +54,8 @@ pub enum HiddenPart {
     LogDirs,
     /// Needs Describe on the cluster.
     Controllers,
+    /// Needs Describe on the cluster.
+    ShareGroups,
     /// Needs DescribeConfigs on the cluster.
     BrokerConfigs,
     /// Needs DescribeConfigs on each topic.
@@ -101,10 +114,12 @@ struct BrokerAnswers {
     state: BrokerState,
     configs: Vec<ConfigEntry>,
     hidden: BTreeSet<HiddenPart>,
+    has_share_groups: bool,
 }
 
 impl Admin {
-    /// Asks each broker once, with three requests, and reports those that do not answer. Fails only if the first broker does not.
+    /// Asks each broker once, with three requests and a fourth if there are share groups, and reports those that do not answer.
+    /// Fails only if the first broker does not.
     pub async fn describe_health(&self) -> Result<ClusterHealth, ClientError> {
         let admin = &Self::new(self.cluster.without_retries());
         let mut described = match admin.describe_cluster_with_fenced_brokers().await {
@@ -127,7 +142,10 @@ impl Admin {
         let (examined, (quorum, partitions)) = join(join_all(examined), shared).await;
         let (topics, partitions) = partitions?;
         let exists = |topic: &str| partitions.iter().any(|partition| partition.topic == topic);
-        let pending: Vec<_> = REQUIREMENTS.into_iter().filter(|(.., topic)| !topic.is_some_and(exists)).collect();
+        let has_share_groups = examined.iter().any(|(_, answers)| answers.as_ref().is_ok_and(|it| it.has_share_groups));
+        // Settings of small clusters that predate share groups are no problem until somebody uses one.
+        let is_settled = |topic: &str| exists(topic) || (topic == SHARE_GROUP_STATE && !has_share_groups);
+        let pending: Vec<_> = REQUIREMENTS.into_iter().filter(|(.., topic)| !topic.is_some_and(is_settled)).collect();
         let (mut brokers, mut requirements) = (Vec::new(), BTreeSet::new());
         for (node, answers) in examined {
             let state = answers.map(|answers| {
@@ -139,7 +157,40 @@ impl Admin {
             });
             brokers.push(BrokerHealth { node, state });
         }
-        Ok(ClusterHealth { id: described.id, brokers, quorum, topics, partitions, requirements, hidden })
+        let mut health = ClusterHealth {
+            id: described.id,
+            brokers,
+            quorum,
+            topics,
+            partitions,
+            share_groups: BTreeMap::new(),
+            silent_on_share_groups: Vec::new(),
+            requirements,
+            hidden,
+        };
+        if has_share_groups {
+            admin.examine_share_groups(&mut health).await;
+        }
+        Ok(health)
+    }
+
+    async fn examine_share_groups(&self, health: &mut ClusterHealth) {
+        let cluster = &self.cluster.operation("describeShareGroupHealth");
+        let request = &DescribeShareGroupHealthRequest { blocking_records_max: BLOCKING_RECORDS_MAX };
+        let up = health.brokers.iter().filter(|broker| broker.state.is_ok()).map(|broker| broker.node.id);
+        let answers = up.map(|id| async move {
+            (id, cluster.ask(Route::Node(id), request, |it| ClientError::check(it.error_code, None)).await)
+        });
+        for (id, answer) in join_all(answers).await {
+            match visible(answer, HiddenPart::ShareGroups, &mut health.hidden) {
+                Ok(response) => {
+                    for part in response.into_iter().flat_map(|response| response.groups) {
+                        add_part(health.share_groups.entry(part.group_id.clone()).or_default(), part);
+                    }
+                }
+                Err(_) => health.silent_on_share_groups.push(id),
+            }
+        }
     }
 
     async fn examine_broker(&self, id: i32) -> Result<BrokerAnswers, ClientError> {
@@ -148,6 +199,7 @@ impl Admin {
         answers.state.log_dirs = visible(log_dirs, HiddenPart::LogDirs, &mut answers.hidden)?.unwrap_or_default();
         // Without a permission, this lists fewer groups.
         for group in self.list_groups_of(id, &[], &[]).await? {
+            answers.has_share_groups |= group.group_type.eq_ignore_ascii_case("share");
             *answers.state.groups.entry(group.group_state).or_default() += 1;
         }
         let names = Some(REQUIREMENTS.map(|(property, ..)| property.to_owned()).to_vec());
@@ -186,6 +238,18 @@ impl Admin {
         }
         Ok((resources.len(), partitions))
     }
+}
+
+/// Adds what one broker knows of a share group. Only its coordinator knows the backlog.
+fn add_part(sum: &mut ShareGroupHealth, part: ShareGroupHealth) {
+    sum.group_id = part.group_id;
+    sum.backlog = sum.backlog.max(part.backlog);
+    sum.oldest_age_ms = sum.oldest_age_ms.max(part.oldest_age_ms);
+    sum.in_flight += part.in_flight;
+    sum.redeliveries += part.redeliveries;
+    sum.dead_letters += part.dead_letters;
+    sum.dead_letters_given_up += part.dead_letters_given_up;
+    sum.blocking_records.extend(part.blocking_records);
 }
 
 /// Turns an authorization failure into `None`, and notes what is hidden.

@@ -1,5 +1,6 @@
 //! Writes the state of a cluster as text, and names what is wrong.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
@@ -12,6 +13,8 @@ use dohle_storage::size;
 
 /// The number of partitions that a problem names.
 const NAMED_MAX: usize = 5;
+/// The number of share groups that are shown.
+const SHARE_GROUPS_MAX: usize = 10;
 /// A controller that has been silent for longer is reported. It normally answers many times a second.
 const SILENT_MAX: Duration = Duration::from_secs(2);
 
@@ -20,6 +23,7 @@ fn hidden_text(part: HiddenPart) -> &'static str {
     match part {
         HiddenPart::LogDirs => "log directories: needs Describe on the cluster",
         HiddenPart::Controllers => "controllers: needs Describe on the cluster",
+        HiddenPart::ShareGroups => "the work of share groups: needs Describe on the cluster",
         HiddenPart::BrokerConfigs => "settings of brokers: needs DescribeConfigs on the cluster",
         HiddenPart::TopicConfigs => "min.insync.replicas of some topics: needs DescribeConfigs on them",
     }
@@ -90,6 +94,7 @@ pub(super) fn report(cluster: &ClusterHealth) -> (String, bool) {
     } else {
         writeln!(text, "{total}: {}", by_state.join(", "))
     };
+    text.push_str(&share_groups(cluster));
     if problems.is_empty() {
         text.push_str(if cluster.hidden.is_empty() { "\nno problems\n" } else { "\nno visible problems\n" });
     } else {
@@ -148,6 +153,44 @@ fn controllers_table(controllers: &[Controller]) -> Vec<Vec<String>> {
         rows.push(vec![controller.id.to_string(), state.to_owned(), behind]);
     }
     rows
+}
+
+/// Shows the share groups that need attention most. A blocking record is no problem of the cluster, because a slow member causes one, too.
+fn share_groups(cluster: &ClusterHealth) -> String {
+    let mut groups: Vec<_> = cluster.share_groups.values().collect();
+    groups.sort_by_key(|group| (group.blocking_records.is_empty(), Reverse(group.backlog)));
+    let headings = ["SHARE GROUP", "BACKLOG", "OLDEST", "IN FLIGHT", "REDELIVERED", "DEAD LETTERS"];
+    let (mut rows, mut notes) = (vec![headings.map(str::to_owned).to_vec()], String::new());
+    for group in groups.iter().take(SHARE_GROUPS_MAX) {
+        let given_up = match group.dead_letters_given_up {
+            0 => String::new(),
+            number => format!(", {number} given up"),
+        };
+        rows.push(vec![
+            group.group_id.clone(),
+            if group.backlog < 0 { "-".to_owned() } else { group.backlog.to_string() },
+            if group.backlog <= 0 || group.oldest_age_ms < 0 {
+                "-".to_owned()
+            } else {
+                format!("{} s", group.oldest_age_ms / 1000)
+            },
+            group.in_flight.to_string(),
+            group.redeliveries.to_string(),
+            format!("{}{given_up}", group.dead_letters),
+        ]);
+        for record in &group.blocking_records {
+            let (topic, partition, offset) = (&record.topic_name, record.partition_index, record.offset);
+            let _ = writeln!(notes, "{}: the record at offset {offset} blocks {topic}-{partition}", group.group_id);
+        }
+    }
+    if groups.len() > SHARE_GROUPS_MAX {
+        let _ = writeln!(notes, "and {}", count(groups.len() - SHARE_GROUPS_MAX, "more share group"));
+    }
+    for broker in &cluster.silent_on_share_groups {
+        let _ = writeln!(notes, "broker {broker} does not report on share groups");
+    }
+    let text = if groups.is_empty() { notes } else { table(&rows) + &notes };
+    if text.is_empty() { text } else { format!("\n{text}") }
 }
 
 fn problems(cluster: &ClusterHealth) -> Vec<String> {
@@ -236,6 +279,7 @@ mod tests {
     use dohle_client::admin::{BrokerHealth, BrokerState, ReplicaInfo, ReplicaState};
     use dohle_client::{ClientError, Node};
     use dohle_protocol::ErrorCode;
+    use dohle_protocol::messages::describe_share_group_health_response::{BlockingRecord, ShareGroupHealth};
 
     use super::*;
 
@@ -272,6 +316,8 @@ mod tests {
             quorum: Some(Ok(QuorumInfo { leader_id: 1, voters: vec![voter(1, NOW_MS)], ..Default::default() })),
             topics: 1,
             partitions: vec![partition(0, Some(1), &[1, 2, 3])],
+            share_groups: BTreeMap::new(),
+            silent_on_share_groups: Vec::new(),
             requirements: [BrokerRequirement { consequence: "transactions cannot begin", property, brokers: 3 }].into(),
             hidden: BTreeSet::new(),
         }
@@ -327,6 +373,34 @@ no problems
                 "transactions cannot begin: transaction.state.log.replication.factor is 3, and 2 brokers are up",
             ]
         );
+    }
+
+    #[test]
+    fn share_groups_with_a_blocking_record_come_first() {
+        let group = |id: &str, backlog| ShareGroupHealth { group_id: id.to_owned(), backlog, ..Default::default() };
+        let blocked = ShareGroupHealth {
+            oldest_age_ms: 61_500,
+            in_flight: 1,
+            redeliveries: 3,
+            dead_letters: 4,
+            dead_letters_given_up: 2,
+            blocking_records: vec![BlockingRecord { topic_name: "jobs".to_owned(), partition_index: 0, offset: 17 }],
+            ..group("workers", 5)
+        };
+        let groups = [group("new", -1), group("mail", 900), blocked];
+        let share_groups = groups.map(|group| (group.group_id.clone(), group)).into();
+        let (text, is_healthy) = report(&ClusterHealth { share_groups, silent_on_share_groups: vec![3], ..healthy() });
+        let expected = "
+SHARE GROUP  BACKLOG  OLDEST  IN FLIGHT  REDELIVERED  DEAD LETTERS
+workers      5        61 s    1          3            4, 2 given up
+mail         900      -       0          0            0
+new          -        -       0          0            0
+workers: the record at offset 17 blocks jobs-0
+broker 3 does not report on share groups
+
+no problems
+";
+        assert!(is_healthy && text.ends_with(expected), "{text}");
     }
 
     #[test]

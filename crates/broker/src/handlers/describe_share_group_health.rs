@@ -1,0 +1,34 @@
+//! DescribeShareGroupHealth (API key 10003, ours): tells `dohle status` what this broker's metrics say about share groups.
+
+use std::sync::Arc;
+
+use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::{DescribeShareGroupHealthRequest, DescribeShareGroupHealthResponse};
+use dohle_security::Operation;
+
+use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::metrics::share_groups;
+use crate::request::api::{Api, Authorization};
+
+/// The permission that shows all groups in ListGroups, and all partitions in DescribeLogDirs.
+impl Api for DescribeShareGroupHealthRequest {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeShareGroupHealthResponse> {
+        Authorization::all_or_nothing(access.cluster(Operation::Describe), || DescribeShareGroupHealthResponse {
+            error_code: ErrorCode::ClusterAuthorizationFailed.code(),
+            groups: Vec::new(),
+        })
+    }
+}
+
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: DescribeShareGroupHealthRequest,
+) -> Answer<DescribeShareGroupHealthResponse> {
+    let broker = Arc::clone(context.broker);
+    let blocking_records_max = usize::try_from(request.blocking_records_max).unwrap_or(0);
+    Answer::Later(Box::pin(async move {
+        let groups = share_groups::health(&broker, blocking_records_max).await;
+        DescribeShareGroupHealthResponse { error_code: ErrorCode::None.code(), groups }
+    }))
+}

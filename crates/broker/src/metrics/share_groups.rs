@@ -1,0 +1,138 @@
+//! The metrics of share groups.
+//!
+//! A group's coordinator reports the backlog, from the stored start offsets, so that it is known while no member runs. The leaders of
+//! the partitions report the deliveries and the dead letters.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dohle_group_coordinator::GroupSummary;
+use dohle_model::{PartitionIndex, TopicId};
+use dohle_protocol::messages::describe_share_group_health_response::{BlockingRecord, ShareGroupHealth};
+use dohle_share_coordinator::SharePartitionKey;
+use futures_util::future::join_all;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::groups::ANSWER_MAX;
+use super::*;
+use crate::coordination::lag::{self, GroupLag, Lags};
+use crate::sharing::SharePartitionSnapshot;
+use crate::sharing::dead_letters::DeadLetterCounts;
+use crate::state::BrokerState;
+
+/// The number of share partitions with metrics of their own. Every one costs the monitoring system several time series.
+const SHARE_PARTITIONS_MAX: usize = 10_000;
+/// How long the share coordinators may take. The backlog of the remaining share partitions is then left out.
+const SUMMARY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Collects the backlog of the share groups among `groups`. A share partition is left out until its first fetch has chosen its start.
+pub(super) async fn backlogs(state: &Arc<BrokerState>, groups: &[GroupSummary]) -> Lags {
+    let (image, deadline) = (&state.image.load_full(), Instant::now() + SUMMARY_TIMEOUT);
+    let groups: Vec<_> = groups.iter().filter(|group| !group.share_partitions.is_empty()).collect();
+    let mut total = 0;
+    let fits = |group: &&&GroupSummary| {
+        total += group.share_partitions.len();
+        total <= SHARE_PARTITIONS_MAX
+    };
+    let (groups, omitted) = groups.split_at(groups.iter().take_while(fits).count());
+    let mut reads = Vec::new();
+    for (index, group) in groups.iter().enumerate() {
+        reads.extend(group.share_partitions.iter().map(|(topic_id, partition): &(TopicId, i32)| {
+            let key = SharePartitionKey::new(group.group_id.as_str(), *topic_id, PartitionIndex(*partition));
+            async move {
+                let topic = image.topic_by_id(key.topic_id())?.name.clone();
+                let summary = timeout_at(deadline, state.share_state.read_summary(&key)).await.ok()?.ok()?;
+                (summary.start_offset >= 0).then_some((index, topic, key.partition().0, summary))
+            }
+        }));
+    }
+    let mut started: Vec<GroupSummary> = groups.iter().copied().cloned().collect();
+    let mut finished = BTreeMap::new();
+    for (index, topic, partition, summary) in join_all(reads).await.into_iter().flatten() {
+        started[index].offsets.push((topic.clone(), partition, summary.start_offset));
+        finished.insert((groups[index].group_id.clone(), topic, partition), summary.delivery_complete_count.max(0));
+    }
+    let mut lags = lag::collect(state, &started).await.lags;
+    for lag in &mut lags {
+        let finished = finished.get(&(lag.group_id.clone(), lag.topic.clone(), lag.partition));
+        lag.records = (lag.records - finished.map_or(0, |count| i64::from(*count))).max(0);
+    }
+    Lags { lags, groups_omitted: omitted.len() }
+}
+
+pub(super) fn add_backlogs(values: &mut Values, Lags { lags, groups_omitted }: &Lags) {
+    let labels = |lag: &GroupLag| [lag.group_id.clone(), lag.topic.to_string(), lag.partition.to_string()];
+    values.all(&SHARE_BACKLOG, lags.iter().map(|lag| (labels(lag), lag.records)));
+    values.all(&SHARE_OLDEST_AGE, lags.iter().filter_map(|lag| Some((labels(lag), lag.time?))));
+    values.set(&SHARE_GROUPS_OMITTED, *groups_omitted);
+}
+
+/// Adds what this broker knows as the leader of partitions.
+pub(super) fn add_deliveries(values: &mut Values, state: &BrokerState) {
+    let labels = |it: &SharePartitionSnapshot| -> Arc<[String]> {
+        [it.group_id.to_string(), it.topic.to_string(), it.partition.to_string()].into()
+    };
+    let snapshots = state.share_partitions.snapshots();
+    let shown: Vec<_> = snapshots.iter().take(SHARE_PARTITIONS_MAX).map(|it| (labels(it), it)).collect();
+    let mut add = |definition, count: fn(&SharePartitionSnapshot) -> u64| {
+        values.all(definition, shown.iter().map(|(labels, snapshot)| (Arc::clone(labels), count(snapshot))));
+    };
+    add(&SHARE_ACQUIRED, |it| it.acquired);
+    add(&SHARE_IN_FLIGHT, |it| it.in_flight);
+    add(&SHARE_REDELIVERIES, |it| it.redeliveries);
+    add(&SHARE_EXPIRED_LOCKS, |it| it.expired_locks);
+    values.set(&SHARE_PARTITIONS_OMITTED, snapshots.len() - shown.len());
+    values
+        .all(&SHARE_BLOCKING_OFFSET, snapshots.iter().filter_map(|it| it.blocking_offset.map(|at| (labels(it), at.0))));
+
+    let counts = state.share_partitions.acknowledgement_counts();
+    let by_type = [
+        ("Accept", counts.accepted),
+        ("Release", counts.released),
+        ("Reject", counts.rejected),
+        ("Renew", counts.renewed),
+    ];
+    values.by_label(&SHARE_ACKNOWLEDGEMENTS, by_type);
+    let (sessions, partitions) = state.share_partitions.session_counts();
+    values.set(&SHARE_SESSIONS, sessions);
+    values.set(&SHARE_SESSION_PARTITIONS, partitions);
+
+    let dead_letters = state.dead_letters.counts();
+    let mut add = |definition, count: fn(&DeadLetterCounts) -> u64| {
+        values.by_label(definition, dead_letters.iter().map(|(group, counts)| (&**group, count(counts))));
+    };
+    add(&DEAD_LETTERS, |it| it.written);
+    add(&DEAD_LETTERS_GIVEN_UP, |it| it.given_up);
+    add(&DEAD_LETTER_REQUESTS, |it| it.produce_requests);
+    add(&DEAD_LETTER_FAILED_REQUESTS, |it| it.failed_produce_requests);
+}
+
+/// Sums up this broker's metrics for each share group, with at most `blocking_records_max` of its blocking records.
+pub(crate) async fn health(state: &Arc<BrokerState>, blocking_records_max: usize) -> Vec<ShareGroupHealth> {
+    let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
+    let summaries = timeout(ANSWER_MAX, state.coordinators.groups.summaries()).await.unwrap_or_default();
+    let coordinated = summaries.iter().filter(|group| group.kind == "share");
+    let mut groups: BTreeMap<String, ShareGroupHealth> =
+        coordinated.map(|group| (group.group_id.clone(), ShareGroupHealth::default())).collect();
+    for lag in backlogs(state, &summaries).await.lags {
+        let group = groups.entry(lag.group_id).or_default();
+        group.backlog = group.backlog.max(0) + lag.records;
+        let age_ms = lag.time.map_or(-1, |age| i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
+        group.oldest_age_ms = group.oldest_age_ms.max(age_ms);
+    }
+    for snapshot in state.share_partitions.snapshots() {
+        let group = groups.entry(snapshot.group_id.to_string()).or_default();
+        group.in_flight += signed(snapshot.acquired);
+        group.redeliveries += signed(snapshot.redeliveries);
+        if let Some(offset) = snapshot.blocking_offset.filter(|_| group.blocking_records.len() < blocking_records_max) {
+            let (topic_name, partition_index) = (snapshot.topic.to_string(), snapshot.partition.0);
+            group.blocking_records.push(BlockingRecord { topic_name, partition_index, offset: offset.0 });
+        }
+    }
+    for (group_id, counts) in state.dead_letters.counts() {
+        let group = groups.entry(group_id.to_string()).or_default();
+        (group.dead_letters, group.dead_letters_given_up) = (signed(counts.written), signed(counts.given_up));
+    }
+    groups.into_iter().map(|(group_id, group)| ShareGroupHealth { group_id, ..group }).collect()
+}
