@@ -27,9 +27,10 @@ type Guide = (&'static str, Option<&'static str>);
 const QUICK_START: Guide = ("README.md", Some("Quick start"));
 
 /// Each test follows its guides one after the other in the same folder.
-const TESTS: [(&str, &[Guide]); 4] = [
+const TESTS: [(&str, &[Guide]); 5] = [
     ("quick_start", &[QUICK_START]),
     ("one_node_becomes_three", &[QUICK_START, ("docs/guides/one-node-to-three.md", None)]),
+    ("queues", &[("docs/queues.md", None)]),
     ("secured_cluster", &[("docs/guides/secured-cluster.md", None)]),
     ("security", &[("docs/security.md", None)]),
 ];
