@@ -19,7 +19,7 @@ impl StateBatch {
         (self.delivery_count, self.delivery_state)
     }
 
-    fn is_empty(self) -> bool {
+    pub(crate) fn is_empty(self) -> bool {
         self.last_offset < self.first_offset
     }
 

@@ -34,8 +34,8 @@ pub struct StateUpdate {
     /// How many offsets from `start_offset` on are acknowledged or archived. The stored count does not decrease while the
     /// start offset stays the same.
     pub delivery_complete_count: i32,
-    /// The offsets that have changed, in any order. An offset keeps its stored state if that has a higher delivery count, or
-    /// the same count and a higher delivery state.
+    /// The offsets that have changed, in any order and without empty batches. An offset keeps its stored state if that has a
+    /// higher delivery count, or the same count and a higher delivery state.
     pub state_batches: Vec<StateBatch>,
 }
 
@@ -79,7 +79,7 @@ impl StateSummary {
 pub struct ShareStateError {
     /// The error code of the partition in a response.
     pub code: ErrorCode,
-    /// The message that goes with it, which is Kafka's.
+    /// The message that goes with it: Kafka's, where it has one.
     pub message: Cow<'static, str>,
 }
 
@@ -87,6 +87,8 @@ impl ShareStateError {
     pub(crate) const NEGATIVE_PARTITION: Self = Self::invalid("The partition id cannot be a negative number.");
     pub(crate) const NEGATIVE_LEADER_EPOCH: Self = Self::invalid("The leader epoch cannot be a negative number.");
     pub(crate) const NEGATIVE_STATE_EPOCH: Self = Self::invalid("The state epoch cannot be a negative number.");
+    pub(crate) const EMPTY_BATCH: Self =
+        Self::invalid("The last offset of a state batch cannot be below its first offset.");
     pub(crate) const READ_UNINITIALIZED: Self =
         Self::invalid("Read operation on uninitialized share partition not allowed.");
     pub(crate) const WRITE_UNINITIALIZED: Self =

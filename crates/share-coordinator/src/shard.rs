@@ -108,6 +108,9 @@ impl ShareShard {
         state.check_leader_epoch(update.leader_epoch)?;
         state.check_state_epoch(update.state_epoch)?;
         self.check_exists(key)?;
+        if update.state_batches.iter().any(|batch| batch.is_empty()) {
+            return Err(ShareStateError::EMPTY_BATCH);
+        }
         Ok(((), Some(self.record_for(state, state.update_for_write(update), now_ms))))
     }
 

@@ -52,7 +52,7 @@ async fn delivery_complete_count_is_unknown_without_a_start_offset() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn negative_numbers_and_unknown_partitions_are_refused() {
+async fn invalid_numbers_and_unknown_partitions_are_refused() {
     let broker = Broker::start(500).await;
     broker.initialize(key(0)).await;
     let (coordinator, initial) = (&broker.coordinator, InitialState { state_epoch: 1, start_offset: 0 });
@@ -73,6 +73,7 @@ async fn negative_numbers_and_unknown_partitions_are_refused() {
         ),
         (coordinator.initialize(key(-1), initial), ShareStateError::NEGATIVE_PARTITION),
         (coordinator.write(key(-1), update(0, &[])), ShareStateError::NEGATIVE_PARTITION),
+        (coordinator.write(key(0), update(1, &[batch(5, 4, AVAILABLE, 1)])), ShareStateError::EMPTY_BATCH),
         (coordinator.delete(key(-1)), ShareStateError::NEGATIVE_PARTITION),
         (coordinator.initialize(key(PARTITION_COUNT), initial), ShareStateError::UNKNOWN_PARTITION),
         (coordinator.delete(key(PARTITION_COUNT)), ShareStateError::UNKNOWN_PARTITION),

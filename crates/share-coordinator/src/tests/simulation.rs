@@ -83,6 +83,9 @@ fn outcomes(state: Option<&Model>, operation: &Operation) -> Vec<(Answer, Option
     let mut next = model.clone();
     outcomes.push(match operation {
         Operation::Write(update) if update.state_epoch < model.state_epoch => refused(ErrorCode::FencedStateEpoch),
+        Operation::Write(update) if update.state_batches.iter().any(|it| it.last_offset < it.first_offset) => {
+            refused(ErrorCode::InvalidRequest)
+        }
         Operation::Write(update) => {
             next.start_offset = model.start_offset.max(update.start_offset);
             next.offsets.update(&update.state_batches, next.start_offset);
