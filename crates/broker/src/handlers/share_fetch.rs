@@ -15,7 +15,7 @@ use dohle_share_partitions::{
     AcquireLimits, AcquireMode, FINAL_EPOCH, INITIAL_EPOCH, SessionError, SessionKey, SessionMember, ShareSession,
     TopicIdPartition,
 };
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until};
 
 use super::share_acknowledge::{
     BatchesByPartition, TopicChecks, acknowledge, batch, current_leader, may_use_group, milliseconds, session_key,
@@ -71,9 +71,15 @@ fn serve(context: &RequestContext<'_>, mut request: ShareFetchRequest) -> Result
         match manager.enter_session(&key, epoch, Some(context.connection), use_session) {
             Ok(entered) => entered,
             Err(error @ SessionError::LimitReached) => {
-                // Clients ask again at once, so the wait is their back-off.
+                // Clients ask again at once, so they wait here until that may succeed.
+                let manager = manager.clone();
                 let refused = async move {
-                    let _ = timeout_at(limits.deadline, interrupted).await;
+                    tokio::select! {
+                        biased;
+                        () = interrupted => {}
+                        () = manager.session_ended() => {}
+                        () = sleep_until(limits.deadline) => {}
+                    }
                     refusal(error.error_code())
                 };
                 return Ok(finish(context, ApiKey::ShareFetch, Answer::Later(Box::pin(refused))));

@@ -28,6 +28,7 @@ use dohle_share_partitions::{
 };
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
 use self::dead_letters::DeadLetterQueue;
@@ -122,6 +123,8 @@ struct Shared {
     image: Arc<ArcSwap<Image>>,
     services: Arc<Services>,
     registry: Mutex<Registry>,
+    /// Notified once for each session that ends.
+    session_ended: Notify,
 }
 
 /// The share sessions and share partitions of a broker. Cheap to clone.
@@ -150,7 +153,7 @@ impl SharePartitionManager {
         let acknowledged = Mutex::default();
         let services =
             Arc::new(Services { environment, persister, dead_letters, origin: Instant::now(), acknowledged });
-        Self(Arc::new(Shared { effective, image, services, registry: Mutex::default() }))
+        Self(Arc::new(Shared { effective, image, services, registry: Mutex::default(), session_ended: Notify::new() }))
     }
 
     fn settings_of(&self, group_id: &str) -> GroupSettings {
@@ -207,6 +210,11 @@ impl SharePartitionManager {
         }
     }
 
+    /// Waits until a session has ended, so that there may be room for another one.
+    pub(crate) async fn session_ended(&self) {
+        self.0.session_ended.notified().await;
+    }
+
     /// Ends a session, and releases the records of its member.
     pub(crate) fn close_session(&self, key: &SessionKey) {
         let mut registry = self.0.registry.lock();
@@ -217,6 +225,7 @@ impl SharePartitionManager {
 
     /// Releases the records of a session that has ended. The group's last one takes the share partitions with it.
     fn release(&self, registry: &Registry, key: &SessionKey) {
+        self.0.session_ended.notify_one();
         let Some(group) = registry.groups.get(&key.group_id) else { return };
         for share in group.partitions.values() {
             share.release_all(&key.member_id);

@@ -48,7 +48,7 @@ fn one_batch_reaches_as_many_waiting_workers_as_it_has_records() {
             sleep(SECOND).await;
             produce(&mut client, 0..3).await;
         };
-        let (mut fetched, ()) = tokio::join!(join_all(workers.iter_mut().map(|worker| fetch(worker))), later);
+        let (mut fetched, ()) = tokio::join!(join_all(workers.iter_mut().map(fetch)), later);
         fetched.sort();
         assert_eq!(fetched, [(vec![], 20), (vec![(0, 1)], 1), (vec![(1, 1)], 1), (vec![(2, 1)], 1)]);
     });
@@ -187,5 +187,32 @@ fn session_with_too_many_unknown_partitions_is_closed() {
             let topics = vec![FetchTopic { topic_id: Uuid([topic; 16]), partitions: partitions.collect() }];
             assert_eq!(fetch_with(&mut worker, |it| it.topics = topics).await.error_code, expected.code());
         }
+    });
+}
+
+#[test]
+fn member_without_room_for_its_session_waits_until_another_one_ends() {
+    simulate(9, |mut world| async move {
+        world.configure("group.share.max.share.sessions=2\ngroup.share.max.size=2\n");
+        let (_node, mut client) = start(&mut world, &[]).await;
+        let (mut first, mut second) = (Worker::join(&world, "first").await, Worker::join(&world, "second").await);
+        assert_eq!((first.fetch().await, second.fetch().await), (vec![], vec![]));
+        let request = ShareFetchRequest {
+            group_id: Some("other".to_owned()),
+            share_session_epoch: 0,
+            ..first.session.fetch_request(LONG_WAIT_MS, &[])
+        };
+        let mut open = async || {
+            let began = Instant::now();
+            let response: ShareFetchResponse = client.call(ApiKey::ShareFetch, 2, &request).await.unwrap();
+            (ErrorCode::from_code(response.error_code).unwrap(), began.elapsed().as_secs())
+        };
+        assert_eq!(open().await, (ErrorCode::ShareSessionLimitReached, 20));
+        let later = async {
+            sleep(SECOND).await;
+            drop(second);
+        };
+        assert_eq!(tokio::join!(open(), later).0, (ErrorCode::ShareSessionLimitReached, 1));
+        assert_eq!(open().await.0, ErrorCode::None);
     });
 }
