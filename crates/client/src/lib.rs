@@ -26,6 +26,7 @@ mod scatter;
 #[cfg(test)]
 mod scripted_broker;
 mod security;
+mod share_consumer;
 #[cfg(test)]
 mod tests;
 mod tls_properties;
@@ -43,3 +44,4 @@ pub use leaders::by_topic;
 pub use periods::duration_ms;
 pub use producer::{Delivery, Producer, ProducerRecord};
 pub use properties::{Properties, PropertyError};
+pub use share_consumer::{AcknowledgeType, AcquiredRecord, ShareConsumer};

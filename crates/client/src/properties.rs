@@ -50,6 +50,9 @@ pub enum PropertyError {
         /// What the user can do.
         instead: String,
     },
+    /// These properties of a consumer are not allowed in a share consumer.
+    #[error("org.apache.kafka.common.config.ConfigException: {0} cannot be set when using a share group.")]
+    NotInShareGroup(String),
     /// The JAAS file cannot be used.
     #[error("org.apache.kafka.common.KafkaException: {0}")]
     JaasFile(String),

@@ -23,6 +23,7 @@ mod quorum;
 mod quotas;
 mod reassignments;
 mod scram;
+mod share_groups;
 #[cfg(test)]
 mod tests;
 mod throttles;
@@ -49,6 +50,7 @@ pub use self::quorum::{QuorumInfo, RaftVoterEndpoint, ReplicaState};
 pub use self::quotas::{QuotaEntity, QuotaEntityType, QuotaMatch};
 pub use self::reassignments::{PartitionReassignment, Reassignments, ReplicationFactorChange};
 pub use self::scram::{ScramCredentialInfo, ScramCredentialUpsertion};
+pub use self::share_groups::{ShareGroupDescription, ShareGroupOffsets, SharePartitionOffsetInfo};
 pub use self::topics::{NewPartitions, NewTopic, PartitionInfo, Replicas, TopicDescription};
 pub use self::transactions::{TransactionDescription, TransactionFilter, TransactionListing};
 use crate::cluster::Cluster;

@@ -63,7 +63,16 @@ impl Admin {
         scope: &ResetScope,
         target: &ResetTarget,
     ) -> Results<String, OffsetResetPlan> {
-        let committed = self.list_consumer_group_offsets(groups).await;
+        self.plan_offset_reset_from(self.list_consumer_group_offsets(groups).await, scope, target).await
+    }
+
+    /// Like [`plan_offset_reset`](Self::plan_offset_reset), for groups with these offsets.
+    pub(super) async fn plan_offset_reset_from(
+        &self,
+        committed: Results<String, CommittedOffsets>,
+        scope: &ResetScope,
+        target: &ResetTarget,
+    ) -> Results<String, OffsetResetPlan> {
         let partitions_of = |group: &str, committed: &CommittedOffsets| -> BTreeSet<PartitionName> {
             match (target, scope) {
                 (ResetTarget::Listed(all), _) => all.get(group).into_iter().flat_map(Offsets::keys).cloned().collect(),
