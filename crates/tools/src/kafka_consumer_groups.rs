@@ -7,19 +7,17 @@ mod reset;
 use std::io::Write;
 use std::process::ExitCode;
 
-use dohle_client::admin::TopicDescription;
-use dohle_client::{Admin, Cluster, PartitionName, Properties};
+use dohle_client::Admin;
 
+use crate::groups::{check_available, check_views, connect, end_command, report_deletions, states};
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
-use crate::tool::{Ended, Failure, Output, block_on, command_config, warn};
+use crate::tool::{Ended, Failure, Output, block_on};
 
 const PURPOSE: &str = "This tool helps to list all consumer groups, describe a consumer group, delete consumer group info, or reset \
                        consumer group offsets.";
 const ACTIONS: [&str; 6] = ["list", "describe", "delete", "reset-offsets", "delete-offsets", "validate-regex"];
 const STATES: [&str; 7] =
     ["PreparingRebalance", "CompletingRebalance", "Stable", "Dead", "Empty", "Assigning", "Reconciling"];
-/// Stands for a missing value.
-const NONE: &str = "-";
 
 pub(crate) const OPTIONS: [Spec; 29] = [
     BOOTSTRAP_SERVER,
@@ -60,10 +58,18 @@ pub(crate) const OPTIONS: [Spec; 29] = [
 /// The options that say to which offset a group is reset.
 const TARGETS: [&str; 8] =
     ["to-offset", "to-datetime", "by-duration", "to-earliest", "to-latest", "to-current", "shift-by", "from-file"];
+/// The options that belong to certain actions.
+const ONLY_WITH: [(&str, &[&str]); 5] = [
+    ("members", &["describe"]),
+    ("offsets", &["describe"]),
+    ("state", &["describe", "list"]),
+    ("type", &["list"]),
+    ("verbose", &["describe"]),
+];
 
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse(PURPOSE, &OPTIONS, arguments)?;
-    check_available(&options)?;
+    check_available(&options, &ONLY_WITH)?;
     check(&options, output.err)?;
     if ACTIONS.iter().filter(|action| options.has(action)).count() != 1 {
         let actions: Vec<_> = ACTIONS.iter().map(|action| format!("--{action}")).collect();
@@ -76,48 +82,8 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         }
         return Ok(ExitCode::SUCCESS);
     }
-    let done = block_on(async { carry_out(&options, &connect(&options)?, output).await });
-    let status = if matches!(done, Err(Failure::Content(_))) { ExitCode::FAILURE } else { ExitCode::SUCCESS };
-    let cause = match done {
-        Err(Failure::Client(error)) => error.to_string(),
-        Err(failure @ (Failure::Text(_) | Failure::Property(_) | Failure::File(_) | Failure::Content(_))) => {
-            failure.message()
-        }
-        other => return other.map(|()| ExitCode::SUCCESS),
-    };
-    // Kafka's tool reports these errors, and its status is that of success all the same.
-    report(output.out, &format!("Executing consumer group command failed due to {cause}"))?;
-    Ok(status)
-}
-
-fn connect(options: &Options) -> Result<Admin, Failure> {
-    let mut properties: Properties = command_config(options)?;
-    properties.set("bootstrap.servers", options.value("bootstrap-server")?.unwrap_or_default());
-    match options.number::<u64>("timeout")? {
-        Some(timeout) => properties.set("default.api.timeout.ms", &timeout.to_string()),
-        None => properties.set_default("default.api.timeout.ms", "30000"),
-    }
-    Ok(Admin::new(Cluster::new(&properties, "kafka-consumer-groups", warn)?))
-}
-
-/// Refuses options that belong to another action.
-fn check_available(options: &Options) -> Result<(), Failure> {
-    let wrong = |(option, actions): &(&'static str, &[&str])| {
-        options.has(option) && !actions.iter().any(|action| options.has(action))
-    };
-    let only_with: [(&str, &[&str]); 5] = [
-        ("members", &["describe"]),
-        ("offsets", &["describe"]),
-        ("state", &["describe", "list"]),
-        ("type", &["list"]),
-        ("verbose", &["describe"]),
-    ];
-    let wrong: Vec<&str> = only_with.iter().filter(|it| wrong(it)).map(|(option, _)| *option).collect();
-    if wrong.is_empty() {
-        return Ok(());
-    }
-    let wrong = wrong.join(", ");
-    Err(Failure::text(format!("Option(s) [{wrong}] are unavailable given other options on the command line")))
+    let done = block_on(async { carry_out(&options, &connect(&options, "kafka-consumer-groups")?, output).await });
+    end_command("consumer", done, output.out)
 }
 
 /// Refuses combinations of options as Kafka's tool does.
@@ -140,16 +106,7 @@ fn check(options: &Options, err: &mut dyn Write) -> Result<(), Failure> {
     {
         return Err(options.usage(&format!("Option [{action}] takes one of these options: {scopes}")));
     }
-    if options.has("describe") {
-        if ["members", "offsets", "state"].iter().filter(|view| options.has(view)).count() > 1 {
-            return Err(
-                options.usage("Option [describe] takes at most one of these options: [members], [offsets], [state]")
-            );
-        }
-        if options.value("state")?.is_some() {
-            return Err(options.usage("Option [describe] does not take a value for [state]"));
-        }
-    }
+    check_views(options)?;
     if options.has("delete") && options.has("topic") {
         return Err(
             options.usage("The consumer does not support topic-specific offset deletion from a consumer group.")
@@ -183,7 +140,7 @@ async fn carry_out(options: &Options, admin: &Admin, output: &mut Output<'_>) ->
     if options.has("describe") {
         description::describe(options, admin, groups, output).await
     } else if options.has("delete") {
-        deletion::delete_groups(admin, groups, output.out).await
+        Ok(report_deletions("consumer", admin.delete_consumer_groups(&groups).await, output.out)?)
     } else {
         reset::reset(options, admin, groups, output.out).await
     }
@@ -191,14 +148,7 @@ async fn carry_out(options: &Options, admin: &Admin, output: &mut Output<'_>) ->
 
 async fn list(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
     let (shows_type, shows_state) = (options.has("type"), options.has("state"));
-    let mut states = Vec::new();
-    for state in options.value("state")?.filter(|text| !text.is_empty()).into_iter().flat_map(|text| text.split(',')) {
-        let Some(known) = STATES.iter().find(|known| known.eq_ignore_ascii_case(state.trim())) else {
-            let text = options.value("state")?.unwrap_or_default();
-            return Err(options.usage(&format!("Invalid state list '{text}'. Valid states are: {}", STATES.join(", "))));
-        };
-        states.push((*known).to_owned());
-    }
+    let states = states(options, &STATES)?;
     let mut types = Vec::new();
     for kind in options.value("type")?.filter(|text| !text.is_empty()).into_iter().flat_map(|text| text.split(',')) {
         let Some(known) = ["Classic", "Consumer"].iter().find(|known| known.eq_ignore_ascii_case(kind.trim())) else {
@@ -234,28 +184,6 @@ async fn list(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(
     Ok(())
 }
 
-/// An error that does not end the command, after an empty line.
-fn report(out: &mut dyn Write, text: &str) -> std::io::Result<()> {
-    writeln!(out, "\nError: {text}")
-}
-
-/// Reads `TOPIC:0,1`.
-fn parse_partitions(text: &str) -> Result<Vec<(String, i32)>, String> {
-    let invalid = || format!("Invalid topic arg '{text}', expected topic name and partitions");
-    let (topic, partitions) = text.split_once(':').ok_or_else(invalid)?;
-    let partition = |partition: &str| {
-        let index =
-            partition.parse().map_err(|_| format!("Invalid partition '{partition}' specified in topic arg '{text}''"));
-        index.map(|index| (topic.to_owned(), index))
-    };
-    partitions.split(',').map(partition).collect()
-}
-
-/// The partitions of a topic.
-fn partitions_of(name: &str, topic: &TopicDescription) -> impl Iterator<Item = PartitionName> {
-    topic.partitions.iter().map(|partition| (name.to_owned(), partition.index))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -263,7 +191,7 @@ mod tests {
     fn checked(line: &str) -> Result<(), Failure> {
         let arguments: Vec<String> = format!("--bootstrap-server a:1 {line}").split(' ').map(str::to_owned).collect();
         let options = Options::parse(PURPOSE, &OPTIONS, &arguments)?;
-        check_available(&options)?;
+        check_available(&options, &ONLY_WITH)?;
         check(&options, &mut Vec::new())
     }
 
@@ -283,11 +211,5 @@ mod tests {
         }
         checked("--describe --group g --group h").unwrap();
         checked("--reset-offsets --all-groups --all-topics --shift-by -3 --execute").unwrap();
-    }
-
-    #[test]
-    fn partitions_are_read() {
-        assert_eq!(parse_partitions("t:0,2").unwrap(), [("t".to_owned(), 0), ("t".to_owned(), 2)]);
-        assert!(parse_partitions("t:x").is_err() && parse_partitions("t").is_err());
     }
 }

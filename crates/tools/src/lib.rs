@@ -6,9 +6,12 @@
 
 mod commands;
 mod completion;
+mod console;
 mod consumer;
 mod files;
 mod formatter;
+mod group_reset;
+mod groups;
 mod java;
 mod json_file;
 mod kafka_acls;

@@ -1,4 +1,4 @@
-//! Deletes groups, and offsets of topics that a group no longer reads.
+//! Deletes the offsets of topics that a group no longer reads.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -7,34 +7,9 @@ use dohle_client::admin::Results;
 use dohle_client::{Admin, ClientError, exception_of};
 use dohle_protocol::ErrorCode;
 
-use super::{NONE, parse_partitions, partitions_of, report};
-use crate::java;
+use crate::groups::{NONE, parse_partitions, partitions_of, report};
 use crate::options::Options;
 use crate::tool::Failure;
-
-pub(super) async fn delete_groups(admin: &Admin, groups: Vec<String>, out: &mut dyn Write) -> Result<(), Failure> {
-    let (mut deleted, mut failed) = (Vec::new(), Vec::new());
-    let results = admin.delete_consumer_groups(&groups).await;
-    for (group, result) in java::hash_order(Vec::from_iter(results), |(group, _)| group) {
-        match result {
-            Ok(()) => deleted.push(format!("'{group}'")),
-            Err(error) => failed.push((group, error)),
-        }
-    }
-    if failed.is_empty() {
-        let deleted = deleted.join(", ");
-        writeln!(out, "Deletion of requested consumer groups ({deleted}) was successful.")?;
-        return Ok(());
-    }
-    report(out, "Deletion of some consumer groups failed:")?;
-    for (group, error) in failed {
-        writeln!(out, "* Group '{group}' could not be deleted due to: {error}")?;
-    }
-    if !deleted.is_empty() {
-        writeln!(out, "\nThese consumer groups were deleted successfully: {}", deleted.join(", "))?;
-    }
-    Ok(())
-}
 
 pub(super) async fn delete_offsets(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
     let group = options.value("group")?.unwrap_or_default();

@@ -6,7 +6,7 @@ use std::io::Write;
 use dohle_client::admin::{CommittedOffset, ConsumerGroupDescription, MemberDescription, PartitionLag, all};
 use dohle_client::{Admin, ClientError, Node, PartitionName};
 
-use super::{NONE, report};
+use crate::groups::{NONE, assignment, report};
 use crate::options::Options;
 use crate::tool::{Failure, Output};
 
@@ -127,16 +127,6 @@ fn write_rows(id: &str, rows: &[Row], is_verbose: bool, out: &mut dyn Write) -> 
         )?;
     }
     writeln!(out)
-}
-
-/// Writes partitions as `orders:0,1;payments:3`.
-fn assignment(partitions: &BTreeSet<PartitionName>) -> String {
-    let mut by_topic: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for (topic, index) in partitions {
-        by_topic.entry(topic).or_default().push(index.to_string());
-    }
-    let topics: Vec<_> = by_topic.iter().map(|(topic, indexes)| format!("{topic}:{}", indexes.join(","))).collect();
-    if topics.is_empty() { NONE.to_owned() } else { topics.join(";") }
 }
 
 fn write_members(
