@@ -11,7 +11,7 @@ use crate::process::{Finished, Running};
 use crate::requirement::Missing;
 use crate::waiting::PATIENCE;
 
-const NAMES_AND_CLASSES: [(&str, &str); 27] = [
+const NAMES_AND_CLASSES: [(&str, &str); 30] = [
     ("kafka-acls", "AclCommand"),
     ("kafka-broker-api-versions", "BrokerApiVersionsCommand"),
     ("kafka-client-metrics", "ClientMetricsCommand"),
@@ -19,6 +19,7 @@ const NAMES_AND_CLASSES: [(&str, &str); 27] = [
     ("kafka-configs", "ConfigCommand"),
     ("kafka-console-consumer", "consumer.ConsoleConsumer"),
     ("kafka-console-producer", "ConsoleProducer"),
+    ("kafka-console-share-consumer", "consumer.ConsoleShareConsumer"),
     ("kafka-consumer-groups", "consumer.group.ConsumerGroupCommand"),
     ("kafka-consumer-perf-test", "ConsumerPerformance"),
     ("kafka-delete-records", "DeleteRecordsCommand"),
@@ -34,6 +35,8 @@ const NAMES_AND_CLASSES: [(&str, &str); 27] = [
     ("kafka-producer-perf-test", "ProducerPerformance"),
     ("kafka-reassign-partitions", "reassign.ReassignPartitionsCommand"),
     ("kafka-replica-verification", "ReplicaVerificationTool"),
+    ("kafka-share-consumer-perf-test", "ShareConsumerPerformance"),
+    ("kafka-share-groups", "consumer.group.ShareGroupCommand"),
     ("kafka-streams-application-reset", "StreamsResetter"),
     ("kafka-topics", "TopicCommand"),
     ("kafka-transactions", "TransactionsCommand"),

@@ -14,9 +14,9 @@ use crate::tool::{Ended, Failure, block_on, log_time};
 use crate::tool_properties::merged;
 use crate::{java, standard_error};
 
-pub(crate) const FORMATTER_PROPERTIES: &str = "What is written of a record; may be repeated: print.timestamp, print.partition, print.offset, \
-                                    print.headers, print.key, print.value (each true or false), key.separator, line.separator, \
-                                    headers.separator, null.literal, key.deserializer, value.deserializer, headers.deserializer";
+pub(crate) const FORMATTER_PROPERTIES: &str = "What is written of a record; may be repeated: print.timestamp, print.partition, \
+    print.offset, print.delivery, print.headers, print.key, print.value (each true or false), key.separator, line.separator, \
+    headers.separator, null.literal, key.deserializer, value.deserializer, headers.deserializer";
 
 /// Reads the properties of the consumer, and its group. `former_config` is the deprecated name of `--command-config`.
 pub(crate) fn properties_and_group(
@@ -81,6 +81,9 @@ fn formatter_properties(options: &Options) -> Result<Properties, Failure> {
     Ok(properties)
 }
 
+/// A record, with its delivery count if it comes from a share group.
+type Delivered<'a> = (&'a ConsumerRecord, Option<i16>);
+
 /// What has become of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PrintOutcome {
@@ -134,7 +137,7 @@ impl Printing {
 
     /// Writes records from the front, and returns the outcomes of those that it has taken. It takes all unless it wants no more
     /// afterwards. May be cancelled, and is then called again with the same records.
-    pub(crate) async fn print<'a>(&mut self, records: impl Iterator<Item = &'a ConsumerRecord>) -> Vec<PrintOutcome> {
+    pub(crate) async fn print<'a>(&mut self, records: impl Iterator<Item = Delivered<'a>>) -> Vec<PrintOutcome> {
         if self.ends.is_none() {
             self.ends = Some(self.begin(records));
         }
@@ -156,10 +159,10 @@ impl Printing {
     }
 
     /// Begins to write the records that are still wanted, up to one that ends the tool. Returns where each ends.
-    fn begin<'a>(&mut self, records: impl Iterator<Item = &'a ConsumerRecord>) -> Vec<(usize, PrintOutcome)> {
+    fn begin<'a>(&mut self, records: impl Iterator<Item = Delivered<'a>>) -> Vec<(usize, PrintOutcome)> {
         let (mut text, mut ends) = (Vec::new(), Vec::new());
-        for record in records.take(self.wanted()) {
-            let formatted = self.formatter.write(record, &mut text);
+        for (record, delivery_count) in records.take(self.wanted()) {
+            let formatted = self.formatter.write(record, delivery_count, &mut text);
             ends.push((text.len(), if formatted.is_ok() { PrintOutcome::Written } else { PrintOutcome::Refused }));
             if let Err(error) = formatted {
                 let failure = Failure::text(format!("org.apache.kafka.common.errors.SerializationException: {error}"));

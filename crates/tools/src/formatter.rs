@@ -57,16 +57,12 @@ impl Formatter {
             Some("GroupMetadataMessageFormatter") => Self::Coordinator { log: "group", kinds: &[2] },
             Some("TransactionLogMessageFormatter") => Self::Coordinator { log: "transaction", kinds: &[0] },
             Some("ShareGroupMessageFormatter") => Self::Coordinator { log: "group", kinds: &[10, 11, 12, 13, 14, 15] },
-            Some("group.share.ShareGroupStateMessageFormatter") => {
-                return Err(Failure::text(
-                    "ShareGroupStateMessageFormatter is not supported: this release does not know the records of __share_group_state",
-                ));
-            }
+            Some("group.share.ShareGroupStateMessageFormatter") => Self::Coordinator { log: "share", kinds: &[0, 1] },
             _ => {
                 return Err(Failure::text(format!(
                     "--formatter {}: Java classes cannot be loaded. DefaultMessageFormatter, LoggingMessageFormatter, \
-                     NoOpMessageFormatter, OffsetsMessageFormatter, GroupMetadataMessageFormatter, ShareGroupMessageFormatter and \
-                     TransactionLogMessageFormatter of {} are built in",
+                     NoOpMessageFormatter, OffsetsMessageFormatter, GroupMetadataMessageFormatter, ShareGroupMessageFormatter, \
+                     group.share.ShareGroupStateMessageFormatter and TransactionLogMessageFormatter of {} are built in",
                     class.unwrap_or_default(),
                     FORMATTERS.trim_end_matches('.')
                 )));
@@ -76,10 +72,16 @@ impl Formatter {
         Ok(formatter)
     }
 
-    /// Appends the text of a record, or nothing if its bytes are not of the expected kind.
-    pub(crate) fn write(&self, record: &ConsumerRecord, text: &mut Vec<u8>) -> io::Result<()> {
+    /// Appends the text of a record, or nothing if its bytes are not of the expected kind. Only the records of share groups have a
+    /// `delivery_count`.
+    pub(crate) fn write(
+        &self,
+        record: &ConsumerRecord,
+        delivery_count: Option<i16>,
+        text: &mut Vec<u8>,
+    ) -> io::Result<()> {
         match self {
-            Self::Default(formatter) => formatter.write(record, text),
+            Self::Default(formatter) => formatter.write(record, delivery_count, text),
             Self::NoOp => Ok(()),
             Self::Coordinator { log, kinds } => match coordinator_json(log, kinds, record) {
                 Ok(json) => text.write_all(json.as_bytes()),
@@ -219,7 +221,7 @@ impl DefaultFormatter {
         deserializer.text(bytes).map_err(|reason| io::Error::new(io::ErrorKind::InvalidData, reason))
     }
 
-    fn write(&self, record: &ConsumerRecord, out: &mut dyn Write) -> io::Result<()> {
+    fn write(&self, record: &ConsumerRecord, delivery_count: Option<i16>, out: &mut dyn Write) -> io::Result<()> {
         let mut parts: Vec<Vec<u8>> = Vec::new();
         if self.timestamp {
             let kind = if record.is_log_append_time { "LogAppendTime" } else { "CreateTime" };
@@ -233,10 +235,11 @@ impl DefaultFormatter {
         if self.offset {
             parts.push(format!("Offset:{}", record.offset).into_bytes());
         }
-        // Kafka's tool has neither at hand.
         if self.delivery {
-            parts.push(b"Delivery:NOT_PRESENT".to_vec());
+            let count = delivery_count.map_or_else(|| "NOT_PRESENT".to_owned(), |count| count.to_string());
+            parts.push(format!("Delivery:{count}").into_bytes());
         }
+        // Kafka's tools do not pass it to their formatter.
         if self.epoch {
             parts.push(b"Epoch:NOT_PRESENT".to_vec());
         }
@@ -293,7 +296,7 @@ mod tests {
             properties.set(name, value);
         }
         let mut out = Vec::new();
-        DefaultFormatter::of(&properties).unwrap().write(&record(), &mut out).unwrap();
+        DefaultFormatter::of(&properties).unwrap().write(&record(), None, &mut out).unwrap();
         String::from_utf8(out).unwrap()
     }
 
@@ -303,7 +306,7 @@ mod tests {
         let formatter = Formatter::named(Some(&class), &Properties::default()).unwrap();
         let text = |key: &'static [u8]| {
             let mut text = Vec::new();
-            formatter.write(&ConsumerRecord { key: Some(key.into()), ..record() }, &mut text).unwrap();
+            formatter.write(&ConsumerRecord { key: Some(key.into()), ..record() }, None, &mut text).unwrap();
             String::from_utf8(text).unwrap()
         };
         assert_eq!(text(b"\0\x0b\0\x01g"), r#"{"key":{"type":11,"data":{"groupId":"g"}},"value":null}"#);

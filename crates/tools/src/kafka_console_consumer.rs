@@ -115,7 +115,7 @@ impl Sink for Printing {
     /// Records that are not written in full are left for the next member of the group. As in Kafka, one that the formatter refuses
     /// counts as read, or a group would never get past it.
     async fn take(&mut self, records: &[ConsumerRecord]) -> usize {
-        self.print(records.iter()).await.len()
+        self.print(records.iter().map(|record| (record, None))).await.len()
     }
 
     fn is_done(&self) -> bool {

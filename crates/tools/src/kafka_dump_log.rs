@@ -32,7 +32,7 @@ pub(crate) const OPTIONS: [Spec; 15] = [
     ("transaction-log-decoder", Takes::Nothing, "The records are those of __transaction_state"),
     ("cluster-metadata-decoder", Takes::Nothing, "The records are those of __cluster_metadata"),
     ("remote-log-metadata-decoder", Takes::Nothing, "Not supported"),
-    ("share-group-state-decoder", Takes::Nothing, "Not supported"),
+    ("share-group-state-decoder", Takes::Nothing, "The records are those of __share_group_state"),
     ("key-decoder-class", Takes::MaybeValue("CLASS"), "Kafka's StringDecoder [default], IntegerDecoder or LongDecoder"),
     ("value-decoder-class", Takes::MaybeValue("CLASS"), "The same for values"),
 ];

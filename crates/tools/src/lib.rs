@@ -21,6 +21,7 @@ mod kafka_cluster;
 mod kafka_configs;
 mod kafka_console_consumer;
 mod kafka_console_producer;
+mod kafka_console_share_consumer;
 mod kafka_consumer_groups;
 mod kafka_consumer_perf_test;
 mod kafka_delete_records;
@@ -37,6 +38,8 @@ mod kafka_producer_perf_test;
 mod kafka_reassign_partitions;
 mod kafka_replica_verification;
 mod kafka_run_class;
+mod kafka_share_consumer_perf_test;
+mod kafka_share_groups;
 mod kafka_streams_application_reset;
 mod kafka_topics;
 mod kafka_transactions;
@@ -47,6 +50,7 @@ mod options;
 mod payloads;
 mod record_json;
 mod segment_file;
+mod share_consumer;
 mod signals;
 mod standard_error;
 mod standard_input;
@@ -136,6 +140,13 @@ const TOOLS: &[Tool] = &[
         purpose: "Send lines as records",
         syntax: Syntax::Options(&kafka_console_producer::OPTIONS),
         run: kafka_console_producer::run,
+    },
+    Tool {
+        name: "kafka-console-share-consumer",
+        class: "ConsoleShareConsumer",
+        purpose: "Take records from a queue, and write them to the terminal",
+        syntax: Syntax::Options(&kafka_console_share_consumer::OPTIONS),
+        run: kafka_console_share_consumer::run,
     },
     Tool {
         name: "kafka-consumer-groups",
@@ -241,6 +252,20 @@ const TOOLS: &[Tool] = &[
         purpose: "Compare the replicas of partitions",
         syntax: Syntax::Options(&kafka_replica_verification::OPTIONS),
         run: kafka_replica_verification::run,
+    },
+    Tool {
+        name: "kafka-share-consumer-perf-test",
+        class: "ShareConsumerPerformance",
+        purpose: "Measure the throughput of share consumers",
+        syntax: Syntax::Options(&kafka_share_consumer_perf_test::OPTIONS),
+        run: kafka_share_consumer_perf_test::run,
+    },
+    Tool {
+        name: "kafka-share-groups",
+        class: "ShareGroupCommand",
+        purpose: "Show the lag of share groups, delete them, and change their offsets",
+        syntax: Syntax::Options(&kafka_share_groups::OPTIONS),
+        run: kafka_share_groups::run,
     },
     Tool {
         name: "kafka-streams-application-reset",

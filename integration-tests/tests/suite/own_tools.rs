@@ -12,6 +12,8 @@
 //!     in own words: cannot read FOLDER/missing          the same status, but our tool says this
 //! kafka-console-consumer @ --formatter org.example.F
 //!     refused: Java classes cannot be loaded            our tool fails and says this; Kafka's is not called
+//! kafka-share-groups @ ... --export
+//!     since 4.4: orders,0,3                             our tool succeeds with just these words; Kafka's has no such option yet
 //! kafka-groups --help
 //!     same options                                      the same status and options in the help
 //! kafka-e2e-latency ...
@@ -56,7 +58,7 @@ use crate::stage::{same, trial_with_brokers, with_tools};
 use outcome::{Outcome, option_of};
 use side::Side;
 
-const SCRIPTS: [&str; 18] = [
+const SCRIPTS: [&str; 20] = [
     "acls",
     "cluster",
     "configs",
@@ -71,6 +73,8 @@ const SCRIPTS: [&str; 18] = [
     "performance",
     "producer",
     "secured",
+    "share_consumer",
+    "share_groups",
     "storage",
     "streams",
     "topics",
@@ -113,6 +117,8 @@ enum Expectation<'a> {
     OwnWords(&'a str),
     /// Status 1, and these words.
     Refused(&'a str),
+    /// Status 0, and an output of just these words, as with the tool of Kafka 4.4.
+    Newer(&'a str),
 }
 
 /// A line of a script.
@@ -155,6 +161,7 @@ fn steps(script: &str) -> Vec<Step<'_>> {
             let expected = lines.next_if(|next| next.starts_with("    ")).map_or("", str::trim_start);
             let expected = match expected.split_once(": ") {
                 Some(("refused", words)) => Expectation::Refused(words),
+                Some(("since 4.4", words)) => Expectation::Newer(words),
                 Some(("in own words", words)) => Expectation::OwnWords(words),
                 _ if expected == "except numbers" => Expectation::SameShape,
                 _ if expected == "same options" => Expectation::SameOptions,
@@ -224,6 +231,12 @@ fn difference(call: &Step<'_>, ours: &mut Side, theirs: &mut Side, kafka: &mut S
     let expected = match expected {
         Expectation::Refused(words) if own.status == 1 && says(words) => return Ok(None),
         Expectation::Refused(words) => format!("refused: {words}"),
+        Expectation::Newer(words)
+            if own.status == 0 && ours.last_output.join(" ").split_whitespace().eq(words.split(' ')) =>
+        {
+            return Ok(None);
+        }
+        Expectation::Newer(words) => format!("since 4.4: {words}"),
         Expectation::Identical => {
             let letters = std::mem::take(&mut ours.last_output);
             let said = kafka.run(line, input, ours)?;
@@ -290,7 +303,7 @@ fn every_option_is_called() -> Result<()> {
         }
     }
     let tools: BTreeSet<String> = called.iter().map(|(tool, _)| tool.clone()).collect();
-    ensure!(tools.len() == 26, "{tools:?}");
+    ensure!(tools.len() == 29, "{tools:?}");
     let mut missing = Vec::new();
     for tool in tools {
         let help = help(&[&tool])?;

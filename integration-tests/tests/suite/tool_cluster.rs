@@ -21,7 +21,8 @@ use dohle_integration_tests::waiting::{PATIENCE, wait_for};
 const SETTINGS: &str =
     "offsets.topic.num.partitions=1\noffsets.topic.replication.factor=1\ngroup.initial.rebalance.delay.ms=0
 transaction.state.log.num.partitions=1\ntransaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1
-auto.leader.rebalance.enable=false\nlog.cleaner.dedupe.buffer.size=2097152\nsuper.users=User:ANONYMOUS;User:admin
+share.coordinator.state.topic.num.partitions=1\nshare.coordinator.state.topic.replication.factor=1
+share.coordinator.state.topic.min.isr=1\nauto.leader.rebalance.enable=false\nlog.cleaner.dedupe.buffer.size=2097152\nsuper.users=User:ANONYMOUS;User:admin
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_SSL";
 

@@ -34,12 +34,10 @@ pub(super) enum Plain {
 impl Decoder {
     /// `None` if the options ask for no keys and values.
     pub(super) fn of(options: &Options) -> Result<Option<Self>, Failure> {
-        if let Some(name) =
-            ["remote-log-metadata-decoder", "share-group-state-decoder"].iter().find(|it| options.has(it))
-        {
-            return Err(Failure::text(format!(
-                "--{name} is not supported: only Apache Kafka writes such records, and its tool reads them"
-            )));
+        if options.has("remote-log-metadata-decoder") {
+            return Err(Failure::text(
+                "--remote-log-metadata-decoder is not supported: only Apache Kafka writes such records, and its tool reads them",
+            ));
         }
         Ok(if options.has("offsets-decoder") {
             Some(Self::Coordinator { keys: "group-key", values: "group-value" })
@@ -47,6 +45,8 @@ impl Decoder {
             Some(Self::Coordinator { keys: "transaction-key", values: "transaction-value" })
         } else if options.has("cluster-metadata-decoder") {
             Some(Self::Metadata)
+        } else if options.has("share-group-state-decoder") {
+            Some(Self::Coordinator { keys: "share-key", values: "share-value" })
         } else if ["print-data-log", "key-decoder-class", "value-decoder-class"].iter().any(|it| options.has(it)) {
             Some(Self::Plain {
                 key: Plain::of(options, "key-decoder-class")?,

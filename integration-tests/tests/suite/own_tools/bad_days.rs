@@ -1,8 +1,9 @@
-//! The console producer and consumer when input, output or brokers fail, and the properties of their client.
+//! The console producer and consumers when input, output or brokers fail, and the properties of their client.
 
 mod consumers;
 mod groups;
 mod producers;
+mod share_consumers;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -24,7 +25,7 @@ use crate::tool_cluster::{Server, ToolCluster, call, start};
 type Case = (&'static str, fn() -> Result<()>);
 
 pub(super) fn trials() -> Vec<Trial> {
-    let cases = producers::CASES.into_iter().chain(consumers::CASES).chain(groups::CASES);
+    let cases = producers::CASES.into_iter().chain(consumers::CASES).chain(groups::CASES).chain(share_consumers::CASES);
     let plain = cases.map(|(name, body)| {
         trial_with_brokers(format!("own_tools::bad_days::{name}"), move || body().map(|()| Completion::Completed))
     });
@@ -55,6 +56,12 @@ fn consume(options: &str, redirection: &str) -> Result<Running> {
     let mut shell = Command::new("sh");
     shell.args(["-c", &line]).arg(binary()?);
     Running::start("kafka-console-consumer", shell)
+}
+
+fn pipe(cluster: &ToolCluster) -> Result<PathBuf> {
+    let pipe = cluster.nodes.folder().join("pipe");
+    ensure!(Command::new("mkfifo").arg(&pipe).status()?.success(), "cannot make {}", pipe.display());
+    Ok(pipe)
 }
 
 /// The folder of partition 0 of `orders`, in one of the log directories of the first node.

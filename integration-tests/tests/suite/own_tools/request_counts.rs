@@ -14,7 +14,7 @@ use crate::stage::trial_with_brokers;
 use crate::tool_cluster::{Server, ToolCluster, call, start, until};
 
 /// `TOPICS` and `GROUPS` stand for an option for each one, and `NAMES` for a list of the topics.
-const CALLS: [&str; 27] = [
+const CALLS: [&str; 31] = [
     "status @",
     "kafka-topics @ --list",
     "kafka-topics @ --describe",
@@ -28,6 +28,10 @@ const CALLS: [&str; 27] = [
     "kafka-consumer-groups @ --describe GROUPS --state",
     "kafka-consumer-groups @ --reset-offsets GROUPS TOPICS --to-datetime 2001-01-01T00:00:00.000 --dry-run",
     "kafka-consumer-groups @ --reset-offsets --all-groups --all-topics --shift-by 1 --execute",
+    "kafka-share-groups @ --describe --all-groups",
+    "kafka-share-groups @ --reset-offsets --group share-group-0 --all-topics --to-latest --execute",
+    "kafka-share-groups @ --delete-offsets --group share-group-0 TOPICS",
+    "kafka-share-groups @ --delete --all-groups",
     "kafka-streams-application-reset @ --application-id group-0 --input-topics NAMES --to-offset 0",
     "kafka-acls @ --add --allow-principal User:alice --consumer TOPICS GROUPS",
     "kafka-acls @ --list TOPICS GROUPS",
@@ -89,6 +93,11 @@ fn requests_of_calls(size: usize) -> Result<Vec<BTreeMap<String, usize>>> {
     drop(producers);
     call(&expand("kafka-consumer-groups @ --reset-offsets GROUPS TOPICS --to-earliest --execute"))?;
     until(&expand("kafka-groups @ --list"), |lines| lines.len() == size + 1)?;
+    for group in &groups {
+        call(&expand(&format!(
+            "kafka-share-groups @ --reset-offsets --group share-{group} TOPICS --to-earliest --execute"
+        )))?;
+    }
     let partitions = || topics.iter().flat_map(|topic| (0..size).map(move |index| (topic, index)));
     let offsets = partitions().map(|(topic, index)| json!({"topic": topic, "partition": index, "offset": 0}));
     let plan = partitions().map(|(topic, index)| json!({"topic": topic, "partition": index, "replicas": [1]}));

@@ -13,7 +13,7 @@ use rdkafka::ClientConfig;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rustix::process::Signal;
 
-use super::{Case, consume, folder_of_orders, produce, with_orders};
+use super::{Case, consume, folder_of_orders, pipe, produce, with_orders};
 use crate::monitoring::get;
 use crate::stage::same;
 use crate::tool_cluster::{ToolCluster, call, start, until};
@@ -36,12 +36,6 @@ pub(super) const CASES: [Case; 16] = [
     ("committed_transaction_is_read_by_a_consumer_that_began_within_it", open_transaction),
     ("consumer_begins_at_a_time_and_commits_when_its_terminal_closes", hangup),
 ];
-
-fn pipe(cluster: &ToolCluster) -> Result<PathBuf> {
-    let pipe = cluster.nodes.folder().join("pipe");
-    ensure!(Command::new("mkfifo").arg(&pipe).status()?.success(), "cannot make {}", pipe.display());
-    Ok(pipe)
-}
 
 fn committed(observer: &Observer) -> Option<i64> {
     observer.committed("billing", "orders").ok()?.get(&0).map(|(offset, _)| *offset)
