@@ -11,9 +11,10 @@ use dohle_seams::live::LiveRandomness;
 use tokio::time::Instant;
 
 use crate::consumer::{ToolSink, consume, subscription};
-use crate::measurement::{Volume, mebibytes, write_metrics};
+use crate::measurement::{Volume, mebibytes, metrics_table};
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::standard_error::in_background;
+use crate::standard_output::ReportWriter;
 use crate::times::DateFormat;
 use crate::tool::{Ended, Failure, Output, block_on, now_ms, warn};
 use crate::tool_properties::merged;
@@ -71,36 +72,34 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
             .map_err(Failure::Text)?,
         total: Period::begin(),
         window: Period::begin(),
-        out: output.out,
-        has_failed: false,
+        out: ReportWriter::open()?,
+        failure: None,
     };
+    output.out.flush()?;
     if !options.has("hide-header") {
-        writeln!(
-            meter.out,
-            "{}, {COLUMNS}",
-            if meter.interval.is_some() { "time, threadId" } else { "start.time, end.time" }
-        )?;
+        let first = if meter.interval.is_some() { "time, threadId" } else { "start.time, end.time" };
+        meter.out.add_line(&format!("{first}, {COLUMNS}"));
     }
-    meter.out.flush()?;
-    let status = block_on(in_background(consume(consumer, &mut meter, Some(timeout))))?;
-    let Meter { total, dates, interval, out, .. } = meter;
-    if interval.is_none() {
-        let ended_ms = began_ms + i64::try_from(total.length.as_millis()).unwrap_or(0);
-        writeln!(out, "{}, {}, {}", dates.format(began_ms), dates.format(ended_ms), total.columns(total.volume))?;
-    }
-    if options.has("print-metrics") {
-        let metrics = [
-            ("records-consumed-total", total.volume.records as f64),
-            ("records-consumed-rate", total.volume.rates(total.length).0),
-        ];
-        write_metrics(
-            "consumer-fetch-manager-metrics",
-            properties.get("client.id").unwrap_or(CLIENT_ID),
-            &metrics,
-            out,
-        )?;
-    }
-    Ok(status)
+    block_on(in_background(async {
+        let ended = consume(consumer, &mut meter, Some(timeout)).await;
+        let Meter { total, dates, interval, mut out, failure, .. } = meter;
+        failure.map_or(Ok(()), Err)?;
+        let Ok(status) = ended else { return out.finish(ExitCode::FAILURE).await.and(ended) };
+        if interval.is_none() {
+            let ended_ms = began_ms + i64::try_from(total.length.as_millis()).unwrap_or(0);
+            let (began, ended) = (dates.format(began_ms), dates.format(ended_ms));
+            out.add_line(&format!("{began}, {ended}, {}", total.columns(total.volume)));
+        }
+        if options.has("print-metrics") {
+            let metrics = [
+                ("records-consumed-total", total.volume.records as f64),
+                ("records-consumed-rate", total.volume.rates(total.length).0),
+            ];
+            let client_id = properties.get("client.id").unwrap_or(CLIENT_ID);
+            out.add_line(&metrics_table("consumer-fetch-manager-metrics", client_id, &metrics));
+        }
+        out.finish(status).await
+    }))
 }
 
 fn check(options: &Options, out: &mut dyn Write) -> Result<(), Failure> {
@@ -174,7 +173,7 @@ impl Period {
     }
 }
 
-struct Meter<'a> {
+struct Meter {
     wanted: u64,
     timeout: Duration,
     /// `None` if only the total is shown.
@@ -182,13 +181,18 @@ struct Meter<'a> {
     dates: DateFormat,
     total: Period,
     window: Period,
-    out: &'a mut dyn Write,
-    /// Whether a line could not be written.
-    has_failed: bool,
+    out: ReportWriter,
+    /// Why a line could not be written.
+    failure: Option<std::io::Error>,
 }
 
-impl Sink for Meter<'_> {
+impl Sink for Meter {
     async fn take(&mut self, records: &[ConsumerRecord]) -> usize {
+        // Nothing is counted before this, so the call may be cancelled here.
+        if let Err(error) = self.out.drain().await {
+            self.failure = Some(error);
+            return 0;
+        }
         let count = records.len().min(usize::try_from(self.wanted - self.total.volume.records).unwrap_or(usize::MAX));
         self.total.add(&records[..count]);
         self.window.add(&records[..count]);
@@ -196,14 +200,12 @@ impl Sink for Meter<'_> {
             return count;
         }
         let columns = std::mem::replace(&mut self.window, Period::begin()).columns(self.total.volume);
-        let written =
-            writeln!(self.out, "{}, 0, {columns}", self.dates.format(now_ms())).and_then(|()| self.out.flush());
-        self.has_failed = written.is_err();
+        self.out.add_line(&format!("{}, 0, {columns}", self.dates.format(now_ms())));
         count
     }
 
     fn is_done(&self) -> bool {
-        self.has_failed || self.total.volume.records >= self.wanted
+        self.failure.is_some() || self.total.volume.records >= self.wanted
     }
 
     fn assigned(&mut self, waited: Duration) {
@@ -212,19 +214,18 @@ impl Sink for Meter<'_> {
     }
 }
 
-impl ToolSink for Meter<'_> {
+impl ToolSink for Meter {
     fn status(&self) -> ExitCode {
-        if self.has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+        if self.failure.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
     }
 
     fn time_out(&mut self) -> Ended {
         self.total.add(&[]);
-        writeln!(
-            self.out,
+        self.out.add_line(&format!(
             "WARNING: Exiting before consuming the expected number of records: timeout ({} ms) exceeded. You can use the --timeout \
              option to increase the timeout.",
             self.timeout.as_millis()
-        )?;
+        ));
         Ok(ExitCode::SUCCESS)
     }
 }

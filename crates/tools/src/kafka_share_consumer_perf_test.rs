@@ -9,10 +9,12 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout};
 
-use crate::measurement::{Volume, mebibytes, write_metrics};
+use crate::measurement::{Volume, mebibytes, metrics_table};
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::share_consumer::close;
 use crate::signals::interrupted;
+use crate::standard_error::in_background;
+use crate::standard_output::ReportWriter;
 use crate::times::DateFormat;
 use crate::tool::{Ended, Failure, Output, block_on, now_ms, warn};
 use crate::tool_properties::merged;
@@ -60,14 +62,14 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         dates: DateFormat::new(options.value("date-format")?.unwrap_or("yyyy-MM-dd HH:mm:ss:SSS"))
             .map_err(Failure::Text)?,
         total: Period::begin(),
-        out: output.out,
+        out: ReportWriter::open()?,
     };
-    block_on(async {
+    output.out.flush()?;
+    block_on(in_background(async {
         let mut workers = workers(&options)?;
         if !options.has("hide-header") {
-            writeln!(meter.out, "{COLUMNS}")?;
+            meter.out.add_line(COLUMNS);
         }
-        meter.out.flush()?;
         let measured = tokio::select! {
             biased;
             status = interrupted() => Err(status),
@@ -79,12 +81,13 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
             workers.into_iter().map(|worker| (worker.consumer, (worker.client_id, worker.volume))).unzip();
         close(consumers, measured.is_err()).await;
         let (status, has_timed_out) = match measured {
-            Ok(measured) => measured.map(|()| (ExitCode::SUCCESS, meter.total.volume.records < meter.wanted))?,
+            Ok(Ok(())) => (ExitCode::SUCCESS, meter.total.volume.records < meter.wanted),
+            Ok(Err(failure)) => return meter.out.finish(ExitCode::FAILURE).await.and(Err(failure)),
             Err(status) => (status, false),
         };
-        meter.write_results(&options, &volumes, length, has_timed_out)?;
-        Ok(status)
-    })
+        meter.add_results(&options, &volumes, length, has_timed_out);
+        meter.out.finish(status).await
+    }))
 }
 
 fn check(options: &Options, out: &mut dyn Write) -> Result<(), Failure> {
@@ -177,17 +180,17 @@ impl Worker {
     }
 }
 
-struct Meter<'a> {
+struct Meter {
     wanted: u64,
     timeout: Duration,
     /// `None` if only totals are shown.
     interval: Option<Duration>,
     dates: DateFormat,
     total: Period,
-    out: &'a mut dyn Write,
+    out: ReportWriter,
 }
 
-impl Meter<'_> {
+impl Meter {
     /// Lets all workers poll until they have enough records together, or none of them gets one in time.
     async fn measure(&mut self, workers: &mut [Worker]) -> Result<(), Failure> {
         self.total = Period::begin();
@@ -205,8 +208,8 @@ impl Meter<'_> {
             if self.interval.is_some_and(|interval| length >= interval) {
                 let window = std::mem::replace(&mut worker.window, Period::begin());
                 let columns = window.columns(length, worker.volume, &self.dates);
-                writeln!(self.out, "{columns} for share consumer {}", worker.number)?;
-                self.out.flush()?;
+                self.out.add_line(&format!("{columns} for share consumer {}", worker.number));
+                self.out.drain().await?;
             }
             polls.push(worker.poll());
         }
@@ -214,36 +217,27 @@ impl Meter<'_> {
     }
 
     /// `volumes` has the client id and the records of each consumer.
-    fn write_results(
-        &mut self,
-        options: &Options,
-        volumes: &[(String, Volume)],
-        length: Duration,
-        has_timed_out: bool,
-    ) -> std::io::Result<()> {
+    fn add_results(&mut self, options: &Options, volumes: &[(String, Volume)], length: Duration, has_timed_out: bool) {
         if options.has("show-consumer-stats") {
             for ((client_id, volume), number) in volumes.iter().zip(1..) {
                 let columns = Period { volume: *volume, ..self.total }.columns(length, *volume, &self.dates);
-                writeln!(
-                    self.out,
+                self.out.add_line(&format!(
                     "Share consumer {number} having client id {client_id} consumption metrics- {columns}"
-                )?;
+                ));
             }
         }
         if has_timed_out {
-            writeln!(
-                self.out,
+            self.out.add_line(&format!(
                 "WARNING: Exiting before consuming the expected number of records: timeout ({} ms) exceeded. You can use the \
                  --timeout option to increase the timeout.",
                 self.timeout.as_millis()
-            )?;
+            ));
         }
-        writeln!(self.out, "{}", self.total.columns(length, self.total.volume, &self.dates))?;
+        self.out.add_line(&self.total.columns(length, self.total.volume, &self.dates));
         for (client_id, volume) in volumes.iter().filter(|_| options.has("print-metrics")) {
             let metrics =
                 [("records-consumed-total", volume.records as f64), ("records-consumed-rate", volume.rates(length).0)];
-            write_metrics("consumer-share-fetch-manager-metrics", client_id, &metrics, self.out)?;
+            self.out.add_line(&metrics_table("consumer-share-fetch-manager-metrics", client_id, &metrics));
         }
-        Ok(())
     }
 }

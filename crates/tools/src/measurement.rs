@@ -1,7 +1,6 @@
 //! The figures of the performance tests.
 
 use std::collections::BTreeMap;
-use std::io::Write;
 use std::time::Duration;
 
 /// Kafka's tools call this unit MB.
@@ -58,18 +57,13 @@ impl Latencies {
     }
 }
 
-/// Writes the table of `--print-metrics`. The metrics have the names of the Java client's.
-pub(crate) fn write_metrics(
-    group: &str,
-    client_id: &str,
-    metrics: &[(&str, f64)],
-    out: &mut dyn Write,
-) -> std::io::Result<()> {
+/// The table of `--print-metrics`, without a line feed at its end. The metrics have the names of the Java client's.
+pub(crate) fn metrics_table(group: &str, client_id: &str, metrics: &[(&str, f64)]) -> String {
     let rows: BTreeMap<_, _> =
         metrics.iter().map(|(name, value)| (format!("{group}:{name}:{{client-id={client_id}}}"), value)).collect();
     let width = rows.keys().map(String::len).max().unwrap_or(0);
-    writeln!(out, "\n{:width$}   Value", "Metric Name")?;
-    rows.iter().try_for_each(|(name, value)| writeln!(out, "{name:width$} : {value:.3}"))
+    let rows: String = rows.iter().map(|(name, value)| format!("\n{name:width$} : {value:.3}")).collect();
+    format!("\n{:width$}   Value{rows}", "Metric Name")
 }
 
 #[cfg(test)]

@@ -3,8 +3,12 @@
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 use std::os::fd::AsFd;
+use std::process::ExitCode;
 
 use tokio::sync::mpsc;
+
+use crate::signals::{interrupted, within_grace};
+use crate::tool::Ended;
 
 /// The number of bytes that the system has taken, and the error if those are not all.
 pub(crate) type Written = (usize, Option<io::Error>);
@@ -40,6 +44,55 @@ impl StandardOutput {
     /// Waits until the text is written. May be cancelled and called again.
     pub(crate) async fn outcome(&mut self) -> Written {
         self.outcomes.recv().await.unwrap_or_else(|| (0, Some(io::Error::other("the writing thread has ended"))))
+    }
+}
+
+/// Collects the lines of a report for the thread. Adding one never blocks, so its user awaits [`drain`](Self::drain) in between.
+pub(crate) struct ReportWriter {
+    out: StandardOutput,
+    waiting: Vec<u8>,
+    is_writing: bool,
+}
+
+impl ReportWriter {
+    pub(crate) fn open() -> io::Result<Self> {
+        Ok(Self { out: StandardOutput::open()?, waiting: Vec::new(), is_writing: false })
+    }
+
+    /// Adds a line, and begins to write it unless earlier ones are still being written.
+    pub(crate) fn add_line(&mut self, line: &str) {
+        self.waiting.extend(line.bytes().chain([b'\n']));
+        self.begin();
+    }
+
+    fn begin(&mut self) {
+        if !self.is_writing && !self.waiting.is_empty() {
+            self.is_writing = true;
+            self.out.begin(std::mem::take(&mut self.waiting));
+        }
+    }
+
+    /// Waits until all lines are written. May be cancelled and called again.
+    pub(crate) async fn drain(&mut self) -> io::Result<()> {
+        while self.is_writing {
+            let (_, error) = self.out.outcome().await;
+            self.is_writing = false;
+            error.map_or(Ok(()), Err)?;
+            self.begin();
+        }
+        Ok(())
+    }
+
+    /// Waits for the last lines of a tool that ends with this status, but only briefly if that is the status of a signal.
+    pub(crate) async fn finish(&mut self, status: ExitCode) -> Ended {
+        if status != ExitCode::SUCCESS {
+            within_grace(self.drain()).await;
+            return Ok(status);
+        }
+        tokio::select! {
+            drained = self.drain() => Ok(drained.map(|()| status)?),
+            status = interrupted() => Ok(status),
+        }
     }
 }
 

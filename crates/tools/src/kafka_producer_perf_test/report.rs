@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dohle_client::{ClientError, Delivery, ProducerRecord};
 use tokio::time::Instant;
 
-use crate::measurement::{Latencies, Volume, write_metrics};
+use crate::measurement::{Latencies, Volume, metrics_table};
 use crate::tool::{Failure, now_ms, warn};
 
 /// The records that were acknowledged since a point in time.
@@ -134,7 +134,7 @@ impl<'a> Report<'a> {
             // Despite its name, Java counts by batch.
             ("records-per-request-avg", volume.records as f64 / self.batches.max(1) as f64),
         ];
-        write_metrics("producer-metrics", client_id, &metrics, self.out)
+        writeln!(self.out, "{}", metrics_table("producer-metrics", client_id, &metrics))
     }
 
     /// Fails if the cluster has refused any record.

@@ -64,6 +64,24 @@ fn pipe(cluster: &ToolCluster) -> Result<PathBuf> {
     Ok(pipe)
 }
 
+/// Checks that a performance test whose output blocks leaves its group after its poll interval, and ends after a signal.
+fn blocked_statistics(cluster: &ToolCluster, tool: &str, topic: &str) -> Result<()> {
+    produce(topic, "a\nb\n")?;
+    // With such a date, the first line of figures is more than a pipe holds.
+    let line = format!(
+        r#"exec "$0" {tool} {topic} --group workers --num-records 3 --show-detailed-stats --reporting-interval 1 --date-format "$1" \
+           --command-property max.poll.records=1 --command-property max.poll.interval.ms=500 1<>"$2""#
+    );
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &line]).arg(binary()?).arg("0".repeat(100_000)).arg(pipe(cluster)?);
+    let test = Running::start(tool, shell)?;
+    test.wait_for_error(&["poll timeout has expired"], PATIENCE)?;
+    test.terminate();
+    let ended = test.finish(PATIENCE)?;
+    ensure!(ended.status.code() == Some(143), "{ended:?}");
+    Ok(())
+}
+
 /// The folder of partition 0 of `orders`, in one of the log directories of the first node.
 fn folder_of_orders(cluster: &ToolCluster) -> Result<PathBuf> {
     let mut folders = cluster.nodes[1].log_directories.iter().map(|directory| directory.join("orders-0"));

@@ -13,18 +13,19 @@ use rdkafka::ClientConfig;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rustix::process::Signal;
 
-use super::{Case, consume, folder_of_orders, pipe, produce, with_orders};
+use super::{Case, blocked_statistics, consume, folder_of_orders, pipe, produce, with_orders};
 use crate::monitoring::get;
 use crate::stage::same;
 use crate::tool_cluster::{ToolCluster, call, start, until};
 
-pub(super) const CASES: [Case; 16] = [
+pub(super) const CASES: [Case; 17] = [
     ("records_that_were_not_written_are_not_committed", full_disk),
     ("consumer_reads_without_a_pause_between_commits", no_commit_interval),
     ("consumer_goes_on_committing_while_its_output_blocks", blocked_output),
     ("consumer_whose_output_blocks_leaves_only_after_its_poll_interval_and_repeats_nothing", poll_interval),
     ("consumer_whose_errors_block_still_attends_to_its_group", blocked_errors),
     ("consumer_whose_errors_block_ends_after_a_signal", signal_while_errors_block),
+    ("consumer_perf_test_whose_output_blocks_attends_to_its_group_and_to_signals", blocked_perf_test),
     ("properties_of_groups_are_named_where_they_have_no_effect", group_properties),
     ("offline_partition_stops_no_other_and_is_read_when_it_returns", offline_partition),
     ("leader_that_hangs_stops_no_other", hanging_leader),
@@ -155,6 +156,11 @@ fn blocked_errors() -> Result<()> {
     let errors = Running::start("cat", cat)?.succeed(PATIENCE)?.output;
     consumer.succeed(PATIENCE)?;
     same("the reports", &[1000], &[errors.iter().filter(|line| line.contains("skipping this message")).count()])
+}
+
+fn blocked_perf_test() -> Result<()> {
+    let (cluster, topic) = with_orders(1, "1", &[])?;
+    blocked_statistics(&cluster, "kafka-consumer-perf-test", &topic)
 }
 
 fn group_properties() -> Result<()> {

@@ -10,11 +10,11 @@ use dohle_integration_tests::process::Running;
 use dohle_integration_tests::waiting::PATIENCE;
 use rustix::process::Signal;
 
-use super::{Case, folder_of_orders, pipe, produce, with_orders};
+use super::{Case, blocked_statistics, folder_of_orders, pipe, produce, with_orders};
 use crate::stage::same;
 use crate::tool_cluster::{ToolCluster, call, until};
 
-pub(super) const CASES: [Case; 10] = [
+pub(super) const CASES: [Case; 11] = [
     ("share_consumer_acknowledges_no_record_that_was_not_written", full_disk),
     ("share_consumer_acquires_no_more_records_than_it_will_write", record_limit),
     ("share_consumer_stays_in_its_group_while_its_output_blocks_and_reports_the_expired_lock", blocked_output),
@@ -25,6 +25,7 @@ pub(super) const CASES: [Case; 10] = [
     ("share_consumer_rejects_a_damaged_batch_and_names_it", damaged_batch),
     ("share_consumer_acknowledges_the_offsets_of_transaction_markers", markers),
     ("share_consumer_ends_if_its_group_is_a_consumer_group", consumer_group),
+    ("share_consumer_perf_test_whose_output_blocks_attends_to_its_group_and_to_signals", blocked_perf_test),
 ];
 
 const SETTINGS: [&str; 3] = [
@@ -232,4 +233,9 @@ fn consumer_group() -> Result<()> {
     let ended = work(&topic, "")?.finish(PATIENCE)?;
     ensure!(ended.output.is_empty() && ended.text().contains("Group workers is not a share group."), "{ended:?}");
     Ok(())
+}
+
+fn blocked_perf_test() -> Result<()> {
+    let (cluster, topic) = with_queue(1, "1", &[])?;
+    blocked_statistics(&cluster, "kafka-share-consumer-perf-test", &topic)
 }
