@@ -221,3 +221,19 @@
       order: without idempotence it may reorder records when it retries, with any broker
     confluent-kafka:
       order: it uses librdkafka, which may reorder records when it retries, with any broker
+
+- id: queue-through-kills
+  about: >-
+    Workers of a share group (KIP-932) receive every record while they and the brokers are killed. No record comes again
+    once its acknowledgement is confirmed, and records that are rejected or released too often become dead letters.
+  not_for:
+    librdkafka: the Rust binding has no share consumer
+    java-2.8.2: it has no share consumer
+    java-3.9.1: it has no share consumer
+    kafka-python: it has no share consumer
+    kafka-python-2: it has no share consumer
+    aiokafka: it has no share consumer
+    sarama: it has no share consumer
+    kafka-go: it has no share consumer
+    kafkajs: it has no share consumer
+    platformatic-kafka: it has no share consumer

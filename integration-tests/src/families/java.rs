@@ -27,7 +27,11 @@ pub(super) fn toolchain() -> Result<(), Missing> {
 impl Client {
     pub(super) fn driver(&self) -> Result<Command> {
         let jars = self.jars()?;
-        let classes = classes(&format!("java-driver-{}", self.version), &[clients("java").join("driver")], &jars)?;
+        let mut folders = vec![clients("java").join("driver")];
+        if !self.version.starts_with(['2', '3']) {
+            folders.push(clients("java").join("driver-since-4"));
+        }
+        let classes = classes(&format!("java-driver-{}", self.version), &folders, &jars)?;
         let mut command = java(&[classes, jars.join("*")]);
         command.arg("driver.Driver");
         Ok(command)

@@ -95,11 +95,9 @@ fn features(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
 
 fn unsupported_features_are_refused(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
     let described = lines(tools, bootstrap, "kafka-features", &["describe"])?;
-    ensure!(described.len() == 5, "unsupported features are listed: {described:?}");
-    for feature in ["streams.version=1", "share.version=1"] {
-        let message = "Local controller 1 does not support this feature.";
-        refused(tools, bootstrap, "kafka-features", &["upgrade", "--feature", feature], message)?;
-    }
+    ensure!(described.len() == 6, "unsupported features are listed: {described:?}");
+    let message = "Local controller 1 does not support this feature.";
+    refused(tools, bootstrap, "kafka-features", &["upgrade", "--feature", "streams.version=1"], message)?;
     let message = "downgrade from 30 to 29. Refusing to perform the requested downgrade";
     refused(tools, bootstrap, "kafka-features", &["downgrade", "--feature", "metadata.version=29"], message)
 }

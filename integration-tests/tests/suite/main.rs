@@ -39,6 +39,7 @@ mod packages;
 mod partitioning;
 mod payloads;
 mod producing;
+mod queues;
 mod quotas;
 mod raw_connection;
 mod released_data;

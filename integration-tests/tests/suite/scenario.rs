@@ -18,8 +18,8 @@ use libtest_mimic::{Completion, Trial};
 use crate::group_protocol::Protocol::{Classic, Consumer};
 use crate::stage::{LOGINS, Suite, explained_by, trial, trial_with_brokers};
 use crate::{
-    admin, consuming, group_members, group_takeover, kills, large_records, partitioning, payloads, producing, seeking,
-    topics, transactions,
+    admin, consuming, group_members, group_takeover, kills, large_records, partitioning, payloads, producing, queues,
+    seeking, topics, transactions,
 };
 
 /// The context of one scenario with one family, on shared brokers.
@@ -107,6 +107,7 @@ fn judge(id: &str) -> Result<Judge> {
         "topics" => Judge::OnSharedBroker(topics::topics),
         "transactions" => Judge::WithBrokerOfItsOwn(transactions::transactions),
         "group-migration-consumer-protocol" => Judge::OnSharedBroker(group_members::migration),
+        "queue-through-kills" => Judge::WithBrokerOfItsOwn(queues::queue_through_kills),
         _ => bail!("no test implements scenario {id}"),
     })
 }

@@ -242,8 +242,7 @@ fn broker_api_versions(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result
     Ok(())
 }
 
-/// APIs that Kafka's clients know but this broker does not support: delegation tokens, client metrics, and requests
-/// between brokers for share groups.
+/// APIs that Kafka's clients know but this broker does not support: delegation tokens and client metrics.
 fn unsupported_apis(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
     let finished = tools.succeed("kafka-broker-api-versions", &["--bootstrap-server", bootstrap], "")?;
     let unsupported = finished.output.iter().filter_map(|line| {
@@ -257,11 +256,6 @@ fn unsupported_apis(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()
         (41, "DescribeDelegationToken"),
         (71, "GetTelemetrySubscriptions"),
         (72, "PushTelemetry"),
-        (83, "InitializeShareGroupState"),
-        (84, "ReadShareGroupState"),
-        (85, "WriteShareGroupState"),
-        (86, "DeleteShareGroupState"),
-        (87, "ReadShareGroupStateSummary"),
     ];
     same("unsupported APIs", &expected, &unsupported.collect::<Vec<_>>())
 }

@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
@@ -31,6 +32,7 @@ func main() {
 		"seek":                seek,
 		"pause":               pause,
 		"group-member":        groupMember,
+		"share-worker":        shareWorker,
 		"topics":              topics,
 		"admin":               administer,
 		"transactions":        transactions,
@@ -49,5 +51,5 @@ func connected(play *driver.Play, options ...kgo.Opt) []kgo.Opt {
 	if user, password, given := play.Login(); given {
 		options = append(options, kgo.SASL(scram.Auth{User: user, Pass: password}.AsSha512Mechanism()))
 	}
-	return append(options, kgo.SeedBrokers(play.Bootstrap))
+	return append(options, kgo.SeedBrokers(strings.Split(play.Bootstrap, ",")...))
 }

@@ -26,6 +26,9 @@ public final class Driver {
             case "seek" -> Seeking.seek(play);
             case "pause" -> Seeking.pause(play);
             case "group-member" -> GroupMember.play(play);
+            // Only the drivers of clients that have share groups contain this class.
+            case "share-worker" ->
+                Class.forName("driver.ShareWorker").getDeclaredMethod("play", Play.class).invoke(null, play);
             case "topics" -> Topics.play(play);
             case "admin" -> Administration.play(play);
             case "transactions" -> Transactions.play(play);

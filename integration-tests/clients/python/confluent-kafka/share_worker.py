@@ -1,0 +1,54 @@
+"""A member of a share group that runs until standard input ends."""
+
+from confluent_kafka import AcknowledgeType, KafkaException, Message, ShareConsumer
+
+import events
+from arguments import Play, told_to_end
+from clients import PASSING, POLL, connection, print_received
+
+# All other records are accepted.
+TYPES: dict[bytes, AcknowledgeType] = {b"reject": AcknowledgeType.REJECT, b"release": AcknowledgeType.RELEASE}
+
+
+def work(play: Play) -> None:
+    """Prints received records, and those whose acknowledgement was confirmed."""
+    told = told_to_end()
+    settings = {
+        "group.id": play.group,
+        "share.acknowledgement.mode": "explicit",
+        "topic.metadata.refresh.interval.ms": 1000,
+        "reconnect.backoff.max.ms": 200,
+        "log_level": 0,
+    }
+    with ShareConsumer({**connection(play), **settings}) as consumer:
+        consumer.subscribe([play.topic])
+        while not told.is_set():
+            messages = _polled(consumer)
+            for message in messages:
+                print_received(message)
+            if messages and play.text("holds") == "true":
+                told.wait()
+            if messages:
+                _acknowledge(consumer, messages)
+
+
+def _polled(consumer: ShareConsumer) -> list[Message]:
+    try:
+        messages = list(consumer.poll(POLL))
+    except KafkaException as error:
+        if error.args[0].code() not in PASSING:
+            raise
+        return []
+    for message in messages:
+        if message.error() is not None:
+            raise KafkaException(message.error())
+    return messages
+
+
+def _acknowledge(consumer: ShareConsumer, messages: list[Message]) -> None:
+    for message in messages:
+        consumer.acknowledge(message, TYPES.get(message.value(), AcknowledgeType.ACCEPT))
+    confirmed = {entry.partition for entry, error in consumer.commit_sync().items() if error is None}
+    for message in messages:
+        if message.partition() in confirmed and TYPES.get(message.value()) != AcknowledgeType.RELEASE:
+            events.committed(message.partition(), message.offset())
