@@ -421,9 +421,10 @@ impl<'a> Resolution<'a> {
             self.warnings.push(format!("{ASSIGNORS}: {class} is ignored; Dohle has simple"));
         }
         let class = self.values.get(PERSISTER).text().unwrap_or_default();
-        self.require(PERSISTER, SHARE_PERSISTERS.contains(&class.as_str()), || {
-            format!("{PERSISTER}={class} is not supported: Java classes cannot be loaded. Remove it")
-        });
+        if !SHARE_PERSISTERS.contains(&class.as_str()) {
+            self.warnings
+                .push(format!("{PERSISTER}: {class} is ignored; Dohle stores the state in __share_group_state"));
+        }
     }
 
     /// Checks that `group.<kind>.<setting>` is between its minimum and maximum.

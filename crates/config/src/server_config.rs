@@ -318,7 +318,7 @@ impl ServerConfig {
     /// Whether the state of share groups is stored (`group.share.persister.class.name`). Only tests turn that off.
     #[must_use]
     pub fn persists_share_state(&self) -> bool {
-        self.group_share_persister_class_name == SHARE_PERSISTERS[0]
+        !SHARE_PERSISTERS[1..].contains(&self.group_share_persister_class_name.as_str())
     }
 
     /// Whether consumers are directed to a replica in their own rack (`replica.selector.class`).

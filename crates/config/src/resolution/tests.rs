@@ -360,7 +360,6 @@ fn settings_with_which_share_groups_cannot_work_are_refused() {
             "group.share.record.lock.duration.ms=1000",
             "greater than or equal to group.share.min.record.lock.duration.ms",
         ),
-        ("group.share.persister.class.name=com.example.Persister", "Java classes cannot be loaded"),
         ("share.coordinator.state.topic.compression.codec=5", "Unknown compression type id: 5"),
         ("share.coordinator.state.topic.segment.bytes=100", "__share_group_state cannot be created"),
     ] {
@@ -369,6 +368,15 @@ fn settings_with_which_share_groups_cannot_work_are_refused() {
     }
     assert!(resolve("group.share.max.share.sessions=200").unwrap().persists_share_state());
     assert!(!resolve("group.share.persister.class.name=").unwrap().persists_share_state());
+}
+
+#[test]
+fn foreign_persister_is_named_and_replaced() {
+    let mut settings = Settings::built_in();
+    settings.set_override("group.share.persister.class.name=com.example.Persister").unwrap();
+    let (config, warnings) = ServerConfig::resolve(&settings).unwrap();
+    assert!(config.persists_share_state());
+    assert!(warnings.iter().any(|warning| warning.contains("com.example.Persister is ignored")), "{warnings:?}");
 }
 
 proptest! {
