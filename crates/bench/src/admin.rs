@@ -50,6 +50,8 @@ const LATEST: i64 = -1;
 pub(crate) enum ConfigOwner<'a> {
     /// The topic with this name.
     Topic(&'a str),
+    /// The group with this id.
+    Group(&'a str),
     /// All brokers.
     Brokers,
 }
@@ -220,7 +222,7 @@ impl Admin {
             .with_context(|| result.error_message.clone().unwrap_or_default())
     }
 
-    /// Sets a topic's setting, or one of all brokers.
+    /// Sets a setting of a topic, of a group, or of all brokers.
     ///
     /// # Errors
     /// If the broker refuses.
@@ -228,6 +230,7 @@ impl Admin {
         const SET: i8 = 0;
         let (resource_type, resource_name) = match owner {
             ConfigOwner::Topic(topic) => (2, topic.to_owned()),
+            ConfigOwner::Group(group) => (32, group.to_owned()),
             ConfigOwner::Brokers => (4, String::new()),
         };
         let config = AlterableConfig { name: name.to_owned(), config_operation: SET, value: Some(value.to_owned()) };

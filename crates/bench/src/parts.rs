@@ -19,7 +19,7 @@ pub(crate) enum Part {
     Fetch,
     /// Restart after kill -9.
     Recovery,
-    /// Transactions, compaction, Dohle's tools and TLS.
+    /// Transactions, share groups, compaction, Dohle's tools and TLS.
     Features,
     /// Many partitions, connections, groups and members.
     Scale,
@@ -37,7 +37,7 @@ impl Part {
             Self::Produce => &[1, 2, 3, 4, 5, 6, 7, 9],
             Self::Fetch => &[10, 11, 12, 13, 14],
             Self::Recovery => &[19],
-            Self::Features => &[21, 26, 22, 23],
+            Self::Features => &[21, 31, 26, 22, 23],
             Self::Scale => &[15, 16, 17, 24, 25],
         }
     }

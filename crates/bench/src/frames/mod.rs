@@ -36,6 +36,10 @@ pub(crate) mod versions {
     pub(crate) const HEARTBEAT: i16 = 4;
     /// ConsumerGroupHeartbeat.
     pub(crate) const CONSUMER_GROUP_HEARTBEAT: i16 = 1;
+    /// ShareGroupHeartbeat.
+    pub(crate) const SHARE_GROUP_HEARTBEAT: i16 = 1;
+    /// ShareFetch.
+    pub(crate) const SHARE_FETCH: i16 = 2;
     /// EndTxn.
     pub(crate) const END_TXN: i16 = 5;
     /// IncrementalAlterConfigs.

@@ -10,3 +10,4 @@ pub(crate) mod link;
 pub(crate) mod meter;
 pub(crate) mod ownership;
 pub(crate) mod poller;
+pub(crate) mod share_consumer;

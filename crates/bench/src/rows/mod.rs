@@ -17,6 +17,7 @@ mod produce;
 mod real_client;
 mod recovery;
 mod replication;
+mod share_groups;
 pub(crate) mod spec;
 mod tls;
 mod tools;
@@ -83,6 +84,7 @@ pub(crate) fn all() -> Vec<Box<dyn Case>> {
     cases.extend(tools::cases());
     cases.extend(java_client::cases());
     cases.push(Box::new(failover::Failover));
+    cases.extend(share_groups::cases());
     cases.sort_by_key(|case| case.spec().row);
     cases
 }
@@ -96,7 +98,7 @@ mod tests {
     #[test]
     fn every_row_is_measured() {
         let rows: BTreeSet<u32> = all().iter().map(|case| case.spec().row).collect();
-        assert_eq!(rows, (1..=30).collect());
+        assert_eq!(rows, (1..=31).collect());
     }
 
     #[test]
