@@ -12,6 +12,13 @@ import java.util.stream.Collectors;
 
 /** {@code slice}: runs some of the tests recorded as passing on Dohle. It fails if one does not pass any more. */
 final class SliceCommand {
+    /**
+     * Tests that fail too often for one repetition, and so are in no slice. This one expects the error that the client
+     * reports once it knows that its broker is down. After a quick restart, it may report the lost connection instead.
+     */
+    private static final Set<String> RACY_METHODS =
+        Set.of("testLeaderRestartWithoutLeadershipChangeExplicitAcknowledgementAsync");
+
     private SliceCommand() {}
 
     /** Returns the exit code: 1 if a test did not pass, or if docs/compatibility.md is out of date. */
@@ -23,8 +30,9 @@ final class SliceCommand {
         double budget = 60.0 * options.number("minutes", 10, 1);
         int jobs = options.number("jobs", 2, 1);
         SortedMap<Result.Id, Result> recorded = Recorded.read(Peer.DOHLE);
-        List<Result> passing =
-            recorded.values().stream().filter(result -> result.outcome() == Result.Outcome.PASSED).toList();
+        List<Result> passing = recorded.values().stream()
+            .filter(result -> result.outcome() == Result.Outcome.PASSED && !RACY_METHODS.contains(result.id().method()))
+            .toList();
         Slice slice = new Slice(passing, Tests.all(), new Estimate(recorded));
         List<Work> all = new ArrayList<>(slice.core());
         int core = all.size();
