@@ -28,6 +28,13 @@ own:
       - { field: TotalBytes, api: DescribeLogDirs }
       - { field: UsableBytes, api: DescribeLogDirs }
       - { field: PartitionSize, api: DescribeLogDirs, case: Topics=null }
+  - reason: order of the elements of a set
+    places:
+      - { field: SubscribedTopicNames, api: ShareGroupDescribe, case: with an unknown element }
+  - reason: whether a fetch learns that one partition has no state before it has the records of another
+    places:
+      - { field: Partitions.ErrorCode, api: ShareFetch, case: "PartitionIndex=1," }
+      - { field: Partitions.ErrorCode, api: ShareFetch, case: "PartitionIndex=2," }
   - reason: documentation texts are our own
     places:
       - { field: Documentation, api: DescribeConfigs }
@@ -42,12 +49,52 @@ deviations:
     places:
       - { api: AlterClientQuotas, field: Entries.ErrorCode, case: Value=NaN, kafka: "0", dohle: "42" }
       - { api: AlterClientQuotas, field: Entries.ErrorMessage, case: Value=NaN }
-  - reason: share groups are refused with a final error, so that clients do not retry forever
+  - reason: share groups have the dead-letter queues of Kafka 4.4, with their feature level and their properties
     places:
-      - { api: FindCoordinator, field: ErrorCode, dohle: "35" }
-      
-      - { api: FindCoordinator, field: ErrorMessage, dohle: '"Share groups are not supported by this broker yet."' }
-      
+      - { api: ApiVersions, field: SupportedFeatures.MaxVersion, kafka: "1", dohle: "2" }
+      - { api: DescribeConfigs, field: "Configs[errors.deadletterqueue.auto.create.topics.enable]", kafka: (missing) }
+      - { api: DescribeConfigs, field: "Configs[errors.deadletterqueue.topic.name.prefix]", kafka: (missing) }
+      - { api: DescribeConfigs, field: "Configs[errors.deadletterqueue.group.enable]", kafka: (missing) }
+      - { api: DescribeConfigs, field: "Configs[errors.deadletterqueue.topic.name]", kafka: (missing) }
+      - { api: DescribeConfigs, field: "Configs[errors.deadletterqueue.copy.record.enable]", kafka: (missing) }
+      - { api: CreateTopics, field: "Configs[errors.deadletterqueue.group.enable]", kafka: (missing) }
+  - reason: a member of a share group gets new partitions in its first response, and its assignment again after a lost response
+    places:
+      - { api: ShareGroupHeartbeat, field: Assignment.TopicPartitions, case: GroupId=, kafka: (missing) }
+      - { api: ShareGroupHeartbeat, field: Assignment, case: "members come and go, request 11", kafka: "null" }
+  - reason: acknowledgements that name an offset twice are refused, also if they are in two entries for one partition
+    places:
+      - { api: ShareFetch, field: AcknowledgeErrorCode, case: twice the same, dohle: "42" }
+      - { api: ShareAcknowledge, field: Partitions.ErrorCode, case: twice the same, dohle: "42" }
+      - { api: DescribeShareGroupOffsets, field: Lag, case: twice the same, kafka: "3", dohle: "6" }
+  - reason: a fetch with an unknown mode of acquiring fails before its acknowledgements are applied
+    places:
+      - { api: DescribeShareGroupOffsets, field: Lag, case: ShareAcquireMode=, kafka: "3", dohle: "6" }
+  - reason: Kafka fails, overflows or never answers for some numbers and names that no share consumer sends
+    places:
+      - { api: ShareFetch, field: Partitions.ErrorCode, case: MaxBytes=-, kafka: "-1" }
+      - { api: ShareFetch, field: AcquiredRecords, case: BatchSize=- }
+      - { api: ShareFetch, field: AcquiredRecords, case: BatchSize=0 }
+      - { api: AlterShareGroupOffsets, field: ErrorCode, case: PartitionIndex=-, kafka: "-1" }
+      - { api: AlterShareGroupOffsets, field: ErrorMessage, case: PartitionIndex=- }
+      - { api: AlterShareGroupOffsets, field: Responses, case: PartitionIndex=-, kafka: (missing) }
+      - { api: DescribeShareGroupOffsets, field: (outcome), case: Partitions=with an unknown element, kafka: no answer }
+      - { api: DescribeShareGroupOffsets, field: Groups.ErrorCode, kafka: "-1" }
+      - { api: DescribeShareGroupOffsets, field: Groups.ErrorMessage, case: GroupId="" }
+      - { api: DescribeShareGroupOffsets, field: Groups.Topics, case: GroupId="", kafka: (missing) }
+      - { api: DescribeShareGroupOffsets, field: Groups.ErrorMessage, case: Partitions=empty }
+      - { api: DescribeShareGroupOffsets, field: Groups.Topics, case: Partitions=empty, kafka: (missing) }
+      - { api: DescribeShareGroupOffsets, field: Lag, case: StartOffset=-9223372036854775808 }
+  - reason: a state batch is refused if it ends before it begins, and may end at the largest offset
+    places:
+      - { api: WriteShareGroupState, field: ErrorCode, case: StateBatches.FirstOffset=, kafka: "-1", dohle: "42" }
+      - { api: WriteShareGroupState, field: ErrorMessage, case: StateBatches.FirstOffset= }
+      - { api: WriteShareGroupState, field: ErrorCode, case: StateBatches.LastOffset= }
+      - { api: WriteShareGroupState, field: ErrorMessage, case: StateBatches.LastOffset= }
+      - { api: ReadShareGroupState, field: StartOffset, case: StateBatches.LastOffset= }
+      - { api: ReadShareGroupState, field: StateBatches, case: StateBatches.LastOffset= }
+      - { api: ReadShareGroupStateSummary, field: StartOffset, case: StateBatches.LastOffset= }
+      - { api: ReadShareGroupStateSummary, field: DeliveryCompleteCount, case: StateBatches.LastOffset= }
   - reason: batches and markers of a transaction must have a producer id and an epoch
     places:
       - { api: WriteTxnMarkers, field: Markers.Topics.Partitions.ErrorCode, dohle: "-1" }
@@ -102,6 +149,9 @@ denied:
       - { field: Results, case: twice the same }
       - { field: Partitions, case: twice the same }
       - { field: Topics, api: DeleteRecords, case: Topics.Partitions=empty }
+      - { field: AcquisitionLockTimeoutMs, api: ShareFetch, case: ShareAcquireMode= }
+      - { field: ErrorCode, api: ShareFetch, case: ShareAcquireMode= }
+      - { field: Responses, api: ShareFetch, case: ShareAcquireMode= }
       - { field: (outcome), api: CreateAcls }
       - { field: (outcome), api: DeleteAcls }
       - { field: (outcome), api: DescribeAcls }
@@ -118,3 +168,22 @@ denied:
     places:
       - { field: ErrorCode, kafka: "35", dohle: "30" }
       - { field: ErrorMessage, dohle: '"Group authorization failed."' }
+  - reason: the refusal does not reveal the id of a topic
+    places:
+      - { api: AlterShareGroupOffsets, field: TopicId, dohle: "00000000000000000000000000000000" }
+      - { api: AlterShareGroupOffsets, field: Responses, case: Partitions=empty, kafka: (missing) }
+  - reason: with an authorizer, Kafka fails the whole request of a share consumer if it does not know one of the topics
+    places:
+      - { api: ShareFetch, field: ErrorCode, kafka: "-1", dohle: "0" }
+      - { api: ShareFetch, field: AcquisitionLockTimeoutMs, kafka: "0" }
+      - { api: ShareFetch, field: Responses, case: TopicId=, kafka: (missing) }
+      - { api: ShareFetch, field: Responses, case: with an unknown element, kafka: (missing) }
+      - { api: ShareAcknowledge, field: ErrorCode, kafka: "-1", dohle: "0" }
+      - { api: ShareAcknowledge, field: AcquisitionLockTimeoutMs, kafka: "0" }
+      - { api: ShareAcknowledge, field: Responses, case: TopicId=, kafka: (missing) }
+      - { api: ShareAcknowledge, field: Responses, case: with an unknown element, kafka: (missing) }
+  - reason: a follower with the right to act as a node may ask for offsets, because it may fetch the records, too
+    places:
+      - { api: ListOffsets, field: ErrorCode, case: ReplicaId=, kafka: "29", dohle: "0" }
+      - { api: ListOffsets, field: LeaderEpoch, case: ReplicaId=, kafka: "-1" }
+      - { api: ListOffsets, field: Offset, case: ReplicaId=, kafka: "-1" }

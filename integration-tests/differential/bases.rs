@@ -2,6 +2,7 @@
 //! for fields.
 
 use crate::batches::Batch;
+use crate::share_groups;
 use crate::value::Value;
 
 /// A topic's name, number of partitions, and configurations.
@@ -37,6 +38,14 @@ pub(crate) enum Before {
     Consumer,
     /// An unused group id.
     Group,
+    /// The case's own share group, with start offsets for partition 0 of `plain` and `compacted`, and no members.
+    ShareOffsets,
+    /// The case's own share group, with the member `first`.
+    ShareMember,
+    /// The case's own share group, in which the session of `first` has acquired offsets 0 to 2 of `plain`.
+    ShareSession,
+    /// A state of partition 0 of `plain` for the case's own group, which only the share coordinator knows.
+    ShareState,
 }
 
 /// The starting point for the requests of one API.
@@ -600,7 +609,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ("one partition at a time", vec![("ResponsePartitionLimit", int(1))]),
             ];
         }
-        _ => {}
+        _ => share_groups::extend_base(name, group, &mut base),
     }
     base
 }

@@ -5,6 +5,7 @@ use crate::bases::{Base, Before, STANDING_GROUP, base};
 use crate::batches::oddities;
 use crate::consumer_groups;
 use crate::schema::{Field, Schema, Type, Versions};
+use crate::share_groups;
 use crate::value::{Value, default};
 
 /// One request of a case.
@@ -178,10 +179,8 @@ impl Generator<'_> {
                 _ => "plain",
             };
             let group = match before {
-                Before::JoinedMember | Before::Member | Before::Offsets | Before::Consumer | Before::Group => {
-                    own.as_str()
-                }
-                _ => STANDING_GROUP,
+                Before::Nothing | Before::Topic | Before::Name => STANDING_GROUP,
+                _ => own.as_str(),
             };
             // Generated again for each case, because they contain its names.
             let mut variants = variants_of(self.schema, key, version, topic, group);
@@ -217,6 +216,10 @@ fn preparation(before: Before, group: &str) -> Vec<Step> {
         Before::Member => vec![join(group, 3), sync(group)],
         Before::Consumer => vec![consumer_groups::join(group, "first")],
         Before::Offsets => vec![commit(group)],
+        Before::ShareOffsets => ["plain", "compacted"].map(|topic| share_groups::alter_offset(group, topic, 0)).into(),
+        Before::ShareMember => share_groups::member(group),
+        Before::ShareSession => share_groups::session(group),
+        Before::ShareState => share_groups::state(group),
     }
 }
 
@@ -244,7 +247,7 @@ fn look_after(name: &str, topic: &str, group: &str) -> Vec<Step> {
         "ConsumerGroupHeartbeat" => vec![consumer_groups::describe(group)],
         "OffsetCommit" | "OffsetDelete" => vec![offsets],
         "DeleteGroups" => vec![describe_group, offsets],
-        _ => Vec::new(),
+        _ => share_groups::look_after(name, group),
     }
 }
 
@@ -379,7 +382,8 @@ impl Making<'_> {
                     let given = if is_group { format!("{text} of {}", self.group) } else { text.to_owned() };
                     add(&format!("{text:?}"), Value::Text(given));
                 }
-                add("250 letters", Value::Text("l".repeat(250)));
+                let own = if field.path == "GroupId" { self.group } else { "" };
+                add("250 letters", Value::Text(format!("{own:l<250}")));
             }
             Type::Uuid => {
                 add("zero", Value::Uuid([0; 16]));

@@ -14,6 +14,7 @@ mod quotas;
 mod report;
 mod schema;
 mod sequences;
+mod share_groups;
 mod transactions;
 mod value;
 
@@ -29,7 +30,7 @@ use crate::bases::{STANDING_GROUP, STANDING_TOPICS};
 use crate::batches::Batch;
 use crate::compare::differences;
 use crate::corpus::{Case, Generator, Preparation, Step, commit, create_topic, delete_topic, produce};
-use crate::peer::{Outcome, Peer};
+use crate::peer::{Outcome, Peer, Release};
 use crate::report::Report;
 use crate::schema::{Schema, Versions};
 use crate::value::Value;
@@ -40,7 +41,8 @@ const PROGRESS: Duration = Duration::from_secs(10);
 /// Cases that take longer are named in the report.
 const SLOW: Duration = Duration::from_secs(2);
 
-/// Sends a corpus of requests to an Apache Kafka 4.3.1 and to Dohle, and prints where their answers differ.
+/// Sends a corpus of requests to an Apache Kafka and to Dohle, and prints where their answers differ. The Kafka is 4.4.0 for
+/// share groups, and 4.3.1 for everything else.
 #[derive(Debug, Parser)]
 struct Arguments {
     /// Only test this API; may be given several times. `sequences` selects the cases with several steps.
@@ -60,21 +62,58 @@ struct Arguments {
     verbose: bool,
 }
 
+impl Arguments {
+    /// Whether the cases of an API, or the `sequences`, are compared with this release.
+    fn selects(&self, name: &str, release: Release) -> bool {
+        let is_of_release = name == SEQUENCES || share_groups::is_api(name) == (release == Release::ForShareGroups);
+        is_of_release && (self.apis.is_empty() || self.apis.iter().any(|wanted| wanted == name))
+    }
+}
+
+/// Stands for the cases with several steps in the list of APIs.
+const SEQUENCES: &str = "sequences";
+
 fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
     let schema = Schema::read()?;
     let allowances = Allowances::read(arguments.denied)?;
-    report::starting();
+    let known: BTreeSet<&str> =
+        schema.requests.values().map(|message| message.name.as_str()).chain([SEQUENCES]).collect();
+    if let Some(unknown) = arguments.apis.iter().find(|name| !known.contains(name.as_str())) {
+        bail!("unknown API {unknown}");
+    }
+    let mut report = Report::default();
+    for release in [Release::Specified, Release::ForShareGroups] {
+        if known.iter().any(|name| arguments.selects(name, release)) {
+            compare_with(release, &arguments, &schema, &allowances, &mut report)?;
+        }
+    }
+    // A denied client does not get far enough for most deviations.
+    if !arguments.denied && !arguments.newest && arguments.apis.is_empty() && arguments.case.is_none() {
+        report.unseen(allowances.unseen());
+    }
+    report.print(arguments.verbose);
+    Ok(if report.is_clean() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Starts both brokers, and runs the selected cases of a release.
+fn compare_with(
+    release: Release,
+    arguments: &Arguments,
+    schema: &Schema,
+    allowances: &Allowances,
+    report: &mut Report,
+) -> Result<()> {
+    report::starting(release.version());
     let mut pair = Pair {
-        kafka: Peer::kafka(arguments.denied)?,
-        dohle: Peer::dohle(arguments.denied)?,
-        schema: &schema,
+        kafka: Peer::kafka(release, arguments.denied)?,
+        dohle: Peer::dohle(release, arguments.denied)?,
+        schema,
         is_topic_ready: false,
         is_denied: false,
     };
-    let (kafka, dohle) = (pair.kafka.advertised(&schema)?, pair.dohle.advertised(&schema)?);
-    let mut report = Report::default();
-    for (key, versions) in &kafka {
+    let (kafka, dohle) = (pair.kafka.advertised(schema)?, pair.dohle.advertised(schema)?);
+    for (key, versions) in kafka.iter().filter(|_| release == Release::Specified) {
         let name = schema.requests.get(key).map_or_else(|| key.to_string(), |message| message.name.clone());
         match dohle.get(key) {
             None => report.not_served(name),
@@ -86,42 +125,51 @@ fn main() -> Result<ExitCode> {
         bail!("Dohle advertises the API {key}, which Kafka does not");
     }
     pair.begin()?;
-    if arguments.denied {
-        pair.deny()?;
-    }
 
-    let mut generator = Generator { schema: &schema, number: 0 };
-    let mut cases = Vec::new();
-    let known: BTreeSet<&str> = schema.requests.values().map(|message| message.name.as_str()).collect();
-    if let Some(unknown) = arguments.apis.iter().find(|name| *name != "sequences" && !known.contains(name.as_str())) {
-        bail!("unknown API {unknown}");
-    }
-    let wanted = |name: &str| arguments.apis.is_empty() || arguments.apis.iter().any(|wanted| wanted == name);
-    for (key, own) in &dohle {
-        let (message, kafka) = (&schema.requests[key], kafka[key]);
-        if wanted(&message.name) {
-            let both = Versions {
-                min: own.min.max(kafka.min).max(message.versions.min),
-                max: own.max.min(kafka.max).min(message.versions.max),
-            };
-            let min = if arguments.newest { both.max } else { both.min };
-            cases.extend(generator.cases(*key, Versions { min, max: both.max }));
+    let denials: &[Option<Denial>] = match (arguments.denied, release) {
+        (false, _) => &[None],
+        (true, Release::Specified) => &[Some(Denial::AllButClusterAction)],
+        // A request that is refused for its group does not show how its topics are checked.
+        (true, Release::ForShareGroups) => &[Some(Denial::Topics), Some(Denial::All)],
+    };
+    let mut generator = Generator { schema, number: 0 };
+    for (run, denial) in denials.iter().enumerate() {
+        if let Some(denial) = denial {
+            pair.deny(*denial)?;
         }
+        let mut cases = Vec::new();
+        for (key, own) in &dohle {
+            let (message, kafka) = (&schema.requests[key], kafka[key]);
+            if arguments.selects(&message.name, release) {
+                let both = Versions {
+                    min: own.min.max(kafka.min).max(message.versions.min),
+                    max: own.max.min(kafka.max).min(message.versions.max),
+                };
+                let min = if arguments.newest { both.max } else { both.min };
+                cases.extend(generator.cases(*key, Versions { min, max: both.max }));
+            }
+        }
+        if arguments.selects(SEQUENCES, release) {
+            cases.extend(match release {
+                Release::Specified => [sequences::sequences(), transactions::transactions()].concat(),
+                Release::ForShareGroups => share_groups::sequences(run),
+            });
+        }
+        if let Some(part) = &arguments.case {
+            cases.retain(|case| case.name.contains(part));
+        }
+        pair.run(&cases, allowances, report)?;
     }
-    if wanted("sequences") {
-        cases.extend(sequences::sequences());
-        cases.extend(transactions::transactions());
-    }
-    if let Some(part) = &arguments.case {
-        cases.retain(|case| case.name.contains(part));
-    }
-    pair.run(&cases, &allowances, &mut report)?;
-    // A denied client does not get far enough for most deviations.
-    if !arguments.denied && !arguments.newest && arguments.apis.is_empty() && arguments.case.is_none() {
-        report.unseen(allowances.unseen());
-    }
-    report.print(arguments.verbose);
-    Ok(if report.is_clean() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(())
+}
+
+/// What the client may not do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Denial {
+    Topics,
+    /// Kafka's broker has the same principal as the client, and needs ClusterAction for everything that changes the cluster.
+    AllButClusterAction,
+    All,
 }
 
 /// Both brokers.
@@ -163,10 +211,10 @@ impl Pair<'_> {
         steps.push(produce("plain", 1, Batch::default().bytes()));
         steps.push(produce("compacted", 0, keyed.bytes()));
         // Looking up a coordinator creates its topic.
-        for kind in [0, 1] {
-            let keys = Value::Array(vec![Value::text(STANDING_GROUP)]);
+        for (kind, key) in [(0, STANDING_GROUP), (1, STANDING_GROUP), (2, "group:AAAAAAAAAAAAAAAAAAAAAQ:0")] {
+            let keys = Value::Array(vec![Value::text(key)]);
             let request = vec![("KeyType", Value::Int(kind)), ("CoordinatorKeys", keys)];
-            steps.push(Step::new(10, 4, Value::of(request)));
+            steps.push(Step::new(10, 6, Value::of(request)));
         }
         steps.push(commit(STANDING_GROUP));
         // Kafka's coordinator refuses the first requests.
@@ -185,8 +233,8 @@ impl Pair<'_> {
         Ok(())
     }
 
-    /// Denies the client everything but to act as a node: Kafka's broker has the same principal, and could not live otherwise.
-    fn deny(&mut self) -> Result<()> {
+    /// Adds the ACLs of a denial.
+    fn deny(&mut self, denial: Denial) -> Result<()> {
         let [all, cluster_action, deny, allow] = [2, 9, 2, 3];
         self.prepare(&Preparation::Topic("case-topic".to_owned()))?;
         let rule = |kind: i64, name: &str, operation: i64, permission: i64| {
@@ -203,7 +251,11 @@ impl Pair<'_> {
         // Topics, groups and transactional ids; then what there is to do with a cluster.
         let mut rules: Vec<Value> = [2, 3, 5].into_iter().map(|kind| rule(kind, "*", all, deny)).collect();
         rules.extend([5, 7, 8, 10, 11, 12].into_iter().map(|operation| rule(4, "kafka-cluster", operation, deny)));
-        rules.insert(0, rule(4, "kafka-cluster", cluster_action, allow));
+        match denial {
+            Denial::Topics => rules.truncate(1),
+            Denial::AllButClusterAction => rules.insert(0, rule(4, "kafka-cluster", cluster_action, allow)),
+            Denial::All => rules.push(rule(4, "kafka-cluster", cluster_action, deny)),
+        }
         let step = Step::new(30, 3, Value::of(vec![("Creations", Value::Array(rules))]));
         succeed(&mut self.kafka, self.schema, &step)?;
         succeed(&mut self.dohle, self.schema, &step)?;
