@@ -23,7 +23,7 @@ const VARIABLE: &str = "DOHLE_LOG";
 const FORMAT_VARIABLE: &str = "DOHLE_LOG_FORMAT";
 
 /// The crates that log. They are loggers from the start; their modules become loggers when they first log something.
-const CRATES: [&str; 16] = [
+const CRATES: [&str; 17] = [
     "dohle",
     "dohle_broker",
     "dohle_controller",
@@ -36,6 +36,7 @@ const CRATES: [&str; 16] = [
     "dohle_quorum_rocksdb",
     "dohle_replication",
     "dohle_seams",
+    "dohle_share_coordinator",
     "dohle_storage",
     "dohle_tls",
     "dohle_transaction_coordinator",
