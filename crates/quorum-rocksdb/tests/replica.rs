@@ -47,6 +47,7 @@ async fn register(quorum: &Quorum, incarnation: u8) -> BrokerRegistrationRespons
             feature("metadata.version", 30, 30),
             feature("eligible.leader.replicas.version", 0, 1),
             feature("group.version", 0, 1),
+            feature("share.version", 0, 2),
             feature("transaction.version", 0, 2),
         ],
         log_dirs: vec![Uuid([7; 16])],
