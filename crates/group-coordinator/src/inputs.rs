@@ -84,8 +84,8 @@ pub(crate) enum GroupTimer {
 pub(crate) enum GroupCompletion {
     /// The first record of a group was written.
     Created { group_id: Arc<str> },
-    /// The assignment of a generation was written.
-    Assigned { group_id: Arc<str>, generation_id: i32, assignments: BTreeMap<Arc<str>, Bytes> },
+    /// The assignment that `leader` made for a generation was written.
+    Assigned { group_id: Arc<str>, generation_id: i32, leader: String, assignments: BTreeMap<Arc<str>, Bytes> },
     /// A modern group has refreshed its metadata.
     MetadataRefreshed { group_id: Arc<str> },
     /// The new id of a static member was written.

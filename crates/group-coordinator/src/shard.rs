@@ -274,8 +274,9 @@ impl ShardState {
     ) {
         let Self { groups, offsets, consumer_groups, share_groups, .. } = self;
         match completion {
-            GroupCompletion::Assigned { group_id, generation_id, assignments } => {
-                if let Some(group) = groups.classic_mut(&group_id) {
+            GroupCompletion::Assigned { group_id, generation_id, leader, assignments } => {
+                // A group that was converted or deleted in the meantime may have a successor, whose generations begin again.
+                if let Some(group) = groups.classic_mut(&group_id).filter(|group| group.is_leader(&leader)) {
                     group.assignment_stored(context, generation_id, &assignments, result);
                 }
             }

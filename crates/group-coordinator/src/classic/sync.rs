@@ -93,6 +93,7 @@ impl ClassicGroup {
         context.effects.when_committed(GroupCompletion::Assigned {
             group_id: Arc::clone(&self.id),
             generation_id: self.generation_id,
+            leader: sync.member_id,
             assignments,
         });
     }

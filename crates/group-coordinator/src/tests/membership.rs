@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_coordinator_runtime::CoordinatorError;
+use dohle_coordinator_runtime::{CoordinatorError, Input};
 use dohle_protocol::ErrorCode;
 
 use super::machine::{GROUP, Machine, commit_of, join_of, static_join, subscription, sync_of};
@@ -11,7 +11,7 @@ use crate::classic::group::GroupState;
 use crate::classic::join::Join;
 use crate::classic::member::Protocol;
 use crate::config::GroupCoordinatorConfig;
-use crate::inputs::GroupRequest;
+use crate::inputs::{GroupCompletion, GroupRequest};
 
 fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
@@ -436,6 +436,19 @@ fn only_what_is_in_the_log_waits_for_it() {
     assert!(machine.waits_for_log(join(static_join("b", "2"))), "the log has the new id");
     let fenced = Join { member_id: "b-1".to_owned(), ..static_join("b", "") };
     assert!(machine.waits_for_log(join(fenced)), "the former client ends for good");
+}
+
+#[test]
+fn late_assignment_of_an_earlier_group_with_the_same_id_is_ignored() {
+    let mut machine = Machine::new();
+    let (id, join) = machine.join_dynamic("2");
+    machine.advance(seconds(3));
+    let generation_id = machine.join_reply(join).unwrap().generation_id;
+    let (leader, assignments) = ("client-1".to_owned(), [("client-1".into(), Bytes::from("old"))].into());
+    let assigned = GroupCompletion::Assigned { group_id: GROUP.into(), generation_id, leader, assignments };
+    machine.decide(Input::Completed(assigned, Ok(())));
+    assert_eq!(machine.group().state, GroupState::CompletingRebalance);
+    assert_eq!(machine.sync_all(std::slice::from_ref(&id))[0].assignment, id.as_bytes());
 }
 
 #[test]
