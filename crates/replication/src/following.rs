@@ -50,6 +50,9 @@ pub(crate) fn halfway(error: io::Error) -> io::Error {
     if Fault::of(&error) == Fault::Shortage { io::Error::new(io::ErrorKind::InvalidData, error) } else { error }
 }
 
+/// Ample room for the files of an empty log.
+const RESTART_BYTES: u64 = 64 * 1024;
+
 /// The bounds of the leader's log, sent along with the records.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaderBounds {
@@ -178,6 +181,10 @@ impl Partition {
     pub(crate) fn restart_as_follower(&self, leader_epoch: LeaderEpoch, start: Offset) -> Result<(), FollowingError> {
         let now_ms = self.environment.clock.now_ms();
         self.as_follower(leader_epoch, |log| {
+            // A restart that runs out of space halfway takes the partition offline, so it waits for room like an append.
+            if self.environment.disk.space(self.directory().path())?.usable_bytes < RESTART_BYTES {
+                return Err(io::Error::from(io::ErrorKind::StorageFull).into());
+            }
             let before = self.reader().log_end_offset();
             tracing::info!(
                 topic_partition = %self.topic_partition(),
