@@ -65,7 +65,13 @@ impl Operation {
             }
             Self::AddPartitions { producer, partitions, client_version } => match check(known, *producer) {
                 Err(error) => Decision::Fail(error),
-                Ok(known) if known.state == TransactionState::Ongoing && known.has_partitions(partitions) => {
+                // Older clients use one epoch for many transactions, so a coordinator that was replaced without knowing it could
+                // take a new transaction for the one that it remembers. It finds out when it cannot commit the record.
+                Ok(known)
+                    if *client_version >= EPOCH_PER_TRANSACTION
+                        && known.state == TransactionState::Ongoing
+                        && known.has_partitions(partitions) =>
+                {
                     Decision::unchanged(*producer)
                 }
                 Ok(known) => Decision::changed(known.with_partitions(partitions, *client_version, now_ms)),

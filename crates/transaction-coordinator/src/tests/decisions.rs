@@ -25,7 +25,7 @@ fn transaction_is_decided_first_and_completed_once_its_markers_are_written() {
         assert_eq!(machine.add(first, 2, client_version), Some(Ok(first)));
         let records = machine.log.len();
         assert_eq!(machine.add(first, 1, client_version), Some(Ok(first)));
-        assert_eq!(machine.log.len(), records, "nothing new");
+        assert_eq!(machine.log.len(), records + usize::from(client_version == 0), "only older clients cause a record");
         let next = machine.end(first, is_commit, client_version).unwrap().unwrap();
         assert_eq!(next, producer(101, if client_version == 2 { 1 } else { 0 }));
         let sent = machine.outbox.take();

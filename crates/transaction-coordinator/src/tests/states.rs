@@ -171,3 +171,12 @@ fn without_epochs_for_each_transaction_a_timeout_fences_the_producer() {
     assert_eq!(outcome(begin(Some(CURRENT)).decide(Some(&complete), 1, 0)), "fenced");
     assert_eq!(outcome(begin(None).decide(Some(&complete), 1, 0)), "Empty 7");
 }
+
+#[test]
+fn repeated_partition_is_confirmed_from_memory_only_if_the_epoch_identifies_the_transaction() {
+    let known = known(TransactionState::Ongoing, CURRENT);
+    for (client_version, expected) in [(2, "epoch 5"), (0, "Ongoing 5")] {
+        let add = Operation::AddPartitions { producer: CURRENT, partitions: partitions(&[1]), client_version };
+        assert_eq!(outcome(add.decide(Some(&known), 2, 0)), expected, "client version {client_version}");
+    }
+}
