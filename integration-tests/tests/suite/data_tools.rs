@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use dohle_integration_tests::broker::{Broker, BrokerOptions};
+use dohle_integration_tests::cluster::Cluster;
 use dohle_integration_tests::families::Play;
 use dohle_integration_tests::java::JvmPermits;
 use dohle_integration_tests::kafka_tools::KafkaTools;
@@ -22,15 +23,13 @@ use crate::stage::{Suite, explained_by, same, trial, trial_with_brokers, with_to
 type Test = fn(&Suite, &KafkaTools, bootstrap: &str) -> Result<()>;
 
 pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
-    let tests: [(&str, Test); 11] = [
+    let tests: [(&str, Test); 9] = [
         ("get_offsets", get_offsets),
         ("delete_records", delete_records),
         ("log_dirs", log_dirs),
         ("describe_producers", describe_producers),
         ("transactions", transactions),
-        ("list_and_describe_groups", list_and_describe_groups),
         ("groups_of_all_types", groups_of_all_types),
-        ("reset_offsets", reset_offsets),
         ("delete_groups_and_offsets", delete_groups_and_offsets),
         ("groups_and_offsets_in_use_are_not_deleted", groups_and_offsets_in_use_are_not_deleted),
         ("performance", performance),
@@ -44,7 +43,19 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
             })
         })
     };
-    let mut trials: Vec<Trial> = tests.into_iter().map(shared).collect();
+    // With `--all-groups`, Kafka's tool fails if another test deletes a group that it has just listed.
+    let with_all_groups: [(&str, Test); 2] =
+        [("list_and_describe_groups", list_and_describe_groups), ("reset_offsets", reset_offsets)];
+    let alone = |(name, test): (&str, Test)| {
+        let suite = Arc::clone(suite);
+        trial(format!("data_tools::{name}"), move || {
+            with_tools(|tools| {
+                let cluster = Cluster::start(BrokerOptions::with_quick_groups())?;
+                explained_by(&cluster, test(&suite, tools, cluster.bootstrap()))
+            })
+        })
+    };
+    let mut trials: Vec<Trial> = tests.into_iter().map(shared).chain(with_all_groups.map(alone)).collect();
     trials.push(trial_with_brokers("data_tools::unreadable_log_directory", || with_tools(unreadable_log_directory)));
     trials
 }
