@@ -110,8 +110,9 @@ fn serve(context: &RequestContext<'_>, mut request: ShareFetchRequest) -> Result
         lock_duration,
     };
     Ok(Outcome::Later(Box::pin(async move {
-        results.extend(fetch.run(interrupted).await);
-        pending.respond(results, acknowledged).await
+        let (fetched, quota_delay) = fetch.run(interrupted).await;
+        results.extend(fetched);
+        pending.respond(results, acknowledged, quota_delay).await
     })))
 }
 
@@ -128,9 +129,7 @@ fn limits(context: &RequestContext<'_>, request: &ShareFetchRequest) -> Result<S
         _ => return Err(ErrorCode::UnknownServerError),
     };
     let bytes = |count: i32| usize::try_from(count).unwrap_or(0);
-    // Acquired records are always sent, and the delay follows them. A client that does not keep to it gets no further ones.
-    let quota_bytes = if context.meter.charge_fetched(0).is_zero() { context.meter.fetch_max_bytes() } else { 0 };
-    let max_bytes = bytes(max_bytes.min(context.broker.config.fetch_max_bytes)).min(quota_bytes);
+    let max_bytes = bytes(max_bytes.min(context.broker.config.fetch_max_bytes)).min(context.meter.fetch_max_bytes());
     Ok(ShareFetchLimits {
         records: AcquireLimits { mode, max_records, batch_size },
         deadline: Instant::now() + Duration::from_millis(u64::try_from(max_wait_ms).unwrap_or(0)),
@@ -199,7 +198,7 @@ fn start_fetch(
             Err(error) => failed.push((id, Fetched::Failed(error))),
         }
     }
-    (ShareFetch::new(member, limits, shares), failed)
+    (ShareFetch::new(member, limits, context.meter.clone(), shares), failed)
 }
 
 /// Everything needed to respond.
@@ -220,6 +219,7 @@ impl PendingResponse {
         self,
         mut fetched: Vec<(TopicIdPartition, Fetched)>,
         acknowledged: Vec<(TopicIdPartition, PendingAcknowledgement)>,
+        quota_delay: Duration,
     ) -> Response {
         self.broker.share_partitions.with_session(&self.key, |session| {
             fetched.retain(|(id, fetched)| session.end_fetch(*id, fetched.outcome()) || !self.is_incremental);
@@ -242,7 +242,8 @@ impl PendingResponse {
         let acquisition_lock_timeout_ms = milliseconds(self.lock_duration);
         let result =
             ShareFetchResult { acquisition_lock_timeout_ms, partitions: &partitions, endpoints: hints.endpoints() };
-        let delay = self.meter.charge_fetched(result.estimated_bytes()).max(self.meter.delay_for_time());
+        self.meter.count_fetched(|| result.bytes_without_records());
+        let delay = quota_delay.max(self.meter.delay_for_time());
         let writer = response_writer(ApiKey::ShareFetch, self.version, self.correlation_id);
         result.encode(writer, throttle_time_ms(delay)).with_throttle(delay)
     }

@@ -150,12 +150,6 @@ impl Meter {
         quota_manager.fetched.lock().admit_in_turn(quota, *connection, amount, quota_manager.now())
     }
 
-    /// Counts a response that is sent in any case, because its records are acquired, and returns the delay for it.
-    pub(crate) fn charge_fetched(&self, size_bytes: usize) -> Duration {
-        let Some((quota_manager, quota)) = self.bytes() else { return Duration::ZERO };
-        quota_manager.fetched.lock().charge(quota, size_bytes as f64, quota_manager.now())
-    }
-
     /// Counts the rest of a fetch response, whose size is only known once it is encoded.
     pub(crate) fn count_fetched(&self, size_bytes: impl FnOnce() -> usize) {
         if let Some((quota_manager, quota)) = self.bytes() {

@@ -1,7 +1,8 @@
 //! Acquires the records for a ShareFetch request: applies its limits to all partitions, and waits until there are any.
 //!
 //! As in Kafka, the first partition with records returns at least one batch whatever its size. Records are acquired only once they are
-//! in memory, so a slow disk neither blocks a worker nor uses up their locks.
+//! in memory, so a slow disk neither blocks a worker nor uses up their locks. They also need room in the client's quota first: a delay
+//! after the response would hold up their acknowledgements.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::partition::{Acquirable, Availability, Claim, SharePartition, error_code};
 use super::waiters::Waiter;
+use crate::request::metering::Meter;
 
 /// How long a disk that finishes no read may delay the request's partitions on other disks.
 const OTHER_DISK_WAIT_MAX: Duration = Duration::from_millis(250);
@@ -77,23 +79,36 @@ pub(crate) struct ShareFetch {
     waiter: Arc<Waiter>,
     /// The number of targets, from the first on, that may wake this request.
     visited: usize,
+    meter: Meter,
+    /// When the client should ask again, if its quota had no room.
+    quota_delay: Duration,
 }
 
 type Listing = (LogSlice, Vec<ListedBatch>);
 
 impl ShareFetch {
-    pub(crate) fn new(member: SessionMember, limits: ShareFetchLimits, shares: Vec<Arc<SharePartition>>) -> Self {
+    pub(crate) fn new(
+        member: SessionMember,
+        limits: ShareFetchLimits,
+        meter: Meter,
+        shares: Vec<Arc<SharePartition>>,
+    ) -> Self {
         let targets = shares.into_iter().map(|share| Target { share, fetched: None, is_skipped: false }).collect();
-        Self { member, limits, targets, waiter: Waiter::new(limits.min_bytes > 1), visited: 0 }
+        let waiter = Waiter::new(limits.min_bytes > 1);
+        Self { member, limits, targets, waiter, visited: 0, meter, quota_delay: Duration::ZERO }
     }
 
-    /// Acquires records, and waits for them until the deadline. `interrupted` ends the wait early, without records.
-    pub(crate) async fn run(mut self, interrupted: impl Future<Output = ()>) -> Vec<(TopicIdPartition, Fetched)> {
+    /// Acquires records, and waits for them until the deadline. `interrupted` ends the wait early, without records. Also returns
+    /// the delay that the client's quota demands, which is zero if there are records.
+    pub(crate) async fn run(
+        mut self,
+        interrupted: impl Future<Output = ()>,
+    ) -> (Vec<(TopicIdPartition, Fetched)>, Duration) {
         let mut interrupted = pin!(interrupted);
         while !self.targets.is_empty() && self.member.id().is_some() {
             let is_late = Instant::now() >= self.limits.deadline;
             let step = if is_late || self.has_enough() { self.acquire().await } else { Step::Wait };
-            if is_late || step == Step::Respond {
+            if is_late || step == Step::Respond || !self.quota_delay.is_zero() {
                 break;
             }
             tokio::select! {
@@ -115,7 +130,9 @@ impl ShareFetch {
             }
             Some(((log.topic_id(), log.index()), fetched?))
         };
-        std::mem::take(&mut self.targets).into_iter().filter_map(result).collect()
+        let has_records = self.targets.iter().any(|target| matches!(target.fetched, Some(Fetched::Records(..))));
+        let delay = if has_records { Duration::ZERO } else { self.quota_delay };
+        (std::mem::take(&mut self.targets).into_iter().filter_map(result).collect(), delay)
     }
 
     /// Passes on the records for which this request was woken.
@@ -159,7 +176,8 @@ impl ShareFetch {
             if self.targets[index].is_skipped {
                 continue;
             }
-            if files > 0 && (limits.max_records <= 0 || bytes_left == 0 || files >= self.limits.files_max) {
+            let is_full = files > 0 && (limits.max_records <= 0 || bytes_left == 0 || files >= self.limits.files_max);
+            if is_full || !self.quota_delay.is_zero() {
                 self.targets[index].fetched.get_or_insert(Fetched::Nothing);
                 continue;
             }
@@ -238,6 +256,10 @@ impl ShareFetch {
             if is_first {
                 claim.find_nothing();
             }
+            return Fetched::Nothing;
+        }
+        if let Err(delay) = self.meter.admit_fetched(|| listed.iter().map(|batch| batch.size_bytes).sum()) {
+            self.quota_delay = delay;
             return Fetched::Nothing;
         }
         let batch = |&ListedBatch { base_offset, last_offset, is_aborted, .. }| LogBatch {

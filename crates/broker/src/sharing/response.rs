@@ -79,13 +79,9 @@ pub(crate) struct ShareFetchResult<'a> {
 }
 
 impl ShareFetchResult<'_> {
-    /// About the size of the response, which decides about the throttle time in it.
-    pub(crate) fn estimated_bytes(&self) -> usize {
-        let size_bytes = |partition: &PartitionResponse| match &partition.fetched {
-            Fetched::Records(_, slice) => PARTITION_BYTES + slice.size_bytes,
-            Fetched::Nothing | Fetched::Failed(_) => PARTITION_BYTES,
-        };
-        self.partitions.values().map(size_bytes).sum()
+    /// About the size of the response apart from its records.
+    pub(crate) fn bytes_without_records(&self) -> usize {
+        self.partitions.len() * PARTITION_BYTES
     }
 
     /// Appends the body to `writer`, which has the header.

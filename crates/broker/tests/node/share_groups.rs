@@ -2,6 +2,7 @@
 
 mod fetches;
 
+use std::cell::Cell;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use dohle_protocol::messages::{
 use dohle_protocol::record_batch::{BatchBuilder, Record};
 use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::{Operation, PatternType, Permission, ResourceType};
+use futures_util::future::{join, join_all};
 use tokio::time::{Instant, sleep};
 
 use crate::authorization::AUTHORIZER;
@@ -334,6 +336,42 @@ fn worker_is_held_to_its_byte_rate_and_still_gets_every_record() {
         assert_eq!(accepted, each(0..RECORDS, ACCEPT));
         // The records take about 95 kB, and the first ten seconds of the quota are available at once.
         assert!((70..150).contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
+    });
+}
+
+#[test]
+fn workers_that_share_a_byte_rate_take_turns_and_keep_their_locks() {
+    const RECORDS: i64 = 6000;
+    const BATCH: i64 = 500;
+    simulate(11, |mut world| async move {
+        let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
+        // A batch takes about 8 kB, so four of them are worth more than a lock's time.
+        client.set_quota(("client-id", Some("team")), "consumer_byte_rate", Some(500.0)).await.unwrap();
+        let mut workers = Vec::new();
+        for id in ["one", "two", "three", "four"] {
+            workers.push(Worker { client: world.connect().with_id("team"), ..Worker::join(&world, id).await });
+        }
+        let accepted = Cell::new(0);
+        let work = async |mut worker: Worker| {
+            let mut turns = 0;
+            while accepted.get() < RECORDS {
+                let fetched: Vec<_> = worker.fetch().await.into_iter().map(|(offset, _)| (offset, ACCEPT)).collect();
+                if !fetched.is_empty() {
+                    assert_eq!(worker.acknowledge(&fetched).await, Ok(()));
+                    accepted.set(accepted.get() + i64::try_from(fetched.len()).unwrap());
+                    turns += 1;
+                }
+            }
+            turns
+        };
+        let fill = async {
+            for batch in 0..RECORDS / BATCH {
+                produce(&mut client, batch * BATCH..(batch + 1) * BATCH).await;
+            }
+        };
+        let (turns, ()) = join(join_all(workers.into_iter().map(work)), fill).await;
+        assert_eq!(accepted.get(), RECORDS);
+        assert!(turns.iter().all(|turns| *turns >= 2), "{turns:?}");
     });
 }
 
