@@ -324,6 +324,13 @@ impl DeadLetterQueue {
         let response = self.options.peers.produce(target.leader, &request, Instant::now() + STEP_TIMEOUT).await;
         let ProduceResponse { responses, .. } = response.map_err(|error| WriteError::Transient(error.to_string()))?;
         match responses.first().and_then(|topic| topic.partition_responses.first()) {
+            Some(result) if result.error_code == ErrorCode::TopicAuthorizationFailed.code() => {
+                let Target { leader, topic, .. } = target;
+                Err(WriteError::Permanent(format!(
+                    "{}: broker {leader} does not allow this broker's principal to Write to the topic {topic}",
+                    ErrorCode::TopicAuthorizationFailed
+                )))
+            }
             Some(result) => WriteError::check(result.error_code, result.error_message.as_deref()),
             None => Err(WriteError::Transient(format!("the response of broker {} is empty", target.leader))),
         }
