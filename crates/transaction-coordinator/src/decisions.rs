@@ -151,8 +151,10 @@ fn end_with_same_epoch(
     match known.state {
         TransactionState::PrepareCommit | TransactionState::PrepareAbort => Decision::AwaitCompletion,
         TransactionState::Ongoing => Decision::changed(known.decided(is_commit, 0, -1, now_ms)),
-        TransactionState::CompleteCommit if is_commit => Decision::unchanged(producer),
-        TransactionState::CompleteAbort if !is_commit => Decision::unchanged(producer),
+        // This is a repeated request, unless the coordinator was replaced and has missed a later transaction. Only the current one can
+        // commit the state again.
+        TransactionState::CompleteCommit if is_commit => Decision::changed(known.clone()),
+        TransactionState::CompleteAbort if !is_commit => Decision::changed(known.clone()),
         TransactionState::Empty | TransactionState::CompleteCommit | TransactionState::CompleteAbort => {
             Decision::Fail(ErrorCode::InvalidTxnState)
         }

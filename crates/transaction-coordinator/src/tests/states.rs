@@ -72,8 +72,16 @@ fn every_state_answers_every_request_as_kafka_does() {
         ("commit with an unknown epoch", end(NEWER, true, 2), ["fenced", "fenced", "fenced", "fenced", "busy"]),
         ("commit with another id", end(OTHER, true, 2), ["bad id", "bad id", "bad id", "bad id", "busy"]),
         // All transactions have the same epoch.
-        ("commit, same epoch", end(CURRENT, true, 0), ["bad state", "PrepareCommit 5", "epoch 5", "bad state", "busy"]),
-        ("abort, same epoch", end(CURRENT, false, 0), ["bad state", "PrepareAbort 5", "bad state", "epoch 5", "busy"]),
+        (
+            "commit, same epoch",
+            end(CURRENT, true, 0),
+            ["bad state", "PrepareCommit 5", "CompleteCommit 5", "bad state", "busy"],
+        ),
+        (
+            "abort, same epoch",
+            end(CURRENT, false, 0),
+            ["bad state", "PrepareAbort 5", "bad state", "CompleteAbort 5", "busy"],
+        ),
         ("commit, same epoch, fenced", end(PREVIOUS, true, 0), ["fenced"; 5]),
         ("abort, same epoch, fenced", end(PREVIOUS, false, 0), ["fenced"; 5]),
         ("commit, same epoch, unknown", end(NEWER, true, 0), ["fenced"; 5]),
