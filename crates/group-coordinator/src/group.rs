@@ -11,6 +11,7 @@ use crate::modern::group::ModernGroup as _;
 use crate::offsets::commit::Commit;
 use crate::offsets::fetch::Fetch;
 use crate::offsets::store::CommittedOffset;
+use crate::rebalances::RebalanceHistory;
 use crate::records::GroupRecord;
 use crate::share::group::ShareGroup;
 
@@ -79,12 +80,11 @@ impl Group {
         }
     }
 
-    /// Why the group has rebalanced last, and when, in milliseconds since 1970.
-    pub(crate) fn last_rebalance(&self) -> Option<(&'static str, i64)> {
+    pub(crate) fn rebalances(&self) -> &RebalanceHistory {
         match self {
-            Self::Classic(group) => group.last_rebalance,
-            Self::Consumer(group) => group.epoch.cause,
-            Self::Share(group) => group.epoch.cause,
+            Self::Classic(group) => &group.rebalances,
+            Self::Consumer(group) => &group.epoch.rebalances,
+            Self::Share(group) => &group.epoch.rebalances,
         }
     }
 
@@ -158,6 +158,15 @@ impl Group {
         match self {
             Self::Classic(group) => group.uses_consumer_protocol(),
             Self::Consumer(_) | Self::Share(_) => true,
+        }
+    }
+
+    /// The topics that members are known to subscribe to.
+    pub(crate) fn subscribed_topics(&self) -> Box<dyn Iterator<Item = &str> + '_> {
+        match self {
+            Self::Classic(group) => Box::new(group.subscribed_topics.iter().flatten().map(String::as_str)),
+            Self::Consumer(group) => Box::new(group.topics.names()),
+            Self::Share(group) => Box::new(group.subscribed_topics().names()),
         }
     }
 

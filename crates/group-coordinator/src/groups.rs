@@ -10,6 +10,7 @@ use crate::consumer::group::ConsumerGroup;
 use crate::consumer::records::ConsumerRecord;
 use crate::group::Group;
 use crate::modern::group::ModernGroup as _;
+use crate::rebalances::RebalanceHistory;
 use crate::share::group::ShareGroup;
 use crate::share::records::ShareRecord;
 
@@ -87,6 +88,12 @@ impl Groups {
                 self.insert(Group::Share(group));
             }
         }
+    }
+
+    /// The groups whose latest rebalance began at this time or later, in milliseconds since 1970.
+    pub(crate) fn rebalanced_since(&self, time_ms: i64) -> Vec<(Arc<str>, RebalanceHistory)> {
+        let is_recent = |group: &&Group| group.rebalances().latest().is_some_and(|(_, at_ms)| at_ms >= time_ms);
+        self.iter().filter(is_recent).map(|group| (Arc::clone(group.id()), group.rebalances().clone())).collect()
     }
 
     /// Lists the groups that match any of the given states and types (ListGroups). An empty filter matches all.

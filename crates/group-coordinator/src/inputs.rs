@@ -1,6 +1,6 @@
 //! The inputs of a shard: requests, timers, and completions of writes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -25,6 +25,7 @@ use crate::consumer::heartbeat::{Heartbeat, HeartbeatReply};
 use crate::error::GroupError;
 use crate::offsets::commit::{Commit, CommitResult};
 use crate::offsets::fetch::Fetch;
+use crate::rebalances::RebalanceHistory;
 use crate::share::manager::ShareRequest;
 use crate::summary::GroupSummary;
 
@@ -58,6 +59,12 @@ pub(crate) enum GroupRequest {
         responder: Responder<Vec<ListedGroup>>,
     },
     Summarize(Responder<Vec<GroupSummary>>),
+    SummarizeGroup(String, Responder<Option<GroupSummary>>),
+    /// Summarizes the groups that read one of these topics, without their other topics.
+    SummarizeReaders(Arc<BTreeSet<String>>, Responder<Vec<GroupSummary>>),
+    Rebalances(String, Responder<Option<RebalanceHistory>>),
+    /// Lists the groups that have rebalanced at this time or later, in milliseconds since 1970.
+    RebalancedSince(i64, Responder<Vec<(Arc<str>, RebalanceHistory)>>),
     TopicsDeleted(Arc<[(TopicName, Uuid)]>, Responder<()>),
     MetadataChanged(Arc<MetadataChange>, Responder<()>),
 }

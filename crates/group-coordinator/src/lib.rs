@@ -26,6 +26,7 @@ mod groups;
 mod inputs;
 mod modern;
 mod offsets;
+mod rebalances;
 mod records;
 mod service;
 mod shard;
@@ -40,6 +41,7 @@ pub use cluster_view::{ClusterView, FixedCluster, KnownTopic, MetadataChange, To
 pub use config::{GroupCoordinatorConfig, GroupSettings, MigrationPolicy};
 pub use consumer::assignors::Assignor;
 pub use error::GroupError;
+pub use rebalances::RebalanceHistory;
 pub use service::{GroupCoordinator, RequestInfo};
 pub use share::persister::SharePersister;
 pub use stale_records::{RawRecord, StaleRecords};

@@ -23,7 +23,7 @@ use crate::offsets::expiry::schedule_expiry;
 use crate::records::GroupRecord;
 use crate::share::manager::ShareGroupManager;
 use crate::stale_records::StaleRecords;
-use crate::summary::summarize;
+use crate::summary::{summarize, summarize_readers};
 use crate::unserved::UnservedGroups;
 use crate::{classic, consumer};
 
@@ -220,7 +220,21 @@ impl ShardState {
                 context.effects.reply_at_once(responder, groups.list(&states, &types));
             }
             GroupRequest::Summarize(responder) => {
-                context.effects.reply_at_once(responder, summarize(groups, offsets, context.cluster));
+                let summaries = groups.iter().map(|group| summarize(group, offsets, context.cluster)).collect();
+                context.effects.reply_at_once(responder, summaries);
+            }
+            GroupRequest::SummarizeGroup(group_id, responder) => {
+                let summary = groups.get(&group_id).map(|group| summarize(group, offsets, context.cluster));
+                context.effects.reply_at_once(responder, summary);
+            }
+            GroupRequest::SummarizeReaders(topics, responder) => {
+                context.effects.reply_at_once(responder, summarize_readers(groups, offsets, context.cluster, &topics));
+            }
+            GroupRequest::Rebalances(group_id, responder) => {
+                context.effects.reply_at_once(responder, groups.get(&group_id).map(|group| group.rebalances().clone()));
+            }
+            GroupRequest::RebalancedSince(time_ms, responder) => {
+                context.effects.reply_at_once(responder, groups.rebalanced_since(time_ms));
             }
             GroupRequest::TopicsDeleted(topics, responder) => {
                 offsets.delete_offsets_of_topics(&topics, context.effects);

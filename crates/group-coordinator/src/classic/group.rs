@@ -14,6 +14,7 @@ use dohle_protocol::records::group::group_metadata_value::MemberMetadata;
 use dohle_protocol::{ErrorCode, Message, Reader};
 
 use crate::classic::member::{JoinResponder, Member, Protocol, milliseconds};
+use crate::rebalances::RebalanceHistory;
 
 /// The protocol type of consumers, the only one whose metadata the coordinator reads.
 pub(crate) const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
@@ -78,10 +79,11 @@ pub(crate) struct ClassicGroup {
     pub(crate) pending_syncs: BTreeSet<Arc<str>>,
     /// Set while a previously empty group waits for more members before ending its first join phase.
     pub(crate) initial_delay: Option<InitialDelay>,
-    /// The reason and the time of the last rebalance, in milliseconds since 1970.
-    pub(crate) last_rebalance: Option<(&'static str, i64)>,
+    pub(crate) rebalances: RebalanceHistory,
     /// The topics that the group's consumers subscribe to; `None` if their metadata does not tell.
     pub(crate) subscribed_topics: Option<BTreeSet<String>>,
+    /// The number of partitions of each of these topics when the generation began. Only the history of rebalances uses it.
+    pub(crate) partition_counts: Vec<i32>,
     /// The number of members that support each protocol.
     protocol_counts: BTreeMap<String, usize>,
     awaiting_join_count: usize,
@@ -104,8 +106,9 @@ impl ClassicGroup {
             pending_joins: BTreeSet::new(),
             pending_syncs: BTreeSet::new(),
             initial_delay: None,
-            last_rebalance: None,
+            rebalances: RebalanceHistory::EMPTY,
             subscribed_topics: None,
+            partition_counts: Vec::new(),
             protocol_counts: BTreeMap::new(),
             awaiting_join_count: 0,
         }
@@ -367,10 +370,14 @@ impl ClassicGroup {
         }
     }
 
+    pub(crate) fn next_generation_id(&self) -> i32 {
+        // Clients would read a negative generation as "none".
+        self.generation_id.checked_add(1).unwrap_or(1)
+    }
+
     /// Ends the join phase and starts the next generation, with a protocol if there are members.
     pub(crate) fn begin_generation(&mut self, now_ms: i64) {
-        // Clients would read a negative generation as "none".
-        self.generation_id = self.generation_id.checked_add(1).unwrap_or(1);
+        self.generation_id = self.next_generation_id();
         self.pending_syncs.clear();
         self.protocol_name = self.select_protocol();
         self.subscribed_topics = self.compute_subscribed_topics();

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::JoinGroupResponse;
+use dohle_protocol::rebalances::RebalanceReason;
 
 use crate::classic::group::{ClassicGroup, GroupState, InitialDelay};
 use crate::classic::member::{JoinResponder, Member, Protocol, milliseconds};
@@ -15,6 +16,7 @@ use crate::context::Context;
 use crate::group::Group;
 use crate::groups::Groups;
 use crate::inputs::{GroupCompletion, GroupTimer};
+use crate::rebalances::Cause;
 use crate::records::GroupRecord;
 
 /// Minimum pause before the next attempt when no member has rejoined, whatever rebalance timeout the members request.
@@ -33,6 +35,8 @@ pub(crate) struct Join {
     pub(crate) rebalance_timeout_ms: i32,
     pub(crate) protocol_type: String,
     pub(crate) protocols: Vec<Protocol>,
+    /// Why the client joins, in its own words (since version 8, KIP-800).
+    pub(crate) reason: Option<String>,
     /// Whether a dynamic member must rejoin with the id it is given (since version 4, KIP-394).
     pub(crate) requires_known_member_id: bool,
     /// Whether the leader understands that it can skip the assignment (since version 9, KIP-814).
@@ -82,6 +86,7 @@ pub(crate) fn join(groups: &mut Groups, context: &mut Context<'_>, join: &Join, 
     }
     let group_id: Arc<str> = join.group_id.as_str().into();
     let mut group = ClassicGroup::new(Arc::clone(&group_id), Some(context.now.wall_ms));
+    group.rebalances = groups.get(&group_id).map(|former| former.rebalances().clone()).unwrap_or_default();
     group.join(context, responder, join);
     if group.is_unused() {
         return;
@@ -165,15 +170,12 @@ impl ClassicGroup {
         }
         let unchanged = self.members.get(member_id).is_some_and(|member| member.protocols == join.protocols);
         match self.state {
-            GroupState::PreparingRebalance => self.rejoin(context, responder, join, "a member rejoined"),
+            GroupState::PreparingRebalance => self.rejoin(context, responder, join),
             // The member may have missed the response.
             GroupState::CompletingRebalance if unchanged => self.reply_generation(context, responder, member_id),
-            GroupState::CompletingRebalance => self.rejoin(context, responder, join, "a member's metadata changed"),
+            GroupState::CompletingRebalance => self.rejoin(context, responder, join),
             // A leader rejoins when it notices a change, for instance in the subscribed topics.
-            GroupState::Stable if self.is_leader(member_id) => {
-                self.rejoin(context, responder, join, "the leader rejoined")
-            }
-            GroupState::Stable if !unchanged => self.rejoin(context, responder, join, "a member's metadata changed"),
+            GroupState::Stable if self.is_leader(member_id) || !unchanged => self.rejoin(context, responder, join),
             GroupState::Stable => self.reply_generation(context, responder, member_id),
             GroupState::Empty => refuse_join(context, responder, member_id, ErrorCode::UnknownMemberId),
         }
@@ -210,12 +212,13 @@ impl ClassicGroup {
         // The member cannot send heartbeats while its join waits, and nothing watches its connection. This timeout
         // removes it if the client is gone.
         self.restart_session_with(context, &member_id, context.config.new_member_join_timeout);
-        self.rebalance_or_complete_join(context, "a member joined");
+        self.rebalance_or_complete_join(context, vec![join.cause(RebalanceReason::Joined, &member_id)]);
     }
 
-    fn rejoin(&mut self, context: &mut Context<'_>, responder: JoinResponder, join: &Join, reason: &'static str) {
+    fn rejoin(&mut self, context: &mut Context<'_>, responder: JoinResponder, join: &Join) {
+        let causes = self.causes_of_rejoin(join, context.cluster);
         self.update_from(context, &join.member_id, responder, join);
-        self.rebalance_or_complete_join(context, reason);
+        self.rebalance_or_complete_join(context, causes);
     }
 
     /// Updates a rejoining member from its request, and keeps the request waiting.
@@ -256,7 +259,7 @@ impl ClassicGroup {
                 self.update(new_id, offered);
                 if self.select_protocol() != self.protocol_name {
                     self.update_from(context, new_id, responder, join);
-                    self.rebalance_or_complete_join(context, "a static member's protocols changed");
+                    self.prepare_rebalance(context, vec![join.cause(RebalanceReason::StaticProtocolsChanged, new_id)]);
                     return;
                 }
                 let value = Some(self.to_value(|member| member.assignment.clone()));
@@ -282,9 +285,10 @@ impl ClassicGroup {
             GroupState::CompletingRebalance => {
                 // The leader may already be computing an assignment for the former id.
                 self.update_from(context, new_id, responder, join);
-                self.prepare_rebalance(context, "a static member was replaced");
+                self.prepare_rebalance(context, vec![join.cause(RebalanceReason::StaticMemberReplaced, new_id)]);
             }
             GroupState::PreparingRebalance | GroupState::Empty => {
+                self.rebalances.add(join.cause(RebalanceReason::StaticMemberReplaced, new_id));
                 self.update_from(context, new_id, responder, join);
                 self.maybe_complete_join(context);
             }
@@ -337,11 +341,12 @@ impl ClassicGroup {
         answer_join(context, responder, response);
     }
 
-    fn rebalance_or_complete_join(&mut self, context: &mut Context<'_>, reason: &'static str) {
+    pub(super) fn rebalance_or_complete_join(&mut self, context: &mut Context<'_>, causes: Vec<Cause>) {
         if self.state == GroupState::PreparingRebalance {
+            causes.into_iter().for_each(|cause| self.rebalances.add(cause));
             self.maybe_complete_join(context);
         } else {
-            self.prepare_rebalance(context, reason);
+            self.prepare_rebalance(context, causes);
         }
     }
 
@@ -354,14 +359,15 @@ impl ClassicGroup {
     }
 
     /// Starts a join phase. The group must not already be in one.
-    pub(crate) fn prepare_rebalance(&mut self, context: &mut Context<'_>, reason: &'static str) {
+    pub(crate) fn prepare_rebalance(&mut self, context: &mut Context<'_>, causes: Vec<Cause>) {
         if self.state == GroupState::CompletingRebalance {
             self.drop_assignments(context, ErrorCode::RebalanceInProgress);
         }
         self.pending_syncs.clear();
         context.effects.cancel_timer(self.sync_timer());
+        let reason = causes.first().map(|cause| cause.reason.summary());
         tracing::info!(group_id = %self.id, state = %self.state, generation_id = self.generation_id, reason, "preparing to rebalance group");
-        self.last_rebalance = Some((reason, context.now.wall_ms));
+        self.rebalances.start(self.next_generation_id(), context.now.wall_ms, causes);
         let was_empty = self.state == GroupState::Empty;
         self.transition_to(GroupState::PreparingRebalance, context.now.wall_ms);
         if was_empty {
@@ -408,6 +414,11 @@ impl ClassicGroup {
     /// Ends the join phase with the members that have joined. Static members stay in the group even if they have not.
     pub(crate) fn complete_join(&mut self, context: &mut Context<'_>) {
         context.effects.cancel_timer(self.join_timer());
+        let late: Vec<Cause> = (self.members.values().filter(|member| member.awaiting_join.is_none()))
+            .map(|member| self.cause_of(RebalanceReason::MissedJoin, &member.id))
+            .collect();
+        let timeout = self.rebalance_timeout();
+        late.into_iter().for_each(|cause| self.rebalances.add(cause.with_timeout(timeout)));
         let gone: Vec<Arc<str>> = self
             .members
             .values()
@@ -427,7 +438,9 @@ impl ClassicGroup {
         }
         self.initial_delay = None;
         self.begin_generation(context.now.wall_ms);
+        self.partition_counts = self.count_partitions(context.cluster);
         if self.state == GroupState::Empty {
+            self.rebalances.end(context.now.wall_ms);
             tracing::info!(group_id = %self.id, generation_id = self.generation_id, "group is now empty");
             let value = Some(self.to_value(|_| Bytes::new()));
             context.effects.append(GroupRecord::Group { group_id: Arc::clone(&self.id), value });
@@ -454,11 +467,13 @@ impl ClassicGroup {
         if !in_phase || self.pending_syncs.is_empty() {
             return;
         }
+        let (timeout, mut causes) = (self.rebalance_timeout(), Vec::new());
         for member_id in std::mem::take(&mut self.pending_syncs) {
+            causes.push(self.cause_of(RebalanceReason::MissedSync, &member_id).with_timeout(timeout));
             tracing::info!(group_id = %self.id, %member_id, "removing a member that did not request its assignment");
             self.remove_member(context, &member_id);
         }
-        self.prepare_rebalance(context, "members did not request their assignments");
+        self.prepare_rebalance(context, causes);
     }
 
     /// Records that a member has requested its assignment.
@@ -487,7 +502,7 @@ impl ClassicGroup {
             self.restart_session(context, id);
         }
         if self.members.len() > context.config.group_size_max {
-            self.prepare_rebalance(context, "the group exceeds its maximum size");
+            self.prepare_rebalance(context, vec![Cause::new(RebalanceReason::SizeExceeded)]);
         }
     }
 }

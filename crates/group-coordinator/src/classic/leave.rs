@@ -5,6 +5,7 @@ use std::sync::Arc;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::leave_group_request::MemberIdentity;
 use dohle_protocol::messages::leave_group_response::MemberResponse;
+use dohle_protocol::rebalances::RebalanceReason;
 
 use crate::classic::group::{ClassicGroup, GroupState};
 use crate::context::Context;
@@ -22,13 +23,14 @@ pub(crate) fn leave(
 ) -> Result<Vec<MemberResponse>, ErrorCode> {
     let group = groups.classic_mut(group_id).ok_or(ErrorCode::UnknownMemberId)?;
     let mut responses = Vec::with_capacity(members.len());
-    let mut someone_left = false;
+    let mut causes = Vec::new();
     for identity in members {
         let code = match group.leaving_member(&identity) {
             Ok(member_id) => {
                 tracing::info!(group_id, %member_id, reason = identity.reason.as_deref().unwrap_or(""), "member left the group");
+                let cause = group.cause_of(RebalanceReason::Left, &member_id);
+                causes.push(cause.with_client_reason(identity.reason.as_deref()));
                 group.remove_member(context, &member_id);
-                someone_left = true;
                 ErrorCode::None
             }
             Err(code) => code,
@@ -39,8 +41,8 @@ pub(crate) fn leave(
             error_code: code.code(),
         });
     }
-    if someone_left {
-        group.after_leave(context);
+    if !causes.is_empty() && group.state != GroupState::Empty {
+        group.rebalance_or_complete_join(context, causes);
     }
     Ok(responses)
 }
@@ -59,15 +61,5 @@ impl ClassicGroup {
         }
         self.validate_member(member_id, instance_id)?;
         Ok(member_id.into())
-    }
-
-    fn after_leave(&mut self, context: &mut Context<'_>) {
-        match self.state {
-            GroupState::Stable | GroupState::CompletingRebalance => {
-                self.prepare_rebalance(context, "members left");
-            }
-            GroupState::PreparingRebalance => self.maybe_complete_join(context),
-            GroupState::Empty => {}
-        }
     }
 }

@@ -1,6 +1,7 @@
 //! Groups of the classic protocol, whose members compute their assignment. The rules for each request are in the file
 //! named after it.
 
+mod causes;
 pub(crate) mod describe;
 pub(crate) mod group;
 pub(crate) mod heartbeat;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_protocol::ErrorCode;
+use dohle_protocol::rebalances::RebalanceReason;
 
 use crate::classic::group::{ClassicGroup, GroupState};
 use crate::classic::join::refuse_join;
@@ -11,6 +12,7 @@ use crate::classic::member::{Member, SessionDeadline};
 use crate::classic::sync::{answer_sync, sync_error};
 use crate::context::Context;
 use crate::inputs::GroupTimer;
+use crate::rebalances::Cause;
 
 impl ClassicGroup {
     fn session_timer(&self, member_id: &Arc<str>) -> GroupTimer {
@@ -58,8 +60,9 @@ impl ClassicGroup {
     pub(crate) fn session_timer_expired(&mut self, context: &mut Context<'_>, member_id: &Arc<str>) {
         if self.pending_joins.contains(member_id) {
             tracing::info!(group_id = %self.id, %member_id, "removing a pending member that never joined");
+            let cause = self.cause_of(RebalanceReason::SessionExpired, member_id);
             self.remove(member_id);
-            self.after_removal_of_pending(context);
+            self.after_expiry_in_join_phase(context, cause);
             return;
         }
         let timer = self.session_timer(member_id);
@@ -75,20 +78,24 @@ impl ClassicGroup {
         if member.is_waiting() {
             return;
         }
+        let timeout = if member.is_new { context.config.new_member_join_timeout } else { member.session_timeout() };
+        let cause = self.cause_of(RebalanceReason::SessionExpired, member_id).with_timeout(timeout);
         tracing::info!(group_id = %self.id, %member_id, "removing a member whose session expired");
         self.remove_member(context, member_id);
         match self.state {
-            GroupState::Stable | GroupState::CompletingRebalance => {
-                self.prepare_rebalance(context, "a member's session expired");
-            }
-            GroupState::PreparingRebalance => self.after_removal_of_pending(context),
+            GroupState::Stable | GroupState::CompletingRebalance => self.prepare_rebalance(context, vec![cause]),
+            GroupState::PreparingRebalance => self.after_expiry_in_join_phase(context, cause),
             GroupState::Empty => {}
         }
     }
 
     /// Ends the join phase if it was waiting only for the removed member, even if it is the first one of the group.
-    fn after_removal_of_pending(&mut self, context: &mut Context<'_>) {
-        if self.state == GroupState::PreparingRebalance && self.all_members_joined() {
+    fn after_expiry_in_join_phase(&mut self, context: &mut Context<'_>, cause: Cause) {
+        if self.state != GroupState::PreparingRebalance {
+            return;
+        }
+        self.rebalances.add(cause);
+        if self.all_members_joined() {
             self.complete_join(context);
         }
     }

@@ -7,12 +7,14 @@ use bytes::Bytes;
 use dohle_coordinator_runtime::CoordinatorError;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::SyncGroupResponse;
+use dohle_protocol::rebalances::RebalanceReason;
 
 use crate::classic::group::{ClassicGroup, GroupState};
 use crate::classic::member::SyncResponder;
 use crate::context::Context;
 use crate::groups::Groups;
 use crate::inputs::GroupCompletion;
+use crate::rebalances::Cause;
 use crate::records::GroupRecord;
 
 /// A SyncGroup request.
@@ -115,11 +117,12 @@ impl ClassicGroup {
                     member.assignment = assignments.get(id).cloned().unwrap_or_default();
                 }
                 self.transition_to(GroupState::Stable, context.now.wall_ms);
+                self.rebalances.end(context.now.wall_ms);
                 self.release_syncs(context, ErrorCode::None);
             }
             Err(error) => {
                 self.drop_assignments(context, error.error_code());
-                self.prepare_rebalance(context, "the assignment could not be stored");
+                self.prepare_rebalance(context, vec![Cause::new(RebalanceReason::AssignmentNotStored)]);
             }
         }
     }

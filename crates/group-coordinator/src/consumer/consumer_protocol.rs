@@ -14,7 +14,7 @@ use crate::modern::partitions::{Partition, Partitions, by_topic, of_topic};
 use crate::modern::subscriptions::sorted;
 
 /// Returns `None` if the bytes are malformed. Newer versions only add fields at the end.
-pub(super) fn decode<M: Message>(bytes: &Bytes) -> Option<M> {
+pub(crate) fn decode<M: Message>(bytes: &Bytes) -> Option<M> {
     let mut reader = Reader::new(bytes);
     let version = reader.int16().ok().filter(|version| *version >= 0)?;
     M::decode(&mut reader, version.min(M::MAX_VERSION)).ok()

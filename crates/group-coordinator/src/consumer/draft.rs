@@ -1,8 +1,10 @@
 //! The steps that decisions about a consumer group share: changes of members, a new target assignment, and reconciliation.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dohle_model::TopicId;
+use dohle_protocol::rebalances::RebalanceReason;
 
 use super::assignors::Assignor;
 use super::group::{ConsumerGroup, regex_of};
@@ -17,6 +19,7 @@ use crate::modern::epochs::JOIN_EPOCH;
 use crate::modern::group::ModernGroup as _;
 use crate::modern::partitions::{Partition, Partitions};
 use crate::modern::sessions::RebalanceStep;
+use crate::rebalances::Cause;
 
 /// The draft of a decision about a consumer group.
 pub(crate) type ConsumerDraft<'a> = Draft<'a, ConsumerGroup>;
@@ -36,7 +39,7 @@ impl ConsumerDraft<'_> {
         if former.as_deref() == Some(&member) {
             return Ok(());
         }
-        let cause = if former.is_some() { "a member's subscription changed" } else { "a member joined" };
+        let is_new = former.is_none();
         let (former, member) = (former.unwrap_or_else(|| Arc::new(blank_member())), Arc::new(member));
         self.write(ConsumerRecord::Member(Arc::clone(id), Some(Arc::clone(&member))));
         let mut is_other = member.subscribed_topic_names != former.subscribed_topic_names;
@@ -53,7 +56,12 @@ impl ConsumerDraft<'_> {
         }
         if is_other {
             self.has_other_subscription = true;
-            self.cause = Some(cause);
+            let cause = match is_new {
+                true => self.group.cause_of(RebalanceReason::Joined, id),
+                false => (self.group.cause_of(RebalanceReason::SubscriptionChanged, id))
+                    .with_topics(self.group.subscription(&member).into_iter().flatten()),
+            };
+            self.causes.push(cause);
         }
         Ok(())
     }
@@ -65,18 +73,19 @@ impl ConsumerDraft<'_> {
     }
 
     /// Removes a member if the group has it.
-    pub(super) fn remove_member(&mut self, id: &Arc<str>, cause: &'static str) {
+    pub(super) fn remove_member(&mut self, id: &Arc<str>, cause: Cause) {
         if let Some(member) = self.group.members.get(id).cloned() {
             self.erase(id);
             self.remove_unused_regex(&member);
-            self.cause = Some(cause);
+            self.causes.push(cause);
         }
     }
 
     /// Passes the place of a static member, with its partitions, on to its successor.
     pub(super) fn replace_member(&mut self, former: &Arc<str>, successor: &Arc<str>) {
         if successor != former {
-            self.remove_member(successor, "a static member was replaced");
+            let cause = self.group.cause_of(RebalanceReason::StaticMemberReplaced, successor);
+            self.remove_member(successor, cause);
         }
         let (member, target) = (self.member(former), self.group.target(former).clone());
         let current = CurrentAssignment {
@@ -124,7 +133,7 @@ impl ConsumerDraft<'_> {
             group_epoch = group.epoch.number,
             members = group.members.size(),
             assignor = assignor.name(),
-            reason = group.epoch.cause.map(|(reason, _)| reason),
+            reason = group.epoch.rebalances.latest().map(|(reason, _)| reason),
             "computed a target assignment"
         );
     }
@@ -162,9 +171,13 @@ impl ConsumerDraft<'_> {
         pending_step: Option<RebalanceStep>,
         effects: &mut GroupEffects,
     ) {
+        self.restart_session_with(id, self.session_timeout(id), pending_step, effects);
+    }
+
+    /// Classic members choose their own session timeout.
+    pub(super) fn session_timeout(&self, id: &str) -> Duration {
         let classic = self.group.members[id].classic_member_metadata.as_ref();
-        let timeout = classic.map_or(self.settings.session_timeout, |it| milliseconds(it.session_timeout_ms));
-        self.restart_session_with(id, timeout, pending_step, effects);
+        classic.map_or(self.settings.session_timeout, |it| milliseconds(it.session_timeout_ms))
     }
 
     /// Starts the sessions of all members of a group that was loaded or converted.

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_model::TopicId;
 use dohle_protocol::ErrorCode;
+use dohle_protocol::rebalances::RebalanceReason;
 use rpds::RedBlackTreeMapSync as Map;
 
 use super::reconciliation::{CurrentAssignment, INITIAL_ASSIGNMENT};
@@ -20,6 +22,7 @@ use crate::modern::records::replace;
 use crate::modern::sessions::GroupSessions;
 use crate::modern::subscriptions::NameCounts;
 use crate::modern::target_assignment::TargetAssignment;
+use crate::rebalances::Cause;
 use crate::records::GroupRecord;
 
 static NO_PARTITIONS: Partitions = Partitions::new();
@@ -90,8 +93,8 @@ impl ModernGroup for ConsumerGroup {
         &self.id
     }
 
-    fn epoch(&self) -> GroupEpoch {
-        self.epoch
+    fn epoch(&self) -> &GroupEpoch {
+        &self.epoch
     }
 
     fn target_assignment(&self) -> &TargetAssignment<Partitions> {
@@ -114,6 +117,15 @@ impl ModernGroup for ConsumerGroup {
         !self.current_assignment(member_id).pending_revocation.is_empty()
     }
 
+    fn assigned_partition_count(&self, topic: TopicId) -> i32 {
+        self.targets.partition_count(topic)
+    }
+
+    fn cause_of(&self, reason: RebalanceReason, member_id: &str) -> Cause {
+        let Some(member) = self.members.get(member_id) else { return Cause::new(reason) };
+        Cause::new(reason).by_member(member_id, member.instance_id.as_deref(), &member.client_id, &member.client_host)
+    }
+
     fn epoch_record(epoch: GroupEpoch) -> ConsumerRecord {
         ConsumerRecord::Epoch(Some(epoch))
     }
@@ -132,7 +144,7 @@ impl ModernGroup for ConsumerGroup {
 
     fn apply(&mut self, record: &ConsumerRecord) {
         match record {
-            ConsumerRecord::Epoch(Some(epoch)) => self.epoch = *epoch,
+            ConsumerRecord::Epoch(Some(epoch)) => self.epoch.clone_from(epoch),
             ConsumerRecord::TargetAssignmentMetadata(Some(epoch)) => self.targets.epoch = *epoch,
             // These precede the end of the group.
             ConsumerRecord::Epoch(None)

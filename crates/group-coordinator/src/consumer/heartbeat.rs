@@ -7,6 +7,7 @@ use dohle_coordinator_runtime::Responder;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use dohle_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use dohle_protocol::rebalances::RebalanceReason;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -124,7 +125,7 @@ fn leave(
         draft.write_current_assignment(id, current);
         draft.submit(effects);
     } else {
-        draft.remove_members(&[Arc::clone(id)], "members left", effects);
+        draft.remove_members(vec![(Arc::clone(id), group.cause_of(RebalanceReason::Left, id))], effects);
     }
     Ok(ConsumerGroupHeartbeatResponse {
         member_id: Some(request.member_id),

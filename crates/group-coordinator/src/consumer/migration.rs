@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dohle_protocol::ErrorCode;
+use dohle_protocol::rebalances::RebalanceReason;
 use dohle_protocol::records::embedded::ConsumerProtocolAssignment;
 use dohle_protocol::records::group::group_metadata_value::MemberMetadata;
 
@@ -20,9 +21,8 @@ use crate::error::GroupError;
 use crate::modern::epochs::{AssignmentEpoch, GroupEpoch};
 use crate::modern::group::ModernGroup as _;
 use crate::modern::partitions::Partitions;
+use crate::rebalances::Cause;
 use crate::records::GroupRecord;
-
-const CHANGED_PROTOCOL: &str = "the group changed its protocol";
 
 impl ConsumerDraft<'_> {
     /// Fills a new consumer group with the members of the classic group that it replaces.
@@ -48,11 +48,12 @@ impl ConsumerDraft<'_> {
             GroupError::new(ErrorCode::GroupIdNotFound, message)
         })?;
         let (number, metadata_hash) = (classic.generation_id, self.metadata_hash());
-        self.write(ConsumerRecord::Epoch(Some(GroupEpoch { number, metadata_hash, cause: classic.last_rebalance })));
+        let rebalances = classic.rebalances.clone();
+        self.write(ConsumerRecord::Epoch(Some(GroupEpoch { number, metadata_hash, rebalances })));
         self.write(ConsumerRecord::TargetAssignmentMetadata(Some(AssignmentEpoch { number, timestamp_ms: 0 })));
         // The assignments of an unfinished rebalance need not cover all partitions.
         if classic.state != GroupState::Stable {
-            self.cause = Some(CHANGED_PROTOCOL);
+            self.causes = vec![Cause::new(RebalanceReason::ProtocolChanged)];
         }
         tracing::info!(group_id = %classic.id, "converting a classic group to a consumer group");
         Ok(())
@@ -106,7 +107,7 @@ impl ConsumerDraft<'_> {
                 let mut current = self.group.current_assignment(id).clone();
                 current.assigned.extend(claimed.into_iter().map(|partition| (partition, epoch)));
                 self.write_current_assignment(id, current);
-                self.cause = Some(CHANGED_PROTOCOL);
+                self.causes = vec![Cause::new(RebalanceReason::ProtocolChanged)];
             }
         }
         Ok(())
@@ -129,6 +130,7 @@ impl ConsumerDraft<'_> {
         let group = &*self.group;
         let mut classic = ClassicGroup::new(Arc::clone(&group.id), Some(self.now.wall_ms));
         classic.protocol_type = Some(CONSUMER_PROTOCOL_TYPE.to_owned());
+        classic.rebalances = group.epoch.rebalances.clone();
         for (id, member) in &group.members {
             classic.add(self.as_classic(id, member));
         }
@@ -140,8 +142,10 @@ impl ConsumerDraft<'_> {
             let current = group.current_assignment(id);
             current.pending_revocation.is_empty() && current.assigned.keys().eq(group.target(id))
         };
-        if self.cause.is_some() || group.needs_target() || !group.members.keys().all(has_target) {
-            classic.prepare_rebalance(&mut context, CHANGED_PROTOCOL);
+        if !self.causes.is_empty() || group.needs_target() || !group.members.keys().all(has_target) {
+            let mut causes = self.causes.clone();
+            causes.push(Cause::new(RebalanceReason::ProtocolChanged));
+            classic.prepare_rebalance(&mut context, causes);
             // The record cannot express a rebalance. With a member whose session expires at once, the next coordinator starts
             // one, too, and no partition stays without an owner.
             value.members.push(MemberMetadata {

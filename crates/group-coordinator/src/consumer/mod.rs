@@ -5,7 +5,7 @@
 
 pub(crate) mod assignors;
 pub(crate) mod classic_members;
-mod consumer_protocol;
+pub(crate) mod consumer_protocol;
 pub(crate) mod describe;
 mod draft;
 pub(crate) mod group;

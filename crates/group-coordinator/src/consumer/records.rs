@@ -63,7 +63,8 @@ impl ConsumerRecord {
     pub(crate) fn encode(&self, group_id: &str, key: &mut Writer, value: &mut Writer) -> bool {
         let (kind, name, has_value) = match self {
             Self::Epoch(epoch) => {
-                let stored = epoch.map(|epoch| EpochValue { epoch: epoch.number, metadata_hash: epoch.metadata_hash });
+                let stored =
+                    epoch.as_ref().map(|epoch| EpochValue { epoch: epoch.number, metadata_hash: epoch.metadata_hash });
                 (EpochKey::TYPE, None, write(stored.as_ref(), value))
             }
             Self::PartitionMetadata => (PartitionMetadataKey::TYPE, None, false),
@@ -106,7 +107,7 @@ impl ConsumerRecord {
                 let epoch = |value: EpochValue| GroupEpoch {
                     number: value.epoch,
                     metadata_hash: value.metadata_hash,
-                    cause: None,
+                    ..GroupEpoch::INITIAL
                 };
                 (EpochKey::decode(key, 0)?.group_id, Self::Epoch(read(value)?.map(epoch)))
             }

@@ -20,6 +20,7 @@ use crate::context::GroupEffects;
 use crate::error::GroupError;
 use crate::group::Group;
 use crate::inputs::{GroupCompletion, GroupTimer};
+use crate::rebalances::Cause;
 use crate::records::GroupRecord;
 
 /// The records of a decision, and the group as it will be with them. No record takes effect before [`Self::submit`].
@@ -35,8 +36,8 @@ pub(crate) struct Draft<'a, G: ModernGroup> {
     pub(crate) cluster: &'a dyn ClusterView,
     pub(crate) settings: GroupSettings,
     pub(crate) now: Now,
-    /// The reason for a new group epoch, which [`Self::update_epoch`] starts.
-    pub(crate) cause: Option<&'static str>,
+    /// The causes of a new group epoch, which [`Self::update_epoch`] starts if there is any.
+    pub(crate) causes: Vec<Cause>,
     /// Whether the sender has changed its subscription.
     pub(crate) has_other_subscription: bool,
     /// The topics that the sender may see.
@@ -66,11 +67,15 @@ impl<G: ModernGroup> Draft<'_, G> {
 
     /// Starts one new group epoch for all changes so far, if any of them needs one.
     pub(crate) fn update_epoch(&mut self) {
-        if let Some(reason) = self.cause.take() {
-            let (number, metadata_hash) = (self.group.epoch().number.saturating_add(1), self.metadata_hash());
-            let cause = Some((reason, self.now.wall_ms));
-            self.write(G::epoch_record(GroupEpoch { number, metadata_hash, cause }));
+        if self.causes.is_empty() {
+            return;
         }
+        let (number, metadata_hash) = (self.group.epoch().number.saturating_add(1), self.metadata_hash());
+        let own = &self.group.epoch().rebalances;
+        // A new group continues the history of the one that it replaces.
+        let mut rebalances = self.former.filter(|_| own.is_empty()).map_or(own, Group::rebalances).clone();
+        rebalances.start(number, self.now.wall_ms, std::mem::take(&mut self.causes));
+        self.write(G::epoch_record(GroupEpoch { number, metadata_hash, rebalances }));
     }
 
     /// The time until the next target may be computed, or `None` if the group needs none.

@@ -3,7 +3,10 @@
 use dohle_protocol::ErrorCode;
 
 use crate::error::GroupError;
+use crate::rebalances::RebalanceHistory;
 
+/// The first epoch of a group. It is 1, because members join with 0.
+const INITIAL_EPOCH: i32 = 1;
 /// The epoch with which a member joins.
 pub(crate) const JOIN_EPOCH: i32 = 0;
 /// The epoch with which a member leaves.
@@ -12,18 +15,20 @@ pub(crate) const LEAVE_EPOCH: i32 = -1;
 pub(crate) const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// The epoch of a group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct GroupEpoch {
     pub(crate) number: i32,
     /// The hash of the subscribed topics at the start of the epoch.
     pub(crate) metadata_hash: i64,
-    /// Why the epoch began, and when, in milliseconds since 1970. Not stored in the log.
-    pub(crate) cause: Option<(&'static str, i64)>,
+    /// Why this epoch and the ones before it began. It is not stored in the log, but it travels with the record, so that it lacks
+    /// the epochs that could not be written.
+    pub(crate) rebalances: RebalanceHistory,
 }
 
 impl GroupEpoch {
-    /// The epoch of a group without records. It is 1, because members join with 0.
-    pub(crate) const INITIAL: Self = Self { number: 1, metadata_hash: 0, cause: None };
+    /// The epoch of a group without records.
+    pub(crate) const INITIAL: Self =
+        Self { number: INITIAL_EPOCH, metadata_hash: 0, rebalances: RebalanceHistory::EMPTY };
 }
 
 /// The group epoch for which the target assignment was computed.
@@ -36,7 +41,7 @@ pub(crate) struct AssignmentEpoch {
 
 impl AssignmentEpoch {
     /// The assignment epoch of a group without records.
-    pub(crate) const INITIAL: Self = Self { number: GroupEpoch::INITIAL.number, timestamp_ms: 0 };
+    pub(crate) const INITIAL: Self = Self { number: INITIAL_EPOCH, timestamp_ms: 0 };
 }
 
 /// Checks the epoch that a member has `sent` against the `known` one. A smaller one passes if the member `has_missed_response`.

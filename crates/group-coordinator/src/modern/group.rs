@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_model::TopicId;
 use dohle_protocol::ErrorCode;
+use dohle_protocol::rebalances::RebalanceReason;
 
 use super::epochs::{AssignmentEpoch, GroupEpoch};
 use super::sessions::GroupSessions;
@@ -13,6 +15,7 @@ use crate::cluster_view::ClusterView;
 use crate::config::{GroupCoordinatorConfig, GroupSettings};
 use crate::error::GroupError;
 use crate::group::{Group, not_found_message};
+use crate::rebalances::Cause;
 use crate::records::GroupRecord;
 
 /// A group whose assignment the coordinator computes. Every draft that changes a group clones it, so a clone must be cheap.
@@ -34,7 +37,7 @@ pub(crate) trait ModernGroup: Clone + 'static {
     fn size_max(config: &GroupCoordinatorConfig) -> usize;
 
     fn id(&self) -> &Arc<str>;
-    fn epoch(&self) -> GroupEpoch;
+    fn epoch(&self) -> &GroupEpoch;
     fn target_assignment(&self) -> &TargetAssignment<Self::Assignment>;
     /// The topics whose metadata the group follows.
     fn subscribed_topics(&self) -> &NameCounts;
@@ -42,6 +45,10 @@ pub(crate) trait ModernGroup: Clone + 'static {
     fn has_member(&self, member_id: &str) -> bool;
     /// Whether a member still has to give up a part of its assignment.
     fn has_pending_revocation(&self, member_id: &str) -> bool;
+    /// The number of partitions that a topic has according to the target assignment.
+    fn assigned_partition_count(&self, topic: TopicId) -> i32;
+    /// A cause of a rebalance for which a member is responsible.
+    fn cause_of(&self, reason: RebalanceReason, member_id: &str) -> Cause;
 
     fn epoch_record(epoch: GroupEpoch) -> Self::Record;
     fn assignment_epoch_record(epoch: AssignmentEpoch) -> Self::Record;

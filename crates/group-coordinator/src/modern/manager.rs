@@ -6,6 +6,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_protocol::rebalances::RebalanceReason;
 use tokio::time::Instant;
 
 use super::draft::Draft;
@@ -21,6 +22,15 @@ use crate::inputs::GroupTimer;
 
 /// The pause before a removal is repeated, in case its records could not be written.
 const REMOVAL_RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// A deadline that a member has missed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum MissedDeadline {
+    /// The end of its session.
+    Session,
+    /// The end of its rebalance timeout.
+    Step(RebalanceReason),
+}
 
 /// Owns the sessions of a shard's groups of one type and the hashes of their topics, and starts the decisions about them.
 #[derive(Debug)]
@@ -62,7 +72,7 @@ impl<G: ModernGroup> ModernGroupManager<G> {
             cluster: context.cluster,
             settings: known.unwrap_or_else(|| G::settings(context.cluster, group_id)),
             now: context.now,
-            cause: None,
+            causes: Vec::new(),
             visible: TopicFilter::default(),
             sessions: &mut self.sessions,
             hashes: &mut self.topic_hashes,
@@ -97,14 +107,14 @@ impl<G: ModernGroup> ModernGroupManager<G> {
         Some(settings.heartbeat_interval)
     }
 
-    /// Handles the expiry of a member's timer. Returns the reason to remove the member, if it has missed a deadline.
+    /// Handles the expiry of a member's timer. Returns the deadline for which the member is to be removed, if it has missed one.
     pub(crate) fn missed_deadline(
         &mut self,
         groups: &Groups,
         context: &mut Context<'_>,
         group_id: &Arc<str>,
         member_id: &Arc<str>,
-    ) -> Option<&'static str> {
+    ) -> Option<MissedDeadline> {
         let (sessions, now) = (self.sessions.get_mut(group_id)?, context.now.instant);
         let group = groups.get(group_id).and_then(G::of);
         let Some(group) = group.filter(|group| group.has_member(member_id)) else {
@@ -119,11 +129,11 @@ impl<G: ModernGroup> ModernGroupManager<G> {
         session
             .pending_step
             .take_if(|(step, _)| *step == RebalanceStep::Revoke && !group.has_pending_revocation(member_id));
-        let reason = match session.pending_step.filter(|(_, at)| *at <= now) {
-            Some((RebalanceStep::Revoke, _)) => "a member did not release its partitions",
-            Some((RebalanceStep::Join, _)) => "a member did not rejoin",
-            Some((RebalanceStep::Sync, _)) => "members did not request their assignments",
-            None if session.expires_at <= now => "a member's session expired",
+        let missed = match session.pending_step.filter(|(_, at)| *at <= now) {
+            Some((RebalanceStep::Revoke, _)) => MissedDeadline::Step(RebalanceReason::MissedRevocation),
+            Some((RebalanceStep::Join, _)) => MissedDeadline::Step(RebalanceReason::MissedJoin),
+            Some((RebalanceStep::Sync, _)) => MissedDeadline::Step(RebalanceReason::MissedSync),
+            None if session.expires_at <= now => MissedDeadline::Session,
             None => {
                 session.schedule_timer(group_id, member_id, context.effects);
                 return None;
@@ -131,7 +141,7 @@ impl<G: ModernGroup> ModernGroupManager<G> {
         };
         let timer = GroupTimer::MemberDeadline { group_id: Arc::clone(group_id), member_id: Arc::clone(member_id) };
         context.effects.set_timer(timer, *session.timer_at.insert(now + REMOVAL_RETRY_AFTER));
-        Some(reason)
+        Some(missed)
     }
 
     /// Wakes a held heartbeat to compute the target assignment that a group has been waiting for.

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_model::{PartitionIndex, TopicId};
 use rpds::RedBlackTreeMapSync as Map;
 
 use super::epochs::AssignmentEpoch;
+use super::partitions::Partitions;
 
 /// The target of each member, an `A`. Clones share their memory.
 #[derive(Clone, Debug, PartialEq)]
@@ -42,5 +44,14 @@ impl<A> TargetAssignment<A> {
         // A clock that was set back must not delay the target.
         let age_ms = now_ms.saturating_sub(self.epoch.timestamp_ms);
         interval.saturating_sub(u64::try_from(age_ms).map_or(Duration::MAX, Duration::from_millis))
+    }
+}
+
+impl TargetAssignment<Partitions> {
+    /// One more than the highest index of a topic's partitions that a member has, or 0 if none has any.
+    pub(crate) fn partition_count(&self, topic: TopicId) -> i32 {
+        let all = (topic, PartitionIndex(0))..=(topic, PartitionIndex(i32::MAX));
+        let highest = self.members.values().filter_map(|target| target.range(all.clone()).next_back());
+        highest.map(|(_, index)| index.0.saturating_add(1)).max().unwrap_or(0)
     }
 }

@@ -1,12 +1,19 @@
 //! How a group follows the cluster's metadata. As in Kafka, it does so with a heartbeat. It only looks at the topics that have
 //! changed since the last one, so that a new topic costs the same however many others there are.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+
+use dohle_protocol::rebalances::RebalanceReason;
 
 use super::draft::Draft;
 use super::group::ModernGroup;
 use crate::cluster_view::MetadataChange;
 use crate::config::GroupSettings;
+use crate::rebalances::Cause;
+
+/// The number of changed topics that are examined for the history of rebalances. Each costs a look at all members.
+const EXAMINED_TOPICS_MAX: usize = 16;
 
 /// What a group knows of the metadata, besides its records.
 #[derive(Debug)]
@@ -59,9 +66,33 @@ impl<G: ModernGroup> Draft<'_, G> {
         let known = known.filter(|known| !(known.has_hidden_matches && known.changes.iter().any(|change| change.acls)));
         self.has_hidden_matches |= known.is_some_and(|known| known.has_hidden_matches);
         let changes = known.map(|known| known.changes.clone());
-        if update_subscriptions(self, changes.as_deref()) || self.has_other_hash(changes.as_deref()) {
-            self.cause.get_or_insert("subscribed topics changed");
+        let has_other_topics =
+            update_subscriptions(self, changes.as_deref()) || self.has_other_hash(changes.as_deref());
+        // Another subscription changes the hash, too.
+        if has_other_topics && self.causes.is_empty() {
+            self.causes = self.describe_changes(changes.as_deref().unwrap_or_default());
         }
+    }
+
+    /// Says what has happened to the group's topics. Returns at least one cause.
+    fn describe_changes(&self, changes: &[Arc<MetadataChange>]) -> Vec<Cause> {
+        // A topic that an expression has matched is no longer subscribed once it is deleted.
+        let groups = [Some(&*self.group), self.former.and_then(G::of)];
+        let is_subscribed = |name: &&str| groups.iter().flatten().any(|group| group.subscribed_topics().of(name) > 0);
+        let names = changes.iter().flat_map(|change| &change.topics).map(|name| name.as_str());
+        let names: BTreeSet<&str> = names.filter(is_subscribed).collect();
+        let reason = |name: &str| match self.cluster.topic(name) {
+            None => RebalanceReason::TopicsDeleted,
+            // An outdated target does not tell what the topic was like.
+            Some(_) if self.group.needs_target() => RebalanceReason::TopicsChanged,
+            Some(topic) => match self.group.assigned_partition_count(topic.id) {
+                0 => RebalanceReason::TopicsCreated,
+                count if count < topic.partition_count => RebalanceReason::TopicsGrew,
+                _ => RebalanceReason::TopicsChanged,
+            },
+        };
+        let changes: Vec<_> = names.into_iter().take(EXAMINED_TOPICS_MAX).map(|name| (reason(name), name)).collect();
+        if changes.is_empty() { vec![Cause::new(RebalanceReason::TopicsChanged)] } else { Cause::of_topics(&changes) }
     }
 
     fn has_other_hash(&mut self, changes: Option<&[Arc<MetadataChange>]>) -> bool {

@@ -47,6 +47,15 @@ impl OffsetManager {
         self.committed.of_group(group_id).is_some()
     }
 
+    /// The topics in which a group has committed offsets.
+    pub(crate) fn topic_names(&self, group_id: &str) -> impl Iterator<Item = &str> {
+        self.committed
+            .of_group(group_id)
+            .into_iter()
+            .flat_map(|offsets| offsets.topics())
+            .map(|(name, _)| name.as_str())
+    }
+
     pub(crate) fn has_pending_offsets(&self, group_id: &str) -> bool {
         self.pending.of_group(group_id).next().is_some()
     }

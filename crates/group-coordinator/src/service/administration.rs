@@ -1,8 +1,9 @@
-//! DescribeGroups, ListGroups, DeleteGroups, and the summaries for metrics.
+//! DescribeGroups, ListGroups, DeleteGroups, and the summaries and histories for operators.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use dohle_coordinator_runtime::CoordinatorError;
+use dohle_coordinator_runtime::{CoordinatorError, Responder};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::delete_groups_response::DeletableGroupResult;
 use dohle_protocol::messages::describe_groups_response::DescribedGroup;
@@ -15,6 +16,7 @@ use futures_util::future::join_all;
 use super::{GroupCoordinator, RequestInfo};
 use crate::error::GroupError;
 use crate::inputs::GroupRequest;
+use crate::rebalances::RebalanceHistory;
 use crate::share::persister::SharePersister;
 use crate::summary::GroupSummary;
 
@@ -44,21 +46,67 @@ impl GroupCoordinator {
             types: request.types_filter.clone(),
             responder,
         };
-        let mut response = ListGroupsResponse::default();
-        for reply in self.0.runtime.request_all(list).await {
+        match self.list_all(list).await {
+            Ok(groups) => ListGroupsResponse { groups, ..ListGroupsResponse::default() },
+            Err(code) => ListGroupsResponse { error_code: code.code(), ..ListGroupsResponse::default() },
+        }
+    }
+
+    /// Joins the lists of all shards. Fails while any of them is still loading.
+    async fn list_all<T: Send + 'static>(
+        &self,
+        request: impl Fn(Responder<Vec<T>>) -> GroupRequest,
+    ) -> Result<Vec<T>, ErrorCode> {
+        let mut all = Vec::new();
+        for reply in self.0.runtime.request_all(request).await {
             match reply {
-                Ok(mut groups) => response.groups.append(&mut groups),
+                Ok(mut groups) => all.append(&mut groups),
                 // The partition has moved away: its new coordinator lists its groups.
                 Err(CoordinatorError::NotCoordinator) => {}
-                Err(error) => {
-                    return ListGroupsResponse {
-                        error_code: error.error_code().code(),
-                        ..ListGroupsResponse::default()
-                    };
-                }
+                Err(error) => return Err(error.error_code()),
             }
         }
-        response
+        Ok(all)
+    }
+
+    /// Summarizes all groups that this broker coordinates. With `topics`, it takes those that have offsets in one of them or a
+    /// member that subscribes to one, and leaves out their other topics.
+    ///
+    /// # Errors
+    /// `COORDINATOR_LOAD_IN_PROGRESS` while any partition is still loading.
+    pub async fn list_summaries(&self, topics: Option<BTreeSet<String>>) -> Result<Vec<GroupSummary>, ErrorCode> {
+        match topics.map(Arc::new) {
+            Some(topics) => {
+                self.list_all(|responder| GroupRequest::SummarizeReaders(Arc::clone(&topics), responder)).await
+            }
+            None => self.list_all(GroupRequest::Summarize).await,
+        }
+    }
+
+    /// Summarizes one group.
+    ///
+    /// # Errors
+    /// `GROUP_ID_NOT_FOUND`, or the error of a broker that does not serve the group.
+    pub async fn summary(&self, group_id: &str) -> Result<GroupSummary, ErrorCode> {
+        let reply = self.request(group_id, |responder| GroupRequest::SummarizeGroup(group_id.to_owned(), responder));
+        reply.await.map_err(CoordinatorError::error_code)?.ok_or(ErrorCode::GroupIdNotFound)
+    }
+
+    /// The latest rebalances of a group, since this broker has loaded it.
+    ///
+    /// # Errors
+    /// `GROUP_ID_NOT_FOUND`, or the error of a broker that does not serve the group.
+    pub async fn rebalances(&self, group_id: &str) -> Result<RebalanceHistory, ErrorCode> {
+        let reply = self.request(group_id, |responder| GroupRequest::Rebalances(group_id.to_owned(), responder));
+        reply.await.map_err(CoordinatorError::error_code)?.ok_or(ErrorCode::GroupIdNotFound)
+    }
+
+    /// The groups whose latest rebalance began at this time or later, in milliseconds since 1970.
+    ///
+    /// # Errors
+    /// `COORDINATOR_LOAD_IN_PROGRESS` while any partition is still loading.
+    pub async fn rebalanced_since(&self, time_ms: i64) -> Result<Vec<(Arc<str>, RebalanceHistory)>, ErrorCode> {
+        self.list_all(|responder| GroupRequest::RebalancedSince(time_ms, responder)).await
     }
 
     /// The groups that this broker coordinates, without those whose partitions are being loaded.

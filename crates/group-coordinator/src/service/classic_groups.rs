@@ -75,6 +75,7 @@ impl GroupCoordinator {
                 request.rebalance_timeout_ms
             },
             protocol_type: request.protocol_type,
+            reason: request.reason,
             requires_known_member_id: info.api_version >= 4,
             supports_skipping_assignment: info.api_version >= 9,
             visible: info.visible_topics.clone(),

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_model::TopicId;
 use dohle_protocol::ErrorCode;
+use dohle_protocol::rebalances::RebalanceReason;
 use rpds::RedBlackTreeMapSync as Map;
 
 use super::records::{CurrentAssignment, Member, ShareRecord};
@@ -21,6 +23,7 @@ use crate::modern::records::replace;
 use crate::modern::sessions::GroupSessions;
 use crate::modern::subscriptions::NameCounts;
 use crate::modern::target_assignment::TargetAssignment;
+use crate::rebalances::Cause;
 use crate::records::GroupRecord;
 
 static NO_PARTITIONS: Partitions = Partitions::new();
@@ -79,8 +82,8 @@ impl ModernGroup for ShareGroup {
         &self.id
     }
 
-    fn epoch(&self) -> GroupEpoch {
-        self.epoch
+    fn epoch(&self) -> &GroupEpoch {
+        &self.epoch
     }
 
     fn target_assignment(&self) -> &TargetAssignment<Partitions> {
@@ -103,6 +106,15 @@ impl ModernGroup for ShareGroup {
         false
     }
 
+    fn assigned_partition_count(&self, topic: TopicId) -> i32 {
+        self.targets.partition_count(topic)
+    }
+
+    fn cause_of(&self, reason: RebalanceReason, member_id: &str) -> Cause {
+        let Some(member) = self.members.get(member_id) else { return Cause::new(reason) };
+        Cause::new(reason).by_member(member_id, None, &member.client_id, &member.client_host)
+    }
+
     fn epoch_record(epoch: GroupEpoch) -> ShareRecord {
         ShareRecord::Epoch(Some(epoch))
     }
@@ -121,7 +133,7 @@ impl ModernGroup for ShareGroup {
 
     fn apply(&mut self, record: &ShareRecord) {
         match record {
-            ShareRecord::Epoch(epoch) => self.epoch = epoch.unwrap_or(GroupEpoch::INITIAL),
+            ShareRecord::Epoch(epoch) => self.epoch = epoch.clone().unwrap_or(GroupEpoch::INITIAL),
             ShareRecord::TargetAssignmentMetadata(epoch) => {
                 self.targets.epoch = epoch.unwrap_or(AssignmentEpoch::INITIAL)
             }

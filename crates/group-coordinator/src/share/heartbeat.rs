@@ -9,6 +9,7 @@ use dohle_model::TopicId;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::share_group_heartbeat_response::{Assignment, TopicPartitions};
 use dohle_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
+use dohle_protocol::rebalances::RebalanceReason;
 
 use super::assignor;
 use super::group::{ShareDraft, ShareGroup};
@@ -23,6 +24,7 @@ use crate::modern::epochs::{AssignmentEpoch, JOIN_EPOCH, LEAVE_EPOCH, validate_m
 use crate::modern::group::ModernGroup as _;
 use crate::modern::heartbeat_timing::interval_ms;
 use crate::modern::partitions::{Partitions, by_topic};
+use crate::rebalances::Cause;
 
 /// A valid request. The names of its topics are sorted and distinct.
 #[derive(Debug)]
@@ -87,8 +89,12 @@ impl ShareGroupManager {
         group_id: &Arc<str>,
         member_id: &Arc<str>,
     ) {
-        if let Some(reason) = self.sessions.missed_deadline(groups, context, group_id, member_id) {
-            self.sessions.draft(groups, context, group_id).remove_member(member_id, reason, context.effects);
+        // The end of the session is the only deadline of a member.
+        if self.sessions.missed_deadline(groups, context, group_id, member_id).is_some() {
+            let draft = self.sessions.draft(groups, context, group_id);
+            let cause = draft.group.cause_of(RebalanceReason::SessionExpired, member_id);
+            let cause = cause.with_timeout(draft.settings.session_timeout);
+            draft.remove_member(member_id, cause, context.effects);
         }
     }
 
@@ -117,7 +123,8 @@ impl ShareGroupManager {
     ) -> Result<HeartbeatReply, GroupError> {
         let group = ShareGroup::require(&request.group_id, groups.get(&request.group_id))?;
         let id = group.find_member(&request.member_id)?;
-        self.sessions.draft(groups, context, &group.id).remove_member(id, "members left", context.effects);
+        let cause = group.cause_of(RebalanceReason::Left, id);
+        self.sessions.draft(groups, context, &group.id).remove_member(id, cause, context.effects);
         Ok(HeartbeatReply::new(request.member_id, LEAVE_EPOCH, Duration::ZERO))
     }
 
@@ -136,10 +143,10 @@ impl ShareGroupManager {
 
         draft.update_member(&id, heartbeat);
         draft.refresh_metadata_with(|_, _| false);
-        if !draft.group.needs_target() && draft.cause.is_none() && draft.has_unassigned_partitions() {
-            draft.cause = Some("partitions were initialized");
+        if !draft.group.needs_target() && draft.causes.is_empty() && draft.has_unassigned_partitions() {
+            draft.causes.push(Cause::new(RebalanceReason::PartitionsInitialized));
         }
-        let has_new_epoch = draft.cause.is_some();
+        let has_new_epoch = !draft.causes.is_empty();
         draft.update_epoch();
         draft.update_target();
         let has_other_assignment = draft.reconcile(&id, has_new_epoch);
@@ -207,7 +214,11 @@ impl ShareDraft<'_> {
             subscribed_topic_names: request.subscribed_topic_names.unwrap_or_else(|| former_topics.to_vec()),
         };
         if member.subscribed_topic_names != former_topics {
-            self.cause = Some(if former.is_some() { "a member's subscription changed" } else { "a member joined" });
+            let cause = match former {
+                Some(_) => Cause::new(RebalanceReason::SubscriptionChanged).with_topics(&member.subscribed_topic_names),
+                None => Cause::new(RebalanceReason::Joined),
+            };
+            self.causes.push(cause.by_member(id, None, &member.client_id, &member.client_host));
         }
         if former.as_deref() != Some(&member) {
             self.write(ShareRecord::Member(Arc::clone(id), Some(Arc::new(member))));
@@ -215,12 +226,13 @@ impl ShareDraft<'_> {
     }
 
     /// Removes a member and completes the decision.
-    fn remove_member(mut self, id: &Arc<str>, reason: &'static str, effects: &mut GroupEffects) {
+    fn remove_member(mut self, id: &Arc<str>, cause: Cause, effects: &mut GroupEffects) {
+        let reason = cause.reason.summary();
         tracing::info!(group_id = %self.group.id, member_id = %id, reason, "removing a member");
         self.write(ShareRecord::CurrentAssignment(Arc::clone(id), None));
         self.write(ShareRecord::TargetAssignment(Arc::clone(id), None));
         self.write(ShareRecord::Member(Arc::clone(id), None));
-        self.cause = Some(reason);
+        self.causes.push(cause);
         self.update_epoch();
         if self.group.members.is_empty() {
             // No heartbeat will compute the empty target. Without a timestamp, it does not delay the next member's.
@@ -251,7 +263,7 @@ impl ShareDraft<'_> {
             group_epoch = group.epoch.number,
             members = group.members.size(),
             assignor = assignor::NAME,
-            reason = group.epoch.cause.map(|(reason, _)| reason),
+            reason = group.epoch.rebalances.latest().map(|(reason, _)| reason),
             "computed a target assignment"
         );
     }

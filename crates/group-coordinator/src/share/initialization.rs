@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_model::TopicName;
+use dohle_protocol::rebalances::RebalanceReason;
 
 use super::group::{ShareDraft, ShareGroup};
 use super::manager::ShareGroupManager;
@@ -16,6 +17,7 @@ use crate::groups::Groups;
 use crate::modern::epochs::GroupEpoch;
 use crate::modern::group::ModernGroup as _;
 use crate::modern::partitions::Partition;
+use crate::rebalances::Cause;
 
 /// Leaves the choice to the partition's leader, which follows `share.auto.offset.reset`.
 const UNINITIALIZED_START_OFFSET: i64 = -1;
@@ -116,7 +118,7 @@ impl ShareGroupManager {
         draft.update_state_partitions(|state| partitions.iter().for_each(|it| state.finish_initializing(*it)));
         // Deleting that state instead would let a deposed coordinator destroy the progress under its successor.
         if let Some(number) = fencing_epoch.filter(|number| *number > draft.group.epoch.number) {
-            draft.write(ShareRecord::Epoch(Some(GroupEpoch { number, ..draft.group.epoch })));
+            draft.write(ShareRecord::Epoch(Some(GroupEpoch { number, ..draft.group.epoch.clone() })));
         }
         self.retry_times.retain(|id, at| *at > now && *id != group_id);
         if partitions.is_empty() && !draft.group.state_partitions.initializing.is_empty() {
@@ -157,7 +159,7 @@ impl ShareDraft<'_> {
         // An earlier attempt may still reach the share coordinator, and would discard the progress since this one. A greater state
         // epoch fences it.
         if offsets.iter().any(|start| self.group.state_partitions.is_initializing(start.partition)) {
-            self.cause = Some("the initialization of partitions was repeated");
+            self.causes.push(Cause::new(RebalanceReason::InitializationRepeated));
             self.update_epoch();
         }
         self.update_state_partitions(|state| {

@@ -73,7 +73,8 @@ impl ShareRecord {
     pub(crate) fn encode(&self, group_id: &str, key: &mut Writer, value: &mut Writer) -> bool {
         let (kind, member_id, has_value) = match self {
             Self::Epoch(epoch) => {
-                let stored = epoch.map(|epoch| EpochValue { epoch: epoch.number, metadata_hash: epoch.metadata_hash });
+                let stored =
+                    epoch.as_ref().map(|epoch| EpochValue { epoch: epoch.number, metadata_hash: epoch.metadata_hash });
                 (EpochKey::TYPE, None, write(stored.as_ref(), value))
             }
             Self::Member(id, member) => (MemberKey::TYPE, Some(id), write(member.as_deref(), value)),
@@ -115,7 +116,7 @@ impl ShareRecord {
                 let epoch = |value: EpochValue| GroupEpoch {
                     number: value.epoch,
                     metadata_hash: value.metadata_hash,
-                    cause: None,
+                    ..GroupEpoch::INITIAL
                 };
                 (EpochKey::decode(key, 0)?.group_id, Self::Epoch(read(value)?.map(epoch)))
             }

@@ -373,6 +373,7 @@ pub(crate) fn join_of(member_id: &str, suffix: &str) -> Join {
         rebalance_timeout_ms: 60_000,
         protocol_type: "consumer".to_owned(),
         protocols: vec![Protocol { name: "range".to_owned(), metadata: subscription(&["topic"]) }],
+        reason: None,
         requires_known_member_id: true,
         supports_skipping_assignment: true,
         unique_suffix: suffix.to_owned(),

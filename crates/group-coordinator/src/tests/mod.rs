@@ -4,6 +4,7 @@ mod consumer;
 mod machine;
 mod membership;
 mod offsets;
+mod rebalances;
 mod replay;
 mod service;
 mod share;

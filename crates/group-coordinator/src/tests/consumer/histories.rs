@@ -12,7 +12,7 @@ fn change_coordinator(machine: &mut Machine, cleaned: usize, known: usize, seed:
     compact(machine, cleaned, known);
     let loaded = machine.replayed();
     let mut live = machine.consumers().clone();
-    live.epoch.cause = None;
+    live.epoch.rebalances = crate::RebalanceHistory::EMPTY;
     assert_eq!((loaded.consumers(), loaded.log.len()), (&live, machine.log.len()), "seed {seed}");
     *machine = loaded;
 }

@@ -4,6 +4,7 @@ mod held_heartbeats;
 mod histories;
 mod lost_responses;
 mod metadata;
+mod rebalances;
 mod rules;
 mod stale_records;
 

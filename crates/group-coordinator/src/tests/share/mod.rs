@@ -6,6 +6,7 @@ mod initialization;
 mod membership;
 mod offsets;
 mod other_kinds;
+mod rebalances;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
