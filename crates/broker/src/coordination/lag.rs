@@ -3,26 +3,27 @@
 //! The coordinator of a group knows its committed offsets; the leader of a partition knows the end of the log and when it
 //! grew. So coordinators ask the leaders, with one request for each.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_group_coordinator::GroupSummary;
-use dohle_metadata::Image;
+use dohle_metadata::{Image, TopicImage};
 use dohle_model::{BrokerId, Offset, PartitionIndex, TopicId, TopicName};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_lag_request::{LagPartition, LagTopic};
 use dohle_protocol::messages::describe_lag_response::{LagPartitionResult, LagTopicResult};
 use dohle_protocol::messages::{DescribeLagRequest, DescribeLagResponse};
 use dohle_replication::{Partition, PartitionError, ReplicaManager, run_for_topics};
+use dohle_share_coordinator::SharePartitionKey;
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout_at};
 
 use crate::state::BrokerState;
 
-/// How long another broker may take. The lag in partitions that it leads is then left out.
+/// How long another broker may take. The lag in the partitions that it leads, or whose share state it has, is then not known.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// The number of committed offsets whose lag is reported. Groups beyond it are left out, because every one costs the
+/// The number of committed offsets whose lag the metrics report. Groups beyond it are left out, because every one costs the
 /// monitoring system a time series.
 const OFFSETS_MAX: usize = 10_000;
 
@@ -47,47 +48,130 @@ pub(crate) struct Lags {
     pub(crate) groups_omitted: usize,
 }
 
-/// Collects the lag of groups that this broker coordinates.
-pub(crate) async fn collect(state: &Arc<BrokerState>, groups: &[GroupSummary]) -> Lags {
-    let image = state.image.load_full();
-    let mut reported = 0;
-    let mut offsets = 0;
-    for group in groups {
-        offsets += group.offsets.len();
-        if offsets > OFFSETS_MAX {
-            break;
-        }
-        reported += 1;
+/// How far a group has come in a partition.
+#[derive(Clone, Debug)]
+pub(crate) struct PartitionProgress {
+    pub(crate) topic: TopicName,
+    topic_id: TopicId,
+    pub(crate) partition: i32,
+    /// The committed offset, or the start offset of a share group. `None` if the share coordinator has not answered.
+    pub(crate) offset: Option<i64>,
+    /// The number of records after the offset that a share group has finished. `None` for other groups.
+    finished: Option<i64>,
+    /// `None` without an offset, or if the leader has not answered.
+    pub(crate) lag: Option<PartitionLag>,
+}
+
+/// What the leader of a partition says about the records that a group has yet to process.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PartitionLag {
+    pub(crate) high_watermark: i64,
+    /// -1 if the leader runs an earlier release.
+    pub(crate) last_stable_offset: i64,
+    pub(crate) records: i64,
+    /// The time since the first of them was appended. `None` if it is not known.
+    pub(crate) time: Option<Duration>,
+}
+
+/// Collects the lag of the groups with committed offsets among those that this broker coordinates, for metrics.
+pub(crate) async fn collect(state: &BrokerState, groups: &[GroupSummary]) -> Lags {
+    collect_all(state, groups.iter().filter(|group| !group.offsets.is_empty()).collect()).await
+}
+
+/// Like [`collect`], for share groups. A share partition is left out until its first fetch has chosen its start.
+pub(crate) async fn backlogs(state: &BrokerState, groups: &[GroupSummary]) -> Lags {
+    collect_all(state, groups.iter().filter(|group| !group.share_partitions.is_empty()).collect()).await
+}
+
+async fn collect_all(state: &BrokerState, groups: Vec<&GroupSummary>) -> Lags {
+    let measured = measure(state, &groups, OFFSETS_MAX).await;
+    let groups_omitted = groups.len() - measured.len();
+    let mut lags = Vec::new();
+    for (group, partitions) in groups.into_iter().zip(measured) {
+        lags.extend(partitions.into_iter().filter_map(
+            |PartitionProgress { topic, partition, offset, lag, .. }| {
+                let (offset, PartitionLag { records, time, .. }) = offset.zip(lag)?;
+                Some(GroupLag { group_id: group.group_id.clone(), topic, partition, offset, records, time })
+            },
+        ));
     }
-    let (groups, omitted) = groups.split_at(reported);
-    let deadline = Instant::now() + REQUEST_TIMEOUT;
-    let committed = groups.iter().flat_map(|group| &group.offsets).filter_map(|(topic, partition, offset)| {
-        Some((image.topic(topic)?.id, PartitionIndex(*partition), Some(*offset)))
+    Lags { lags, groups_omitted }
+}
+
+/// Returns the partitions of each group, ordered by topic. The result ends before the group with which there would be more than
+/// `offsets_max` of them.
+pub(crate) async fn measure(
+    state: &BrokerState,
+    groups: &[&GroupSummary],
+    offsets_max: usize,
+) -> Vec<Vec<PartitionProgress>> {
+    let (image, deadline) = (&state.image.load_full(), Instant::now() + REQUEST_TIMEOUT);
+    let mut count = 0;
+    let fitting = groups.iter().take_while(|group| {
+        count += group.offsets.len() + group.share_partitions.len();
+        count <= offsets_max
     });
-    let answers = requests(&image, committed).into_iter().map(|(leader, request)| async move {
+    let reads: Vec<_> = fitting.map(|group| offsets_of(state, image, group, deadline)).collect();
+    let mut groups = join_all(reads).await;
+
+    // The ends are read last, so that no offset is past its end.
+    let deadline = Instant::now() + REQUEST_TIMEOUT;
+    let offsets = groups.iter().flatten().filter(|it| it.offset.is_some());
+    let requests = requests(image, offsets.map(|it| (it.topic_id, PartitionIndex(it.partition), it.offset)));
+    let answers = requests.into_iter().map(|(leader, request)| async move {
         let response = ask(state, leader, &request, deadline).await?;
         Some((request, response))
     });
     let known: BTreeMap<_, _> = join_all(answers).await.into_iter().flatten().flat_map(results).collect();
-    let mut lags = Vec::new();
-    for group in groups {
-        for (topic, partition, offset) in &group.offsets {
-            let Some(topic_id) = image.topic(topic).map(|topic| topic.id) else { continue };
-            let Some(found) = known.get(&(topic_id, *partition)) else { continue };
-            let records = (found.end_offset - offset).max(0);
-            let age =
-                found.ages_ms.get(offset).and_then(|age_ms| u64::try_from(*age_ms).ok()).map(Duration::from_millis);
-            lags.push(GroupLag {
-                group_id: group.group_id.clone(),
-                topic: topic.clone(),
-                partition: *partition,
-                offset: *offset,
-                records,
-                time: if records == 0 { Some(Duration::ZERO) } else { age },
-            });
-        }
+    for progress in groups.iter_mut().flatten() {
+        let Some((offset, log)) = progress.offset.zip(known.get(&(progress.topic_id, progress.partition))) else {
+            continue;
+        };
+        let age = log.ages_ms.get(&offset).and_then(|age_ms| u64::try_from(*age_ms).ok()).map(Duration::from_millis);
+        let records = log.records_from(offset, progress.finished);
+        progress.lag = Some(PartitionLag {
+            high_watermark: log.end_offset,
+            last_stable_offset: log.last_stable_offset,
+            records,
+            time: if records == 0 { Some(Duration::ZERO) } else { age },
+        });
     }
-    Lags { lags, groups_omitted: omitted.len() }
+    groups
+}
+
+/// The committed offsets of a group, or the start offsets of a share group, which the share coordinators have.
+async fn offsets_of(
+    state: &BrokerState,
+    image: &Image,
+    group: &GroupSummary,
+    deadline: Instant,
+) -> Vec<PartitionProgress> {
+    let progress = |topic: &TopicImage, partition, offset, finished| PartitionProgress {
+        topic: topic.name.clone(),
+        topic_id: topic.id,
+        partition,
+        offset,
+        finished,
+        lag: None,
+    };
+    let reads = group.share_partitions.iter().map(|(topic_id, partition): &(TopicId, i32)| {
+        let key = SharePartitionKey::new(group.group_id.as_str(), *topic_id, PartitionIndex(*partition));
+        async move {
+            let (topic, partition) = (image.topic_by_id(key.topic_id())?, key.partition().0);
+            let Ok(Ok(summary)) = timeout_at(deadline, state.share_state.read_summary(&key)).await else {
+                return Some(progress(topic, partition, None, None));
+            };
+            let finished = i64::from(summary.delivery_complete_count.max(0));
+            (summary.start_offset >= 0).then(|| progress(topic, partition, Some(summary.start_offset), Some(finished)))
+        }
+    });
+    let reads: Vec<_> = reads.collect();
+    let started = join_all(reads).await.into_iter().flatten();
+    // A client may commit a negative offset, which stands for none.
+    let committed = group.offsets.iter().filter(|(.., offset)| *offset >= 0);
+    let committed =
+        committed.filter_map(|(name, index, offset)| Some(progress(image.topic(name)?, *index, Some(*offset), None)));
+    committed.chain(started).collect()
 }
 
 /// Returns the high watermarks of partitions, or the error codes of their leaders. A partition is missing if it has no leader, or
@@ -128,22 +212,36 @@ async fn ask(
 }
 
 /// The answer for one partition.
-struct PartitionLag {
+struct LogOffsets {
+    /// Like the last stable offset, it is -1 if the leader runs an earlier release.
+    log_start_offset: i64,
+    last_stable_offset: i64,
     end_offset: i64,
     /// By committed offset. -1 if it is not known.
     ages_ms: BTreeMap<i64, i64>,
 }
 
+impl LogOffsets {
+    /// The lag at a committed offset, or the backlog of a share group that has `finished` some records after its start offset.
+    fn records_from(&self, offset: i64, finished: Option<i64>) -> i64 {
+        let lag = self.end_offset - offset;
+        // The stored start offset only follows retention while members fetch. It is not known which of the finished records have
+        // been deleted, but no more can be left to do than the log has.
+        finished.map_or(lag, |finished| (lag - finished).min(self.end_offset - self.log_start_offset)).max(0)
+    }
+}
+
 /// Combines the offsets of a request with the ages in its response, by topic and partition.
 fn results(
     (request, response): (DescribeLagRequest, DescribeLagResponse),
-) -> impl Iterator<Item = ((TopicId, i32), PartitionLag)> {
+) -> impl Iterator<Item = ((TopicId, i32), LogOffsets)> {
     request.topics.into_iter().zip(response.topics).flat_map(|(asked, answered)| {
         let topic = TopicId(asked.topic_id);
         let pairs = asked.partitions.into_iter().zip(answered.partitions);
         pairs.filter(|(_, answered)| answered.error_code == ErrorCode::None.code()).map(move |(asked, answered)| {
             let ages_ms = asked.offsets.into_iter().zip(answered.ages_ms).collect();
-            ((topic, asked.partition_index), PartitionLag { end_offset: answered.end_offset, ages_ms })
+            let LagPartitionResult { log_start_offset, last_stable_offset, end_offset, .. } = answered;
+            ((topic, asked.partition_index), LogOffsets { log_start_offset, last_stable_offset, end_offset, ages_ms })
         })
     })
 }
@@ -153,18 +251,18 @@ fn requests(
     image: &Image,
     wanted: impl Iterator<Item = (TopicId, PartitionIndex, Option<i64>)>,
 ) -> BTreeMap<BrokerId, DescribeLagRequest> {
-    let mut by_leader: BTreeMap<BrokerId, BTreeMap<TopicId, BTreeMap<i32, Vec<i64>>>> = BTreeMap::new();
+    let mut by_leader: BTreeMap<BrokerId, BTreeMap<TopicId, BTreeMap<i32, BTreeSet<i64>>>> = BTreeMap::new();
     for (topic, partition, offset) in wanted {
         let Some(leader) = image.topic_by_id(topic).and_then(|topic| topic.partition(partition)?.leader) else {
             continue;
         };
         by_leader.entry(leader).or_default().entry(topic).or_default().entry(partition.0).or_default().extend(offset);
     }
-    let topic = |(id, partitions): (TopicId, BTreeMap<i32, Vec<i64>>)| LagTopic {
+    let topic = |(id, partitions): (TopicId, BTreeMap<i32, BTreeSet<i64>>)| LagTopic {
         topic_id: id.0,
         partitions: partitions
             .into_iter()
-            .map(|(partition_index, offsets)| LagPartition { partition_index, offsets })
+            .map(|(partition_index, offsets)| LagPartition { partition_index, offsets: Vec::from_iter(offsets) })
             .collect(),
     };
     by_leader
@@ -190,11 +288,9 @@ pub(crate) async fn describe(replicas: &Arc<ReplicaManager>, request: &DescribeL
             Some(partition) => describe_partition(&manager, &partition, &asked.offsets),
             None => Err(PartitionError::NotHosted),
         };
-        let result = LagPartitionResult { partition_index: asked.partition_index, ..Default::default() };
-        match described {
-            Ok((end_offset, ages_ms)) => LagPartitionResult { end_offset, ages_ms, ..result },
-            Err(error) => LagPartitionResult { error_code: error.error_code().code(), ..result },
-        }
+        let result = described
+            .unwrap_or_else(|error| LagPartitionResult { error_code: error.error_code().code(), ..Default::default() });
+        LagPartitionResult { partition_index: asked.partition_index, ..result }
     };
     let topics: Vec<(_, Vec<RequestedPartition>)> = request.topics.iter().map(topic).collect();
     let described = run_for_topics(topics, |(_, hosted)| hosted.as_ref(), |pools| &pools.reads, describe).await;
@@ -206,8 +302,10 @@ fn describe_partition(
     replicas: &ReplicaManager,
     partition: &Partition,
     offsets: &[i64],
-) -> Result<(i64, Vec<i64>), PartitionError> {
+) -> Result<LagPartitionResult, PartitionError> {
     partition.check_leadership(None)?;
+    // In this order, it is not past the high watermark.
+    let last_stable_offset = partition.last_stable_offset().0;
     let (start, end) = (partition.reader().log_start_offset(), partition.high_watermark());
     let age = |offset: &i64| {
         // Records before the start of the log are gone: the group can only continue there.
@@ -215,5 +313,32 @@ fn describe_partition(
         let age = if next < end { replicas.record_age(partition, next)? } else { None };
         Ok(age.map_or(-1, |age| i64::try_from(age.as_millis()).unwrap_or(i64::MAX)))
     };
-    Ok((end.0, offsets.iter().map(age).collect::<Result<_, PartitionError>>()?))
+    let ages_ms = offsets.iter().map(age).collect::<Result<_, PartitionError>>()?;
+    Ok(LagPartitionResult {
+        log_start_offset: start.0,
+        end_offset: end.0,
+        last_stable_offset,
+        ages_ms,
+        ..Default::default()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn records(log_start_offset: i64, finished: Option<i64>) -> i64 {
+        LogOffsets { log_start_offset, last_stable_offset: 100, end_offset: 100, ages_ms: BTreeMap::new() }
+            .records_from(2, finished)
+    }
+
+    #[test]
+    fn a_backlog_has_neither_finished_nor_deleted_records() {
+        assert_eq!([-1, 0, 60, 100].map(|log_start_offset| records(log_start_offset, Some(3))), [95, 95, 40, 0]);
+    }
+
+    #[test]
+    fn the_lag_of_a_consumer_group_counts_from_its_offset_as_in_kafka() {
+        assert_eq!(records(100, None), 98);
+    }
 }

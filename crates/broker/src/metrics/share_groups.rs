@@ -5,14 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use dohle_group_coordinator::GroupSummary;
-use dohle_model::{PartitionIndex, TopicId};
 use dohle_protocol::messages::describe_share_group_health_response::{BlockingRecord, ShareGroupHealth};
-use dohle_share_coordinator::SharePartitionKey;
-use futures_util::future::join_all;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::timeout;
 
 use super::groups::ANSWER_MAX;
 use super::*;
@@ -23,43 +18,6 @@ use crate::state::BrokerState;
 
 /// The number of share partitions with metrics of their own. Every one costs the monitoring system several time series.
 const SHARE_PARTITIONS_MAX: usize = 10_000;
-/// How long the share coordinators may take. The backlog of the remaining share partitions is then left out.
-const SUMMARY_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Collects the backlog of the share groups among `groups`. A share partition is left out until its first fetch has chosen its start.
-pub(super) async fn backlogs(state: &Arc<BrokerState>, groups: &[GroupSummary]) -> Lags {
-    let (image, deadline) = (&state.image.load_full(), Instant::now() + SUMMARY_TIMEOUT);
-    let groups: Vec<_> = groups.iter().filter(|group| !group.share_partitions.is_empty()).collect();
-    let mut total = 0;
-    let fits = |group: &&&GroupSummary| {
-        total += group.share_partitions.len();
-        total <= SHARE_PARTITIONS_MAX
-    };
-    let (groups, omitted) = groups.split_at(groups.iter().take_while(fits).count());
-    let mut reads = Vec::new();
-    for (index, group) in groups.iter().enumerate() {
-        reads.extend(group.share_partitions.iter().map(|(topic_id, partition): &(TopicId, i32)| {
-            let key = SharePartitionKey::new(group.group_id.as_str(), *topic_id, PartitionIndex(*partition));
-            async move {
-                let topic = image.topic_by_id(key.topic_id())?.name.clone();
-                let summary = timeout_at(deadline, state.share_state.read_summary(&key)).await.ok()?.ok()?;
-                (summary.start_offset >= 0).then_some((index, topic, key.partition().0, summary))
-            }
-        }));
-    }
-    let mut started: Vec<GroupSummary> = groups.iter().copied().cloned().collect();
-    let mut finished = BTreeMap::new();
-    for (index, topic, partition, summary) in join_all(reads).await.into_iter().flatten() {
-        started[index].offsets.push((topic.clone(), partition, summary.start_offset));
-        finished.insert((groups[index].group_id.clone(), topic, partition), summary.delivery_complete_count.max(0));
-    }
-    let mut lags = lag::collect(state, &started).await.lags;
-    for lag in &mut lags {
-        let finished = finished.get(&(lag.group_id.clone(), lag.topic.clone(), lag.partition));
-        lag.records = (lag.records - finished.map_or(0, |count| i64::from(*count))).max(0);
-    }
-    Lags { lags, groups_omitted: omitted.len() }
-}
 
 pub(super) fn add_backlogs(values: &mut Values, Lags { lags, groups_omitted }: &Lags) {
     let labels = |lag: &GroupLag| [lag.group_id.clone(), lag.topic.to_string(), lag.partition.to_string()];
@@ -115,7 +73,7 @@ pub(crate) async fn health(state: &Arc<BrokerState>, blocking_records_max: usize
     let coordinated = summaries.iter().filter(|group| group.kind == "share");
     let mut groups: BTreeMap<String, ShareGroupHealth> =
         coordinated.map(|group| (group.group_id.clone(), ShareGroupHealth::default())).collect();
-    for lag in backlogs(state, &summaries).await.lags {
+    for lag in lag::backlogs(state, &summaries).await.lags {
         let group = groups.entry(lag.group_id).or_default();
         group.backlog = group.backlog.max(0) + lag.records;
         let age_ms = lag.time.map_or(-1, |age| i64::try_from(age.as_millis()).unwrap_or(i64::MAX));

@@ -1,0 +1,192 @@
+//! What a client learns about the lag and the rebalances of groups, within its ACLs.
+
+use std::time::Duration;
+
+use dohle_broker::Node;
+use dohle_protocol::messages::create_acls_request::AclCreation;
+use dohle_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use dohle_protocol::messages::describe_group_lag_response::GroupLagResult;
+use dohle_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use dohle_protocol::messages::{
+    CreateAclsRequest, CreateAclsResponse, DeleteRecordsRequest, DeleteRecordsResponse, DescribeGroupLagRequest,
+    DescribeGroupLagResponse, DescribeRebalancesRequest, DescribeRebalancesResponse, OffsetCommitRequest,
+    OffsetCommitResponse,
+};
+use dohle_protocol::rebalances::RebalanceReason;
+use dohle_protocol::{ApiKey, ErrorCode};
+use dohle_security::{Operation, PatternType, Permission, ResourceType};
+use tokio::time::sleep;
+
+use crate::authorization::AUTHORIZER;
+use crate::simulation::transactions::Versions;
+use crate::simulation::{Client, World, simulate};
+use crate::transactions::begin;
+
+const OPEN: &str = "open";
+/// The name of a topic and of a group that [`hide`] hides.
+const HIDDEN: &str = "hidden";
+const RETRY: Duration = Duration::from_millis(10);
+
+/// Starts a node with ten records in each topic. The group "readers" is at offset 4 in both, the hidden group at the end of the open
+/// topic, and the share group "workers" at offset 7 in it.
+async fn start(world: &mut World) -> (Node, Client) {
+    world.configure(&format!("{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"));
+    let (node, mut client) = (world.start().await, world.connect().with_id("tester"));
+    for topic in [OPEN, HIDDEN] {
+        client.create_topic(topic, 1, &[]).await.unwrap();
+        client.produce(topic, 0, &vec!["value".to_owned(); 10]).await.unwrap().unwrap();
+        commit(&mut client, "readers", topic, 4).await;
+    }
+    commit(&mut client, HIDDEN, OPEN, 10).await;
+    while client.alter_share_offset("workers", OPEN, 7).await.unwrap().is_err() {
+        sleep(RETRY).await;
+    }
+    (node, client)
+}
+
+async fn commit(client: &mut Client, group: &str, topic: &str, committed_offset: i64) {
+    let partitions = vec![OffsetCommitRequestPartition { committed_offset, ..Default::default() }];
+    let topics = vec![OffsetCommitRequestTopic { name: topic.to_owned(), partitions, ..Default::default() }];
+    let request = OffsetCommitRequest { group_id: group.to_owned(), topics, ..Default::default() };
+    loop {
+        let _ = client.find_coordinator(group).await.unwrap();
+        let response: OffsetCommitResponse = client.call(ApiKey::OffsetCommit, 9, &request).await.unwrap();
+        if response.topics[0].partitions[0].error_code == 0 {
+            return;
+        }
+        sleep(RETRY).await;
+    }
+}
+
+async fn hide(client: &mut Client) {
+    let deny = |resource: ResourceType| AclCreation {
+        resource_type: resource.code(),
+        resource_name: HIDDEN.to_owned(),
+        resource_pattern_type: PatternType::Literal.code(),
+        principal: "User:ANONYMOUS".to_owned(),
+        host: "*".to_owned(),
+        operation: Operation::All.code(),
+        permission_type: Permission::Deny.code(),
+    };
+    let request = CreateAclsRequest { creations: vec![deny(ResourceType::Topic), deny(ResourceType::Group)] };
+    let created: CreateAclsResponse = client.call(ApiKey::CreateAcls, 3, &request).await.unwrap();
+    assert!(created.results.iter().all(|result| result.error_code == 0));
+}
+
+fn names(names: Option<&[&str]>) -> Option<Vec<String>> {
+    names.map(|names| names.iter().map(|name| (*name).to_owned()).collect())
+}
+
+async fn describe(client: &mut Client, groups: Option<&[&str]>, topics: Option<&[&str]>) -> Vec<GroupLagResult> {
+    let request =
+        DescribeGroupLagRequest { group_ids: names(groups), topic_names: names(topics), include_partitions: true };
+    let mut response: DescribeGroupLagResponse = client.call(ApiKey::DescribeGroupLag, 0, &request).await.unwrap();
+    assert_eq!(response.error_code, 0);
+    response.groups.sort_by_key(|group| group.group_id.clone());
+    response.groups
+}
+
+/// Each group with its error, or with its lag in each topic.
+async fn lags(client: &mut Client, groups: Option<&[&str]>, topics: Option<&[&str]>) -> Vec<String> {
+    let lines = describe(client, groups, topics).await.into_iter().map(|group| {
+        let mut words = vec![group.group_id];
+        words.extend(
+            ErrorCode::from_code(group.error_code).filter(|it| *it != ErrorCode::None).map(|it| format!("{it:?}")),
+        );
+        words.extend(group.topics.iter().map(|topic| format!("{}={}", topic.topic_name, topic.lag)));
+        words.join(" ")
+    });
+    lines.collect()
+}
+
+#[test]
+fn lag_is_reported_for_the_groups_and_topics_that_the_client_may_describe() {
+    simulate(1, |mut world| async move {
+        let (_node, mut client) = start(&mut world).await;
+        client.share_heartbeat("waiting", ("one", 0), HIDDEN).await.unwrap().unwrap();
+        assert_eq!(
+            lags(&mut client, None, None).await,
+            ["hidden open=0", "readers hidden=6 open=6", "waiting", "workers open=3"]
+        );
+        assert_eq!(lags(&mut client, None, Some(&[HIDDEN])).await, ["readers hidden=6", "waiting"]);
+
+        hide(&mut client).await;
+        assert_eq!(lags(&mut client, None, None).await, ["readers open=6", "waiting", "workers open=3"]);
+        assert_eq!(lags(&mut client, None, Some(&[HIDDEN])).await, [""; 0]);
+        assert_eq!(
+            lags(&mut client, Some(&["readers", HIDDEN, "missing", "readers"]), None).await,
+            ["hidden GroupAuthorizationFailed", "missing GroupIdNotFound", "readers open=6"]
+        );
+    });
+}
+
+#[test]
+fn a_partition_has_the_age_of_its_lag_and_its_last_stable_offset() {
+    simulate(2, |mut world| async move {
+        let (_node, mut client) = start(&mut world).await;
+        sleep(Duration::from_secs(120)).await;
+        let mut producer = begin(&mut client, "transfer", Versions::NEWEST).await;
+        producer.produce(&mut client, OPEN, 0, &["open".to_owned()]).await.unwrap().unwrap();
+        let topic = describe(&mut client, Some(&["readers"]), Some(&[OPEN])).await.remove(0).topics.remove(0);
+        let partition = &topic.partitions[0];
+        assert_eq!((partition.committed_offset, partition.last_stable_offset, partition.end_offset), (4, 10, 11));
+        assert!((105_000..135_000).contains(&partition.age_ms) && topic.age_ms == partition.age_ms, "{topic:?}");
+    });
+}
+
+#[test]
+fn deleted_records_leave_the_backlog_of_a_share_group_without_members() {
+    simulate(3, |mut world| async move {
+        let (_node, mut client) = start(&mut world).await;
+        for (offset, backlog) in [(8, "workers open=2"), (10, "workers open=0")] {
+            let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
+            let topics = vec![DeleteRecordsTopic { name: OPEN.to_owned(), partitions }];
+            let request = DeleteRecordsRequest { topics, timeout_ms: 1000 };
+            let _: DeleteRecordsResponse = client.call(ApiKey::DeleteRecords, 2, &request).await.unwrap();
+            assert_eq!(
+                lags(&mut client, Some(&["readers", "workers"]), Some(&[OPEN])).await,
+                ["readers open=6", backlog]
+            );
+        }
+    });
+}
+
+#[test]
+fn rebalances_name_only_the_groups_and_topics_that_the_client_may_describe() {
+    simulate(4, |mut world| async move {
+        world.configure(&format!("{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"));
+        let (_node, mut client) = (world.start().await, world.connect().with_id("tester"));
+        for group in [OPEN, HIDDEN] {
+            while client.find_coordinator(group).await.unwrap().is_err()
+                || client.share_heartbeat(group, ("one", 0), OPEN).await.unwrap().is_err()
+            {
+                sleep(RETRY).await;
+            }
+        }
+        sleep(Duration::from_secs(10)).await;
+        client.share_heartbeat(OPEN, ("one", 0), HIDDEN).await.unwrap().unwrap();
+        let describe = async |client: &mut Client, groups: Option<&[&str]>, max_age_ms| {
+            let request = DescribeRebalancesRequest { group_ids: names(groups), max_age_ms };
+            let response: DescribeRebalancesResponse =
+                client.call(ApiKey::DescribeRebalances, 0, &request).await.unwrap();
+            response.groups
+        };
+
+        let all = describe(&mut client, None, -1).await;
+        assert_eq!(
+            all.iter().map(|it| (&*it.group_id, it.rebalances.len())).collect::<Vec<_>>(),
+            [(OPEN, 2), (HIDDEN, 1)]
+        );
+        let recent = describe(&mut client, None, 5_000).await;
+        assert_eq!((recent.len(), recent[0].rebalances.len()), (1, 1));
+        let cause = &recent[0].rebalances[0].causes[0];
+        assert_eq!((cause.reason, &*cause.client_id), (RebalanceReason::SubscriptionChanged.code(), "tester"));
+        assert_eq!(cause.topic_names, [HIDDEN]);
+
+        hide(&mut client).await;
+        let all = describe(&mut client, None, -1).await;
+        assert_eq!((all.len(), all[0].rebalances[0].causes[0].topic_names.len()), (1, 0));
+        let denied = describe(&mut client, Some(&[HIDDEN]), -1).await;
+        assert_eq!((denied[0].error_code, denied[0].rebalances.len()), (ErrorCode::GroupAuthorizationFailed.code(), 0));
+    });
+}
