@@ -3,7 +3,7 @@
 //! A batch passes through the broker as the bytes that the producer sent. The fields that the broker sets (base offset
 //! and leader epoch) are not covered by the CRC. They are written as a patched prefix, followed by the unmodified rest.
 
-use std::io::Read;
+use std::io::{ErrorKind, Read};
 use std::ops::ControlFlow;
 
 use bytes::{Bytes, BytesMut};
@@ -351,10 +351,39 @@ pub fn records(batch: &Bytes) -> Result<Vec<Record>, BatchError> {
             .map_err(|error| BatchError::Record(error.to_string()))?
             .into(),
     };
+    build_records(&header, &payload, usize::MAX)
+}
+
+/// Like [`records`], for callers that must limit their memory. The limit includes the structures of the records and
+/// their headers, which can be far larger than their bytes.
+///
+/// # Errors
+/// If the batch or its records are invalid, and [`BatchError::Expands`] if they take more than `size_bytes_max`.
+pub fn records_within(batch: &Bytes, size_bytes_max: usize) -> Result<Vec<Record>, BatchError> {
+    let header = BatchHeader::decode(batch)?;
+    let payload = match header.compression()? {
+        Compression::None => batch.slice_ref(payload(&header, batch)?),
+        codec => decompress(codec, payload(&header, batch)?, size_bytes_max)
+            .map_err(|error| match error.kind() {
+                ErrorKind::FileTooLarge => BatchError::Expands(size_bytes_max),
+                _ => BatchError::Compressed(error.to_string()),
+            })?
+            .into(),
+    };
+    build_records(&header, &payload, size_bytes_max)
+}
+
+/// Builds the records in a decompressed `payload`.
+fn build_records(header: &BatchHeader, payload: &Bytes, size_bytes_max: usize) -> Result<Vec<Record>, BatchError> {
+    let mut room_bytes = size_bytes_max.checked_sub(payload.len());
     let mut records = Vec::new();
     let mut rest = &payload[..];
     for _ in 0..header.record_count {
-        records.push(record(&header, &payload, &mut rest).ok_or_else(|| malformed("a record is malformed"))?);
+        match (record(header, payload, &mut rest, &mut room_bytes), room_bytes) {
+            (_, None) => return Err(BatchError::Expands(size_bytes_max)),
+            (None, _) => return Err(malformed("a record is malformed")),
+            (Some(record), _) => records.push(record),
+        }
     }
     if rest.is_empty() { Ok(records) } else { Err(malformed("there are trailing bytes after the records")) }
 }
@@ -363,8 +392,10 @@ fn malformed(what: &str) -> BatchError {
     BatchError::Record(what.to_owned())
 }
 
-/// Takes one record from the front of `rest`, which is a part of `payload`.
-fn record(header: &BatchHeader, payload: &Bytes, rest: &mut &[u8]) -> Option<Record> {
+/// Takes one record from the front of `rest`, which is a part of `payload`. Its structures are subtracted from
+/// `room_bytes`, which becomes `None` if they do not fit.
+fn record(header: &BatchHeader, payload: &Bytes, rest: &mut &[u8], room_bytes: &mut Option<usize>) -> Option<Record> {
+    *room_bytes = (*room_bytes)?.checked_sub(size_of::<Record>());
     let length = usize::try_from(varint(rest)?).ok()?;
     let (body, next) = rest.split_at_checked(length)?;
     *rest = next;
@@ -375,6 +406,7 @@ fn record(header: &BatchHeader, payload: &Bytes, rest: &mut &[u8]) -> Option<Rec
     let value = sized(payload, &mut body)?;
     let mut headers = Vec::new();
     for _ in 0..u32::try_from(varint(&mut body)?).ok()? {
+        *room_bytes = (*room_bytes)?.checked_sub(size_of::<(String, Option<Bytes>)>());
         let name = sized(payload, &mut body)??;
         headers.push((String::from_utf8_lossy(&name).into_owned(), sized(payload, &mut body)?));
     }
@@ -411,6 +443,18 @@ mod tests {
             assert_eq!(find_by_timestamp(&batch, 0, 100).unwrap(), Some((0, 500)));
             assert_eq!(find_by_timestamp(&batch, 3, 100).unwrap(), Some((3, 700)));
             assert_eq!(find_by_timestamp(&batch, 0, 901).unwrap(), None);
+        }
+    }
+
+    #[test]
+    fn limit_on_records_counts_their_bytes_their_number_and_their_headers() {
+        let (large, many) = (vec![0; 20_000], vec![("", None); 500]);
+        for (count, value, headers) in [(1, &large[..], &[][..]), (200, &[], &[]), (1, &[], &many[..])] {
+            let mut builder = BatchBuilder::new(Compression::Zstd);
+            (0..count).for_each(|_| builder.record(0, None, Some(value), headers));
+            let batch = builder.build();
+            assert_eq!(records_within(&batch, 10_000), Err(BatchError::Expands(10_000)));
+            assert_eq!(records_within(&batch, 100_000), Ok(records(&batch).unwrap()));
         }
     }
 
