@@ -5,6 +5,7 @@
 mod batches;
 mod settings;
 mod task;
+mod topic_reader;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,6 +25,9 @@ use crate::errors::ClientError;
 use crate::properties::{Properties, PropertyError};
 use settings::Settings;
 use task::{Event, FetchTask, PartitionEvent, Target, Targets, TaskId};
+pub use topic_reader::{
+    FetchPosition, FetchedBatch, FetchedPartition, IsolationLevel, TopicReader, TransactionOutcome,
+};
 
 /// The number of events that wait to be taken, so that reading goes on while records are being printed.
 const EVENTS_AHEAD: usize = 4;

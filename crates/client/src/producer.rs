@@ -7,6 +7,7 @@ mod key_hash;
 mod partition;
 mod sender;
 mod settings;
+mod single_record;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -30,10 +31,11 @@ use crate::cluster::{Cluster, CoordinatorKind, Node, Route};
 use crate::errors::ClientError;
 use crate::leaders::no_leader;
 use crate::properties::{Properties, PropertyError};
-use key_hash::murmur2;
+use key_hash::partition_of;
 use partition::{Partition, ProducerIdAndEpoch};
 use sender::Channel;
 use settings::{Partitioner, Settings};
+pub use single_record::{ProduceError, RecordMetadata, produce_record};
 
 /// The most that the length, attributes, timestamp and offset of a record take.
 const RECORD_OVERHEAD_BYTES_MAX: usize = 21;
@@ -230,7 +232,7 @@ impl Producer {
 
     fn choose_partition(&mut self, key: Option<&[u8]>) -> PartitionIndex {
         if let (Partitioner::ByKey, Some(key)) = (self.settings.partitioner, key) {
-            return PartitionIndex((murmur2(key) & 0x7fff_ffff).cast_signed() % self.partition_count);
+            return PartitionIndex(partition_of(key, self.partition_count));
         }
         if !self.partitions.get(&self.current).is_some_and(Partition::is_available) {
             self.current = self.next_available();

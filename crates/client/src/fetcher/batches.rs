@@ -1,5 +1,6 @@
 //! Turns the batches of a response into the records that a consumer may see.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use dohle_protocol::ErrorCode;
@@ -8,6 +9,34 @@ use dohle_protocol::record_batch::{BatchHeader, crc_is_right, records};
 
 use super::{ConsumerRecord, PartitionName, Position, known_epoch};
 use crate::errors::ClientError;
+
+/// The aborted transactions that a response lists for one partition.
+pub(super) struct AbortedTransactions<'a> {
+    /// Those that begin after the batches seen so far, the last one first.
+    later: Vec<&'a AbortedTransaction>,
+    /// The producers whose open transaction will be aborted.
+    aborting: BTreeSet<i64>,
+}
+
+impl<'a> AbortedTransactions<'a> {
+    pub(super) fn of(data: &'a PartitionData) -> Self {
+        let mut later: Vec<&AbortedTransaction> = data.aborted_transactions.iter().flatten().collect();
+        later.sort_by_key(|transaction| Reverse(transaction.first_offset));
+        Self { later, aborting: BTreeSet::new() }
+    }
+
+    /// Whether a batch holds aborted records. Must be called for all batches of the response in order, also for the markers.
+    pub(super) fn includes(&mut self, header: &BatchHeader) -> bool {
+        while let Some(transaction) = self.later.pop_if(|transaction| transaction.first_offset <= header.last_offset())
+        {
+            self.aborting.insert(transaction.producer_id);
+        }
+        if header.is_control() {
+            self.aborting.remove(&header.producer_id);
+        }
+        header.is_transactional() && self.aborting.contains(&header.producer_id)
+    }
+}
 
 /// The content of a response for one partition.
 pub(super) struct Unpacked {
@@ -36,11 +65,7 @@ impl Unpacked {
     }
 
     fn take(&mut self, partition: &PartitionName, data: &PartitionData, checks_crcs: bool) -> Result<(), String> {
-        let mut aborted: Vec<&AbortedTransaction> = data.aborted_transactions.iter().flatten().collect();
-        aborted.sort_by_key(|transaction| transaction.first_offset);
-        let mut aborted = aborted.into_iter().peekable();
-        // Producers whose open transaction will be aborted.
-        let mut aborting = BTreeSet::new();
+        let mut aborted = AbortedTransactions::of(data);
         let mut rest = data.records.clone().unwrap_or_default();
         let (first_offset, size_bytes) = (self.next.offset, rest.len());
         // A response may end within a batch. The next one begins with it.
@@ -53,15 +78,8 @@ impl Unpacked {
             if checks_crcs && !crc_is_right(&batch) {
                 return Err(format!("Record is corrupt (stored crc = {})", header.crc));
             }
-            while let Some(transaction) =
-                aborted.next_if(|transaction| transaction.first_offset <= header.last_offset())
-            {
-                aborting.insert(transaction.producer_id);
-            }
             let leader_epoch = known_epoch(header.partition_leader_epoch);
-            if header.is_control() {
-                aborting.remove(&header.producer_id);
-            } else if !(header.is_transactional() && aborting.contains(&header.producer_id)) {
+            if !aborted.includes(&header) && !header.is_control() {
                 for record in records(&batch).map_err(|error| error.to_string())? {
                     if record.offset >= self.next.offset {
                         self.records.push(ConsumerRecord {

@@ -1,7 +1,12 @@
 //! Chooses the partition of a key as the Java client does.
 
+/// The partition of a key. `partition_count` must be positive.
+pub(super) fn partition_of(key: &[u8], partition_count: i32) -> i32 {
+    (murmur2(key) & 0x7fff_ffff).cast_signed() % partition_count
+}
+
 /// The hash that Kafka's clients choose partitions with.
-pub(super) fn murmur2(data: &[u8]) -> u32 {
+fn murmur2(data: &[u8]) -> u32 {
     const SEED: u32 = 0x9747_b28c;
     const M: u32 = 0x5bd1_e995;
     let mix = |word: u32| {
