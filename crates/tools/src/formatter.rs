@@ -5,9 +5,9 @@ use std::io::{self, Write};
 use bytes::Bytes;
 use dohle_client::{ConsumerRecord, Properties};
 use dohle_protocol::{DecodeError, Reader};
+use dohle_record_formats::internal::{CoordinatorLog, Embedded};
 
 use crate::java;
-use crate::record_json::Schema;
 use crate::tool::Failure;
 use crate::tool_properties::{is_set, warn_of_unknown};
 
@@ -39,7 +39,7 @@ pub(crate) enum Formatter {
     NoOp,
     /// Writes the records of these types in a coordinator's log as JSON, and leaves out the others.
     Coordinator {
-        log: &'static str,
+        log: CoordinatorLog,
         kinds: &'static [i16],
     },
 }
@@ -53,11 +53,17 @@ impl Formatter {
                 Self::Default(DefaultFormatter::of(properties)?)
             }
             Some("NoOpMessageFormatter") => Self::NoOp,
-            Some("OffsetsMessageFormatter") => Self::Coordinator { log: "group", kinds: &[0, 1] },
-            Some("GroupMetadataMessageFormatter") => Self::Coordinator { log: "group", kinds: &[2] },
-            Some("TransactionLogMessageFormatter") => Self::Coordinator { log: "transaction", kinds: &[0] },
-            Some("ShareGroupMessageFormatter") => Self::Coordinator { log: "group", kinds: &[10, 11, 12, 13, 14, 15] },
-            Some("group.share.ShareGroupStateMessageFormatter") => Self::Coordinator { log: "share", kinds: &[0, 1] },
+            Some("OffsetsMessageFormatter") => Self::Coordinator { log: CoordinatorLog::Group, kinds: &[0, 1] },
+            Some("GroupMetadataMessageFormatter") => Self::Coordinator { log: CoordinatorLog::Group, kinds: &[2] },
+            Some("TransactionLogMessageFormatter") => {
+                Self::Coordinator { log: CoordinatorLog::Transaction, kinds: &[0] }
+            }
+            Some("ShareGroupMessageFormatter") => {
+                Self::Coordinator { log: CoordinatorLog::Group, kinds: &[10, 11, 12, 13, 14, 15] }
+            }
+            Some("group.share.ShareGroupStateMessageFormatter") => {
+                Self::Coordinator { log: CoordinatorLog::Share, kinds: &[0, 1] }
+            }
             _ => {
                 return Err(Failure::text(format!(
                     "--formatter {}: Java classes cannot be loaded. DefaultMessageFormatter, LoggingMessageFormatter, \
@@ -83,7 +89,7 @@ impl Formatter {
         match self {
             Self::Default(formatter) => formatter.write(record, delivery_count, text),
             Self::NoOp => Ok(()),
-            Self::Coordinator { log, kinds } => match coordinator_json(log, kinds, record) {
+            Self::Coordinator { log, kinds } => match coordinator_json(*log, kinds, record) {
                 Ok(json) => text.write_all(json.as_bytes()),
                 Err(error) => {
                     Err(io::Error::other(format!("Could not read record at offset {} due to: {error}", record.offset)))
@@ -94,19 +100,18 @@ impl Formatter {
 }
 
 /// Empty for a record of another type. As in Kafka, no line feed follows.
-fn coordinator_json(log: &str, kinds: &[i16], record: &ConsumerRecord) -> Result<String, DecodeError> {
+fn coordinator_json(log: CoordinatorLog, kinds: &[i16], record: &ConsumerRecord) -> Result<String, DecodeError> {
     let Some(mut key) = record.key.as_ref().map(Reader::new) else { return Ok(String::new()) };
     let kind = key.int16()?;
-    let schema = |part| Schema::find(&format!("{log}-{part}"), kind.into()).filter(|_| kinds.contains(&kind));
-    let (Some(keys), Some(values)) = (schema("key"), schema("value")) else { return Ok(String::new()) };
-    let value = match record.value.as_ref().map(Reader::new) {
-        Some(mut value) => {
-            let version = value.int16()?;
-            format!(r#"{{"version":{version},"data":{}}}"#, values.plain_json(&mut value, version)?)
+    let Some(record_type) = log.record_type(kind).filter(|_| kinds.contains(&kind)) else { return Ok(String::new()) };
+    let value = match &record.value {
+        Some(value) => {
+            let (version, data) = record_type.value_json(value, Embedded::Base64)?;
+            format!(r#"{{"version":{version},"data":{data}}}"#)
         }
         None => "null".to_owned(),
     };
-    Ok(format!(r#"{{"key":{{"type":{kind},"data":{}}},"value":{value}}}"#, keys.json(&mut key, 0)?))
+    Ok(format!(r#"{{"key":{{"type":{kind},"data":{}}},"value":{value}}}"#, record_type.key_json(&mut key)?))
 }
 
 /// How the bytes of a key, value or header become text.

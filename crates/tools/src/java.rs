@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use dohle_client::PartitionName;
 use dohle_config::hash_order::{DEFAULT_BUCKETS, in_buckets, string_hash};
+pub(crate) use dohle_record_formats::java::{double, float};
 
 /// Orders items as a `HashMap` of Java returns them, because Kafka's tools print the settings of a topic in that order.
 pub(crate) fn hash_order<T>(items: Vec<T>, name: impl Fn(&T) -> &str) -> Vec<T> {
@@ -20,28 +21,6 @@ pub(crate) fn partition_order<T>(items: impl IntoIterator<Item = (PartitionName,
     in_buckets(items.into_iter().collect(), DEFAULT_BUCKETS, |((topic, index), _)| {
         index.cast_unsigned().wrapping_add(31).wrapping_mul(31).wrapping_add(string_hash(topic))
     })
-}
-
-/// A floating-point number: at least one digit after the point, and an exponent from ten million on and below a thousandth.
-pub(crate) fn double(value: f64) -> String {
-    let size = value.abs();
-    if value == 0.0 || (1e-3..1e7).contains(&size) || !value.is_finite() {
-        return match value {
-            _ if value.is_nan() => "NaN".to_owned(),
-            _ if value.is_infinite() => if value > 0.0 { "Infinity" } else { "-Infinity" }.to_owned(),
-            _ => format!("{value:?}"),
-        };
-    }
-    let text = format!("{value:e}");
-    let (digits, exponent) = text.split_once('e').unwrap_or((&text, "0"));
-    let point = if digits.contains('.') { "" } else { ".0" };
-    format!("{digits}{point}E{exponent}")
-}
-
-/// The same for a number of single precision.
-pub(crate) fn float(value: f32) -> String {
-    // The shortest text of a single is not that of the double with the same value.
-    value.to_string().parse().map_or_else(|_| value.to_string(), double)
 }
 
 /// A partition: `orders-0`.
@@ -81,14 +60,5 @@ mod tests {
         let ordered = hash_order(all, |name| name);
         let ordered: Vec<_> = ordered.into_iter().filter(|name| names.contains(name)).collect();
         assert_eq!(ordered, ["min.insync.replicas", "flush.ms", "retention.ms"]);
-    }
-
-    #[test]
-    fn numbers_are_javas() {
-        let cases =
-            [(2048.0, "2048.0"), (1e7, "1.0E7"), (12_345_678.5, "1.23456785E7"), (0.5, "0.5"), (0.0001, "1.0E-4")];
-        for (value, text) in cases {
-            assert_eq!(double(value), text);
-        }
     }
 }

@@ -48,7 +48,6 @@ mod measurement;
 mod offset_plan;
 mod options;
 mod payloads;
-mod record_json;
 mod segment_file;
 mod share_consumer;
 mod signals;

@@ -3,24 +3,17 @@
 use bytes::Bytes;
 use dohle_protocol::record_batch::Record;
 use dohle_protocol::{DecodeError, Reader};
+use dohle_record_formats::internal::{CoordinatorLog, Embedded, RecordSchema};
 
 use crate::options::Options;
-use crate::record_json::Schema;
 use crate::tool::Failure;
 
 /// The text of a key and of a value.
 type Texts = (Option<String>, Option<String>);
 
 pub(super) enum Decoder {
-    Plain {
-        key: Plain,
-        value: Plain,
-    },
-    /// The records of a coordinator, with the names of their logs in the schemas.
-    Coordinator {
-        keys: &'static str,
-        values: &'static str,
-    },
+    Plain { key: Plain, value: Plain },
+    Coordinator(CoordinatorLog),
     Metadata,
 }
 
@@ -40,13 +33,13 @@ impl Decoder {
             ));
         }
         Ok(if options.has("offsets-decoder") {
-            Some(Self::Coordinator { keys: "group-key", values: "group-value" })
+            Some(Self::Coordinator(CoordinatorLog::Group))
         } else if options.has("transaction-log-decoder") {
-            Some(Self::Coordinator { keys: "transaction-key", values: "transaction-value" })
+            Some(Self::Coordinator(CoordinatorLog::Transaction))
         } else if options.has("cluster-metadata-decoder") {
             Some(Self::Metadata)
         } else if options.has("share-group-state-decoder") {
-            Some(Self::Coordinator { keys: "share-key", values: "share-value" })
+            Some(Self::Coordinator(CoordinatorLog::Share))
         } else if ["print-data-log", "key-decoder-class", "value-decoder-class"].iter().any(|it| options.has(it)) {
             Some(Self::Plain {
                 key: Plain::of(options, "key-decoder-class")?,
@@ -69,9 +62,9 @@ impl Decoder {
                 };
                 Ok((text(key, record.key.as_ref())?, text(value, record.value.as_ref())?))
             }
-            Self::Coordinator { keys, values } => {
+            Self::Coordinator(log) => {
                 let key = record.key.as_ref().ok_or_else(|| unfit("it has no key"))?;
-                let texts = of_coordinator(keys, values, key, record);
+                let texts = of_coordinator(*log, key, record);
                 Ok(texts.unwrap_or_else(|error| (Some(format!("Error at offset {offset}, skipping. {error}")), None)))
             }
             Self::Metadata => {
@@ -105,30 +98,34 @@ impl Plain {
     }
 }
 
-fn of_coordinator(keys: &str, values: &str, key: &Bytes, record: &Record) -> Result<Texts, DecodeError> {
+fn of_coordinator(log: CoordinatorLog, key: &Bytes, record: &Record) -> Result<Texts, DecodeError> {
     let mut key = Reader::new(key);
     let kind = key.int16()?;
-    let (Some(keys), Some(values)) = (Schema::find(keys, kind.into()), Schema::find(values, kind.into())) else {
+    let Some(record_type) = log.record_type(kind) else {
         return Ok((Some(format!("Unknown record type {kind} at offset {}, skipping.", record.offset)), None));
     };
-    let key = Some(format!(r#"{{"type":"{kind}","data":{}}}"#, keys.json(&mut key, 0)?));
-    let Some(mut value) = record.value.as_ref().map(Reader::new) else { return Ok((key, Some("<DELETE>".to_owned()))) };
-    let version = value.int16()?;
-    Ok((key, Some(format!(r#"{{"version":"{version}","data":{}}}"#, values.json(&mut value, version)?))))
+    let key = Some(format!(r#"{{"type":"{kind}","data":{}}}"#, record_type.key_json(&mut key)?));
+    let Some(value) = &record.value else { return Ok((key, Some("<DELETE>".to_owned()))) };
+    let (version, data) = record_type.value_json(value, Embedded::Json)?;
+    Ok((key, Some(format!(r#"{{"version":"{version}","data":{data}}}"#))))
 }
 
 fn of_metadata(value: &Bytes) -> Result<String, DecodeError> {
     let mut reader = Reader::new(value);
     let (frame, kind, version) = (reader.unsigned_varint()?, reader.unsigned_varint()?, reader.unsigned_varint()?);
-    let (1, Some(schema), Ok(version)) = (frame, Schema::find("metadata", kind.into()), i16::try_from(version)) else {
+    let (1, Some(schema), Ok(version)) = (frame, RecordSchema::find("metadata", kind.into()), i16::try_from(version))
+    else {
         return Err(DecodeError::Malformed("this is no known record of the metadata"));
     };
     let mut name = String::new();
-    for letter in schema.name.chars() {
+    for letter in schema.name().chars() {
         name.extend((letter.is_ascii_uppercase() && !name.is_empty()).then_some('_'));
         name.push(letter.to_ascii_uppercase());
     }
-    Ok(format!(r#"{{"type":"{name}","version":{version},"data":{}}}"#, schema.json(&mut reader, version)?))
+    Ok(format!(
+        r#"{{"type":"{name}","version":{version},"data":{}}}"#,
+        schema.json(&mut reader, version, Embedded::Json)?
+    ))
 }
 
 /// The content of a record in a control batch.
@@ -143,9 +140,9 @@ pub(super) fn control(record: &Record) -> String {
             return Ok(format!("controlType: UNKNOWN({kind})"));
         };
         let version = fields.int16()?;
-        Ok(match Schema::find("control", kind.into()) {
+        Ok(match RecordSchema::find("control", kind.into()) {
             // The version is their first field.
-            Some(schema) => format!("{label} {}", schema.json(&mut Reader::new(&value), version)?),
+            Some(schema) => format!("{label} {}", schema.json(&mut Reader::new(&value), version, Embedded::Json)?),
             None => format!("endTxnMarker: {label} coordinatorEpoch: {}", fields.int32()?),
         })
     };

@@ -1,7 +1,7 @@
 //! Writes the records of internal topics as JSON.
 //!
 //! It follows the table of their schemas at run time. The generated structs do not know which fields a version has or a record has left
-//! out, and generated writers would make every build longer for one tool.
+//! out, and generated writers would make every build longer.
 
 use std::ops::RangeInclusive;
 use std::sync::LazyLock;
@@ -13,16 +13,26 @@ use dohle_protocol::{DecodeError, Reader};
 
 use crate::java;
 
-static SCHEMAS: LazyLock<Vec<Schema>> = LazyLock::new(|| schemas(include_str!("../../protocol/schema/records.tsv")));
+static SCHEMAS: LazyLock<Vec<RecordSchema>> =
+    LazyLock::new(|| schemas(include_str!("../../../protocol/schema/records.tsv")));
 
 /// A type of record.
-pub(crate) struct Schema {
+pub struct RecordSchema {
     log: &'static str,
     kind: Option<i64>,
-    pub(crate) name: &'static str,
+    name: &'static str,
     versions: RangeInclusive<i16>,
     flexible_from: Option<i16>,
     fields: Vec<Field>,
+}
+
+/// How the subscriptions and assignments of classic consumer groups are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Embedded {
+    /// As objects.
+    Json,
+    /// Like all other bytes.
+    Base64,
 }
 
 struct Field {
@@ -35,8 +45,8 @@ struct Field {
     fields: Vec<Field>,
 }
 
-fn schemas(table: &'static str) -> Vec<Schema> {
-    let mut schemas: Vec<Schema> = Vec::new();
+fn schemas(table: &'static str) -> Vec<RecordSchema> {
+    let mut schemas: Vec<RecordSchema> = Vec::new();
     for row in table.lines().skip(1) {
         let cells: Vec<&str> = row.split('\t').collect();
         let [log, id, name, versions, flexible, path, kind, field_versions, nullable, tag, _] = cells[..] else {
@@ -44,7 +54,7 @@ fn schemas(table: &'static str) -> Vec<Schema> {
         };
         if schemas.last().is_none_or(|last| last.name != name) {
             let (kind, versions, flexible_from) = (id.parse().ok(), range(versions), flexible.parse().ok());
-            schemas.push(Schema { log, kind, name, versions, flexible_from, fields: Vec::new() });
+            schemas.push(RecordSchema { log, kind, name, versions, flexible_from, fields: Vec::new() });
         }
         let mut fields = &mut schemas.last_mut().expect("there is one now").fields;
         for _ in path.matches('.') {
@@ -70,34 +80,36 @@ fn range(text: &str) -> RangeInclusive<i16> {
     first.parse().unwrap_or(0)..=last.parse().unwrap_or(i16::MAX)
 }
 
-impl Schema {
-    pub(crate) fn find(log: &str, kind: i64) -> Option<&'static Self> {
+impl RecordSchema {
+    /// The type with a number in a log of the table, such as `metadata` or `control`.
+    #[must_use]
+    pub fn find(log: &str, kind: i64) -> Option<&'static Self> {
         SCHEMAS.iter().find(|schema| schema.kind == Some(kind) && schema.log == log)
     }
 
+    /// Kafka's name of the type.
+    #[must_use]
+    pub fn name(&self) -> &'static str {
+        self.name
+    }
+
     /// Reads a record of this type. Tagged fields appear only if the record has them.
-    pub(crate) fn json(&self, reader: &mut Reader<'_>, version: i16) -> Result<String, DecodeError> {
-        self.translate(reader, version, true)
-    }
-
-    /// Like [`json`](Self::json), but subscriptions and assignments stay bytes in Base64.
-    pub(crate) fn plain_json(&self, reader: &mut Reader<'_>, version: i16) -> Result<String, DecodeError> {
-        self.translate(reader, version, false)
-    }
-
-    fn translate(&self, reader: &mut Reader<'_>, version: i16, decodes_embedded: bool) -> Result<String, DecodeError> {
+    ///
+    /// # Errors
+    /// If the record is malformed, or its version is unknown.
+    pub fn json(&self, reader: &mut Reader<'_>, version: i16, embedded: Embedded) -> Result<String, DecodeError> {
         if !self.versions.contains(&version) {
             return Err(DecodeError::Malformed("this release does not know the version of the record"));
         }
         let is_flexible = self.flexible_from.is_some_and(|first| version >= first);
-        Translation { version, is_flexible, decodes_embedded, has_consumers: false }.object(&self.fields, reader)
+        Translation { version, is_flexible, embedded, has_consumers: false }.object(&self.fields, reader)
     }
 }
 
 struct Translation {
     version: i16,
     is_flexible: bool,
-    decodes_embedded: bool,
+    embedded: Embedded,
     /// Whether the record is a classic group of consumers, whose subscriptions and assignments have known schemas.
     has_consumers: bool,
 }
@@ -119,7 +131,7 @@ impl Translation {
             })?;
         }
         let members = members.into_iter().filter_map(|(field, value)| Some(format!("\"{}\":{}", field.name, value?)));
-        Ok(format!("{{{}}}", java::joined(members, ",")))
+        Ok(format!("{{{}}}", members.collect::<Vec<_>>().join(",")))
     }
 
     /// `kind` is the type of the field, or of its elements.
@@ -160,14 +172,14 @@ impl Translation {
 
     fn embedded(&self, field: &Field, bytes: &Bytes) -> Option<String> {
         let name = match field.name.as_str() {
-            _ if !self.decodes_embedded => return None,
+            _ if self.embedded == Embedded::Base64 => return None,
             "subscription" if self.has_consumers => "ConsumerProtocolSubscription",
             "assignment" if self.has_consumers => "ConsumerProtocolAssignment",
             _ => return None,
         };
         let mut reader = Reader::new(bytes);
         let version = reader.int16().ok()?;
-        SCHEMAS.iter().find(|schema| schema.name == name)?.json(&mut reader, version).ok()
+        SCHEMAS.iter().find(|schema| schema.name == name)?.json(&mut reader, version, Embedded::Json).ok()
     }
 }
 

@@ -1,0 +1,73 @@
+//! Why bytes or schemas cannot be read.
+
+use dohle_protocol::DecodeError;
+
+use crate::output::DEPTH_MAX;
+
+/// Why bytes do not have a format, or why a text is no value of one.
+#[derive(Debug, thiserror::Error)]
+pub enum FormatError {
+    /// A value needs more bytes than there are.
+    #[error("the bytes end in the middle of a value")]
+    Short,
+    /// So many bytes follow the value.
+    #[error("bytes are left after the value: {0}")]
+    TrailingBytes(usize),
+    /// The format has a fixed size.
+    #[error("it takes {expected} bytes, not {found}")]
+    Size {
+        /// The size of the format.
+        expected: usize,
+        /// The size of the payload.
+        found: usize,
+    },
+    /// The bytes break a rule of the format.
+    #[error("{0}")]
+    Malformed(&'static str),
+    /// Values are nested too deeply.
+    #[error("values are nested more than {DEPTH_MAX} levels deep")]
+    TooDeep,
+    /// The text has reached its limit. This ends the decoding, and the result is the text so far.
+    #[error("the text is too long")]
+    TooLong,
+    /// The bytes are no UTF-8.
+    #[error("byte {} is not valid UTF-8", .0.valid_up_to())]
+    Utf8(#[from] std::str::Utf8Error),
+    /// The text is no JSON.
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    /// The record of an internal topic is malformed.
+    #[error(transparent)]
+    Internal(#[from] DecodeError),
+    /// The schema is not available, for this reason.
+    #[error("{0}")]
+    NoSchema(String),
+    /// A text that is to be encoded is not what this describes.
+    #[error("expected {0}")]
+    Expected(&'static str),
+}
+
+/// Why the text of a schema cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum SchemaError {
+    /// An Avro schema is no JSON.
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    /// A Protobuf schema has a syntax error.
+    #[error("expected {expected} in line {line}")]
+    Syntax {
+        /// What would be valid.
+        expected: &'static str,
+        /// Counted from 1.
+        line: usize,
+    },
+    /// A serialized descriptor of Protobuf is malformed.
+    #[error(transparent)]
+    Descriptor(#[from] FormatError),
+    /// Neither the schema nor its references define the type with this name.
+    #[error("the type {0:.200} is not defined")]
+    UndefinedType(String),
+    /// The schema breaks a rule of its language, or exceeds a limit.
+    #[error("{0}")]
+    Invalid(&'static str),
+}

@@ -1,0 +1,222 @@
+//! Writes a Protobuf message as JSON, with its fields in the order of their numbers. A field that the schema lacks has its number for
+//! a name.
+
+use chrono::{DateTime, SecondsFormat};
+
+use super::schema::{Field, Message, Schema, Shape, Type};
+use super::wire::{self, Entry, Value};
+use crate::error::FormatError;
+use crate::output::{DEPTH_MAX, Output, Written, deeper};
+use crate::varint;
+
+const WRONG_TYPE: FormatError = FormatError::Malformed("a field does not have the type that the schema gives it");
+
+/// Writes a message whose type is at a path of message indexes in the schema.
+pub(crate) fn write(schema: &Schema, indexes: &[usize], bytes: &[u8], output: &mut Output) -> Written {
+    let message =
+        schema.message_at(indexes).ok_or(FormatError::Malformed("the schema has no message with this index"))?;
+    Writer { schema, output }.message(message, wire::entries(bytes)?, 0)
+}
+
+pub(crate) fn write_without_schema(bytes: &[u8], output: &mut Output) -> Written {
+    Writer { schema: &Schema::default(), output }.object(None, wire::entries(bytes)?, 0)
+}
+
+struct Writer<'a> {
+    schema: &'a Schema,
+    output: &'a mut Output,
+}
+
+impl Writer<'_> {
+    fn message(&mut self, message: &Message, entries: Vec<Entry<'_>>, depth: usize) -> Written {
+        let depth = deeper(depth)?;
+        match message.shape {
+            Shape::Timestamp => {
+                let nanoseconds = u32::try_from(integer(&entries, 2)).ok().filter(|it| *it < 1_000_000_000);
+                if let Some(time) = nanoseconds.and_then(|it| DateTime::from_timestamp(integer(&entries, 1), it)) {
+                    return self.output.string(&time.to_rfc3339_opts(SecondsFormat::AutoSi, true));
+                }
+            }
+            Shape::Decimal => {
+                if let Value::Bytes(unscaled) = last(&entries, 1).unwrap_or(Value::Bytes(&[])) {
+                    return self.output.decimal(unscaled, integer(&entries, 3));
+                }
+            }
+            Shape::Wrapper(empty) => {
+                let Some((number, _)) = entries.first() else { return self.output.push(empty) };
+                if let Some(field) = message.fields.get(number).filter(|_| entries.iter().all(|it| it.0 == *number)) {
+                    return self.field(field, &entries, depth);
+                }
+            }
+            Shape::Object | Shape::MapEntry => {}
+        }
+        self.object(Some(message), entries, depth)
+    }
+
+    fn object(&mut self, message: Option<&Message>, mut entries: Vec<Entry<'_>>, depth: usize) -> Written {
+        entries.sort_by_key(|(number, _)| *number);
+        self.output.push("{")?;
+        for values in entries.chunk_by(|left, right| left.0 == right.0) {
+            let number = values[0].0;
+            if let Some(field) = message.and_then(|message| message.fields.get(&number)) {
+                self.output.name(&field.name)?;
+                self.field(field, values, depth)?;
+            } else {
+                self.output.name(&number.to_string())?;
+                match values {
+                    [(_, value)] => self.unknown(*value, depth)?,
+                    _ => self.array(Type::Unknown, values, depth)?,
+                }
+            }
+        }
+        self.output.push("}")
+    }
+
+    /// Writes all values that a message has for a field.
+    fn field(&mut self, field: &Field, values: &[Entry<'_>], depth: usize) -> Written {
+        let schema = self.schema;
+        let message = if let Type::Message(index) = field.kind { Some(&schema.messages[index]) } else { None };
+        match (message, field.is_repeated) {
+            (Some(entry), true) if entry.shape == Shape::MapEntry => self.map(entry, values, depth),
+            (_, true) => self.array(field.kind, values, depth),
+            // Several values of a single field are merged if they are messages. Otherwise the last one counts.
+            (Some(message), false) => {
+                let mut merged = Vec::new();
+                for (_, value) in values {
+                    merged.extend(nested_entries(*value)?);
+                }
+                self.message(message, merged, depth)
+            }
+            (None, false) => self.value(field.kind, values[values.len() - 1].1, depth),
+        }
+    }
+
+    fn array(&mut self, kind: Type, values: &[Entry<'_>], depth: usize) -> Written {
+        self.output.push("[")?;
+        for (_, value) in values {
+            match (*value, default_value(kind)) {
+                (Value::Bytes(mut packed), like @ (Value::Varint(_) | Value::Fixed32(_) | Value::Fixed64(_))) => {
+                    while !packed.is_empty() {
+                        let element = match like {
+                            Value::Fixed32(_) => Value::Fixed32(varint::fixed(&mut packed)?),
+                            Value::Fixed64(_) => Value::Fixed64(varint::fixed(&mut packed)?),
+                            _ => Value::Varint(varint::unsigned(&mut packed)?),
+                        };
+                        self.output.separator()?;
+                        self.value(kind, element, depth)?;
+                    }
+                }
+                (element, _) => {
+                    self.output.separator()?;
+                    self.value(kind, element, depth)?;
+                }
+            }
+        }
+        self.output.push("]")
+    }
+
+    fn map(&mut self, entry: &Message, values: &[Entry<'_>], depth: usize) -> Written {
+        let [key_type, value_type] = [1, 2].map(|number| entry.fields.get(&number).map_or(Type::Unknown, |it| it.kind));
+        let quote = match key_type {
+            Type::String => "",
+            Type::Double | Type::Float | Type::Bytes | Type::Enum(_) | Type::Message(_) | Type::Unknown => {
+                return Err(FormatError::Malformed("the keys of a map have an invalid type"));
+            }
+            _ => "\"",
+        };
+        self.output.push("{")?;
+        for (_, pair) in values {
+            let pair = nested_entries(*pair)?;
+            self.output.separator()?;
+            self.output.push(quote)?;
+            self.value(key_type, last(&pair, 1).unwrap_or(default_value(key_type)), depth)?;
+            self.output.push(quote)?;
+            self.output.push(":")?;
+            self.value(value_type, last(&pair, 2).unwrap_or(default_value(value_type)), depth)?;
+        }
+        self.output.push("}")
+    }
+
+    fn value(&mut self, kind: Type, value: Value<'_>, depth: usize) -> Written {
+        let (schema, output) = (self.schema, &mut *self.output);
+        match (kind, value) {
+            (Type::Double, Value::Fixed64(bytes)) => output.double(f64::from_le_bytes(bytes)),
+            (Type::Float, Value::Fixed32(bytes)) => output.float(f32::from_le_bytes(bytes)),
+            (Type::Int32, Value::Varint(number)) => output.literal(number as i32),
+            (Type::Int64, Value::Varint(number)) => output.literal(number.cast_signed()),
+            (Type::Uint, Value::Varint(number)) => output.literal(number),
+            (Type::Sint, Value::Varint(number)) => output.literal(varint::from_zigzag(number)),
+            (Type::Fixed32, Value::Fixed32(bytes)) => output.literal(u32::from_le_bytes(bytes)),
+            (Type::Fixed64, Value::Fixed64(bytes)) => output.literal(u64::from_le_bytes(bytes)),
+            (Type::Sfixed32, Value::Fixed32(bytes)) => output.literal(i32::from_le_bytes(bytes)),
+            (Type::Sfixed64, Value::Fixed64(bytes)) => output.literal(i64::from_le_bytes(bytes)),
+            (Type::Bool, Value::Varint(number)) => output.literal(number != 0),
+            (Type::Null, Value::Varint(_)) => output.push("null"),
+            // Only proto3 demands UTF-8.
+            (Type::String, Value::Bytes(bytes)) => output.string(&String::from_utf8_lossy(bytes)),
+            (Type::Bytes, Value::Bytes(bytes)) => output.base64(bytes),
+            (Type::Enum(index), Value::Varint(number)) => match schema.enums[index].get(&i64::from(number as i32)) {
+                Some(name) => output.string(name),
+                None => output.literal(number as i32),
+            },
+            (Type::Message(index), _) => self.message(&schema.messages[index], nested_entries(value)?, depth),
+            (Type::Unknown, _) => self.unknown(value, depth),
+            _ => Err(WRONG_TYPE),
+        }
+    }
+
+    /// Writes a value whose type is not known. This fails only at the limit of the text.
+    fn unknown(&mut self, value: Value<'_>, depth: usize) -> Written {
+        let bytes = match value {
+            Value::Varint(number) => return self.output.literal(number.cast_signed()),
+            Value::Fixed32(_) => return self.readings([("fixed32", Type::Fixed32), ("float", Type::Float)], value),
+            Value::Fixed64(_) => return self.readings([("fixed64", Type::Fixed64), ("double", Type::Double)], value),
+            Value::Bytes(bytes) | Value::Group(bytes) => bytes,
+        };
+        let text = str::from_utf8(bytes).ok();
+        let is_message = matches!(value, Value::Group(_))
+            || (text.is_none_or(|text| text.contains(char::is_control)) && wire::is_likely_message(bytes));
+        match text {
+            _ if is_message && depth < DEPTH_MAX => self.object(None, wire::entries(bytes)?, depth + 1),
+            Some(text) => self.output.string(text),
+            None => self.output.base64(bytes),
+        }
+    }
+
+    /// Writes a value as each of the types that it may have.
+    fn readings(&mut self, types: [(&str, Type); 2], value: Value<'_>) -> Written {
+        self.output.push("{")?;
+        for (name, kind) in types {
+            self.output.name(name)?;
+            self.value(kind, value, 0)?;
+        }
+        self.output.push("}")
+    }
+}
+
+fn nested_entries(value: Value<'_>) -> Result<Vec<Entry<'_>>, FormatError> {
+    match value {
+        Value::Bytes(bytes) | Value::Group(bytes) => wire::entries(bytes),
+        _ => Err(WRONG_TYPE),
+    }
+}
+
+/// The value that a missing field has.
+fn default_value(kind: Type) -> Value<'static> {
+    match kind {
+        Type::Double | Type::Fixed64 | Type::Sfixed64 => Value::Fixed64([0; 8]),
+        Type::Float | Type::Fixed32 | Type::Sfixed32 => Value::Fixed32([0; 4]),
+        Type::Int32 | Type::Int64 | Type::Uint | Type::Sint | Type::Bool | Type::Null | Type::Enum(_) => {
+            Value::Varint(0)
+        }
+        Type::String | Type::Bytes | Type::Message(_) | Type::Unknown => Value::Bytes(&[]),
+    }
+}
+
+fn last<'a>(entries: &[Entry<'a>], number: u64) -> Option<Value<'a>> {
+    entries.iter().rfind(|entry| entry.0 == number).map(|(_, value)| *value)
+}
+
+fn integer(entries: &[Entry<'_>], number: u64) -> i64 {
+    if let Some(Value::Varint(value)) = last(entries, number) { value.cast_signed() } else { 0 }
+}

@@ -1,0 +1,227 @@
+//! Payloads from their bytes to their text.
+
+use bytes::Bytes;
+use serde_json::Value;
+
+use crate::{Decoded, Format, Header, Part, Payload, Schema, SchemaId, SchemaLookup, SchemaType, decode};
+
+/// Precedes a payload of the schema with the id 1.
+const PREFIX: &[u8] = b"\0\0\0\0\x01";
+
+fn decoded(part: Part, bytes: &[u8], format: Option<Format>, schema: SchemaLookup<'_>, limit: usize) -> Decoded {
+    let bytes = Bytes::copy_from_slice(bytes);
+    let payload = Payload { part, topic: "orders", key: Some(&bytes), value: Some(&bytes), headers: &[] };
+    decode(payload, format, schema, limit).unwrap()
+}
+
+fn plain(bytes: &[u8], format: Option<Format>) -> Decoded {
+    decoded(Part::Value, bytes, format, SchemaLookup::NoRegistry, usize::MAX)
+}
+
+fn with_schema(schema_type: SchemaType, schema: &str, body: &[u8]) -> Decoded {
+    let schema = Schema::parse(schema_type, schema, &[]).unwrap();
+    decoded(Part::Value, &[PREFIX, body].concat(), None, SchemaLookup::Found(&schema), usize::MAX)
+}
+
+/// The problem, or else the text.
+fn shown(decoded: Decoded) -> String {
+    decoded.problem.unwrap_or(decoded.text)
+}
+
+/// The field 1 with so many levels of itself within.
+fn nested_protobuf(depth: usize) -> Vec<u8> {
+    (0..depth)
+        .fold(Vec::new(), |inner, _| [&[0x0a, inner.len() as u8 | 0x80, (inner.len() >> 7) as u8], &inner[..]].concat())
+}
+
+#[test]
+fn formats_are_detected() {
+    let uuid = hex::decode("f81d4fae7dec41d0a76500a0c91e6bf6").unwrap();
+    let cases: [(&[u8], Format, &str); 12] = [
+        (b"", Format::Text, ""),
+        ("größe\n".as_bytes(), Format::Text, "größe\n"),
+        (b"1234", Format::Text, "1234"),
+        (b"{broken", Format::Text, "{broken"),
+        (b"\x1b[31man error\x1b[0m", Format::Text, "\x1b[31man error\x1b[0m"),
+        (b" [18446744073709551617, 1e999]", Format::Json, " [18446744073709551617, 1e999]"),
+        (&(-2_i32).to_be_bytes(), Format::Int32, "-2"),
+        (&7_i64.to_be_bytes(), Format::Int64, "7"),
+        (&9_007_199_254_740_993_i64.to_be_bytes(), Format::Int64, "9007199254740993"),
+        (&uuid, Format::Uuid, "f81d4fae-7dec-41d0-a765-00a0c91e6bf6"),
+        (b"\x08\x96\x01\x12\x02hi\x12\x00\x1a\x02\x08\x01", Format::Protobuf, r#"{"1":150,"2":["hi",""],"3":{"1":1}}"#),
+        (b"\xff\x00\x1a", Format::Hex, "ff 00 1a"),
+    ];
+    for (bytes, format, text) in cases {
+        let decoded = plain(bytes, None);
+        assert_eq!((decoded.format, decoded.text.as_str(), decoded.problem), (format, text, None));
+    }
+}
+
+#[test]
+fn null_differs_from_empty() {
+    let headers = [("null".to_owned(), None), ("empty".to_owned(), Some(Bytes::new()))];
+    let text = |part| {
+        let payload = Payload { part, topic: "orders", key: None, value: None, headers: &headers };
+        decode(payload, None, SchemaLookup::NoRegistry, 10).map(|decoded| decoded.text)
+    };
+    assert_eq!([Part::Key, Part::Header(0), Part::Header(1)].map(text), [None, None, Some(String::new())]);
+}
+
+#[test]
+fn bytes_that_do_not_fit_come_back_with_the_reason() {
+    let decoded = plain(b"abc", Some(Format::Int32));
+    assert_eq!(decoded.text, "abc");
+    assert_eq!(shown(decoded), "Cannot be read as Int32: it takes 4 bytes, not 3.");
+    let decoded = plain(b"a\xff", Some(Format::Text));
+    assert_eq!(decoded.text, "a\u{fffd}");
+    assert_eq!(shown(decoded), "Cannot be read as Text: byte 1 is not valid UTF-8.");
+    let decoded = plain(b"\0\0\0\0\x07\x02", None);
+    assert_eq!(decoded.text, "00 00 00 00 07 02");
+    assert_eq!(shown(decoded), "Cannot be read as Schema 7: no schema registry is configured.");
+}
+
+#[test]
+fn json_with_a_schema_needs_no_registry() {
+    assert_eq!(shown(plain(&[PREFIX, b"{\"a\":1}"].concat(), None)), r#"{"a":1}"#);
+}
+
+#[test]
+fn text_ends_at_its_limit_between_characters() {
+    let cut = |bytes: &[u8], limit| decoded(Part::Value, bytes, None, SchemaLookup::NoRegistry, limit);
+    let decoded = cut("[\"ü\"]".as_bytes(), 3);
+    assert_eq!((decoded.text.as_str(), decoded.is_truncated, decoded.is_json), ("[\"", true, false));
+    assert_eq!([7, 8].map(|limit| cut(b"\xff\xff\xff", limit).is_truncated), [true, false]);
+}
+
+#[test]
+fn encoding_is_the_inverse_of_decoding() {
+    let uuid = "f81d4fae-7dec-41d0-a765-00a0c91e6bf6";
+    let texts = [" a ", "{\"a\": 1.10}", "00 ff", "-32768", "7", "9223372036854775807", "0.1", "-Infinity", uuid];
+    for (format, text) in Format::WRITABLE.into_iter().zip(texts) {
+        assert_eq!(shown(plain(&format.encode(text).unwrap(), Some(format))), text);
+    }
+    assert_eq!(Format::Hex.encode(" 0x00FF\r\n1a ").unwrap(), [0, 0xff, 0x1a]);
+    for (format, text) in [(Format::Json, "{"), (Format::Hex, "abc"), (Format::Int16, "32768"), (Format::Float, "1e39")]
+    {
+        assert!(format.encode(text).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn internal_topics_and_their_copies_are_decoded() {
+    let key = Bytes::from_static(b"\0\x01\0\x01g\0\x01t\0\0\0\x02");
+    let value = Bytes::from([&[0, 3][..], &i64::MAX.to_be_bytes(), &[0, 0, 0, 5, 0, 0], &9_i64.to_be_bytes()].concat());
+    for (topic, format) in [("__consumer_offsets", None), ("copy", Some(Format::Internal))] {
+        let [key, value] = [Part::Key, Part::Value].map(|part| {
+            let payload = Payload { part, topic, key: Some(&key), value: Some(&value), headers: &[] };
+            assert_eq!(payload.schema_id(format), None);
+            shown(decode(payload, format, SchemaLookup::NoRegistry, 1000).unwrap())
+        });
+        assert_eq!(key, r#"{"type":"OffsetCommitKey","data":{"group":"g","topic":"t","partition":2}}"#);
+        let data = r#"{"offset":9223372036854775807,"leaderEpoch":5,"metadata":"","commitTimestamp":9}"#;
+        assert_eq!(value, format!(r#"{{"type":"OffsetCommitValue","version":3,"data":{data}}}"#));
+    }
+}
+
+/// The schema with an id in the recording. `form` is the member that has the text of a Protobuf schema.
+fn recorded_schema(registry: &Value, id: SchemaId, form: &str) -> Schema {
+    let kind = if matches!(id, SchemaId::Id(_)) { "ids" } else { "guids" };
+    let text = |entry: &Value| entry.get(form).unwrap_or(&entry["schema"]).as_str().unwrap().to_owned();
+    let entry = &registry[format!("/schemas/{kind}/{id}")];
+    let references = entry["references"].as_array().into_iter().flatten().map(|reference| {
+        let subject = reference["subject"].as_str().unwrap().replace('/', "%2F");
+        text(&registry[format!("/subjects/{subject}/versions/1")])
+    });
+    let schema_type = match entry["schemaType"].as_str() {
+        None => SchemaType::Avro,
+        Some("PROTOBUF") => SchemaType::Protobuf,
+        Some(_) => SchemaType::Json,
+    };
+    Schema::parse(schema_type, &text(entry), &references.collect::<Vec<_>>()).unwrap()
+}
+
+#[test]
+fn records_of_confluent_kafka_are_decoded() {
+    let recording: Value = serde_json::from_str(include_str!("../tests/confluent-kafka.json")).unwrap();
+    let bytes = |text: &Value| Bytes::from(hex::decode(text.as_str().unwrap()).unwrap());
+    let records = recording["records"].as_array().unwrap();
+    assert!(!records.is_empty());
+    for record in records {
+        let headers: Vec<Header> =
+            record["headers"].as_object().unwrap().iter().map(|(name, it)| (name.clone(), Some(bytes(it)))).collect();
+        let value = bytes(&record["value"]);
+        let payload = Payload { part: Part::Value, topic: "orders", key: None, value: Some(&value), headers: &headers };
+        for form in ["schema", "descriptor"] {
+            let schema = recorded_schema(&recording["registry"], payload.schema_id(None).unwrap(), form);
+            let decoded = decode(payload, None, SchemaLookup::Found(&schema), usize::MAX).unwrap();
+            assert_eq!(shown(decoded), record["text"].as_str().unwrap(), "{} with its {form}", record["name"]);
+        }
+    }
+}
+
+#[test]
+fn avro_follows_its_specification() {
+    let cases: [(&str, &[u8], &str); 6] = [
+        (r#"{"type":"array","items":"int"}"#, b"\x03\x04\x02\x04\x02\x06\0", "[1,2,3]"),
+        (r#"{"type":"long","logicalType":"local-timestamp-nanos"}"#, b"\x01", "\"1969-12-31T23:59:59.999999999\""),
+        (r#"{"type":"long","logicalType":"date"}"#, b"\xfe\xff\xff\xff\xff\xff\xff\xff\xff\x01", "9223372036854775807"),
+        (r#"{"type":"int","logicalType":"other"}"#, b"\x02", "1"),
+        (r#"["int",{"type":"enum","name":"E","namespace":"n","symbols":["A"]}]"#, b"\x02\0", r#"{"n.E":"A"}"#),
+        ("\"int\"", b"\x02\x02", "Cannot be read as Avro, schema 1: bytes are left after the value: 1."),
+    ];
+    for (schema, body, text) in cases {
+        assert_eq!(shown(with_schema(SchemaType::Avro, schema, body)), text);
+    }
+    let missing = Schema::parse(SchemaType::Avro, r#"["null","Order"]"#, &[]).unwrap_err();
+    assert_eq!(missing.to_string(), "the type Order is not defined");
+}
+
+#[test]
+fn a_few_bytes_of_avro_cannot_become_endless_text() {
+    let decoded =
+        with_schema(SchemaType::Avro, r#"{"type":"array","items":"null"}"#, b"\xfe\xff\xff\xff\xff\xff\x7f\0");
+    assert!(decoded.is_truncated && decoded.text.starts_with("[null,null,") && decoded.text.len() < 20_000);
+}
+
+#[test]
+fn nesting_has_a_limit() {
+    let too_deep = |decoded| shown(decoded).ends_with("values are nested more than 100 levels deep.");
+    let endless = r#"{"type":"record","name":"R","fields":[{"name":"r","type":"R"}]}"#;
+    assert!(too_deep(with_schema(SchemaType::Avro, endless, b"")));
+    let message = [&[0][..], &nested_protobuf(3000)].concat();
+    assert!(too_deep(with_schema(SchemaType::Protobuf, "message M { M m = 1; }", &message)));
+    assert!(too_deep(plain(&[0x0b; 100_000], Some(Format::Protobuf))));
+    assert_eq!(plain(&nested_protobuf(3000), None).text.matches('{').count(), 101);
+    for (schema_type, level) in [(SchemaType::Avro, "["), (SchemaType::Protobuf, "message M {")] {
+        assert!(Schema::parse(schema_type, &level.repeat(100_000), &[]).is_err());
+    }
+}
+
+#[test]
+fn protobuf_follows_its_specification() {
+    let schema = r#"edition = "2023"; import "missing.proto";
+        message M {
+          option (custom) = { a: [1, 2] b: { c: "}" } };
+          map<bool, M> flags = 1;
+          message Inner { int32 n = 1; }
+          repeated group Part = 2 [(x) = { y: 1 }] { required string s = 1; }
+          M m = 3; int32 a = 4; int32 b = 5; other.Missing missing = 6;
+          repeated sint64 numbers = 010;
+          confluent.type.Decimal price = 9;
+          extensions 100 to max;
+        }"#;
+    let cases: [(&[u8], &str); 9] = [
+        (b"\0\x0a\0", r#"{"flags":{"false":{}}}"#),
+        (b"\x04\0\0\x08\x07", r#"{"n":7}"#),
+        (b"\0\x13\x0a\x01x\x14", r#"{"part":[{"s":"x"}]}"#),
+        (b"\0\x1a\x04\x20\x01\x28\x02\x1a\x02\x20\x03", r#"{"m":{"a":3,"b":2}}"#),
+        (b"\0\x32\x02\x08\x01\x3d\0\0\x80\x3f", r#"{"missing":{"1":1},"7":{"fixed32":1065353216,"float":1.0}}"#),
+        (b"\0\x40\x01\x42\x02\x02\x03", r#"{"numbers":[-1,1,-2]}"#),
+        (b"\0\x4a\x05\x0a\x01\xfb\x18\x01", r#"{"price":-0.5}"#),
+        (b"\0\x22\0", "Cannot be read as Protobuf, schema 1: a field does not have the type that the schema gives it."),
+        (b"\x02\x02", "Cannot be read as Protobuf, schema 1: the schema has no message with this index."),
+    ];
+    for (body, text) in cases {
+        assert_eq!(shown(with_schema(SchemaType::Protobuf, schema, body)), text);
+    }
+}
