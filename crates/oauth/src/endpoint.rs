@@ -49,12 +49,21 @@ pub(crate) enum Endpoint {
     Service(Box<Service>),
 }
 
-pub(crate) struct Service {
+/// How long a request may take.
+#[derive(Clone, Copy, Debug)]
+pub struct Timeouts {
+    /// For the connection, with its TLS handshake.
+    pub connect: Duration,
+    /// For the whole response.
+    pub read: Duration,
+}
+
+/// A server for HTTP or HTTPS, and the proxy through which it is reached.
+pub struct Service {
     url: Uri,
     tls: Option<TlsOptions>,
     proxy: Option<Proxy>,
-    connect_timeout: Duration,
-    read_timeout: Duration,
+    timeouts: Timeouts,
 }
 
 /// Leaves out the query, which may have a secret.
@@ -70,7 +79,7 @@ impl fmt::Display for Endpoint {
 impl Endpoint {
     /// Reads the URL in a property. As in Kafka, the `ssl.*` settings for HTTPS are options of the login module.
     pub(crate) fn new(settings: &Settings<'_>, property: &str) -> Result<Self, SettingsError> {
-        Self::with_options(settings, property, JavaOptions(&std::env::var("KAFKA_OPTS").unwrap_or_default()))
+        Self::with_options(settings, property, JavaOptions(&kafka_opts()))
     }
 
     /// The same, with the options that name proxies.
@@ -87,13 +96,11 @@ impl Endpoint {
         let url = text.parse().ok().filter(is_usable);
         let url = url.ok_or_else(|| SettingsError::InvalidUrl(property.to_owned()))?;
         let option = |name: &str| settings.module.options.get(name).map(String::as_str);
-        Ok(Self::Service(Box::new(Service {
-            tls: (url.scheme_str() == Some("https")).then(|| TlsOptions::of_client(&option)).transpose()?,
-            proxy: Proxy::of(options, &url)?,
-            url,
-            connect_timeout: settings.milliseconds("sasl.login.connect.timeout.ms", TIMEOUT_DEFAULT_MS)?,
-            read_timeout: settings.milliseconds("sasl.login.read.timeout.ms", TIMEOUT_DEFAULT_MS)?,
-        })))
+        let timeouts = Timeouts {
+            connect: settings.milliseconds("sasl.login.connect.timeout.ms", TIMEOUT_DEFAULT_MS)?,
+            read: settings.milliseconds("sasl.login.read.timeout.ms", TIMEOUT_DEFAULT_MS)?,
+        };
+        Ok(Self::Service(Box::new(Service::with_options(url, &option, timeouts, options)?)))
     }
 
     /// Returns the text without a byte order mark and surrounding white space.
@@ -110,16 +117,58 @@ impl Endpoint {
     }
 }
 
+fn kafka_opts() -> String {
+    std::env::var("KAFKA_OPTS").unwrap_or_default()
+}
+
 fn is_usable(url: &Uri) -> bool {
     matches!(url.scheme_str(), Some("http" | "https")) && url.authority().is_some_and(|it| !it.as_str().contains('@'))
 }
 
 impl Service {
+    /// The server at a URL with the scheme `http` or `https`. `tls_setting` looks up Kafka's `ssl.*` settings. This opens nothing.
+    ///
+    /// # Errors
+    /// If the settings for HTTPS or the proxies in `KAFKA_OPTS` cannot be used.
+    pub fn new<'a>(
+        url: Uri,
+        tls_setting: &dyn Fn(&str) -> Option<&'a str>,
+        timeouts: Timeouts,
+    ) -> Result<Self, SettingsError> {
+        Self::with_options(url, tls_setting, timeouts, JavaOptions(&kafka_opts()))
+    }
+
+    fn with_options<'a>(
+        url: Uri,
+        tls_setting: &dyn Fn(&str) -> Option<&'a str>,
+        timeouts: Timeouts,
+        options: JavaOptions<'_>,
+    ) -> Result<Self, SettingsError> {
+        let tls = (url.scheme_str() == Some("https")).then(|| TlsOptions::of_client(tls_setting)).transpose()?;
+        Ok(Self { tls, proxy: Proxy::of(options, &url)?, url, timeouts })
+    }
+
+    /// Gets a path below the URL, and returns the response whatever its status. It follows no redirection, so `authorization` reaches
+    /// no other server.
+    ///
+    /// # Errors
+    /// If the server cannot be reached, or its response is late, malformed or longer than 1 MiB.
+    pub async fn get(
+        &self,
+        context: &OAuthContext,
+        path: &str,
+        authorization: Option<&str>,
+    ) -> io::Result<Response<Bytes>> {
+        let url = format!("{}/{path}", self.url.to_string().trim_end_matches('/')).parse().map_err(io::Error::other)?;
+        self.exchange(context, &url, authorization, None).await
+    }
+
     /// Follows redirections, and returns the body of the last response.
     async fn ask(&self, oauth: &OAuthContext, form: Option<&Form>) -> io::Result<Vec<u8>> {
         let mut url = self.url.clone();
         for _ in 0..=REDIRECTIONS_MAX {
-            let response = self.exchange(oauth, &url, form).await?;
+            let (authorization, body) = form.map(|form| (form.authorization.as_str(), form.body.as_str())).unzip();
+            let response = self.exchange(oauth, &url, authorization, body).await?;
             let status = response.status();
             if status.is_success() {
                 return Ok(response.into_body().into());
@@ -137,7 +186,13 @@ impl Service {
         Err(io::Error::other(format!("the service redirects more than {REDIRECTIONS_MAX} times")))
     }
 
-    async fn exchange(&self, oauth: &OAuthContext, url: &Uri, form: Option<&Form>) -> io::Result<Response<Bytes>> {
+    async fn exchange(
+        &self,
+        oauth: &OAuthContext,
+        url: &Uri,
+        authorization: Option<&str>,
+        form: Option<&str>,
+    ) -> io::Result<Response<Bytes>> {
         self.proxy.iter().try_for_each(|proxy| proxy.check_supported(url)).map_err(io::Error::other)?;
         let proxy = self.proxy.as_ref().filter(|proxy| proxy.serves(url));
         // A proxy passes requests in plain text on by their URL. Encrypted ones go through a tunnel.
@@ -145,20 +200,22 @@ impl Service {
             _ if proxy.is_some() && self.tls.is_none() => url.to_string(),
             path => path.map_or("/", |path| path.as_str()).to_owned(),
         };
-        let request = Request::get(target)
+        let mut request = Request::get(target)
             .header(HOST, url.authority().map_or("", |authority| authority.as_str()))
             .header(USER_AGENT, "dohle")
             .header(ACCEPT, "application/json");
+        if let Some(authorization) = authorization {
+            request = request.header(AUTHORIZATION, authorization);
+        }
         let request = match form {
             None => request.body(String::new()),
-            Some(Form { authorization, body }) => (request.method(Method::POST))
-                .header(AUTHORIZATION, authorization)
+            Some(body) => (request.method(Method::POST))
                 .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
-                .body(body.clone()),
+                .body(body.to_owned()),
         };
         let request = request.map_err(io::Error::other)?;
-        let stream = timeout(self.connect_timeout, self.connect(oauth, url, proxy)).await??;
-        timeout(self.read_timeout, http::exchange(stream, request)).await?
+        let stream = timeout(self.timeouts.connect, self.connect(oauth, url, proxy)).await??;
+        timeout(self.timeouts.read, http::exchange(stream, request)).await?
     }
 
     async fn connect(&self, oauth: &OAuthContext, url: &Uri, proxy: Option<&Proxy>) -> io::Result<Box<dyn ByteStream>> {

@@ -23,8 +23,9 @@ mod unsigned;
 mod validator;
 
 pub use claims::{ValidatedToken, ValidationError};
-pub use endpoint::OAuthContext;
+pub use endpoint::{OAuthContext, Service, Timeouts};
 pub use error::{FetchError, RefreshError, SettingsError};
+pub use sasl::encode as encode_token;
 pub use settings::Settings;
 pub use token_source::TokenSource;
 pub use validator::Validator;

@@ -2,7 +2,9 @@
 
 const END: char = '\u{1}';
 
-pub(crate) fn encode(token: &str, extensions: &[(String, String)]) -> Vec<u8> {
+/// The first message of a login with `token`. Neither it nor an extension may contain the byte 1.
+#[must_use]
+pub fn encode(token: &str, extensions: &[(String, String)]) -> Vec<u8> {
     let extensions: String = extensions.iter().map(|(name, value)| format!("{name}={value}{END}")).collect();
     format!("n,,{END}auth=Bearer {token}{END}{extensions}{END}").into_bytes()
 }

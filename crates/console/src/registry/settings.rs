@@ -1,0 +1,88 @@
+//! Reads the addresses and the credentials of a schema registry from properties.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use dohle_oauth::{Service, Timeouts};
+use hyper::Uri;
+use hyper::header::HeaderValue;
+use percent_encoding::percent_decode_str;
+
+use super::Server;
+
+const PREFIX: &str = "schema.registry.";
+/// A page waits for these, so they are short.
+const TIMEOUTS: Timeouts = Timeouts { connect: Duration::from_secs(3), read: Duration::from_secs(5) };
+const TLS_SETTINGS: [&str; 11] = [
+    "ssl.cipher.suites",
+    "ssl.enabled.protocols",
+    "ssl.endpoint.identification.algorithm",
+    "ssl.key.password",
+    "ssl.keystore.certificate.chain",
+    "ssl.keystore.key",
+    "ssl.keystore.location",
+    "ssl.keystore.password",
+    "ssl.truststore.certificates",
+    "ssl.truststore.location",
+    "ssl.truststore.password",
+];
+
+/// Why the settings of a schema registry cannot be used. No message contains a secret.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SettingsError {
+    /// A URL is malformed.
+    #[error("the URL of the schema registry must look like http://host:8081 or https://host/path, without a query")]
+    InvalidUrl,
+    /// The credentials for basic authentication have no colon.
+    #[error("{PREFIX}basic.auth.user.info must be USER:PASSWORD")]
+    InvalidUserInfo,
+    /// The token cannot be sent in a header.
+    #[error("{PREFIX}bearer.auth.token contains a control character")]
+    InvalidToken,
+    /// There are two kinds of credentials.
+    #[error("set either {PREFIX}basic.auth.user.info or {PREFIX}bearer.auth.token, not both")]
+    ConflictingCredentials,
+    /// The settings for TLS or for a proxy cannot be used.
+    #[error("the schema registry cannot be used: {0}")]
+    Connection(#[from] dohle_oauth::SettingsError),
+}
+
+/// The servers in `schema.registry.url`.
+pub(super) fn servers(property: &dyn Fn(&str) -> Option<String>) -> Result<Vec<Server>, SettingsError> {
+    let prefixed = |name: &str| property(&format!("{PREFIX}{name}")).map(|text| text.trim().to_owned());
+    let credential = |name: &str| prefixed(name).or_else(|| property(name)).filter(|text| !text.trim().is_empty());
+    let authorization = match (credential("basic.auth.user.info"), credential("bearer.auth.token")) {
+        (Some(_), Some(_)) => return Err(SettingsError::ConflictingCredentials),
+        (Some(user_info), None) if !user_info.contains(':') => return Err(SettingsError::InvalidUserInfo),
+        (Some(user_info), None) => Some(basic(user_info.trim().as_bytes())),
+        (None, Some(token)) if HeaderValue::from_str(token.trim()).is_err() => return Err(SettingsError::InvalidToken),
+        (None, token) => token.map(|token| format!("Bearer {}", token.trim())),
+    };
+    let tls: HashMap<&str, String> =
+        TLS_SETTINGS.into_iter().filter_map(|name| Some((name, prefixed(name)?))).collect();
+    let server = |text: &str| {
+        let (url, user_info) = split_url(text).ok_or(SettingsError::InvalidUrl)?;
+        let service = Service::new(url, &|name| tls.get(name).map(String::as_str), TIMEOUTS)?;
+        Ok(Server { service, authorization: authorization.clone().or_else(|| user_info.as_deref().map(basic)) })
+    };
+    prefixed("url").unwrap_or_default().split(',').map(str::trim).filter(|text| !text.is_empty()).map(server).collect()
+}
+
+fn basic(user_info: &[u8]) -> String {
+    format!("Basic {}", STANDARD.encode(user_info))
+}
+
+/// A URL without its user and password, and these.
+fn split_url(text: &str) -> Option<(Uri, Option<Vec<u8>>)> {
+    let url: Uri = text.parse().ok()?;
+    let scheme = url.scheme_str().filter(|scheme| matches!(*scheme, "http" | "https") && url.query().is_none())?;
+    let authority = url.authority()?.as_str();
+    let (user_info, address) = authority.rsplit_once('@').map_or((None, authority), |(user, rest)| (Some(user), rest));
+    // The parser takes a URL with an invalid port for one without a port.
+    let has_valid_address =
+        url.host().is_some_and(|host| !host.is_empty() && (host == address || url.port().is_some()));
+    let url = format!("{scheme}://{address}{}", url.path()).parse().ok().filter(|_| has_valid_address)?;
+    Some((url, user_info.map(|text| percent_decode_str(text).collect())))
+}

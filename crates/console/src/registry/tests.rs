@@ -1,0 +1,244 @@
+//! The client against a registry on a simulated network.
+
+use std::future::poll_fn;
+use std::io::IoSlice;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use dohle_network::simulated::SimulatedNetwork;
+use dohle_network::{Acceptor as _, ByteStream, Connect, WriteHint};
+use dohle_record_formats::{Part, Payload};
+use dohle_seams::simulated::{SimulatedDisk, world};
+use dohle_tls::{ServerTls, Store, TlsOptions};
+use parking_lot::Mutex;
+use serde_json::json;
+
+use super::decoder::{FAILURES_MAX, PERIOD};
+use super::*;
+
+/// A record of schema 1, whose field has a type from a reference.
+const ORDER: &[u8] = b"\0\0\0\0\x01\x54";
+const ORDER_JSON: &str = r#"{"price":{"cents":42}}"#;
+
+/// Plays all servers. The host `down` refuses connections, and `silent` never accepts them.
+#[derive(Debug, Default)]
+struct Servers {
+    tls: Option<ServerTls>,
+    /// The host and the head of each request.
+    requests: Arc<Mutex<Vec<String>>>,
+}
+
+impl Connect for Servers {
+    fn connect<'a>(
+        &'a self,
+        host: &'a str,
+        _: u16,
+    ) -> Pin<Box<dyn Future<Output = io::Result<Box<dyn ByteStream>>> + Send + 'a>> {
+        Box::pin(async move {
+            match host {
+                "down" => {
+                    self.requests.lock().push(host.to_owned());
+                    return Err(io::ErrorKind::ConnectionRefused.into());
+                }
+                "silent" => std::future::pending().await,
+                _ => {}
+            }
+            let network = SimulatedNetwork::new(1);
+            let mut acceptor = network.listen("HTTP", "127.0.0.1:80".parse().unwrap())?;
+            let client = network.connect("HTTP")?;
+            let mut stream = poll_fn(|context| acceptor.poll_accept(context)).await?;
+            if let Some(tls) = &self.tls {
+                stream = tls.accept(stream);
+            }
+            tokio::spawn(serve(host.to_owned(), stream, Arc::clone(&self.requests)));
+            Ok(Box::new(client) as Box<dyn ByteStream>)
+        })
+    }
+}
+
+async fn serve(host: String, mut stream: Box<dyn ByteStream>, requests: Arc<Mutex<Vec<String>>>) -> io::Result<()> {
+    poll_fn(|context| stream.poll_established(context)).await?;
+    let mut head = BytesMut::with_capacity(4096);
+    while !head.ends_with(b"\r\n\r\n") {
+        if poll_fn(|context| stream.poll_read(context, &mut head, 1024)).await? == 0 {
+            return Ok(());
+        }
+    }
+    let head = str::from_utf8(&head).unwrap();
+    requests.lock().push(format!("{host} {head}"));
+    let (status, body) = answer(head.split(' ').nth(1).unwrap().trim_start_matches("/prefix"));
+    let response =
+        format!("HTTP/1.1 {status} \r\nLocation: http://other/\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    let mut rest = response.as_bytes();
+    while !rest.is_empty() {
+        let count = poll_fn(|context| stream.poll_write(context, &[IoSlice::new(rest)], WriteHint::Flush)).await?;
+        rest = &rest[count..];
+    }
+    Ok(())
+}
+
+fn answer(path: &str) -> (u16, String) {
+    let record = |name: &str, field: &str, kind: &str, subject: &str, version: u32| {
+        let schema = json!({"type": "record", "name": name, "fields": [{"name": field, "type": kind}]}).to_string();
+        (
+            200,
+            json!({"schema": schema, "references": [{"name": "", "subject": subject, "version": version}]}).to_string(),
+        )
+    };
+    if let Some(version) = path.strip_prefix("/subjects/endless/versions/") {
+        let version: u32 = version.trim_end_matches("?deleted=true").parse().unwrap();
+        return record("Link", "next", "null", "endless", version + 1);
+    }
+    match path {
+        "/schemas/ids/1" | "/schemas/guids/07070707-0707-0707-0707-070707070707" => {
+            record("Order", "price", "Price", "shop/price", 3)
+        }
+        // It refers to itself.
+        "/subjects/shop%2Fprice/versions/3?deleted=true" => record("Price", "cents", "long", "shop/price", 3),
+        "/schemas/ids/2" => record("Order", "price", "Price", "endless", 1),
+        "/schemas/ids/3" => record("Order", "price", "Price", "gone", 1),
+        "/schemas/ids/4" => (401, "secret".to_owned()),
+        "/schemas/ids/5" => (307, String::new()),
+        "/schemas/ids/6" => (200, "<html>".to_owned()),
+        "/schemas/ids/7" => (200, json!({"schema": "message {", "schemaType": "PROTOBUF"}).to_string()),
+        "/schemas/ids/8" => (200, json!({"schema": "", "schemaType": "THRIFT"}).to_string()),
+        _ => (404, json!({"error_code": 40403}).to_string()),
+    }
+}
+
+/// The settings are the names of properties without `schema.registry.`, with their values.
+fn registry(servers: &Arc<Servers>, settings: &[(&str, &str)]) -> Result<Option<Registry>, SettingsError> {
+    let property = |name: &str| {
+        let name = name.strip_prefix("schema.registry.")?;
+        settings.iter().find(|setting| setting.0 == name).map(|(_, value)| (*value).to_owned())
+    };
+    let context = OAuthContext { network: Arc::clone(servers) as _, environment: world(1, SimulatedDisk::new(1)) };
+    Registry::new(&property, context)
+}
+
+fn decoder(servers: &Arc<Servers>, settings: &[(&str, &str)]) -> Decoder {
+    Decoder::new(registry(servers, settings).unwrap().map(Arc::new))
+}
+
+/// The problem with a key or a value, or else its text.
+async fn shown(decoder: &mut Decoder, part: Part, bytes: &[u8]) -> String {
+    let bytes = Bytes::copy_from_slice(bytes);
+    let payload = Payload { part, topic: "orders", key: Some(&bytes), value: Some(&bytes), headers: &[] };
+    let decoded = decoder.decode(payload, None, 1000).await.unwrap();
+    decoded.problem.unwrap_or(decoded.text)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_schema_and_its_references_are_fetched_once() {
+    let servers = Arc::default();
+    let mut decoder = decoder(&servers, &[("url", "http://registry:8081/prefix/")]);
+    for _ in 0..3 {
+        assert_eq!(shown(&mut decoder, Part::Value, ORDER).await, ORDER_JSON);
+    }
+    let requests = servers.requests.lock();
+    assert_eq!(requests.len(), 2);
+    assert!(requests[0].starts_with("registry GET /prefix/schemas/ids/1 "), "{requests:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_guid_in_a_header_is_looked_up() {
+    let mut decoder = decoder(&Arc::default(), &[("url", "http://registry")]);
+    let headers = [("__value_schema_id".to_owned(), Some([&[1][..], &[7; 16]].concat().into()))];
+    let value = Bytes::from_static(&ORDER[5..]);
+    let payload = Payload { part: Part::Value, topic: "orders", key: None, value: Some(&value), headers: &headers };
+    assert_eq!(decoder.decode(payload, None, 1000).await.unwrap().text, ORDER_JSON);
+}
+
+#[tokio::test(start_paused = true)]
+async fn credentials_come_from_properties_or_the_url() {
+    let cases = [
+        (&[("url", "http://registry"), ("basic.auth.user.info", " a:b@ ")][..], "Basic YTpiQA=="),
+        (&[("url", "http://a:b%40@registry")], "Basic YTpiQA=="),
+        (&[("url", "http://registry"), ("bearer.auth.token", "t")], "Bearer t"),
+    ];
+    for (settings, header) in cases {
+        let servers = Arc::default();
+        assert_eq!(shown(&mut decoder(&servers, settings), Part::Value, ORDER).await, ORDER_JSON);
+        let request = servers.requests.lock()[0].clone();
+        assert!(request.contains(&format!("authorization: {header}\r\n")) && request.contains("host: registry\r\n"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn https_checks_the_name_in_the_certificate() {
+    let certified = rcgen::generate_simple_self_signed(["registry".to_owned()]).unwrap();
+    let certificates = certified.cert.pem();
+    let keys = Store::Pem { certificates: certificates.clone(), key: Some(certified.signing_key.serialize_pem()) };
+    let tls = ServerTls::new(&TlsOptions { keys: Some(keys), ..TlsOptions::default() }).unwrap();
+    let servers = Arc::new(Servers { tls: Some(tls), ..Servers::default() });
+    let trusting = |url| decoder(&servers, &[("url", url), ("ssl.truststore.certificates", &certificates)]);
+    let refused = shown(&mut trusting("https://other"), Part::Value, ORDER).await;
+    assert!(refused.contains("does not answer") && servers.requests.lock().is_empty(), "{refused}");
+    assert_eq!(shown(&mut trusting("https://registry"), Part::Value, ORDER).await, ORDER_JSON);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_server_takes_over_from_one_that_fails() {
+    let servers = Arc::default();
+    let mut decoder = decoder(&servers, &[("url", "http://down, http://silent, http://registry")]);
+    assert_eq!(shown(&mut decoder, Part::Value, ORDER).await, ORDER_JSON);
+    assert_eq!(servers.requests.lock().iter().filter(|request| *request == "down").count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unreachable_registry_is_asked_once_in_a_period() {
+    let servers = Arc::default();
+    let mut decoder = decoder(&servers, &[("url", "http://down")]);
+    for id in 1..10 {
+        assert!(shown(&mut decoder, Part::Value, &[0, 0, 0, 0, id, 0]).await.contains("connection refused"));
+    }
+    assert_eq!(servers.requests.lock().len(), 1);
+    tokio::time::advance(PERIOD).await;
+    shown(&mut decoder, Part::Value, ORDER).await;
+    assert_eq!(servers.requests.lock().len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn numbers_in_keys_neither_flood_the_registry_nor_keep_values_from_being_decoded() {
+    let servers = Arc::default();
+    let mut decoder = decoder(&servers, &[("url", "http://registry")]);
+    for number in (100..200_i64).map(|id| id << 24) {
+        assert_eq!(shown(&mut decoder, Part::Key, &number.to_be_bytes()).await, number.to_string());
+    }
+    assert_eq!(servers.requests.lock().len(), FAILURES_MAX);
+    assert_eq!(shown(&mut decoder, Part::Value, ORDER).await, ORDER_JSON);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_failure_of_a_lookup_names_its_cause() {
+    let causes = [
+        "the schema has more than 200 references or 4194304 bytes",
+        "the schema registry lacks version 1 of the subject gone, which the schema refers to",
+        "the schema registry answers 401 Unauthorized; check the console's credentials for it",
+        "the schema registry answers 307 Temporary Redirect",
+        "the response of the schema registry is no schema; check its URL",
+        "the schema is invalid: expected the name of a message in line 1",
+        "the schema has the unsupported type THRIFT",
+        "the schema registry has no such schema",
+    ];
+    for (id, cause) in (2..).zip(causes) {
+        let mut decoder = decoder(&Arc::default(), &[("url", "http://registry")]);
+        let problem = shown(&mut decoder, Part::Value, &[0, 0, 0, 0, id, 0]).await;
+        assert_eq!(problem, format!("Cannot be read as Schema {id}: {cause}."));
+    }
+}
+
+#[tokio::test]
+async fn unusable_settings_are_refused() {
+    let servers = Arc::default();
+    assert!(registry(&servers, &[("url", " ")]).unwrap().is_none());
+    for url in ["registry:8081", "file:///schemas", "http://registry:80a", "http://registry/?a=b", "http://:8081"] {
+        assert!(matches!(registry(&servers, &[("url", url)]), Err(SettingsError::InvalidUrl)), "{url}");
+    }
+    let refused = |settings| registry(&servers, settings).unwrap_err();
+    assert!(matches!(refused(&[("basic.auth.user.info", "alice")]), SettingsError::InvalidUserInfo));
+    assert!(matches!(refused(&[("bearer.auth.token", "a\nb")]), SettingsError::InvalidToken));
+    let both = refused(&[("basic.auth.user.info", "a:b"), ("bearer.auth.token", "t")]);
+    assert!(matches!(both, SettingsError::ConflictingCredentials));
+}
