@@ -1,0 +1,211 @@
+//! What a search looks for: a text, a regular expression, or a comparison of a JSON field. None of them runs code, and their time
+//! is linear in the size of a record.
+
+use std::cmp::Ordering;
+
+use dohle_record_formats::json;
+use regex::{Regex, RegexBuilder};
+
+const FILTER_BYTES_MAX: usize = 1000;
+/// The time for each byte of a record grows with the size of the compiled expression.
+const REGEX_BYTES_MAX: usize = 512 << 10;
+/// The operators with the orderings that they accept. One that begins like another comes before it.
+const OPERATORS: [(&str, &[Ordering]); 7] = [
+    ("==", &[Ordering::Equal]),
+    ("!=", &[Ordering::Less, Ordering::Greater]),
+    ("<=", &[Ordering::Less, Ordering::Equal]),
+    (">=", &[Ordering::Greater, Ordering::Equal]),
+    ("=", &[Ordering::Equal]),
+    ("<", &[Ordering::Less]),
+    (">", &[Ordering::Greater]),
+];
+
+/// How the text of a search is read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum FilterKind {
+    /// A part of the text, in upper or lower case.
+    #[default]
+    Contains,
+    Regex,
+    /// A path, an operator and a value, such as `customer.id = 42`.
+    Field,
+}
+
+/// The parts of a record that are searched.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum FilterScope {
+    #[default]
+    All,
+    Key,
+    Value,
+    /// Their names and their values.
+    Headers,
+}
+
+/// A condition on the decoded parts of a record, one of which must meet it.
+#[derive(Clone, Debug)]
+pub(crate) struct Filter {
+    pub(super) scope: FilterScope,
+    condition: Condition,
+}
+
+#[derive(Clone, Debug)]
+enum Condition {
+    /// In lower case.
+    Contains(String),
+    Regex(Regex),
+    Field(Comparison),
+}
+
+impl Filter {
+    /// # Errors
+    /// A sentence that says what is wrong with `text`.
+    pub(crate) fn parse(kind: FilterKind, scope: FilterScope, text: &str) -> Result<Self, String> {
+        if text.len() > FILTER_BYTES_MAX {
+            return Err(format!("A search may have up to {FILTER_BYTES_MAX} bytes."));
+        }
+        let condition = match kind {
+            FilterKind::Contains => Condition::Contains(text.to_lowercase()),
+            FilterKind::Regex => {
+                let regex = RegexBuilder::new(text).size_limit(REGEX_BYTES_MAX).build().map_err(|error| {
+                    // The lines before the last one point at the fault.
+                    let text = error.to_string();
+                    let cause = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
+                    format!("The regular expression cannot be used: {}.", cause.trim_end_matches('.'))
+                })?;
+                Condition::Regex(regex)
+            }
+            FilterKind::Field => Condition::Field(Comparison::parse(text).ok_or(
+                "Compare one field with =, !=, <, <=, > or >=, as in: items[0].price >= 10. Put a name or a text into double \
+                 quotes if it has blanks or signs.",
+            )?),
+        };
+        Ok(Self { scope, condition })
+    }
+
+    /// Whether a text meets the condition. `is_json` says that it is complete and valid JSON.
+    pub(super) fn matches(&self, text: &str, is_json: bool) -> bool {
+        match &self.condition {
+            Condition::Contains(wanted) => text.to_lowercase().contains(wanted),
+            Condition::Regex(regex) => regex.is_match(text),
+            Condition::Field(comparison) => {
+                is_json && json::select(text, &comparison.path).is_some_and(|field| comparison.holds_for(field))
+            }
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+struct Comparison {
+    path: Vec<String>,
+    accepted: &'static [Ordering],
+    value: String,
+    /// Whether the value was in quotes, so that it equals only strings.
+    is_string: bool,
+}
+
+impl Comparison {
+    fn parse(text: &str) -> Option<Self> {
+        let text = text.trim();
+        let mut rest = text.strip_prefix('$').filter(|rest| rest.starts_with(['.', '['])).unwrap_or(text);
+        let mut path = Vec::new();
+        loop {
+            rest = rest.trim_start_matches(['.', '[', ']']);
+            let (name, after) = if rest.starts_with('"') {
+                take_string(rest)?
+            } else {
+                let end = rest.find(|sign: char| sign.is_whitespace() || ".[]=!<>".contains(sign))?;
+                if end == 0 {
+                    break;
+                }
+                (rest[..end].to_owned(), &rest[end..])
+            };
+            path.push(name);
+            rest = after;
+        }
+        let rest = rest.trim_start();
+        let (value, accepted) = OPERATORS
+            .into_iter()
+            .find_map(|(sign, accepted)| Some((rest.strip_prefix(sign)?.trim_start(), accepted)))?;
+        let is_string = value.starts_with('"');
+        let value = if is_string {
+            take_string(value).filter(|(_, after)| after.is_empty())?.0
+        } else if value.is_empty() || value.contains(|sign: char| sign.is_whitespace() || "=<>&|'".contains(sign)) {
+            // This may be meant as a second condition, and would then silently match nothing.
+            return None;
+        } else {
+            value.to_owned()
+        };
+        (!path.is_empty()).then_some(Self { path, accepted, value, is_string })
+    }
+
+    /// Compares numbers by their exact values, also those in strings, where Protobuf's JSON puts the large ones.
+    fn holds_for(&self, field: &str) -> bool {
+        let string = json::unquoted(field);
+        let text = string.as_deref().unwrap_or(field);
+        let is_number = |text: &str| json::compare_numbers(text, text).is_some();
+        let ordering = match (self.is_string, &string) {
+            (true, None) => None,
+            (false, _) if is_number(&self.value) => json::compare_numbers(text, &self.value),
+            (_, Some(_)) => Some(text.cmp(self.value.as_str())),
+            (false, None) => (text == self.value).then_some(Ordering::Equal),
+        };
+        // Values of different types are unequal, and neither is the greater one.
+        ordering.map_or(self.accepted == [Ordering::Less, Ordering::Greater], |it| self.accepted.contains(&it))
+    }
+}
+
+/// Takes a JSON string from the front of `text`.
+fn take_string(text: &str) -> Option<(String, &str)> {
+    let mut strings = serde_json::Deserializer::from_str(text).into_iter::<String>();
+    let string = strings.next()?.ok()?;
+    Some((string, &text[strings.byte_offset()..]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn filter(kind: FilterKind, text: &str) -> Result<Filter, String> {
+        Filter::parse(kind, FilterScope::All, text)
+    }
+
+    #[test]
+    fn text_matches_in_either_case_and_an_expression_as_written() {
+        assert!(filter(FilterKind::Contains, "MÜN.").unwrap().matches("from Mün. on", false));
+        assert!(!filter(FilterKind::Contains, "MÜN.").unwrap().matches("München", false));
+        assert!(filter(FilterKind::Regex, r"^\w+@\w+\.org$").unwrap().matches("ada@example.org", false));
+        assert!(filter(FilterKind::Regex, "(a").unwrap_err().ends_with("cannot be used: unclosed group."));
+        assert!(filter(FilterKind::Regex, "(a{1000}){1000}").is_err());
+    }
+
+    #[test]
+    fn fields_are_compared_exactly() {
+        let record = r#"{"id":9007199254740993,"big":"10","a.b":null,"items":[{"name":"tea pot","ok":true}]}"#;
+        for (text, expected) in [
+            ("id = 9007199254740993", true),
+            ("id == 9007199254740992", false),
+            ("$.id>9007199254740992", true),
+            (r#"id = "9007199254740993""#, false),
+            ("big > 9", true),
+            (r#"big > "9""#, false),
+            (r#""a.b" = null"#, true),
+            (r#""a.b" != 1"#, true),
+            (r#""a.b" < 1"#, false),
+            (r#"items[0].name = "tea pot""#, true),
+            ("items.0.name >= tea", true),
+            ("items[0].name > 5", false),
+            ("items[0].ok != true", false),
+            ("missing != 1", false),
+        ] {
+            assert_eq!(filter(FilterKind::Field, text).unwrap().matches(record, true), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn comparison_that_is_incomplete_or_has_a_second_condition_is_refused() {
+        for text in ["id", "id =", "= 1", "id 1", "a = 1 and b = 2", "a=1&&b=2", "a = 'x'", r#"a = "x" y"#, "a <> 1"] {
+            assert!(filter(FilterKind::Field, text).is_err(), "{text}");
+        }
+    }
+}

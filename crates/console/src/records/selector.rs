@@ -1,0 +1,315 @@
+//! Takes the entries of a selection out of a batch, within limits on memory and time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+use dohle_client::{ClientError, FetchedBatch, TransactionOutcome};
+use dohle_protocol::ErrorCode;
+use dohle_protocol::record_batch::{BatchError, Record, crc_is_right, records_within};
+use dohle_protocol::transactions::TransactionMarker;
+use dohle_record_formats::{Decoded, Format, Part, Payload};
+use tokio::time::Instant;
+
+use super::entry::{Content, Entry, StoredRecord, memory_of, payload_of};
+use super::filter::{Filter, FilterScope};
+use super::selection::{Direction, Selection, Visibility};
+use crate::registry::{Decoder, Registry};
+
+/// The limit on the records of one batch after decompression.
+const UNPACKED_BYTES_MAX: usize = 64_000_000;
+/// The limit on the decoded text of a key, a value or a header that is searched.
+const SEARCHED_TEXT_BYTES_MAX: usize = 16_000_000;
+/// Other jobs get their turn after so much work.
+const TURN_BYTES: usize = 64 << 10;
+/// Further notes would bury the records.
+const NOTES_MAX: usize = 8;
+
+/// What a viewer must know besides the entries, because it makes them incomplete.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Findings {
+    /// The partitions that cannot be read, each with the reason.
+    pub(super) failures: BTreeMap<i32, String>,
+    /// Whole sentences.
+    pub(crate) notes: BTreeSet<String>,
+}
+
+impl Findings {
+    pub(super) fn fail(&mut self, partition: i32, error: &ClientError) {
+        let reason = match error.code() {
+            Some(ErrorCode::LeaderNotAvailable) => "There is no leader.".to_owned(),
+            _ => format!("{}.", error.message().trim_end_matches('.')),
+        };
+        self.failures.insert(partition, reason);
+    }
+
+    pub(super) fn note(&mut self, sentence: impl Into<String>) {
+        self.notes.insert(sentence.into());
+    }
+
+    /// For each reason, a sentence that names the partitions that cannot be read.
+    pub(crate) fn failures(&self) -> Vec<String> {
+        const NAMED_MAX: usize = 20;
+        let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
+        for (partition, reason) in &self.failures {
+            by_reason.entry(reason).or_default().push(partition.to_string());
+        }
+        let sentences = by_reason.into_iter().map(|(reason, partitions)| {
+            let named = match partitions.len() {
+                1 => format!("Partition {}", partitions[0]),
+                ..=NAMED_MAX => format!("Partitions {}", partitions.join(", ")),
+                count => format!("Partitions {} and {} more", partitions[..NAMED_MAX].join(", "), count - NAMED_MAX),
+            };
+            format!("{named} cannot be read: {reason}")
+        });
+        sentences.collect()
+    }
+}
+
+/// The part of a batch that is wanted.
+#[derive(Clone, Debug)]
+pub(super) struct Wanted {
+    pub(super) partition: i32,
+    pub(super) offsets: Range<i64>,
+    pub(super) direction: Direction,
+    /// The rest of the batch is left after so many entries,
+    pub(super) count_max: usize,
+    /// or after the first record that is examined later than this.
+    pub(super) deadline: Instant,
+}
+
+/// What was taken out of a batch.
+#[derive(Debug, Default)]
+pub(super) struct Selected {
+    /// In the direction of reading.
+    pub(super) entries: Vec<Entry>,
+    /// The bound between the examined offsets and the others, if the batch was not examined to its end.
+    pub(super) stopped_at: Option<i64>,
+    /// How much was decompressed.
+    pub(super) size_bytes: usize,
+}
+
+/// Applies a selection to batches, and decodes records in its formats.
+pub(crate) struct Selector {
+    pub(crate) selection: Selection,
+    pub(crate) findings: Findings,
+    decoder: Decoder,
+    /// The work since other jobs last had their turn.
+    turn_bytes: usize,
+}
+
+impl Selector {
+    pub(crate) fn new(selection: Selection, registry: Option<Arc<Registry>>) -> Self {
+        Self { selection, findings: Findings::default(), decoder: Decoder::new(registry), turn_bytes: 0 }
+    }
+
+    /// Decodes a part of a record. Returns `None` if it is null.
+    pub(crate) async fn decode(&mut self, stored: &StoredRecord, part: Part, text_bytes_max: usize) -> Option<Decoded> {
+        let payload = stored.payload(&self.selection.topic, part);
+        self.decoder.decode(payload, format_of(&self.selection, part), text_bytes_max).await
+    }
+
+    pub(super) async fn select(&mut self, batch: &FetchedBatch, wanted: Wanted) -> Selected {
+        let Wanted { partition, offsets, direction, count_max, deadline } = wanted;
+        let (header, visibility) = (batch.header, self.selection.visibility);
+        let whole = |content| {
+            let offsets = header.base_offset.max(offsets.start)..(header.last_offset() + 1).min(offsets.end);
+            Entry { partition, offsets, timestamp_ms: header.max_timestamp, content }
+        };
+        let mut selected = Selected::default();
+        self.take_turns(batch.bytes.len()).await;
+        let is_hidden = if header.is_control() {
+            visibility != Visibility::Markers || self.selection.filter.is_some()
+        } else {
+            visibility == Visibility::Committed && batch.outcome == Some(TransactionOutcome::Aborted)
+        };
+        if is_hidden {
+            return selected;
+        }
+        let mut records = match unpack(batch) {
+            Ok(records) => records,
+            Err((reason, size_bytes)) => {
+                self.take_turns(size_bytes).await;
+                return Selected { entries: vec![whole(Content::Unreadable(reason))], stopped_at: None, size_bytes };
+            }
+        };
+        selected.size_bytes = records.iter().map(memory_of).sum();
+        if header.is_control() {
+            let marker = TransactionMarker::decode(&batch.bytes);
+            let marker = marker.map(|it| Content::Marker { is_commit: it.is_commit, producer_id: header.producer_id });
+            selected.entries.extend(marker.map(whole));
+            return selected;
+        }
+        records.retain(|record| offsets.contains(&record.offset));
+        if direction == Direction::NewestFirst {
+            records.reverse();
+        }
+        let mut records = records.into_iter().peekable();
+        while let Some(record) = records.next() {
+            let bound = direction.back(&(record.offset..record.offset + 1));
+            let has_waited = self.take_turns(memory_of(&record)).await;
+            if self.matches(&record).await {
+                selected.entries.push(Entry::of(partition, record, header, batch.outcome));
+            }
+            let must_stop = selected.entries.len() >= count_max || (has_waited && Instant::now() >= deadline);
+            if must_stop && records.peek().is_some() {
+                selected.stopped_at = Some(bound);
+                break;
+            }
+        }
+        selected
+    }
+
+    /// Counts work, and lets other jobs run after enough of it. Only then can this job be cancelled. Returns whether it has waited.
+    pub(super) async fn take_turns(&mut self, work_bytes: usize) -> bool {
+        self.turn_bytes += work_bytes;
+        let is_over = self.turn_bytes >= TURN_BYTES;
+        if is_over {
+            self.turn_bytes = 0;
+            tokio::task::yield_now().await;
+        }
+        is_over
+    }
+
+    async fn matches(&mut self, record: &Record) -> bool {
+        let Self { selection, findings, decoder, .. } = self;
+        let Some(filter) = &selection.filter else { return true };
+        let includes = |scope| filter.scope == FilterScope::All || filter.scope == scope;
+        let headers = if includes(FilterScope::Headers) { &record.headers[..] } else { &[] };
+        if headers.iter().any(|(name, _)| filter.matches(name, false)) {
+            return true;
+        }
+        let key = includes(FilterScope::Key).then_some(Part::Key);
+        let value = includes(FilterScope::Value).then_some(Part::Value);
+        for part in key.into_iter().chain(value).chain((0..headers.len()).map(Part::Header)) {
+            let payload = payload_of(record, &selection.topic, part);
+            let decoded = decoder.decode(payload, format_of(selection, part), SEARCHED_TEXT_BYTES_MAX).await;
+            if decoded.is_some_and(|decoded| part_matches(filter, payload, &decoded, findings)) {
+                return true;
+            }
+        }
+        false
+    }
+}
+
+fn format_of(selection: &Selection, part: Part) -> Option<Format> {
+    match part {
+        Part::Key => selection.key_format,
+        Part::Value => selection.value_format,
+        Part::Header(_) => None,
+    }
+}
+
+/// Searches the decoded text, and the text within binary data. Notes if a match may have been missed.
+fn part_matches(filter: &Filter, payload: Payload<'_>, decoded: &Decoded, findings: &mut Findings) -> bool {
+    let is_binary = decoded.format == Format::Hex || decoded.problem.is_some();
+    let bytes = payload.bytes().filter(|_| is_binary).map(|bytes| &bytes[..bytes.len().min(SEARCHED_TEXT_BYTES_MAX)]);
+    if filter.matches(&decoded.text, decoded.is_json)
+        || bytes.is_some_and(|bytes| filter.matches(&String::from_utf8_lossy(bytes), false))
+    {
+        return true;
+    }
+    if let Some(problem) = decoded.problem.as_ref().filter(|_| findings.notes.len() < NOTES_MAX) {
+        findings.note(format!("Some records were searched without being decoded. {problem}"));
+    }
+    if decoded.is_truncated {
+        let megabytes = SEARCHED_TEXT_BYTES_MAX / 1_000_000;
+        findings.note(format!("Of some records, only the first {megabytes} MB of text were searched."));
+    }
+    false
+}
+
+/// Returns the records, or why there are none and how much that has cost.
+fn unpack(batch: &FetchedBatch) -> Result<Vec<Record>, (String, usize)> {
+    if !crc_is_right(&batch.bytes) {
+        return Err(("The batch is corrupt: its CRC is wrong.".to_owned(), batch.bytes.len()));
+    }
+    records_within(&batch.bytes, UNPACKED_BYTES_MAX).map_err(|error| {
+        let reason = match error {
+            BatchError::Expands(limit) => format!(
+                "The batch takes more than {} MB when unpacked, which is the console's limit. kafka-console-consumer has a \
+                 higher one.",
+                limit / 1_000_000
+            ),
+            other => format!("The batch is invalid: {other}."),
+        };
+        (reason, UNPACKED_BYTES_MAX)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use dohle_protocol::compression::Compression;
+    use dohle_protocol::record_batch::{BatchBuilder, BatchHeader};
+
+    use super::super::filter::FilterKind;
+    use super::*;
+
+    fn fetched(bytes: Bytes, outcome: Option<TransactionOutcome>) -> FetchedBatch {
+        FetchedBatch { header: BatchHeader::decode(&bytes).unwrap(), bytes, outcome }
+    }
+
+    /// A tombstone, binary data, and a record with a repeated header.
+    fn batch(outcome: Option<TransactionOutcome>) -> FetchedBatch {
+        let mut builder = BatchBuilder::new(Compression::Lz4);
+        builder.record(0, Some(b"tea"), None, &[]);
+        builder.record(0, None, Some(b"\xff\xfe green tea"), &[]);
+        builder.record(0, None, Some(b"water"), &[("drink", None), ("drink", Some(b"tea"))]);
+        fetched(builder.build(), outcome)
+    }
+
+    async fn select(selection: Selection, batch: &FetchedBatch, count_max: usize) -> Selected {
+        let deadline = Instant::now() + std::time::Duration::from_secs(600);
+        let wanted = Wanted { partition: 0, offsets: 0..10, direction: selection.direction, count_max, deadline };
+        Selector::new(selection, None).select(batch, wanted).await
+    }
+
+    fn offsets(selected: &Selected) -> Vec<i64> {
+        selected.entries.iter().map(|entry| entry.offsets.start).collect()
+    }
+
+    #[tokio::test]
+    async fn search_looks_into_the_chosen_parts() {
+        for (scope, expected) in [
+            (FilterScope::All, &[2, 1, 0][..]),
+            (FilterScope::Key, &[0]),
+            (FilterScope::Value, &[1]),
+            (FilterScope::Headers, &[2]),
+        ] {
+            let filter = Filter::parse(FilterKind::Contains, scope, "tea").ok();
+            assert_eq!(offsets(&select(Selection { filter, ..Selection::default() }, &batch(None), 9).await), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn visibility_decides_about_aborted_records_and_markers() {
+        let aborted = batch(Some(TransactionOutcome::Aborted));
+        let marker = fetched(TransactionMarker { is_commit: false, coordinator_epoch: 0 }.encode(7, 0, 0), None);
+        for (visibility, records, markers) in
+            [(Visibility::Committed, 0, 0), (Visibility::Uncommitted, 3, 0), (Visibility::Markers, 3, 1)]
+        {
+            let selection = Selection { visibility, ..Selection::default() };
+            assert_eq!(select(selection.clone(), &aborted, 9).await.entries.len(), records);
+            assert_eq!(select(selection, &marker, 9).await.entries.len(), markers);
+        }
+    }
+
+    #[tokio::test]
+    async fn full_page_leaves_the_rest_of_a_batch() {
+        let selected = select(Selection::default(), &batch(None), 2).await;
+        assert_eq!((offsets(&selected), selected.stopped_at), (vec![2, 1], Some(1)));
+    }
+
+    #[tokio::test]
+    async fn compression_bomb_and_corrupt_batch_are_reported_in_place_of_their_records() {
+        let mut builder = BatchBuilder::new(Compression::Zstd);
+        builder.record(0, None, Some(&vec![0; UNPACKED_BYTES_MAX + 1]), &[]);
+        let mut corrupt = batch(None).bytes.to_vec();
+        *corrupt.last_mut().unwrap() ^= 1;
+        for (bytes, expected) in [(builder.build(), "more than 64 MB"), (corrupt.into(), "CRC")] {
+            let entries = select(Selection::default(), &fetched(bytes, None), 9).await.entries;
+            assert!(matches!(&entries[..], [Entry { content: Content::Unreadable(it), .. }] if it.contains(expected)));
+        }
+    }
+}
