@@ -9,6 +9,12 @@ impl ApiKey {
         self as i16
     }
 
+    /// Whether only Dohle has this API. Brokers advertise these only to Dohle's own client, because Kafka's tools would list them.
+    #[must_use]
+    pub const fn is_own(self) -> bool {
+        self.code() >= Self::FollowMetadata.code()
+    }
+
     /// Whether `version` of this API uses compact types and tagged fields.
     #[must_use]
     pub const fn is_flexible(self, version: i16) -> bool {
