@@ -29,7 +29,6 @@ mod state;
 mod topic_creation;
 
 pub use authentication::SaslConfigError;
-pub use dohle_replication::reserve_bytes;
 pub use listen::Listen;
 pub use loggers::{LogLevel, Loggers, ROOT, RememberedLevels};
 pub use node::broker_role::BrokerError;

@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dohle_model::TopicPartition;
-use dohle_seams::{Disk, DiskSpace, OffloadExt};
+use dohle_seams::{Disk, DiskSpace, OffloadExt, reserve_bytes};
 
 use crate::append_completion::ProduceError;
 use crate::hosted_directory::{Checkpoint, HostedDirectory, is_no_space};
@@ -18,22 +18,12 @@ use crate::partition::Partition;
 use crate::replica_manager::ReplicaManager;
 use crate::spare_space;
 
-/// The reserve is this part of the disk: 5 %.
-const SHARE: u64 = 20;
-const RESERVE_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
-
 /// The free space is read this often if nothing can use it up before.
 const SAMPLE_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// Reading the free space takes microseconds, but wakes a thread.
 const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// Producers are expected to fill the page cache no faster than this.
 const WRITTEN_BYTES_PER_MS_MAX: u64 = 4 * 1024 * 1024;
-
-/// The number of bytes that producers leave free on a disk of this size.
-#[must_use]
-pub fn reserve_bytes(total_bytes: u64) -> u64 {
-    (total_bytes / SHARE).min(RESERVE_BYTES_MAX)
-}
 
 /// The number of free bytes from which producers may continue. More than the reserve, so that each deletion does not let in
 /// a few records at a time.

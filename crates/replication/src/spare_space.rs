@@ -4,9 +4,7 @@
 use std::io;
 use std::path::Path;
 
-use dohle_seams::{Disk, DiskSpace, OpenMode};
-
-use crate::disk_reserve::reserve_bytes;
+use dohle_seams::{Disk, DiskSpace, OpenMode, reserve_bytes};
 
 /// The file that occupies the space. It stays empty: blocks are allocated behind its end.
 const FILE: &str = ".spare-space";

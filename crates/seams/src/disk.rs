@@ -160,6 +160,13 @@ pub struct DiskSpace {
     pub usable_bytes: u64,
 }
 
+/// The number of bytes that producers leave free on a disk of this size: 5 %, and at most 2 GiB. Brokers keep this reserve, and
+/// tools report a disk that has less.
+#[must_use]
+pub fn reserve_bytes(total_bytes: u64) -> u64 {
+    (total_bytes / 20).min(2 * 1024 * 1024 * 1024)
+}
+
 /// A lock on a file. Released when dropped, or by the kernel when the process ends.
 pub trait DiskLock: Send + Sync + Debug {}
 

@@ -16,7 +16,7 @@ pub mod workers;
 use std::sync::Arc;
 
 pub use clock::WallClock;
-pub use disk::{DirectoryEntry, Disk, DiskFile, DiskLock, DiskSpace, Fault, FileFacts, OpenMode};
+pub use disk::{DirectoryEntry, Disk, DiskFile, DiskLock, DiskSpace, Fault, FileFacts, OpenMode, reserve_bytes};
 pub use disk_progress::{DiskProgress, Operation};
 pub use offload::{Offload, OffloadExt};
 pub use randomness::{Randomness, RandomnessExt};
