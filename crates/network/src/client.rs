@@ -29,6 +29,7 @@ use tokio::time::{Instant, timeout_at};
 use self::session::Session;
 pub use self::session::{Credentials, LoginError};
 use self::task::{Queue, QueuedRequest};
+pub use self::versions::CLIENT_SOFTWARE_NAME;
 use crate::byte_stream::ByteStream;
 
 /// Opens outbound streams.

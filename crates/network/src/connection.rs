@@ -6,30 +6,21 @@ use std::sync::atomic::{AtomicI16, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use dohle_security::Session;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// The client's name and version as sent in ApiVersions (KIP-511).
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ClientSoftware {
-    /// The library's name.
-    pub name: String,
-    /// The library's version.
-    pub version: String,
-}
+use crate::peer::{ClientSoftware, Peer};
+use crate::recent_events::shortened;
 
 /// A connection as seen by its requests.
 #[derive(Debug)]
 pub struct Connection {
     id: u64,
     listener_name: Arc<str>,
-    peer_address: SocketAddr,
+    peer: Arc<Peer>,
     local_address: SocketAddr,
-    /// Changes when the client has authenticated, and when its session is renewed.
-    session: RwLock<Session>,
     /// See [`Connection::remember`].
     memory: OnceLock<Box<dyn Any + Send + Sync>>,
-    client_software: SharedSoftware,
     /// Counts the frames that had to wait behind others. Created by the first request that wants to know.
     waiting_frames: OnceLock<watch::Sender<u64>>,
     /// Negative before the first request.
@@ -38,9 +29,6 @@ pub struct Connection {
     kept: Mutex<Vec<(TypeId, Box<dyn Any + Send>)>>,
 }
 
-/// Shared with the server, which counts connections by client.
-pub(crate) type SharedSoftware = Arc<Mutex<Option<Arc<ClientSoftware>>>>;
-
 impl Connection {
     /// A connection of a listener. Created by servers, and by tests of a service.
     #[must_use]
@@ -48,31 +36,29 @@ impl Connection {
         Self {
             id,
             listener_name,
-            peer_address,
+            peer: Arc::new(Peer::new(peer_address)),
             local_address,
-            session: RwLock::new(Session::anonymous()),
             memory: OnceLock::new(),
-            client_software: Arc::default(),
             waiting_frames: OnceLock::new(),
             previous_api_key: AtomicI16::new(-1),
             kept: Mutex::default(),
         }
     }
 
-    /// The client's name and version, which change when the client sends them.
-    pub(crate) fn shared_software(&self) -> &SharedSoftware {
-        &self.client_software
+    /// What is known about the client, for the server's list of connections.
+    pub(crate) fn peer(&self) -> &Arc<Peer> {
+        &self.peer
     }
 
     /// The identity of the peer.
     #[must_use]
     pub fn session(&self) -> Session {
-        self.session.read().clone()
+        self.peer.session.read().clone()
     }
 
     /// Sets the identity that the peer has proven, and for how long it counts.
     pub fn authenticate(&self, session: Session) {
-        *self.session.write() = session;
+        *self.peer.session.write() = session;
     }
 
     /// Returns what the service remembers about the connection, which is created by its first request. A service always remembers the
@@ -153,7 +139,7 @@ impl Connection {
     /// The client's address.
     #[must_use]
     pub fn peer_address(&self) -> SocketAddr {
-        self.peer_address
+        self.peer.address
     }
 
     /// The local address that the client connected to.
@@ -162,16 +148,21 @@ impl Connection {
         self.local_address
     }
 
+    /// Stores the client id of the first request. For all later ones, this only reads a flag.
+    pub fn note_client_id(&self, client_id: Option<&str>) {
+        self.peer.client_id.get_or_init(|| shortened(client_id.unwrap_or_default()).into());
+    }
+
     /// Stores the client's name and version.
     pub fn set_client_software(&self, name: &str, version: &str) {
         let software = ClientSoftware { name: name.to_owned(), version: version.to_owned() };
-        *self.client_software.lock() = Some(Arc::new(software));
+        *self.peer.software.lock() = Some(Arc::new(software));
     }
 
     /// The client's name and version, if it has sent them.
     #[must_use]
     pub fn client_software(&self) -> Option<Arc<ClientSoftware>> {
-        self.client_software.lock().clone()
+        self.peer.software.lock().clone()
     }
 }
 

@@ -57,7 +57,7 @@ impl ConnectionLog {
                 tracing::error!(listener, %peer, %reason, held_back, "closed a connection");
             }),
             CloseReason::PeerClosed
-            | CloseReason::AfterResponse
+            | CloseReason::LoginFailed(_)
             | CloseReason::Idle
             | CloseReason::ShuttingDown
             | CloseReason::Failed(_) => tracing::debug!(listener, %peer, %reason, "closed a connection"),

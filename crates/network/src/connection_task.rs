@@ -344,6 +344,7 @@ impl<S: Service> ConnectionTask<S> {
 
     fn throttle(&mut self, throttle: Duration) {
         let until = Instant::now() + throttle;
+        self.control.throttled(until);
         self.throttled_until = Some(self.throttled_until.map_or(until, |other| other.max(until)));
     }
 

@@ -29,6 +29,8 @@ mod creation_rate;
 mod frame_buffer;
 mod held_memory;
 mod output;
+mod peer;
+mod recent_events;
 mod request_memory;
 mod request_times;
 mod response;
@@ -42,12 +44,15 @@ mod tests;
 
 pub use byte_stream::{Acceptor, ByteStream, WriteHint};
 pub use client::{
-    Call, CallError, Client, ClientOptions, ClientResponse, Connect, Credentials, LoginError, PendingClientResponse,
+    CLIENT_SOFTWARE_NAME, Call, CallError, Client, ClientOptions, ClientResponse, Connect, Credentials, LoginError,
+    PendingClientResponse,
 };
-pub use connection::{ClientSoftware, Connection};
+pub use connection::Connection;
 pub use connection_limits::{ConnectionLimits, ListenerLimits};
+pub use peer::ClientSoftware;
+pub use recent_events::{Occurrences, RecentEvents, shortened};
 pub use request_times::{RequestKind, RequestStatistics};
 pub use response::{CloseReason, LaterResponse, Outcome, Response, ResponseBuilder, ResponsePart};
 pub use server::{ListenerOptions, LiveLimits, NetworkCounters, Server};
-pub use server_monitor::ServerMonitor;
+pub use server_monitor::{ConnectionDescription, FailedLogin, ServerMonitor};
 pub use service::Service;

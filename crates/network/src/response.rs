@@ -85,9 +85,9 @@ pub enum CloseReason {
     /// A request without a response (acks=0) failed. Closing the connection makes the client refresh its metadata.
     #[error("a request without a response failed")]
     UnansweredFailure,
-    /// The response required it, for example after a failed authentication.
-    #[error("closed after a response")]
-    AfterResponse,
+    /// The client's login was refused, and the response has told it so. The text gives the reason.
+    #[error("the login failed: {0}")]
+    LoginFailed(String),
     /// The size prefix of a frame was negative or exceeded `socket.request.max.bytes`.
     #[error("invalid frame size {size_bytes}{}", foreign_protocol(*.size_bytes))]
     InvalidFrameSize {
@@ -251,10 +251,10 @@ impl Response {
         self
     }
 
-    /// Closes the connection once the response is sent.
+    /// Closes the connection once the response is sent, and adds it to the server's failed logins.
     #[must_use]
-    pub fn with_close(mut self) -> Self {
-        self.close = Some(CloseReason::AfterResponse);
+    pub fn with_failed_login(mut self, reason: String) -> Self {
+        self.close = Some(CloseReason::LoginFailed(reason));
         self
     }
 

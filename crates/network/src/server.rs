@@ -20,7 +20,7 @@ use tracing::Instrument;
 
 use crate::address_rates::AddressRates;
 use crate::byte_stream::{Acceptor, ByteStream};
-use crate::connection::{ClientSoftware, Connection, SharedSoftware};
+use crate::connection::Connection;
 use crate::connection_control::{ConnectionControl, Traffic};
 use crate::connection_limits::ConnectionLimits;
 use crate::connection_log::ConnectionLog;
@@ -28,9 +28,11 @@ use crate::connection_task::{ConnectionTask, HeldShares};
 use crate::creation_rate::CreationRate;
 use crate::frame_buffer::FrameBuffer;
 use crate::held_memory::{HeldMemory, HeldShare};
+use crate::peer::{ClientSoftware, Peer};
+use crate::recent_events::RecentEvents;
 use crate::request_memory::RequestMemory;
 use crate::response::CloseReason;
-use crate::server_monitor::ServerMonitor;
+use crate::server_monitor::{ConnectionDescription, FailedLogin, ServerMonitor};
 use crate::service::Service;
 
 /// How long a shutdown waits for an aborted task. It cannot end while its worker waits for a disk.
@@ -83,6 +85,7 @@ pub(crate) struct Shared {
     unsent: Arc<HeldMemory>,
     unfinished: Arc<HeldMemory>,
     log: ConnectionLog,
+    pub(crate) failed_logins: RecentEvents<FailedLogin>,
     table: Mutex<ConnectionTable>,
     /// Notified when a connection ends or the limits change.
     changed: Notify,
@@ -110,7 +113,7 @@ struct Entry {
     listener: Arc<str>,
     control: Arc<ConnectionControl>,
     /// Set together with `abort`.
-    software: Option<SharedSoftware>,
+    peer: Option<Arc<Peer>>,
     /// Set once the task has been spawned.
     abort: Option<AbortHandle>,
 }
@@ -164,6 +167,7 @@ impl Server {
             unsent,
             unfinished,
             log: ConnectionLog::default(),
+            failed_logins: RecentEvents::default(),
             table: Mutex::default(),
             changed: Notify::new(),
             creation_rate: Mutex::default(),
@@ -295,11 +299,25 @@ impl Shared {
     pub(crate) fn connections(&self) -> BTreeMap<(Arc<str>, Option<ClientSoftware>), usize> {
         let table = self.table.lock();
         let mut counts = BTreeMap::new();
-        for Entry { listener, software, .. } in table.connections.values() {
-            let software = software.as_ref().and_then(|software| software.lock().as_deref().cloned());
+        for Entry { listener, peer, .. } in table.connections.values() {
+            let software = peer.as_ref().and_then(|peer| peer.software.lock().as_deref().cloned());
             *counts.entry((Arc::clone(listener), software)).or_default() += 1;
         }
         counts
+    }
+
+    /// Describes the open connections.
+    pub(crate) fn describe_connections(&self) -> Vec<ConnectionDescription> {
+        // New connections wait for the lock, so the descriptions are made without it.
+        let entries: Vec<_> = {
+            let table = self.table.lock();
+            let parts = |it: &Entry| Some((Arc::clone(&it.listener), it.peer.clone()?, Arc::clone(&it.control)));
+            table.connections.values().filter_map(parts).collect()
+        };
+        entries
+            .into_iter()
+            .map(|(listener, peer, control)| ConnectionDescription::new(listener, &peer, &control))
+            .collect()
     }
 
     /// Waits until `condition` holds. It is checked again after each change.
@@ -474,8 +492,7 @@ impl<S: Service> AcceptTask<S> {
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         *table.per_address.entry(address).or_default() += 1;
         *table.per_listener.entry(Arc::clone(&self.name)).or_default() += 1;
-        let entry =
-            Entry { listener: Arc::clone(&self.name), control: Arc::clone(control), software: None, abort: None };
+        let entry = Entry { listener: Arc::clone(&self.name), control: Arc::clone(control), peer: None, abort: None };
         table.connections.insert(id, entry);
         Ok(Slot { shared: Arc::clone(&self.shared), id, address, listener: Arc::clone(&self.name) })
     }
@@ -489,7 +506,7 @@ impl<S: Service> AcceptTask<S> {
             (limits.idle_max, limits.request_size_max_bytes)
         };
         let connection = Connection::new(id, Arc::clone(&self.name), peer_address, stream.local_address());
-        let software = Arc::clone(connection.shared_software());
+        let (peer, listed_peer) = (Arc::clone(connection.peer()), Arc::clone(connection.peer()));
         let input = FrameBuffer::new(id, frame_max, self.shared.memory.clone());
         let span = tracing::debug_span!("connection", id, listener = &*self.name, peer = %peer_address);
         let held = HeldShares {
@@ -513,7 +530,10 @@ impl<S: Service> AcceptTask<S> {
             if let CloseReason::Idle | CloseReason::IdleInRequest { .. } | CloseReason::IdleInResponse { .. } = reason {
                 slot.shared.expired.fetch_add(1, Ordering::Relaxed);
             }
-            slot.shared.log.closed(&slot.listener, peer_address, &reason);
+            if let Some(login) = FailedLogin::of(&slot.listener, &peer, &reason) {
+                slot.shared.failed_logins.add(login);
+            }
+            slot.shared.log.closed(&slot.listener, peer.address, &reason);
         };
         let abort = self.runtime.spawn(rescuable(serving.instrument(span))).abort_handle();
         let mut table = self.shared.table.lock();
@@ -523,7 +543,7 @@ impl<S: Service> AcceptTask<S> {
         } else if let Some(entry) = table.connections.get_mut(&id) {
             // If the task has already ended, its entry is gone.
             entry.abort = Some(abort);
-            entry.software = Some(software);
+            entry.peer = Some(listed_peer);
             drop(table);
         }
         if self.is_protected() {

@@ -75,7 +75,10 @@ fn token(body: &Bytes, version: i16) -> Option<Bytes> {
 /// Encodes a reply. `enabled` are the mechanisms of the listener, which the response to a handshake lists.
 pub(super) fn outcome(reply: Reply, form: ResponseForm, enabled: &[SaslMechanism]) -> Outcome {
     let close = |reason: String| Outcome::Close { reason: CloseReason::NotAuthenticated(reason) };
-    let has_failed = matches!(reply, Reply::Failed(_));
+    let failure = match &reply {
+        Reply::Failed(failure) => Some(failure.to_string()),
+        _ => None,
+    };
     let (error, error_message, token, lifetime) = match reply {
         Reply::Close(reason) => return close(reason.to_owned()),
         Reply::MechanismAccepted => (ErrorCode::None, None, Vec::new(), None),
@@ -116,5 +119,8 @@ pub(super) fn outcome(reply: Reply, form: ResponseForm, enabled: &[SaslMechanism
             encode(key, version, correlation_id, &ApiVersionsResponse { error_code, ..Default::default() })
         }
     };
-    Outcome::Now(if has_failed { response.with_close() } else { response })
+    Outcome::Now(match failure {
+        Some(reason) => response.with_failed_login(reason),
+        None => response,
+    })
 }

@@ -77,13 +77,16 @@ pub(super) enum Reply {
 }
 
 /// Why a login has failed.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Failure {
     /// The listener has not enabled the mechanism.
+    #[error("the listener has not enabled the client's SASL mechanism")]
     UnsupportedMechanism,
     /// The client asks for the versions in the middle of its login.
+    #[error("the client has sent ApiVersions in the middle of its login")]
     IllegalState,
     /// The credentials are not accepted. The message is for the client.
+    #[error("{0}")]
     Authentication(String),
 }
 

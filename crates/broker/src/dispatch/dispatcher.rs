@@ -65,6 +65,7 @@ impl<A: Apis> Service for Dispatcher<A> {
             Ok(decoded) => decoded,
             Err(error) => return malformed_header(&error),
         };
+        connection.note_client_id(header.client_id.as_deref());
         let (api_key, version) = (header.api_key, header.api_version);
         let listener = connection.listener_name();
         tracing::trace!(api_key, version, correlation_id = header.correlation_id, listener, "request");

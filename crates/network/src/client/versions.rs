@@ -6,10 +6,13 @@ use tokio::time::Instant;
 
 use super::{Call, CallError, Client};
 
+/// The name that this client sends in ApiVersions. Brokers of Dohle then list their [own APIs](ApiKey::is_own), too.
+pub const CLIENT_SOFTWARE_NAME: &str = "dohle";
+
 /// Asks the peer for its versions, and returns them ordered by key.
 pub(super) async fn negotiate(client: &Client, deadline: Instant) -> Result<ApiVersionsResponse, CallError> {
     let request = ApiVersionsRequest {
-        client_software_name: "dohle".to_owned(),
+        client_software_name: CLIENT_SOFTWARE_NAME.to_owned(),
         client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
     };
     let mut version = ApiVersionsRequest::MAX_VERSION;
@@ -38,7 +41,7 @@ pub(super) fn highest_common(peer: &ApiVersionsResponse, api_key: ApiKey, own: V
     let name = api_key.name();
     let Ok(index) = peer.api_keys.binary_search_by_key(&api_key.code(), |api| api.api_key) else {
         return match api_key {
-            // Dohle does not advertise its own APIs, because Kafka's tools would list them. They grow by tagged fields.
+            // Controllers and earlier releases serve these APIs of Dohle without advertising them. They grow by tagged fields.
             ApiKey::FollowMetadata | ApiKey::Consensus | ApiKey::DescribeLag | ApiKey::DescribeShareGroupHealth => {
                 Ok(own.max)
             }

@@ -146,7 +146,7 @@ impl Service for Served {
             }
             "none" => Outcome::NoResponse,
             "close" => Outcome::Close { reason: CloseReason::UnsupportedVersion(name.to_owned()) },
-            "last" => Outcome::Now(reply(name).with_close()),
+            "last" => Outcome::Now(reply(name).with_failed_login("refused".to_owned())),
             "fail" => {
                 let waiting = self.0.wait(name);
                 Outcome::Later(Box::pin(async move {
