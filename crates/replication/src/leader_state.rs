@@ -64,6 +64,17 @@ impl Follower {
     }
 }
 
+/// How far a follower is behind its leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FollowerLag {
+    /// The number of offsets that it lacks.
+    pub records: i64,
+    /// The time since it last had all records. `None` if it never had them in this leader epoch.
+    pub since_caught_up: Option<Duration>,
+    /// The time since its last fetch.
+    pub since_fetch: Duration,
+}
+
 /// How long after the start of a leadership requests may arrive that were sent before it.
 const UNDER_WAY_MAX: Duration = Duration::from_secs(2);
 
@@ -247,6 +258,16 @@ impl LeaderState {
     #[must_use]
     pub fn has_follower(&self, broker: BrokerId) -> bool {
         self.follower(broker).is_some()
+    }
+
+    /// How far a follower is behind. `None` if it has not fetched in this epoch.
+    pub(crate) fn lag_of(&self, broker: BrokerId, log_end_offset: Offset, now: Instant) -> Option<FollowerLag> {
+        let follower = self.follower(broker)?;
+        Some(FollowerLag {
+            records: (log_end_offset.0 - follower.end?.0).max(0),
+            since_caught_up: follower.caught_up_at.map(|at| now.duration_since(at)),
+            since_fetch: now.duration_since(follower.last_fetch?.0),
+        })
     }
 
     /// The in-sync follower among `brokers` that has the most records, if it has the one at `offset` or is about to

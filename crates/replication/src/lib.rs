@@ -26,6 +26,7 @@ mod leader_state;
 mod log_ends;
 mod log_opening;
 mod maintenance;
+mod out_of_sync;
 mod partition;
 mod peers;
 mod rate_limit;
@@ -36,19 +37,20 @@ mod reported_directories;
 mod spare_space;
 mod throttle;
 mod traffic;
+mod traffic_history;
 
 pub use append_completion::{AppendCompletion, AppendResult, AppendsCompleted, ProduceError};
 pub use append_queue::RequiredAcks;
 pub use compaction::{CompactionFigures, CompactionSettings};
 pub use directory_description::{DirectoryContent, DirectoryDescription, DirectoryError, ReplicaDescription};
 pub use directory_pools::{DirectoryPools, Fetcher, run_by_directory, run_for_topics};
-pub use disk_reserve::reserve_bytes;
 pub use fetch_waiters::{AwaitedEnd, FetchWaiter};
 pub use following::FollowedLeader;
 pub use hosted_directory::HostedDirectory;
 pub use hosted_topics::HostedTopic;
-pub use leader_state::{FollowerFetch, IsrProposal, LeaderState, Leadership};
+pub use leader_state::{FollowerFetch, FollowerLag, IsrProposal, LeaderState, Leadership};
 pub use maintenance::MaintenanceIntervals;
+pub use out_of_sync::OutOfSyncReplica;
 pub use partition::{Partition, PartitionError};
 pub use peers::{PeerError, Peers};
 pub use record_deletion::DeleteRecordsError;
@@ -59,6 +61,7 @@ pub use replica_manager::{
 pub use spare_space::release_if_needed as release_spare_space;
 pub use throttle::Throttle;
 pub use traffic::{TopicCount, TopicTraffic, TrafficTotals};
+pub use traffic_history::ClientTraffic;
 
 #[cfg(test)]
 mod tests;

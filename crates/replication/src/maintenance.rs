@@ -68,14 +68,14 @@ enum Job {
     RetentionCheck,
     ProducerIdExpiration,
     IsrShrinking,
-    LogEnds,
+    Samples,
 }
 
 impl Job {
     fn works_on_one_directory(self) -> bool {
         match self {
             Self::FlushCheck | Self::Checkpoint(_) | Self::RetentionCheck | Self::ProducerIdExpiration => true,
-            Self::IsrShrinking | Self::LogEnds => false,
+            Self::IsrShrinking | Self::Samples => false,
         }
     }
 }
@@ -103,7 +103,7 @@ pub(crate) fn start(
         every(Job::ProducerIdExpiration, intervals.producer_id_expiration_check),
         // As in Kafka: a follower that lags leaves after one and a half times the limit at the latest.
         every(Job::IsrShrinking, manager.replica_lag_max() / 2),
-        every(Job::LogEnds, SAMPLE_INTERVAL),
+        every(Job::Samples, SAMPLE_INTERVAL),
     ];
     let mut tasks = JoinSet::new();
     let runtime = manager.environment().control_runtime.clone();
@@ -140,7 +140,10 @@ async fn run(manager: Weak<ReplicaManager>, job: Job, position: usize, delay: Du
             Job::RetentionCheck => manager.delete_old_segments(directory).await,
             Job::ProducerIdExpiration => manager.expire_producers(directory).await,
             Job::IsrShrinking => manager.shrink_isrs(),
-            Job::LogEnds => manager.note_log_ends(),
+            Job::Samples => {
+                manager.note_log_ends();
+                manager.note_traffic();
+            }
         }
         drop(manager);
         tokio::time::sleep(interval).await;

@@ -17,11 +17,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicName, TopicPartition};
-use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::fetch_request::ReplicaState;
 use dohle_protocol::messages::fetch_response::PartitionData;
 use dohle_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use dohle_protocol::messages::{FetchRequest, ListOffsetsRequest};
+use dohle_protocol::{ErrorCode, OutOfSyncCause};
 use dohle_seams::Environment;
 use dohle_seams::workers::rescuable;
 use parking_lot::Mutex;
@@ -80,6 +80,8 @@ struct FollowedPartition {
     /// Whether the partition has not been fetched since it was assigned or failed, and is not to wait for the end of a request
     /// that was sent without it: producers may wait for this follower.
     is_urgent: bool,
+    /// Why its last fetch has failed, if it has.
+    failure: Option<Box<str>>,
 }
 
 /// The partitions of one lane.
@@ -91,6 +93,8 @@ struct Lane {
     appending: AtomicU64,
     /// The partitions whose logs a pool has changed, with their next steps.
     ended_changes: Mutex<Vec<(Arc<Partition>, NextStep)>>,
+    /// Why the requests to the leader fail, while they do.
+    failure: Mutex<Option<String>>,
 }
 
 /// All lanes to all leaders. Their tasks end when this is dropped.
@@ -160,9 +164,10 @@ impl ReplicaFetchers {
                 lane
             }
         };
-        lane.partitions
-            .lock()
-            .insert(key, FollowedPartition { partition: Arc::clone(partition), retry_at: None, is_urgent: true });
+        lane.partitions.lock().insert(
+            key,
+            FollowedPartition { partition: Arc::clone(partition), retry_at: None, is_urgent: true, failure: None },
+        );
         lane.changed.notify_one();
     }
 
@@ -211,6 +216,17 @@ impl ReplicaFetchers {
             lane.changed.notify_one();
         }
         moving.iter().for_each(|(partition, leader)| self.assign(partition, Some(*leader)));
+    }
+
+    /// Why a partition cannot be fetched from `leader`, with the error. `None` if its last fetch has succeeded.
+    pub(crate) fn failure(&self, partition: &Partition, leader: BrokerId) -> Option<(OutOfSyncCause, String)> {
+        let key = (partition.topic_id(), partition.index());
+        let lane = Arc::clone(self.lanes.lock().by_leader.get(&(leader, self.lane_of(key)))?);
+        if let Some(error) = lane.failure.lock().clone() {
+            return Some((OutOfSyncCause::LeaderUnreachable, error));
+        }
+        let error = lane.partitions.lock().get(&key)?.failure.clone()?;
+        Some((OutOfSyncCause::FetchFails, error.into()))
     }
 
     /// Stops all lanes.
@@ -266,7 +282,8 @@ impl AwaitedFlush {
     }
 }
 
-fn awaits_disk(partition: &Partition) -> bool {
+/// Whether the partition is not fetched until its log has been changed or flushed.
+pub(crate) fn awaits_disk(partition: &Partition) -> bool {
     // In this order: a change may leave records that have to be flushed.
     partition.awaits_log_change() || partition.awaits_flush()
 }
@@ -321,6 +338,7 @@ impl FetcherTask {
                 if was_connected {
                     tracing::warn!(leader = %self.leader, %error, "cannot fetch from a leader; retrying");
                 }
+                *self.lane.failure.lock() = Some(error.to_string());
                 self.session.reset();
                 // The first new attempt follows at once: it shows whether the leader is gone or only the connection. A new
                 // partition means that the leader is back.
@@ -426,6 +444,7 @@ impl FetcherTask {
         };
         if !std::mem::replace(&mut self.is_connected, true) {
             tracing::info!(leader = %self.leader, "fetching from a leader again");
+            *self.lane.failure.lock() = None;
         }
         if !self.session.on_response(&response) {
             return Ok(());
@@ -492,8 +511,11 @@ impl FetcherTask {
     fn schedule(&mut self, key: PartitionKey, partition: &Partition, next: NextStep) {
         match next {
             NextStep::Fetch => {
-                if !self.failures.is_empty() {
-                    self.failures.remove(&key);
+                if !self.failures.is_empty()
+                    && self.failures.remove(&key).is_some()
+                    && let Some(copied) = self.lane.partitions.lock().get_mut(&key)
+                {
+                    copied.failure = None;
                 }
             }
             NextStep::Later(reason) => {
@@ -505,6 +527,7 @@ impl FetcherTask {
                 if let Some(copied) = self.lane.partitions.lock().get_mut(&key) {
                     copied.retry_at = Some(Instant::now() + backoff);
                     copied.is_urgent = backoff < self.settings.backoff;
+                    copied.failure = Some(reason.into());
                 }
             }
             NextStep::Wait => {
@@ -540,7 +563,10 @@ impl FetcherTask {
             Some(ErrorCode::OffsetOutOfRange) => {
                 self.find_range(partition, epoch).await.unwrap_or_else(|error| NextStep::Later(error.0))
             }
-            error => NextStep::Later(format!("{error:?}")),
+            error => NextStep::Later(format!(
+                "the leader answers {}",
+                error.map_or("with an unknown error", ErrorCode::name)
+            )),
         }
     }
 

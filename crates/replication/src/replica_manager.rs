@@ -36,6 +36,7 @@ use crate::rate_limit::RateLimit;
 use crate::replica_fetcher::{FetcherSettings, ReplicaFetchers};
 use crate::throttle::{Throttle, ThrottleSide};
 use crate::traffic::{Traffic, TrafficTotals};
+use crate::traffic_history::{ClientTraffic, TrafficHistory};
 
 /// Resolves a topic's configuration from its overrides.
 pub type ResolveTopicConfig = dyn Fn(&BTreeMap<String, String>) -> TopicConfig + Send + Sync;
@@ -179,6 +180,7 @@ pub struct ReplicaManager {
     follower_throttle: Arc<Throttle>,
     isr_changes: Arc<IsrChanges>,
     traffic: Traffic,
+    traffic_history: Mutex<TrafficHistory>,
     log_ends: LogEnds,
     compactor: Compactor,
     replica_lag_max: Duration,
@@ -222,6 +224,7 @@ impl ReplicaManager {
             follower_throttle,
             isr_changes: Arc::default(),
             traffic: Traffic::default(),
+            traffic_history: Mutex::new(TrafficHistory::new(Instant::now())),
             log_ends: LogEnds::default(),
             compactor: Compactor::new(options.compaction, &*offload),
             replica_lag_max: options.replica_lag_max,
@@ -299,6 +302,24 @@ impl ReplicaManager {
         self.traffic.load()
     }
 
+    /// Takes a sample for [`Self::traffic_history`] and [`Self::recent_topic_traffic`].
+    pub(crate) fn note_traffic(&self) {
+        self.traffic_history.lock().note(Instant::now(), &self.traffic);
+    }
+
+    /// The sums over all topics since the start: now, and about every ten seconds of the last hour. Each comes with its age, and
+    /// the newest is the first.
+    #[must_use]
+    pub fn traffic_history(&self) -> Vec<(Duration, ClientTraffic)> {
+        self.traffic_history.lock().samples(Instant::now(), &self.traffic)
+    }
+
+    /// The time that is covered, 30 to 60 seconds, and the topics that had traffic in it.
+    #[must_use]
+    pub fn recent_topic_traffic(&self) -> (Duration, Vec<(TopicName, ClientTraffic)>) {
+        self.traffic_history.lock().of_topics(Instant::now(), &self.traffic)
+    }
+
     /// The files that the logs keep open.
     #[must_use]
     pub fn open_files(&self) -> &Arc<OpenFiles> {
@@ -326,6 +347,10 @@ impl ReplicaManager {
     #[must_use]
     pub fn leader_throttle(&self) -> &Arc<Throttle> {
         &self.leader_throttle
+    }
+
+    pub(crate) fn follower_throttle(&self) -> &Throttle {
+        &self.follower_throttle
     }
 
     /// Applies `leader.replication.throttled.rate`, `follower.replication.throttled.rate` and

@@ -20,7 +20,7 @@ use crate::partition::Partition;
 use crate::replica_manager::ReplicaManager;
 
 /// The id that stands for a directory without room. No broker has it, and it is never reserved.
-fn without_room(directory: DirectoryId) -> DirectoryId {
+pub(crate) fn without_room(directory: DirectoryId) -> DirectoryId {
     DirectoryId(Uuid(directory.0.0.map(|byte| !byte)))
 }
 

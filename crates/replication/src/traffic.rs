@@ -96,6 +96,13 @@ impl Traffic {
 
     /// The counts of all hosted topics, and the sum over all topics since the start.
     pub(crate) fn load(&self) -> (BTreeMap<TopicName, TrafficTotals>, TrafficTotals) {
+        let mut by_name = BTreeMap::<_, TrafficTotals>::new();
+        let sum = self.visit(|_, name, counts| by_name.entry(name.clone()).or_default().add(counts));
+        (by_name, sum)
+    }
+
+    /// Passes the counts of each hosted topic to `visit`, and returns the sum over all topics since the start.
+    pub(crate) fn visit(&self, mut visit: impl FnMut(TopicId, &TopicName, &TrafficTotals)) -> TrafficTotals {
         let mut topics = self.0.lock();
         let Topics { hosted, gone } = &mut *topics;
         // Partitions get their counts under the same lock, so that nobody can add to counts that are removed here.
@@ -107,13 +114,12 @@ impl Traffic {
             is_hosted
         });
         let mut sum = *gone;
-        let mut by_name = BTreeMap::<_, TrafficTotals>::new();
         for (name, traffic) in hosted.values() {
             let counts = traffic.load();
             sum.add(&counts);
-            by_name.entry(name.clone()).or_default().add(&counts);
+            visit(traffic.topic_id, name, &counts);
         }
-        (by_name, sum)
+        sum
     }
 }
 
