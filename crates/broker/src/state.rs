@@ -1,11 +1,12 @@
 //! The state shared by all requests of a broker.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use dohle_config::ServerConfig;
 use dohle_metadata::Image;
 use dohle_model::BrokerId;
+use dohle_network::ServerMonitor;
 use dohle_quorum::ControllerHandle;
 use dohle_replication::ReplicaManager;
 use dohle_seams::Environment;
@@ -58,6 +59,8 @@ pub(crate) struct BrokerState {
     pub(crate) large_batches: LargeBatchValidator,
     /// The use of quotas on this node.
     pub(crate) quota_manager: Arc<ClientQuotaManager>,
+    /// Observes the listeners, which start after this state exists.
+    pub(crate) server: OnceLock<ServerMonitor>,
     pub(crate) request_errors: Arc<RequestErrors>,
     pub(crate) suspected: Arc<SuspectedBrokers>,
     /// The offset of the published image. Lets requests wait until their own change is visible.

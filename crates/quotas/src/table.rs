@@ -34,6 +34,12 @@ impl Quota {
         // The metadata may hold infinity, and numbers by which nothing can be divided.
         Self { holder, limit: limit.clamp(1e-30, 1e30) }
     }
+
+    /// The connections that share the limit.
+    #[must_use]
+    pub fn holder(&self) -> &QuotaOwner {
+        &self.holder
+    }
 }
 
 /// Values by the name that an entity has for one type.

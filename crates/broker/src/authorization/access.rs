@@ -9,7 +9,7 @@ use dohle_config::ServerConfig;
 use dohle_group_coordinator::TopicFilter;
 use dohle_metadata::Image;
 use dohle_model::{TopicId, Uuid};
-use dohle_network::Connection;
+use dohle_network::{Connection, Occurrences, RecentEvents, shortened};
 use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_seams::Environment;
 use dohle_security::{
@@ -17,6 +17,7 @@ use dohle_security::{
 };
 
 use crate::authorization::audit_log::{AuditLog, Decision};
+use crate::authorization::denials::{Denial, denying_acl};
 
 /// Kafka's logger of denials, which its users look for.
 const LOGGER: &str = "kafka.authorizer.logger";
@@ -29,6 +30,7 @@ const CHANGES: [Operation; 4] = [Operation::Create, Operation::Delete, Operation
 pub(crate) struct AuditedAuthorizer {
     standard: Authorizer,
     audit_log: Option<Arc<AuditLog>>,
+    denials: Arc<RecentEvents<Denial>>,
 }
 
 impl AuditedAuthorizer {
@@ -39,13 +41,18 @@ impl AuditedAuthorizer {
         let standard =
             Authorizer { super_users, allow_everyone_if_no_acl_found: settings.allow_everyone_if_no_acl_found };
         let audit_log = settings.audit_log.map(|path| AuditLog::new(path, environment));
-        Some(Arc::new(Self { standard, audit_log }))
+        Some(Arc::new(Self { standard, audit_log, denials: Arc::default() }))
     }
 
     /// Returns the authorizer for a node that does not know the ACLs yet. As in Kafka, it admits only super users.
     pub(crate) fn before_acls_are_loaded(&self) -> Arc<Self> {
         let standard = Authorizer { allow_everyone_if_no_acl_found: false, ..self.standard.clone() };
-        Arc::new(Self { standard, audit_log: self.audit_log.clone() })
+        Arc::new(Self { standard, audit_log: self.audit_log.clone(), denials: Arc::clone(&self.denials) })
+    }
+
+    /// The denials of the last hour.
+    pub(crate) fn recent_denials(&self) -> Vec<(Denial, Occurrences)> {
+        self.denials.list()
     }
 }
 
@@ -130,9 +137,23 @@ impl Access {
             tracing::debug!(target: LOGGER, "{}", self.describe(&result, operation, resource, name));
         } else {
             tracing::info!(target: LOGGER, "{}", self.describe(&result, operation, resource, name));
+            self.keep_denial(result.reason, operation, resource, name);
         }
         self.record(result.is_allowed, operation, resource, name);
         result.is_allowed
+    }
+
+    #[cold]
+    fn keep_denial(&self, reason: Reason<'_>, operation: Operation, resource: ResourceType, name: &str) {
+        self.authorizer.denials.add(Denial {
+            principal: shortened(&self.principal.to_string()),
+            host: self.host,
+            api: self.api,
+            operation,
+            resource,
+            name: shortened(name),
+            acl: denying_acl(reason),
+        });
     }
 
     /// Adds a decision to the audit log, unless it allows an operation that changes nothing in the metadata.

@@ -2,4 +2,5 @@
 
 pub(crate) mod access;
 mod audit_log;
+pub(crate) mod denials;
 pub(crate) mod ineffective_acls;

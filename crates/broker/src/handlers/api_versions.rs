@@ -2,6 +2,7 @@
 
 use dohle_config::ServerConfig;
 use dohle_metadata::{FeatureRange, Image, features};
+use dohle_network::CLIENT_SOFTWARE_NAME;
 use dohle_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use dohle_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use dohle_protocol::{ApiKey, ErrorCode, VersionRange};
@@ -21,7 +22,7 @@ const KRAFT_VERSION: (&str, FeatureRange) = ("kraft.version", FeatureRange { min
 /// Earlier versions omit features that may be disabled: old clients fail on a minimum level of 0.
 const FEATURES_FROM_LEVEL_0_FROM: i16 = 4;
 
-/// Returns every API declared by the handlers.
+/// Returns the APIs declared by the handlers. Only Dohle's own client learns of those that Kafka lacks.
 pub(crate) async fn handle(context: &RequestContext<'_>, request: ApiVersionsRequest) -> Answer<ApiVersionsResponse> {
     let version = context.header.api_version;
     if version >= 3 {
@@ -36,7 +37,9 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: ApiVersionsReq
         context.remember_client_software(&request.client_software_name, &request.client_software_version);
     }
     let config = &context.broker.config;
-    let apis = advertised_apis().map(|(key, range)| (key, with_unstable(key, range, config)));
+    let is_own_client = request.client_software_name == CLIENT_SOFTWARE_NAME;
+    let apis = advertised_apis().filter(|(key, _)| is_own_client || !key.is_own());
+    let apis = apis.map(|(key, range)| (key, with_unstable(key, range, config)));
     Answer::Now(describe(apis, &context.image, config, version))
 }
 

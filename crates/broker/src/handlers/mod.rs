@@ -27,16 +27,22 @@ mod delete_share_group_state;
 mod delete_topics;
 mod describe_acls;
 mod describe_client_quotas;
+mod describe_clients;
 mod describe_cluster;
 mod describe_configs;
+mod describe_group_lag;
 mod describe_groups;
 mod describe_lag;
 mod describe_log_dirs;
+mod describe_open_transactions;
+mod describe_out_of_sync_replicas;
 mod describe_producers;
 mod describe_quorum;
+mod describe_rebalances;
 mod describe_share_group_health;
 mod describe_share_group_offsets;
 mod describe_topic_partitions;
+mod describe_traffic;
 mod describe_transactions;
 mod describe_user_scram_credentials;
 mod elect_leaders;
@@ -90,18 +96,20 @@ use dohle_protocol::messages::{
     AlterUserScramCredentialsRequest, ApiVersionsRequest, ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest,
     CreateAclsRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest, DeleteGroupsRequest,
     DeleteRecordsRequest, DeleteShareGroupOffsetsRequest, DeleteShareGroupStateRequest, DeleteTopicsRequest,
-    DescribeAclsRequest, DescribeClientQuotasRequest, DescribeClusterRequest, DescribeConfigsRequest,
-    DescribeGroupsRequest, DescribeLagRequest, DescribeLogDirsRequest, DescribeProducersRequest, DescribeQuorumRequest,
-    DescribeShareGroupHealthRequest, DescribeShareGroupOffsetsRequest, DescribeTopicPartitionsRequest,
-    DescribeTransactionsRequest, DescribeUserScramCredentialsRequest, ElectLeadersRequest, EndTxnRequest,
-    FindCoordinatorRequest, HeartbeatRequest, IncrementalAlterConfigsRequest, InitProducerIdRequest,
-    InitializeShareGroupStateRequest, JoinGroupRequest, LeaveGroupRequest, ListConfigResourcesRequest,
-    ListGroupsRequest, ListOffsetsRequest, ListPartitionReassignmentsRequest, ListTransactionsRequest, MetadataRequest,
-    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, OffsetForLeaderEpochRequest,
-    ReadShareGroupStateRequest, ReadShareGroupStateSummaryRequest, RemoveRaftVoterRequest, SaslAuthenticateRequest,
-    SaslHandshakeRequest, ShareAcknowledgeRequest, ShareGroupDescribeRequest, ShareGroupHeartbeatRequest,
-    StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest, SyncGroupRequest, TxnOffsetCommitRequest,
-    UnregisterBrokerRequest, UpdateFeaturesRequest, WriteShareGroupStateRequest, WriteTxnMarkersRequest,
+    DescribeAclsRequest, DescribeClientQuotasRequest, DescribeClientsRequest, DescribeClusterRequest,
+    DescribeConfigsRequest, DescribeGroupLagRequest, DescribeGroupsRequest, DescribeLagRequest, DescribeLogDirsRequest,
+    DescribeOpenTransactionsRequest, DescribeOutOfSyncReplicasRequest, DescribeProducersRequest, DescribeQuorumRequest,
+    DescribeRebalancesRequest, DescribeShareGroupHealthRequest, DescribeShareGroupOffsetsRequest,
+    DescribeTopicPartitionsRequest, DescribeTrafficRequest, DescribeTransactionsRequest,
+    DescribeUserScramCredentialsRequest, ElectLeadersRequest, EndTxnRequest, FindCoordinatorRequest, HeartbeatRequest,
+    IncrementalAlterConfigsRequest, InitProducerIdRequest, InitializeShareGroupStateRequest, JoinGroupRequest,
+    LeaveGroupRequest, ListConfigResourcesRequest, ListGroupsRequest, ListOffsetsRequest,
+    ListPartitionReassignmentsRequest, ListTransactionsRequest, MetadataRequest, OffsetCommitRequest,
+    OffsetDeleteRequest, OffsetFetchRequest, OffsetForLeaderEpochRequest, ReadShareGroupStateRequest,
+    ReadShareGroupStateSummaryRequest, RemoveRaftVoterRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
+    ShareAcknowledgeRequest, ShareGroupDescribeRequest, ShareGroupHeartbeatRequest, StreamsGroupDescribeRequest,
+    StreamsGroupHeartbeatRequest, SyncGroupRequest, TxnOffsetCommitRequest, UnregisterBrokerRequest,
+    UpdateFeaturesRequest, WriteShareGroupStateRequest, WriteTxnMarkersRequest,
 };
 use dohle_protocol::{ApiKey, DecodeError, Message, Reader, Request as _, VersionRange};
 
@@ -117,7 +125,7 @@ pub(crate) const INVALID_REQUEST: &str = "This most likely occurs because of a r
 /// Declares the handlers whose requests and responses are generated messages, by module.
 macro_rules! handlers {
     ($($module:ident: $request:ident),* $(,)?) => {
-        /// Returns all supported APIs of Kafka with their advertised versions.
+        /// Returns all supported APIs with their advertised versions.
         pub(crate) fn advertised_apis() -> impl Iterator<Item = (ApiKey, VersionRange)> {
             let mut apis = vec![
                 (ApiKey::Produce, produce::ADVERTISED_VERSIONS),
@@ -125,8 +133,6 @@ macro_rules! handlers {
                 (ApiKey::ShareFetch, share_fetch::VERSIONS),
                 $(($request::KEY, $request::VERSIONS),)*
             ];
-            // Only for other nodes of ours.
-            apis.retain(|(key, _)| !matches!(key, ApiKey::DescribeLag | ApiKey::DescribeShareGroupHealth));
             apis.sort_by_key(|(key, _)| *key);
             apis.into_iter()
         }
@@ -188,16 +194,22 @@ handlers! {
     delete_topics: DeleteTopicsRequest,
     describe_acls: DescribeAclsRequest,
     describe_client_quotas: DescribeClientQuotasRequest,
+    describe_clients: DescribeClientsRequest,
     describe_cluster: DescribeClusterRequest,
     describe_configs: DescribeConfigsRequest,
+    describe_group_lag: DescribeGroupLagRequest,
     describe_groups: DescribeGroupsRequest,
     describe_lag: DescribeLagRequest,
     describe_log_dirs: DescribeLogDirsRequest,
+    describe_open_transactions: DescribeOpenTransactionsRequest,
+    describe_out_of_sync_replicas: DescribeOutOfSyncReplicasRequest,
     describe_producers: DescribeProducersRequest,
     describe_quorum: DescribeQuorumRequest,
+    describe_rebalances: DescribeRebalancesRequest,
     describe_share_group_health: DescribeShareGroupHealthRequest,
     describe_share_group_offsets: DescribeShareGroupOffsetsRequest,
     describe_topic_partitions: DescribeTopicPartitionsRequest,
+    describe_traffic: DescribeTrafficRequest,
     describe_transactions: DescribeTransactionsRequest,
     describe_user_scram_credentials: DescribeUserScramCredentialsRequest,
     elect_leaders: ElectLeadersRequest,

@@ -5,23 +5,18 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use dohle_controller::Controller;
 use dohle_network::{NetworkCounters, RequestKind, RequestStatistics, ServerMonitor};
 use dohle_quorum::{ControllerHandle, ReplicaStatus};
-use dohle_quotas::Usage;
 use dohle_seams::{Environment, OffloadExt};
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::recent::Recent;
 use super::*;
 use crate::outbound::replica_connections::ReplicaTraffic;
 use crate::request::errors::RequestErrors;
-use crate::request::metering::ClientQuotaManager;
+use crate::request::metering::{ClientQuotaManager, mutation_usage};
 use crate::state::BrokerState;
-
-/// How long a scrape waits for a controller that is busy or cannot commit.
-const CONTROLLER_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The parts of a node that metrics are read from.
 #[derive(Clone, Debug)]
@@ -86,7 +81,7 @@ impl NodeMonitor {
         if let Some(state) = &broker {
             groups::groups(&mut values, state).await;
         }
-        let mut used = self.sources.mutation_usage().await.unwrap_or_default();
+        let mut used = mutation_usage(&self.sources.controller).await;
         let monitor = self.clone();
         // Reads the state of thousands of partitions.
         let read = move || {
@@ -135,13 +130,6 @@ impl NodeMonitor {
 }
 
 impl Sources {
-    async fn mutation_usage(&self) -> Option<Vec<Usage>> {
-        if !self.controller.image().accounts().quota_table().limits_clients() {
-            return None;
-        }
-        timeout(CONTROLLER_WAIT_MAX, self.controller.inspect(Controller::mutation_usage)).await.ok()?
-    }
-
     fn counters(&self) -> Counters {
         let mut requests = BTreeMap::<_, RequestStatistics>::new();
         for (kind, statistics) in self.servers.iter().flat_map(ServerMonitor::requests) {

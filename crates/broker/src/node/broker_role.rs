@@ -5,7 +5,7 @@
 //! unfenced. It serves clients as soon as requests see it unfenced.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -166,6 +166,7 @@ impl BrokerRole {
         let (addresses, data_runtime) = (listeners.addresses(), &environment.data_runtime);
         let service = Arc::new(Dispatcher { apis: BrokerApis(Arc::clone(&state)), authenticators });
         let server = Server::start(listeners.listen(data_runtime)?, service, context.limits.clone(), data_runtime);
+        state.server.get_or_init(|| server.monitor());
         followed_limits.begin(server.live_limits()).await;
         let window = QuotaWindow::new(config.quota_window_num, config.quota_window_size_seconds);
         let (image, published) = (Arc::clone(&state.image), state.published.clone());
@@ -301,6 +302,7 @@ fn broker_state(
         ),
         large_batches: LargeBatchValidator::new(Arc::clone(&environment.offload)),
         quota_manager: Arc::clone(&context.quota_manager),
+        server: OnceLock::new(),
         request_errors: Arc::clone(&context.errors),
         suspected: Arc::clone(&peers.suspected),
         controller,

@@ -8,13 +8,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
+use dohle_controller::Controller;
 use dohle_metadata::Image;
 use dohle_network::{Connection, Outcome};
 use dohle_protocol::header::RequestHeader;
 use dohle_protocol::{ApiKey, DecodeError, Message};
+use dohle_quorum::ControllerHandle;
 use dohle_quotas::{Ledger, Quota, QuotaKind, QuotaWindow, Usage, throttle_time_ms};
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
+
+/// How long [`mutation_usage`] waits for a controller that is busy or cannot commit.
+const CONTROLLER_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// The quotas of `controller_mutation_rate` in use. Empty unless the active controller runs in this node.
+pub(crate) async fn mutation_usage(controller: &ControllerHandle) -> Vec<Usage> {
+    if !controller.image().accounts().quota_table().limits_clients() {
+        return Vec::new();
+    }
+    timeout(CONTROLLER_WAIT_MAX, controller.inspect(Controller::mutation_usage))
+        .await
+        .ok()
+        .flatten()
+        .unwrap_or_default()
+}
 
 /// The use of the quotas that each node enforces by itself.
 #[derive(Debug)]

@@ -1,6 +1,7 @@
 //! The results of handlers, and their encoding.
 
 use std::fmt::Display;
+use std::time::Duration;
 
 use dohle_network::{CloseReason, Outcome, Response};
 use dohle_protocol::header::{RequestHeader, encode_response_header};
@@ -61,4 +62,14 @@ pub(crate) fn malformed_header(why: &dyn Display) -> Outcome {
 pub(crate) fn malformed(header: &RequestHeader, key: ApiKey, why: &dyn Display) -> Outcome {
     let text = format!("{} version {}: {why}", key.name(), header.api_version);
     Outcome::Close { reason: CloseReason::Malformed(text) }
+}
+
+/// A time as a field of a response has it.
+pub(crate) fn milliseconds_field(time: Duration) -> i64 {
+    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
+}
+
+/// A counter as a field of a response has it.
+pub(crate) fn count_field(count: u64) -> i64 {
+    i64::try_from(count).unwrap_or(i64::MAX)
 }

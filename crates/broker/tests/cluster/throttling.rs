@@ -25,7 +25,7 @@ const BATCH_BYTES: usize = 10_000;
 const RATE: usize = 20_000;
 
 /// Limits the rate of broker `node` on one side of replication, for all replicas of the topic.
-async fn throttle(network: &Arc<SimulatedNetwork>, node: u8, side: &str) {
+pub(crate) async fn throttle(network: &Arc<SimulatedNetwork>, node: u8, side: &str) {
     let set = |resource_type, resource_name: String, name: String, value: String| AlterConfigsResource {
         resource_type,
         resource_name,

@@ -16,6 +16,7 @@ use dohle_security::login::{Account, Exchange};
 use dohle_security::scram::{ITERATIONS_MIN, ScramHash};
 use tokio::time::sleep;
 
+use crate::clients_and_traffic::describe_clients;
 use crate::simulation::{Client, World, simulate};
 
 const PLAIN: Option<ScramHash> = None;
@@ -178,5 +179,25 @@ fn only_a_complete_renewal_prolongs_a_session() {
         sleep(SESSION).await;
         assert!(client.metadata().await.is_err());
         node.shutdown().await;
+    });
+}
+
+#[test]
+fn clients_are_listed_with_their_principals_and_failed_logins_with_their_reasons() {
+    simulate(1, |mut world: World| async move {
+        secure(&mut world, "first");
+        let _node = world.start().await;
+        for _ in 0..2 {
+            assert!(log_in(&world, PLAIN, "alice", "wrong").await.is_err());
+        }
+        assert!(connect(&world).metadata().await.is_err());
+        let described = describe_clients(&mut log_in(&world, PLAIN, "alice", "secret").await.unwrap()).await;
+        assert_eq!(described.clients.iter().map(|client| &client.principal).collect::<Vec<_>>(), ["User:alice"]);
+        let failed: Vec<_> = described.failed_logins.iter().map(|it| (&*it.listener, &*it.reason, it.count)).collect();
+        let expected = [
+            ("SECURED", "Authentication failed: Invalid username or password", 2),
+            ("SECURED", "not authenticated: a request before the login is complete", 1),
+        ];
+        assert_eq!(failed, expected);
     });
 }

@@ -4,13 +4,16 @@
 
 mod admin;
 mod authorization;
+mod clients_and_traffic;
 mod cluster_administration;
 mod consumer_groups;
 mod dynamic_settings;
 mod every_api;
 mod forwarded_requests;
+mod group_lag;
 mod hostile_requests;
 mod logins;
+mod open_transactions;
 mod partition_admin;
 mod power_loss;
 mod produce_and_fetch;
