@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use dohle_protocol::ApiKey;
 pub use dohle_protocol::messages::api_versions_response::ApiVersion;
 use dohle_protocol::messages::{DescribeClusterRequest, UnregisterBrokerRequest};
 use futures_util::future::join_all;
@@ -54,14 +55,15 @@ impl Admin {
         Ok(self.list_nodes().await?.iter().map(|node| node.id).collect())
     }
 
-    /// The APIs of each node that is alive, ordered by key. Makes one attempt to connect to each.
+    /// The APIs of each node that is alive, ordered by key and without those that only Dohle has. Makes one attempt to connect to each.
     pub async fn describe_api_versions(
         &self,
     ) -> Result<Vec<(Node, Result<Vec<ApiVersion>, ClientError>)>, ClientError> {
         let cluster = &self.cluster.operation("apiVersions");
         let calls = self.list_nodes().await?.into_iter().map(|node| async move {
             let connection = cluster.open(Route::Node(node.id)).await;
-            (node, connection.map(|connection| connection.versions().api_keys.clone()))
+            let is_kafkas = |api: &&ApiVersion| api.api_key < ApiKey::FollowMetadata.code();
+            (node, connection.map(|it| it.versions().api_keys.iter().filter(is_kafkas).cloned().collect()))
         });
         Ok(join_all(calls).await)
     }

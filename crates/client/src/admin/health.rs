@@ -6,7 +6,10 @@ use dohle_protocol::messages::DescribeShareGroupHealthRequest;
 use dohle_protocol::messages::describe_share_group_health_response::ShareGroupHealth;
 use futures_util::future::{join, join_all};
 
-use super::{Admin, ConfigEntry, ConfigResourceType, DescribeConfigsOptions, LogDirDescription, QuorumInfo, only};
+use super::{
+    Admin, ConfigEntry, ConfigResourceType, DescribeConfigsOptions, LogDirDescription, QuorumInfo, TopicDescription,
+    only,
+};
 use crate::cluster::{Node, Route};
 use crate::errors::ClientError;
 
@@ -117,10 +120,27 @@ struct BrokerAnswers {
     has_share_groups: bool,
 }
 
+/// How much of a cluster is examined.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Detail {
+    Full,
+    Brief,
+}
+
 impl Admin {
     /// Asks each broker once, with three requests and a fourth if there are share groups, and reports those that do not answer.
     /// Fails only if the first broker does not.
     pub async fn describe_health(&self) -> Result<ClusterHealth, ClientError> {
+        self.examine_cluster(Detail::Full).await
+    }
+
+    /// Like [`describe_health`](Self::describe_health) and with the same [findings](ClusterHealth::findings), but much faster in a
+    /// large cluster. The log directories list no replicas, and `min_isr` is 1 in topics whose replicas are all in sync.
+    pub async fn describe_health_briefly(&self) -> Result<ClusterHealth, ClientError> {
+        self.examine_cluster(Detail::Brief).await
+    }
+
+    async fn examine_cluster(&self, detail: Detail) -> Result<ClusterHealth, ClientError> {
         let admin = &Self::new(self.cluster.without_retries());
         let mut described = match admin.describe_cluster_with_fenced_brokers().await {
             Err(ClientError::TooOld { .. }) => admin.describe_cluster().await?,
@@ -131,13 +151,13 @@ impl Admin {
         let examined = described.nodes.into_iter().map(|node| async move {
             let answers = match node.is_fenced {
                 true => Err("the controller receives no heartbeats from it".to_owned()),
-                false => admin.examine_broker(node.id).await.map_err(|error| error.message()),
+                false => admin.examine_broker(node.id, detail).await.map_err(|error| error.message()),
             };
             (node, answers)
         });
         let shared = async {
             let quorum = visible(admin.describe_metadata_quorum().await, HiddenPart::Controllers, &mut hidden);
-            (quorum.transpose(), admin.examine_partitions(&mut hidden).await)
+            (quorum.transpose(), admin.examine_partitions(detail, &mut hidden).await)
         };
         let (examined, (quorum, partitions)) = join(join_all(examined), shared).await;
         let (topics, partitions) = partitions?;
@@ -193,9 +213,12 @@ impl Admin {
         }
     }
 
-    async fn examine_broker(&self, id: i32) -> Result<BrokerAnswers, ClientError> {
+    async fn examine_broker(&self, id: i32, detail: Detail) -> Result<BrokerAnswers, ClientError> {
         let mut answers = BrokerAnswers::default();
-        let log_dirs = self.describe_log_dirs_of(id).await;
+        let log_dirs = match detail {
+            Detail::Full => self.describe_log_dirs_of(id).await,
+            Detail::Brief => self.describe_disks_of(id).await,
+        };
         answers.state.log_dirs = visible(log_dirs, HiddenPart::LogDirs, &mut answers.hidden)?.unwrap_or_default();
         // Without a permission, this lists fewer groups.
         for group in self.list_groups_of(id, &[], &[]).await? {
@@ -212,15 +235,20 @@ impl Admin {
     /// Returns the number of topics, and all partitions.
     async fn examine_partitions(
         &self,
+        detail: Detail,
         hidden: &mut BTreeSet<HiddenPart>,
     ) -> Result<(usize, Vec<PartitionHealth>), ClientError> {
         let topics = self.list_topics().await?;
-        let resources: Vec<_> = topics.keys().map(|name| ConfigResourceType::Topic.named(name)).collect();
+        let needs_min_isr = |topic: &TopicDescription| {
+            detail == Detail::Full || topic.partitions.iter().any(|it| it.isr.len() < it.replicas.len())
+        };
+        let resources = topics.iter().filter(|(_, topic)| needs_min_isr(topic));
+        let resources: Vec<_> = resources.map(|(name, _)| ConfigResourceType::Topic.named(name)).collect();
         let options = DescribeConfigsOptions { names: Some(vec![MIN_ISR.to_owned()]), include_synonyms: false };
-        let configs = self.describe_configs(&resources, &options).await;
-        let mut partitions = Vec::new();
-        // Both are ordered by name.
-        for ((name, topic), configs) in topics.into_iter().zip(configs.into_values()) {
+        let mut configs = self.describe_configs(&resources, &options).await;
+        let (count, mut partitions) = (topics.len(), Vec::new());
+        for (name, topic) in topics {
+            let configs = configs.remove(&ConfigResourceType::Topic.named(&name)).unwrap_or_else(|| Ok(Vec::new()));
             let configs = match visible(configs, HiddenPart::TopicConfigs, hidden) {
                 // The topic was just deleted.
                 Err(ClientError::Refused { .. }) => None,
@@ -236,7 +264,7 @@ impl Admin {
                 isr: partition.isr,
             }));
         }
-        Ok((resources.len(), partitions))
+        Ok((count, partitions))
     }
 }
 

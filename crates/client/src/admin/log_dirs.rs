@@ -94,8 +94,20 @@ impl Admin {
     }
 
     pub(super) async fn describe_log_dirs_of(&self, broker: i32) -> Result<Vec<LogDirDescription>, ClientError> {
-        let cluster = self.cluster.operation("describeLogDirs");
-        let described = cluster.call(Route::Node(broker), &DescribeLogDirsRequest { topics: None }).await?;
+        self.ask_for_log_dirs(broker, &DescribeLogDirsRequest { topics: None }).await
+    }
+
+    /// The log directories of a broker without their replicas, of which there may be very many.
+    pub(super) async fn describe_disks_of(&self, broker: i32) -> Result<Vec<LogDirDescription>, ClientError> {
+        self.ask_for_log_dirs(broker, &DescribeLogDirsRequest { topics: Some(Vec::new()) }).await
+    }
+
+    async fn ask_for_log_dirs(
+        &self,
+        broker: i32,
+        request: &DescribeLogDirsRequest,
+    ) -> Result<Vec<LogDirDescription>, ClientError> {
+        let described = self.cluster.operation("describeLogDirs").call(Route::Node(broker), request).await?;
         ClientError::check(described.error_code, None)?;
         // Before version 3, a denial has no code.
         if described.results.is_empty() {

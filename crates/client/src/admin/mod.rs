@@ -8,50 +8,76 @@
 //! ([`ClientError::Unsupported`]), or because it refuses the login or the request ([`ClientError::Refused`]).
 
 mod acls;
+mod clients;
 mod cluster;
 mod configs;
 mod elections;
+mod estimated_lag;
 mod features;
+mod findings;
+mod group_lag;
 mod group_offsets;
 mod groups;
 mod health;
 mod log_dirs;
 mod offset_reset;
 mod offsets;
+mod open_transactions;
+mod out_of_sync_replicas;
+mod own_apis;
+mod partition_sizes;
+mod phrases;
 mod producers;
 mod quorum;
 mod quotas;
 mod reassignments;
+mod rebalances;
 mod scram;
+mod share_deliveries;
 mod share_groups;
 #[cfg(test)]
 mod tests;
 mod throttles;
 mod topics;
+mod traffic;
 mod transactions;
 
 use std::collections::BTreeMap;
 
-pub use self::acls::{AccessControlEntry, AclFilter, Acls, PatternType, ResourcePattern, resource_type_name};
+pub use self::acls::{
+    AccessControlEntry, AclFilter, Acls, PatternType, ResourcePattern, operation_name, resource_type_name,
+    supported_operations,
+};
+pub use self::clients::{ClusterClients, ConnectedClient, Denial, FailedLogin, Throttle};
 pub use self::cluster::{ApiVersion, ClusterDescription};
 pub use self::configs::{
     ConfigChanges, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource, ConfigSynonym, DescribeConfigsOptions,
 };
 pub use self::elections::ElectionType;
 pub use self::features::{FeatureLevels, FeatureMetadata, UpgradeType};
+pub use self::findings::{AffectedPartitions, ControllerState, Finding, ReplicaCounts, Severity};
+pub use self::group_lag::{GroupLag, GroupLags, Lag, LagDetail, PartitionProgress, TopicLag};
 pub use self::group_offsets::{CommittedOffset, CommittedOffsets, PartitionLag};
 pub use self::groups::{ConsumerGroupDescription, GroupListing, MemberDescription};
 pub use self::health::{BrokerHealth, BrokerRequirement, BrokerState, ClusterHealth, HiddenPart, PartitionHealth};
 pub use self::log_dirs::{LogDirDescription, LogDirMoves, Replica, ReplicaInfo, ReplicaLocation, ReplicaLocations};
 pub use self::offset_reset::{OffsetReset, OffsetResetPlan, ResetScope, ResetTarget};
 pub use self::offsets::{OffsetSpec, Offsets};
+pub use self::open_transactions::{HeldPartition, OpenTransaction, OpenTransactions, TransactionClient};
+pub use self::out_of_sync_replicas::{OutOfSyncCause, OutOfSyncReplica, OutOfSyncReplicas};
+pub use self::own_apis::UnansweredBrokers;
+pub use self::partition_sizes::{PartitionSize, PartitionSizes};
+pub use self::phrases::{counted, rounded_time};
 pub use self::producers::ProducerState;
 pub use self::quorum::{QuorumInfo, RaftVoterEndpoint, ReplicaState};
 pub use self::quotas::{QuotaEntity, QuotaEntityType, QuotaMatch};
 pub use self::reassignments::{PartitionReassignment, Reassignments, ReplicationFactorChange};
+pub use self::rebalances::{Rebalance, RebalanceCause, RebalanceMember, RebalanceReason, RecentRebalances};
 pub use self::scram::{ScramCredentialInfo, ScramCredentialUpsertion};
+pub use self::share_deliveries::ShareDeliveries;
 pub use self::share_groups::{ShareGroupDescription, ShareGroupOffsets, SharePartitionOffsetInfo};
 pub use self::topics::{NewPartitions, NewTopic, PartitionInfo, Replicas, TopicDescription};
+pub use self::traffic::{Rates, TRAFFIC_STEP, TopicRates, TrafficHistory};
 pub use self::transactions::{TransactionDescription, TransactionFilter, TransactionListing};
 use crate::cluster::Cluster;
 use crate::errors::ClientError;

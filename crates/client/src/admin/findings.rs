@@ -1,0 +1,296 @@
+//! Decides what is wrong with a cluster, and says what to do. The console and `dohle status` show the same findings.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use dohle_seams::reserve_bytes;
+
+use super::{BrokerRequirement, ClusterHealth, HiddenPart, LogDirDescription, PartitionHealth, QuorumInfo, counted};
+use crate::fetcher::PartitionName;
+
+/// The number of partitions that a finding names.
+const NAMED_MAX: usize = 5;
+/// A controller that has been silent for longer is reported. It normally answers many times a second.
+const SILENT_MAX: Duration = Duration::from_secs(2);
+
+/// A problem of a cluster. It is displayed as one line without a full stop.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Finding {
+    /// A registered broker is fenced, or does not answer.
+    BrokerDown {
+        /// Its id.
+        broker: i32,
+        /// How that shows.
+        reason: String,
+    },
+    /// A log directory is offline.
+    DirectoryFailed {
+        /// The id of its broker.
+        broker: i32,
+        /// Its path.
+        path: String,
+    },
+    /// The disk of a log directory has less than its reserve free.
+    DiskAlmostFull {
+        /// The id of its broker.
+        broker: i32,
+        /// The path of the log directory.
+        path: String,
+    },
+    /// No controller leads the metadata quorum.
+    NoActiveController {
+        /// Why the quorum cannot be described, if it cannot.
+        error: Option<String>,
+    },
+    /// The active controller does not hear from this voter.
+    ControllerSilent(ControllerState),
+    /// These partitions have no leader.
+    NoLeader(AffectedPartitions),
+    /// These partitions have fewer in-sync replicas than `min.insync.replicas`.
+    UnderMinIsr(AffectedPartitions),
+    /// These partitions have enough in-sync replicas, but not all.
+    UnderReplicated(AffectedPartitions),
+    /// Something needs more brokers than are up.
+    TooFewBrokers {
+        /// What needs them.
+        requirement: BrokerRequirement,
+        /// The number of brokers that are up.
+        up: usize,
+    },
+}
+
+/// How urgent a finding is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// Clients still work, but the cluster survives fewer failures than planned.
+    Warning,
+    /// Some requests of clients fail.
+    Critical,
+}
+
+/// The partitions with the same problem.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AffectedPartitions {
+    /// Their number, at least 1.
+    pub count: usize,
+    /// The first five.
+    pub first: Vec<PartitionName>,
+}
+
+/// A voter of the metadata quorum, compared with its leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ControllerState {
+    /// Its id.
+    pub id: i32,
+    /// Whether it leads.
+    pub is_active: bool,
+    /// The number of entries of the metadata log that it lacks.
+    pub entries_behind: i64,
+    /// The time since the active controller last heard from it. `None` if it has not since it became active.
+    pub silence: Option<Duration>,
+}
+
+/// The number of partitions on a broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReplicaCounts {
+    /// The partitions that it leads.
+    pub leaders: usize,
+    /// The partitions of which it has a replica.
+    pub replicas: usize,
+    /// Those of its replicas that are not in sync.
+    pub out_of_sync: usize,
+}
+
+impl Finding {
+    /// Whether clients are affected.
+    #[must_use]
+    pub fn severity(&self) -> Severity {
+        match self {
+            Self::BrokerDown { .. }
+            | Self::DirectoryFailed { .. }
+            | Self::ControllerSilent(_)
+            | Self::UnderReplicated(_) => Severity::Warning,
+            Self::DiskAlmostFull { .. }
+            | Self::NoActiveController { .. }
+            | Self::NoLeader(_)
+            | Self::UnderMinIsr(_)
+            | Self::TooFewBrokers { .. } => Severity::Critical,
+        }
+    }
+
+    /// What an operator can do, in whole sentences.
+    #[must_use]
+    pub fn advice(&self) -> &'static str {
+        match self {
+            Self::BrokerDown { .. } => {
+                "Read its log, and start it again. If it is gone for good, move its replicas and unregister it."
+            }
+            Self::DirectoryFailed { .. } => "Repair or replace the disk, and restart the broker.",
+            Self::DiskAlmostFull { .. } => {
+                "Enlarge the disk, lower the retention of large topics, or move replicas away."
+            }
+            Self::NoActiveController { .. } => {
+                "Start a majority of the controllers, and check that they reach each other."
+            }
+            Self::ControllerSilent(_) => {
+                "Start it again, or check its network. The cluster needs a majority of its controllers."
+            }
+            Self::NoLeader(_) => "Start a broker that was in sync last. An unclean election may lose records.",
+            Self::UnderMinIsr(_) => {
+                "Bring the other replicas back in sync. Lowering min.insync.replicas risks records."
+            }
+            Self::UnderReplicated(_) => "Stop no other broker until these replicas have caught up.",
+            Self::TooFewBrokers { .. } => "Start more brokers, or lower the property.",
+        }
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::BrokerDown { broker, reason } => write!(f, "broker {broker} is down: {reason}"),
+            Self::DirectoryFailed { broker, path } => write!(f, "broker {broker}: log directory {path} has failed"),
+            Self::DiskAlmostFull { broker, path } => {
+                write!(f, "broker {broker}: the disk of {path} is almost full; producers are refused")
+            }
+            Self::NoActiveController { error: None } => f.write_str("no active controller"),
+            Self::NoActiveController { error: Some(error) } => write!(f, "no active controller: {error}"),
+            Self::ControllerSilent(ControllerState { id, silence: None, .. }) => {
+                write!(f, "controller {id} has been silent since the active controller was elected")
+            }
+            Self::ControllerSilent(ControllerState { id, silence: Some(time), .. }) => {
+                write!(f, "controller {id} has been silent for {} s", time.as_secs())
+            }
+            Self::NoLeader(partitions) => write!(f, "no leader for {partitions}"),
+            Self::UnderMinIsr(partitions) => write!(f, "too few in-sync replicas for acks=all in {partitions}"),
+            Self::UnderReplicated(partitions) => write!(f, "replicas out of sync in {partitions}"),
+            Self::TooFewBrokers { requirement: BrokerRequirement { consequence, property, brokers }, up } => {
+                let verb = if *up == 1 { "is" } else { "are" };
+                write!(f, "{consequence}: {property} is {brokers}, and {} {verb} up", counted(*up, "broker"))
+            }
+        }
+    }
+}
+
+impl fmt::Display for AffectedPartitions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names: Vec<_> = self.first.iter().map(|(topic, index)| format!("{topic}-{index}")).collect();
+        let more = if self.count > names.len() { ", ..." } else { "" };
+        write!(f, "{}: {}{more}", counted(self.count, "partition"), names.join(", "))
+    }
+}
+
+/// Names the part, and the permission that it needs.
+impl fmt::Display for HiddenPart {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::LogDirs => "log directories: needs Describe on the cluster",
+            Self::Controllers => "controllers: needs Describe on the cluster",
+            Self::ShareGroups => "the work of share groups: needs Describe on the cluster",
+            Self::BrokerConfigs => "settings of brokers: needs DescribeConfigs on the cluster",
+            Self::TopicConfigs => "min.insync.replicas of some topics: needs DescribeConfigs on them",
+        })
+    }
+}
+
+impl ControllerState {
+    /// Whether the active controller has not heard from it for too long.
+    #[must_use]
+    pub fn is_silent(&self) -> bool {
+        !self.is_active && self.silence.is_none_or(|time| time > SILENT_MAX)
+    }
+}
+
+impl QuorumInfo {
+    /// The voters, compared with the leader.
+    #[must_use]
+    pub fn controllers(&self) -> Vec<ControllerState> {
+        let leader = self.leader().cloned().unwrap_or_default();
+        let controllers = self.voters.iter().map(|voter| ControllerState {
+            id: voter.replica_id,
+            is_active: voter.replica_id == self.leader_id,
+            entries_behind: (leader.log_end_offset - voter.log_end_offset).max(0),
+            silence: (voter.last_fetch_timestamp >= 0).then(|| {
+                let milliseconds = leader.last_fetch_timestamp - voter.last_fetch_timestamp;
+                Duration::from_millis(u64::try_from(milliseconds).unwrap_or(0))
+            }),
+        });
+        controllers.collect()
+    }
+}
+
+impl LogDirDescription {
+    /// Whether less than the reserve is free, so that a broker of Dohle refuses records.
+    #[must_use]
+    pub fn is_almost_full(&self) -> bool {
+        self.usable_bytes.zip(self.total_bytes).is_some_and(|(free, total)| free < reserve_bytes(total))
+    }
+}
+
+impl ClusterHealth {
+    /// What is wrong, as far as the client may see it: first with brokers, then with controllers, partitions and settings.
+    #[must_use]
+    pub fn findings(&self) -> Vec<Finding> {
+        let mut findings = self.findings_of_brokers();
+        match &self.quorum {
+            None => {}
+            Some(Err(error)) => findings.push(Finding::NoActiveController { error: Some(error.message()) }),
+            Some(Ok(quorum)) => {
+                let controllers = quorum.controllers();
+                if !controllers.iter().any(|controller| controller.is_active) {
+                    findings.push(Finding::NoActiveController { error: None });
+                }
+                findings
+                    .extend(controllers.into_iter().filter(ControllerState::is_silent).map(Finding::ControllerSilent));
+            }
+        }
+        findings.extend(self.affected(|it| it.leader.is_none()).map(Finding::NoLeader));
+        findings.extend(self.affected(|it| it.leader.is_some() && it.isr.len() < it.min_isr).map(Finding::UnderMinIsr));
+        let under_replicated =
+            self.affected(|it| it.leader.is_some() && (it.min_isr..it.replicas.len()).contains(&it.isr.len()));
+        findings.extend(under_replicated.map(Finding::UnderReplicated));
+        let up = self.brokers.iter().filter(|broker| broker.state.is_ok()).count();
+        let unmet = self.requirements.iter().filter(|requirement| requirement.brokers > up);
+        findings.extend(unmet.map(|requirement| Finding::TooFewBrokers { requirement: requirement.clone(), up }));
+        findings
+    }
+
+    /// The partitions of each broker that has any.
+    #[must_use]
+    pub fn replica_counts(&self) -> BTreeMap<i32, ReplicaCounts> {
+        let mut by_broker = BTreeMap::<i32, ReplicaCounts>::new();
+        for partition in &self.partitions {
+            for broker in &partition.replicas {
+                let counts = by_broker.entry(*broker).or_default();
+                counts.leaders += usize::from(partition.leader == Some(*broker));
+                counts.replicas += 1;
+                counts.out_of_sync += usize::from(!partition.isr.contains(broker));
+            }
+        }
+        by_broker
+    }
+
+    fn findings_of_brokers(&self) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for health in &self.brokers {
+            let broker = health.node.id;
+            match &health.state {
+                Err(reason) => findings.push(Finding::BrokerDown { broker, reason: reason.clone() }),
+                Ok(state) => {
+                    let failed = state.log_dirs.iter().filter(|directory| directory.error.is_some());
+                    findings.extend(failed.map(|it| Finding::DirectoryFailed { broker, path: it.path.clone() }));
+                    let full = state.log_dirs.iter().filter(|directory| directory.is_almost_full());
+                    findings.extend(full.map(|it| Finding::DiskAlmostFull { broker, path: it.path.clone() }));
+                }
+            }
+        }
+        findings
+    }
+
+    fn affected(&self, is_affected: fn(&PartitionHealth) -> bool) -> Option<AffectedPartitions> {
+        let affected = || self.partitions.iter().filter(|partition| is_affected(partition));
+        let first: Vec<_> = affected().take(NAMED_MAX).map(|it| (it.topic.clone(), it.index)).collect();
+        (!first.is_empty()).then(|| AffectedPartitions { count: affected().count(), first })
+    }
+}
