@@ -32,6 +32,25 @@ const HIDDEN: &str = "[hidden]";
 pub(crate) enum Login {
     Password(Account),
     Token(Arc<TokenSource>),
+    FixedToken(BearerToken),
+}
+
+/// An access token that a person has supplied.
+#[derive(Clone)]
+pub(crate) struct BearerToken(String);
+
+impl BearerToken {
+    /// `None` unless the text has the form of RFC 6750. Other characters could add fields to the message of the login.
+    pub(crate) fn new(text: &str) -> Option<Self> {
+        let is_valid = !text.is_empty() && text.chars().all(|it| it.is_ascii_alphanumeric() || "-._~+/=".contains(it));
+        is_valid.then(|| Self(text.to_owned()))
+    }
+}
+
+impl std::fmt::Debug for BearerToken {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(HIDDEN)
+    }
 }
 
 impl Login {
@@ -41,6 +60,9 @@ impl Login {
     /// If they name no user, or need something that this release does not support. No error contains a password.
     pub(crate) fn new(properties: &Properties, machine: &dyn ReferenceSource) -> Result<Self, PropertyError> {
         properties.refuse_classes(&CLASSES)?;
+        if let Some(login) = properties.login() {
+            return Ok(login.clone());
+        }
         // Java's default.
         let mechanism = properties.text(MECHANISM).unwrap_or("GSSAPI");
         let supported = SaslMechanism::from_name(mechanism);
@@ -95,7 +117,7 @@ impl Credentials for Login {
     fn mechanism(&self) -> &'static str {
         match self {
             Self::Password(account) => account.mechanism(),
-            Self::Token(_) => dohle_oauth::MECHANISM,
+            Self::Token(_) | Self::FixedToken(_) => dohle_oauth::MECHANISM,
         }
     }
 
@@ -104,6 +126,7 @@ impl Credentials for Login {
             match self {
                 Self::Password(account) => Ok(account.begin(&nonce())),
                 Self::Token(source) => bearer::begin(source).await,
+                Self::FixedToken(token) => Ok(Exchange::of_bearer(dohle_oauth::encode_token(&token.0, &[]))),
             }
         })
     }

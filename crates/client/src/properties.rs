@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use dohle_config::properties_file::{self, Entry};
 use dohle_config::{Providers, ReferenceSource};
+use dohle_security::login::Account;
 
 use crate::catalog::ClientKind;
 use crate::cluster::Endpoint;
+use crate::login::{BearerToken, Login};
 
 /// Why properties cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -115,6 +117,8 @@ pub struct Properties {
     slips: BTreeMap<String, String>,
     /// The reason why a reference could not be resolved.
     unresolved: Option<String>,
+    /// Credentials that replace those in the `sasl.*` properties.
+    login: Option<Login>,
 }
 
 #[cfg(test)]
@@ -216,6 +220,27 @@ impl Properties {
         self.values.entry(name.to_owned()).or_insert_with(|| value.to_owned());
     }
 
+    /// Logs in with this account, whatever the `sasl.*` properties say. The name and the password may be any text: they are
+    /// never parsed or resolved. `security.protocol` must still ask for SASL.
+    pub fn set_account(&mut self, account: Account) {
+        self.login = Some(Login::Password(account));
+    }
+
+    /// Like [`set_account`](Self::set_account), for OAUTHBEARER with a token that is never renewed.
+    ///
+    /// # Errors
+    /// If the text has characters that no bearer token has (RFC 6750).
+    pub fn set_bearer_token(&mut self, token: &str) -> Result<(), PropertyError> {
+        let token = BearerToken::new(token).ok_or(PropertyError::Conflict("the text is not a bearer token"))?;
+        self.login = Some(Login::FixedToken(token));
+        Ok(())
+    }
+
+    /// The credentials that replace those in the `sasl.*` properties.
+    pub(crate) fn login(&self) -> Option<&Login> {
+        self.login.as_ref()
+    }
+
     /// Adds the properties of `other`, whose values win.
     pub fn extend(&mut self, other: Self) {
         self.slips.retain(|name, _| !other.values.contains_key(name));
@@ -223,6 +248,7 @@ impl Properties {
         self.lines.extend(other.lines);
         self.values.extend(other.values);
         self.unresolved = self.unresolved.take().or(other.unresolved);
+        self.login = other.login.or(self.login.take());
     }
 
     /// The value of a property.

@@ -14,7 +14,8 @@ pub enum SaslMechanism {
 }
 
 impl SaslMechanism {
-    const ALL: [Self; 4] =
+    /// All mechanisms, beginning with the one to prefer for passwords.
+    pub const ALL: [Self; 4] =
         [Self::Scram(ScramHash::Sha512), Self::Scram(ScramHash::Sha256), Self::Plain, Self::OAuthBearer];
 
     /// The names of all mechanisms, for messages about one that is not supported.
