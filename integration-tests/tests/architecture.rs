@@ -9,7 +9,7 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 use dohle_integration_tests::checkout::package_folder;
 
 /// The workspace crates that each crate may depend on. The list is kept minimal: adding an edge is a design decision.
-const ALLOWED: [(&str, &[&str]); 32] = [
+const ALLOWED: [(&str, &[&str]); 34] = [
     ("model", &[]),
     ("seams", &["model"]),
     ("config", &["model"]),
@@ -26,7 +26,7 @@ const ALLOWED: [(&str, &[&str]); 32] = [
     // Coordinators reach logs through a trait of their own.
     ("coordinator-runtime", &["protocol", "seams"]),
     ("group-coordinator", &["model", "protocol", "coordinator-runtime", "seams"]),
-    ("transaction-coordinator", &["model", "protocol", "coordinator-runtime", "seams"]),
+    ("transaction-coordinator", &["model", "protocol", "security", "coordinator-runtime", "seams"]),
     ("share-coordinator", &["model", "protocol", "coordinator-runtime", "seams"]),
     ("share-partitions", &["model", "protocol"]),
     ("network", &["protocol", "security", "quotas", "seams"]),
@@ -37,8 +37,17 @@ const ALLOWED: [(&str, &[&str]); 32] = [
     ("broker", &BELOW_BROKER),
     // Kafka's tools reach brokers as any client does, with its ways to encrypt and to log in.
     ("client", &["oauth", "config", "model", "protocol", "network", "security", "seams", "tls"]),
+    ("record-formats", &["protocol"]),
+    // An ordinary client, also within a node: it can reach nothing of a broker except through requests.
+    (
+        "console",
+        &["client", "record-formats", "config", "model", "network", "oauth", "protocol", "seams", "security", "tls"],
+    ),
     // They also replay snapshots of the metadata, and propose replicas as the controller places them.
-    ("tools", &["client", "config", "model", "protocol", "security", "seams", "metadata", "controller"]),
+    (
+        "tools",
+        &["client", "config", "model", "protocol", "security", "seams", "metadata", "controller", "record-formats"],
+    ),
     // Reads and writes the files of a node. The binary passes in the quorum's store.
     (
         "storage",
@@ -70,6 +79,7 @@ const ALLOWED: [(&str, &[&str]); 32] = [
             "network",
             "seams",
             "oauth",
+            "record-formats",
             "security",
             "tls",
         ],
@@ -108,7 +118,7 @@ const BELOW_BROKER: [&str; 18] = [
 
 /// The binary starts the broker with the network and store that it links, formats folders with the storage tool, and asks
 /// clusters for their state.
-const BELOW_DOHLE: [&str; 13] = [
+const BELOW_DOHLE: [&str; 14] = [
     "seams",
     "config",
     "protocol",
@@ -117,6 +127,7 @@ const BELOW_DOHLE: [&str; 13] = [
     "network",
     "broker",
     "client",
+    "console",
     "security",
     "certificates",
     "tls",

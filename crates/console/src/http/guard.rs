@@ -1,0 +1,87 @@
+//! Keeps other web sites from using the console through a viewer's browser.
+
+use std::net::IpAddr;
+
+use hyper::header::{HOST, HeaderMap, HeaderName, HeaderValue, ORIGIN};
+use hyper::http::uri::Authority;
+use hyper::{Method, StatusCode};
+
+use super::response::PageError;
+use crate::settings::{Settings, ip_address, is_loopback};
+
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+    connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'";
+
+/// The headers of every response. None of them allows another origin anything.
+const PROTECTIONS: [(&str, &str); 6] = [
+    ("content-security-policy", CONTENT_SECURITY_POLICY),
+    ("x-content-type-options", "nosniff"),
+    // With `no-referrer`, browsers would send `Origin: null` with our own forms.
+    ("referrer-policy", "same-origin"),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("x-frame-options", "DENY"),
+    ("cache-control", "no-store"),
+];
+
+/// Adds the headers that every response has, unless it has its own value.
+pub(super) fn protect(headers: &mut HeaderMap) {
+    for (name, value) in PROTECTIONS {
+        headers.entry(HeaderName::from_static(name)).or_insert(HeaderValue::from_static(value));
+    }
+}
+
+/// The value of a header that occurs exactly once.
+pub(super) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    let mut values = headers.get_all(name).iter();
+    values.next().filter(|_| values.next().is_none())?.to_str().ok()
+}
+
+/// Whether the browser says that a page of another origin has caused the request.
+pub(super) fn is_from_elsewhere(headers: &HeaderMap) -> bool {
+    matches!(header(headers, "sec-fetch-site"), Some("cross-site" | "same-site"))
+}
+
+/// Decides whether a request may be looked at. `local_address` is the one that the browser has connected to.
+///
+/// # Errors
+/// If the host is unknown, or another site has caused anything but a visit.
+pub(super) fn check(
+    settings: &Settings,
+    local_address: IpAddr,
+    method: &Method,
+    headers: &HeaderMap,
+) -> Result<(), PageError> {
+    let authority = header(headers, HOST.as_str()).unwrap_or_default().to_ascii_lowercase();
+    if !is_known(settings, local_address, &authority) {
+        // A foreign name that resolves to this machine would make the console part of the foreign site.
+        let message = "The console does not know this host name. Its operator can add it to console.hosts.";
+        return Err(PageError::new(StatusCode::MISDIRECTED_REQUEST, message));
+    }
+    let is_own = |origin: &str| {
+        origin == format!("{}://{authority}", settings.scheme())
+            || settings.proxy.as_ref().is_some_and(|proxy| origin == proxy.origin)
+    };
+    let has_own_origin = header(headers, ORIGIN.as_str()).is_some_and(is_own);
+    let is_allowed = match *method {
+        // Other sites may link to a page, but not start a search with an image.
+        Method::GET | Method::HEAD => {
+            (has_own_origin || !headers.contains_key(ORIGIN))
+                && (!is_from_elsewhere(headers) || header(headers, "sec-fetch-dest") == Some("document"))
+        }
+        _ => has_own_origin,
+    };
+    let message = "The header Origin does not name this console. Behind a proxy, console.proxy.url must be the address \
+                   in the browser.";
+    if is_allowed { Ok(()) } else { Err(PageError::new(StatusCode::FORBIDDEN, message)) }
+}
+
+/// The port does not matter: a tunnel changes it, and a name server cannot.
+fn is_known(settings: &Settings, local_address: IpAddr, authority: &str) -> bool {
+    let Some(authority) = authority.parse::<Authority>().ok().filter(|_| !authority.contains('@')) else {
+        return false;
+    };
+    let host = authority.host();
+    is_loopback(host)
+        || ip_address(host) == Some(local_address)
+        || settings.hosts.iter().chain(settings.proxy.as_ref().map(|proxy| &proxy.host)).any(|known| known == host)
+}

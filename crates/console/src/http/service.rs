@@ -1,0 +1,169 @@
+//! The way of every request: the guard, the session, the route, and the refusal of changes by a read-only console.
+
+mod login;
+
+use std::cell::RefCell;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::body::Incoming;
+use hyper::header::ALLOW;
+use hyper::http::request::Parts;
+use hyper::{Method, StatusCode};
+use tokio::task::spawn_local;
+use tokio::time::timeout;
+
+use super::parameters::Parameters;
+use super::rendering::{self, HttpResponse};
+use super::request::{Request, Visit};
+use super::response::{PageError, Response};
+use super::routes::Route;
+use super::{body, guard};
+use crate::context::Context;
+use crate::sessions::{Admission, LoginAttempts, Sessions, Viewer};
+
+/// The size of the largest form. A record of 1 MiB may triple when it is encoded.
+const FORM_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// How long a page function may take, with all its calls.
+const PAGE_TIME_MAX: Duration = Duration::from_secs(120);
+
+/// How long the search for the cause of a timeout may take.
+const PROBE_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// The two ends of a connection.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Addresses {
+    pub(super) local: IpAddr,
+    pub(super) peer: IpAddr,
+}
+
+/// Answers the requests of all connections.
+pub(crate) struct Service {
+    pub(super) context: Arc<Context>,
+    admission: Admission,
+    /// Contains the port, because browsers send the cookies of a host to all its ports.
+    cookie_name: String,
+    sessions: Sessions,
+    attempts: RefCell<LoginAttempts>,
+    routes: Vec<Route>,
+}
+
+impl Service {
+    pub(crate) fn new(context: Arc<Context>, admission: Admission, port: u16, routes: Vec<Route>) -> Self {
+        let cookie_name = format!("dohle-console-{port}");
+        Self { context, admission, cookie_name, sessions: Sessions::default(), attempts: RefCell::default(), routes }
+    }
+
+    /// Ends the streams and tasks of all viewers.
+    pub(super) fn end_sessions(&self) {
+        self.sessions.end_all();
+        if let Admission::Open(viewer) = &self.admission {
+            viewer.end();
+        }
+    }
+
+    pub(super) async fn respond(&self, addresses: Addresses, request: hyper::Request<Incoming>) -> HttpResponse {
+        let (head, body) = request.into_parts();
+        let mut response = match self.visit(addresses, &head) {
+            Ok(visit) => match self.dispatch(&visit, addresses.peer, &head, body).await {
+                Ok(response) => response,
+                Err(error) => rendering::error(&visit, &error),
+            },
+            Err(error) => rendering::plain_error(&error),
+        };
+        guard::protect(response.headers_mut());
+        response
+    }
+
+    fn visit(&self, addresses: Addresses, head: &Parts) -> Result<Visit, PageError> {
+        guard::check(&self.context.settings, addresses.local, &head.method, &head.headers)?;
+        let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
+        Ok(Visit {
+            is_fragment: head.headers.contains_key("dohle-fragment"),
+            viewer: self.viewer(&head.headers),
+            ..Visit::of(&self.context, target)?
+        })
+    }
+
+    async fn dispatch(
+        &self,
+        visit: &Visit,
+        peer: IpAddr,
+        head: &Parts,
+        body: Incoming,
+    ) -> Result<HttpResponse, PageError> {
+        let method = if head.method == Method::HEAD { Method::GET } else { head.method.clone() };
+        let segments: Vec<&str> = visit.segments.iter().map(String::as_str).collect();
+        match (&method, &segments[..], &visit.viewer) {
+            (&Method::GET, ["assets", name], _) => rendering::asset(name, &head.headers).ok_or_else(no_such_page),
+            (&Method::GET, ["login"], _) => Ok(self.show_login(visit, peer, &head.headers).await),
+            (&Method::POST, ["login"], _) => self.submit_login(visit, peer, &head.headers, body).await,
+            (&Method::POST, ["logout"], _) => Ok(self.log_out(visit)),
+            (_, _, None) => login::demand(visit, head),
+            (_, _, Some(viewer)) => self.route(visit, viewer, &method, head, body).await,
+        }
+    }
+
+    async fn route(
+        &self,
+        visit: &Visit,
+        viewer: &Arc<Viewer>,
+        method: &Method,
+        head: &Parts,
+        body: Incoming,
+    ) -> Result<HttpResponse, PageError> {
+        viewer.touch();
+        let is_change = method != Method::GET;
+        if is_change && self.context.settings.is_read_only {
+            return Err(PageError::new(StatusCode::FORBIDDEN, "This console is read-only. Nothing was changed."));
+        }
+        let mut found: Vec<_> = self.routes.iter().filter_map(|it| Some((it, it.names_in(&visit.segments)?))).collect();
+        let Some(index) = found.iter().position(|(route, _)| route.method == method) else {
+            let allowed: Vec<&str> = found.iter().map(|(route, _)| route.method.as_str()).collect();
+            return if allowed.is_empty() { Err(no_such_page()) } else { Ok(wrong_method(visit, &allowed.join(", "))) };
+        };
+        let (route, names) = found.swap_remove(index);
+        let form =
+            if is_change { body::form(&head.headers, body, FORM_BYTES_MAX).await? } else { Parameters::default() };
+        let request = Request { visit: visit.clone(), viewer: Arc::clone(viewer), names, form };
+        let page = timeout(PAGE_TIME_MAX, (route.page)(request));
+        // A change must not stop halfway because the browser has left.
+        let finished = if is_change { spawn_local(page).await.map_err(|_| failed())? } else { page.await };
+        let result = finished.map_err(|_| PageError::new(StatusCode::GATEWAY_TIMEOUT, "The request took too long."))?;
+        if is_change && matches!(result, Ok(Response::Redirect(..))) {
+            tracing::info!(user = viewer.user(), path = head.uri.path(), "a viewer of the console has made a change");
+        }
+        match result {
+            Err(error) if error.status == StatusCode::UNAUTHORIZED => self.credentials_refused(visit, head, error),
+            Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => Err(with_cause(error, viewer).await),
+            result => Ok(rendering::render(visit, viewer, result?)),
+        }
+    }
+}
+
+/// A call that has timed out does not say why. If no broker can be reached, a new connection does.
+async fn with_cause(error: PageError, viewer: &Viewer) -> PageError {
+    match viewer.admin().cluster().operation_within("apiVersions", PROBE_TIME_MAX).open(dohle_client::Route::Any).await
+    {
+        Ok(_) => error,
+        Err(cause) => {
+            PageError { message: format!("The console cannot reach a broker: {}.", cause.message()), ..error }
+        }
+    }
+}
+
+fn no_such_page() -> PageError {
+    PageError::not_found("There is no such page.")
+}
+
+fn failed() -> PageError {
+    PageError::new(StatusCode::INTERNAL_SERVER_ERROR, "The console has failed. Check whether the change was made.")
+}
+
+fn wrong_method(visit: &Visit, allowed: &str) -> HttpResponse {
+    let error = PageError::new(StatusCode::METHOD_NOT_ALLOWED, format!("This address accepts only {allowed}."));
+    let mut response = rendering::error(visit, &error);
+    rendering::set_header(&mut response, ALLOW, allowed);
+    response
+}

@@ -1,0 +1,28 @@
+//! The web console: pages about a cluster, rendered on the server.
+//!
+//! The console is an ordinary Kafka client. Each viewer has connections of their own, with their own login, so ACLs decide what they
+//! see and change. It runs on threads of its own, also within a node, and does nothing until a browser connects.
+//!
+//! | Module | Job |
+//! | --- | --- |
+//! | `settings`, `server` | what the operator has asked for; the socket and the thread |
+//! | `http` | connections, the checks of every request, routes and responses |
+//! | `sessions` | who the viewer is, and what is kept for them |
+//! | `pages` | one module for each section: parse, call the client, render |
+//! | `ui` | the components of pages |
+//! | `history`, `records`, `registry` | samples for charts; reading and searching records; the schema registry |
+
+mod context;
+mod history;
+mod http;
+mod pages;
+mod records;
+mod registry;
+mod server;
+mod sessions;
+mod settings;
+mod ui;
+
+pub use server::{Console, StartError};
+pub use sessions::{ClusterAccess, Identity};
+pub use settings::{DEFAULT_LISTENER, Settings, SettingsError};

@@ -1,0 +1,276 @@
+//! The `console.*` properties, which a node and `dohle console` have in common.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
+use std::sync::Arc;
+
+use dohle_network::Connect;
+use dohle_oauth::OAuthContext;
+use dohle_seams::Environment;
+use dohle_tls::{ServerTls, Store, TlsOptions};
+use hyper::Uri;
+use hyper::http::uri::Authority;
+
+use crate::registry::Registry;
+
+/// The address of a console without `console.listener`.
+pub const DEFAULT_LISTENER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9480);
+
+/// Why the settings cannot be used. No message contains a secret.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SettingsError {
+    /// A property has a value that cannot be used.
+    #[error("console.{name}: {reason}")]
+    Value {
+        /// The name of the property, without `console.`.
+        name: &'static str,
+        /// The problem.
+        reason: String,
+    },
+    /// Other machines could reach the console without encryption.
+    #[error(
+        "the console does not listen on {0} without TLS, because other machines could read its pages and logins. Set \
+         console.ssl.keystore.location, or name the proxy in front of it in console.proxy.url, or listen on 127.0.0.1"
+    )]
+    Unprotected(SocketAddr),
+    /// The properties of the schema registry cannot be used.
+    #[error("the console's schema registry: {0}")]
+    Registry(String),
+}
+
+fn invalid(name: &'static str, reason: impl ToString) -> SettingsError {
+    SettingsError::Value { name, reason: reason.to_string() }
+}
+
+/// The address at which browsers reach a proxy in front of the console.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Proxy {
+    /// The scheme, the host and the port, as browsers send them in `Origin`.
+    pub(crate) origin: String,
+    /// In lower case, and without the port.
+    pub(crate) host: String,
+    /// Empty, or a path without a slash at its end.
+    pub(crate) path_prefix: String,
+}
+
+/// How the console serves browsers.
+#[derive(Debug)]
+pub struct Settings {
+    pub(crate) address: SocketAddr,
+    /// Whether a free port may replace a busy one, because nobody has asked for this one.
+    pub(crate) is_default_address: bool,
+    /// The names that browsers may use besides those of loopback, in lower case. The first one is the one to announce.
+    pub(crate) hosts: Vec<String>,
+    pub(crate) tls: Option<ServerTls>,
+    pub(crate) proxy: Option<Proxy>,
+    pub(crate) is_read_only: bool,
+    pub(crate) registry: Option<Arc<Registry>>,
+}
+
+impl Settings {
+    /// Reads the properties and the key store, and resolves the host of the listener. Blocks. `property` looks up a value by its
+    /// whole name. The client of the schema registry uses `network` and `environment`.
+    ///
+    /// # Errors
+    /// If a value cannot be used, or other machines could reach the console without encryption.
+    pub fn read(
+        property: &dyn Fn(&str) -> Option<String>,
+        network: Arc<dyn Connect>,
+        environment: Environment,
+    ) -> Result<Self, SettingsError> {
+        let own = |name: &str| property(&format!("console.{name}")).map(|value| value.trim().to_owned());
+        let text = |name: &str| own(name).filter(|value| !value.is_empty());
+        let listener = text("listener").map(|value| listener(&value)).transpose()?;
+        let address = listener.as_ref().map_or(DEFAULT_LISTENER, |(_, address)| *address);
+        let proxy = text("proxy.url").map(|value| proxy(&value)).transpose()?;
+        let tls = tls(&text)?;
+        if !address.ip().is_loopback() && tls.is_none() && proxy.is_none() {
+            return Err(SettingsError::Unprotected(address));
+        }
+        let mut hosts = hosts(&text("hosts").unwrap_or_default())?;
+        hosts.extend(listener.as_ref().and_then(|(name, _)| name.clone()));
+        let is_read_only = text("read.only").map_or(Ok(false), |value| {
+            value.to_ascii_lowercase().parse().map_err(|_| invalid("read.only", "the value must be true or false"))
+        })?;
+        let registry = Registry::new(&own, OAuthContext { network, environment })
+            .map_err(|error| SettingsError::Registry(error.to_string()))?
+            .map(Arc::new);
+        Ok(Self { address, is_default_address: listener.is_none(), hosts, tls, proxy, is_read_only, registry })
+    }
+
+    /// Whether other machines can reach the console.
+    pub(crate) fn is_exposed(&self) -> bool {
+        !self.address.ip().is_loopback() || self.proxy.is_some()
+    }
+
+    /// Whether browsers use TLS, with the console or with its proxy.
+    pub(crate) fn is_encrypted(&self) -> bool {
+        self.proxy.as_ref().map_or(self.tls.is_some(), |proxy| proxy.origin.starts_with("https:"))
+    }
+
+    /// The scheme of the console's own listener.
+    pub(crate) fn scheme(&self) -> &'static str {
+        if self.tls.is_some() { "https" } else { "http" }
+    }
+
+    /// Empty, or a path without a slash at its end.
+    pub(crate) fn path_prefix(&self) -> &str {
+        self.proxy.as_ref().map_or("", |proxy| &proxy.path_prefix)
+    }
+}
+
+/// The IP address that the host of a URL consists of. One of IPv6 is in brackets.
+pub(crate) fn ip_address(host: &str) -> Option<IpAddr> {
+    host.trim_start_matches('[').trim_end_matches(']').parse().ok()
+}
+
+/// Whether the host of a URL, in lower case, means the browser's own machine whatever a name server says.
+pub(crate) fn is_loopback(host: &str) -> bool {
+    host == "localhost" || ip_address(host).is_some_and(|address| address.is_loopback())
+}
+
+/// Reads `HOST:PORT`. Returns the host, too, if it is a name. An empty host means all interfaces.
+fn listener(value: &str) -> Result<(Option<String>, SocketAddr), SettingsError> {
+    let parts = value.rsplit_once(':').and_then(|(host, port)| Some((host.to_ascii_lowercase(), port.parse().ok()?)));
+    let is_host = |host: &str| !host.contains('/') && (!host.contains(':') || host.starts_with('['));
+    let Some((host, port)) = parts.filter(|(host, _)| is_host(host)) else {
+        return Err(invalid("listener", format!("'{value}' is not HOST:PORT, such as {DEFAULT_LISTENER}")));
+    };
+    let address = match (host.as_str(), ip_address(&host)) {
+        (_, Some(address)) => return Ok((None, SocketAddr::new(address, port))),
+        ("", _) => return Ok((None, SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port))),
+        ("localhost", _) => SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port),
+        (name, _) => (name, port)
+            .to_socket_addrs()
+            .map_err(|error| invalid("listener", format!("cannot resolve {name}: {error}")))?
+            .next()
+            .ok_or_else(|| invalid("listener", format!("{name} has no address")))?,
+    };
+    Ok((Some(host), address))
+}
+
+fn proxy(value: &str) -> Result<Proxy, SettingsError> {
+    let malformed = || invalid("proxy.url", "the value must be an address like https://ops.example.com/kafka");
+    let url: Uri = value.parse().map_err(|_| malformed())?;
+    let (Some(scheme @ ("http" | "https")), Some(authority)) = (url.scheme_str(), url.authority()) else {
+        return Err(malformed());
+    };
+    let path_prefix = url.path().trim_end_matches('/');
+    // The prefix becomes part of links and of the cookie.
+    let is_plain = |segment: &str| {
+        !matches!(segment, "" | "." | "..")
+            && segment.chars().all(|it| it.is_ascii_alphanumeric() || "-_.".contains(it))
+    };
+    if value.contains(['@', '?', '#']) || !path_prefix.split('/').skip(1).all(is_plain) {
+        return Err(malformed());
+    }
+    let host = authority.host().to_ascii_lowercase();
+    if scheme == "http" && !is_loopback(&host) {
+        return Err(invalid("proxy.url", "the address must begin with https://, unless its host is localhost"));
+    }
+    let default_port = if scheme == "http" { 80 } else { 443 };
+    let port = match authority.port_u16() {
+        None if authority.as_str().len() > host.len() => return Err(malformed()),
+        Some(port) if port != default_port => format!(":{port}"),
+        _ => String::new(),
+    };
+    Ok(Proxy { origin: format!("{scheme}://{host}{port}"), host, path_prefix: path_prefix.to_owned() })
+}
+
+fn hosts(list: &str) -> Result<Vec<String>, SettingsError> {
+    let host = |entry: &str| match entry.parse::<Authority>() {
+        Ok(authority) if authority.host() == entry && !entry.contains('*') => Ok(entry.to_ascii_lowercase()),
+        _ => Err(invalid("hosts", format!("'{entry}' must be one host, without a scheme, a port or a wildcard"))),
+    };
+    list.split(',').map(str::trim).filter(|entry| !entry.is_empty()).map(host).collect()
+}
+
+fn tls(text: &dyn Fn(&str) -> Option<String>) -> Result<Option<ServerTls>, SettingsError> {
+    const LOCATION: &str = "ssl.keystore.location";
+    let (password, key_password) = (text("ssl.keystore.password"), text("ssl.key.password"));
+    match text(LOCATION) {
+        Some(path) => {
+            let keys = Some(Store::File { path: path.into(), password });
+            let options = TlsOptions { keys, key_password, ..TlsOptions::default() };
+            ServerTls::new(&options).map(Some).map_err(|error| invalid(LOCATION, error))
+        }
+        None if password.or(key_password).is_some() => Err(invalid(LOCATION, "it is missing, but a password is set")),
+        None => Ok(None),
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::io;
+
+    use dohle_network::ByteStream;
+    use futures_util::future::BoxFuture;
+    use tokio::runtime::Handle;
+
+    use super::*;
+
+    #[derive(Debug)]
+    struct NoNetwork;
+
+    impl Connect for NoNetwork {
+        fn connect<'a>(&'a self, _: &'a str, _: u16) -> BoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
+            Box::pin(async { Err(io::ErrorKind::NetworkDown.into()) })
+        }
+    }
+
+    /// Reads lines of the form `NAME=VALUE`, whose names lack `console.`. The last line with a name counts.
+    pub(crate) fn read(lines: &str) -> Result<Settings, SettingsError> {
+        let property = |name: &str| {
+            let start = format!("{}=", name.strip_prefix("console.")?);
+            lines.lines().rev().find_map(|line| line.strip_prefix(&start)).map(str::to_owned)
+        };
+        Settings::read(&property, Arc::new(NoNetwork), Environment::live(Handle::current(), Handle::current()))
+    }
+
+    #[tokio::test]
+    async fn default_is_loopback() {
+        let settings = read("").unwrap();
+        assert!(settings.address.ip().is_loopback() && !settings.is_exposed() && !settings.is_read_only);
+    }
+
+    #[tokio::test]
+    async fn other_addresses_need_tls_or_a_proxy() {
+        for address in ["0.0.0.0:1", ":1", "[::]:1", "192.0.2.1:1"] {
+            assert!(matches!(read(&format!("listener={address}")), Err(SettingsError::Unprotected(_))), "{address}");
+            assert!(read(&format!("listener={address}\nproxy.url=https://a.example")).unwrap().is_exposed());
+        }
+        for address in ["localhost:1", "127.0.0.2:1", "[::1]:1"] {
+            assert!(!read(&format!("listener={address}")).unwrap().is_exposed(), "{address}");
+        }
+    }
+
+    #[test]
+    fn proxy_has_the_origin_that_browsers_send() {
+        let read = |url| proxy(url).map(|proxy| (proxy.origin, proxy.path_prefix)).unwrap();
+        assert_eq!(read("https://Ops.Example:443/a/kafka/"), ("https://ops.example".into(), "/a/kafka".into()));
+        assert_eq!(read("http://localhost:8080"), ("http://localhost:8080".into(), String::new()));
+    }
+
+    #[tokio::test]
+    async fn mistakes_name_their_property() {
+        for line in [
+            "listener=9480",
+            "listener=http://localhost:9480",
+            "listener=::1:9480",
+            "proxy.url=ops.example",
+            "proxy.url=http://ops.example",
+            "proxy.url=https://user:secret@ops.example",
+            "proxy.url=https://ops.example:port",
+            "proxy.url=https://ops.example//a",
+            "proxy.url=https://ops.example/a;b",
+            "hosts=a.example:9480",
+            "hosts=*",
+            "read.only=yes",
+            "ssl.keystore.location=/nonexistent",
+        ] {
+            let message = read(line).unwrap_err().to_string();
+            assert!(message.starts_with(&format!("console.{}: ", line.split('=').next().unwrap())), "{message}");
+            assert!(!message.contains("secret"), "{message}");
+        }
+        assert!(read("ssl.keystore.password=a").is_err());
+    }
+}
