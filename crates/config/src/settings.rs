@@ -227,6 +227,15 @@ impl Settings {
         self.file.clone().map_or(Origin::BuiltIn, |file| Origin::File { file })
     }
 
+    /// Reports what could not be read or resolved, for settings that are not those of a node.
+    ///
+    /// # Errors
+    /// One for each such setting.
+    pub fn check(&self) -> Result<(), ConfigErrors> {
+        let errors: Vec<_> = self.errors.iter().map(|(_, error)| error.clone()).collect();
+        if errors.is_empty() { Ok(()) } else { Err(ConfigErrors(errors)) }
+    }
+
     /// Warnings about the form of the settings file.
     #[must_use]
     pub fn warnings(&self) -> &[String] {

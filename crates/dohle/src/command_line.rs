@@ -10,7 +10,8 @@ use dohle_storage::StorageCommand;
 
 /// A broker for Kafka clients: one binary, no JVM.
 ///
-/// `dohle server` without options starts a node on localhost:9092 with its data in ./data.
+/// `dohle server` without options starts a node on localhost:9092 with its data in ./data, and logs the address of
+/// its web console.
 #[derive(Debug, Parser)]
 #[command(name = "dohle", version, arg_required_else_help = true, after_help = tools())]
 pub(crate) struct CommandLine {
@@ -24,6 +25,9 @@ pub(crate) enum Command {
     Server(ServerOptions),
     /// Show the state of a cluster; fails if something is wrong with it
     Status(StatusOptions),
+    /// Serve the web console for a cluster of Dohle or Apache Kafka
+    #[command(long_about = None, after_help = CONSOLE_HELP)]
+    Console(ConsoleOptions),
     /// Format and inspect the log directories of a node
     #[command(subcommand)]
     Storage(StorageCommand),
@@ -90,6 +94,11 @@ fn advice(error: &clap::Error, arguments: &[OsString]) -> Option<&'static str> {
         ("server", "-d" | "--daemon") => "a node runs in the foreground: leave the rest to a service manager",
         ("server", name) if name.contains('.') => "set a property with '--override NAME=VALUE'",
         ("server", _) => return None,
+        ("console", "--port" | "--host" | "--address") => "set the address with '--listen HOST:PORT'",
+        ("console", _) if is_file => "name the file of a client with '--command-config FILE'",
+        ("console", name) if name.contains(':') => "name the cluster with '--bootstrap-server HOST:PORT'",
+        ("console", _) => return None,
+        (_, "ui" | "web" | "dashboard") => "start the web console with 'dohle console'",
         (_, "format" | "info" | "random-uuid") => "see 'dohle storage --help'",
         (_, "version") => "use 'dohle --version'",
         (_, "start" | "run" | "serve" | "broker" | "--config" | "-c" | "--listen" | "--data" | "--override") => {
@@ -105,7 +114,8 @@ fn advice(error: &clap::Error, arguments: &[OsString]) -> Option<&'static str> {
 ///
 /// Without --config, the node is both broker and controller, listens only on localhost:9092, and formats ./data on its
 /// first start. With --config, there are no such defaults, and the log directories must already be formatted (`dohle
-/// storage format`).
+/// storage format`). A node without --config also serves the web console on 127.0.0.1:9480; one with --config does so only
+/// if console.listener is set.
 ///
 /// Logs are written to stderr. DOHLE_LOG sets the log levels, for example `debug` or `warn,dohle_log=debug`, and
 /// DOHLE_LOG_FORMAT=json writes one JSON object per line. SIGTERM and SIGINT shut the node down cleanly; a second signal
@@ -137,12 +147,66 @@ pub(crate) struct ServerOptions {
 pub(crate) struct StatusOptions {
     /// Address of a broker, or of several, separated by commas, in case one is down [default: that of the client's file, or
     /// localhost:9092]
+    #[arg(long, short, value_name = "HOST:PORT", global = true)]
+    pub(crate) bootstrap_server: Option<String>,
+
+    /// File with properties of a Java client, for clusters with TLS or SASL
+    #[arg(long, short, value_name = "FILE", global = true)]
+    pub(crate) command_config: Option<PathBuf>,
+
+    /// What to explain instead of showing the state of the cluster
+    #[command(subcommand)]
+    pub(crate) subject: Option<crate::status::Subject>,
+}
+
+const CONSOLE_HELP: &str = "\
+The console prints its address, and runs until Ctrl-C. It is an ordinary Kafka client, so ACLs decide what a viewer may do.
+
+Who may look:
+  Without --command-config           every user of this machine
+  A file with SASL and no account    whoever logs in with their own Kafka account or OAuth token
+  Any other file                     whoever has the token in the printed address; they act with the file's credentials
+
+Other machines get in only through TLS (console.ssl.keystore.location in --config) or a proxy (--proxy-url), and only
+with a login or the token.
+
+Examples:
+  dohle console --bootstrap-server localhost:9092
+  dohle console --bootstrap-server kafka-1:9093 --command-config client.properties --read-only";
+
+#[derive(Debug, Args)]
+pub(crate) struct ConsoleOptions {
+    /// Address of a broker, or of several, separated by commas [default: that of the client's file, or localhost:9092]
     #[arg(long, short, value_name = "HOST:PORT")]
     pub(crate) bootstrap_server: Option<String>,
 
     /// File with properties of a Java client, for clusters with TLS or SASL
     #[arg(long, short, value_name = "FILE")]
     pub(crate) command_config: Option<PathBuf>,
+
+    /// Address to listen on (console.listener) [default: 127.0.0.1:9480, or a free port if that is busy]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(crate) listen: Option<String>,
+
+    /// Refuse all changes (console.read.only)
+    #[arg(long)]
+    pub(crate) read_only: bool,
+
+    /// Address at which browsers reach a proxy in front of the console, with its path (console.proxy.url)
+    #[arg(long, value_name = "URL")]
+    pub(crate) proxy_url: Option<String>,
+
+    /// Further host names under which the console is reached, separated by commas (console.hosts)
+    #[arg(long, value_name = "NAMES")]
+    pub(crate) hosts: Vec<String>,
+
+    /// Schema registry for records in Avro, Protobuf and JSON Schema (console.schema.registry.url)
+    #[arg(long, value_name = "URL")]
+    pub(crate) schema_registry: Option<String>,
+
+    /// File with console.* properties, as in the settings of a node: also the key store, and the registry's credentials
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
 }
 
 #[cfg(test)]

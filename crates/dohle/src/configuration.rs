@@ -14,7 +14,7 @@ use crate::jaas_file;
 const JAVA_OPTIONS: &str = "KAFKA_OPTS";
 
 /// Reads a configuration file.
-fn read(disk: &dyn Disk, path: &Path) -> anyhow::Result<Settings> {
+pub(crate) fn read(disk: &dyn Disk, path: &Path) -> anyhow::Result<Settings> {
     let shown = path.display().to_string();
     let bytes = disk.read_to_end(path).with_context(|| {
         let advice = match &shown {

@@ -23,9 +23,10 @@ const VARIABLE: &str = "DOHLE_LOG";
 const FORMAT_VARIABLE: &str = "DOHLE_LOG_FORMAT";
 
 /// The crates that log. They are loggers from the start; their modules become loggers when they first log something.
-const CRATES: [&str; 17] = [
+const CRATES: [&str; 18] = [
     "dohle",
     "dohle_broker",
+    "dohle_console",
     "dohle_controller",
     "dohle_coordinator_runtime",
     "dohle_group_coordinator",

@@ -7,6 +7,7 @@
 
 mod command_line;
 mod configuration;
+mod console;
 mod former_loggers;
 mod jaas_file;
 mod log_levels;
@@ -66,6 +67,7 @@ fn main() -> ExitCode {
     let result = match &command_line.command {
         Command::Server(options) => server::run(options, started),
         Command::Status(options) => status::run(options, &mut std::io::stdout().lock()),
+        Command::Console(options) => console::run(options),
         Command::Certificates(options) => {
             dohle_certificates::run(options, LiveClock.now_ms(), &mut std::io::stdout().lock())
                 .map(|()| ExitCode::SUCCESS)

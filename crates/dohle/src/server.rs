@@ -22,6 +22,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::time::Instant;
 
 use crate::command_line::ServerOptions;
+use crate::console::in_node::PendingConsole;
 use crate::monitoring::Monitoring;
 use crate::signals::Signals;
 use crate::tcp_network::TcpNetwork;
@@ -59,12 +60,13 @@ pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<E
     let control = control_runtime().context("cannot start the control runtime")?;
     // Before anything takes time: the first process of a container does not receive signals that it has no handler for.
     let signals = control.block_on(async { Signals::listen(&LiveDisk) })?;
-    let may_format = options.config.is_none();
-    let cluster_id = log_directories::settle(Arc::new(LiveDisk), &LiveRandomness, &config, may_format)?;
     let environment = Environment::live(data.handle().clone(), control.handle().clone());
     let environment = Environment { workers: Arc::clone(data.workers()), ..environment };
+    let has_file = options.config.is_some();
+    let console = PendingConsole::new(&config, has_file, &environment)?;
+    let cluster_id = log_directories::settle(Arc::new(LiveDisk), &LiveRandomness, &config, !has_file)?;
     let start = StartParameters { config, cluster_id, environment, loggers, open_files_max };
-    let code = control.block_on(serve(start, signals, started));
+    let code = control.block_on(serve(start, console, signals, started));
     // If this takes too long, a second signal ends the process.
     data.shutdown(THREADS_END);
     control.shutdown_timeout(THREADS_END);
@@ -104,7 +106,12 @@ fn raise_open_files_limit() -> Option<u64> {
     open_files_max
 }
 
-async fn serve(start: StartParameters, mut signals: Signals, started: Instant) -> anyhow::Result<ExitCode> {
+async fn serve(
+    start: StartParameters,
+    console: Option<PendingConsole>,
+    mut signals: Signals,
+    started: Instant,
+) -> anyhow::Result<ExitCode> {
     let (config, cluster_id) = (start.config.clone(), start.cluster_id.clone());
     let monitoring = Monitoring::start(config.monitoring_listener(), &start.environment).await;
     let node = tokio::select! {
@@ -115,6 +122,8 @@ async fn serve(start: StartParameters, mut signals: Signals, started: Instant) -
         }
     };
     monitoring.observe(node.monitor());
+    // Only now, so that it cannot take the port of one of the node's listeners.
+    let console = console.and_then(|console| console.start(node.listeners()));
     announce(&config, &cluster_id, &node, started);
     tell_service_manager(NotifyState::Ready);
     let signal = tokio::select! {
@@ -128,8 +137,15 @@ async fn serve(start: StartParameters, mut signals: Signals, started: Instant) -
     };
     tracing::info!(signal, "stopping");
     tell_service_manager(NotifyState::Stopping);
+    let shutdown = async {
+        // First, so that the node does not wait for the console's fetches.
+        if let Some(console) = console {
+            console.shutdown().await;
+        }
+        node.shutdown().await;
+    };
     tokio::select! {
-        () = node.shutdown() => tracing::info!("stopped"),
+        () = shutdown => tracing::info!("stopped"),
         signal = signals.next_deliberate() => {
             tracing::warn!(signal, "stopped immediately by a second signal; the next start will recover the logs");
             log_queue::exit_with_failure();

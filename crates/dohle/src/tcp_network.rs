@@ -105,6 +105,16 @@ async fn connect(host: &str, port: u16) -> io::Result<Box<dyn ByteStream>> {
     Err(last)
 }
 
+/// Opens connections without the settings of a node.
+#[derive(Debug)]
+pub(crate) struct TcpConnector;
+
+impl Connect for TcpConnector {
+    fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
+        Box::pin(connect(host, port))
+    }
+}
+
 impl Connect for TcpNetwork {
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
         Box::pin(connect(host, port))

@@ -26,24 +26,29 @@ pub(crate) fn options(
         let password = secret(&format!("{kind}.password"))?;
         anyhow::Ok(text(&format!("{kind}.location")).map(|path| Store::File { path: PathBuf::from(path), password }))
     };
-    // As in Kafka, only a setting of its own counts for a listener with SASL: its clients have another way to log in.
-    let client_auth = match config.protocol_of(listener) {
-        SecurityProtocol::SaslSsl => config.own_text_of_listener(listener, "ssl.client.auth").map(str::to_owned),
-        _ => text("ssl.client.auth"),
-    };
     Ok(TlsOptions {
         keys: store("ssl.keystore", "ssl.keystore.certificate.chain", secret("ssl.keystore.key")?)?,
         key_password: secret("ssl.key.password")?,
         trust: store("ssl.truststore", "ssl.truststore.certificates", None)?,
-        client_auth: match client_auth.unwrap_or_default().to_ascii_lowercase().as_str() {
-            "required" => ClientAuth::Required,
-            "requested" => ClientAuth::Requested,
-            _ => ClientAuth::None,
-        },
+        client_auth: client_auth(config, listener),
         protocols: config.list_of_listener(listener, "ssl.enabled.protocols"),
         cipher_suites: config.list_of_listener(listener, "ssl.cipher.suites"),
         checks_host_name: text("ssl.endpoint.identification.algorithm").is_some(),
     })
+}
+
+/// Whether a listener asks its clients for certificates.
+pub(crate) fn client_auth(config: &ServerConfig, listener: &str) -> ClientAuth {
+    // As in Kafka, only a setting of its own counts for a listener with SASL: its clients have another way to log in.
+    let text = match config.protocol_of(listener) {
+        SecurityProtocol::SaslSsl => config.own_text_of_listener(listener, "ssl.client.auth").map(str::to_owned),
+        _ => config.text_of_listener(listener, "ssl.client.auth"),
+    };
+    match text.unwrap_or_default().to_ascii_lowercase().as_str() {
+        "required" => ClientAuth::Required,
+        "requested" => ClientAuth::Requested,
+        _ => ClientAuth::None,
+    }
 }
 
 /// The rules that name the clients of a listener.

@@ -75,6 +75,8 @@ pub(crate) fn options_without_file(node: &Node) -> Vec<String> {
     let (mut options, mut overrides) = (Vec::new(), Vec::new());
     if node.address() != "localhost:9092" {
         options.extend(["--listen".to_owned(), node.address(), "--data".to_owned(), node.data().display().to_string()]);
+        // Such a node runs beside others, which would compete for the console's default port.
+        options.extend(["--override".to_owned(), "console.listener=".to_owned()]);
     }
     if node.listeners.len() > 1 {
         overrides = listener_properties(node, std::slice::from_ref(node));
