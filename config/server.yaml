@@ -59,3 +59,6 @@ log:
 
   # How often to check for segments that can be deleted.
   retention.check.interval.ms: 300000
+
+# The web console, for browsers on this machine. docs/console.md explains how to open it to others.
+#console.listener: 127.0.0.1:9480
