@@ -1,0 +1,65 @@
+//! The overview: whether the cluster is healthy and what to do if not, its nodes and moves, and the last hour.
+
+mod activity;
+mod health;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures_util::future::join3;
+use maud::{Markup, html};
+use tokio::time::{Instant, timeout};
+
+use self::activity::Activity;
+use crate::http::{PageResult, Request, Route};
+use crate::ui::{self, Page, Section, Tone};
+
+/// If the cluster is too large or too ill to answer within this time, the page appears first and loads the state as a fragment.
+const WAIT_MAX: Duration = Duration::from_millis(120);
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![Route::get("/", page), Route::get("/overview", fragment)]
+}
+
+/// Whether the state last took longer than [`WAIT_MAX`]. A timeout cannot interrupt the decoding of a large response.
+#[derive(Default)]
+struct WasSlow(AtomicBool);
+
+async fn page(request: Request) -> PageResult {
+    let href = request.url(&["overview"]);
+    let was_slow = request.viewer().state::<WasSlow>().0.load(Ordering::Relaxed);
+    let body = match if was_slow { None } else { timeout(WAIT_MAX, state(&request)).await.ok() } {
+        Some(state) => ui::refreshing_from(href, state),
+        None => ui::later_refreshing(href, ui::notice(Tone::Neutral, "Asking the brokers…", "")),
+    };
+    Ok(Page::new(Section::Overview, "Overview", body).into())
+}
+
+async fn fragment(request: Request) -> PageResult {
+    let start = Instant::now();
+    let state = state(&request).await;
+    request.viewer().state::<WasSlow>().0.store(start.elapsed() > WAIT_MAX, Ordering::Relaxed);
+    Ok(state.into())
+}
+
+async fn state(request: &Request) -> Markup {
+    let admin = request.admin();
+    let (cluster, moves, activity) =
+        join3(admin.describe_health_briefly(), admin.list_partition_reassignments(None), Activity::read(request)).await;
+    let cluster = match cluster {
+        Ok(cluster) => cluster,
+        Err(error) => {
+            let advice = html! { p { (error.message()) } p { "Check that a broker runs at " code { (request.bootstrap_servers()) } "." } };
+            return ui::notice(Tone::Bad, "The cluster does not answer", advice);
+        }
+    };
+    html! {
+        (health::findings(request, &cluster))
+        (ui::figures(html! { (health::figures(request, &cluster)) (activity.figures()) }))
+        (activity.charts(request, &cluster))
+        (health::nodes(request, &cluster, &activity))
+        (health::moves(request, &cluster, &moves))
+        (ui::columns(html! { (activity.busiest_topics(request)) (activity.groups_behind(request)) }))
+        (health::hidden_parts(&cluster))
+    }
+}
