@@ -16,6 +16,7 @@ pub mod java;
 pub mod kafka_tools;
 pub mod log_file;
 pub mod memory;
+pub mod node_js;
 pub mod nodes;
 pub mod observer;
 pub mod partitioners;
