@@ -1,0 +1,23 @@
+// The rules for the console's scripts and for its tests. scripts/lint runs ESLint in the root of the checkout.
+
+import js from '@eslint/js'
+import { defineConfig } from 'eslint/config'
+import typescript from 'typescript-eslint'
+
+export default defineConfig({ ignores: ['**/eslint.config.mjs'] }, js.configs.recommended, typescript.configs.base, {
+  languageOptions: {
+    parserOptions: { project: ['./tsconfig.json', './tsconfig.assets.json'], tsconfigRootDir: import.meta.dirname }
+  },
+  rules: {
+    // The type checker knows which names a browser and Node.js define.
+    'no-undef': 'off',
+    'no-eval': 'error',
+    'no-new-func': 'error',
+    'no-var': 'error',
+    'prefer-const': 'error',
+    eqeqeq: 'error',
+    '@typescript-eslint/await-thenable': 'error',
+    // A check that nobody awaits cannot fail its test.
+    '@typescript-eslint/no-floating-promises': 'error'
+  }
+})
