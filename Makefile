@@ -48,7 +48,7 @@ MINUTES ?= 10
 
 .DEFAULT_GOAL := help
 .PHONY: help setup setup-clients build quick run cluster compile-tests test test-checked simulate simulate-quorum lint verify fix conformance conformance-slice ledger \
-	differential failover upgrade endurance bench bench-quick bench-report figures package
+	differential failover upgrade endurance bench bench-quick bench-report figures console-figures package
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -148,3 +148,6 @@ bench-report: ## Generate docs/benchmarks.md, its charts and the table of the RE
 
 figures: quick ## Measure startup time, and memory and CPU when idle (PEER="command" adds another broker)
 	scripts/figures --dohle $(DOHLE) $(if $(PEER),--peer "$(PEER)")
+
+console-figures: quick ## Measure the console's pages in a large cluster, and its cost while unused (ARGS="--topics 100 --groups 100")
+	scripts/console-figures --dohle $(DOHLE) $(ARGS)
