@@ -16,12 +16,14 @@ use bytes::Bytes;
 use dohle_oauth::{OAuthContext, Service};
 use dohle_record_formats::{Schema, SchemaError, SchemaId, SchemaType};
 use hyper::StatusCode;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
 pub(crate) use self::decoder::Decoder;
 pub(crate) use self::settings::SettingsError;
 
+/// The characters of a subject that are escaped in a path. Other clients leave the same ones as they are.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// For a schema with all its references.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 const REFERENCES_MAX: usize = 200;
@@ -144,7 +146,7 @@ impl Registry {
             if !seen.insert(reference.clone()) {
                 continue;
             }
-            let subject = utf8_percent_encode(&reference.subject, NON_ALPHANUMERIC).to_string();
+            let subject = utf8_percent_encode(&reference.subject, ESCAPED).to_string();
             // Old records may need a version that has been deleted since.
             let path = format!("subjects/{subject}/versions/{}?deleted=true", reference.version);
             let referenced = self.get(&path).await?.ok_or(LookupError::UnknownReference(reference))?;

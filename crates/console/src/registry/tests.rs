@@ -92,10 +92,12 @@ fn answer(path: &str) -> (u16, String) {
     }
     match path {
         "/schemas/ids/1" | "/schemas/guids/07070707-0707-0707-0707-070707070707" => {
-            record("Order", "price", "Price", "shop/price", 3)
+            record("Order", "price", "Price", "shop/net-price.avsc", 3)
         }
         // It refers to itself.
-        "/subjects/shop%2Fprice/versions/3?deleted=true" => record("Price", "cents", "long", "shop/price", 3),
+        "/subjects/shop%2Fnet-price.avsc/versions/3?deleted=true" => {
+            record("Price", "cents", "long", "shop/net-price.avsc", 3)
+        }
         "/schemas/ids/2" => record("Order", "price", "Price", "endless", 1),
         "/schemas/ids/3" => record("Order", "price", "Price", "gone", 1),
         "/schemas/ids/4" => (401, "secret".to_owned()),
