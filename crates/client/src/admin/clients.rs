@@ -78,7 +78,7 @@ pub struct Throttle {
     pub address: Option<String>,
     /// The limit per second, in the unit of the key. Needs DescribeConfigs on the cluster.
     pub limit: Option<f64>,
-    /// The use per second, in the same unit.
+    /// The use per second in the last 30 to 60 seconds, in the same unit. After a burst, it may be below the limit.
     pub rate: f64,
     /// The average delay.
     pub delay: Duration,
@@ -146,15 +146,14 @@ impl Throttle {
 
 impl fmt::Display for Throttle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { key, rate, .. } = self;
+        let key = &self.key;
         let delayed =
             if self.address.is_some() { "new connections are closed after" } else { "requests are delayed by" };
         match self.limit {
-            Some(limit) => write!(f, "{key} is {limit}")?,
-            None => write!(f, "{key} is reached")?,
+            Some(limit) => write!(f, "the quota {key}={limit} is used up")?,
+            None => write!(f, "the quota {key} is used up")?,
         }
-        let digits = if *rate < 100.0 { 2 } else { 0 };
-        write!(f, ", and the recent average is {rate:.digits$}; {delayed} {}", rounded_time(self.delay))
+        write!(f, "; {delayed} {} on average", rounded_time(self.delay))
     }
 }
 
