@@ -1,12 +1,17 @@
-//! `dohle status`: the state of a cluster on one screen, from requests to its brokers.
+//! `dohle status`: the state of a cluster on one screen, from requests to its brokers. Its subcommands say why something
+//! has happened.
 
+mod explanations;
 mod report;
+mod text;
 
 use std::io::Write;
 use std::process::ExitCode;
 
 use anyhow::{Context, anyhow};
-use dohle_client::{Admin, Cluster, Properties};
+use clap::Subcommand;
+use dohle_client::{Admin, ClientError, Cluster, Properties};
+use dohle_protocol::ErrorCode;
 use tokio::runtime::Builder;
 
 use crate::command_line::StatusOptions;
@@ -14,17 +19,72 @@ use report::report;
 
 /// How long a broker may take to connect, and to answer each request, unless the properties say otherwise.
 const ANSWER_MAX_MS: &str = "5000";
+/// How long a request for an explanation is retried, unless the properties say otherwise.
+const RETRIES_MAX_MS: &str = "10000";
 
-/// Prints the state of the cluster. Fails if something is wrong with it.
+/// What `dohle status` can explain.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Subject {
+    /// Say why groups have rebalanced, and which member caused it
+    Rebalances {
+        /// Show all rebalances that the coordinator has kept of this group [default: those of all groups in the last hour]
+        group: Option<String>,
+    },
+    /// Say which clients hold transactions open, and which groups wait for them
+    Transactions {
+        /// Show only the transaction of this id [default: the 100 oldest]
+        transactional_id: Option<String>,
+    },
+    /// Say why replicas are out of sync, and how far they are behind
+    Replicas {
+        /// Show only the replicas of this topic
+        topic: Option<String>,
+    },
+    /// List the connected clients, and say why some are throttled, denied or cannot log in
+    Clients,
+}
+
+/// Prints the state of the cluster, and fails if something is wrong with it. With a subject, it fails only if the answer is incomplete.
 pub(crate) fn run(options: &StatusOptions, out: &mut dyn Write) -> anyhow::Result<ExitCode> {
     let runtime = Builder::new_current_thread().enable_all().build().context("cannot start")?;
     let cluster =
         Cluster::new(&properties(options)?, "dohle-status", warn).map_err(|error| anyhow!(error.message()))?;
-    let health = runtime.block_on(Admin::new(cluster).describe_health()).map_err(|error| anyhow!(error.message()))?;
-    let (text, is_healthy) = report(&health);
+    let answer = runtime.block_on(ask(&Admin::new(cluster), options.subject.as_ref()));
+    let (text, is_success) = answer.map_err(|error| anyhow!(message(&error, options.subject.as_ref())))?;
     // Ignore errors such as a closed pipe.
     let _ = out.write_all(text.as_bytes());
-    Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if is_success { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Returns the text to print, and whether the command succeeds.
+async fn ask(admin: &Admin, subject: Option<&Subject>) -> Result<(String, bool), ClientError> {
+    match subject {
+        None => Ok(report(&admin.describe_health().await?)),
+        Some(Subject::Rebalances { group }) => explanations::rebalances(admin, group.as_deref()).await,
+        Some(Subject::Transactions { transactional_id }) => {
+            explanations::transactions(admin, transactional_id.as_deref()).await
+        }
+        Some(Subject::Replicas { topic }) => explanations::replicas(admin, topic.as_deref()).await,
+        Some(Subject::Clients) => explanations::clients(admin).await,
+    }
+}
+
+/// Replaces the broker's message where that would not name the cause.
+fn message(error: &ClientError, subject: Option<&Subject>) -> String {
+    match (error, subject) {
+        (ClientError::Unsupported(reason), Some(_)) => {
+            format!("{reason}. Apache Kafka and earlier releases of Dohle cannot explain this.")
+        }
+        (_, Some(Subject::Clients)) if error.is_authorization_failure() => {
+            "The list of clients needs the permission Describe on the cluster.".to_owned()
+        }
+        (_, Some(Subject::Replicas { topic: Some(topic) }))
+            if error.code() == Some(ErrorCode::UnknownTopicOrPartition) =>
+        {
+            format!("The topic {topic} does not exist.")
+        }
+        _ => error.message(),
+    }
 }
 
 fn warn(text: &str) {
@@ -47,6 +107,10 @@ fn properties(options: &StatusOptions) -> anyhow::Result<Properties> {
     }
     for limit in ["request.timeout.ms", "socket.connection.setup.timeout.ms"] {
         properties.set_default(limit, ANSWER_MAX_MS);
+    }
+    // The calls behind the explanations retry, and would keep an operator waiting for a minute if no broker answers.
+    if options.subject.is_some() {
+        properties.set_default("default.api.timeout.ms", RETRIES_MAX_MS);
     }
     Ok(properties)
 }

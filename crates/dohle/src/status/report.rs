@@ -3,84 +3,26 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::time::Duration;
 
-use dohle_broker::reserve_bytes;
-use dohle_client::admin::{
-    BrokerRequirement, ClusterHealth, HiddenPart, LogDirDescription, PartitionHealth, QuorumInfo,
-};
+use dohle_client::admin::{ClusterHealth, ControllerState, Finding, LogDirDescription, counted};
 use dohle_storage::size;
 
-/// The number of partitions that a problem names.
-const NAMED_MAX: usize = 5;
+use super::text::{printable, table};
+
 /// The number of share groups that are shown.
 const SHARE_GROUPS_MAX: usize = 10;
-/// A controller that has been silent for longer is reported. It normally answers many times a second.
-const SILENT_MAX: Duration = Duration::from_secs(2);
-
-/// Names a part that the user may not see, and the permission that it needs.
-fn hidden_text(part: HiddenPart) -> &'static str {
-    match part {
-        HiddenPart::LogDirs => "log directories: needs Describe on the cluster",
-        HiddenPart::Controllers => "controllers: needs Describe on the cluster",
-        HiddenPart::ShareGroups => "the work of share groups: needs Describe on the cluster",
-        HiddenPart::BrokerConfigs => "settings of brokers: needs DescribeConfigs on the cluster",
-        HiddenPart::TopicConfigs => "min.insync.replicas of some topics: needs DescribeConfigs on them",
-    }
-}
-
-/// Whether the broker refuses records, because less than the reserve is free.
-fn is_almost_full(directory: &LogDirDescription) -> bool {
-    directory.usable_bytes.zip(directory.total_bytes).is_some_and(|(free, total)| free < reserve_bytes(total))
-}
-
-/// A voter of the metadata quorum, compared with its leader.
-#[derive(Debug)]
-struct Controller {
-    id: i32,
-    is_active: bool,
-    entries_behind: i64,
-    /// The time since the active controller last heard from it. `None` if it has not since it became active.
-    silence: Option<Duration>,
-}
-
-fn controllers(quorum: &QuorumInfo) -> Vec<Controller> {
-    let leader = quorum.leader().cloned().unwrap_or_default();
-    let controllers = quorum.voters.iter().map(|voter| Controller {
-        id: voter.replica_id,
-        is_active: voter.replica_id == quorum.leader_id,
-        entries_behind: (leader.log_end_offset - voter.log_end_offset).max(0),
-        silence: (voter.last_fetch_timestamp >= 0).then(|| {
-            let milliseconds = leader.last_fetch_timestamp - voter.last_fetch_timestamp;
-            Duration::from_millis(u64::try_from(milliseconds).unwrap_or(0))
-        }),
-    });
-    controllers.collect()
-}
-
-impl Controller {
-    /// Describes for how long it has been silent, if that is too long.
-    fn long_silence(&self) -> Option<String> {
-        match self.silence {
-            _ if self.is_active => None,
-            None => Some("since the active controller was elected".to_owned()),
-            Some(time) if time > SILENT_MAX => Some(format!("for {} s", time.as_secs())),
-            Some(_) => None,
-        }
-    }
-}
 
 /// Returns the report, and whether all is well.
 pub(super) fn report(cluster: &ClusterHealth) -> (String, bool) {
-    let problems = problems(cluster);
+    let findings = cluster.findings();
     let mut text = format!("cluster {}\n\n", cluster.id);
     text.push_str(&table(&brokers(cluster)));
     if let Some(Ok(quorum)) = &cluster.quorum {
         text.push('\n');
-        text.push_str(&table(&controllers_table(&controllers(quorum))));
+        text.push_str(&table(&controllers_table(&quorum.controllers())));
     }
-    let _ = write!(text, "\n{}", count(cluster.partitions.len(), "partition"));
-    let _ = writeln!(text, " in {}", count(cluster.topics, "topic"));
+    let _ = write!(text, "\n{}", counted(cluster.partitions.len(), "partition"));
+    let _ = writeln!(text, " in {}", counted(cluster.topics, "topic"));
     let mut groups = BTreeMap::<&str, usize>::new();
     for (state, number) in
         cluster.brokers.iter().filter_map(|broker| broker.state.as_ref().ok()).flat_map(|own| &own.groups)
@@ -88,33 +30,31 @@ pub(super) fn report(cluster: &ClusterHealth) -> (String, bool) {
         *groups.entry(state).or_default() += number;
     }
     let by_state: Vec<_> = groups.iter().map(|(state, number)| format!("{number} {state}")).collect();
-    let total = count(groups.values().sum(), "group");
+    let total = counted(groups.values().sum::<usize>(), "group");
     let _ = if by_state.is_empty() {
         writeln!(text, "{total}")
     } else {
         writeln!(text, "{total}: {}", by_state.join(", "))
     };
     text.push_str(&share_groups(cluster));
-    if problems.is_empty() {
+    if findings.is_empty() {
         text.push_str(if cluster.hidden.is_empty() { "\nno problems\n" } else { "\nno visible problems\n" });
     } else {
-        text.push_str("\nproblems\n");
-        problems.iter().for_each(|problem| text.push_str(&format!("- {problem}\n")));
+        text.push_str(&problems(&findings));
     }
     if !cluster.hidden.is_empty() {
         text.push_str("\nnot visible to this user\n");
-        cluster.hidden.iter().for_each(|hidden| text.push_str(&format!("- {}\n", hidden_text(*hidden))));
+        cluster.hidden.iter().for_each(|hidden| text.push_str(&format!("- {hidden}\n")));
         text.push_str("- topics and groups, if there are any without the permission Describe\n");
     }
-    (text, problems.is_empty())
+    (text, findings.is_empty())
 }
 
 fn brokers(cluster: &ClusterHealth) -> Vec<Vec<String>> {
     let mut rows = vec![["BROKER", "ADDRESS", "STATE", "LEADS", "REPLICAS", "DATA"].map(str::to_owned).to_vec()];
+    let counts = cluster.replica_counts();
     for broker in &cluster.brokers {
-        let leads = cluster.partitions.iter().filter(|partition| partition.leader == Some(broker.node.id)).count();
-        let replicas =
-            cluster.partitions.iter().filter(|partition| partition.replicas.contains(&broker.node.id)).count();
+        let counts = counts.get(&broker.node.id).copied().unwrap_or_default();
         let (state, data) = match &broker.state {
             Ok(own) => ("up", own.log_dirs.iter().map(directory).collect::<Vec<_>>().join("; ")),
             Err(_) => ("down", String::new()),
@@ -123,8 +63,8 @@ fn brokers(cluster: &ClusterHealth) -> Vec<Vec<String>> {
             broker.node.id.to_string(),
             format!("{}:{}", broker.node.host, broker.node.port),
             state.to_owned(),
-            leads.to_string(),
-            replicas.to_string(),
+            counts.leaders.to_string(),
+            counts.replicas.to_string(),
             data,
         ];
         rows.push(row.to_vec());
@@ -141,14 +81,14 @@ fn directory(directory: &LogDirDescription) -> String {
     }
 }
 
-fn controllers_table(controllers: &[Controller]) -> Vec<Vec<String>> {
+fn controllers_table(controllers: &[ControllerState]) -> Vec<Vec<String>> {
     let mut rows = vec![["CONTROLLER", "STATE", "BEHIND"].map(str::to_owned).to_vec()];
     for controller in controllers {
-        let (state, behind) = match controller.long_silence() {
+        let (state, behind) = match controller.entries_behind {
             _ if controller.is_active => ("active", String::new()),
-            Some(_) => ("silent", String::new()),
-            None if controller.entries_behind == 1 => ("follows", "1 entry".to_owned()),
-            None => ("follows", format!("{} entries", controller.entries_behind)),
+            _ if controller.is_silent() => ("silent", String::new()),
+            1 => ("follows", "1 entry".to_owned()),
+            entries => ("follows", format!("{entries} entries")),
         };
         rows.push(vec![controller.id.to_string(), state.to_owned(), behind]);
     }
@@ -180,11 +120,15 @@ fn share_groups(cluster: &ClusterHealth) -> String {
         ]);
         for record in &group.blocking_records {
             let (topic, partition, offset) = (&record.topic_name, record.partition_index, record.offset);
-            let _ = writeln!(notes, "{}: the record at offset {offset} blocks {topic}-{partition}", group.group_id);
+            let _ = writeln!(
+                notes,
+                "{}: the record at offset {offset} blocks {topic}-{partition}",
+                printable(&group.group_id)
+            );
         }
     }
     if groups.len() > SHARE_GROUPS_MAX {
-        let _ = writeln!(notes, "and {}", count(groups.len() - SHARE_GROUPS_MAX, "more share group"));
+        let _ = writeln!(notes, "and {}", counted(groups.len() - SHARE_GROUPS_MAX, "more share group"));
     }
     for broker in &cluster.silent_on_share_groups {
         let _ = writeln!(notes, "broker {broker} does not report on share groups");
@@ -193,81 +137,17 @@ fn share_groups(cluster: &ClusterHealth) -> String {
     if text.is_empty() { text } else { format!("\n{text}") }
 }
 
-fn problems(cluster: &ClusterHealth) -> Vec<String> {
-    let mut problems = Vec::new();
-    for broker in &cluster.brokers {
-        match &broker.state {
-            Err(reason) => problems.push(format!("broker {} is down: {reason}", broker.node.id)),
-            Ok(own) => {
-                let failed = own.log_dirs.iter().filter(|directory| directory.error.is_some());
-                problems.extend(
-                    failed.map(|failed| format!("broker {}: log directory {} has failed", broker.node.id, failed.path)),
-                );
-                let full = own.log_dirs.iter().filter(|directory| is_almost_full(directory));
-                problems.extend(full.map(|full| {
-                    format!(
-                        "broker {}: the disk of {} is almost full; producers are refused",
-                        broker.node.id, full.path
-                    )
-                }));
-            }
-        }
+/// Lists the findings, each with its advice.
+fn problems(findings: &[Finding]) -> String {
+    let mut text = "\nproblems\n".to_owned();
+    for finding in findings {
+        let _ = writeln!(text, "- {}\n  {}", printable(&finding.to_string()), finding.advice());
     }
-    match &cluster.quorum {
-        None => {}
-        Some(Err(error)) => problems.push(format!("no active controller: {}", error.message())),
-        Some(Ok(quorum)) => {
-            let controllers = controllers(quorum);
-            if !controllers.iter().any(|controller| controller.is_active) {
-                problems.push("no active controller".to_owned());
-            }
-            let silent = controllers.iter().filter_map(|it| Some((it.id, it.long_silence()?)));
-            problems.extend(silent.map(|(id, silence)| format!("controller {id} has been silent {silence}")));
-        }
-    }
-    let mut of_partitions = |meaning: &str, is_affected: &dyn Fn(&PartitionHealth) -> bool| {
-        let affected: Vec<_> = cluster.partitions.iter().filter(|partition| is_affected(partition)).collect();
-        if !affected.is_empty() {
-            let named = affected.iter().take(NAMED_MAX);
-            let mut names: Vec<_> = named.map(|partition| format!("{}-{}", partition.topic, partition.index)).collect();
-            if affected.len() > NAMED_MAX {
-                names.push("...".to_owned());
-            }
-            problems.push(format!("{meaning} {}: {}", count(affected.len(), "partition"), names.join(", ")));
-        }
-    };
-    let is_short = |partition: &PartitionHealth| partition.isr.len() < partition.min_isr;
-    of_partitions("no leader for", &|partition| partition.leader.is_none());
-    of_partitions("too few in-sync replicas for acks=all in", &|partition| {
-        partition.leader.is_some() && is_short(partition)
-    });
-    of_partitions("replicas out of sync in", &|partition| {
-        partition.leader.is_some() && !is_short(partition) && partition.isr.len() < partition.replicas.len()
-    });
-    let up = cluster.brokers.iter().filter(|broker| broker.state.is_ok()).count();
-    let unmet = cluster.requirements.iter().filter(|need| need.brokers > up);
-    problems.extend(unmet.map(|BrokerRequirement { consequence, property, brokers }| {
-        format!(
-            "{consequence}: {property} is {brokers}, and {} up",
-            if up == 1 { "1 broker is".to_owned() } else { format!("{up} brokers are") }
-        )
-    }));
-    problems
-}
-
-fn count(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
-}
-
-/// Aligns the columns.
-fn table(rows: &[Vec<String>]) -> String {
-    let columns = rows.first().map_or(0, Vec::len);
-    let widths: Vec<_> =
-        (0..columns).map(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0)).collect();
-    let mut text = String::new();
-    for row in rows {
-        let cells: Vec<_> = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}")).collect();
-        let _ = writeln!(text, "{}", cells.join("  ").trim_end());
+    if findings
+        .iter()
+        .any(|it| matches!(it, Finding::NoLeader(_) | Finding::UnderMinIsr(_) | Finding::UnderReplicated(_)))
+    {
+        text.push_str("\n`dohle status replicas` says why replicas are out of sync\n");
     }
     text
 }
@@ -275,8 +155,12 @@ fn table(rows: &[Vec<String>]) -> String {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
+    use std::time::Duration;
 
-    use dohle_client::admin::{BrokerHealth, BrokerState, ReplicaInfo, ReplicaState};
+    use dohle_client::admin::{
+        BrokerHealth, BrokerRequirement, BrokerState, HiddenPart, PartitionHealth, QuorumInfo, ReplicaInfo,
+        ReplicaState,
+    };
     use dohle_client::{ClientError, Node};
     use dohle_protocol::ErrorCode;
     use dohle_protocol::messages::describe_share_group_health_response::{BlockingRecord, ShareGroupHealth};
@@ -423,7 +307,7 @@ not visible to this user
 
     #[test]
     fn controller_one_entry_behind_follows() {
-        let behind = |entries_behind| Controller {
+        let behind = |entries_behind| ControllerState {
             id: 2,
             is_active: false,
             entries_behind,

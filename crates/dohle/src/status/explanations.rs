@@ -1,0 +1,221 @@
+//! The subcommands of `dohle status`. They print the same explanations as the console, and each returns its text and whether all
+//! brokers have answered.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::time::Duration;
+
+use dohle_client::admin::{ClusterClients, HeldPartition, Rebalance, counted, only, rounded_time};
+use dohle_client::{Admin, ClientError};
+use dohle_seams::WallClock;
+use dohle_seams::live::LiveClock;
+use dohle_storage::size;
+
+use super::text::{printable, table};
+
+/// How far back the rebalances of all groups are shown.
+const REBALANCES_WITHIN: Duration = Duration::from_secs(3600);
+/// The number of open transactions that are shown.
+const TRANSACTIONS_MAX: usize = 100;
+
+/// The text of an explanation. Everything in it is [`printable`].
+#[derive(Default)]
+struct Output(String);
+
+impl Output {
+    fn line(&mut self, line: impl Display) {
+        self.0.push_str(&printable(&line.to_string()));
+        self.0.push('\n');
+    }
+
+    /// Sets what follows apart from what there is.
+    fn paragraph(&mut self) {
+        if !self.0.is_empty() {
+            self.0.push('\n');
+        }
+    }
+
+    /// Adds a table, unless it has no rows.
+    fn table<const N: usize>(&mut self, headings: [&str; N], rows: impl Iterator<Item = [String; N]>) {
+        let rows: Vec<_> = std::iter::once(headings.map(str::to_owned)).chain(rows).map(Vec::from).collect();
+        if rows.len() > 1 {
+            self.paragraph();
+            self.0.push_str(&table(&rows));
+        }
+    }
+
+    /// Ends with the brokers whose answers are missing.
+    fn finish(mut self, unanswered: impl IntoIterator<Item = (i32, ClientError)>) -> (String, bool) {
+        let mut is_complete = true;
+        for (broker, error) in unanswered {
+            if std::mem::take(&mut is_complete) {
+                self.paragraph();
+            }
+            self.line(format_args!("broker {broker} has not answered: {}", error.message()));
+        }
+        (self.0, is_complete)
+    }
+}
+
+pub(super) async fn rebalances(admin: &Admin, group: Option<&str>) -> Result<(String, bool), ClientError> {
+    let mut output = Output::default();
+    if let Some(id) = group {
+        let rebalances = only(admin.describe_rebalances(&[id.to_owned()]).await)?;
+        add_rebalances(&mut output, id, &rebalances);
+        return Ok(output.finish([]));
+    }
+    let recent = admin.list_recent_rebalances(REBALANCES_WITHIN).await?;
+    for (id, rebalances) in &recent.groups {
+        add_rebalances(&mut output, id, rebalances);
+    }
+    if recent.is_truncated {
+        output.paragraph();
+        output.line("more groups have rebalanced earlier; name one to see its rebalances");
+    } else if recent.groups.is_empty() && recent.failures.is_empty() {
+        output.line("no group has rebalanced in the last hour");
+    }
+    Ok(output.finish(recent.failures))
+}
+
+fn add_rebalances(output: &mut Output, group: &str, rebalances: &[Rebalance]) {
+    output.paragraph();
+    output.line(format_args!("group {group}"));
+    if rebalances.is_empty() {
+        output.line("  no rebalance since its coordinator has loaded it");
+    }
+    let now_ms = LiveClock.now_ms();
+    for rebalance in rebalances {
+        let age = Duration::from_millis(u64::try_from(now_ms.saturating_sub(rebalance.started_at_ms)).unwrap_or(0));
+        let took = rebalance.duration.map(|time| format!(", took {}", rounded_time(time))).unwrap_or_default();
+        output.line(format_args!("  epoch {}, {} ago{took}", rebalance.epoch, rounded_time(age)));
+        for cause in &rebalance.causes {
+            output.line(format_args!("    {cause}"));
+            if let Some(advice) = cause.advice() {
+                output.line(format_args!("      {advice}"));
+            }
+        }
+        if rebalance.omitted_cause_count > 0 {
+            output.line(format_args!("    and {}", counted(rebalance.omitted_cause_count, "more cause")));
+        }
+    }
+}
+
+pub(super) async fn transactions(admin: &Admin, id: Option<&str>) -> Result<(String, bool), ClientError> {
+    let open = admin.describe_open_transactions(id, TRANSACTIONS_MAX).await?;
+    let held = admin.describe_held_partitions(&open.transactions).await;
+    let mut output = Output::default();
+    for transaction in &open.transactions {
+        let description = &transaction.description;
+        let timeout = Duration::from_millis(description.timeout_ms.unsigned_abs().into());
+        let (open_for, timeout) = (rounded_time(transaction.open_for), rounded_time(timeout));
+        output.paragraph();
+        output.line(format_args!("transaction {}", transaction.id));
+        output.line(format_args!("  {} for {open_for}, with a timeout of {timeout}", description.state));
+        match &transaction.client {
+            Some(client) => output.line(format_args!("  held open by {client}")),
+            None => output
+                .line(format_args!("  held open by producer {}, whose client is not known", description.producer_id)),
+        }
+        for partition in held.iter().filter_map(|held| held.get(&transaction.id)).flatten() {
+            output.line(format_args!("  {}", held_partition(partition)));
+        }
+    }
+    if open.count > open.transactions.len() {
+        output.paragraph();
+        output.line(format_args!("and {}", counted(open.count - open.transactions.len(), "newer transaction")));
+    } else if open.transactions.is_empty() && open.unanswered.is_empty() {
+        output
+            .line(id.map_or_else(|| "no transaction is open".to_owned(), |id| format!("{id} has no open transaction")));
+    }
+    if let Err(error) = &held {
+        output.paragraph();
+        output.line(format_args!("the waiting groups are not known: {}", error.message()));
+    }
+    let (text, is_complete) = output.finish(open.unanswered);
+    Ok((text, is_complete && held.is_ok()))
+}
+
+fn held_partition(held: &HeldPartition) -> String {
+    let (topic, index) = &held.partition;
+    let first_offset = match &held.first_offset {
+        Ok(Some(offset)) => offset,
+        Ok(None) => return format!("{topic}-{index}: has no record of it"),
+        Err(error) => return format!("{topic}-{index}: {}", error.message()),
+    };
+    let count = held.held_count().map_or_else(|| "the records".to_owned(), |count| counted(count, "record"));
+    let waiting = match held.waiting_groups.as_slice() {
+        [] => "no group waits".to_owned(),
+        [group] => format!("group {group} waits"),
+        groups => format!("groups {} wait", groups.join(", ")),
+    };
+    format!("{topic}-{index}: holds back {count} from offset {first_offset} on; {waiting}")
+}
+
+pub(super) async fn replicas(admin: &Admin, topic: Option<&str>) -> Result<(String, bool), ClientError> {
+    let found = admin.describe_out_of_sync_replicas(topic).await?;
+    let mut output = Output::default();
+    let rows = found.replicas.iter().map(|replica| {
+        let (topic, index) = &replica.partition;
+        let leader = replica.leader.map_or_else(|| "-".to_owned(), |id| id.to_string());
+        [format!("{topic}-{index}"), replica.broker.to_string(), leader, replica.to_string()]
+    });
+    output.table(["PARTITION", "BROKER", "LEADER", "WHY"], rows);
+    if found.omitted > 0 {
+        output.line(format_args!("and {}", counted(found.omitted, "more replica")));
+    }
+    if !found.replicas.is_empty() {
+        output.paragraph();
+        output.line("what to do");
+        let advice: BTreeSet<_> = found.replicas.iter().map(|replica| (replica.broker, replica.advice())).collect();
+        advice.iter().for_each(|(broker, advice)| output.line(format_args!("- broker {broker}: {advice}")));
+    } else if found.unanswered.is_empty() {
+        output.line("no replica is out of sync");
+    }
+    Ok(output.finish(found.unanswered))
+}
+
+pub(super) async fn clients(admin: &Admin) -> Result<(String, bool), ClientError> {
+    let ClusterClients { clients, omitted, throttles, denials, failed_logins, unanswered } =
+        admin.describe_clients().await?;
+    let mut output = Output::default();
+    let or_dash = |text: &str| if text.is_empty() { "-".to_owned() } else { text.to_owned() };
+    let ago = |age: Duration| format!("{} ago", rounded_time(age));
+    let rows = clients.iter().map(|client| {
+        [
+            or_dash(&client.client_id),
+            client.principal.clone(),
+            client.address.clone(),
+            or_dash(&client.software),
+            client.connections.to_string(),
+            size(client.received_bytes.cast_signed()),
+            size(client.sent_bytes.cast_signed()),
+            client.throttled_by.iter().map(String::as_str).collect::<Vec<_>>().join(", "),
+        ]
+    });
+    output.table(["CLIENT ID", "PRINCIPAL", "ADDRESS", "SOFTWARE", "CONNECTIONS", "IN", "OUT", "THROTTLED BY"], rows);
+    if omitted > 0 {
+        output.line(format_args!("and {} with little traffic", counted(omitted, "more client")));
+    }
+    let rows = throttles.iter().map(|throttle| [throttle.clients(), throttle.broker.to_string(), throttle.to_string()]);
+    output.table(["THROTTLED", "BROKER", "WHY"], rows);
+    let rows = denials
+        .iter()
+        .map(|it| [it.principal.clone(), it.address.clone(), ago(it.age), it.count.to_string(), it.to_string()]);
+    output.table(["DENIED", "ADDRESS", "LAST", "TIMES", "WHY"], rows);
+    let rows = failed_logins.iter().map(|it| {
+        [
+            or_dash(&it.client_id),
+            it.address.clone(),
+            it.listener.clone(),
+            ago(it.age),
+            it.count.to_string(),
+            it.reason.clone(),
+        ]
+    });
+    output.table(["FAILED LOGIN", "ADDRESS", "LISTENER", "LAST", "TIMES", "WHY"], rows);
+    if throttles.is_empty() && denials.is_empty() && failed_logins.is_empty() && unanswered.is_empty() {
+        output.paragraph();
+        output.line("no client is throttled, and none was denied or has failed to log in within the last hour");
+    }
+    Ok(output.finish(unanswered))
+}
