@@ -1,0 +1,150 @@
+//! The brokers and controllers. `broker` shows a single one, and `replicas` says why replicas are out of sync.
+
+mod broker;
+mod replicas;
+
+use dohle_client::ClientError;
+use dohle_client::admin::{ClusterHealth, LogDirDescription, QuorumInfo};
+use maud::{Markup, html};
+
+use crate::http::{PageError, PageResult, Request, Route};
+use crate::ui::{self, Column, Page, Section, Table, Tone};
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![Route::get("/brokers", list), Route::get("/brokers/{broker}", broker::show)]
+}
+
+async fn list(request: Request) -> PageResult {
+    let view = request.query().text("view");
+    let body = match view {
+        None => nodes(&request, &request.admin().describe_health_briefly().await?),
+        Some("replicas") => replicas::out_of_sync(&request).await?,
+        Some(other) => return Err(PageError::not_found(format!("Brokers have no view called “{other}”."))),
+    };
+    let page = Page::new(Section::Brokers, "Brokers", ui::refreshing("brokers", body))
+        .tab("Nodes", request.path(), view.is_none())
+        .tab("Replicas out of sync", request.path().with("view", "replicas"), view.is_some());
+    Ok(page.into())
+}
+
+fn nodes(request: &Request, cluster: &ClusterHealth) -> Markup {
+    html! {
+        (brokers(request, cluster))
+        (ui::panel("Log directories", log_directories(request, cluster)))
+        (ui::panel("Controllers", match &cluster.quorum {
+            Some(Ok(quorum)) => controllers(quorum),
+            Some(Err(error)) => ui::empty("No controller is active", error.message()),
+            None => ui::empty("The controllers are not visible to you", NEEDS_DESCRIBE),
+        }))
+    }
+}
+
+const NEEDS_DESCRIBE: &str = "They need the permission Describe on the cluster.";
+
+fn brokers(request: &Request, cluster: &ClusterHealth) -> Markup {
+    let counts = cluster.replica_counts();
+    let rows = cluster.brokers.iter().map(|broker| {
+        let (node, counts) = (&broker.node, counts.get(&broker.node.id).copied().unwrap_or_default());
+        let replicas = request.path().with("view", "replicas").with("broker", node.id);
+        [
+            broker_link(request, node.id),
+            ui::literal(format_args!("{}:{}", node.host, node.port)),
+            ui::or_absent(node.rack.as_deref().map(ui::name)),
+            match &broker.state {
+                Ok(_) => ui::badge(Tone::Good, "Up"),
+                Err(reason) => html! { (ui::badge(Tone::Bad, "Down")) (ui::remark(reason)) },
+            },
+            ui::number(counts.leaders),
+            ui::number(counts.replicas),
+            match counts.out_of_sync {
+                0 => ui::muted("0"),
+                count => html! { a href=(replicas) { (ui::toned(Tone::Warning, ui::number(count))) } },
+            },
+            ui::or_absent(broker.state.as_ref().ok().map(|state| ui::number(state.groups.values().sum::<usize>()))),
+        ]
+    });
+    let columns = [
+        Column::short("Broker"),
+        Column::short("Address"),
+        Column::short("Rack").shown_if(cluster.brokers.iter().any(|broker| broker.node.rack.is_some())),
+        Column::text("State"),
+        Column::number("Leaders"),
+        Column::number("Replicas"),
+        Column::number("Out of sync"),
+        Column::number("Groups"),
+    ];
+    html! { (Table::new("Brokers", columns).rows(rows)) }
+}
+
+fn log_directories(request: &Request, cluster: &ClusterHealth) -> Markup {
+    let up = cluster.brokers.iter().filter_map(|broker| Some((broker.node.id, broker.state.as_ref().ok()?)));
+    let rows = up.flat_map(|(id, state)| state.log_dirs.iter().map(move |directory| (id, directory))).map(
+        |(id, directory)| {
+            [
+                broker_link(request, id),
+                ui::literal(&directory.path),
+                ui::or_absent(directory.total_bytes.map(ui::bytes)),
+                ui::or_absent(directory.usable_bytes.map(ui::bytes)),
+                disk_use(directory),
+            ]
+        },
+    );
+    let columns = [
+        Column::short("Broker"),
+        Column::text("Path"),
+        Column::number("Disk"),
+        Column::number("Free"),
+        Column::number("Used"),
+    ];
+    html! { (Table::new("Log directories", columns).rows(rows).empty("No log directory is visible to you", NEEDS_DESCRIBE)) }
+}
+
+/// How full the disk of a log directory is, or that it has failed.
+fn disk_use(directory: &LogDirDescription) -> Markup {
+    if directory.error.is_some() {
+        return ui::badge(Tone::Bad, "Failed");
+    }
+    let tone = if directory.is_almost_full() { Tone::Bad } else { Tone::Info };
+    ui::or_absent(directory.usable_bytes.zip(directory.total_bytes).map(|(free, total)| {
+        ui::meter(&format!("Used space of {}", directory.path), total.saturating_sub(free), total, tone)
+    }))
+}
+
+fn controllers(quorum: &QuorumInfo) -> Markup {
+    let rows = quorum.controllers().into_iter().map(|controller| {
+        let endpoints = quorum.endpoints.get(&controller.id).into_iter().flatten();
+        let is_follower = !controller.is_active;
+        [
+            html! { "Controller " (controller.id) },
+            ui::list(endpoints.map(|it| ui::literal(format_args!("{}:{}", it.host, it.port)))),
+            match controller.is_silent() {
+                true => ui::badge(Tone::Warning, "Silent"),
+                false if is_follower => ui::badge(Tone::Neutral, "Follower"),
+                false => html! { (ui::badge(Tone::Info, "Active")) " " (ui::muted(html! { "in epoch " (quorum.leader_epoch) })) },
+            },
+            ui::or_absent((is_follower && controller.silence.is_some()).then(|| ui::number(controller.entries_behind))),
+            ui::or_absent(controller.silence.filter(|_| is_follower).map(|time| html! { (ui::duration(time)) " ago" })),
+        ]
+    });
+    let columns = [
+        Column::short("Controller"),
+        Column::text("Address"),
+        Column::text("State"),
+        Column::number("Entries behind"),
+        Column::number("Last heard"),
+    ];
+    html! { (Table::new("Controllers", columns).rows(rows)) }
+}
+
+fn broker_link(request: &Request, id: i32) -> Markup {
+    ui::link(request.url(&["brokers"]).join(id), &format!("Broker {id}"))
+}
+
+/// Says which brokers have not answered, so that nobody takes a part for the whole.
+pub(super) fn unanswered(brokers: &[(i32, ClientError)]) -> Markup {
+    html! {
+        @for (id, error) in brokers {
+            (ui::notice(Tone::Warning, html! { "Broker " (id) " has not answered, so its part is missing" }, error.message()))
+        }
+    }
+}
