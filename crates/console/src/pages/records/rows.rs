@@ -93,7 +93,11 @@ fn line(decoded: Option<&Decoded>, characters_max: usize) -> Markup {
     html! {
         @if text.trim().is_empty() { (ui::name(&text)) }
         @else if decoded.is_json { bdi { (ui::json(&text)) } }
-        @else { bdi { (ui::literal(text)) } }
+        @else {
+            // The number 5 and the byte ff would otherwise look like the texts "5" and "ff".
+            @if !matches!(decoded.format, Format::Text | Format::Json) { (ui::muted(decoded.format.label())) " " }
+            bdi { (ui::literal(text)) }
+        }
     }
 }
 
@@ -134,7 +138,6 @@ pub(super) async fn headers(stored: &StoredRecord, selector: &mut Selector, deta
         lines.push(html! {
             div {
                 (ui::name(&name)) ": " (line(value.as_ref(), detail.header_bytes))
-                @if let Some(value) = value.filter(|it| it.format != Format::Text) { " " (ui::muted(value.label)) }
             }
         });
     }
