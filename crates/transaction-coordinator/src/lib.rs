@@ -13,6 +13,7 @@ mod config;
 mod decisions;
 mod listing;
 mod markers;
+mod open_transactions;
 mod records;
 mod service;
 mod shard;

@@ -9,12 +9,14 @@ use dohle_coordinator_runtime::{
     CoordinatorError, CoordinatorRuntime, PartitionLogs, ReplyFuture, Responder, RuntimeConfig, partition_for,
 };
 use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::describe_open_transactions_response::OpenTransaction;
 use dohle_protocol::messages::describe_transactions_response::TransactionState as DescribedTransaction;
 use dohle_protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, EndTxnRequest, EndTxnResponse, InitProducerIdRequest,
     InitProducerIdResponse, ListTransactionsRequest, ListTransactionsResponse,
 };
 use dohle_seams::Environment;
+use dohle_security::ClientIdentity;
 use futures_util::future::{BoxFuture, join_all};
 use regex::Regex;
 use tokio::time::sleep;
@@ -23,7 +25,7 @@ use crate::config::TransactionCoordinatorConfig;
 use crate::decisions::{Operation, OperationResult};
 use crate::listing::ListFilter;
 use crate::markers::{MarkerOutbox, OutgoingMarkers};
-use crate::shard::{TransactionRequest, TransactionShard};
+use crate::shard::{OperationRequest, TransactionRequest, TransactionShard};
 use crate::transaction::{EPOCH_PER_TRANSACTION, Partitions, ProducerIdAndEpoch, TransactionState};
 
 /// The topic that stores the state of transactions.
@@ -148,6 +150,7 @@ impl TransactionCoordinator {
     async fn operate(
         &self,
         transactional_id: &str,
+        client: Option<Arc<ClientIdentity>>,
         operation: impl Fn(Option<i64>) -> Operation,
     ) -> Result<ProducerIdAndEpoch, ErrorCode> {
         if transactional_id.is_empty() {
@@ -157,7 +160,9 @@ impl TransactionCoordinator {
         let mut new_producer_id = None;
         loop {
             let reply = self.request(&id, |responder| {
-                TransactionRequest::Operate(Arc::clone(&id), operation(new_producer_id), responder)
+                let request =
+                    OperationRequest { operation: operation(new_producer_id), client: client.clone(), responder };
+                TransactionRequest::Operate(Arc::clone(&id), request)
             });
             match reply.await.map_err(CoordinatorError::error_code)?? {
                 OperationResult::Producer(producer) => return Ok(producer),
@@ -171,6 +176,7 @@ impl TransactionCoordinator {
         &self,
         transactional_id: &str,
         request: &InitProducerIdRequest,
+        client: ClientIdentity,
     ) -> InitProducerIdResponse {
         let timeout_ms = request.transaction_timeout_ms;
         let timeout_max = i32::try_from(self.0.config.timeout_max.as_millis()).unwrap_or(i32::MAX);
@@ -181,7 +187,7 @@ impl TransactionCoordinator {
         } else if timeout_ms <= 0 || timeout_ms > timeout_max {
             Err(ErrorCode::InvalidTransactionTimeout)
         } else {
-            self.operate(transactional_id, |new_producer_id| Operation::InitProducerId {
+            self.operate(transactional_id, Some(Arc::new(client)), |new_producer_id| Operation::InitProducerId {
                 timeout_ms,
                 expected,
                 new_producer_id,
@@ -217,7 +223,7 @@ impl TransactionCoordinator {
     ) -> Result<(), ErrorCode> {
         let client_version = if has_own_epoch { EPOCH_PER_TRANSACTION } else { 0 };
         let add = |_| Operation::AddPartitions { producer, partitions: partitions.clone(), client_version };
-        self.operate(transactional_id, add).await.map(drop)
+        self.operate(transactional_id, None, add).await.map(drop)
     }
 
     /// Returns those of `partitions` that do not belong to the producer's open transaction.
@@ -243,7 +249,12 @@ impl TransactionCoordinator {
     }
 
     /// EndTxn, versions 0 to 5. Resolves when the outcome is committed.
-    pub async fn end_transaction(&self, api_version: i16, request: &EndTxnRequest) -> EndTxnResponse {
+    pub async fn end_transaction(
+        &self,
+        api_version: i16,
+        request: &EndTxnRequest,
+        client: ClientIdentity,
+    ) -> EndTxnResponse {
         let has_own_epoch = api_version >= NEW_EPOCH_FROM;
         let client_version = if has_own_epoch { EPOCH_PER_TRANSACTION } else { 0 };
         let producer = ProducerIdAndEpoch { id: request.producer_id, epoch: request.producer_epoch };
@@ -253,7 +264,7 @@ impl TransactionCoordinator {
             client_version,
             new_producer_id,
         };
-        match self.operate(&request.transactional_id, end).await {
+        match self.operate(&request.transactional_id, Some(Arc::new(client)), end).await {
             Ok(producer) if has_own_epoch => {
                 EndTxnResponse { producer_id: producer.id, producer_epoch: producer.epoch, ..EndTxnResponse::default() }
             }
@@ -305,6 +316,27 @@ impl TransactionCoordinator {
             transaction_states: join_all(descriptions).await,
             ..DescribeTransactionsResponse::default()
         }
+    }
+
+    /// The open transactions that this broker coordinates, in no order: that of one transactional id, or with `None` all.
+    ///
+    /// # Errors
+    /// The error code for the client, if a partition is loading or unavailable.
+    pub async fn open_transactions(&self, transactional_id: Option<&str>) -> Result<Vec<OpenTransaction>, ErrorCode> {
+        let request = |responder| TransactionRequest::DescribeOpen(transactional_id.map(Arc::from), responder);
+        let replies = match transactional_id {
+            Some(id) => vec![self.request(id, request).await],
+            None => self.0.runtime.request_all(request).await,
+        };
+        let mut open = Vec::new();
+        for reply in replies {
+            match reply {
+                Ok(transactions) => open.extend(transactions),
+                Err(CoordinatorError::NotCoordinator) => {}
+                Err(error) => return Err(error.error_code()),
+            }
+        }
+        Ok(open)
     }
 
     /// ListTransactions, versions 0 to 2: the transactions that this broker coordinates.

@@ -8,25 +8,34 @@ use bytes::Bytes;
 use dohle_coordinator_runtime::{
     Coordinator, CoordinatorError, Effects, Input, LedPartition, Now, RecordPosition, ReplayError, Responder,
 };
+use dohle_protocol::messages::describe_open_transactions_response::OpenTransaction;
 use dohle_protocol::messages::describe_transactions_response::TransactionState as DescribedTransaction;
 use dohle_protocol::messages::list_transactions_response::TransactionState as ListedTransaction;
 use dohle_protocol::transactions::TransactionMarker;
 use dohle_protocol::{ErrorCode, Writer};
+use dohle_security::ClientIdentity;
 
 use crate::config::TransactionCoordinatorConfig;
 use crate::decisions::{Decision, Operation, OperationResult, check};
 use crate::listing::ListFilter;
 use crate::markers::{MarkerLease, MarkerLeaseOwner, MarkerOutbox, OutgoingMarkers};
+use crate::open_transactions::ProducerClient;
 use crate::records::TransactionRecord;
 use crate::transaction::{Partitions, ProducerIdAndEpoch, TransactionMetadata, TransactionState};
 
-/// Answers an [`Operation`].
-pub(crate) type OperationResponder = Responder<Result<OperationResult, ErrorCode>>;
+/// An [`Operation`] that awaits its answer.
+#[derive(Debug)]
+pub(crate) struct OperationRequest {
+    pub(crate) operation: Operation,
+    /// The producer's client, if the coordinator is to remember it.
+    pub(crate) client: Option<Arc<ClientIdentity>>,
+    pub(crate) responder: Responder<Result<OperationResult, ErrorCode>>,
+}
 
 /// The requests that a shard accepts.
 #[derive(Debug)]
 pub(crate) enum TransactionRequest {
-    Operate(Arc<str>, Operation, OperationResponder),
+    Operate(Arc<str>, OperationRequest),
     /// Asks whether partitions belong to a producer's open transaction. The reply has those that do not, or an error for all.
     Verify {
         transactional_id: Arc<str>,
@@ -42,6 +51,8 @@ pub(crate) enum TransactionRequest {
     },
     Describe(Arc<str>, Responder<DescribedTransaction>),
     List(ListFilter, Responder<Vec<ListedTransaction>>),
+    /// Asks for the open transaction of one id, or with `None` for all.
+    DescribeOpen(Option<Arc<str>>, Responder<Vec<OpenTransaction>>),
 }
 
 /// The timers of a shard.
@@ -104,11 +115,13 @@ pub(crate) struct TransactionShard {
     version: Arc<dyn Fn() -> i16 + Send + Sync>,
     /// The state in the log.
     pub(crate) transactions: BTreeMap<Arc<str>, TransactionMetadata>,
+    /// The clients of the producers. They are not in the log.
+    pub(crate) clients: BTreeMap<Arc<str>, ProducerClient>,
     /// The ids with a record that is not in the log yet, and its write. Another decision would not see it.
     writing: BTreeMap<Arc<str>, WriteNumber>,
     last_write: WriteNumber,
     /// The requests that wait for the end of a transaction, or of a write.
-    waiting: BTreeMap<Arc<str>, Vec<(OperationResponder, Operation)>>,
+    waiting: BTreeMap<Arc<str>, Vec<OperationRequest>>,
     pending_completions: BTreeMap<Arc<str>, PendingCompletion>,
 }
 
@@ -125,6 +138,7 @@ impl TransactionShard {
             outbox,
             version,
             transactions: BTreeMap::new(),
+            clients: BTreeMap::new(),
             writing: BTreeMap::new(),
             last_write: LOADED,
             waiting: BTreeMap::new(),
@@ -146,32 +160,35 @@ impl TransactionShard {
     fn operate(
         &mut self,
         id: &Arc<str>,
-        operations: Vec<(OperationResponder, Operation)>,
+        operations: Vec<OperationRequest>,
         now: Now,
         effects: &mut TransactionEffects,
     ) {
         let mut draft: Option<TransactionMetadata> = None;
         let mut must_wait = self.writing.contains_key(id);
         let mut waiting = Vec::new();
-        for (responder, operation) in operations {
+        for request in operations {
             if must_wait {
-                waiting.push((responder, operation));
+                waiting.push(request);
                 continue;
             }
             let known = draft.as_ref().or_else(|| self.transactions.get(id));
-            match operation.decide(known, (self.version)(), now.wall_ms) {
+            match request.operation.decide(known, (self.version)(), now.wall_ms) {
                 Decision::Reply(result, next) => {
-                    effects.reply(responder, Ok(result));
-                    must_wait = next.is_some() && !matches!(operation, Operation::AddPartitions { .. });
+                    if let (OperationResult::Producer(producer), Some(client)) = (result, request.client) {
+                        self.clients.insert(Arc::clone(id), ProducerClient { producer, client });
+                    }
+                    effects.reply(request.responder, Ok(result));
+                    must_wait = next.is_some() && !matches!(request.operation, Operation::AddPartitions { .. });
                     draft = next.or(draft);
                 }
                 Decision::Retry(next) => {
                     draft = Some(next);
                     must_wait = true;
-                    waiting.push((responder, operation));
+                    waiting.push(request);
                 }
-                Decision::AwaitCompletion => waiting.push((responder, operation)),
-                Decision::Fail(error) => effects.reply(responder, Err(error)),
+                Decision::AwaitCompletion => waiting.push(request),
+                Decision::Fail(error) => effects.reply(request.responder, Err(error)),
             }
         }
         if draft.is_some() {
@@ -247,6 +264,9 @@ impl TransactionShard {
             if self.writing.get(&id) == Some(&write) {
                 self.writing.remove(&id);
             }
+            if !self.transactions.contains_key(&id) {
+                self.clients.remove(&id);
+            }
             if self.pending_completions.contains_key(&id) {
                 effects.set_timer(TransactionTimer::Resume(Arc::clone(&id)), now.instant + RESUME_AFTER);
             }
@@ -259,8 +279,8 @@ impl TransactionShard {
     }
 
     fn fail_waiting(&mut self, id: &Arc<str>, effects: &mut TransactionEffects) {
-        for (responder, _) in self.waiting.remove(id).unwrap_or_default() {
-            effects.reply_at_once(responder, Err(ErrorCode::ConcurrentTransactions));
+        for request in self.waiting.remove(id).unwrap_or_default() {
+            effects.reply_at_once(request.responder, Err(ErrorCode::ConcurrentTransactions));
         }
     }
 
@@ -333,9 +353,7 @@ impl TransactionShard {
 
     fn request(&mut self, request: TransactionRequest, now: Now, effects: &mut TransactionEffects) {
         match request {
-            TransactionRequest::Operate(id, operation, responder) => {
-                self.operate(&id, vec![(responder, operation)], now, effects)
-            }
+            TransactionRequest::Operate(id, request) => self.operate(&id, vec![request], now, effects),
             TransactionRequest::Verify { transactional_id, producer, partitions, responder } => {
                 let reply = self.verify(&transactional_id, producer, partitions);
                 effects.reply(responder, reply);
@@ -354,6 +372,9 @@ impl TransactionShard {
             }
             TransactionRequest::List(filter, responder) => {
                 effects.reply(responder, self.list(&filter, now.wall_ms));
+            }
+            TransactionRequest::DescribeOpen(id, responder) => {
+                effects.reply(responder, self.open_transactions(id.as_deref(), now.wall_ms));
             }
         }
     }
@@ -412,6 +433,7 @@ impl Coordinator for TransactionShard {
             }
             None => {
                 self.pending_completions.remove(&id);
+                self.clients.remove(&id);
                 self.transactions.remove(&id);
             }
         }

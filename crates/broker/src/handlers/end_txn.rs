@@ -20,8 +20,9 @@ impl Api for EndTxnRequest {
 /// Responds once the outcome is committed.
 pub(crate) async fn handle(context: &RequestContext<'_>, request: EndTxnRequest) -> Answer<EndTxnResponse> {
     let (transactions, version) = (context.broker.coordinators.transactions.clone(), context.header.api_version);
+    let client = context.client();
     Answer::Later(Box::pin(async move {
-        let response = transactions.end_transaction(version, &request).await;
+        let response = transactions.end_transaction(version, &request, client).await;
         EndTxnResponse { error_code: for_version(response.error_code, version), ..response }
     }))
 }

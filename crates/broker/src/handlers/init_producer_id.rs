@@ -68,8 +68,9 @@ pub(crate) async fn handle(
             return refuse(ErrorCode::UnsupportedVersion);
         }
         let (transactions, version) = (context.broker.coordinators.transactions.clone(), context.header.api_version);
+        let client = context.client();
         return Answer::Later(Box::pin(async move {
-            let response = transactions.init_producer_id(&transactional_id, &request).await;
+            let response = transactions.init_producer_id(&transactional_id, &request, client).await;
             let is_unknown = version < FENCED_FROM && response.error_code == ErrorCode::ProducerFenced.code();
             let error_code = if is_unknown { ErrorCode::InvalidProducerEpoch.code() } else { response.error_code };
             InitProducerIdResponse { error_code, ..response }

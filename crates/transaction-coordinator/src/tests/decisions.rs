@@ -73,7 +73,7 @@ fn new_instance_of_a_producer_aborts_the_transaction_of_the_old_one() {
     let old = machine.begin(None).unwrap().unwrap();
     machine.add(old, 1, 0);
     let begin = Operation::InitProducerId { timeout_ms: 60_000, expected: None, new_producer_id: None };
-    let mut reply = machine.request(|responder| TransactionRequest::Operate(ID.into(), begin, responder));
+    let mut reply = machine.send(begin);
     assert_eq!(received(&mut reply), None);
     assert_eq!(machine.end(old, true, 0), Some(Err(ErrorCode::ProducerFenced)));
     let sent = machine.outbox.take();

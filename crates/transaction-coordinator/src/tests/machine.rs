@@ -10,6 +10,7 @@ use dohle_coordinator_runtime::{
     Responder, TimerChange,
 };
 use dohle_protocol::{ErrorCode, Writer};
+use dohle_security::ClientIdentity;
 use futures_util::FutureExt as _;
 use futures_util::lock::Mutex;
 use tokio::time::Instant;
@@ -18,7 +19,7 @@ use crate::config::TransactionCoordinatorConfig;
 use crate::decisions::{Operation, OperationResult};
 use crate::markers::{MarkerOutbox, OutgoingMarkers};
 use crate::records::TransactionRecord;
-use crate::shard::{StateWritten, TransactionRequest, TransactionShard, TransactionTimer};
+use crate::shard::{OperationRequest, StateWritten, TransactionRequest, TransactionShard, TransactionTimer};
 use crate::transaction::{
     EPOCH_PER_TRANSACTION, Partitions, ProducerIdAndEpoch, TransactionMetadata, TransactionState,
 };
@@ -64,6 +65,8 @@ pub(super) struct Machine {
     pub(super) shard: TransactionShard,
     pub(super) outbox: Arc<Outbox>,
     pub(super) now: Now,
+    /// The client that sends the next InitProducerId or EndTxn.
+    pub(super) client: Option<Arc<ClientIdentity>>,
     timers: BTreeMap<TransactionTimer, Instant>,
     pub(super) log: Vec<(Bytes, Option<Bytes>)>,
     /// How much of the log every coordinator has.
@@ -89,6 +92,7 @@ impl Machine {
             shard: shard(&Arc::default(), 0, feature_level),
             outbox: Arc::default(),
             now: Now { instant: Instant::now(), wall_ms: 1_000_000 },
+            client: None,
             timers: BTreeMap::new(),
             log: Vec::new(),
             committed: 0,
@@ -199,6 +203,13 @@ impl Machine {
         reply
     }
 
+    pub(super) fn send(&mut self, operation: Operation) -> ReplyFuture<Result<OperationResult, ErrorCode>> {
+        let client = self.client.clone().filter(|_| !matches!(operation, Operation::AddPartitions { .. }));
+        self.request(|responder| {
+            TransactionRequest::Operate(ID.into(), OperationRequest { operation, client, responder })
+        })
+    }
+
     /// Carries out an operation, with a new producer id if needed. `None` if the operation waits, or its write has failed.
     pub(super) fn operate(
         &mut self,
@@ -206,8 +217,7 @@ impl Machine {
     ) -> Option<Result<ProducerIdAndEpoch, ErrorCode>> {
         let mut new_producer_id = None;
         loop {
-            let mut reply =
-                self.request(|responder| TransactionRequest::Operate(ID.into(), operation(new_producer_id), responder));
+            let mut reply = self.send(operation(new_producer_id));
             match received(&mut reply)? {
                 Ok(OperationResult::NeedsProducerId) => {
                     self.next_producer_id += 1;

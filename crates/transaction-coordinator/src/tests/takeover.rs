@@ -1,5 +1,6 @@
 //! Coordinators with their runtime, which leave decided transactions to each other.
 
+use std::net::Ipv4Addr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use dohle_coordinator_runtime::memory_logs::MemoryLogs;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{DescribeTransactionsRequest, EndTxnRequest, InitProducerIdRequest};
 use dohle_seams::simulated::{SimulatedDisk, world};
+use dohle_security::{ClientIdentity, Principal};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::time::{sleep, timeout};
@@ -39,9 +41,15 @@ fn coordinator(logs: &Arc<MemoryLogs>, outbox: Arc<dyn MarkerOutbox>) -> Transac
 
 /// Commits a transaction.
 async fn commit(coordinator: &TransactionCoordinator) {
+    let client = ClientIdentity {
+        principal: Principal::new(Principal::USER, "alice"),
+        address: Ipv4Addr::LOCALHOST.into(),
+        client_id: None,
+        knows_quota_errors: true,
+    };
     let request = InitProducerIdRequest { transaction_timeout_ms: 1000, producer_id: -1, ..Default::default() };
     let producer = loop {
-        let response = coordinator.init_producer_id(ID, &request).await;
+        let response = coordinator.init_producer_id(ID, &request, client.clone()).await;
         if response.error_code == 0 {
             break ProducerIdAndEpoch { id: response.producer_id, epoch: response.producer_epoch };
         }
@@ -54,7 +62,7 @@ async fn commit(coordinator: &TransactionCoordinator) {
         producer_epoch: producer.epoch,
         committed: true,
     };
-    assert_eq!(coordinator.end_transaction(5, &end).await.error_code, 0);
+    assert_eq!(coordinator.end_transaction(5, &end, client).await.error_code, 0);
 }
 
 async fn sent(outbox: &Outbox) -> OutgoingMarkers {

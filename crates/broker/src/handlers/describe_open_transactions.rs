@@ -1,0 +1,49 @@
+//! DescribeOpenTransactions (API key 10006, ours): the oldest open transactions that this broker coordinates, with their clients.
+
+use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::{DescribeOpenTransactionsRequest, DescribeOpenTransactionsResponse};
+use dohle_security::{Operation, ResourceType};
+
+use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::request::api::{Api, Authorization};
+
+/// Limits the response, whatever the client asks for.
+const TRANSACTIONS_MAX: usize = 1000;
+
+/// The permissions are those of DescribeTransactions. The handler applies them to a list, because hidden transactions must neither
+/// be counted nor displace others.
+impl Api for DescribeOpenTransactionsRequest {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeOpenTransactionsResponse> {
+        let is_allowed =
+            self.transactional_id.as_ref().is_none_or(|id| access.transactional_id(Operation::Describe, id));
+        Authorization::all_or_nothing(is_allowed, || refusal(ErrorCode::TransactionalIdAuthorizationFailed))
+    }
+}
+
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: DescribeOpenTransactionsRequest,
+) -> Answer<DescribeOpenTransactionsResponse> {
+    let (coordinator, access) = (context.broker.coordinators.transactions.clone(), context.access.clone());
+    Answer::Later(Box::pin(async move {
+        let mut transactions = match coordinator.open_transactions(request.transactional_id.as_deref()).await {
+            Ok(transactions) => transactions,
+            Err(error) => return refusal(error),
+        };
+        let shows =
+            |resource, name: &str| access.as_ref().is_none_or(|it| it.permits(Operation::Describe, resource, name));
+        transactions.retain(|open| shows(ResourceType::TransactionalId, &open.transactional_id));
+        let open_count = i32::try_from(transactions.len()).unwrap_or(i32::MAX);
+        transactions.sort_by_key(|open| open.start_time_ms);
+        transactions.truncate(usize::try_from(request.transactions_max).unwrap_or(0).min(TRANSACTIONS_MAX));
+        for open in &mut transactions {
+            open.topics.retain(|topic| shows(ResourceType::Topic, &topic.name));
+        }
+        DescribeOpenTransactionsResponse { error_code: ErrorCode::None.code(), open_count, transactions }
+    }))
+}
+
+fn refusal(error: ErrorCode) -> DescribeOpenTransactionsResponse {
+    DescribeOpenTransactionsResponse { error_code: error.code(), ..Default::default() }
+}
