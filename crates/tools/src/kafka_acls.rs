@@ -6,7 +6,10 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, Write};
 use std::process::ExitCode;
 
-use dohle_client::admin::{AccessControlEntry, AclFilter, Acls, PatternType, ResourcePattern, all, resource_type_name};
+use dohle_client::admin::{
+    AccessControlEntry, AclFilter, Acls, PatternType, ResourcePattern, all, operation_name, resource_type_name,
+    supported_operations,
+};
 use dohle_client::{Admin, Cluster};
 use dohle_security::{Operation, Permission, ResourceType};
 
@@ -158,11 +161,11 @@ fn described(options: &Options) -> Result<Acls, Failure> {
         let named: Vec<&str> = options.values("operation").map(str::trim).collect();
         let named = if named.is_empty() { vec!["All"] } else { named };
         for pattern in &patterns {
-            let supported = names::operations(pattern.resource_type);
+            let supported = supported_operations(pattern.resource_type);
             let operation = |name: &&str| names::operation(name).filter(|operation| supported.contains(operation));
             let Some(operations) = named.iter().map(operation).collect::<Option<Vec<_>>>() else {
                 let supported =
-                    supported.iter().map(|operation| names::operation_name(*operation)).collect::<Vec<_>>().join(", ");
+                    supported.iter().map(|operation| operation_name(*operation)).collect::<Vec<_>>().join(", ");
                 let resource = resource_type_name(pattern.resource_type);
                 return Err(options.usage(&format!("ResourceType {resource} only supports operations [{supported}]")));
             };

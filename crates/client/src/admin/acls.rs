@@ -98,6 +98,33 @@ pub fn resource_type_name(resource: ResourceType) -> &'static str {
     }
 }
 
+/// The name of an operation on the command line, such as `DescribeConfigs`.
+#[must_use]
+pub fn operation_name(operation: Operation) -> String {
+    let text = operation.to_string();
+    let words = text.split('_').map(|word| word[..1].to_owned() + &word[1..].to_ascii_lowercase());
+    words.collect()
+}
+
+/// The operations that ACLs for a resource can have.
+#[must_use]
+pub fn supported_operations(resource: ResourceType) -> &'static [Operation] {
+    use Operation::{
+        All, Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe, DescribeConfigs,
+        DescribeTokens, IdempotentWrite, Read, TwoPhaseCommit, Write,
+    };
+    match resource {
+        ResourceType::Topic => &[All, Read, Write, Create, Describe, Delete, Alter, DescribeConfigs, AlterConfigs],
+        ResourceType::Group => &[All, Read, Describe, Delete, DescribeConfigs, AlterConfigs],
+        ResourceType::Cluster => {
+            &[All, Create, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite, Alter, Describe]
+        }
+        ResourceType::TransactionalId => &[All, Describe, Write, TwoPhaseCommit],
+        ResourceType::DelegationToken => &[All, Describe],
+        ResourceType::User => &[All, CreateTokens, DescribeTokens],
+    }
+}
+
 /// What a principal may or may not do. It is shown as in Kafka.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AccessControlEntry {

@@ -1,7 +1,7 @@
 //! The names of pattern types, operations and principals on the command line.
 
-use dohle_client::admin::PatternType;
-use dohle_security::{Operation, ResourceType};
+use dohle_client::admin::{PatternType, operation_name};
+use dohle_security::Operation;
 
 /// Reads the name of a type of pattern, in any case.
 pub(super) fn pattern_type(name: &str) -> Option<PatternType> {
@@ -13,31 +13,6 @@ pub(super) fn operation(name: &str) -> Option<Operation> {
     (0..i8::MAX)
         .filter_map(Operation::from_code)
         .find(|operation| operation_name(*operation).eq_ignore_ascii_case(name))
-}
-
-/// The name of an operation on the command line.
-pub(super) fn operation_name(operation: Operation) -> String {
-    let text = operation.to_string();
-    let words = text.split('_').map(|word| word[..1].to_owned() + &word[1..].to_ascii_lowercase());
-    words.collect()
-}
-
-/// The operations that ACLs for a resource can have.
-pub(super) fn operations(resource: ResourceType) -> &'static [Operation] {
-    use Operation::{
-        All, Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe, DescribeConfigs,
-        DescribeTokens, IdempotentWrite, Read, TwoPhaseCommit, Write,
-    };
-    match resource {
-        ResourceType::Topic => &[All, Read, Write, Create, Describe, Delete, Alter, DescribeConfigs, AlterConfigs],
-        ResourceType::Group => &[All, Read, Describe, Delete, DescribeConfigs, AlterConfigs],
-        ResourceType::Cluster => {
-            &[All, Create, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite, Alter, Describe]
-        }
-        ResourceType::TransactionalId => &[All, Describe, Write, TwoPhaseCommit],
-        ResourceType::DelegationToken => &[All, Describe],
-        ResourceType::User => &[All, CreateTokens, DescribeTokens],
-    }
 }
 
 /// Reads a principal, such as `User:alice`.
