@@ -14,6 +14,8 @@ pub mod logins;
 pub mod mutation;
 pub mod produce_view;
 pub mod record_batches;
+pub mod record_formats;
+pub mod registry_schemas;
 pub mod requests;
 pub mod responses_of_fetch;
 pub mod share_state;
@@ -32,7 +34,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 11] = [
+pub const TARGETS: [Target; 13] = [
     Target { name: "frames", run: frames::run, seeds: frames::seeds, cost: 8 },
     Target { name: "requests", run: requests::run, seeds: requests::seeds, cost: 1 },
     Target { name: "produce_view", run: produce_view::run, seeds: produce_view::seeds, cost: 1 },
@@ -44,4 +46,6 @@ pub const TARGETS: [Target; 11] = [
     Target { name: "logins", run: logins::run, seeds: logins::seeds, cost: 4 },
     Target { name: "bearer_tokens", run: bearer_tokens::run, seeds: bearer_tokens::seeds, cost: 20 },
     Target { name: "certificates", run: certificates::run, seeds: certificates::seeds, cost: 20 },
+    Target { name: "record_formats", run: record_formats::run, seeds: record_formats::seeds, cost: 12 },
+    Target { name: "registry_schemas", run: registry_schemas::run, seeds: registry_schemas::seeds, cost: 30 },
 ];

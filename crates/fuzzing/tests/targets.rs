@@ -102,4 +102,6 @@ tests! {
     logins
     bearer_tokens
     certificates
+    record_formats
+    registry_schemas
 }
