@@ -17,6 +17,7 @@ use dohle_protocol::messages::{DescribeLagRequest, DescribeLagResponse};
 use dohle_replication::{Partition, PartitionError, ReplicaManager, run_for_topics};
 use dohle_share_coordinator::SharePartitionKey;
 use futures_util::future::join_all;
+use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, timeout_at};
 
 use crate::state::BrokerState;
@@ -107,71 +108,82 @@ pub(crate) async fn measure(
 ) -> Vec<Vec<PartitionProgress>> {
     let (image, deadline) = (&state.image.load_full(), Instant::now() + REQUEST_TIMEOUT);
     let mut count = 0;
-    let fitting = groups.iter().take_while(|group| {
+    let fits = |group: &&GroupSummary| {
         count += group.offsets.len() + group.share_partitions.len();
         count <= offsets_max
-    });
-    let reads: Vec<_> = fitting.map(|group| offsets_of(state, image, group, deadline)).collect();
-    let mut groups = join_all(reads).await;
+    };
+    let fitting: Vec<&GroupSummary> = groups.iter().copied().take_while(fits).collect();
+    let sharing = fitting.iter().filter(|group| !group.share_partitions.is_empty());
+    let reads: Vec<_> = sharing.map(|group| start_offsets(state, image, group, deadline)).collect();
+    let mut started = join_all(reads).await.into_iter();
+
+    // With thousands of groups, the loops yield, so that the worker's connections are served in between.
+    let (mut measured, mut wanted) = (Vec::new(), WantedOffsets::default());
+    for group in fitting {
+        let partitions = match group.share_partitions.is_empty() {
+            true => committed_offsets(image, group),
+            false => started.next().unwrap_or_default(),
+        };
+        for progress in partitions.iter().filter(|it| it.offset.is_some()) {
+            wanted.add(image, (progress.topic_id, PartitionIndex(progress.partition)), progress.offset);
+        }
+        measured.push(partitions);
+        consume_budget().await;
+    }
 
     // The ends are read last, so that no offset is past its end.
     let deadline = Instant::now() + REQUEST_TIMEOUT;
-    let offsets = groups.iter().flatten().filter(|it| it.offset.is_some());
-    let requests = requests(image, offsets.map(|it| (it.topic_id, PartitionIndex(it.partition), it.offset)));
-    let answers = requests.into_iter().map(|(leader, request)| async move {
+    let answers = wanted.into_requests().into_iter().map(|(leader, request)| async move {
         let response = ask(state, leader, &request, deadline).await?;
         Some((request, response))
     });
     let known: BTreeMap<_, _> = join_all(answers).await.into_iter().flatten().flat_map(results).collect();
-    for progress in groups.iter_mut().flatten() {
-        let Some((offset, log)) = progress.offset.zip(known.get(&(progress.topic_id, progress.partition))) else {
-            continue;
-        };
-        let age = log.ages_ms.get(&offset).and_then(|age_ms| u64::try_from(*age_ms).ok()).map(Duration::from_millis);
-        let records = log.records_from(offset, progress.finished);
-        progress.lag = Some(PartitionLag {
-            high_watermark: log.end_offset,
-            last_stable_offset: log.last_stable_offset,
-            records,
-            time: if records == 0 { Some(Duration::ZERO) } else { age },
-        });
+    for partitions in &mut measured {
+        for progress in partitions {
+            let log = known.get(&(progress.topic_id, progress.partition));
+            progress.lag = progress.offset.zip(log).map(|(offset, log)| log.lag_at(offset, progress.finished));
+        }
+        consume_budget().await;
     }
-    groups
+    measured
 }
 
-/// The committed offsets of a group, or the start offsets of a share group, which the share coordinators have.
-async fn offsets_of(
+impl PartitionProgress {
+    fn new(topic: &TopicImage, partition: i32, offset: Option<i64>, finished: Option<i64>) -> Self {
+        Self { topic: topic.name.clone(), topic_id: topic.id, partition, offset, finished, lag: None }
+    }
+}
+
+fn committed_offsets(image: &Image, group: &GroupSummary) -> Vec<PartitionProgress> {
+    // A client may commit a negative offset, which stands for none.
+    let committed = group.offsets.iter().filter(|(.., offset)| *offset >= 0);
+    committed
+        .filter_map(|(name, index, offset)| {
+            Some(PartitionProgress::new(image.topic(name)?, *index, Some(*offset), None))
+        })
+        .collect()
+}
+
+/// Reads the start offsets of a share group from the share coordinators.
+async fn start_offsets(
     state: &BrokerState,
     image: &Image,
     group: &GroupSummary,
     deadline: Instant,
 ) -> Vec<PartitionProgress> {
-    let progress = |topic: &TopicImage, partition, offset, finished| PartitionProgress {
-        topic: topic.name.clone(),
-        topic_id: topic.id,
-        partition,
-        offset,
-        finished,
-        lag: None,
-    };
     let reads = group.share_partitions.iter().map(|(topic_id, partition): &(TopicId, i32)| {
         let key = SharePartitionKey::new(group.group_id.as_str(), *topic_id, PartitionIndex(*partition));
         async move {
             let (topic, partition) = (image.topic_by_id(key.topic_id())?, key.partition().0);
             let Ok(Ok(summary)) = timeout_at(deadline, state.share_state.read_summary(&key)).await else {
-                return Some(progress(topic, partition, None, None));
+                return Some(PartitionProgress::new(topic, partition, None, None));
             };
-            let finished = i64::from(summary.delivery_complete_count.max(0));
-            (summary.start_offset >= 0).then(|| progress(topic, partition, Some(summary.start_offset), Some(finished)))
+            let (offset, finished) = (summary.start_offset, i64::from(summary.delivery_complete_count.max(0)));
+            (offset >= 0).then(|| PartitionProgress::new(topic, partition, Some(offset), Some(finished)))
         }
     });
     let reads: Vec<_> = reads.collect();
-    let started = join_all(reads).await.into_iter().flatten();
-    // A client may commit a negative offset, which stands for none.
-    let committed = group.offsets.iter().filter(|(.., offset)| *offset >= 0);
-    let committed =
-        committed.filter_map(|(name, index, offset)| Some(progress(image.topic(name)?, *index, Some(*offset), None)));
-    committed.chain(started).collect()
+    join_all(reads).await.into_iter().flatten().collect()
 }
 
 /// Returns the high watermarks of partitions, or the error codes of their leaders. A partition is missing if it has no leader, or
@@ -181,7 +193,9 @@ pub(crate) async fn end_offsets(
     partitions: &[(TopicId, PartitionIndex)],
     deadline: Instant,
 ) -> BTreeMap<(TopicId, PartitionIndex), Result<i64, i16>> {
-    let requests = requests(&state.image.load(), partitions.iter().map(|(topic, index)| (*topic, *index, None)));
+    let (image, mut wanted) = (state.image.load_full(), WantedOffsets::default());
+    partitions.iter().for_each(|partition| wanted.add(&image, *partition, None));
+    let requests = wanted.into_requests();
     let answers =
         requests.into_iter().map(|(leader, request)| async move { ask(state, leader, &request, deadline).await });
     let mut ends = BTreeMap::new();
@@ -222,6 +236,13 @@ struct LogOffsets {
 }
 
 impl LogOffsets {
+    fn lag_at(&self, offset: i64, finished: Option<i64>) -> PartitionLag {
+        let age = self.ages_ms.get(&offset).and_then(|age_ms| u64::try_from(*age_ms).ok()).map(Duration::from_millis);
+        let records = self.records_from(offset, finished);
+        let time = if records == 0 { Some(Duration::ZERO) } else { age };
+        PartitionLag { high_watermark: self.end_offset, last_stable_offset: self.last_stable_offset, records, time }
+    }
+
     /// The lag at a committed offset, or the backlog of a share group that has `finished` some records after its start offset.
     fn records_from(&self, offset: i64, finished: Option<i64>) -> i64 {
         let lag = self.end_offset - offset;
@@ -246,29 +267,31 @@ fn results(
     })
 }
 
-/// Asks each leader for the ends of its partitions, and for the ages of the records at the offsets that are given.
-fn requests(
-    image: &Image,
-    wanted: impl Iterator<Item = (TopicId, PartitionIndex, Option<i64>)>,
-) -> BTreeMap<BrokerId, DescribeLagRequest> {
-    let mut by_leader: BTreeMap<BrokerId, BTreeMap<TopicId, BTreeMap<i32, BTreeSet<i64>>>> = BTreeMap::new();
-    for (topic, partition, offset) in wanted {
-        let Some(leader) = image.topic_by_id(topic).and_then(|topic| topic.partition(partition)?.leader) else {
-            continue;
-        };
-        by_leader.entry(leader).or_default().entry(topic).or_default().entry(partition.0).or_default().extend(offset);
+/// The partitions whose ends are wanted, each with the offsets whose ages are wanted, by leader and topic.
+#[derive(Default)]
+struct WantedOffsets(BTreeMap<BrokerId, BTreeMap<TopicId, OffsetsByPartition>>);
+
+type OffsetsByPartition = BTreeMap<i32, BTreeSet<i64>>;
+
+impl WantedOffsets {
+    /// Leaves out a partition without a leader.
+    fn add(&mut self, image: &Image, (topic, partition): (TopicId, PartitionIndex), offset: Option<i64>) {
+        if let Some(leader) = image.topic_by_id(topic).and_then(|topic| topic.partition(partition)?.leader) {
+            self.0.entry(leader).or_default().entry(topic).or_default().entry(partition.0).or_default().extend(offset);
+        }
     }
-    let topic = |(id, partitions): (TopicId, BTreeMap<i32, BTreeSet<i64>>)| LagTopic {
-        topic_id: id.0,
-        partitions: partitions
-            .into_iter()
-            .map(|(partition_index, offsets)| LagPartition { partition_index, offsets: Vec::from_iter(offsets) })
-            .collect(),
-    };
-    by_leader
-        .into_iter()
-        .map(|(leader, topics)| (leader, DescribeLagRequest { topics: topics.into_iter().map(topic).collect() }))
-        .collect()
+
+    fn into_requests(self) -> BTreeMap<BrokerId, DescribeLagRequest> {
+        let topic = |(id, partitions): (TopicId, OffsetsByPartition)| LagTopic {
+            topic_id: id.0,
+            partitions: partitions
+                .into_iter()
+                .map(|(partition_index, offsets)| LagPartition { partition_index, offsets: Vec::from_iter(offsets) })
+                .collect(),
+        };
+        let request = |topics: BTreeMap<_, _>| DescribeLagRequest { topics: topics.into_iter().map(topic).collect() };
+        self.0.into_iter().map(|(leader, topics)| (leader, request(topics))).collect()
+    }
 }
 
 /// Answers for the partitions that this broker leads.

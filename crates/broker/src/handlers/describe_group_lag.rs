@@ -12,6 +12,7 @@ use dohle_protocol::messages::describe_group_lag_response::{GroupLagPartition, G
 use dohle_protocol::messages::{DescribeGroupLagRequest, DescribeGroupLagResponse};
 use dohle_security::{Operation, ResourceType};
 use futures_util::future::join_all;
+use tokio::task::coop::consume_budget;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
@@ -80,10 +81,15 @@ async fn describe(
         group.offsets.retain(|(topic, ..)| is_shown(topic));
         let has_shown_name = |id: TopicId| image.topic_by_id(id).is_some_and(|topic| is_shown(&topic.name));
         group.share_partitions.retain(|(id, _)| has_shown_name(*id));
+        // There may be thousands of groups, and other connections share the worker.
+        consume_budget().await;
     }
 
     let mut measured = lag::measure(broker, &Vec::from_iter(&groups), OFFSETS_MAX).await.into_iter();
-    results.extend(groups.into_iter().map(|group| result(group, measured.next(), include_partitions)));
+    for group in groups {
+        results.push(result(group, measured.next(), include_partitions));
+        consume_budget().await;
+    }
     Ok(results)
 }
 
