@@ -1,0 +1,240 @@
+//! How far groups of all types are behind, in records and in time.
+//!
+//! Dohle's coordinators report it with one request. For other brokers, `estimated_lag` puts it together from Kafka's requests.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dohle_protocol::messages::describe_group_lag_response::{GroupLagResult, GroupLagTopic};
+use dohle_protocol::messages::{DescribeGroupLagRequest, DescribeGroupLagResponse};
+use futures_util::future::join_all;
+
+use super::own_apis::time_in;
+use super::{Admin, Results};
+use crate::cluster::{CoordinatorKind, Route};
+use crate::coordinators::ask_coordinators;
+use crate::errors::ClientError;
+
+/// Whether a report has each partition, or only the sum of each topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LagDetail {
+    /// [`TopicLag::partitions`] is empty.
+    Topics,
+    /// [`TopicLag::partitions`] is filled.
+    Partitions,
+}
+
+/// How far a group is behind in one partition, or in several.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Lag {
+    /// The number of records up to the high watermark that the group has not committed, or that a share group has not finished.
+    /// `None` if the group has no offset, or no leader has answered.
+    pub records: Option<i64>,
+    /// The age of the oldest of these records, and zero if there is none. `None` if it is not known.
+    pub age: Option<Duration>,
+    /// The number of partitions that are not counted, because their lag is not known.
+    pub unknown_partition_count: usize,
+}
+
+impl std::iter::Sum for Lag {
+    fn sum<I: Iterator<Item = Self>>(lags: I) -> Self {
+        let sum = lags.fold(Self::default(), |sum, lag| Self {
+            records: lag.records.map(|records| records.saturating_add(sum.records.unwrap_or(0))).or(sum.records),
+            age: sum.age.max(lag.age),
+            unknown_partition_count: sum.unknown_partition_count + lag.unknown_partition_count,
+        });
+        // The partitions without lag say nothing about the age in the others.
+        Self { age: sum.age.filter(|age| !age.is_zero() || sum.records == Some(0)), ..sum }
+    }
+}
+
+/// The position of a group in a partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PartitionProgress {
+    /// The committed offset, or the start offset of a share group. `None` if it could not be read.
+    pub offset: Option<i64>,
+    /// The high watermark, if the leader has answered.
+    pub end_offset: Option<i64>,
+    /// Where consumers with `read_committed` stop. Only Dohle reports it.
+    pub last_stable_offset: Option<i64>,
+    /// The lag.
+    pub lag: Lag,
+}
+
+/// The lag of a group in a topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TopicLag {
+    /// The sum over the partitions.
+    pub lag: Lag,
+    /// The partitions in which the group has an offset, by index.
+    pub partitions: BTreeMap<i32, PartitionProgress>,
+}
+
+/// A group of any type, with its lag.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GroupLag {
+    /// `classic`, `consumer`, `share` or `streams`.
+    pub group_type: String,
+    /// The protocol of the members, such as `consumer` or `connect`. Empty if the group only has offsets.
+    pub protocol_type: String,
+    /// The state, such as `Stable` or `Empty`.
+    pub state: String,
+    /// The number of members, if the broker has described them.
+    pub member_count: Option<usize>,
+    /// When its latest rebalance began, in milliseconds since 1970. Only Dohle reports it.
+    pub rebalanced_at_ms: Option<i64>,
+    /// The topics in which it has offsets, as far as the client may describe them.
+    pub topics: BTreeMap<String, TopicLag>,
+    /// Whether the ages are estimated from the timestamps of records.
+    pub is_age_estimated: bool,
+    /// Whether the coordinator has left out the topics, because the request concerns too many partitions.
+    pub is_lag_omitted: bool,
+}
+
+impl GroupLag {
+    /// The sum over all topics.
+    #[must_use]
+    pub fn total(&self) -> Lag {
+        self.topics.values().map(|topic| topic.lag).sum()
+    }
+
+    /// Whether it is a share group.
+    #[must_use]
+    pub fn is_share_group(&self) -> bool {
+        self.group_type == "share"
+    }
+}
+
+/// The groups of a cluster that the client may describe.
+#[derive(Clone, Debug, Default)]
+pub struct GroupLags {
+    /// By group id.
+    pub groups: BTreeMap<String, GroupLag>,
+    /// The brokers whose groups are missing, or some of them.
+    pub failures: BTreeMap<i32, ClientError>,
+}
+
+impl Admin {
+    /// The lag of these groups. One that does not exist fails with `GROUP_ID_NOT_FOUND`.
+    pub async fn describe_group_lag(&self, ids: &[String], detail: LagDetail) -> Results<String, GroupLag> {
+        let cluster = &self.cluster.operation("describeGroupLag");
+        ask_coordinators(cluster, CoordinatorKind::Group, ids, |node, ids| async move {
+            let request = request(Some(ids), None, detail);
+            match cluster.call_once(Route::Node(node), i16::MAX, &request).await {
+                Err(ClientError::Unsupported(_)) => self.estimate_lag(node, &request).await,
+                response => results(response?),
+            }
+        })
+        .await
+    }
+
+    /// The lag of all groups, or with `topics`, of those that have offsets in one of these topics or a member that reads one. The
+    /// other topics of these groups are then left out.
+    pub async fn list_group_lag(&self, topics: Option<&[String]>, detail: LagDetail) -> Result<GroupLags, ClientError> {
+        let cluster = &self.cluster.operation("listGroupLag");
+        let request = &request(None, topics.map(<[String]>::to_vec), detail);
+        let answers = cluster.nodes().await?.into_iter().map(|node| async move {
+            let answer = match cluster.ask(Route::Node(node.id), request, check).await {
+                Err(ClientError::Unsupported(_)) => self.estimate_lag(node.id, request).await,
+                response => response.and_then(results),
+            };
+            (node.id, answer)
+        });
+        let mut lags = GroupLags::default();
+        for (broker, answer) in join_all(answers).await {
+            match answer {
+                Ok(groups) => {
+                    for (id, group) in groups {
+                        match group {
+                            Ok(group) => drop(lags.groups.insert(id, group)),
+                            // Describe on the cluster lists groups that the client may not describe.
+                            Err(error) if error.is_authorization_failure() => {}
+                            Err(error) => drop(lags.failures.insert(broker, error)),
+                        }
+                    }
+                }
+                Err(error) => drop(lags.failures.insert(broker, error)),
+            }
+        }
+        Ok(lags)
+    }
+}
+
+fn request(
+    group_ids: Option<Vec<String>>,
+    topic_names: Option<Vec<String>>,
+    detail: LagDetail,
+) -> DescribeGroupLagRequest {
+    DescribeGroupLagRequest { group_ids, topic_names, include_partitions: detail == LagDetail::Partitions }
+}
+
+fn check(response: &DescribeGroupLagResponse) -> Result<(), ClientError> {
+    ClientError::check(response.error_code, None)
+}
+
+fn results(response: DescribeGroupLagResponse) -> Result<Results<String, GroupLag>, ClientError> {
+    check(&response)?;
+    let result = |it: GroupLagResult| {
+        let group = GroupLag {
+            group_type: it.group_type,
+            protocol_type: it.protocol_type,
+            state: it.group_state,
+            member_count: usize::try_from(it.member_count).ok(),
+            rebalanced_at_ms: known(it.rebalanced_at_ms),
+            topics: it.topics.into_iter().map(topic_lag).collect(),
+            is_age_estimated: false,
+            is_lag_omitted: it.is_lag_omitted,
+        };
+        (it.group_id, ClientError::check(it.error_code, None).map(|()| group))
+    };
+    Ok(response.groups.into_iter().map(result).collect())
+}
+
+fn topic_lag(topic: GroupLagTopic) -> (String, TopicLag) {
+    let lag = |records, age_ms, unknown_partition_count| Lag {
+        records: known(records),
+        age: time_in(age_ms),
+        unknown_partition_count,
+    };
+    let partitions = topic.partitions.into_iter().map(|it| {
+        let progress = PartitionProgress {
+            offset: known(it.committed_offset),
+            end_offset: known(it.end_offset),
+            last_stable_offset: known(it.last_stable_offset),
+            lag: lag(it.lag, it.age_ms, usize::from(it.lag < 0)),
+        };
+        (it.partition_index, progress)
+    });
+    let sum = lag(topic.lag, topic.age_ms, usize::try_from(topic.unknown_partition_count).unwrap_or(0));
+    // As in any sum, an age of zero stands only for a group without lag.
+    (topic.topic_name, TopicLag { lag: [sum].into_iter().sum(), partitions: partitions.collect() })
+}
+
+fn known(number: i64) -> Option<i64> {
+    (number >= 0).then_some(number)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lag(records: Option<i64>, age_seconds: Option<u64>) -> Lag {
+        Lag {
+            records,
+            age: age_seconds.map(Duration::from_secs),
+            unknown_partition_count: usize::from(records.is_none()),
+        }
+    }
+
+    #[test]
+    fn a_sum_adds_the_records_and_has_the_greatest_age() {
+        let sum: Lag = [lag(Some(3), Some(9)), lag(None, None), lag(Some(4), Some(2))].into_iter().sum();
+        assert_eq!(sum, Lag { unknown_partition_count: 1, ..lag(Some(7), Some(9)) });
+    }
+
+    #[test]
+    fn a_group_that_is_behind_by_an_unknown_time_is_not_reported_as_current() {
+        assert_eq!([lag(Some(0), Some(0)), lag(Some(4), None)].into_iter().sum::<Lag>(), lag(Some(4), None));
+        assert_eq!([lag(Some(0), Some(0))].into_iter().sum::<Lag>(), lag(Some(0), Some(0)));
+    }
+}

@@ -1,0 +1,50 @@
+//! What the leaders of its partitions know about the deliveries to a share group. Only Dohle reports it.
+
+use dohle_protocol::messages::{DescribeGroupLagRequest, DescribeShareGroupHealthRequest};
+
+use super::Admin;
+use super::own_apis::UnansweredBrokers;
+use crate::cluster::Route;
+use crate::errors::ClientError;
+use crate::fetcher::PartitionName;
+
+/// How many of a group's blocking records each broker names.
+const BLOCKING_RECORDS_MAX: i32 = 10;
+
+/// The deliveries to a share group, summed up over the brokers. Each counts since it leads the partition.
+#[derive(Clone, Debug, Default)]
+pub struct ShareDeliveries {
+    /// The records that members hold now.
+    pub in_flight: i64,
+    /// The deliveries of records that had been delivered before.
+    pub redeliveries: i64,
+    /// The records that were written to the dead-letter topic.
+    pub dead_letters: i64,
+    /// The records that could not be written there.
+    pub dead_letters_given_up: i64,
+    /// The offsets of unfinished records that keep later ones of their partitions from being delivered.
+    pub blocking_records: Vec<(PartitionName, i64)>,
+    /// The brokers that are not counted.
+    pub unanswered: UnansweredBrokers,
+}
+
+impl Admin {
+    /// Needs Describe on the cluster. Fails with [`ClientError::Unsupported`] at Apache Kafka.
+    pub async fn describe_share_deliveries(&self, group_id: &str) -> Result<ShareDeliveries, ClientError> {
+        const OPERATION: &str = "describeShareGroupHealth";
+        // Every broker is assumed to have this API, and Kafka would close the connection. So a later one stands in for it.
+        self.cluster.operation(OPERATION).wait_for_version::<DescribeGroupLagRequest>(Route::Any).await?;
+        let request = DescribeShareGroupHealthRequest { blocking_records_max: BLOCKING_RECORDS_MAX };
+        let (responses, unanswered) = self.ask_all_brokers(OPERATION, &request, |it| it.error_code).await?;
+        let mut sum = ShareDeliveries { unanswered, ..ShareDeliveries::default() };
+        for part in responses.into_iter().flat_map(|(_, it)| it.groups).filter(|it| it.group_id == group_id) {
+            sum.in_flight += part.in_flight;
+            sum.redeliveries += part.redeliveries;
+            sum.dead_letters += part.dead_letters;
+            sum.dead_letters_given_up += part.dead_letters_given_up;
+            let blocking = part.blocking_records.into_iter();
+            sum.blocking_records.extend(blocking.map(|it| ((it.topic_name, it.partition_index), it.offset)));
+        }
+        Ok(sum)
+    }
+}
