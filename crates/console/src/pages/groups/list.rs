@@ -1,0 +1,222 @@
+//! The list of all groups. It asks for the lag of the visible ones only, unless it is sorted by something that the lag includes.
+
+use std::collections::BTreeMap;
+
+use dohle_client::ClientError;
+use dohle_client::admin::{GroupLag, GroupListing, LagDetail};
+use dohle_protocol::ErrorCode;
+use maud::{Markup, Render as _, html};
+
+use super::{lag_age, lag_records, reads_topics, state_badge, type_label};
+use crate::http::{PageError, PageResult, Request, Url};
+use crate::ui::{self, Column, Listing, Page, Section, Table, Tone};
+
+/// With more groups than this, the page appears before the lag of all of them is known.
+const MEASURED_AT_ONCE_MAX: usize = 1_000;
+/// The field of the query with which that page asks for the rest.
+const MEASURE_ALL: &str = "measure";
+/// The number of topics that a row names.
+const TOPICS_MAX: usize = 3;
+/// The values of the field `kind`, with their labels.
+const KINDS: [(&str, &str); 4] =
+    [("", "All"), ("consumer", "Consumer groups"), ("share", "Share groups"), ("other", "Other protocols")];
+
+/// The lag of groups, as far as it is known.
+#[derive(Default)]
+struct Measurements {
+    groups: BTreeMap<String, GroupLag>,
+    /// The first reason why a group is missing.
+    error: Option<ClientError>,
+}
+
+/// The groups that match the search and the filter.
+struct Selection<'a> {
+    request: &'a Request,
+    url: Url,
+    listing: Listing,
+    kind: &'a str,
+    /// The number of groups of each kind that match the search.
+    counts: BTreeMap<&'static str, usize>,
+    groups: Vec<GroupListing>,
+}
+
+pub(super) async fn show(request: Request) -> PageResult {
+    let mut selection = Selection::load(&request).await?;
+    let needs_all = matches!(selection.listing.sort_key(), "members" | "lag" | "age" | "rebalanced");
+    let is_second_step = request.query().has(MEASURE_ALL);
+    let body = if needs_all && selection.groups.len() > MEASURED_AT_ONCE_MAX && !is_second_step {
+        let waiting = ui::empty(html! { "Measuring " (ui::count(selection.groups.len(), "group")) }, ui::loading());
+        ui::later_refreshing(selection.url.clone().with(MEASURE_ALL, "all"), waiting)
+    } else {
+        let measured = match needs_all {
+            true => {
+                let measured = measure_all(&request).await?;
+                selection.sort(&measured);
+                measured
+            }
+            false => {
+                selection.sort(&Measurements::default());
+                measure(&request, selection.listing.visible(&selection.groups)).await
+            }
+        };
+        let table = selection.table(&measured);
+        if is_second_step && request.is_fragment() {
+            return Ok(table.into());
+        }
+        ui::refreshing("groups", table)
+    };
+    Ok(Page::new(Section::Groups, "Groups", body).into())
+}
+
+async fn measure_all(request: &Request) -> Result<Measurements, ClientError> {
+    let lags = request.admin().list_group_lag(None, LagDetail::Topics).await?;
+    Ok(Measurements { groups: lags.groups, error: lags.failures.into_values().next() })
+}
+
+async fn measure(request: &Request, groups: &[GroupListing]) -> Measurements {
+    let ids: Vec<String> = groups.iter().map(|group| group.group_id.clone()).collect();
+    let mut measured = Measurements::default();
+    for (id, lag) in request.admin().describe_group_lag(&ids, LagDetail::Topics).await {
+        match lag {
+            Ok(lag) => drop(measured.groups.insert(id, lag)),
+            // The group has just been deleted.
+            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {}
+            Err(error) => measured.error = measured.error.or(Some(error)),
+        }
+    }
+    measured
+}
+
+fn kind_of(group: &GroupListing) -> &'static str {
+    match reads_topics(&group.protocol_type) {
+        true if group.group_type.eq_ignore_ascii_case("share") => "share",
+        true => "consumer",
+        false => "other",
+    }
+}
+
+impl<'a> Selection<'a> {
+    async fn load(request: &'a Request) -> Result<Self, PageError> {
+        let kind = request.query().text("kind").unwrap_or("");
+        if !KINDS.iter().any(|(known, _)| *known == kind) {
+            return Err(PageError::invalid(format!("\"{kind}\" is no kind of group. Use consumer, share or other.")));
+        }
+        let url = request.current_url().without(MEASURE_ALL);
+        let listing = Listing::new(&url, "name");
+        let mut groups = request.admin().list_groups(&[], &[]).await?;
+        groups.retain(|group| listing.matches(&group.group_id));
+        let mut counts = BTreeMap::from([("", groups.len())]);
+        groups.iter().for_each(|group| *counts.entry(kind_of(group)).or_default() += 1);
+        groups.retain(|group| kind.is_empty() || kind_of(group) == kind);
+        Ok(Self { request, url, listing, kind, counts, groups })
+    }
+
+    fn sort(&mut self, measured: &Measurements) {
+        let key = self.listing.sort_key();
+        let amount = |group: &GroupListing| {
+            let lag = measured.groups.get(&group.group_id)?;
+            match key {
+                "members" => lag.member_count?.try_into().ok(),
+                "lag" => lag.total().records,
+                "age" => lag.total().age?.as_millis().try_into().ok(),
+                _ => lag.rebalanced_at_ms,
+            }
+        };
+        let mut rows: Vec<(Option<i64>, GroupListing)> = self.groups.drain(..).map(|it| (amount(&it), it)).collect();
+        self.listing.sort(&mut rows, |(left_amount, left), (right_amount, right)| match key {
+            "members" | "lag" | "age" | "rebalanced" => left_amount.cmp(right_amount),
+            "type" => (&left.group_type, &left.protocol_type).cmp(&(&right.group_type, &right.protocol_type)),
+            "state" => left.group_state.cmp(&right.group_state),
+            _ => left.group_id.cmp(&right.group_id),
+        });
+        self.groups = rows.into_iter().map(|(_, group)| group).collect();
+    }
+
+    fn table(&self, measured: &Measurements) -> Markup {
+        let columns = [
+            Column::text("Group").sortable("name"),
+            Column::short("Type").sortable("type"),
+            Column::short("State").sortable("state"),
+            Column::text("Topics"),
+            Column::number("Members").sortable("members"),
+            Column::number("Lag").sortable("lag"),
+            Column::number("Behind").sortable("age"),
+            Column::number("Rebalanced")
+                .sortable("rebalanced")
+                .shown_if(measured.groups.values().any(|lag| lag.rebalanced_at_ms.is_some())),
+        ];
+        let visible = self.listing.visible(&self.groups);
+        let rows = visible.iter().map(|group| self.row(group, measured.groups.get(&group.group_id)));
+        let table = Table::new("Groups", columns).rows(rows).listing(&self.listing, self.groups.len()).searchable();
+        let omitted = measured.groups.values().filter(|lag| lag.is_lag_omitted).count();
+        let headline = if self.kind.is_empty() { "No groups" } else { "No groups of this kind" };
+        html! {
+            @if let Some(error) = &measured.error {
+                (ui::notice(Tone::Warning, "The lag of some groups is not known", error.message()))
+            }
+            @if omitted > 0 {
+                (ui::notice(
+                    Tone::Warning,
+                    html! { "The lag of " (ui::count(omitted, "group")) " was not measured" },
+                    "They have too many offsets for one request. Sort by name, or open a group.",
+                ))
+            }
+            (table.tools(self.filter()).empty(headline, self.next_step()))
+        }
+    }
+
+    fn row(&self, group: &GroupListing, lag: Option<&GroupLag>) -> [Markup; 8] {
+        let url = self.request.url(&["groups", &group.group_id]);
+        let total = lag.map(GroupLag::total).unwrap_or_default();
+        let rebalanced = lag.and_then(|lag| lag.rebalanced_at_ms).map(|at_ms| {
+            html! { a href=(url.clone().join("rebalances").to_string()) { (ui::ago(at_ms, self.request.now_ms())) } }
+        });
+        [
+            ui::link(&url, &group.group_id),
+            type_label(&group.group_type, &group.protocol_type),
+            state_badge(&group.group_state),
+            ui::or_absent(lag.map(|lag| self.topics(lag))),
+            ui::or_absent(lag.and_then(|lag| lag.member_count).map(ui::number)),
+            lag_records(total),
+            lag_age(total, lag.is_some_and(|lag| lag.is_age_estimated)),
+            ui::or_absent(rebalanced),
+        ]
+    }
+
+    fn topics(&self, lag: &GroupLag) -> Markup {
+        let links = lag.topics.keys().take(TOPICS_MAX).map(|name| ui::link(self.request.url(&["topics", name]), name));
+        let more = lag.topics.len().saturating_sub(TOPICS_MAX);
+        html! { (ui::list(links)) @if more > 0 { (ui::muted(html! { " and " (ui::number(more)) " more" })) } }
+    }
+
+    fn filter(&self) -> Markup {
+        let is_offered = |kind: &str| kind != "other" || kind == self.kind || self.counts.contains_key(kind);
+        let choices = KINDS.into_iter().filter(|(kind, _)| is_offered(kind)).map(|(kind, label)| {
+            let all = self.url.clone().without("page").without("kind");
+            let count = ui::number(self.counts.get(kind).copied().unwrap_or(0));
+            (
+                html! { (label) " " (ui::muted(count)) },
+                if kind.is_empty() { all } else { all.with("kind", kind) },
+                kind == self.kind,
+            )
+        });
+        ui::choices("Kind of group", choices)
+    }
+
+    fn next_step(&self) -> Markup {
+        let (tool, sentence) = match self.kind {
+            "other" => return "Programs such as Kafka Connect form such groups.".render(),
+            "share" => (
+                "kafka-console-share-consumer",
+                "A share group works through a topic like a queue. It appears when its first member joins.",
+            ),
+            _ => (
+                "kafka-console-consumer",
+                "A group appears when a consumer joins it. You see those that you may describe.",
+            ),
+        };
+        let mut words = self.request.command(tool);
+        words.extend(["--topic", "TOPIC", "--group", "my-group"].map(str::to_owned));
+        html! { p { (sentence) } (ui::command_line("Start a member", &ui::shell_words(words))) }
+    }
+}
