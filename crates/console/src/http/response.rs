@@ -96,6 +96,14 @@ impl PageError {
     pub(crate) fn busy(message: impl Into<String>) -> Self {
         Self::new(StatusCode::TOO_MANY_REQUESTS, message)
     }
+
+    /// Names the permission that the viewer lacks, if this is a denial. Brokers do not.
+    pub(crate) fn needing(self, permission: &str) -> Self {
+        match self.status {
+            StatusCode::FORBIDDEN => Self::new(self.status, format!("{} This needs {permission}.", self.message)),
+            _ => self,
+        }
+    }
 }
 
 impl From<ClientError> for PageError {

@@ -1,0 +1,207 @@
+//! The list of topics.
+
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+
+use dohle_client::ClientError;
+use dohle_client::admin::{PartitionSizes, Rates, TopicDescription, TopicRates};
+use futures_util::future::join;
+use maud::{Markup, html};
+
+use super::{Health, ReplicationFactor, gaps};
+use crate::http::{PageError, PageResult, Request, Url};
+use crate::pages::changes;
+use crate::ui::{self, Column, Emphasis, Listing, Page, Section, Table};
+
+/// The field of the query that asks for the table with sizes and rates, as a fragment.
+const DETAILS: &str = "details";
+/// In a cluster with more partitions, sizes and rates follow the page.
+const PARTITIONS_AT_ONCE_MAX: usize = 5_000;
+
+/// Which topics are listed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum View {
+    Ordinary,
+    Internal,
+    Unhealthy,
+}
+
+impl View {
+    /// Each view with the value of `view` in the query, and its label.
+    const ALL: [(Self, Option<&'static str>, &'static str); 3] = [
+        (Self::Ordinary, None, "Topics"),
+        (Self::Internal, Some("internal"), "Internal"),
+        (Self::Unhealthy, Some("unhealthy"), "Need attention"),
+    ];
+
+    fn includes(self, topic: &Topic) -> bool {
+        match self {
+            Self::Ordinary => !topic.description.is_internal,
+            Self::Internal => topic.description.is_internal,
+            Self::Unhealthy => !topic.health.is_good(),
+        }
+    }
+}
+
+struct Topic {
+    name: String,
+    description: TopicDescription,
+    health: Health,
+}
+
+/// What only the brokers of a topic know.
+struct Details {
+    sizes: Result<PartitionSizes, ClientError>,
+    /// `None` for Apache Kafka.
+    rates: Option<Result<TopicRates, ClientError>>,
+}
+
+impl Details {
+    /// Asks about the visible topics, or about all if the order depends on the answer.
+    async fn load(request: &Request, listing: &Listing, visible: &[&Topic]) -> Self {
+        let is_sorted_by_details = matches!(listing.sort_key(), "size" | "in" | "out" | "records");
+        let names: Vec<String> = visible.iter().map(|topic| topic.name.clone()).collect();
+        let partitions = visible
+            .iter()
+            .flat_map(|topic| topic.description.partitions.iter().map(|it| (topic.name.clone(), it.index)));
+        let partitions: BTreeSet<_> = partitions.collect();
+        let sizes = request.admin().describe_partition_sizes((!is_sorted_by_details).then_some(&partitions));
+        let rates = async {
+            match request.is_dohle().await {
+                true => Some(
+                    request.admin().describe_topic_rates((!is_sorted_by_details).then_some(names.as_slice())).await,
+                ),
+                false => None,
+            }
+        };
+        let (sizes, rates) = join(sizes, rates).await;
+        Self { sizes, rates }
+    }
+
+    fn size(&self, topic: &Topic) -> Option<i64> {
+        Some(self.sizes.as_ref().ok()?.of_topic(&topic.name)?.bytes)
+    }
+
+    fn rates(&self, topic: &Topic) -> Option<Rates> {
+        Some(self.rates.as_ref()?.as_ref().ok()?.topics.get(&topic.name).copied().unwrap_or_default())
+    }
+
+    /// Orders the topics if the listing is sorted by one of these values.
+    fn sort(&self, listing: &Listing, topics: &mut Vec<&Topic>) {
+        let value: &dyn Fn(&Topic) -> Option<f64> = match listing.sort_key() {
+            "size" => &|topic| self.size(topic).map(|bytes| bytes as f64),
+            "in" => &|topic| self.rates(topic).map(|it| it.bytes_in),
+            "out" => &|topic| self.rates(topic).map(|it| it.bytes_out),
+            "records" => &|topic| self.rates(topic).map(|it| it.records_in),
+            _ => return,
+        };
+        let mut keyed: Vec<_> = topics.iter().map(|topic| (value(topic), *topic)).collect();
+        listing.sort(&mut keyed, |left, right| left.0.partial_cmp(&right.0).unwrap_or(Ordering::Equal));
+        *topics = keyed.into_iter().map(|(_, topic)| topic).collect();
+    }
+}
+
+pub(super) async fn show(request: Request) -> PageResult {
+    let Some((view, ..)) = View::ALL.into_iter().find(|(_, value, _)| *value == request.query().text("view")) else {
+        return Err(PageError::invalid(
+            "The view of the topics must be \"internal\" or \"unhealthy\", or be left out.",
+        ));
+    };
+    let all = request.admin().list_topics().await?.into_iter();
+    let all: Vec<Topic> = all
+        .map(|(name, description)| Topic { name, health: Health::of(&description.partitions), description })
+        .collect();
+    let url = request.current_url().without(DETAILS);
+    let listing = Listing::new(&url, "name");
+    let mut topics: Vec<&Topic> =
+        all.iter().filter(|topic| view.includes(topic) && listing.matches(&topic.name)).collect();
+    match listing.sort_key() {
+        "name" => listing.sort(&mut topics, |left, right| left.name.cmp(&right.name)),
+        "partitions" => listing.sort(&mut topics, |left, right| {
+            left.description.partitions.len().cmp(&right.description.partitions.len())
+        }),
+        "replicas" => listing.sort(&mut topics, |left, right| {
+            ReplicationFactor::of(&left.description).cmp(&ReplicationFactor::of(&right.description))
+        }),
+        _ => {}
+    }
+
+    let is_small = all.iter().map(|topic| topic.description.partitions.len()).sum::<usize>() <= PARTITIONS_AT_ONCE_MAX;
+    let wants_details = request.query().has(DETAILS);
+    let mut details = None;
+    if is_small || wants_details {
+        details.insert(Details::load(&request, &listing, listing.visible(&topics)).await).sort(&listing, &mut topics);
+    }
+    let has_rates = request.is_dohle().await;
+    let table = table(&request, &listing, &topics, details.as_ref(), has_rates).tools(views(&url, view, &all));
+    let create = changes::button(&request, Emphasis::Primary, "Create topic", &request.url(&["create-topic"]));
+    let table = match view {
+        View::Ordinary => table.empty(
+            "No topics yet",
+            "Create one, or let a producer do it. With ACLs, you see only the topics that you may describe.",
+        ),
+        View::Internal => {
+            table.empty("No internal topics yet", "The first consumer group or transaction creates them.")
+        }
+        View::Unhealthy => {
+            table.empty("No topic needs attention", "Every partition has a leader, and all replicas are in sync.")
+        }
+    };
+    let table = html! {
+        @if let Some(details) = &details {
+            (gaps("Sizes", details.sizes.as_ref().map(|it| &it.unanswered)))
+            @if let Some(rates) = &details.rates { (gaps("Rates", rates.as_ref().map(|it| &it.unanswered))) }
+        }
+        (table)
+    };
+    if wants_details {
+        return Ok(table.into());
+    }
+    let body = if is_small { ui::refreshing("topics", table) } else { ui::later(url.with(DETAILS, ""), table) };
+    Ok(Page::new(Section::Topics, "Topics", body).action(create).into())
+}
+
+fn views(url: &Url, current: View, topics: &[Topic]) -> Markup {
+    let choices = View::ALL.map(|(view, value, label)| {
+        let start = url.clone().without("page").without("view");
+        let count = topics.iter().filter(|topic| view.includes(topic)).count();
+        let href = value.into_iter().fold(start, |url, value| url.with("view", value));
+        (html! { (label) " " (ui::muted(ui::number(count))) }, href, view == current)
+    });
+    ui::choices("Kinds of topics", choices)
+}
+
+/// Without `details`, their cells show that they are loading.
+fn table<'a>(
+    request: &Request,
+    listing: &'a Listing,
+    topics: &[&Topic],
+    details: Option<&Details>,
+    has_rates: bool,
+) -> Table<'a, 7> {
+    let columns = [
+        Column::text("Topic").sortable("name"),
+        Column::number("Partitions").sortable("partitions"),
+        Column::number("Replicas").sortable("replicas"),
+        Column::number("Size").sortable("size").shown_if(details.is_none_or(|it| it.sizes.is_ok())),
+        Column::number("Records in").sortable("records").shown_if(has_rates),
+        Column::number("Bytes in").sortable("in").shown_if(has_rates),
+        Column::number("Bytes out").sortable("out").shown_if(has_rates),
+    ];
+    let rows = listing.visible(topics).iter().map(|topic| {
+        let rate = |pick: fn(Rates) -> f64, show: fn(f64) -> Markup| {
+            let shown = |value: f64| if value > 0.0 { show(value) } else { ui::muted("0") };
+            details.map_or_else(ui::loading, |details| ui::or_absent(details.rates(topic).map(pick).map(shown)))
+        };
+        [
+            html! { (ui::link(request.url(&["topics", &topic.name]), &topic.name)) " " (topic.health.badges()) },
+            ui::number(topic.description.partitions.len()),
+            html! { (ReplicationFactor::of(&topic.description)) },
+            details.map_or_else(ui::loading, |details| ui::or_absent(details.size(topic).map(ui::bytes))),
+            rate(|it| it.records_in, ui::rate),
+            rate(|it| it.bytes_in, ui::byte_rate),
+            rate(|it| it.bytes_out, ui::byte_rate),
+        ]
+    });
+    Table::new("Topics", columns).rows(rows).listing(listing, topics.len()).searchable()
+}

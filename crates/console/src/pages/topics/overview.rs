@@ -1,0 +1,300 @@
+//! One topic: its figures, the groups that read it, and its partitions.
+
+use std::collections::BTreeSet;
+
+use dohle_client::admin::{
+    ConfigEntry, GroupLag, LagDetail, OffsetSpec, OutOfSyncReplicas, PartitionInfo, PartitionSizes, Results,
+    TopicDescription, TopicRates,
+};
+use dohle_client::{Admin, ClientError, PartitionName};
+use dohle_protocol::ErrorCode;
+use futures_util::future::{join, join5};
+use maud::{Markup, Render, html};
+
+use super::{Health, ReplicationFactor, Tab, describe, frame, gaps, settings, topic_url};
+use crate::http::{PageResult, Request};
+use crate::pages::{changes, groups};
+use crate::ui::{self, Column, Emphasis, Listing, Table, Tone};
+
+/// For a topic with more partitions, only the visible ones are measured, and the page has no sums.
+const SUMMED_PARTITIONS_MAX: usize = 2_000;
+
+type PartitionOffsets = Result<Results<PartitionName, i64>, ClientError>;
+
+/// A topic with everything that its brokers say about it.
+struct TopicState<'a> {
+    name: &'a str,
+    description: &'a TopicDescription,
+    /// Whether the offsets and the sizes are those of all partitions.
+    is_complete: bool,
+    starts: PartitionOffsets,
+    ends: PartitionOffsets,
+    sizes: Result<PartitionSizes, ClientError>,
+    /// Empty if the viewer may not see them.
+    configs: Vec<ConfigEntry>,
+    /// `None` for Apache Kafka.
+    rates: Option<Result<TopicRates, ClientError>>,
+    /// `None` for Apache Kafka, and if all replicas are in sync.
+    out_of_sync: Option<Result<OutOfSyncReplicas, ClientError>>,
+}
+
+pub(super) async fn show(request: Request) -> PageResult {
+    let name = request.name("topic");
+    let description = describe(request.admin(), name).await?;
+    let health = Health::of(&description.partitions);
+    let listing = Listing::new(&request.current_url(), "");
+    let mut partitions: Vec<&PartitionInfo> = description.partitions.iter().collect();
+    // Those that need attention come first, so that they are on the first page.
+    partitions.sort_by_key(|it| (it.leader.is_some(), it.isr.len() >= it.replicas.len()));
+    let topic = TopicState::load(&request, &description, listing.visible(&partitions)).await;
+
+    let readers = request.query().iter().filter(|(field, _)| field.starts_with("groups-"));
+    let readers = readers.fold(topic_url(&request).join("groups"), |url, (field, value)| url.adding(field, value));
+    let table = topic.partition_table(&request, &listing, &partitions);
+    let body = html! {
+        (ui::refreshing("figures", html! { (topic.problems()) (topic.figures()) }))
+        (ui::panel("Groups", ui::later_refreshing(readers, ui::loading())))
+        (ui::refreshing("partitions", ui::panel("Partitions", table)))
+    };
+    let action =
+        |emphasis, label, segment| changes::button(&request, emphasis, label, &topic_url(&request).join(segment));
+    let page = frame(&request, name, Tab::Overview, body)
+        .badge(html! { @if description.is_internal { (ui::badge(Tone::Neutral, "Internal")) } (health.badges()) })
+        .action(action(Emphasis::Plain, "Add partitions", "grow"))
+        .action(action(Emphasis::Danger, "Delete", "delete"));
+    Ok(page.into())
+}
+
+impl<'a> TopicState<'a> {
+    async fn load(request: &'a Request, description: &'a TopicDescription, visible: &[&PartitionInfo]) -> Self {
+        let name = request.name("topic");
+        let is_complete = description.partitions.len() <= SUMMED_PARTITIONS_MAX;
+        let named = |partition: &PartitionInfo| (name.to_owned(), partition.index);
+        let partitions: BTreeSet<PartitionName> = match is_complete {
+            true => description.partitions.iter().map(named).collect(),
+            false => visible.iter().copied().map(named).collect(),
+        };
+        // A leader that has just died must not hold up the page that tells of it.
+        let admin = &Admin::new(request.admin().cluster().without_retries());
+        let is_dohle = request.is_dohle().await;
+        let rates =
+            async { if is_dohle { Some(admin.describe_topic_rates(Some(&[name.to_owned()])).await) } else { None } };
+        let out_of_sync = async {
+            let is_wanted = is_dohle && !Health::of(&description.partitions).is_good();
+            if is_wanted { Some(admin.describe_out_of_sync_replicas(Some(name)).await) } else { None }
+        };
+        let offsets = async {
+            // The ends are read last, so that no partition ends before it starts.
+            let starts = admin.list_offsets(&partitions, OffsetSpec::Earliest).await;
+            (starts, admin.list_offsets(&partitions, OffsetSpec::Latest).await)
+        };
+        let sizes = admin.describe_partition_sizes(Some(&partitions));
+        let ((starts, ends), sizes, configs, rates, out_of_sync) =
+            join5(offsets, sizes, settings::describe(admin, name), rates, out_of_sync).await;
+        Self {
+            name,
+            description,
+            is_complete,
+            starts,
+            ends,
+            sizes,
+            configs: configs.unwrap_or_default(),
+            rates,
+            out_of_sync,
+        }
+    }
+
+    fn config(&self, name: &str) -> Option<&str> {
+        self.configs.iter().find(|config| config.name == name)?.value.as_deref()
+    }
+
+    fn offset(&self, offsets: &PartitionOffsets, partition: &PartitionInfo) -> Option<i64> {
+        offsets.as_ref().ok()?.get(&(self.name.to_owned(), partition.index))?.as_ref().ok().copied()
+    }
+
+    fn offset_count(&self, partition: &PartitionInfo) -> Option<i64> {
+        Some(self.offset(&self.ends, partition)? - self.offset(&self.starts, partition)?)
+    }
+
+    /// Whether a partition has a leader, but too few in-sync replicas for `acks=all`.
+    fn is_under_min_isr(&self, partition: &PartitionInfo) -> bool {
+        let min_isr = self.config("min.insync.replicas").and_then(|value| value.parse::<usize>().ok()).unwrap_or(1);
+        partition.leader.is_some() && partition.isr.len() < min_isr.min(partition.replicas.len())
+    }
+
+    fn problems(&self) -> Markup {
+        let partitions = &self.description.partitions;
+        let offline = Health::of(partitions).offline;
+        let under_min_isr = partitions.iter().filter(|partition| self.is_under_min_isr(partition)).count();
+        let unread = match &self.ends {
+            Ok(ends) => ends.values().find_map(|end| end.as_ref().err().filter(|error| !error.is_missing_leader())),
+            Err(error) => Some(error),
+        };
+        html! {
+            @if offline > 0 {
+                (ui::notice(
+                    Tone::Bad,
+                    format!("No broker leads {}", ui::count(offline, "partition")),
+                    "Clients can neither write nor read there. Start a broker that was in sync last.",
+                ))
+            }
+            @if under_min_isr > 0 {
+                (ui::notice(
+                    Tone::Bad,
+                    format!("Producers with acks=all cannot write to {}", ui::count(under_min_isr, "partition")),
+                    "Fewer replicas are in sync than min.insync.replicas requires.",
+                ))
+            }
+            @if let Some(error) = unread { (ui::notice(Tone::Warning, "Some offsets are not known", why_no_offset(error))) }
+            (gaps("Sizes", self.sizes.as_ref().map(|it| &it.unanswered)))
+            @if let Some(rates) = &self.rates { (gaps("Rates", rates.as_ref().map(|it| &it.unanswered))) }
+            @if let Some(replicas) = &self.out_of_sync {
+                (gaps("The reasons for replicas out of sync", replicas.as_ref().map(|it| &it.unanswered)))
+            }
+        }
+    }
+
+    fn figures(&self) -> Markup {
+        let partitions = &self.description.partitions;
+        let records: Option<i64> = partitions.iter().map(|partition| self.offset_count(partition)).sum();
+        let size = self.sizes.as_ref().ok().filter(|_| self.is_complete).and_then(|sizes| sizes.of_topic(self.name));
+        let rates = self.rates.as_ref().and_then(|rates| rates.as_ref().ok());
+        let rates = rates.map(|rates| rates.topics.get(self.name).copied().unwrap_or_default());
+        let policy = self.config("cleanup.policy");
+        let replicas = ReplicationFactor::of(self.description);
+        ui::figures(html! {
+            (ui::figure("Partitions", ui::number(partitions.len()), html! { "replication factor " (replicas) }))
+            @if self.is_complete {
+                // Compaction and the markers of transactions leave offsets without records.
+                (ui::figure("Records", ui::or_absent(records.map(ui::number)), "counted by offsets"))
+            }
+            @if let Some(size) = size {
+                (ui::figure("Size", ui::bytes(size.bytes), html! { (ui::bytes(size.replicated_bytes)) " on all disks" }))
+            }
+            @if let Some(rates) = rates {
+                (ui::figure("In", ui::byte_rate(rates.bytes_in), ui::record_rate(rates.records_in)))
+                (ui::figure("Out", ui::byte_rate(rates.bytes_out), "to consumers"))
+            }
+            @if let Some(policy) = policy { (self.retention(policy)) }
+        })
+    }
+
+    fn retention(&self, policy: &str) -> Markup {
+        let limit = |name| self.config(name).and_then(|value| value.parse::<i64>().ok()).filter(|value| *value >= 0);
+        let (deletes, compacts) = (policy.contains("delete"), policy.contains("compact"));
+        let (time, size) = (limit("retention.ms").filter(|_| deletes), limit("retention.bytes").filter(|_| deletes));
+        let value = match (time, size) {
+            (Some(time), _) => ui::duration_ms(time),
+            (None, Some(size)) => ui::bytes(size),
+            (None, None) if compacts => "Compacted".render(),
+            (None, None) => "Unlimited".render(),
+        };
+        let remark = html! {
+            @if let Some(size) = size { @if time.is_some() { "or " (ui::bytes(size)) " " } "per partition " }
+            @if compacts { @if time.or(size).is_some() { "and compacted" } @else { "the latest record of each key" } }
+        };
+        ui::figure("Retention", value, remark)
+    }
+
+    fn partition_table<'t>(
+        &self,
+        request: &Request,
+        listing: &'t Listing,
+        partitions: &[&PartitionInfo],
+    ) -> Table<'t, 8> {
+        let sizes = self.sizes.as_ref().ok().and_then(|sizes| sizes.topics.get(self.name));
+        let columns = [
+            Column::short("Partition"),
+            Column::short("Leader"),
+            Column::short("Replicas"),
+            Column::text("State"),
+            Column::number("Start offset"),
+            Column::number("End offset"),
+            Column::number("Records"),
+            Column::number("Size").shown_if(self.sizes.is_ok()),
+        ];
+        let broker = |id: i32| html! { a href=(request.url(&["brokers"]).join(id)) { (id) } };
+        let rows = listing.visible(partitions).iter().map(|partition| {
+            let replica = |id: &i32| if partition.isr.contains(id) { id.render() } else { ui::toned(Tone::Warning, id) };
+            [
+                html! { a href=(topic_url(request).join("records").with("partition", partition.index)) { (partition.index) } },
+                ui::or_absent(partition.leader.map(broker)),
+                ui::list(partition.replicas.iter().map(replica)),
+                self.partition_state(partition),
+                ui::or_absent(self.offset(&self.starts, partition).map(ui::literal)),
+                ui::or_absent(self.offset(&self.ends, partition).map(ui::literal)),
+                ui::or_absent(self.offset_count(partition).map(ui::number)),
+                ui::or_absent(sizes.and_then(|sizes| sizes.get(&partition.index)).map(|size| ui::bytes(size.bytes))),
+            ]
+        });
+        Table::new("Partitions", columns).rows(rows).listing(listing, partitions.len())
+    }
+
+    /// The state of a partition, with a line for each replica that is out of sync.
+    fn partition_state(&self, partition: &PartitionInfo) -> Markup {
+        let missing: Vec<i32> = partition.replicas.iter().copied().filter(|id| !partition.isr.contains(id)).collect();
+        let explained = self.out_of_sync.iter().flatten().flat_map(|it| &it.replicas);
+        let explanation = |id: i32| explained.clone().find(|it| it.partition.1 == partition.index && it.broker == id);
+        html! {
+            @if partition.leader.is_none() { (ui::badge(Tone::Bad, "Offline")) }
+            @else if self.is_under_min_isr(partition) { (ui::badge(Tone::Bad, "Under min ISR")) }
+            @else if missing.is_empty() { (ui::muted("In sync")) }
+            @else { (ui::badge(Tone::Warning, "Under-replicated")) }
+            @for id in missing {
+                (ui::remark(match explanation(id) {
+                    Some(replica) => format!("Replica {id} is out of sync: {replica}. {}", replica.advice()),
+                    None => format!("Replica {id} is out of sync."),
+                }))
+            }
+        }
+    }
+}
+
+fn why_no_offset(error: &ClientError) -> String {
+    match error.code() {
+        Some(ErrorCode::OffsetNotAvailable) => {
+            "A new leader reports its end offset only once enough replicas have caught up with it.".to_owned()
+        }
+        _ => error.message(),
+    }
+}
+
+/// The fragment with the groups that read the topic.
+pub(super) async fn groups(request: Request) -> PageResult {
+    let (admin, name) = (request.admin(), request.name("topic"));
+    let names = [name.to_owned()];
+    let (topic, lags) = join(describe(admin, name), admin.list_group_lag(Some(&names), LagDetail::Topics)).await;
+    let lags = topic.and(lags.map_err(Into::into))?;
+    // The links of the table lead to the page of which it is a part.
+    let page = request.query().iter().fold(topic_url(&request), |url, (field, value)| url.adding(field, value));
+    let listing = Listing::prefixed(&page, "groups-", "-behind");
+    let mut readers: Vec<(&String, &GroupLag)> = lags.groups.iter().collect();
+    listing.sort(&mut readers, |left, right| match listing.sort_key() {
+        "name" => left.0.cmp(right.0),
+        "lag" => left.1.total().records.cmp(&right.1.total().records),
+        _ => left.1.total().age.cmp(&right.1.total().age),
+    });
+    let columns = [
+        Column::text("Group").sortable("name"),
+        Column::short("Type"),
+        Column::short("State"),
+        Column::number("Members"),
+        Column::number("Lag").sortable("lag"),
+        Column::number("Behind").sortable("behind"),
+    ];
+    let rows = listing.visible(&readers).iter().map(|(id, group)| {
+        [
+            ui::link(request.url(&["groups", id]), id),
+            groups::type_label(&group.group_type, &group.protocol_type),
+            groups::state_badge(&group.state),
+            ui::or_absent(group.member_count.map(ui::number)),
+            groups::lag_records(group.total()),
+            groups::lag_age(group.total(), group.is_age_estimated),
+        ]
+    });
+    let table = Table::new("Groups", columns).rows(rows).listing(&listing, readers.len());
+    let table =
+        table.empty("No group reads this topic", "A group appears here once it has a member or an offset in it.");
+    let unanswered = lags.failures.clone().into_iter().collect();
+    Ok(html! { (gaps("The groups", Ok(&unanswered))) (table) }.into())
+}
