@@ -9,6 +9,8 @@ mod command_line;
 mod compaction;
 mod compose;
 mod configs;
+mod console;
+mod console_access;
 mod consuming;
 mod containers;
 mod damaged_files;
@@ -74,6 +76,7 @@ fn main() -> anyhow::Result<ExitCode> {
     let suite = Arc::new(Suite::new(families(Path::new(env!("CARGO_BIN_EXE_librdkafka-driver")))));
     let mut trials: Vec<Trial> = Vec::new();
     trials.extend(example::trials(&suite));
+    trials.extend(console::trials());
     trials.extend(scenario::trials(&suite)?);
     trials.extend(tools::trials(&suite));
     trials.extend(cluster_tools::trials(&suite));
@@ -103,6 +106,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(stalled_disks::trials());
     trials.extend(configs::trials(&suite));
     trials.extend(monitoring::trials());
+    trials.extend(console_access::trials());
     trials.extend(dashboards::trials());
     trials.extend(packages::trials());
     trials.extend(guides::trials());
