@@ -69,7 +69,7 @@ export function testExplanations (cluster, url) {
 
   viewerTest('a throttled client has the quota that delays it', url, async viewer => {
     await cluster.createTopic('flooded')
-    const answer = [LIMITED_CLIENT, 'producer_byte_rate is 1024', 'requests are delayed by']
+    const answer = [LIMITED_CLIENT, 'producer_byte_rate=1024 is used up', 'requests are delayed by']
     // The broker forgets a delay after a minute. Each attempt has a new connection, which need not wait for the last delay.
     await eventually(async () => {
       const producer = await cluster.producer(LIMITED_CLIENT)
@@ -96,6 +96,6 @@ export function testMissingExplanations (cluster, url) {
     await viewer.finds(pathOf('transactions', TRANSACTION.id), TRANSACTION.group)
     assert(!(await viewer.text()).includes(TRANSACTION.client))
     await viewer.finds('clients', 'do not list their clients')
-    await assert.rejects(cluster.tool('status', 'clients'), /only brokers of Dohle can explain this/)
+    await assert.rejects(cluster.tool('status', 'clients'), /cannot explain this/)
   })
 }

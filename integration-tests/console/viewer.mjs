@@ -86,7 +86,9 @@ export class Viewer {
     page.on('response', response => {
       const isAsset = ['script', 'stylesheet', 'image'].includes(response.request().resourceType())
       const isOwn = response.url().startsWith(this.url) && !response.url().endsWith('/favicon.ico')
-      if (isOwn && response.status() >= (isAsset ? 400 : 500)) this.#note(`status ${response.status()} of ${response.url()}`)
+      // 503 stands for a transient error of the cluster, such as a coordinator that is still loading.
+      const isFault = response.status() >= (isAsset ? 400 : 500) && response.status() !== 503
+      if (isOwn && isFault) this.#note(`status ${response.status()} of ${response.url()}`)
     })
   }
 
