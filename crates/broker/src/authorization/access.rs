@@ -254,6 +254,12 @@ impl Access {
         self.permits(operation, ResourceType::Cluster, CLUSTER_NAME)
     }
 
+    /// Adds an operation on the cluster to the recent denials, for a refusal that Kafka does not log.
+    pub(crate) fn keep_cluster_denial(&self, operation: Operation) {
+        let reason = self.authorize(operation, ResourceType::Cluster, CLUSTER_NAME).reason;
+        self.keep_denial(reason, operation, ResourceType::Cluster, CLUSTER_NAME);
+    }
+
     /// Whether the client may write to any topic.
     pub(crate) fn writes_any_topic(&self) -> bool {
         let client = (&self.principal, self.host);

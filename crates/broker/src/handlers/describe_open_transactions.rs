@@ -1,11 +1,13 @@
 //! DescribeOpenTransactions (API key 10006, ours): the oldest open transactions that this broker coordinates, with their clients.
 
+use dohle_model::PartitionIndex;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{DescribeOpenTransactionsRequest, DescribeOpenTransactionsResponse};
 use dohle_security::{Operation, ResourceType};
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
+use crate::coordination::internal_topics::TRANSACTION_STATE;
 use crate::request::api::{Api, Authorization};
 
 /// Limits the response, whatever the client asks for.
@@ -26,6 +28,12 @@ pub(crate) async fn handle(
     request: DescribeOpenTransactionsRequest,
 ) -> Answer<DescribeOpenTransactionsResponse> {
     let (coordinator, access) = (context.broker.coordinators.transactions.clone(), context.access.clone());
+    // Otherwise all brokers would report no transaction, although it may be open.
+    if let (Some(id), Some(topic)) = (&request.transactional_id, context.image.topic(TRANSACTION_STATE))
+        && topic.partition(PartitionIndex(coordinator.partition_for(id))).is_some_and(|it| it.leader.is_none())
+    {
+        return Answer::Now(refusal(ErrorCode::CoordinatorNotAvailable));
+    }
     Answer::Later(Box::pin(async move {
         let mut transactions = match coordinator.open_transactions(request.transactional_id.as_deref()).await {
             Ok(transactions) => transactions,

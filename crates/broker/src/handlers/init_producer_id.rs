@@ -20,6 +20,9 @@ impl Api for InitProducerIdRequest {
             }
             None => {
                 let is_allowed = access.permits_on_cluster(Operation::IdempotentWrite) || access.writes_any_topic();
+                if !is_allowed {
+                    access.keep_cluster_denial(Operation::IdempotentWrite);
+                }
                 (!is_allowed).then_some(ErrorCode::ClusterAuthorizationFailed)
             }
         };

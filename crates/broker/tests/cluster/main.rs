@@ -27,6 +27,7 @@ mod logs;
 mod mixed_group;
 mod moves;
 mod node_rights;
+mod open_transactions;
 mod out_of_sync_replicas;
 mod queue;
 mod readers;

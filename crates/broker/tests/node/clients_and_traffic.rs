@@ -6,7 +6,7 @@ use dohle_network::CLIENT_SOFTWARE_NAME;
 use dohle_protocol::messages::create_acls_request::AclCreation;
 use dohle_protocol::messages::{
     ApiVersionsRequest, ApiVersionsResponse, CreateAclsRequest, DescribeClientsRequest, DescribeClientsResponse,
-    DescribeOutOfSyncReplicasRequest, DescribeTrafficRequest,
+    DescribeOutOfSyncReplicasRequest, DescribeTrafficRequest, InitProducerIdRequest, InitProducerIdResponse,
 };
 use dohle_protocol::{ApiKey, ErrorCode, Request};
 use dohle_security::{CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
@@ -108,6 +108,23 @@ fn denial_names_the_acl_or_its_absence() {
             denials.iter().map(|it| (&*it.api, &*it.resource_name, it.count, it.denying_acl.as_deref())).collect();
         let acl = "WRITE on Topic:LITERAL:denied to User:ANONYMOUS from host *";
         assert_eq!(found, [("Produce", "denied", 2, Some(acl)), ("Produce", "read-only", 1, None)]);
+    });
+}
+
+#[test]
+fn idempotent_producer_that_may_write_no_topic_is_listed_as_denied() {
+    simulate(1, |mut world| async move {
+        world.configure(&format!("{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"));
+        let _node = world.start().await;
+        let mut client = world.connect();
+        add_acl(&mut client, Permission::Allow, Operation::Alter, (ResourceType::Cluster, CLUSTER_NAME)).await;
+        add_acl(&mut client, Permission::Deny, Operation::Write, (ResourceType::Topic, "*")).await;
+        let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
+        let response: InitProducerIdResponse = client.call(ApiKey::InitProducerId, 4, &request).await.unwrap();
+        assert_eq!(response.error_code, ErrorCode::ClusterAuthorizationFailed.code());
+        let denials = describe_clients(&mut client).await.denials;
+        let found: Vec<_> = denials.iter().map(|it| (&*it.api, it.operation)).collect();
+        assert_eq!(found, [("InitProducerId", Operation::IdempotentWrite.code())]);
     });
 }
 

@@ -163,6 +163,9 @@ impl Denial {
     pub fn action(&self) -> String {
         let operation = self.operation.map_or_else(|| "UNKNOWN".to_owned(), |it| it.to_string());
         match self.resource_type {
+            Some(ResourceType::Cluster) if self.operation == Some(Operation::IdempotentWrite) => {
+                format!("WRITE on some topic, or {operation} on the cluster")
+            }
             Some(ResourceType::Cluster) => format!("{operation} on the cluster"),
             Some(resource_type) => format!("{operation} on {resource_type} {}", self.resource_name),
             None => format!("{operation} on {}", self.resource_name),
@@ -279,6 +282,14 @@ fn throttle(broker: i32, entry: ThrottleEntry) -> Throttle {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn denied_idempotent_producer_learns_of_both_permissions() {
+        let (operation, resource_type) = (Operation::IdempotentWrite.code(), ResourceType::Cluster.code());
+        let denials = vec![DenialEntry { operation, resource_type, ..Default::default() }];
+        let merged = merge(vec![(1, DescribeClientsResponse { denials, ..Default::default() })]);
+        assert_eq!(merged.denials[0].action(), "WRITE on some topic, or IDEMPOTENT_WRITE on the cluster");
+    }
 
     #[test]
     fn client_of_several_brokers_is_listed_once() {
