@@ -17,6 +17,8 @@ use super::text::{printable, table};
 const REBALANCES_WITHIN: Duration = Duration::from_secs(3600);
 /// The number of open transactions that are shown.
 const TRANSACTIONS_MAX: usize = 100;
+/// A transaction includes a partition of this topic if it commits offsets.
+const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 
 /// The text of an explanation. Everything in it is [`printable`].
 #[derive(Default)]
@@ -51,7 +53,12 @@ impl Output {
             if std::mem::take(&mut is_complete) {
                 self.paragraph();
             }
-            self.line(format_args!("broker {broker} has not answered: {}", error.message()));
+            match error {
+                ClientError::Unsupported(_) => self.line(format_args!(
+                    "broker {broker} cannot explain this: it runs Apache Kafka or an earlier release of Dohle"
+                )),
+                _ => self.line(format_args!("broker {broker} has not answered: {}", error.message())),
+            }
         }
         (self.0, is_complete)
     }
@@ -132,19 +139,33 @@ pub(super) async fn transactions(admin: &Admin, id: Option<&str>) -> Result<(Str
         output.line(format_args!("the waiting groups are not known: {}", error.message()));
     }
     let (text, is_complete) = output.finish(open.unanswered);
-    Ok((text, is_complete && held.is_ok()))
+    Ok((text, is_complete && held.is_ok_and(|held| !held.values().flatten().any(is_unanswered))))
+}
+
+/// As everywhere in `dohle status`, what the ACLs hide is no failure.
+fn is_unanswered(held: &HeldPartition) -> bool {
+    held.first_offset.as_ref().is_err_and(|error| !error.is_authorization_failure())
 }
 
 fn held_partition(held: &HeldPartition) -> String {
     let (topic, index) = &held.partition;
     let first_offset = match &held.first_offset {
+        Ok(Some(_)) if topic == CONSUMER_OFFSETS => {
+            return format!(
+                "{topic}-{index}: holds offsets of a group, for which its consumers wait when they get those partitions"
+            );
+        }
         Ok(Some(offset)) => offset,
         Ok(None) => return format!("{topic}-{index}: has no record of it"),
-        Err(error) => return format!("{topic}-{index}: {}", error.message()),
+        Err(error) if error.is_authorization_failure() => {
+            return format!("{topic}-{index}: what it holds back is not visible: needs Read on the topic");
+        }
+        Err(error) => return format!("{topic}-{index}: what it holds back is not known: {}", error.message()),
     };
     let count = held.held_count().map_or_else(|| "the records".to_owned(), |count| counted(count, "record"));
     let waiting = match held.waiting_groups.as_slice() {
-        [] => "no group waits".to_owned(),
+        // A group may wait without a committed offset, or be hidden from this user.
+        [] => "no group is known to wait".to_owned(),
         [group] => format!("group {group} waits"),
         groups => format!("groups {} wait", groups.join(", ")),
     };
@@ -218,4 +239,40 @@ pub(super) async fn clients(admin: &Admin) -> Result<(String, bool), ClientError
         output.line("no client is throttled, and none was denied or has failed to log in within the last hour");
     }
     Ok(output.finish(unanswered))
+}
+
+#[cfg(test)]
+mod tests {
+    use dohle_protocol::ErrorCode;
+
+    use super::*;
+
+    #[test]
+    fn held_partition_claims_no_more_than_is_known() {
+        let cases = [
+            ("orders", Ok(Some(4)), "holds back 3 records from offset 4 on; no group is known to wait", false),
+            (CONSUMER_OFFSETS, Ok(Some(4)), "its consumers wait when they get those partitions", false),
+            ("orders", Err(ErrorCode::TopicAuthorizationFailed), "needs Read on the topic", false),
+            ("orders", Err(ErrorCode::LeaderNotAvailable), "is not known: LEADER_NOT_AVAILABLE", true),
+        ];
+        for (topic, first_offset, ending, is_failure) in cases {
+            let held = HeldPartition {
+                partition: (topic.to_owned(), 0),
+                first_offset: first_offset.map_err(|error| ClientError::refused(error.code(), None)),
+                end_offset: Some(7),
+                waiting_groups: Vec::new(),
+            };
+            let text = held_partition(&held);
+            assert!(text.ends_with(ending), "{text}");
+            assert_eq!(is_unanswered(&held), is_failure, "{text}");
+        }
+    }
+
+    #[test]
+    fn earlier_release_is_told_from_a_broker_that_does_not_answer() {
+        let unanswered = [(1, ClientError::Unsupported(String::new())), (2, ClientError::TimedOut("late".to_owned()))];
+        let expected = "broker 1 cannot explain this: it runs Apache Kafka or an earlier release of Dohle\n\
+                        broker 2 has not answered: late\n";
+        assert_eq!(Output::default().finish(unanswered), (expected.to_owned(), false));
+    }
 }
