@@ -89,7 +89,9 @@ struct Decoding<'a> {
 
 impl Decoding<'_> {
     fn detected(&self) -> Decoded {
-        self.apply(detect(self.bytes, self.payload.part)).unwrap_or_else(|_| self.lossy_text())
+        self.apply(detect(self.bytes, self.payload.part))
+            .or_else(|_| self.apply(Format::Hex))
+            .unwrap_or_else(|_| self.lossy_text())
     }
 
     fn lossy_text(&self) -> Decoded {

@@ -6,7 +6,7 @@ use crate::format::Format;
 use crate::payload::Part;
 use crate::{json, protobuf};
 
-/// The most likely format. The bytes are always valid in it.
+/// The most likely format. The bytes are valid in it, but may exceed its limits.
 pub(crate) fn detect(bytes: &[u8], part: Part) -> Format {
     let text = str::from_utf8(bytes).ok();
     if is_json_document(bytes) {

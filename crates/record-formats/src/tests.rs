@@ -35,6 +35,16 @@ fn nested_protobuf(depth: usize) -> Vec<u8> {
 }
 
 #[test]
+fn all_levels_of_a_message_share_the_limit_on_fields() {
+    // The field 1 holds 524,288 fields, and as many follow it.
+    let fields = b"\x10\x00".repeat(1 << 19);
+    let bytes = [b"\x0a\x80\x80\x40", &fields[..], &fields[..]].concat();
+    let decoded = decoded(Part::Value, &bytes, Some(Format::Protobuf), SchemaLookup::NoRegistry, 100);
+    assert_eq!(decoded.format, Format::Hex);
+    assert!(shown(decoded).contains("more than a million fields"));
+}
+
+#[test]
 fn formats_are_detected() {
     let uuid = hex::decode("f81d4fae7dec41d0a76500a0c91e6bf6").unwrap();
     let cases: [(&[u8], Format, &str); 12] = [

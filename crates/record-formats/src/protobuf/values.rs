@@ -4,7 +4,7 @@
 use chrono::{DateTime, SecondsFormat};
 
 use super::schema::{Field, Message, Schema, Shape, Type};
-use super::wire::{self, Entry, Value};
+use super::wire::{self, Entry, FieldCount, Value};
 use crate::error::FormatError;
 use crate::output::{DEPTH_MAX, Output, Written, deeper};
 use crate::varint;
@@ -15,16 +15,21 @@ const WRONG_TYPE: FormatError = FormatError::Malformed("a field does not have th
 pub(crate) fn write(schema: &Schema, indexes: &[usize], bytes: &[u8], output: &mut Output) -> Written {
     let message =
         schema.message_at(indexes).ok_or(FormatError::Malformed("the schema has no message with this index"))?;
-    Writer { schema, output }.message(message, wire::entries(bytes)?, 0)
+    let mut field_count = FieldCount::default();
+    let entries = wire::counted_entries(bytes, &mut field_count)?;
+    Writer { schema, output, field_count }.message(message, entries, 0)
 }
 
 pub(crate) fn write_without_schema(bytes: &[u8], output: &mut Output) -> Written {
-    Writer { schema: &Schema::default(), output }.object(None, wire::entries(bytes)?, 0)
+    let mut field_count = FieldCount::default();
+    let entries = wire::counted_entries(bytes, &mut field_count)?;
+    Writer { schema: &Schema::default(), output, field_count }.object(None, entries, 0)
 }
 
 struct Writer<'a> {
     schema: &'a Schema,
     output: &'a mut Output,
+    field_count: FieldCount,
 }
 
 impl Writer<'_> {
@@ -83,7 +88,7 @@ impl Writer<'_> {
             (Some(message), false) => {
                 let mut merged = Vec::new();
                 for (_, value) in values {
-                    merged.extend(nested_entries(*value)?);
+                    merged.extend(self.nested_entries(*value)?);
                 }
                 self.message(message, merged, depth)
             }
@@ -126,7 +131,7 @@ impl Writer<'_> {
         };
         self.output.push("{")?;
         for (_, pair) in values {
-            let pair = nested_entries(*pair)?;
+            let pair = self.nested_entries(*pair)?;
             self.output.separator()?;
             self.output.push(quote)?;
             self.value(key_type, last(&pair, 1).unwrap_or(default_value(key_type)), depth)?;
@@ -159,13 +164,16 @@ impl Writer<'_> {
                 Some(name) => output.string(name),
                 None => output.literal(number as i32),
             },
-            (Type::Message(index), _) => self.message(&schema.messages[index], nested_entries(value)?, depth),
+            (Type::Message(index), _) => {
+                let entries = self.nested_entries(value)?;
+                self.message(&schema.messages[index], entries, depth)
+            }
             (Type::Unknown, _) => self.unknown(value, depth),
             _ => Err(WRONG_TYPE),
         }
     }
 
-    /// Writes a value whose type is not known. This fails only at the limit of the text.
+    /// Writes a value whose type is not known. This fails only at the limits on text and fields.
     fn unknown(&mut self, value: Value<'_>, depth: usize) -> Written {
         let bytes = match value {
             Value::Varint(number) => return self.output.literal(number.cast_signed()),
@@ -177,7 +185,10 @@ impl Writer<'_> {
         let is_message = matches!(value, Value::Group(_))
             || (text.is_none_or(|text| text.contains(char::is_control)) && wire::is_likely_message(bytes));
         match text {
-            _ if is_message && depth < DEPTH_MAX => self.object(None, wire::entries(bytes)?, depth + 1),
+            _ if is_message && depth < DEPTH_MAX => {
+                let entries = self.nested_entries(value)?;
+                self.object(None, entries, depth + 1)
+            }
             Some(text) => self.output.string(text),
             None => self.output.base64(bytes),
         }
@@ -192,12 +203,12 @@ impl Writer<'_> {
         }
         self.output.push("}")
     }
-}
 
-fn nested_entries(value: Value<'_>) -> Result<Vec<Entry<'_>>, FormatError> {
-    match value {
-        Value::Bytes(bytes) | Value::Group(bytes) => wire::entries(bytes),
-        _ => Err(WRONG_TYPE),
+    fn nested_entries<'b>(&mut self, value: Value<'b>) -> Result<Vec<Entry<'b>>, FormatError> {
+        match value {
+            Value::Bytes(bytes) | Value::Group(bytes) => wire::counted_entries(bytes, &mut self.field_count),
+            _ => Err(WRONG_TYPE),
+        }
     }
 }
 
