@@ -23,6 +23,9 @@ const PROTECTIONS: [(&str, &str); 6] = [
     ("cache-control", "no-store"),
 ];
 
+/// The headers with which proxies name the browser that they act for.
+const OF_PROXIES: [&str; 4] = ["forwarded", "x-forwarded-for", "x-forwarded-host", "x-real-ip"];
+
 /// Adds the headers that every response has, unless it has its own value.
 pub(super) fn protect(headers: &mut HeaderMap) {
     for (name, value) in PROTECTIONS {
@@ -73,6 +76,20 @@ pub(super) fn check(
     let message = "The header Origin does not name this console. Behind a proxy, console.proxy.url must be the address \
                    in the browser.";
     if is_allowed { Ok(()) } else { Err(PageError::new(StatusCode::FORBIDDEN, message)) }
+}
+
+/// Protects a console without a login, which only this machine may reach, from a proxy that nobody has declared. Such a proxy
+/// usually replaces the host with that of loopback.
+///
+/// # Errors
+/// If a proxy says that it has forwarded the request.
+pub(super) fn check_not_forwarded(headers: &HeaderMap) -> Result<(), PageError> {
+    if OF_PROXIES.iter().any(|name| headers.contains_key(*name)) {
+        let message = "The console has no login, so it does not answer through a proxy. Its operator can name the \
+                       proxy in console.proxy.url.";
+        return Err(PageError::new(StatusCode::FORBIDDEN, message));
+    }
+    Ok(())
 }
 
 /// The port does not matter: a tunnel changes it, and a name server cannot.

@@ -78,6 +78,9 @@ impl Service {
 
     fn visit(&self, addresses: Addresses, head: &Parts) -> Result<Visit, PageError> {
         guard::check(&self.context.settings, addresses.local, &head.method, &head.headers)?;
+        if matches!(self.admission, Admission::Open(_)) {
+            guard::check_not_forwarded(&head.headers)?;
+        }
         let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
         Ok(Visit {
             is_fragment: head.headers.contains_key("dohle-fragment"),

@@ -157,6 +157,18 @@ async fn only_known_hosts_are_served() {
 }
 
 #[tokio::test]
+async fn console_without_a_login_refuses_an_undeclared_proxy() {
+    let (open, declared) =
+        (start(Identity::Anonymous, ""), start(Identity::Anonymous, "proxy.url=https://ops.example"));
+    let cookie = log_in(&declared).await.cookie();
+    for header in ["X-Forwarded-For: 192.0.2.1", "Forwarded: for=192.0.2.1", "X-Real-IP: 192.0.2.1"] {
+        let refused = get(&open, "/things/a", &[header]).await;
+        assert!(refused.status() == 403 && refused.0.contains("console.proxy.url"), "{refused:?}");
+        assert_eq!(get(&declared, "/things/a", &[header, &cookie]).await.status(), 200);
+    }
+}
+
+#[tokio::test]
 async fn change_needs_post_and_the_own_origin() {
     let console = start(Identity::Anonymous, "");
     let origins =
