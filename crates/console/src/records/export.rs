@@ -99,7 +99,8 @@ pub(crate) async fn export(
         Ending::SizeLimit => reasons.push("The export has reached its limit on size.".to_owned()),
     }
     let address = (!reasons.is_empty()).then(|| continuation(&scan.cursor()));
-    reasons.extend(findings.notes.iter().cloned());
+    // A throttle alone leaves nothing out.
+    reasons.extend(if address.is_some() { findings.remarks() } else { findings.notes.iter().cloned().collect() });
     if !reasons.is_empty() {
         let mut line = Line::begin(&mut chunk);
         line.field("incomplete", &reasons.join(" "));
@@ -176,10 +177,16 @@ async fn write_record(line: &mut Line<'_>, stored: &StoredRecord, selector: &mut
         };
         line.field("transaction", &word);
     }
-    for (part, name) in [(Part::Key, "decodedKey"), (Part::Value, "decodedValue")] {
-        let decoded = selector.decode(stored, part, DECODED_BYTES_MAX).await;
-        if let Some(decoded) = decoded.filter(|it| it.is_json && !matches!(it.format, Format::Json | Format::Text)) {
-            line.raw_field(name, &decoded.text);
+    for (part, name, error_name) in
+        [(Part::Key, "decodedKey", "keyDecodingError"), (Part::Value, "decodedValue", "valueDecodingError")]
+    {
+        let Some(decoded) = selector.decode(stored, part, DECODED_BYTES_MAX).await else { continue };
+        let is_structured = matches!(decoded.format, Format::Internal | Format::SchemaRegistry | Format::Protobuf);
+        match &decoded.problem {
+            Some(problem) => line.field(error_name, problem),
+            None if is_structured && decoded.is_json => line.raw_field(name, &decoded.text),
+            None if is_structured => line.field(error_name, &"The decoded text is too long."),
+            None => {}
         }
     }
 }
@@ -211,5 +218,18 @@ mod tests {
             "\n"
         );
         assert_eq!(String::from_utf8(chunk).unwrap(), expected);
+    }
+
+    #[tokio::test]
+    async fn line_says_why_it_lacks_the_decoded_value() {
+        let value = Some(Bytes::from_static(b"\0\0\0\0\x07\x54"));
+        let record = Record { offset: 0, timestamp: 5, key: None, value, headers: Vec::new() };
+        let mut builder = BatchBuilder::default();
+        builder.record(0, None, None, &[]);
+        let entry = Entry::of(0, record, BatchHeader::decode(&builder.build()).unwrap(), None);
+        let mut chunk = Vec::new();
+        write_entry(&mut chunk, &entry, &mut Selector::new(Selection::default(), None)).await;
+        let line: serde_json::Value = serde_json::from_slice(&chunk).unwrap();
+        assert_eq!(line["valueDecodingError"], "Cannot be read as Schema 7: no schema registry is configured.");
     }
 }

@@ -3,7 +3,7 @@
 
 use std::cmp::Ordering;
 
-use dohle_record_formats::json;
+use dohle_record_formats::json::{self, Token};
 use regex::{Regex, RegexBuilder};
 
 const FILTER_BYTES_MAX: usize = 1000;
@@ -65,7 +65,7 @@ impl Filter {
             return Err(format!("A search may have up to {FILTER_BYTES_MAX} bytes."));
         }
         let condition = match kind {
-            FilterKind::Contains => Condition::Contains(text.to_lowercase()),
+            FilterKind::Contains => Condition::Contains(lower_case(text)),
             FilterKind::Regex => {
                 let regex = RegexBuilder::new(text).size_limit(REGEX_BYTES_MAX).build().map_err(|error| {
                     // The lines before the last one point at the fault.
@@ -85,14 +85,36 @@ impl Filter {
 
     /// Whether a text meets the condition. `is_json` says that it is complete and valid JSON.
     pub(super) fn matches(&self, text: &str, is_json: bool) -> bool {
+        let in_any_spelling = |is_match: &dyn Fn(&str) -> bool| {
+            is_match(text) || (is_json && text.contains('\\') && is_match(&without_escapes(text)))
+        };
         match &self.condition {
-            Condition::Contains(wanted) => text.to_lowercase().contains(wanted),
-            Condition::Regex(regex) => regex.is_match(text),
+            Condition::Contains(wanted) => in_any_spelling(&|text| lower_case(text).contains(wanted)),
+            Condition::Regex(regex) => in_any_spelling(&|text| regex.is_match(text)),
             Condition::Field(comparison) => {
                 is_json && json::select(text, &comparison.path).is_some_and(|field| comparison.holds_for(field))
             }
         }
     }
+}
+
+/// The lower case of a sigma depends on its place in a word, which differs between a search and the text that contains it.
+fn lower_case(text: &str) -> String {
+    let text = text.to_lowercase();
+    if text.contains('ς') { text.replace('ς', "σ") } else { text }
+}
+
+/// JSON whose strings have the characters that their escapes stand for. Many serializers escape all but ASCII.
+fn without_escapes(json: &str) -> String {
+    let mut text = String::with_capacity(json.len());
+    for (token, piece) in json::tokens(json) {
+        let is_escaped = matches!(token, Token::Name | Token::String) && piece.contains('\\');
+        match is_escaped.then(|| json::unquoted(piece)).flatten() {
+            Some(string) => text.extend(["\"", &string, "\""]),
+            None => text.push_str(piece),
+        }
+    }
+    text
 }
 
 #[derive(Clone, Debug)]
@@ -177,6 +199,17 @@ mod tests {
         assert!(filter(FilterKind::Regex, r"^\w+@\w+\.org$").unwrap().matches("ada@example.org", false));
         assert!(filter(FilterKind::Regex, "(a").unwrap_err().ends_with("cannot be used: unclosed group."));
         assert!(filter(FilterKind::Regex, "(a{1000}){1000}").is_err());
+    }
+
+    #[test]
+    fn text_is_found_however_it_is_spelled() {
+        let record = r#"{"city":"M\u00fcnchen","url":"a\/b"}"#;
+        for text in ["münchen", r#""url":"a/b""#, r"M\u00fc"] {
+            assert!(filter(FilterKind::Contains, text).unwrap().matches(record, true), "{text}");
+        }
+        assert!(filter(FilterKind::Regex, r"Mü\w+n").unwrap().matches(record, true));
+        assert!(!filter(FilterKind::Contains, "münchen").unwrap().matches(record, false));
+        assert!(filter(FilterKind::Contains, "ΟΔΟΣ").unwrap().matches("ΟΔΟΣΤΡΩΜΑ", false));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dohle_client::{ClientError, Cluster, FetchPosition, IsolationLevel, TopicReader};
+use dohle_client::{ClientError, Cluster, FetchPosition, FetchedPartition, IsolationLevel, TopicReader};
 use dohle_protocol::ErrorCode;
 use tokio::time::{Instant, sleep};
 
@@ -17,6 +17,11 @@ use super::selector::{Selector, Wanted};
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 /// How long a partition is tried again after transient errors, which is enough for an election.
 const RETRY_TIME: Duration = Duration::from_secs(2);
+/// The same once a quota has held back a response. A request that waits for the end of a throttle may time out.
+const THROTTLED_RETRY_TIME: Duration = Duration::from_secs(60);
+/// So much waiting for schemas does not count against the time of a scan without a search. Otherwise, a registry that does not answer
+/// would end each page after its first record.
+const REGISTRY_TIME_MAX: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// What finding the first entry of all partitions may cost. It does not count against the limits, so that each page gets further.
 const START_LIMITS: Limits = Limits { count: None, size_bytes: 256_000_000, time: Duration::from_secs(3) };
@@ -73,6 +78,12 @@ pub(crate) struct Scan {
     unpacked_bytes: usize,
     returned_count: usize,
     failing_since: BTreeMap<i32, Instant>,
+}
+
+/// Whether a quota has held back the records of a fetch. A limit on size does so only after other partitions have got theirs.
+pub(super) fn is_throttled(results: &BTreeMap<i32, Result<FetchedPartition, ClientError>>) -> bool {
+    let fetched = || results.values().flatten();
+    fetched().any(|it| it.is_limited) && fetched().all(|it| it.batches.is_empty())
 }
 
 /// The partitions of a selection.
@@ -156,7 +167,7 @@ impl Scan {
             Some(Step::Fetch(positions)) => self.fetch(&positions).await?,
             Some(Step::Unpack(partition, batch, offsets)) => {
                 let count_max = self.limits.count.map_or(usize::MAX, |count| count - self.returned_count);
-                let deadline = self.started + self.limits.time;
+                let deadline = Instant::now() + self.limits.time.saturating_sub(self.elapsed());
                 let wanted = Wanted { partition, offsets, direction: self.direction, count_max, deadline };
                 let selected = self.selector.select(&batch, wanted).await;
                 self.unpacked_bytes += selected.size_bytes;
@@ -203,14 +214,20 @@ impl Scan {
         }
         // A scan that has passed no offset would stop at the same place again.
         let has_progressed = self.merge.remaining_count() < self.first_remaining_count;
-        self.exceeded(self.limits).filter(|_| has_progressed || self.started.elapsed() > self.limits.time + PATIENCE)
+        self.exceeded(self.limits).filter(|_| has_progressed || self.elapsed() > self.limits.time + PATIENCE)
+    }
+
+    /// The time that counts against the limits.
+    fn elapsed(&self) -> Duration {
+        let excused_max = if self.selector.selection.filter.is_none() { REGISTRY_TIME_MAX } else { Duration::ZERO };
+        self.started.elapsed().saturating_sub(self.selector.registry_time().min(excused_max))
     }
 
     fn exceeded(&self, limits: Limits) -> Option<Ending> {
         if self.fetched_bytes.max(self.unpacked_bytes) >= limits.size_bytes {
             Some(Ending::SizeLimit)
         } else {
-            (self.started.elapsed() >= limits.time).then_some(Ending::TimeLimit)
+            (self.elapsed() >= limits.time).then_some(Ending::TimeLimit)
         }
     }
 
@@ -220,9 +237,16 @@ impl Scan {
             Ok(results) => results,
             Err(error) => return self.merge.partitions().into_iter().try_for_each(|it| self.abandon(it, &error)),
         };
-        let (mut out_of_range, mut must_wait) = (Vec::new(), false);
+        let is_throttled = is_throttled(&results);
+        self.selector.findings.is_throttled |= is_throttled;
+        let retry_time = if self.selector.findings.is_throttled { THROTTLED_RETRY_TIME } else { RETRY_TIME };
+        let (mut out_of_range, mut must_wait) = (Vec::new(), is_throttled);
         for (partition, result) in results {
             match result {
+                // The lane would ask for more bytes, and be throttled for longer.
+                Ok(_) if is_throttled => {
+                    self.failing_since.remove(&partition);
+                }
                 Ok(fetched) => {
                     must_wait |= fetched.batches.is_empty() && !fetched.is_limited;
                     self.failing_since.remove(&partition);
@@ -234,7 +258,7 @@ impl Scan {
                 }
                 Err(error) => {
                     let since = *self.failing_since.entry(partition).or_insert(asked);
-                    if error.is_transient() && since.elapsed() < RETRY_TIME {
+                    if error.is_transient() && since.elapsed() < retry_time {
                         must_wait = true;
                     } else {
                         self.abandon(partition, &error)?;
@@ -350,4 +374,24 @@ async fn find_extents(reader: &TopicReader, selector: &mut Selector) -> Result<B
         extents.insert(*partition, Extent { offsets, last_stable_offset });
     }
     Ok(extents)
+}
+
+#[cfg(test)]
+mod tests {
+    use dohle_client::FetchedBatch;
+    use dohle_protocol::record_batch::{BatchBuilder, BatchHeader};
+
+    use super::*;
+
+    #[test]
+    fn quota_is_told_from_a_full_response_and_from_the_end_of_a_log() {
+        let mut builder = BatchBuilder::default();
+        builder.record(0, None, None, &[]);
+        let bytes = builder.build();
+        let batch = FetchedBatch { header: BatchHeader::decode(&bytes).unwrap(), bytes, outcome: None };
+        let fetched = |batches, is_limited| Ok(FetchedPartition { batches, end_offset: 1, is_limited });
+        assert!(is_throttled(&[(0, fetched(Vec::new(), true))].into()));
+        assert!(!is_throttled(&[(0, fetched(Vec::new(), false))].into()));
+        assert!(!is_throttled(&[(0, fetched(vec![batch], true)), (1, fetched(Vec::new(), true))].into()));
+    }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dohle_client::{ClientError, FetchedBatch, TransactionOutcome};
 use dohle_protocol::ErrorCode;
@@ -32,6 +33,8 @@ pub(crate) struct Findings {
     pub(super) failures: BTreeMap<i32, String>,
     /// Whole sentences.
     pub(crate) notes: BTreeSet<String>,
+    /// Whether a quota has held back a response. That delays records, but loses none.
+    pub(crate) is_throttled: bool,
 }
 
 impl Findings {
@@ -45,6 +48,13 @@ impl Findings {
 
     pub(super) fn note(&mut self, sentence: impl Into<String>) {
         self.notes.insert(sentence.into());
+    }
+
+    /// The notes, and what slows the reading down.
+    pub(crate) fn remarks(&self) -> Vec<String> {
+        let throttle =
+            self.is_throttled.then(|| "A broker throttles the reading, because it exceeds a quota.".to_owned());
+        throttle.into_iter().chain(self.notes.iter().cloned()).collect()
     }
 
     /// For each reason, a sentence that names the partitions that cannot be read.
@@ -109,6 +119,11 @@ impl Selector {
         self.decoder.decode(payload, format_of(&self.selection, part), text_bytes_max).await
     }
 
+    /// How long it has waited for schemas.
+    pub(super) fn registry_time(&self) -> Duration {
+        self.decoder.waiting_time()
+    }
+
     pub(super) async fn select(&mut self, batch: &FetchedBatch, wanted: Wanted) -> Selected {
         let Wanted { partition, offsets, direction, count_max, deadline } = wanted;
         let (header, visibility) = (batch.header, self.selection.visibility);
@@ -147,11 +162,12 @@ impl Selector {
         let mut records = records.into_iter().peekable();
         while let Some(record) = records.next() {
             let bound = direction.back(&(record.offset..record.offset + 1));
-            let has_waited = self.take_turns(memory_of(&record)).await;
+            self.take_turns(memory_of(&record)).await;
             if self.matches(&record).await {
                 selected.entries.push(Entry::of(partition, record, header, batch.outcome));
             }
-            let must_stop = selected.entries.len() >= count_max || (has_waited && Instant::now() >= deadline);
+            // Even a small record takes long if it needs a schema from a slow registry.
+            let must_stop = selected.entries.len() >= count_max || Instant::now() >= deadline;
             if must_stop && records.peek().is_some() {
                 selected.stopped_at = Some(bound);
                 break;
@@ -160,15 +176,13 @@ impl Selector {
         selected
     }
 
-    /// Counts work, and lets other jobs run after enough of it. Only then can this job be cancelled. Returns whether it has waited.
-    pub(super) async fn take_turns(&mut self, work_bytes: usize) -> bool {
+    /// Counts work, and lets other jobs run after enough of it. Only then can this job be cancelled.
+    pub(super) async fn take_turns(&mut self, work_bytes: usize) {
         self.turn_bytes += work_bytes;
-        let is_over = self.turn_bytes >= TURN_BYTES;
-        if is_over {
+        if self.turn_bytes >= TURN_BYTES {
             self.turn_bytes = 0;
             tokio::task::yield_now().await;
         }
-        is_over
     }
 
     async fn matches(&mut self, record: &Record) -> bool {
@@ -260,7 +274,7 @@ mod tests {
     }
 
     async fn select(selection: Selection, batch: &FetchedBatch, count_max: usize) -> Selected {
-        let deadline = Instant::now() + std::time::Duration::from_secs(600);
+        let deadline = Instant::now() + Duration::from_secs(600);
         let wanted = Wanted { partition: 0, offsets: 0..10, direction: selection.direction, count_max, deadline };
         Selector::new(selection, None).select(batch, wanted).await
     }
@@ -299,6 +313,14 @@ mod tests {
     async fn full_page_leaves_the_rest_of_a_batch() {
         let selected = select(Selection::default(), &batch(None), 2).await;
         assert_eq!((offsets(&selected), selected.stopped_at), (vec![2, 1], Some(1)));
+    }
+
+    #[tokio::test]
+    async fn deadline_leaves_the_rest_of_a_small_batch() {
+        let (direction, deadline) = (Direction::OldestFirst, Instant::now());
+        let wanted = Wanted { partition: 0, offsets: 0..10, direction, count_max: 9, deadline };
+        let selected = Selector::new(Selection::default(), None).select(&batch(None), wanted).await;
+        assert_eq!((offsets(&selected), selected.stopped_at), (vec![0], Some(1)));
     }
 
     #[tokio::test]

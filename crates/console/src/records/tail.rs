@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::cursor::Cursor;
 use super::entry::{Content, Entry};
-use super::scan::{DELETED_NOTE, PATIENCE, UNREADABLE_NOTE, partitions_of};
+use super::scan::{DELETED_NOTE, PATIENCE, UNREADABLE_NOTE, is_throttled, partitions_of};
 use super::selection::{Direction, Visibility};
 use super::selector::{Selector, Wanted};
 
@@ -140,6 +140,7 @@ impl Tail {
             })
             .collect();
         let mut results = self.reader.fetch(&positions, FETCH_WAIT).await?;
+        self.selector.findings.is_throttled |= is_throttled(&results);
         let mut round = Round { entries: Vec::new(), size_bytes: 0, deadline: Instant::now() + ROUND_TIME_MAX };
         let (mut fetched_bytes, mut out_of_range) = (0, Vec::new());
         self.lag = 0;

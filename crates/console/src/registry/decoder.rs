@@ -25,6 +25,7 @@ pub(crate) struct Decoder {
     schemas: HashMap<SchemaId, Schema>,
     schema_bytes: usize,
     period: Period,
+    waiting_time: Duration,
 }
 
 /// The lookups since an instant.
@@ -63,7 +64,18 @@ impl Period {
 
 impl Decoder {
     pub(crate) fn new(registry: Option<Arc<Registry>>) -> Self {
-        Self { registry, schemas: HashMap::new(), schema_bytes: 0, period: Period::begin() }
+        Self {
+            registry,
+            schemas: HashMap::new(),
+            schema_bytes: 0,
+            period: Period::begin(),
+            waiting_time: Duration::ZERO,
+        }
+    }
+
+    /// How long it has waited for the registry in all.
+    pub(crate) fn waiting_time(&self) -> Duration {
+        self.waiting_time
     }
 
     /// Turns a payload into at most `text_bytes_max` bytes of text; `None` for null. Without a `format`, it detects one. It waits only
@@ -95,8 +107,11 @@ impl Decoder {
         }
         let Some(registry) = self.registry.as_ref().filter(|_| self.period.allows_lookup(id, part)) else { return };
         self.period.lookup_count += 1;
+        let asked = Instant::now();
         // The future of a request is large, and rarely needed.
-        match Box::pin(registry.fetch(id)).await {
+        let fetched = Box::pin(registry.fetch(id)).await;
+        self.waiting_time += asked.elapsed();
+        match fetched {
             Ok(Fetched { schema, size_bytes }) => {
                 if self.schemas.len() == LOOKUPS_MAX || self.schema_bytes + size_bytes > CACHE_BYTES_MAX {
                     self.schemas.clear();

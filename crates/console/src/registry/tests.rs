@@ -202,6 +202,14 @@ async fn an_unreachable_registry_is_asked_once_in_a_period() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_wait_for_a_silent_registry_is_counted() {
+    let (mut decoder, start) = (decoder(&Arc::default(), &[("url", "http://silent")]), tokio::time::Instant::now());
+    assert!(shown(&mut decoder, Part::Value, ORDER).await.contains("does not answer"));
+    assert!(!decoder.waiting_time().is_zero());
+    assert_eq!(decoder.waiting_time(), start.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn numbers_in_keys_neither_flood_the_registry_nor_keep_values_from_being_decoded() {
     let servers = Arc::default();
     let mut decoder = decoder(&servers, &[("url", "http://registry")]);

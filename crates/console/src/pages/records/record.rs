@@ -11,8 +11,8 @@ use super::rows::{self, Detail};
 use super::view::{self, View};
 use crate::http::{PageError, PageResult, Request, Response, Url};
 use crate::records::{
-    Anchor, Content, Cursor, Direction, Entry, Job, JobKind, Limits, Scan, Selection, Selector, StoredRecord,
-    Visibility,
+    Anchor, Content, Cursor, Direction, Ending, Entry, Findings, Job, JobKind, Limits, Scan, Selection, Selector,
+    StoredRecord, Visibility,
 };
 use crate::ui::{self, Emphasis, Form, Page, Section, Tone};
 
@@ -49,7 +49,7 @@ impl Place {
     /// # Errors
     /// If there is nothing at this place, or the partition cannot be read.
     pub(super) async fn read(self, cluster: &Cluster, selector: Selector) -> Result<(Entry, Scan), PageError> {
-        let Self { partition, offset } = self;
+        let offset = self.offset;
         let limits = Limits { count: Some(1), ..PAGE_LIMITS };
         let mut scan = Scan::open(cluster, selector, Direction::OldestFirst, Cursor::default(), limits).await?;
         let found = scan.next().await?;
@@ -57,15 +57,25 @@ impl Place {
         if let Some(failure) = findings.failures().pop() {
             return Err(PageError::new(StatusCode::SERVICE_UNAVAILABLE, failure));
         }
-        let missing = format!("Partition {partition} has no record at offset {offset}.");
+        match found {
+            Ok(entry) if entry.offsets.contains(&offset) => Ok((entry, scan)),
+            other => Err(self.absence(other.map(|next| next.offsets.start), findings)),
+        }
+    }
+
+    /// Explains why a scan has found the entry at another offset, or none.
+    fn absence(self, found: Result<i64, Ending>, findings: &Findings) -> PageError {
+        let missing = format!("Partition {} has no record at offset {}.", self.partition, self.offset);
         match (found, findings.notes.first()) {
-            (Ok(entry), _) if entry.offsets.contains(&offset) => Ok((entry, scan)),
-            (_, Some(note)) => Err(PageError::not_found(note)),
-            (Ok(next), None) => Err(PageError::not_found(format!(
-                "{missing} Compaction has removed it. The next one has the offset {}.",
-                next.offsets.start
-            ))),
-            (Err(_), None) => Err(PageError::not_found(missing)),
+            (Err(Ending::TimeLimit | Ending::SizeLimit), _) => {
+                let reason = if findings.is_throttled { "A quota throttles the reading." } else { "Try again." };
+                PageError::new(StatusCode::SERVICE_UNAVAILABLE, format!("The record was not read in time. {reason}"))
+            }
+            (_, Some(note)) => PageError::not_found(note),
+            (Ok(next), None) => PageError::not_found(format!(
+                "{missing} Compaction has removed it. The next one has the offset {next}."
+            )),
+            (Err(_), None) => PageError::not_found(missing),
         }
     }
 
@@ -176,4 +186,16 @@ pub(super) async fn download(request: Request) -> PageResult {
     let bytes = bytes.ok_or_else(|| PageError::not_found(format!("The {part} of this record is null.")))?;
     let file_name = format!("{}-{}-{}-{part}.bin", request.name("topic"), place.partition, place.offset);
     Ok(Response::Download { file_name, content: stream::iter([Ok(bytes)]).boxed_local() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn record_that_was_not_reached_in_time_is_not_called_missing() {
+        let status = |ending| Place { partition: 0, offset: 5 }.absence(Err(ending), &Findings::default()).status;
+        assert_eq!(status(Ending::TimeLimit), StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(status(Ending::Exhausted), StatusCode::NOT_FOUND);
+    }
 }

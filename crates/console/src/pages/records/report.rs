@@ -75,15 +75,7 @@ impl Report {
             }
         });
         let progress = html! { (ui::meter("Progress of the search", passed, total, Tone::Info)) span { (searched) } };
-        Self {
-            is_live: false,
-            stream,
-            progress,
-            outcome,
-            failures,
-            notes: findings.notes.iter().cloned().collect(),
-            pager,
-        }
+        Self { is_live: false, stream, progress, outcome, failures, notes: findings.remarks(), pager }
     }
 
     /// `omitted` counts the records that were not shown, and `lag` the offsets that were not yet read.
@@ -114,7 +106,7 @@ impl Report {
             progress,
             outcome: Some(ui::notice(Tone::Info, "The live view is paused", resume)),
             failures: findings.failures(),
-            notes: findings.notes.iter().cloned().collect(),
+            notes: findings.remarks(),
             pager: None,
         }
     }
