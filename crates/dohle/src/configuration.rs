@@ -39,12 +39,14 @@ pub(crate) fn print_file(disk: &dyn Disk, path: &Path, out: &mut dyn Write) -> a
     }
 }
 
+/// The environment variables of this process. Those that are not UTF-8 name no property, and are left out.
+pub(crate) fn variables() -> impl Iterator<Item = (String, String)> {
+    std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+}
+
 /// Applies `KAFKA_*` variables, and returns a line for the log that lists the ones used.
 fn read_environment(settings: &mut Settings) -> Option<String> {
-    // Variables that are not UTF-8 name no property.
-    let variables =
-        std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    let mut report = settings.set_environment(variables);
+    let mut report = settings.set_environment(variables());
     // This variable names no property, but `complete` reads its JAAS file.
     if JavaOptions(&java_options()).jaas_file().is_some() {
         report.used.extend(report.ignored.extract_if(.., |name| name == JAVA_OPTIONS));

@@ -24,6 +24,8 @@ use crate::tcp_network::TcpConnector;
 
 /// The beginning of the names of all properties of the console.
 const PREFIX: &str = "console.";
+/// The beginnings of the environment variables that set them.
+const VARIABLE_PREFIXES: [&str; 2] = ["KAFKA_CONSOLE_", "KAFKA_CFG_CONSOLE_"];
 /// The client properties that contain credentials for SASL, or lead to them.
 const CREDENTIALS: [&str; 2] = ["sasl.jaas.config", "sasl.oauthbearer.token.endpoint.url"];
 
@@ -32,7 +34,7 @@ pub(crate) fn run(options: &ConsoleOptions) -> anyhow::Result<ExitCode> {
     logging::start()?;
     let runtime = Builder::new_current_thread().enable_all().build().context("cannot start")?;
     let mut signals = runtime.block_on(async { Signals::listen(&LiveDisk) })?;
-    let written = written_settings(&LiveDisk, options)?;
+    let written = written_settings(&LiveDisk, options, configuration::variables())?;
     let property = |name: &str| written.get(name).map(|setting| setting.value.clone());
     let environment = Environment::live(runtime.handle().clone(), runtime.handle().clone());
     let settings = dohle_console::Settings::read(&property, Arc::new(TcpConnector), environment)?;
@@ -47,12 +49,25 @@ pub(crate) fn run(options: &ConsoleOptions) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The `console.*` properties in the file, and those that the options stand for.
-fn written_settings(disk: &dyn Disk, options: &ConsoleOptions) -> anyhow::Result<Settings> {
+/// The `console.*` properties of the file, the environment variables and the options. As in a node, the later ones take precedence.
+fn written_settings(
+    disk: &dyn Disk,
+    options: &ConsoleOptions,
+    variables: impl Iterator<Item = (String, String)>,
+) -> anyhow::Result<Settings> {
     let mut settings = match &options.config {
         Some(path) => configuration::read(disk, path)?,
         None => Settings::default(),
     };
+    let own = variables.filter(|(name, _)| VARIABLE_PREFIXES.iter().any(|prefix| name.starts_with(prefix)));
+    let report = settings.set_environment(own);
+    if !report.used.is_empty() {
+        tracing::info!("settings from environment variables: {}", report.used.join(", "));
+    }
+    if !report.ignored.is_empty() {
+        // This is no error, because Kubernetes sets such variables for a service with the name kafka-console.
+        tracing::warn!("these variables name no property, and are ignored: {}", report.ignored.join(", "));
+    }
     let hosts = Some(options.hosts.join(",")).filter(|hosts| !hosts.is_empty());
     for (property, name, value) in [
         ("console.listener", "--listen", options.listen.clone()),
@@ -80,8 +95,8 @@ fn written_settings(disk: &dyn Disk, options: &ConsoleOptions) -> anyhow::Result
     if !foreign.is_empty() {
         // Their names are left out: a line without a name may be the rest of a password.
         tracing::warn!(
-            "{} properties in --config have no effect: it is for console.*, and --command-config for those of the client",
-            foreign.len()
+            count = foreign.len(),
+            "properties in --config have no effect: it is for console.*, and --command-config for those of the client"
         );
     }
     Ok(settings)
@@ -92,7 +107,7 @@ fn cluster_access(disk: &dyn Disk, options: &ConsoleOptions) -> anyhow::Result<C
     let file = options.command_config.as_ref().map(|path| (path, path.display().to_string()));
     if let Some((path, shown)) = &file {
         let bytes = disk.read_to_end(path).with_context(|| format!("cannot read {shown}"))?;
-        properties = Properties::from_file(&bytes).with_context(|| shown.clone())?.resolved();
+        properties = client_properties(&bytes).with_context(|| shown.clone())?;
         identity = identity_in(&properties)?;
     }
     match &options.bootstrap_server {
@@ -109,6 +124,16 @@ fn cluster_access(disk: &dyn Disk, options: &ConsoleOptions) -> anyhow::Result<C
         file.map(|it| it.1)
     };
     Ok(ClusterAccess::new(properties, identity, shown))
+}
+
+/// Reads the file of `--command-config`. A client would pass over a protection such as `console.read.only` in it.
+fn client_properties(bytes: &[u8]) -> anyhow::Result<Properties> {
+    let client = Properties::from_file(bytes)?.resolved();
+    let is_of_console = |name: &&str| name.starts_with(PREFIX) && properties().find(Scope::Dohle, name).is_some();
+    if let Some(name) = client.iter().map(|(name, _)| name).find(is_of_console) {
+        bail!("{name} is not a property of a client: move it to the file of --config");
+    }
+    Ok(client)
 }
 
 /// Viewers log in if the file asks for SASL and has no credentials for it.
@@ -128,10 +153,37 @@ fn identity_in(properties: &Properties) -> anyhow::Result<Identity> {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser as _;
+
     use super::*;
+    use crate::command_line::{Command, CommandLine};
 
     fn identity(lines: &str) -> anyhow::Result<Identity> {
-        identity_in(&Properties::from_file(lines.as_bytes()).unwrap().resolved())
+        identity_in(&client_properties(lines.as_bytes())?)
+    }
+
+    #[test]
+    fn variables_set_the_properties_that_no_option_sets() {
+        let line = CommandLine::try_parse_from(["dohle", "console", "--listen", "localhost:1"]).unwrap();
+        let Command::Console(options) = line.command else { panic!("another command") };
+        let variables = [
+            ("KAFKA_CONSOLE_READ_ONLY", "true"),
+            ("KAFKA_CFG_CONSOLE_HOSTS", "a.example"),
+            ("KAFKA_CONSOLE_LISTENER", "localhost:2"),
+            ("KAFKA_CONSOLE_SERVICE_PORT", "80"),
+            ("KAFKA_NODE_ID", "1"),
+        ];
+        let variables = variables.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let settings = written_settings(&LiveDisk, &options, variables).unwrap();
+        let mut lines: Vec<_> = settings.iter().map(|(name, setting)| format!("{name}={}", setting.value)).collect();
+        lines.sort();
+        assert_eq!(lines, ["console.hosts=a.example", "console.listener=localhost:1", "console.read.only=true"]);
+    }
+
+    #[test]
+    fn property_of_the_console_in_the_file_of_the_client_is_refused() {
+        let error = identity("security.protocol=SSL\nconsole.read.only=true").unwrap_err().to_string();
+        assert!(error.starts_with("console.read.only ") && error.ends_with("--config"), "{error}");
     }
 
     #[test]
