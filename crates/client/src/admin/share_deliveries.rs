@@ -1,10 +1,9 @@
 //! What the leaders of its partitions know about the deliveries to a share group. Only Dohle reports it.
 
-use dohle_protocol::messages::{DescribeGroupLagRequest, DescribeShareGroupHealthRequest};
+use dohle_protocol::messages::DescribeShareGroupHealthRequest;
 
 use super::Admin;
 use super::own_apis::UnansweredBrokers;
-use crate::cluster::Route;
 use crate::errors::ClientError;
 use crate::fetcher::PartitionName;
 
@@ -31,11 +30,9 @@ pub struct ShareDeliveries {
 impl Admin {
     /// Needs Describe on the cluster. Fails with [`ClientError::Unsupported`] at Apache Kafka.
     pub async fn describe_share_deliveries(&self, group_id: &str) -> Result<ShareDeliveries, ClientError> {
-        const OPERATION: &str = "describeShareGroupHealth";
-        // Every broker is assumed to have this API, and Kafka would close the connection. So a later one stands in for it.
-        self.cluster.operation(OPERATION).wait_for_version::<DescribeGroupLagRequest>(Route::Any).await?;
         let request = DescribeShareGroupHealthRequest { blocking_records_max: BLOCKING_RECORDS_MAX };
-        let (responses, unanswered) = self.ask_all_brokers(OPERATION, &request, |it| it.error_code).await?;
+        let (responses, unanswered) =
+            self.ask_all_brokers("describeShareGroupHealth", &request, |it| it.error_code).await?;
         let mut sum = ShareDeliveries { unanswered, ..ShareDeliveries::default() };
         for part in responses.into_iter().flat_map(|(_, it)| it.groups).filter(|it| it.group_id == group_id) {
             sum.in_flight += part.in_flight;

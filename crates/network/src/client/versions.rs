@@ -42,9 +42,7 @@ pub(super) fn highest_common(peer: &ApiVersionsResponse, api_key: ApiKey, own: V
     let Ok(index) = peer.api_keys.binary_search_by_key(&api_key.code(), |api| api.api_key) else {
         return match api_key {
             // Controllers and earlier releases serve these APIs of Dohle without advertising them. They grow by tagged fields.
-            ApiKey::FollowMetadata | ApiKey::Consensus | ApiKey::DescribeLag | ApiKey::DescribeShareGroupHealth => {
-                Ok(own.max)
-            }
+            ApiKey::FollowMetadata | ApiKey::Consensus | ApiKey::DescribeLag => Ok(own.max),
             // The controllers of earlier releases serve these without advertising them.
             ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => Ok(own.max),
             _ => Err(CallError::Unsupported(format!("The node does not support {name}"))),
@@ -81,5 +79,14 @@ mod tests {
         );
         assert!(common(ApiKey::Fetch, 0, 3).is_err());
         assert_eq!(common(ApiKey::Produce, 3, 13).unwrap_err(), "The node does not support Produce");
+    }
+
+    /// Apache Kafka would close the connection, and log an error.
+    #[test]
+    fn own_apis_of_tools_are_not_sent_to_a_broker_that_does_not_list_them() {
+        for key in (ApiKey::DescribeShareGroupHealth.code()..i16::MAX).map_while(ApiKey::from_code) {
+            let version = highest_common(&ApiVersionsResponse::default(), key, VersionRange::new(0, 0));
+            assert!(matches!(version, Err(CallError::Unsupported(_))), "{key:?}");
+        }
     }
 }
