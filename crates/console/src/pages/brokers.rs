@@ -3,8 +3,8 @@
 mod broker;
 mod replicas;
 
-use dohle_client::ClientError;
-use dohle_client::admin::{ClusterHealth, LogDirDescription, QuorumInfo};
+use dohle_client::admin::{ClusterHealth, LogDirDescription, QuorumInfo, only};
+use dohle_client::{Admin, ClientError};
 use maud::{Markup, html};
 
 use crate::http::{PageError, PageResult, Request, Route};
@@ -146,5 +146,40 @@ pub(super) fn unanswered(brokers: &[(i32, ClientError)]) -> Markup {
         @for (id, error) in brokers {
             (ui::notice(Tone::Warning, html! { "Broker " (id) " has not answered, so its part is missing" }, error.message()))
         }
+    }
+}
+
+/// The viewer's client for questions to all brokers. With retries, one that has just died would hold up the answers of the others.
+pub(super) fn without_retries(admin: &Admin) -> Admin {
+    Admin::new(admin.cluster().without_retries())
+}
+
+/// The number of partitions of an internal topic that have no leader. It is zero if the topic does not exist yet, or if the viewer
+/// may not describe it.
+pub(super) async fn count_leaderless(admin: &Admin, topic: &str) -> usize {
+    let described = only(admin.describe_topics(&[topic.to_owned()]).await);
+    described.map_or(0, |it| it.partitions.iter().filter(|partition| partition.leader.is_none()).count())
+}
+
+/// Says that a list lacks the `items` in `count` partitions of an internal topic. No broker lists them, and none reports an error.
+pub(super) fn without_coordinator(items: &str, topic: &str, count: usize) -> Markup {
+    html! {
+        @if count > 0 {
+            (ui::notice(Tone::Bad, html! { "Some " (items) " have no coordinator, so they are missing" }, html! {
+                "No broker leads " (ui::count(count, "partition")) " of " code { (topic) } ". Start the brokers that are down."
+            }))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn list_says_that_it_lacks_what_has_no_coordinator() {
+        let notice = |count| without_coordinator("groups", "__consumer_offsets", count).into_string();
+        assert!(notice(2).contains("Some groups have no coordinator") && notice(2).contains("2 partitions"));
+        assert_eq!(notice(0), "");
     }
 }

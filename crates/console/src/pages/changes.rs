@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use dohle_client::Admin;
+use hyper::StatusCode;
 use maud::{Markup, html};
 use tokio::time::{sleep, timeout};
 
@@ -13,6 +14,8 @@ use crate::ui::{self, Confirmation, Emphasis, Form, Page, Tone};
 
 /// The field of a query that leads from the form to the review.
 const REVIEW: &str = "review";
+/// The field that carries the [`Change::subject`] from the review to the change.
+const SUBJECT: &str = "subject";
 /// Brokers learn of a change shortly after the controller has confirmed it. The next page waits at most this long for that.
 const VISIBLE_WITHIN: Duration = Duration::from_secs(2);
 const VISIBLE_CHECK_INTERVAL: Duration = Duration::from_millis(25);
@@ -40,6 +43,11 @@ pub(super) trait Change: Sized + 'static {
     /// Asks the cluster whether it would make the change, if Kafka has a way to ask.
     async fn validate(&self, _admin: &Admin) -> Result<(), PageError> {
         Ok(())
+    }
+
+    /// What the review is about, if the same address may later mean something else, such as a new topic with the old name.
+    fn subject(&self) -> Option<String> {
+        None
     }
 
     /// What will happen, for the review.
@@ -111,7 +119,8 @@ async fn prepare<C: Change>(request: Request) -> PageResult {
         html! { (ui::notice(Tone::Info, "This console is read-only", "It makes no changes.")) (command) }
     } else {
         // The values travel in the address, because a browser would rewrite the line breaks in a hidden field.
-        let action = request.current_url().with(REVIEW, "").to_string();
+        let action = request.current_url().with(REVIEW, "").without(SUBJECT);
+        let action = change.subject().into_iter().fold(action, |url, subject| url.with(SUBJECT, subject)).to_string();
         let cancel = if has_form { request.current_url().without(REVIEW) } else { C::origin(&request) }.to_string();
         html! { (Confirmation { action, body: change.consequences(), command, emphasis: C::EMPHASIS, label: C::LABEL, cancel }) }
     };
@@ -122,6 +131,7 @@ async fn apply<C: Change>(request: Request) -> PageResult {
     let values = if request.query().has(REVIEW) { request.query() } else { request.form() };
     let applied = async {
         let change = C::parse(&request, values).await?;
+        check_subject(values, change.subject().as_deref())?;
         change.apply(&request).await.map(|()| change)
     };
     let change = match applied.await {
@@ -141,6 +151,17 @@ async fn apply<C: Change>(request: Request) -> PageResult {
     Ok(Response::Redirect(next, Some(Notice { text: change.outcome(), command: change.command(&request) })))
 }
 
+/// Refuses a change of something other than the review has shown.
+fn check_subject(values: &Parameters, present: Option<&str>) -> Result<(), PageError> {
+    match values.get(SUBJECT) {
+        Some(reviewed) if Some(reviewed) != present => Err(PageError::new(
+            StatusCode::CONFLICT,
+            "The cluster has changed since the review, so nothing was done. Review the change again.",
+        )),
+        _ => Ok(()),
+    }
+}
+
 fn form<C: Change>(request: &Request, fields: Markup, error: Option<&str>) -> Page {
     let form = Form::get(request.path(), html! { (fields) (ui::hidden(REVIEW, "")) }).error(error);
     C::page(request, html! { (form.submit(Emphasis::Primary, "Review").cancel(C::origin(request))) })
@@ -151,5 +172,18 @@ fn reject<C: Change>(request: &Request, values: &Parameters, error: PageError) -
     match C::fields(request, values) {
         Some(fields) => Ok(Response::Rejected(error.status, form::<C>(request, fields, Some(&error.message)))),
         None => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn change_applies_only_to_what_the_review_has_shown() {
+        let reviewed = Parameters::parse(b"review=&subject=1").unwrap();
+        assert!(check_subject(&reviewed, Some("1")).is_ok());
+        assert_eq!(check_subject(&reviewed, Some("2")).unwrap_err().status, StatusCode::CONFLICT);
+        assert!(check_subject(&Parameters::default(), Some("2")).is_ok());
     }
 }

@@ -18,6 +18,8 @@ use maud::{Markup, html};
 use crate::http::{PageError, Request, Route, Url};
 use crate::ui::{self, Emphasis, Page, Section, Tone};
 
+/// The topic whose leaders are the coordinators of groups.
+pub(super) const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// From this age on, a lag stands out.
 const NOTABLE_AGE: Duration = Duration::from_secs(5 * 60);
 

@@ -270,6 +270,11 @@ impl Change for NewQuotas {
         self.execute(admin, Execution::ValidateOnly).await
     }
 
+    /// An empty field would also remove a quota that somebody has set since the review.
+    fn subject(&self) -> Option<String> {
+        Some(self.changes.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join("."))
+    }
+
     fn consequences(&self) -> Markup {
         let shown =
             |name: &str, value: Option<f64>| value.map_or_else(|| ui::muted("no quota"), |value| limit(name, value));

@@ -7,10 +7,13 @@ use dohle_client::{Admin, ClientError};
 use dohle_protocol::ErrorCode;
 use maud::{Markup, html};
 
+use super::brokers::{count_leaderless, without_coordinator, without_retries};
 use super::changes::{self, Change};
 use crate::http::{PageError, PageResult, Parameters, Request, Route, Url};
 use crate::ui::{self, Column, Emphasis, Listing, Page, Section, Table, Tone};
 
+/// The topic whose leaders are the coordinators of transactions.
+const STATE_TOPIC: &str = "__transaction_state";
 /// The list has the oldest open transactions, up to this number.
 const LISTED_MAX: usize = 1000;
 /// A cell names so many groups or topics, and counts the rest.
@@ -30,6 +33,8 @@ async fn list(request: Request) -> PageResult {
         Some("all") => (transactional_ids(&request).await?, false),
         Some(_) => return Err(PageError::invalid("The view of the transactions must be \"all\", or be left out.")),
     };
+    let leaderless_count = count_leaderless(request.admin(), STATE_TOPIC).await;
+    let body = html! { (without_coordinator("transactional ids", STATE_TOPIC, leaderless_count)) (body) };
     let page = Page::new(Section::Transactions, "Transactions", ui::refreshing("transactions", body))
         .tab("Open", request.path(), is_open)
         .tab("All transactional ids", request.path().with("view", "all"), !is_open);
@@ -50,7 +55,7 @@ async fn open_transactions(request: &Request) -> Result<Markup, PageError> {
         _ => left.open_for.cmp(&right.open_for),
     });
     let visible = listing.visible(&open.transactions);
-    let held = request.admin().describe_held_partitions(visible).await;
+    let held = without_retries(request.admin()).describe_held_partitions(visible).await;
     let columns = [
         Column::text("Transactional id").sortable("id"),
         Column::short("State"),
@@ -121,7 +126,7 @@ async fn show(request: Request) -> PageResult {
     let (description, open) = describe(request.admin(), id).await?;
     let body = match &open {
         Some(open) => {
-            let held = request.admin().describe_held_partitions(std::slice::from_ref(open)).await;
+            let held = without_retries(request.admin()).describe_held_partitions(std::slice::from_ref(open)).await;
             html! { (open_figures(open, &held)) (held_gaps(&held)) (producer(&request, &description, Some(open)).await) (partitions(&request, id, &held)) }
         }
         None => producer(&request, &description, None).await,
@@ -142,8 +147,9 @@ async fn describe(admin: &Admin, id: &str) -> Result<(TransactionDescription, Op
         return Ok((open.description.clone(), Some(open)));
     }
     // Looking for the coordinator of an id would create the internal topic in a cluster that has never had a transaction.
-    let listed = admin.list_transactions(&TransactionFilter::default()).await;
-    if listed.is_ok_and(|listed| listed.iter().all(|it| it.id != id)) {
+    let listed = without_retries(admin).list_transactions(&TransactionFilter::default()).await;
+    if listed.is_ok_and(|listed| listed.iter().all(|it| it.id != id)) && count_leaderless(admin, STATE_TOPIC).await == 0
+    {
         return Err(missing());
     }
     match only(admin.describe_transactions(&[id.to_owned()]).await) {
@@ -287,6 +293,12 @@ impl Change for Abort {
         ongoing.map(Self).ok_or_else(|| {
             PageError::invalid(format!("No transaction can be aborted: the state of the id is {state}."))
         })
+    }
+
+    /// The producer may have ended this transaction and begun another.
+    fn subject(&self) -> Option<String> {
+        let it = &self.0.description;
+        Some(format!("{}.{}.{}", it.producer_id, it.producer_epoch, it.start_time_ms.unwrap_or(0)))
     }
 
     fn consequences(&self) -> Markup {

@@ -136,6 +136,10 @@ impl Change for NewPassword {
         Ok(Self { is_replacement: credential.exists(request.admin()).await?, credential, iterations })
     }
 
+    fn subject(&self) -> Option<String> {
+        Some(if self.is_replacement { "existing" } else { "new" }.to_owned())
+    }
+
     fn consequences(&self) -> Markup {
         html! {
             (ui::facts(html! {

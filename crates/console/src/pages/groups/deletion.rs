@@ -6,7 +6,7 @@ use dohle_client::admin::{LagDetail, TopicLag, all, only};
 use maud::html;
 
 use super::{Group, change_error, option};
-use crate::http::{Notice, PageError, PageResult, Request, Response};
+use crate::http::{Notice, PageError, PageResult, Parameters, Request, Response};
 use crate::ui::{self, Confirmation, Emphasis, Tone};
 
 pub(super) async fn confirm(request: Request) -> PageResult {
@@ -53,7 +53,7 @@ pub(super) async fn confirm(request: Request) -> PageResult {
 
 pub(super) async fn apply(request: Request) -> PageResult {
     let group = Group::load(&request, LagDetail::Partitions).await?;
-    let (admin, id, topic) = (request.admin(), group.id, request.form().get("topic"));
+    let (admin, id, topic) = (request.admin(), group.id, topic_in(request.form(), request.query()));
     let (next, text) = match topic {
         None => {
             only(admin.delete_consumer_groups(&[id.to_owned()]).await).map_err(change_error)?;
@@ -73,6 +73,11 @@ pub(super) async fn apply(request: Request) -> PageResult {
     Ok(Response::Redirect(next, Some(Notice { text, command: Some(ui::shell_words(command(&group, topic))) })))
 }
 
+/// A POST to the address of the confirmation means what that page says, and so must not delete the whole group.
+fn topic_in<'a>(form: &'a Parameters, query: &'a Parameters) -> Option<&'a str> {
+    form.get("topic").or_else(|| query.get("topic"))
+}
+
 fn offsets_in<'a>(group: &'a Group<'_>, topic: &str) -> Result<&'a TopicLag, PageError> {
     let found = group.lag.topics.get(topic);
     found.ok_or_else(|| PageError::not_found(format!("The group has no offsets in the topic \"{topic}\".")))
@@ -82,5 +87,18 @@ fn command(group: &Group<'_>, topic: Option<&str>) -> Vec<String> {
     match topic {
         Some(name) => [group.command("--delete-offsets"), option("--topic", name)].concat(),
         None => group.command("--delete"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn topic_in_the_address_spares_the_rest_of_the_group() {
+        let (none, some) = (Parameters::default(), Parameters::parse(b"topic=t").unwrap());
+        assert_eq!(topic_in(&none, &some), Some("t"));
+        assert_eq!(topic_in(&some, &none), Some("t"));
+        assert_eq!(topic_in(&none, &none), None);
     }
 }

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use dohle_client::ClientError;
-use dohle_client::admin::{GroupLag, GroupListing, LagDetail};
+use dohle_client::admin::{GroupLag, GroupListing, LagDetail, UnansweredBrokers};
 use dohle_protocol::ErrorCode;
+use futures_util::future::{join, join_all};
 use maud::{Markup, Render as _, html};
 
-use super::{lag_age, lag_records, reads_topics, state_badge, type_label};
+use super::{OFFSETS_TOPIC, lag_age, lag_records, reads_topics, state_badge, type_label};
 use crate::http::{PageError, PageResult, Request, Url};
+use crate::pages::brokers::{count_leaderless, unanswered, without_coordinator, without_retries};
 use crate::ui::{self, Column, Listing, Page, Section, Table, Tone};
 
 /// With more groups than this, the page appears before the lag of all of them is known.
@@ -38,6 +40,9 @@ struct Selection<'a> {
     /// The number of groups of each kind that match the search.
     counts: BTreeMap<&'static str, usize>,
     groups: Vec<GroupListing>,
+    unanswered: UnansweredBrokers,
+    /// The number of partitions of [`OFFSETS_TOPIC`] whose groups have no coordinator.
+    leaderless_count: usize,
 }
 
 pub(super) async fn show(request: Request) -> PageResult {
@@ -69,7 +74,7 @@ pub(super) async fn show(request: Request) -> PageResult {
 }
 
 async fn measure_all(request: &Request) -> Result<Measurements, ClientError> {
-    let lags = request.admin().list_group_lag(None, LagDetail::Topics).await?;
+    let lags = without_retries(request.admin()).list_group_lag(None, LagDetail::Topics).await?;
     Ok(Measurements { groups: lags.groups, error: lags.failures.into_values().next() })
 }
 
@@ -85,6 +90,32 @@ async fn measure(request: &Request, groups: &[GroupListing]) -> Measurements {
         }
     }
     measured
+}
+
+/// The groups of the brokers that answer, and the other brokers.
+async fn list(request: &Request) -> Result<(Vec<GroupListing>, UnansweredBrokers), ClientError> {
+    let admin = &without_retries(request.admin());
+    let brokers = request.admin().list_node_ids().await?.into_iter();
+    merge(join_all(brokers.map(|id| async move { (id, admin.list_groups_of(id, &[], &[]).await) })).await)
+}
+
+/// Puts the answers of brokers together, ordered by group id. Fails if none has answered.
+fn merge(
+    answers: Vec<(i32, Result<Vec<GroupListing>, ClientError>)>,
+) -> Result<(Vec<GroupListing>, UnansweredBrokers), ClientError> {
+    let broker_count = answers.len();
+    // While a group moves to another coordinator, both may list it.
+    let (mut by_id, mut failures) = (BTreeMap::new(), UnansweredBrokers::new());
+    for (broker, answer) in answers {
+        match answer {
+            Ok(groups) => by_id.extend(groups.into_iter().map(|group| (group.group_id.clone(), group))),
+            Err(error) => failures.push((broker, error)),
+        }
+    }
+    match failures.first() {
+        Some((_, error)) if failures.len() == broker_count => Err(error.clone()),
+        _ => Ok((by_id.into_values().collect(), failures)),
+    }
 }
 
 fn kind_of(group: &GroupListing) -> &'static str {
@@ -103,12 +134,13 @@ impl<'a> Selection<'a> {
         }
         let url = request.current_url().without(MEASURE_ALL);
         let listing = Listing::new(&url, "name");
-        let mut groups = request.admin().list_groups(&[], &[]).await?;
+        let (listed, leaderless_count) = join(list(request), count_leaderless(request.admin(), OFFSETS_TOPIC)).await;
+        let (mut groups, unanswered) = listed?;
         groups.retain(|group| listing.matches(&group.group_id));
         let mut counts = BTreeMap::from([("", groups.len())]);
         groups.iter().for_each(|group| *counts.entry(kind_of(group)).or_default() += 1);
         groups.retain(|group| kind.is_empty() || kind_of(group) == kind);
-        Ok(Self { request, url, listing, kind, counts, groups })
+        Ok(Self { request, url, listing, kind, counts, groups, unanswered, leaderless_count })
     }
 
     fn sort(&mut self, measured: &Measurements) {
@@ -151,6 +183,8 @@ impl<'a> Selection<'a> {
         let omitted = measured.groups.values().filter(|lag| lag.is_lag_omitted).count();
         let headline = if self.kind.is_empty() { "No groups" } else { "No groups of this kind" };
         html! {
+            (unanswered(&self.unanswered))
+            (without_coordinator("groups", OFFSETS_TOPIC, self.leaderless_count))
             @if let Some(error) = &measured.error {
                 (ui::notice(Tone::Warning, "The lag of some groups is not known", error.message()))
             }
@@ -218,5 +252,21 @@ impl<'a> Selection<'a> {
         let mut words = self.request.command(tool);
         words.extend(["--topic", "TOPIC", "--group", "my-group"].map(str::to_owned));
         html! { p { (sentence) } (ui::command_line("Start a member", &ui::shell_words(words))) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn broker_that_does_not_answer_hides_only_its_own_groups() {
+        let group = |id: &str| GroupListing { group_id: id.to_owned(), ..GroupListing::default() };
+        let error = || ClientError::check(ErrorCode::CoordinatorLoadInProgress.code(), None).unwrap_err();
+        let answers = vec![(1, Ok(vec![group("b"), group("a")])), (2, Err(error())), (3, Ok(vec![group("a")]))];
+        let (groups, failures) = merge(answers).unwrap();
+        assert_eq!(groups.iter().map(|it| it.group_id.as_str()).collect::<Vec<_>>(), ["a", "b"]);
+        assert_eq!(failures.iter().map(|(broker, _)| *broker).collect::<Vec<_>>(), [2]);
+        assert!(merge(vec![(1, Err(error()))]).is_err());
     }
 }

@@ -5,8 +5,8 @@ mod input;
 
 use std::collections::BTreeSet;
 
-use dohle_client::ClientError;
-use dohle_client::admin::{LagDetail, OffsetReset, OffsetResetPlan, Offsets, ResetScope, ResetTarget, only};
+use dohle_client::admin::{GroupLag, LagDetail, OffsetReset, OffsetResetPlan, Offsets, ResetScope, ResetTarget, only};
+use dohle_client::{ClientError, PartitionName};
 use dohle_protocol::ErrorCode;
 use maud::{Markup, Render as _, html};
 
@@ -18,7 +18,7 @@ use crate::ui::{self, Column, Confirmation, Emphasis, Field, Form, Listing, Tabl
 const TITLE: &str = "Reset offsets";
 
 pub(super) async fn preview(request: Request) -> PageResult {
-    let group = Group::load(&request, LagDetail::Topics).await?;
+    let group = Group::load(&request, LagDetail::Partitions).await?;
     if !request.query().has("to") {
         return Ok(group.change_page(TITLE, form(&group, None)).into());
     }
@@ -144,28 +144,37 @@ fn form(group: &Group<'_>, error: Option<&str>) -> Markup {
 }
 
 /// The number of records that a change skips, or if it is negative, that the group reads again.
-fn movement(reset: &OffsetReset) -> Option<i64> {
+fn movement(group: &GroupLag, (topic, index): &PartitionName, reset: &OffsetReset) -> Option<i64> {
+    // A share group has also finished records after its start offset, and a reset forgets that. Only its backlog tells how many.
+    let finished = || {
+        let progress = group.topics.get(topic).filter(|_| group.is_share_group())?.partitions.get(index)?;
+        Some(progress.end_offset? - progress.lag.records?)
+    };
+    let position = reset.committed?.max(finished().unwrap_or(0));
     // Deleted records are neither.
-    Some(reset.offset - reset.committed?.clamp(reset.start, reset.end.max(reset.start)))
+    Some(reset.offset - position.clamp(reset.start, reset.end.max(reset.start)))
 }
 
 fn changes(group: &Group<'_>, plan: &OffsetResetPlan) -> Markup {
-    let sum = |amount: fn(&OffsetReset) -> i64| plan.values().map(amount).fold(0, i64::saturating_add);
+    let movements = plan.iter().filter_map(|(partition, reset)| movement(&group.lag, partition, reset));
+    let moved = |sign: i64| movements.clone().map(|count| (sign * count).max(0)).fold(0, i64::saturating_add);
+    let lag = plan.values().map(|it| it.end - it.offset).fold(0, i64::saturating_add);
     let figures = ui::figures(html! {
         (ui::figure("Partitions", ui::number(plan.len()), ""))
-        (ui::figure("Read again", ui::number(sum(|it| -movement(it).unwrap_or(0).min(0))), "records"))
-        (ui::figure("Skipped", ui::number(sum(|it| movement(it).unwrap_or(0).max(0))), "records"))
-        (ui::figure("Lag afterwards", ui::number(sum(|it| it.end - it.offset)), "records"))
+        (ui::figure("Read again", ui::number(moved(-1)), "records"))
+        (ui::figure("Skipped", ui::number(moved(1)), "records"))
+        (ui::figure("Lag afterwards", ui::number(lag), "records"))
     });
     let (listing, resets) = (Listing::new(&group.request.current_url(), ""), Vec::from_iter(plan));
-    let rows = listing.visible(&resets).iter().map(|((topic, index), reset)| {
+    let rows = listing.visible(&resets).iter().map(|(partition, reset)| {
+        let (topic, index) = partition;
         let correction = match reset.wanted {
             None => "no record is that new",
             Some(wanted) if wanted < reset.offset => "the log starts here",
             Some(wanted) if wanted > reset.offset => "the log ends here",
             Some(_) => "",
         };
-        let change = match movement(reset) {
+        let change = match movement(&group.lag, partition, reset) {
             None => ui::absent(),
             Some(0) => ui::muted("none"),
             Some(count @ 1..) => ui::toned(Tone::Warning, html! { "skips " (ui::number(count)) }),
@@ -208,4 +217,24 @@ fn last_step(group: &Group<'_>, input: &ResetInput, plan: &OffsetResetPlan) -> M
     };
     let (action, cancel) = (group.request.path().to_string(), group.url().to_string());
     Confirmation { action, body, command, emphasis: Emphasis::Danger, label: TITLE, cancel }.render()
+}
+
+#[cfg(test)]
+mod tests {
+    use dohle_client::admin::{Lag, PartitionProgress, TopicLag};
+
+    use super::*;
+
+    #[test]
+    fn share_group_reads_again_what_it_has_finished_after_its_start_offset() {
+        let lag = Lag { records: Some(5), ..Lag::default() };
+        let progress = PartitionProgress { offset: Some(0), end_offset: Some(20), last_stable_offset: None, lag };
+        let topics = [("t".to_owned(), TopicLag { lag, partitions: [(0, progress)].into() })].into();
+        let group = GroupLag { group_type: "share".to_owned(), topics, ..GroupLag::default() };
+        let moved = |offset| {
+            let reset = OffsetReset { committed: Some(0), start: 0, end: 20, wanted: Some(offset), offset };
+            movement(&group, &("t".to_owned(), 0), &reset)
+        };
+        assert_eq!((moved(0), moved(20)), (Some(-15), Some(5)));
+    }
 }

@@ -31,6 +31,10 @@ impl Change for TopicDeletion {
         Ok(Self { name: name.to_owned(), topic: describe(request.admin(), name).await? })
     }
 
+    fn subject(&self) -> Option<String> {
+        Some(self.topic.id.to_string())
+    }
+
     fn consequences(&self) -> Markup {
         html! {
             p {

@@ -6,13 +6,14 @@ use dohle_client::admin::{
     ConfigEntry, GroupLag, LagDetail, OffsetSpec, OutOfSyncReplicas, PartitionInfo, PartitionSizes, Results,
     TopicDescription, TopicRates,
 };
-use dohle_client::{Admin, ClientError, PartitionName};
+use dohle_client::{ClientError, PartitionName};
 use dohle_protocol::ErrorCode;
-use futures_util::future::{join, join5};
+use futures_util::future::{join3, join5};
 use maud::{Markup, Render, html};
 
 use super::{Health, ReplicationFactor, Tab, describe, frame, gaps, settings, topic_url};
 use crate::http::{PageResult, Request};
+use crate::pages::brokers::{count_leaderless, without_coordinator, without_retries};
 use crate::pages::{changes, groups};
 use crate::ui::{self, Column, Emphasis, Listing, Table, Tone};
 
@@ -75,7 +76,7 @@ impl<'a> TopicState<'a> {
             false => visible.iter().copied().map(named).collect(),
         };
         // A leader that has just died must not hold up the page that tells of it.
-        let admin = &Admin::new(request.admin().cluster().without_retries());
+        let admin = &without_retries(request.admin());
         let is_dohle = request.is_dohle().await;
         let rates =
             async { if is_dohle { Some(admin.describe_topic_rates(Some(&[name.to_owned()])).await) } else { None } };
@@ -263,7 +264,12 @@ fn why_no_offset(error: &ClientError) -> String {
 pub(super) async fn groups(request: Request) -> PageResult {
     let (admin, name) = (request.admin(), request.name("topic"));
     let names = [name.to_owned()];
-    let (topic, lags) = join(describe(admin, name), admin.list_group_lag(Some(&names), LagDetail::Topics)).await;
+    let (topic, lags, leaderless_count) = join3(
+        describe(admin, name),
+        without_retries(admin).list_group_lag(Some(&names), LagDetail::Topics),
+        count_leaderless(admin, groups::OFFSETS_TOPIC),
+    )
+    .await;
     let lags = topic.and(lags.map_err(Into::into))?;
     // The links of the table lead to the page of which it is a part.
     let page = request.query().iter().fold(topic_url(&request), |url, (field, value)| url.adding(field, value));
@@ -296,5 +302,6 @@ pub(super) async fn groups(request: Request) -> PageResult {
     let table =
         table.empty("No group reads this topic", "A group appears here once it has a member or an offset in it.");
     let unanswered = lags.failures.clone().into_iter().collect();
-    Ok(html! { (gaps("The groups", Ok(&unanswered))) (table) }.into())
+    let missing = without_coordinator("groups", groups::OFFSETS_TOPIC, leaderless_count);
+    Ok(html! { (gaps("The groups", Ok(&unanswered))) (missing) (table) }.into())
 }
