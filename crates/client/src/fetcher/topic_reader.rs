@@ -75,7 +75,8 @@ pub struct FetchedBatch {
 pub struct FetchedPartition {
     /// The batches in the order of their offsets, including markers and aborted ones.
     pub batches: Vec<FetchedBatch>,
-    /// The offset before which the partition can be read with the isolation level.
+    /// The offset before which the partition can be read with the isolation level. A throttled response does not tell, and this is then
+    /// the offset that was asked for.
     pub end_offset: i64,
     /// Whether a limit may be the reason if there are no batches: a quota, or a size after other partitions have had their turn.
     pub is_limited: bool,
@@ -270,7 +271,16 @@ impl TopicReader {
             let answered = || response.responses.iter().flat_map(|topic| &topic.partitions);
             let has_records = answered().any(|data| data.records.as_ref().is_some_and(|records| !records.is_empty()));
             let is_limited = has_records || response.throttle_time_ms > 0;
-            Ok(answered().map(|data| (data.partition_index, self.unpack(data, level, is_limited))).collect())
+            // A throttled response has no partitions at all.
+            let held_back = positions.iter().filter(|_| response.throttle_time_ms > 0).map(|position| {
+                (
+                    position.partition,
+                    Ok(FetchedPartition { batches: Vec::new(), end_offset: position.offset, is_limited }),
+                )
+            });
+            let mut results: Results<i32, FetchedPartition> = held_back.collect();
+            results.extend(answered().map(|data| (data.partition_index, self.unpack(data, level, is_limited))));
+            Ok(results)
         });
         results_for(positions.iter().map(|position| position.partition), fetched)
     }
@@ -355,5 +365,24 @@ mod tests {
         let (fetched, ()) = tokio::join!(reading, serving);
         let outcomes: Vec<_> = fetched.batches.iter().map(|batch| batch.outcome).collect();
         assert_eq!(outcomes, [Some(TransactionOutcome::Aborted), None, Some(TransactionOutcome::Committed)]);
+    }
+
+    #[tokio::test]
+    async fn throttled_response_is_no_error() {
+        let mut broker = ScriptedBroker::start().await;
+        let cluster = Cluster::new(&broker.properties(""), "test", |_| {}).unwrap();
+        let reading = async {
+            let isolation_level = IsolationLevel::ReadUncommitted;
+            let position = FetchPosition { partition: 0, offset: 0, size_bytes_max: 1000, isolation_level };
+            let mut reader = TopicReader::open(&cluster, "orders", PATIENCE).await.unwrap();
+            reader.fetch(&[position], Duration::ZERO).await.unwrap().remove(&0).unwrap().unwrap()
+        };
+        let serving = async {
+            let metadata = broker.next(ApiKey::Metadata).await;
+            broker.answer(metadata);
+            broker.next(ApiKey::Fetch).await.answer(&FetchResponse { throttle_time_ms: 1, ..Default::default() });
+        };
+        let (fetched, ()) = tokio::join!(reading, serving);
+        assert!(fetched.batches.is_empty() && fetched.is_limited);
     }
 }
