@@ -14,7 +14,7 @@ use dohle_protocol::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeTopicPartitionsRequest, MetadataResponse,
 };
 
-use super::{Admin, Execution, PartitionReassignment, Results};
+use super::{Admin, Execution, PartitionReassignment, Results, only};
 use crate::cluster::Route;
 use crate::errors::ClientError;
 use crate::fetcher::PartitionName;
@@ -91,6 +91,13 @@ impl Admin {
     pub async fn list_topics(&self) -> Result<BTreeMap<String, TopicDescription>, ClientError> {
         let metadata = self.cluster.operation("listTopics").metadata(None).await?;
         Ok(descriptions(metadata).map(|(name, _, topic)| (name, topic)).collect())
+    }
+
+    /// The number of a topic's partitions that have no leader. For an internal topic, that many coordinators are missing from lists
+    /// of groups or transactions, without an error. It is zero if the topic does not exist, or cannot be described.
+    pub async fn count_leaderless_partitions(&self, topic: &str) -> usize {
+        let described = only(self.describe_topics(&[topic.to_owned()]).await);
+        described.map_or(0, |it| it.partitions.iter().filter(|partition| partition.leader.is_none()).count())
     }
 
     /// Describes topics. It never creates one.

@@ -3,7 +3,7 @@
 mod broker;
 mod replicas;
 
-use dohle_client::admin::{ClusterHealth, LogDirDescription, QuorumInfo, only};
+use dohle_client::admin::{ClusterHealth, LogDirDescription, QuorumInfo};
 use dohle_client::{Admin, ClientError};
 use maud::{Markup, html};
 
@@ -152,13 +152,6 @@ pub(super) fn unanswered(brokers: &[(i32, ClientError)]) -> Markup {
 /// The viewer's client for questions to all brokers. With retries, one that has just died would hold up the answers of the others.
 pub(super) fn without_retries(admin: &Admin) -> Admin {
     Admin::new(admin.cluster().without_retries())
-}
-
-/// The number of partitions of an internal topic that have no leader. It is zero if the topic does not exist yet, or if the viewer
-/// may not describe it.
-pub(super) async fn count_leaderless(admin: &Admin, topic: &str) -> usize {
-    let described = only(admin.describe_topics(&[topic.to_owned()]).await);
-    described.map_or(0, |it| it.partitions.iter().filter(|partition| partition.leader.is_none()).count())
 }
 
 /// Says that a list lacks the `items` in `count` partitions of an internal topic. No broker lists them, and none reports an error.

@@ -7,7 +7,7 @@ use dohle_client::{Admin, ClientError};
 use dohle_protocol::ErrorCode;
 use maud::{Markup, html};
 
-use super::brokers::{count_leaderless, without_coordinator, without_retries};
+use super::brokers::{without_coordinator, without_retries};
 use super::changes::{self, Change};
 use crate::http::{PageError, PageResult, Parameters, Request, Route, Url};
 use crate::ui::{self, Column, Emphasis, Listing, Page, Section, Table, Tone};
@@ -33,7 +33,7 @@ async fn list(request: Request) -> PageResult {
         Some("all") => (transactional_ids(&request).await?, false),
         Some(_) => return Err(PageError::invalid("The view of the transactions must be \"all\", or be left out.")),
     };
-    let leaderless_count = count_leaderless(request.admin(), STATE_TOPIC).await;
+    let leaderless_count = request.admin().count_leaderless_partitions(STATE_TOPIC).await;
     let body = html! { (without_coordinator("transactional ids", STATE_TOPIC, leaderless_count)) (body) };
     let page = Page::new(Section::Transactions, "Transactions", ui::refreshing("transactions", body))
         .tab("Open", request.path(), is_open)
@@ -148,7 +148,8 @@ async fn describe(admin: &Admin, id: &str) -> Result<(TransactionDescription, Op
     }
     // Looking for the coordinator of an id would create the internal topic in a cluster that has never had a transaction.
     let listed = without_retries(admin).list_transactions(&TransactionFilter::default()).await;
-    if listed.is_ok_and(|listed| listed.iter().all(|it| it.id != id)) && count_leaderless(admin, STATE_TOPIC).await == 0
+    if listed.is_ok_and(|listed| listed.iter().all(|it| it.id != id))
+        && admin.count_leaderless_partitions(STATE_TOPIC).await == 0
     {
         return Err(missing());
     }

@@ -19,6 +19,7 @@ const REBALANCES_WITHIN: Duration = Duration::from_secs(3600);
 const TRANSACTIONS_MAX: usize = 100;
 /// A transaction includes a partition of this topic if it commits offsets.
 const CONSUMER_OFFSETS: &str = "__consumer_offsets";
+const TRANSACTION_STATE: &str = "__transaction_state";
 
 /// The text of an explanation. Everything in it is [`printable`].
 #[derive(Default)]
@@ -43,6 +44,17 @@ impl Output {
         if rows.len() > 1 {
             self.paragraph();
             self.0.push_str(&table(&rows));
+        }
+    }
+
+    /// Says that `items` are missing, if `count` partitions of their coordinators' topic have no leader.
+    fn without_coordinator(&mut self, items: &str, topic: &str, count: usize) {
+        if count > 0 {
+            self.paragraph();
+            self.line(format_args!(
+                "some {items} are missing: no broker leads {} of {topic}",
+                counted(count, "partition")
+            ));
         }
     }
 
@@ -75,13 +87,16 @@ pub(super) async fn rebalances(admin: &Admin, group: Option<&str>) -> Result<(St
     for (id, rebalances) in &recent.groups {
         add_rebalances(&mut output, id, rebalances);
     }
+    let leaderless = admin.count_leaderless_partitions(CONSUMER_OFFSETS).await;
+    output.without_coordinator("groups", CONSUMER_OFFSETS, leaderless);
     if recent.is_truncated {
         output.paragraph();
         output.line("more groups have rebalanced earlier; name one to see its rebalances");
-    } else if recent.groups.is_empty() && recent.failures.is_empty() {
+    } else if recent.groups.is_empty() && recent.failures.is_empty() && leaderless == 0 {
         output.line("no group has rebalanced in the last hour");
     }
-    Ok(output.finish(recent.failures))
+    let (text, is_complete) = output.finish(recent.failures);
+    Ok((text, is_complete && leaderless == 0))
 }
 
 fn add_rebalances(output: &mut Output, group: &str, rebalances: &[Rebalance]) {
@@ -127,10 +142,12 @@ pub(super) async fn transactions(admin: &Admin, id: Option<&str>) -> Result<(Str
             output.line(format_args!("  {}", held_partition(partition)));
         }
     }
+    let leaderless = if id.is_none() { admin.count_leaderless_partitions(TRANSACTION_STATE).await } else { 0 };
+    output.without_coordinator("transactions", TRANSACTION_STATE, leaderless);
     if open.count > open.transactions.len() {
         output.paragraph();
         output.line(format_args!("and {}", counted(open.count - open.transactions.len(), "newer transaction")));
-    } else if open.transactions.is_empty() && open.unanswered.is_empty() {
+    } else if open.transactions.is_empty() && open.unanswered.is_empty() && leaderless == 0 {
         output
             .line(id.map_or_else(|| "no transaction is open".to_owned(), |id| format!("{id} has no open transaction")));
     }
@@ -139,7 +156,7 @@ pub(super) async fn transactions(admin: &Admin, id: Option<&str>) -> Result<(Str
         output.line(format_args!("the waiting groups are not known: {}", error.message()));
     }
     let (text, is_complete) = output.finish(open.unanswered);
-    Ok((text, is_complete && held.is_ok_and(|held| !held.values().flatten().any(is_unanswered))))
+    Ok((text, is_complete && leaderless == 0 && held.is_ok_and(|held| !held.values().flatten().any(is_unanswered))))
 }
 
 /// As everywhere in `dohle status`, what the ACLs hide is no failure.
@@ -246,6 +263,14 @@ mod tests {
     use dohle_protocol::ErrorCode;
 
     use super::*;
+
+    #[test]
+    fn output_says_what_has_no_coordinator() {
+        let mut output = Output::default();
+        output.without_coordinator("transactions", TRANSACTION_STATE, 0);
+        output.without_coordinator("groups", CONSUMER_OFFSETS, 2);
+        assert_eq!(output.0, "some groups are missing: no broker leads 2 partitions of __consumer_offsets\n");
+    }
 
     #[test]
     fn held_partition_claims_no_more_than_is_known() {

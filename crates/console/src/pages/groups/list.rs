@@ -10,7 +10,7 @@ use maud::{Markup, Render as _, html};
 
 use super::{OFFSETS_TOPIC, lag_age, lag_records, reads_topics, state_badge, type_label};
 use crate::http::{PageError, PageResult, Request, Url};
-use crate::pages::brokers::{count_leaderless, unanswered, without_coordinator, without_retries};
+use crate::pages::brokers::{unanswered, without_coordinator, without_retries};
 use crate::ui::{self, Column, Listing, Page, Section, Table, Tone};
 
 /// With more groups than this, the page appears before the lag of all of them is known.
@@ -134,7 +134,8 @@ impl<'a> Selection<'a> {
         }
         let url = request.current_url().without(MEASURE_ALL);
         let listing = Listing::new(&url, "name");
-        let (listed, leaderless_count) = join(list(request), count_leaderless(request.admin(), OFFSETS_TOPIC)).await;
+        let (listed, leaderless_count) =
+            join(list(request), request.admin().count_leaderless_partitions(OFFSETS_TOPIC)).await;
         let (mut groups, unanswered) = listed?;
         groups.retain(|group| listing.matches(&group.group_id));
         let mut counts = BTreeMap::from([("", groups.len())]);

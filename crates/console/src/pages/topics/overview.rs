@@ -13,7 +13,7 @@ use maud::{Markup, Render, html};
 
 use super::{Health, ReplicationFactor, Tab, describe, frame, gaps, settings, topic_url};
 use crate::http::{PageResult, Request};
-use crate::pages::brokers::{count_leaderless, without_coordinator, without_retries};
+use crate::pages::brokers::{without_coordinator, without_retries};
 use crate::pages::{changes, groups};
 use crate::ui::{self, Column, Emphasis, Listing, Table, Tone};
 
@@ -267,7 +267,7 @@ pub(super) async fn groups(request: Request) -> PageResult {
     let (topic, lags, leaderless_count) = join3(
         describe(admin, name),
         without_retries(admin).list_group_lag(Some(&names), LagDetail::Topics),
-        count_leaderless(admin, groups::OFFSETS_TOPIC),
+        admin.count_leaderless_partitions(groups::OFFSETS_TOPIC),
     )
     .await;
     let lags = topic.and(lags.map_err(Into::into))?;
