@@ -231,7 +231,7 @@ pub(crate) struct Confirmation<'a> {
     pub(crate) action: String,
     /// The consequences or a preview, with the [`hidden`] values of the change.
     pub(crate) body: Markup,
-    /// A [`command`](super::command).
+    /// A [`command`](super::command()).
     pub(crate) command: Markup,
     pub(crate) emphasis: Emphasis,
     /// The label of the button, such as "Delete topic".
