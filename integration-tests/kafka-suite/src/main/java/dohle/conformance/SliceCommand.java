@@ -13,11 +13,13 @@ import java.util.stream.Collectors;
 /** {@code slice}: runs some of the tests recorded as passing on Dohle. It fails if one does not pass any more. */
 final class SliceCommand {
     /**
-     * Tests that fail too often for one repetition, and so are in no slice. This one expects the error that the client
-     * reports once it knows that its broker is down. After a quick restart, it may report the lost connection instead.
+     * Tests that pass only by chance, and so are in no slice. They expect the error that the client reports after its
+     * broker was down for seconds. After a quicker restart, it usually reports the lost connection instead.
      */
-    private static final Set<String> RACY_METHODS =
-        Set.of("testLeaderRestartWithoutLeadershipChangeExplicitAcknowledgementAsync");
+    private static final Set<String> RACY_METHODS = Set.of(
+        "testLeaderRestartWithoutLeadershipChangeExplicitAcknowledgementAsync",
+        "testLeaderRestartWithoutLeadershipChangeExplicitAcknowledgementSync",
+        "testLeaderRestartWithoutLeadershipChangeImplicitAcknowledgement");
 
     private SliceCommand() {}
 
