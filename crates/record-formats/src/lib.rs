@@ -29,4 +29,5 @@ pub use error::{FormatError, SchemaError};
 pub use format::Format;
 pub use framing::SchemaId;
 pub use payload::{Header, Part, Payload};
+pub use protobuf::wire::{Entry as ProtobufField, Value as ProtobufValue, entries as protobuf_fields};
 pub use schema::{Schema, SchemaLookup, SchemaType};

@@ -8,7 +8,7 @@ mod descriptor;
 mod schema;
 mod source;
 mod values;
-mod wire;
+pub(crate) mod wire;
 
 pub(crate) use schema::Schema;
 pub(crate) use values::{write, write_without_schema};

@@ -13,9 +13,12 @@ const FIELDS_MAX: usize = 1_000_000;
 
 /// The value of a field, as far as it is known without a schema.
 #[derive(Clone, Copy)]
-pub(super) enum Value<'a> {
+pub enum Value<'a> {
+    /// An integer of variable length, a boolean, or a constant of an enum.
     Varint(u64),
+    /// A number of eight bytes, with the least significant one first.
     Fixed64([u8; 8]),
+    /// A number of four bytes, with the least significant one first.
     Fixed32([u8; 4]),
     /// A string, bytes, a message, or packed numbers.
     Bytes(&'a [u8]),
@@ -24,14 +27,17 @@ pub(super) enum Value<'a> {
 }
 
 /// The number of a field, and a value of it.
-pub(super) type Entry<'a> = (u64, Value<'a>);
+pub type Entry<'a> = (u64, Value<'a>);
 
 /// The number of fields that were read from a payload, on all its levels.
 #[derive(Default)]
 pub(super) struct FieldCount(usize);
 
 /// The fields of a message, in the order of its bytes.
-pub(super) fn entries(input: &[u8]) -> Result<Vec<Entry<'_>>, FormatError> {
+///
+/// # Errors
+/// If the bytes are no message, or one with more than a million fields.
+pub fn entries(input: &[u8]) -> Result<Vec<Entry<'_>>, FormatError> {
     counted_entries(input, &mut FieldCount::default())
 }
 
