@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use dohle_model::{PartitionIndex, TopicId, TopicName};
 
-use crate::config::GroupSettings;
+use crate::config::{GroupSettings, StreamsSettings};
 
 /// A topic of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ impl KnownTopic {
     }
 }
 
-/// A change of the metadata that matters to consumer and share groups. They read their settings again after any, so the default stands for a
+/// A change of the metadata that matters to modern groups. They read their settings again after any, so the default stands for a
 /// change of settings alone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MetadataChange {
@@ -53,6 +53,8 @@ pub trait ClusterView: Send + Sync + 'static {
     fn group_settings(&self, group_id: &str) -> GroupSettings;
     /// Returns the effective settings of a share group.
     fn share_group_settings(&self, group_id: &str) -> GroupSettings;
+    /// Returns the effective settings of a streams group.
+    fn streams_group_settings(&self, group_id: &str) -> StreamsSettings;
 }
 
 /// A cluster without racks that never changes, for tests and fuzzing.
@@ -82,6 +84,10 @@ impl ClusterView for FixedCluster {
 
     fn share_group_settings(&self, _: &str) -> GroupSettings {
         GroupSettings::default()
+    }
+
+    fn streams_group_settings(&self, _: &str) -> StreamsSettings {
+        StreamsSettings::default()
     }
 }
 

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use crate::consumer::assignors::Assignor;
 
-/// The settings that each consumer group can have for itself. Those of a share group start with `share.` instead.
+/// The settings that each consumer group can have for itself. Those of the other types start with `share.` or
+/// `streams.` instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupSettings {
     /// How long a member may be silent (`consumer.session.timeout.ms`).
@@ -21,6 +22,36 @@ impl Default for GroupSettings {
             session_timeout: Duration::from_secs(45),
             heartbeat_interval: Duration::from_secs(5),
             assignment_interval: Duration::from_secs(1),
+        }
+    }
+}
+
+/// The settings that each streams group can have for itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StreamsSettings {
+    /// The session timeout, the heartbeat interval and the assignment interval.
+    pub timing: GroupSettings,
+    /// How long an empty group waits for more members (`streams.initial.rebalance.delay.ms`).
+    pub initial_rebalance_delay: Duration,
+    /// The number of standby tasks for each task with state (`streams.num.standby.replicas`).
+    pub standby_replicas: usize,
+    /// The client tags that each member should have (`streams.rack.aware.assignment.tags`).
+    pub rack_aware_tags: Vec<String>,
+    /// How often members report the offsets of their tasks (`streams.task.offset.interval.ms`).
+    pub task_offset_interval: Duration,
+    /// The number of records by which a task that counts as caught up may lag (`streams.acceptable.recovery.lag`).
+    pub acceptable_recovery_lag: i64,
+}
+
+impl Default for StreamsSettings {
+    fn default() -> Self {
+        Self {
+            timing: GroupSettings::default(),
+            initial_rebalance_delay: Duration::from_secs(3),
+            standby_replicas: 0,
+            rack_aware_tags: Vec::new(),
+            task_offset_interval: Duration::from_secs(60),
+            acceptable_recovery_lag: 10_000,
         }
     }
 }
@@ -51,6 +82,8 @@ pub struct GroupCoordinatorConfig {
     pub consumer_group_size_max: usize,
     /// Maximum number of members in a share group (`group.share.max.size`).
     pub share_group_size_max: usize,
+    /// Maximum number of members in a streams group (`group.streams.max.size`).
+    pub streams_group_size_max: usize,
     /// How long an attempt to initialize share partitions may take before it is given up and repeated
     /// (`group.share.initialize.retry.interval.ms`).
     pub share_initialize_retry_interval: Duration,
@@ -89,6 +122,7 @@ impl Default for GroupCoordinatorConfig {
             group_size_max: i32::MAX as usize,
             consumer_group_size_max: i32::MAX as usize,
             share_group_size_max: 200,
+            streams_group_size_max: i32::MAX as usize,
             share_initialize_retry_interval: Duration::from_secs(30),
             assignors: vec![Assignor::Uniform, Assignor::Range],
             migration: MigrationPolicy { upgrades: true, downgrades: true },

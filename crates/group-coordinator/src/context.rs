@@ -5,6 +5,7 @@ use dohle_protocol::ErrorCode;
 
 use crate::cluster_view::ClusterView;
 use crate::config::GroupCoordinatorConfig;
+use crate::error::GroupError;
 use crate::shard::GroupShard;
 
 /// The records, replies and timers that decisions about groups produce.
@@ -29,6 +30,21 @@ impl Context<'_> {
             self.effects.reply(responder, reply);
         } else {
             self.effects.reply_at_once(responder, reply);
+        }
+    }
+
+    /// Answers a heartbeat of a modern group. A response that only `repeats` the request reveals nothing of the log, so a slow
+    /// follower need not delay it.
+    pub(crate) fn reply_to_heartbeat<T: Send + 'static>(
+        &mut self,
+        responder: Responder<Result<T, GroupError>>,
+        decided: Result<T, GroupError>,
+        repeats: impl FnOnce(&T) -> bool,
+    ) {
+        if self.effects.records.is_empty() && decided.as_ref().is_ok_and(repeats) {
+            self.effects.reply_at_once(responder, decided);
+        } else {
+            self.effects.reply(responder, decided);
         }
     }
 }

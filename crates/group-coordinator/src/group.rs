@@ -8,12 +8,15 @@ use crate::classic::group::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, GroupState};
 use crate::consumer::group::ConsumerGroup;
 use crate::context::Context;
 use crate::modern::group::ModernGroup as _;
+use crate::modern::offsets::CommittingGroup as _;
 use crate::offsets::commit::Commit;
 use crate::offsets::fetch::Fetch;
 use crate::offsets::store::CommittedOffset;
 use crate::rebalances::RebalanceHistory;
 use crate::records::GroupRecord;
 use crate::share::group::ShareGroup;
+use crate::streams::group::StreamsGroup;
+use crate::streams::topology::Topology;
 
 /// A group. Its kind decides which rules apply to its members.
 #[derive(Debug)]
@@ -24,6 +27,8 @@ pub(crate) enum Group {
     Consumer(ConsumerGroup),
     /// The members share partitions, and acknowledge records instead of committing offsets (KIP-932).
     Share(ShareGroup),
+    /// The coordinator assigns the tasks of a Kafka Streams application (KIP-1071).
+    Streams(StreamsGroup),
 }
 
 /// Kafka's message for a group that does not exist, or is not of this kind.
@@ -42,6 +47,7 @@ impl Group {
             Self::Classic(group) => &group.id,
             Self::Consumer(group) => &group.id,
             Self::Share(group) => &group.id,
+            Self::Streams(group) => &group.id,
         }
     }
 
@@ -51,6 +57,7 @@ impl Group {
             Self::Classic(_) => "classic",
             Self::Consumer(_) => ConsumerGroup::TYPE,
             Self::Share(_) => ShareGroup::TYPE,
+            Self::Streams(_) => StreamsGroup::TYPE,
         }
     }
 
@@ -60,6 +67,7 @@ impl Group {
             Self::Classic(group) => group.state.to_string(),
             Self::Consumer(group) => group.state().to_owned(),
             Self::Share(group) => group.state().to_owned(),
+            Self::Streams(group) => group.state().to_owned(),
         }
     }
 
@@ -69,6 +77,7 @@ impl Group {
             Self::Classic(group) => group.protocol_type.as_deref().unwrap_or_default(),
             Self::Consumer(_) => CONSUMER_PROTOCOL_TYPE,
             Self::Share(_) => ShareGroup::TYPE,
+            Self::Streams(_) => StreamsGroup::TYPE,
         }
     }
 
@@ -77,6 +86,7 @@ impl Group {
             Self::Classic(group) => group.members.len(),
             Self::Consumer(group) => group.members.size(),
             Self::Share(group) => group.members.size(),
+            Self::Streams(group) => group.members.size(),
         }
     }
 
@@ -85,6 +95,7 @@ impl Group {
             Self::Classic(group) => &group.rebalances,
             Self::Consumer(group) => &group.epoch.rebalances,
             Self::Share(group) => &group.epoch.rebalances,
+            Self::Streams(group) => &group.epoch().rebalances,
         }
     }
 
@@ -94,6 +105,7 @@ impl Group {
             Self::Classic(group) => vec![GroupRecord::Group { group_id: Arc::clone(&group.id), value: None }],
             Self::Consumer(group) => GroupRecord::tombstones_of(group).collect(),
             Self::Share(group) => group.tombstones().into_iter().map(|record| group.log_record(record)).collect(),
+            Self::Streams(group) => group.tombstones().into_iter().map(|record| group.log_record(record)).collect(),
         }
     }
 
@@ -103,6 +115,7 @@ impl Group {
             Self::Classic(group) => group.state == GroupState::Empty,
             Self::Consumer(group) => group.members.is_empty(),
             Self::Share(group) => group.members.is_empty(),
+            Self::Streams(group) => group.members.is_empty(),
         }
     }
 
@@ -120,7 +133,7 @@ impl Group {
     pub(crate) fn awaits_members(&self) -> bool {
         match self {
             Self::Classic(group) => !group.pending_joins.is_empty(),
-            Self::Consumer(_) | Self::Share(_) => false,
+            Self::Consumer(_) | Self::Share(_) | Self::Streams(_) => false,
         }
     }
 
@@ -134,6 +147,7 @@ impl Group {
             }
             Self::Consumer(group) => group.validate_commit(commit).map(|()| Arc::clone(&group.id)),
             Self::Share(_) => Err(ErrorCode::GroupIdNotFound),
+            Self::Streams(group) => group.validate_commit(commit).map(|()| Arc::clone(&group.id)),
         }
     }
 
@@ -142,6 +156,7 @@ impl Group {
         match self {
             Self::Classic(_) | Self::Share(_) => Ok(()),
             Self::Consumer(group) => group.validate_fetch(fetch),
+            Self::Streams(group) => group.validate_fetch(fetch),
         }
     }
 
@@ -149,7 +164,9 @@ impl Group {
     pub(crate) fn unused_since_ms(&self, topic: &str, committed: &CommittedOffset) -> Option<i64> {
         match self {
             Self::Classic(group) => group.unused_since_ms(topic, committed),
-            Self::Consumer(_) | Self::Share(_) => (!self.is_reading(topic)).then_some(committed.commit_timestamp_ms),
+            Self::Consumer(_) | Self::Share(_) | Self::Streams(_) => {
+                (!self.is_reading(topic)).then_some(committed.commit_timestamp_ms)
+            }
         }
     }
 
@@ -157,7 +174,7 @@ impl Group {
     pub(crate) fn has_known_subscriptions(&self) -> bool {
         match self {
             Self::Classic(group) => group.uses_consumer_protocol(),
-            Self::Consumer(_) | Self::Share(_) => true,
+            Self::Consumer(_) | Self::Share(_) | Self::Streams(_) => true,
         }
     }
 
@@ -167,6 +184,7 @@ impl Group {
             Self::Classic(group) => Box::new(group.subscribed_topics.iter().flatten().map(String::as_str)),
             Self::Consumer(group) => Box::new(group.topics.names()),
             Self::Share(group) => Box::new(group.subscribed_topics().names()),
+            Self::Streams(group) => Box::new(group.topology_in_use().into_iter().flat_map(Topology::source_topics)),
         }
     }
 
@@ -176,6 +194,7 @@ impl Group {
             Self::Classic(group) => group.state != GroupState::Empty && group.is_subscribed_to(topic),
             Self::Consumer(group) => group.topics.of(topic) > 0,
             Self::Share(group) => group.subscribed_topics().of(topic) > 0,
+            Self::Streams(group) => group.topology_in_use().is_some_and(|it| it.subtopology_of_source(topic).is_some()),
         }
     }
 }

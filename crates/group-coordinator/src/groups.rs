@@ -13,6 +13,8 @@ use crate::modern::group::ModernGroup as _;
 use crate::rebalances::RebalanceHistory;
 use crate::share::group::ShareGroup;
 use crate::share::records::ShareRecord;
+use crate::streams::group::StreamsGroup;
+use crate::streams::records::StreamsRecord;
 
 /// The groups by id.
 #[derive(Debug, Default)]
@@ -31,7 +33,7 @@ impl Groups {
     pub(crate) fn classic_mut(&mut self, id: &str) -> Option<&mut ClassicGroup> {
         match self.0.get_mut(id)? {
             Group::Classic(group) => Some(group),
-            Group::Consumer(_) | Group::Share(_) => None,
+            Group::Consumer(_) | Group::Share(_) | Group::Streams(_) => None,
         }
     }
 
@@ -90,6 +92,20 @@ impl Groups {
         }
     }
 
+    /// Applies a record of a streams group. Any record but a tombstone creates the group, in place of one of another type.
+    pub(crate) fn apply_streams_record(&mut self, id: &Arc<str>, record: &StreamsRecord) {
+        match self.0.get_mut(id) {
+            Some(Group::Streams(_)) if *record == StreamsRecord::Metadata(None) => self.remove(id),
+            Some(Group::Streams(group)) => group.apply(record),
+            _ if record.is_tombstone() => {}
+            _ => {
+                let mut group = StreamsGroup::new(Arc::clone(id));
+                group.apply(record);
+                self.insert(Group::Streams(group));
+            }
+        }
+    }
+
     /// The groups whose latest rebalance began at this time or later, in milliseconds since 1970.
     pub(crate) fn rebalanced_since(&self, time_ms: i64) -> Vec<(Arc<str>, RebalanceHistory)> {
         let is_recent = |group: &&Group| group.rebalances().latest().is_some_and(|(_, at_ms)| at_ms >= time_ms);
@@ -101,7 +117,9 @@ impl Groups {
         let names = |filter: &[String], name: &str| {
             filter.is_empty() || filter.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(name))
         };
-        let is_listed = |group: &&Group| names(types, group.group_type()) && names(states, &group.state());
+        // Kafka's filter spells one state differently from its responses.
+        let has_state = |state: &str| names(states, state) || (state == "NotReady" && names(states, "not_ready"));
+        let is_listed = |group: &&Group| names(types, group.group_type()) && has_state(&group.state());
         let listed = |group: &Group| ListedGroup {
             group_id: group.id().as_ref().to_owned(),
             protocol_type: group.protocol_type().to_owned(),

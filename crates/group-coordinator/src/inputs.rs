@@ -27,6 +27,7 @@ use crate::offsets::commit::{Commit, CommitResult};
 use crate::offsets::fetch::Fetch;
 use crate::rebalances::RebalanceHistory;
 use crate::share::manager::ShareRequest;
+use crate::streams::manager::StreamsRequest;
 use crate::summary::GroupSummary;
 
 /// The requests that a shard accepts, each with the responder for its reply.
@@ -49,6 +50,7 @@ pub(crate) enum GroupRequest {
     ConsumerHeartbeat(Box<Heartbeat>, Responder<Result<HeartbeatReply, GroupError>>),
     DescribeConsumerGroup(String, Responder<Result<DescribedConsumerGroup, GroupError>>),
     Share(ShareRequest),
+    Streams(StreamsRequest),
     Commit(Commit, Responder<CommitResult>),
     Fetch(Fetch, Responder<OffsetFetchResponseGroup>),
     DeleteOffsets(OffsetDeleteRequest, Responder<OffsetDeleteResponse>),
@@ -82,6 +84,8 @@ pub(crate) enum GroupTimer {
     MemberDeadline { group_id: Arc<str>, member_id: Arc<str> },
     /// A modern group may compute its next target.
     AssignmentInterval { group_id: Arc<str> },
+    /// A streams group has waited long enough for its first members.
+    InitialRebalanceDelay { group_id: Arc<str> },
     /// Time to check for expired offsets.
     Expiry,
 }

@@ -1,4 +1,4 @@
-//! Consumer groups, share groups and committed offsets.
+//! Consumer groups, share groups, streams groups and committed offsets.
 //!
 //! [`GroupCoordinator`] takes the generated requests and returns complete responses, with errors in the form that the
 //! request's version expects. Behind it, each partition of `__consumer_offsets` has a shard whose rules are pure: they
@@ -9,11 +9,9 @@
 //! replacement of a static member. A coordinator that loads the log continues from the last snapshot: groups with
 //! members are `Stable`, and members that were joining have to ask again.
 //!
-//! The members and assignments of a consumer group (KIP-848) or a share group (KIP-932) are all in the log, so the next coordinator
-//! continues exactly there. The progress of a share group is stored elsewhere, and reached through a [`SharePersister`].
-//!
-//! Loading ignores the records of streams groups, with one warning per type. They stay in the log until another group takes their
-//! id. The committed offsets of such groups are served.
+//! The members and assignments of a consumer group (KIP-848), a share group (KIP-932) or a streams group (KIP-1071) are all in the
+//! log, so the next coordinator continues exactly there. The progress of a share group is stored elsewhere, and reached through a
+//! [`SharePersister`].
 
 mod classic;
 mod cluster_view;
@@ -32,17 +30,19 @@ mod service;
 mod shard;
 mod share;
 mod stale_records;
+mod streams;
 mod summary;
 #[cfg(test)]
 mod tests;
-mod unserved;
 
 pub use cluster_view::{ClusterView, FixedCluster, KnownTopic, MetadataChange, TopicFilter};
-pub use config::{GroupCoordinatorConfig, GroupSettings, MigrationPolicy};
+pub use config::{GroupCoordinatorConfig, GroupSettings, MigrationPolicy, StreamsSettings};
 pub use consumer::assignors::Assignor;
 pub use error::GroupError;
 pub use rebalances::RebalanceHistory;
 pub use service::{GroupCoordinator, RequestInfo};
 pub use share::persister::SharePersister;
 pub use stale_records::{RawRecord, StaleRecords};
+pub use streams::heartbeat::StreamsHeartbeatReply;
+pub use streams::topology::MISSING_INTERNAL_TOPICS;
 pub use summary::GroupSummary;

@@ -17,6 +17,7 @@ use crate::offsets::OffsetRecord;
 use crate::offsets::store::CommittedOffset;
 use crate::share::records::ShareRecord;
 use crate::stale_records::RawRecord;
+use crate::streams::records::StreamsRecord;
 
 /// The version used to write group metadata.
 const GROUP_METADATA_VERSION: i16 = 3;
@@ -36,6 +37,8 @@ pub(crate) enum GroupRecord {
     Consumer { group_id: Arc<str>, record: ConsumerRecord },
     /// A part of a share group.
     Share { group_id: Arc<str>, record: ShareRecord },
+    /// A part of a streams group.
+    Streams { group_id: Arc<str>, record: StreamsRecord },
     /// The classic group that replaces a consumer group, and its record, which has only a part of it.
     Downgrade(Box<(ClassicGroup, GroupMetadataValue)>),
     /// A record that tidies up the log, and changes no group.
@@ -62,16 +65,6 @@ impl GroupRecord {
         group.tombstones().into_iter().map(|record| Self::Consumer { group_id: Arc::clone(&group.id), record })
     }
 
-    /// The id that the record claims for a classic, consumer or share group.
-    pub(crate) fn claimed_id(&self) -> Option<&str> {
-        match self {
-            Self::Group { group_id, .. } | Self::Consumer { group_id, .. } | Self::Share { group_id, .. } => {
-                Some(group_id)
-            }
-            Self::Offset(_) | Self::Downgrade(_) | Self::Raw(_) => None,
-        }
-    }
-
     /// Writes the key and the value. Returns `false` for a tombstone.
     pub(crate) fn encode(&self, key: &mut Writer, value: &mut Writer) -> bool {
         match self {
@@ -94,6 +87,7 @@ impl GroupRecord {
             Self::Group { group_id, value: metadata } => encode_classic_group(group_id, metadata.as_ref(), key, value),
             Self::Consumer { group_id, record } => record.encode(group_id, key, value),
             Self::Share { group_id, record } => record.encode(group_id, key, value),
+            Self::Streams { group_id, record } => record.encode(group_id, key, value),
             Self::Downgrade(downgrade) => encode_classic_group(&downgrade.0.id, Some(&downgrade.1), key, value),
             Self::Raw((raw_key, raw_value)) => {
                 key.raw(raw_key);
@@ -130,6 +124,10 @@ impl GroupRecord {
             kind if ShareRecord::TYPES.contains(&kind) => {
                 let (group_id, record) = ShareRecord::decode(kind, &mut reader, value)?;
                 Ok(Self::Share { group_id: group_id.into(), record })
+            }
+            kind if StreamsRecord::TYPES.contains(&kind) => {
+                let (group_id, record) = StreamsRecord::decode(kind, &mut reader, value)?;
+                Ok(Self::Streams { group_id: group_id.into(), record })
             }
             kind => {
                 let (group_id, record) = ConsumerRecord::decode(kind, &mut reader, value)?;
@@ -191,7 +189,7 @@ mod tests {
         let (key, value) = encoded(&offset_record(None));
         assert_eq!(value, None);
         assert_eq!(decoded(&key, None), offset_record(None));
-        let unknown = Bytes::from_static(&[0, 17, 0, 1, b'g']);
-        assert_eq!(GroupRecord::decode(&unknown, None).err(), Some(ReplayError::UnknownType(17)));
+        let unknown = Bytes::from_static(&[0, 99, 0, 1, b'g']);
+        assert_eq!(GroupRecord::decode(&unknown, None).err(), Some(ReplayError::UnknownType(99)));
     }
 }

@@ -10,6 +10,7 @@ mod offset_fetch;
 mod share_groups;
 mod share_offsets;
 mod share_state;
+mod streams_groups;
 
 use std::fmt;
 use std::net::IpAddr;

@@ -23,8 +23,8 @@ use crate::offsets::expiry::schedule_expiry;
 use crate::records::GroupRecord;
 use crate::share::manager::ShareGroupManager;
 use crate::stale_records::StaleRecords;
+use crate::streams::manager::StreamsGroupManager;
 use crate::summary::{summarize, summarize_readers};
-use crate::unserved::UnservedGroups;
 use crate::{classic, consumer};
 
 /// The coordinator of one partition.
@@ -41,9 +41,9 @@ struct ShardState {
     offsets: OffsetManager,
     consumer_groups: ModernGroupManager<ConsumerGroup>,
     share_groups: ShareGroupManager,
+    streams_groups: StreamsGroupManager,
     /// Only filled while the log is loaded.
     stale_records: StaleRecords,
-    unserved: UnservedGroups,
 }
 
 impl GroupShard {
@@ -97,12 +97,10 @@ impl Coordinator for GroupShard {
             Input::Timer(timer) => self.state.timer_expired(context, timer),
             Input::Completed(completion, result) => self.state.completed(context, completion, result),
         }
-        self.state.unserved.displace(&mut effects.records);
     }
 
     fn apply(&mut self, record: GroupRecord, position: RecordPosition) {
-        let ShardState { groups, offsets, unserved, .. } = &mut self.state;
-        unserved.apply(&record);
+        let ShardState { groups, offsets, .. } = &mut self.state;
         match record {
             GroupRecord::Offset(record) => offsets.apply(groups, record, position),
             // A classic group has already changed when its record was decided. The record is only for the log.
@@ -120,6 +118,10 @@ impl Coordinator for GroupShard {
                 groups.apply_share_record(&group_id, &record);
                 offsets.keep_group(groups, &group_id);
             }
+            GroupRecord::Streams { group_id, record } => {
+                groups.apply_streams_record(&group_id, &record);
+                offsets.keep_group(groups, &group_id);
+            }
         }
     }
 }
@@ -133,7 +135,6 @@ impl ShardState {
             context.effects.records.extend(repair.into_iter().map(GroupRecord::Raw));
             context.effects.allow_split();
         }
-        self.unserved = UnservedGroups::new(stale_records);
         for id in self.groups.iter().map(|group| Arc::clone(group.id())).collect::<Vec<_>>() {
             match self.groups.get_mut(&id) {
                 Some(Group::Classic(group)) => group.resume(context),
@@ -149,6 +150,7 @@ impl ShardState {
                     context.effects.allow_split();
                 }
                 Some(Group::Share(_)) => self.share_groups.restart_all_sessions(&self.groups, context, &id),
+                Some(Group::Streams(_)) => self.streams_groups.restart_all_sessions(&self.groups, context, &id),
                 _ => self.consumer_groups.draft(&self.groups, context, &id).restart_all_sessions(context.effects),
             }
         }
@@ -156,7 +158,7 @@ impl ShardState {
     }
 
     fn request(&mut self, context: &mut Context<'_>, request: GroupRequest) {
-        let Self { groups, offsets, consumer_groups, share_groups, .. } = self;
+        let Self { groups, offsets, consumer_groups, share_groups, streams_groups, .. } = self;
         match request {
             // In a consumer group, generations and assignments come from the log, so these replies wait for it.
             GroupRequest::Join(join, responder) if groups.is_live_consumer_group(&join.group_id) => {
@@ -201,6 +203,7 @@ impl ShardState {
                 context.effects.reply_at_once(responder, described);
             }
             GroupRequest::Share(request) => share_groups.request(groups, context, request),
+            GroupRequest::Streams(request) => streams_groups.request(groups, context, request),
             GroupRequest::Commit(commit, responder) => match offsets.commit(groups, context, &commit) {
                 Ok(refused) => context.effects.reply(responder, Ok(refused)),
                 Err(code) => context.reply_to_member(responder, code.code(), Err(code)),
@@ -244,13 +247,14 @@ impl ShardState {
             GroupRequest::MetadataChanged(change, responder) => {
                 consumer_groups.metadata_changed(&change, context.config);
                 share_groups.sessions.metadata_changed(&change, context.config);
+                streams_groups.sessions.metadata_changed(&change, context.config);
                 context.effects.reply_at_once(responder, ());
             }
         }
     }
 
     fn timer_expired(&mut self, context: &mut Context<'_>, timer: GroupTimer) {
-        let Self { groups, offsets, consumer_groups, share_groups, .. } = self;
+        let Self { groups, offsets, consumer_groups, share_groups, streams_groups, .. } = self;
         match timer {
             GroupTimer::Session { group_id, member_id } => {
                 if let Some(group) = groups.classic_mut(&group_id) {
@@ -269,8 +273,12 @@ impl ShardState {
             }
             GroupTimer::MemberDeadline { group_id, member_id } => {
                 removal::check_deadlines(consumer_groups, groups, context, &group_id, &member_id);
-                // The id may have passed to a group of another type, so both may have a session to end.
+                // The id may have passed to a group of another type, so each may have a session to end.
                 share_groups.check_deadline(groups, context, &group_id, &member_id);
+                streams_groups.check_deadlines(groups, context, &group_id, &member_id);
+            }
+            GroupTimer::InitialRebalanceDelay { group_id } => {
+                streams_groups.initial_delay_ended(groups, context, &group_id);
             }
             GroupTimer::AssignmentInterval { group_id } => consumer_groups.assignment_interval_ended(groups, &group_id),
             GroupTimer::Expiry => {
@@ -286,7 +294,7 @@ impl ShardState {
         completion: GroupCompletion,
         result: Result<(), CoordinatorError>,
     ) {
-        let Self { groups, offsets, consumer_groups, share_groups, .. } = self;
+        let Self { groups, offsets, consumer_groups, share_groups, streams_groups, .. } = self;
         match completion {
             GroupCompletion::Assigned { group_id, generation_id, leader, assignments } => {
                 // A group that was converted or deleted in the meantime may have a successor, whose generations begin again.
@@ -306,6 +314,7 @@ impl ShardState {
             GroupCompletion::MetadataRefreshed { group_id } => {
                 consumer_groups.forget_metadata(&group_id);
                 share_groups.sessions.forget_metadata(&group_id);
+                streams_groups.sessions.forget_metadata(&group_id);
             }
             GroupCompletion::StaticMemberReplaced { group_id, former, new_id } => {
                 if let Some(group) = groups.classic_mut(&group_id) {
@@ -332,6 +341,10 @@ impl GroupShard {
 
     pub(crate) fn share_groups(&self) -> &ShareGroupManager {
         &self.state.share_groups
+    }
+
+    pub(crate) fn streams_groups(&self) -> &StreamsGroupManager {
+        &self.state.streams_groups
     }
 
     pub(crate) fn config_mut(&mut self) -> &mut GroupCoordinatorConfig {

@@ -19,13 +19,12 @@ struct RecordTypes {
     types: &'static [i16],
     /// The epochs of the target and of the group. Kafka only ends a group with both tombstones.
     epochs: &'static [i16],
-    is_served: bool,
 }
 
-const CLASSIC: RecordTypes = RecordTypes { types: &[GroupMetadataKey::TYPE], epochs: &[], is_served: true };
-const CONSUMER: RecordTypes = RecordTypes { types: &[8, 7, 6, 5, 16, 4, 3], epochs: &[6, 3], is_served: true };
-const SHARE: RecordTypes = RecordTypes { types: &[14, 13, 12, 10, 9, 15, 11], epochs: &[12, 11], is_served: true };
-const STREAMS: RecordTypes = RecordTypes { types: &[22, 21, 20, 19, 18, 17, 23], epochs: &[20, 17], is_served: false };
+const CLASSIC: RecordTypes = RecordTypes { types: &[GroupMetadataKey::TYPE], epochs: &[] };
+const CONSUMER: RecordTypes = RecordTypes { types: &[8, 7, 6, 5, 16, 4, 3], epochs: &[6, 3] };
+const SHARE: RecordTypes = RecordTypes { types: &[14, 13, 12, 10, 9, 15, 11], epochs: &[12, 11] };
+const STREAMS: RecordTypes = RecordTypes { types: &[22, 21, 20, 19, 18, 17, 23], epochs: &[20, 17] };
 const GROUP_TYPES: [&RecordTypes; 4] = [&CLASSIC, &CONSUMER, &SHARE, &STREAMS];
 
 fn record_types_of(key: &[u8]) -> Option<&'static RecordTypes> {
@@ -90,16 +89,6 @@ impl StaleRecords {
             repair.extend(records.current.iter().map(|(key, value)| (key.clone(), Some(value.clone()))));
             (group_id.as_str(), repair)
         })
-    }
-
-    /// The streams groups, each with the tombstones to append before another group takes its id.
-    pub(crate) fn into_unserved(self) -> BTreeMap<String, Vec<RawRecord>> {
-        let unserved = self.0.into_iter().filter(|(_, records)| records.kind().is_some_and(|kind| !kind.is_served));
-        let with_tombstones = unserved.map(|(group_id, records)| {
-            let tombstones = tombstones(&group_id, records.current.into_keys().collect());
-            (group_id, tombstones)
-        });
-        with_tombstones.collect()
     }
 }
 

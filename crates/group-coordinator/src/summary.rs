@@ -15,7 +15,7 @@ use crate::share::describe::initialized_partitions;
 pub struct GroupSummary {
     /// Its id.
     pub group_id: String,
-    /// Its type: `classic`, `consumer` or `share`.
+    /// Its type: `classic`, `consumer`, `share` or `streams`.
     pub kind: &'static str,
     /// The protocol of its members, such as `consumer` or `connect`. Empty if the group only has offsets.
     pub protocol_type: String,

@@ -78,7 +78,7 @@ pub(crate) fn join(groups: &mut Groups, context: &mut Context<'_>, join: &Join, 
     if let Some(group) = groups.classic_mut(&join.group_id) {
         return group.join(context, responder, join);
     }
-    if matches!(groups.get(&join.group_id), Some(Group::Share(_))) {
+    if groups.get(&join.group_id).is_some_and(|group| matches!(group, Group::Share(_)) || !group.is_empty()) {
         return refuse_join(context, responder, "", ErrorCode::InconsistentGroupProtocol);
     }
     if !join.member_id.is_empty() {
@@ -91,7 +91,7 @@ pub(crate) fn join(groups: &mut Groups, context: &mut Context<'_>, join: &Join, 
     if group.is_unused() {
         return;
     }
-    // The new group replaces an empty consumer group.
+    // The new group replaces an empty consumer group or streams group.
     context.effects.records.extend(groups.get(&group_id).into_iter().flat_map(Group::tombstones));
     groups.insert(Group::Classic(group));
     // The log records a group from the start, so that the next coordinator lists it as well.

@@ -17,6 +17,7 @@ use crate::classic::member::Protocol;
 use crate::classic::sync::Sync;
 use crate::context::GroupEffects;
 use crate::modern::group::ModernGroup as _;
+use crate::modern::offsets::CommittingGroup as _;
 use crate::modern::sessions::RebalanceStep;
 
 /// Handles a JoinGroup for a consumer group with members.
@@ -41,8 +42,7 @@ pub(crate) fn join(
             }
         }
     }
-    // Kafka has no better error for it.
-    let subscription = consumer_protocol::decode(&protocol.metadata).ok_or(ErrorCode::UnknownServerError)?;
+    let subscription = consumer_protocol::decode(&protocol.metadata).ok_or(ErrorCode::InconsistentGroupProtocol)?;
     let reported = consumer_protocol::owned(&subscription, draft.cluster);
     let member =
         consumer_protocol::classic_member(draft.member(&id), subscription, &join.protocols, join.session_timeout_ms);
@@ -135,7 +135,7 @@ impl ConsumerDraft<'_> {
         if !self.config.migration.upgrades && !self.config.migration.downgrades {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
-        self.check_group_size(&join.member_id)?;
+        self.check_group_size(&join.member_id, join.instance_id.as_deref())?;
         // The members need a common protocol once the group is a classic one again.
         let is_common = |it: &Protocol| self.group.classic_protocols.of(&it.name) == self.group.classic_member_count;
         let fits = join.protocol_type == CONSUMER_PROTOCOL_TYPE && join.protocols.iter().any(is_common);

@@ -66,16 +66,10 @@ impl ConsumerDraft<'_> {
         Ok(())
     }
 
-    fn erase(&mut self, id: &Arc<str>) {
-        self.write(ConsumerRecord::CurrentAssignment(Arc::clone(id), None));
-        self.write(ConsumerRecord::TargetAssignment(Arc::clone(id), None));
-        self.write(ConsumerRecord::Member(Arc::clone(id), None));
-    }
-
     /// Removes a member if the group has it.
     pub(super) fn remove_member(&mut self, id: &Arc<str>, cause: Cause) {
         if let Some(member) = self.group.members.get(id).cloned() {
-            self.erase(id);
+            self.erase_member(id);
             self.remove_unused_regex(&member);
             self.causes.push(cause);
         }
@@ -93,7 +87,7 @@ impl ConsumerDraft<'_> {
             previous_epoch: JOIN_EPOCH,
             ..self.group.current_assignment(former).clone()
         };
-        self.erase(former);
+        self.erase_member(former);
         self.write_member(successor, member, target, current);
     }
 

@@ -3,25 +3,26 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dohle_model::TopicId;
-use dohle_protocol::ErrorCode;
+use dohle_model::{PartitionIndex, TopicId};
 use dohle_protocol::rebalances::RebalanceReason;
 use rpds::RedBlackTreeMapSync as Map;
 
 use super::reconciliation::{CurrentAssignment, INITIAL_ASSIGNMENT};
 use super::records::{ConsumerRecord, Member, ResolvedRegex};
 use crate::classic::member::milliseconds;
-use crate::cluster_view::ClusterView;
+use crate::cluster_view::{ClusterView, KnownTopic};
 use crate::config::{GroupCoordinatorConfig, GroupSettings};
-use crate::error::GroupError;
 use crate::group::Group;
 use crate::modern::epochs::{AssignmentEpoch, GroupEpoch};
 use crate::modern::group::ModernGroup;
+use crate::modern::offsets::CommittingGroup;
 use crate::modern::partitions::{Partition, Partitions};
 use crate::modern::records::replace;
 use crate::modern::sessions::GroupSessions;
+use crate::modern::static_members::StaticMembers;
 use crate::modern::subscriptions::NameCounts;
 use crate::modern::target_assignment::TargetAssignment;
+use crate::offsets::commit::CommitTopic;
 use crate::rebalances::Cause;
 use crate::records::GroupRecord;
 
@@ -37,8 +38,7 @@ pub(crate) struct ConsumerGroup {
     targets: TargetAssignment<Partitions>,
     current_assignments: Map<Arc<str>, Arc<CurrentAssignment>>,
     owners: Map<Partition, Arc<str>>,
-    /// The ids of static members, by instance id.
-    instances: Map<String, Arc<str>>,
+    static_members: StaticMembers,
     /// The topics that members name or match.
     pub(crate) topics: NameCounts,
     pub(crate) regexes: NameCounts,
@@ -66,7 +66,7 @@ impl ModernGroup for ConsumerGroup {
             targets: TargetAssignment::new(),
             current_assignments: Map::default(),
             owners: Map::default(),
-            instances: Map::default(),
+            static_members: StaticMembers::default(),
             topics: NameCounts::default(),
             regexes: NameCounts::default(),
             classic_protocols: NameCounts::default(),
@@ -77,7 +77,7 @@ impl ModernGroup for ConsumerGroup {
     fn of(group: &Group) -> Option<&Self> {
         match group {
             Group::Consumer(group) => Some(group),
-            Group::Classic(_) | Group::Share(_) => None,
+            Group::Classic(_) | Group::Share(_) | Group::Streams(_) => None,
         }
     }
 
@@ -109,16 +109,20 @@ impl ModernGroup for ConsumerGroup {
         self.members.size()
     }
 
-    fn has_member(&self, member_id: &str) -> bool {
-        self.members.contains_key(member_id)
+    fn member_id(&self, member_id: &str) -> Option<&Arc<str>> {
+        self.members.get_key_value(member_id).map(|(id, _)| id)
+    }
+
+    fn static_member(&self, instance_id: &str) -> Option<&Arc<str>> {
+        self.static_members.get(instance_id)
     }
 
     fn has_pending_revocation(&self, member_id: &str) -> bool {
         !self.current_assignment(member_id).pending_revocation.is_empty()
     }
 
-    fn assigned_partition_count(&self, topic: TopicId) -> i32 {
-        self.targets.partition_count(topic)
+    fn assigned_partition_count(&self, topic: &KnownTopic) -> i32 {
+        self.targets.partition_count(topic.id)
     }
 
     fn cause_of(&self, reason: RebalanceReason, member_id: &str) -> Cause {
@@ -126,7 +130,7 @@ impl ModernGroup for ConsumerGroup {
         Cause::new(reason).by_member(member_id, member.instance_id.as_deref(), &member.client_id, &member.client_host)
     }
 
-    fn epoch_record(epoch: GroupEpoch) -> ConsumerRecord {
+    fn epoch_record(&self, epoch: GroupEpoch) -> ConsumerRecord {
         ConsumerRecord::Epoch(Some(epoch))
     }
 
@@ -136,6 +140,14 @@ impl ModernGroup for ConsumerGroup {
 
     fn target_record(member_id: Arc<str>, target: Partitions) -> ConsumerRecord {
         ConsumerRecord::TargetAssignment(member_id, Some(Arc::new(target)))
+    }
+
+    fn member_tombstones(id: &Arc<str>) -> [ConsumerRecord; 3] {
+        [
+            ConsumerRecord::CurrentAssignment(Arc::clone(id), None),
+            ConsumerRecord::TargetAssignment(Arc::clone(id), None),
+            ConsumerRecord::Member(Arc::clone(id), None),
+        ]
     }
 
     fn log_record(&self, record: ConsumerRecord) -> GroupRecord {
@@ -181,6 +193,21 @@ impl ModernGroup for ConsumerGroup {
     }
 }
 
+impl CommittingGroup for ConsumerGroup {
+    fn member_epoch(&self, member_id: &str) -> i32 {
+        self.current_assignment(member_id).epoch
+    }
+
+    fn is_classic(&self, member_id: &str) -> bool {
+        self.classic_member_count > 0
+            && self.members.get(member_id).is_some_and(|member| member.classic_member_metadata.is_some())
+    }
+
+    fn assigned_since(&self, member_id: &str, topic: &CommitTopic, partition: i32) -> Option<i32> {
+        self.current_assignment(member_id).since(&(TopicId(topic.topic_id), PartitionIndex(partition)))
+    }
+}
+
 impl ConsumerGroup {
     /// Wakes the members whose assignments the new target changes at once. A new epoch alone can wait.
     fn wake_for_new_target(&self, sessions: &mut GroupSessions) {
@@ -196,18 +223,15 @@ impl ConsumerGroup {
     }
 
     fn set_member(&mut self, id: &Arc<str>, member: Option<&Arc<Member>>) {
-        if let Some(former) = replace(&mut self.members, id, member) {
-            self.count(&former, -1);
-            if let Some(instance_id) = former.instance_id.as_ref().filter(|it| self.instances.get(*it) == Some(id)) {
-                self.instances.remove_mut(instance_id);
-            }
+        let former = replace(&mut self.members, id, member);
+        if let Some(former) = &former {
+            self.count(former, -1);
         }
         if let Some(member) = member {
             self.count(member, 1);
-            if let Some(instance_id) = &member.instance_id {
-                self.instances.insert_mut(instance_id.clone(), Arc::clone(id));
-            }
         }
+        let [former, current] = [former.as_ref(), member].map(|member| member?.instance_id.as_deref());
+        self.static_members.update(id, former, current);
     }
 
     fn count(&mut self, member: &Member, change: isize) {
@@ -274,35 +298,10 @@ impl ConsumerGroup {
         self.owners.get(partition)
     }
 
-    pub(crate) fn static_member(&self, instance_id: &str) -> Option<&Arc<str>> {
-        self.instances.get(instance_id)
-    }
-
-    pub(crate) fn is_classic(&self, member_id: &str) -> bool {
-        self.members.get(member_id).is_some_and(|member| member.classic_member_metadata.is_some())
-    }
-
     /// The sorted lists of the topics that a member names, and of those that its regular expression matches.
     pub(crate) fn subscription<'a>(&'a self, member: &'a Member) -> [&'a [String]; 2] {
         let matches = regex_of(member).and_then(|pattern| self.resolved_regexes.get(pattern));
         [&member.subscribed_topic_names, matches.map_or(&[], |matches| &matches.topics)]
-    }
-
-    /// Finds the sender of a request. A static member must be the current holder of its instance id.
-    pub(crate) fn find_member(&self, member_id: &str, instance_id: Option<&str>) -> Result<&Arc<str>, GroupError> {
-        let unknown = |message: String| GroupError::new(ErrorCode::UnknownMemberId, message);
-        let Some(instance_id) = instance_id else {
-            let found = self.members.get_key_value(member_id).map(|(id, _)| id);
-            return found.ok_or_else(|| unknown(format!("Member {member_id} is not a member of group {}.", self.id)));
-        };
-        match self.static_member(instance_id) {
-            Some(id) if **id == *member_id => Ok(id),
-            Some(id) => Err(GroupError::new(
-                ErrorCode::FencedInstanceId,
-                format!("Static member {member_id} with instance id {instance_id} was fenced by member {id}."),
-            )),
-            None => Err(unknown(format!("Instance id {instance_id} is unknown."))),
-        }
     }
 
     /// Kafka's name of the group's state.

@@ -11,6 +11,7 @@ use dohle_protocol::rebalances::RebalanceReason;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::assignors::Assignor;
 use super::draft::ConsumerDraft;
 use super::group::ConsumerGroup;
 use super::reconciliation::{CurrentAssignment, MemberState};
@@ -21,14 +22,13 @@ use crate::group::Group;
 use crate::groups::Groups;
 use crate::modern::epochs::{JOIN_EPOCH, STATIC_LEAVE_EPOCH, validate_member_epoch};
 use crate::modern::group::ModernGroup as _;
-use crate::modern::heartbeat_timing::{HeartbeatKind, HeartbeatTiming, interval_ms};
+use crate::modern::heartbeat_timing::{HeartbeatKind, HeartbeatTiming, UNCHANGED_TIMEOUT, interval_ms};
 use crate::modern::manager::ModernGroupManager;
+use crate::modern::offsets::CommittingGroup as _;
 use crate::modern::partitions::{Partitions, by_topic, of_topic};
 use crate::modern::sessions::{HeartbeatArrival, RebalanceStep};
+use crate::modern::static_members::unreleased_instance_id;
 use crate::modern::subscriptions::sorted;
-
-/// The rebalance timeout of a request that does not change it.
-pub(crate) const UNCHANGED_TIMEOUT: i32 = -1;
 
 /// A valid request, which has a member id.
 #[derive(Debug)]
@@ -84,13 +84,8 @@ pub(crate) fn heartbeat(
     } else {
         join_or_reconcile(manager, groups, context, heartbeat)
     };
-    // A response that only repeats the request reveals nothing of the log, so a slow follower need not delay it.
     let repeats = |reply: &HeartbeatReply| reply.response.member_epoch == epoch && reply.response.assignment.is_none();
-    if context.effects.records.is_empty() && decided.as_ref().is_ok_and(repeats) {
-        context.effects.reply_at_once(responder, decided);
-    } else {
-        context.effects.reply(responder, decided);
-    }
+    context.reply_to_heartbeat(responder, decided, repeats);
 }
 
 /// Answers the most frequent heartbeat without a draft: a plain one of a member that has nothing to do.
@@ -170,7 +165,7 @@ impl ConsumerDraft<'_> {
             _ => self.validate_member(heartbeat, reported.as_ref())?,
         };
         // A client with a new address has lost its connection, and sends all details again.
-        if has_details || (self.group.classic_member_count > 0 && self.group.is_classic(&id)) {
+        if has_details || self.group.is_classic(&id) {
             self.update_member(&id, heartbeat)?;
         }
         self.refresh_metadata();
@@ -188,10 +183,12 @@ impl ConsumerDraft<'_> {
     fn admit_member(&mut self, request: &ConsumerGroupHeartbeatRequest) -> Result<Arc<str>, GroupError> {
         match self.former {
             Some(Group::Classic(classic)) => self.upgrade(classic)?,
-            Some(Group::Share(_)) => return Err(ConsumerGroup::not_found(&request.group_id, self.former)),
+            Some(Group::Share(_) | Group::Streams(_)) => {
+                return Err(ConsumerGroup::not_found(&request.group_id, self.former));
+            }
             Some(Group::Consumer(_)) | None => {}
         }
-        self.check_group_size(&request.member_id)?;
+        self.check_group_size(&request.member_id, request.instance_id.as_deref())?;
         let id: Arc<str> = request.member_id.as_str().into();
         if let Some(instance_id) = &request.instance_id
             && let Some(holder) = self.group.static_member(instance_id).cloned()
@@ -200,11 +197,7 @@ impl ConsumerDraft<'_> {
             if self.group.current_assignment(&holder).epoch == STATIC_LEAVE_EPOCH || self.group.is_classic(&holder) {
                 self.replace_member(&holder, &id);
             } else if holder != id {
-                let message = format!(
-                    "Static member {id} with instance id {instance_id} cannot join the group because the instance id is \
-                     owned by {holder} member."
-                );
-                return Err(GroupError::new(ErrorCode::UnreleasedInstanceId, message));
+                return Err(unreleased_instance_id(&id, instance_id, &holder));
             }
         }
         Ok(id)
@@ -217,7 +210,7 @@ impl ConsumerDraft<'_> {
             return Err(GroupError::new(ErrorCode::GroupIdNotFound, message));
         }
         let group = ConsumerGroup::require(&request.group_id, self.former)?;
-        self.check_group_size(&request.member_id)?;
+        self.check_group_size(&request.member_id, request.instance_id.as_deref())?;
         let id = group.find_member(&request.member_id, request.instance_id.as_deref())?;
         if let Some((arrival, _)) = heartbeat.resumes {
             // The client may have sent another heartbeat over a new connection. A response on the old one would never reach it.
@@ -239,6 +232,9 @@ impl ConsumerDraft<'_> {
         let (request, mut member) = (&mut heartbeat.request, self.member(id));
         member.instance_id = request.instance_id.clone().or(member.instance_id);
         member.rack_id = request.rack_id.take().or(member.rack_id);
+        // An election looks at all members, so only a changed vote starts one.
+        let has_other_vote = request.server_assignor.is_some() && request.server_assignor != member.server_assignor;
+        let elected = has_other_vote.then(|| Assignor::elected(&self.config.assignors, &self.group));
         member.server_assignor = request.server_assignor.take().or(member.server_assignor);
         member.subscribed_topic_regex = request.subscribed_topic_regex.take().or(member.subscribed_topic_regex);
         if let Some(names) = request.subscribed_topic_names.take() {
@@ -250,7 +246,12 @@ impl ConsumerDraft<'_> {
         member.client_id.clone_from(&heartbeat.client_id);
         member.client_host = format!("/{}", heartbeat.client_address);
         member.classic_member_metadata = None;
-        self.put_member(id, member)
+        self.put_member(id, member)?;
+        let is_replaced = |former| former != Assignor::elected(&self.config.assignors, &self.group);
+        if self.causes.is_empty() && elected.is_some_and(is_replaced) {
+            self.causes.push(self.group.cause_of(RebalanceReason::AssignorChanged, id));
+        }
+        Ok(())
     }
 
     fn respond(

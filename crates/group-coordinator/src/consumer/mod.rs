@@ -1,7 +1,7 @@
 //! Consumer groups (KIP-848): the coordinator computes a target assignment, and each member moves towards it at its own pace.
 //!
 //! This module has what sets them apart from the other [modern groups](crate::modern): reconciliation with one owner for each
-//! partition, static members, regular expressions, the assignors, and members of the classic protocol.
+//! partition, regular expressions, the assignors, and members of the classic protocol.
 
 pub(crate) mod assignors;
 pub(crate) mod classic_members;
@@ -12,7 +12,6 @@ pub(crate) mod group;
 pub(crate) mod heartbeat;
 mod metadata;
 mod migration;
-mod offsets;
 pub(crate) mod reconciliation;
 pub(crate) mod records;
 mod regular_expressions;

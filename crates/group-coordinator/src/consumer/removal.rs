@@ -70,7 +70,7 @@ impl ConsumerDraft<'_> {
         if self.may_downgrade() {
             self.downgrade(&first, effects);
         } else {
-            self.update_epoch();
+            self.update_epoch_after_removal();
         }
         self.submit(effects);
     }

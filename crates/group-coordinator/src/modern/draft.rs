@@ -55,18 +55,31 @@ impl<G: ModernGroup> Draft<'_, G> {
         self.records.push(self.group.log_record(record));
     }
 
-    /// Checks that the group has room for a member.
-    pub(crate) fn check_group_size(&self, member_id: &str) -> Result<(), GroupError> {
+    /// Checks that the group has room for a member. The successor of a static member takes its place.
+    pub(crate) fn check_group_size(&self, member_id: &str, instance_id: Option<&str>) -> Result<(), GroupError> {
         let size_max = G::size_max(self.config);
-        if self.group.member_count() < size_max || self.group.has_member(member_id) {
+        let is_successor = || instance_id.is_some_and(|instance_id| self.group.static_member(instance_id).is_some());
+        if self.group.member_count() < size_max || self.group.has_member(member_id) || is_successor() {
             return Ok(());
         }
         let message = format!("The {} group has reached its maximum capacity of {size_max} members.", G::TYPE);
         Err(GroupError::new(ErrorCode::GroupMaxSizeReached, message))
     }
 
+    /// Writes the tombstones of a member.
+    pub(crate) fn erase_member(&mut self, id: &Arc<str>) {
+        for record in G::member_tombstones(id) {
+            self.write(record);
+        }
+    }
+
     /// Starts one new group epoch for all changes so far, if any of them needs one.
     pub(crate) fn update_epoch(&mut self) {
+        self.update_epoch_with(G::epoch_record);
+    }
+
+    /// Like [`Self::update_epoch`], with another record for the new epoch.
+    pub(crate) fn update_epoch_with(&mut self, record: impl FnOnce(&G, GroupEpoch) -> G::Record) {
         if self.causes.is_empty() {
             return;
         }
@@ -75,7 +88,18 @@ impl<G: ModernGroup> Draft<'_, G> {
         // A new group continues the history of the one that it replaces.
         let mut rebalances = self.former.filter(|_| own.is_empty()).map_or(own, Group::rebalances).clone();
         rebalances.start(number, self.now.wall_ms, std::mem::take(&mut self.causes));
-        self.write(G::epoch_record(GroupEpoch { number, metadata_hash, rebalances }));
+        let record = record(&self.group, GroupEpoch { number, metadata_hash, rebalances });
+        self.write(record);
+    }
+
+    /// Starts the group epoch that follows the removal of members.
+    pub(crate) fn update_epoch_after_removal(&mut self) {
+        self.update_epoch();
+        if self.group.member_count() == 0 {
+            // No heartbeat will compute the empty target. Without a timestamp, it does not delay the next member's.
+            let epoch = AssignmentEpoch { number: self.group.epoch().number, timestamp_ms: 0 };
+            self.write(G::assignment_epoch_record(epoch));
+        }
     }
 
     /// The time until the next target may be computed, or `None` if the group needs none.

@@ -16,6 +16,9 @@ const JOIN_HOLD: Duration = Duration::from_millis(100);
 /// The time that a new target may take to reach the held heartbeats of a large group. A hold that ends earlier would just miss it.
 pub(crate) const TARGET_DELAY_MAX: Duration = Duration::from_millis(200);
 
+/// The rebalance timeout of a request that does not change it.
+pub(crate) const UNCHANGED_TIMEOUT: i32 = -1;
+
 /// A heartbeat interval as responses have it.
 pub(crate) fn interval_ms(interval: Duration) -> i32 {
     i32::try_from(interval.as_millis()).unwrap_or(i32::MAX)

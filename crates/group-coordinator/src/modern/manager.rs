@@ -173,6 +173,11 @@ impl<G: ModernGroup> ModernGroupManager<G> {
         }
     }
 
+    /// Whether a group has members, or has had one within the last session timeout.
+    pub(crate) fn has_sessions_of(&self, group_id: &str) -> bool {
+        self.sessions.contains_key(group_id)
+    }
+
     #[cfg(test)]
     pub(crate) fn has_sessions(&self) -> bool {
         !self.sessions.is_empty()

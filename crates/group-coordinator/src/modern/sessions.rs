@@ -41,7 +41,9 @@ pub(crate) struct Session {
     pub(super) timer_at: Option<Instant>,
     /// The latest heartbeat, and the interval in its response.
     pub(crate) latest: Option<(HeartbeatArrival, Duration)>,
-    /// Whether the member has reported exactly the partitions that are assigned to it.
+    /// Whether this coordinator has answered a heartbeat of a streams group's member.
+    pub(crate) has_heard_from_member: bool,
+    /// Whether the member has reported exactly the partitions or tasks that are assigned to it.
     pub(crate) has_acknowledged: bool,
     /// When a response last had the member's assignment.
     assignment_sent_at: Option<Instant>,
@@ -99,6 +101,7 @@ impl GroupSessions {
             pending_step: None,
             timer_at: None,
             latest: None,
+            has_heard_from_member: false,
             has_acknowledged: false,
             assignment_sent_at: None,
             settled: None,

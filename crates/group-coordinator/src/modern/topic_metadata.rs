@@ -85,7 +85,7 @@ impl<G: ModernGroup> Draft<'_, G> {
             None => RebalanceReason::TopicsDeleted,
             // An outdated target does not tell what the topic was like.
             Some(_) if self.group.needs_target() => RebalanceReason::TopicsChanged,
-            Some(topic) => match self.group.assigned_partition_count(topic.id) {
+            Some(topic) => match self.group.assigned_partition_count(&topic) {
                 0 => RebalanceReason::TopicsCreated,
                 count if count < topic.partition_count => RebalanceReason::TopicsGrew,
                 _ => RebalanceReason::TopicsChanged,

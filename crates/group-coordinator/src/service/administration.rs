@@ -115,7 +115,7 @@ impl GroupCoordinator {
         replies.into_iter().filter_map(Result::ok).flatten().collect()
     }
 
-    /// DeleteGroups, versions 0 to 2: removes empty groups with their offsets, or with their state in the `persister`. A group that
+    /// DeleteGroups, versions 0 to 3: removes empty groups with their offsets, or with their state in the `persister`. A group that
     /// is named more than once is deleted and reported once.
     pub async fn delete_groups(
         &self,
@@ -125,7 +125,7 @@ impl GroupCoordinator {
         let group_ids: BTreeSet<String> = request.groups_names.into_iter().collect();
         let deletions = group_ids.into_iter().map(|group_id| async move {
             let code = self.delete_group(&group_id, persister).await.unwrap_or_else(ErrorCode::from);
-            DeletableGroupResult { group_id, error_code: code.code() }
+            DeletableGroupResult { group_id, error_code: code.code(), error_message: None }
         });
         DeleteGroupsResponse { results: join_all(deletions).await, ..DeleteGroupsResponse::default() }
     }

@@ -13,10 +13,11 @@ use tokio::time::sleep_until;
 use super::{GroupCoordinator, RequestInfo, flatten, is_blank};
 use crate::cluster_view::MetadataChange;
 use crate::consumer::assignors::Assignor;
-use crate::consumer::heartbeat::{Heartbeat, HeartbeatReply, Hold, UNCHANGED_TIMEOUT};
+use crate::consumer::heartbeat::{Heartbeat, HeartbeatReply, Hold};
 use crate::error::GroupError;
 use crate::inputs::GroupRequest;
 use crate::modern::epochs::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
+use crate::modern::heartbeat_timing::UNCHANGED_TIMEOUT;
 
 impl GroupCoordinator {
     /// ConsumerGroupHeartbeat, versions 0 and 1. If heartbeats are held, a response that changes nothing may wait for most of the

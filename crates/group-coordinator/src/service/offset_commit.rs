@@ -21,6 +21,8 @@ use crate::offsets::store::leader_epoch;
 
 /// A version of OffsetCommit that names topics and has no retention time.
 const OFFSET_COMMIT_BY_NAME: i16 = 8;
+/// The first version of OffsetCommit with topic ids. Version 6 of TxnOffsetCommit has the same ids and errors.
+const OFFSET_COMMIT_BY_ID: i16 = 10;
 
 impl GroupCoordinator {
     /// OffsetCommit, versions 2 to 10. Nonexistent topics and partitions are refused individually.
@@ -33,10 +35,11 @@ impl GroupCoordinator {
         self.commit(response, commit)
     }
 
-    /// TxnOffsetCommit, versions 0 to 5: commits offsets in a transaction. `check` is the condition for the first write of the
+    /// TxnOffsetCommit, versions 0 to 6: commits offsets in a transaction. `check` is the condition for the first write of the
     /// transaction to the partition of the group.
     pub fn txn_offset_commit(
         &self,
+        api_version: i16,
         request: TxnOffsetCommitRequest,
         check: TransactionCheck,
     ) -> impl Future<Output = TxnOffsetCommitResponse> + Send + use<> {
@@ -48,18 +51,19 @@ impl GroupCoordinator {
         };
         let topics = request.topics.into_iter().map(|topic| OffsetCommitRequestTopic {
             name: topic.name,
+            topic_id: topic.topic_id,
             partitions: topic.partitions.into_iter().map(partition_of).collect(),
-            ..OffsetCommitRequestTopic::default()
         });
         let commit = OffsetCommitRequest {
             group_id: request.group_id,
-            generation_id_or_member_epoch: request.generation_id,
+            generation_id_or_member_epoch: request.generation_id_or_member_epoch,
             member_id: request.member_id,
             group_instance_id: request.group_instance_id,
             topics: topics.collect(),
             ..OffsetCommitRequest::default()
         };
-        let (response, mut commit) = self.commit_of(OFFSET_COMMIT_BY_NAME, commit);
+        let equivalent_version = if api_version >= 6 { OFFSET_COMMIT_BY_ID } else { OFFSET_COMMIT_BY_NAME };
+        let (response, mut commit) = self.commit_of(equivalent_version, commit);
         if let Some(commit) = &mut commit {
             let (producer_id, producer_epoch) = (request.producer_id, request.producer_epoch);
             commit.transaction = Some(TransactionalProducer { producer_id, producer_epoch, check });
@@ -68,6 +72,7 @@ impl GroupCoordinator {
         async move {
             let topics = committing.await.topics.into_iter().map(|topic| TxnOffsetCommitResponseTopic {
                 name: topic.name,
+                topic_id: topic.topic_id,
                 partitions: topic
                     .partitions
                     .into_iter()
@@ -126,7 +131,7 @@ impl GroupCoordinator {
     /// Returns the response as far as it is known, and the request for the group's shard if there is anything left to
     /// commit.
     fn commit_of(&self, api_version: i16, request: OffsetCommitRequest) -> (OffsetCommitResponse, Option<Commit>) {
-        let uses_topic_ids = api_version >= 10;
+        let uses_topic_ids = api_version >= OFFSET_COMMIT_BY_ID;
         let mut response =
             OffsetCommitResponse { topics: Vec::with_capacity(request.topics.len()), ..Default::default() };
         let mut topics = Vec::with_capacity(request.topics.len());

@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dohle_model::TopicId;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::rebalances::RebalanceReason;
 use rpds::RedBlackTreeMapSync as Map;
 
 use super::records::{CurrentAssignment, Member, ShareRecord};
 use super::state_partitions::StatePartitions;
-use crate::cluster_view::ClusterView;
+use crate::cluster_view::{ClusterView, KnownTopic};
 use crate::config::{GroupCoordinatorConfig, GroupSettings};
 use crate::error::GroupError;
 use crate::group::Group;
@@ -66,7 +65,7 @@ impl ModernGroup for ShareGroup {
     fn of(group: &Group) -> Option<&Self> {
         match group {
             Group::Share(group) => Some(group),
-            Group::Classic(_) | Group::Consumer(_) => None,
+            Group::Classic(_) | Group::Consumer(_) | Group::Streams(_) => None,
         }
     }
 
@@ -98,16 +97,21 @@ impl ModernGroup for ShareGroup {
         self.members.size()
     }
 
-    fn has_member(&self, member_id: &str) -> bool {
-        self.members.contains_key(member_id)
+    fn member_id(&self, member_id: &str) -> Option<&Arc<str>> {
+        self.members.get_key_value(member_id).map(|(id, _)| id)
+    }
+
+    /// Share groups have no static members.
+    fn static_member(&self, _: &str) -> Option<&Arc<str>> {
+        None
     }
 
     fn has_pending_revocation(&self, _: &str) -> bool {
         false
     }
 
-    fn assigned_partition_count(&self, topic: TopicId) -> i32 {
-        self.targets.partition_count(topic)
+    fn assigned_partition_count(&self, topic: &KnownTopic) -> i32 {
+        self.targets.partition_count(topic.id)
     }
 
     fn cause_of(&self, reason: RebalanceReason, member_id: &str) -> Cause {
@@ -115,7 +119,7 @@ impl ModernGroup for ShareGroup {
         Cause::new(reason).by_member(member_id, None, &member.client_id, &member.client_host)
     }
 
-    fn epoch_record(epoch: GroupEpoch) -> ShareRecord {
+    fn epoch_record(&self, epoch: GroupEpoch) -> ShareRecord {
         ShareRecord::Epoch(Some(epoch))
     }
 
@@ -125,6 +129,14 @@ impl ModernGroup for ShareGroup {
 
     fn target_record(member_id: Arc<str>, target: Partitions) -> ShareRecord {
         ShareRecord::TargetAssignment(member_id, Some(Arc::new(target)))
+    }
+
+    fn member_tombstones(id: &Arc<str>) -> [ShareRecord; 3] {
+        [
+            ShareRecord::CurrentAssignment(Arc::clone(id), None),
+            ShareRecord::TargetAssignment(Arc::clone(id), None),
+            ShareRecord::Member(Arc::clone(id), None),
+        ]
     }
 
     fn log_record(&self, record: ShareRecord) -> GroupRecord {
@@ -202,16 +214,6 @@ impl ShareGroup {
     pub(crate) fn assignable_partitions(&self, name: &str, cluster: &dyn ClusterView) -> Vec<Partition> {
         let Some(topic) = cluster.topic(name) else { return Vec::new() };
         topic.partitions().filter(|partition| self.state_partitions.is_initialized(*partition)).collect()
-    }
-
-    /// Finds the sender of a request.
-    pub(crate) fn find_member(&self, member_id: &str) -> Result<&Arc<str>, GroupError> {
-        self.members.get_key_value(member_id).map(|(id, _)| id).ok_or_else(|| {
-            GroupError::new(
-                ErrorCode::UnknownMemberId,
-                format!("Member {member_id} is not a member of group {}.", self.id),
-            )
-        })
     }
 
     /// Kafka's name of the group's state.

@@ -20,7 +20,7 @@ use super::state_lock::Attempt;
 use crate::context::{Context, GroupEffects};
 use crate::error::GroupError;
 use crate::groups::Groups;
-use crate::modern::epochs::{AssignmentEpoch, JOIN_EPOCH, LEAVE_EPOCH, validate_member_epoch};
+use crate::modern::epochs::{JOIN_EPOCH, LEAVE_EPOCH, validate_member_epoch};
 use crate::modern::group::ModernGroup as _;
 use crate::modern::heartbeat_timing::interval_ms;
 use crate::modern::partitions::{Partitions, by_topic};
@@ -71,14 +71,9 @@ impl ShareGroupManager {
         } else {
             self.join_or_reconcile(groups, context, heartbeat)
         };
-        // A response that only repeats the request reveals nothing of the log, so a slow follower need not delay it.
         let repeats =
             |reply: &HeartbeatReply| reply.response.member_epoch == epoch && reply.response.assignment.is_none();
-        if context.effects.records.is_empty() && decided.as_ref().is_ok_and(repeats) {
-            context.effects.reply_at_once(responder, decided);
-        } else {
-            context.effects.reply(responder, decided);
-        }
+        context.reply_to_heartbeat(responder, decided, repeats);
     }
 
     /// Handles the expiry of a member's timer.
@@ -122,7 +117,7 @@ impl ShareGroupManager {
         request: ShareGroupHeartbeatRequest,
     ) -> Result<HeartbeatReply, GroupError> {
         let group = ShareGroup::require(&request.group_id, groups.get(&request.group_id))?;
-        let id = group.find_member(&request.member_id)?;
+        let id = group.find_member(&request.member_id, None)?;
         let cause = group.cause_of(RebalanceReason::Left, id);
         self.sessions.draft(groups, context, &group.id).remove_member(id, cause, context.effects);
         Ok(HeartbeatReply::new(request.member_id, LEAVE_EPOCH, Duration::ZERO))
@@ -185,11 +180,11 @@ impl ShareDraft<'_> {
             return Err(GroupError::new(ErrorCode::GroupIdNotFound, message));
         }
         ShareGroup::check_id(&request.group_id, self.former)?;
-        self.check_group_size(&request.member_id)?;
+        self.check_group_size(&request.member_id, None)?;
         if sent == JOIN_EPOCH {
             return Ok(request.member_id.as_str().into());
         }
-        let id = self.group.find_member(&request.member_id)?;
+        let id = self.group.find_member(&request.member_id, None)?;
         let CurrentAssignment { epoch, previous_epoch, .. } = *self.group.current_assignment(id);
         if sent < epoch && sent != previous_epoch {
             let message = format!(
@@ -229,16 +224,9 @@ impl ShareDraft<'_> {
     fn remove_member(mut self, id: &Arc<str>, cause: Cause, effects: &mut GroupEffects) {
         let reason = cause.reason.summary();
         tracing::info!(group_id = %self.group.id, member_id = %id, reason, "removing a member");
-        self.write(ShareRecord::CurrentAssignment(Arc::clone(id), None));
-        self.write(ShareRecord::TargetAssignment(Arc::clone(id), None));
-        self.write(ShareRecord::Member(Arc::clone(id), None));
+        self.erase_member(id);
         self.causes.push(cause);
-        self.update_epoch();
-        if self.group.members.is_empty() {
-            // No heartbeat will compute the empty target. Without a timestamp, it does not delay the next member's.
-            let epoch = AssignmentEpoch { number: self.group.epoch.number, timestamp_ms: 0 };
-            self.write(ShareRecord::TargetAssignmentMetadata(Some(epoch)));
-        }
+        self.update_epoch_after_removal();
         self.submit(effects);
     }
 

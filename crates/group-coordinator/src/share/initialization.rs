@@ -71,7 +71,7 @@ impl ShareGroupManager {
             return None;
         }
         let mut draft = self.sessions.draft(groups, context, group_id);
-        ShareGroup::check_id(group_id, draft.former).and_then(|()| draft.check_group_size(member_id)).ok()?;
+        ShareGroup::check_id(group_id, draft.former).and_then(|()| draft.check_group_size(member_id, None)).ok()?;
         let offsets = draft.group.uninitialized_partitions(topics.iter().map(String::as_str), context.cluster);
         if offsets.is_empty() {
             return None;

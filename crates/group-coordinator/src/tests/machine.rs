@@ -28,7 +28,7 @@ use crate::offsets::commit::{Commit, CommitPartition, CommitResult, CommitTopic}
 use crate::offsets::fetch::{Fetch, FetchTopic};
 use crate::records::GroupRecord;
 use crate::shard::GroupShard;
-use crate::{ClusterView, GroupSettings, KnownTopic, TopicFilter};
+use crate::{ClusterView, GroupSettings, KnownTopic, StreamsSettings, TopicFilter};
 
 /// The group id for tests with a single group.
 pub(crate) const GROUP: &str = "group";
@@ -64,6 +64,10 @@ impl ClusterView for Topics {
 
     fn share_group_settings(&self, _: &str) -> GroupSettings {
         GroupSettings::default()
+    }
+
+    fn streams_group_settings(&self, _: &str) -> StreamsSettings {
+        StreamsSettings::default()
     }
 }
 
@@ -340,6 +344,11 @@ pub(crate) fn compact(machine: &mut Machine, cleaned: usize, known: usize) {
             machine.log.remove(index);
         }
     }
+}
+
+/// The types of the records from an index on, with a minus for tombstones.
+pub(crate) fn types(machine: &Machine, from: usize) -> Vec<i16> {
+    machine.log[from..].iter().map(|(key, value)| i16::from(key[1]) * if value.is_some() { 1 } else { -1 }).collect()
 }
 
 /// Takes a reply, unless its request still waits or has failed.

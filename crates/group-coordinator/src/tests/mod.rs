@@ -9,3 +9,4 @@ mod replay;
 mod service;
 mod share;
 mod simulation;
+mod streams;

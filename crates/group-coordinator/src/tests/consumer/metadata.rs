@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use dohle_coordinator_runtime::{CoordinatorError, Input, Responder};
 
 use super::*;
-use crate::GroupSettings;
+use crate::{GroupSettings, StreamsSettings};
 
 /// Counts the topics that the coordinator looks at.
 struct WatchedCluster(FixedCluster, AtomicUsize);
@@ -35,6 +35,10 @@ impl ClusterView for WatchedCluster {
 
     fn share_group_settings(&self, group_id: &str) -> GroupSettings {
         self.0.share_group_settings(group_id)
+    }
+
+    fn streams_group_settings(&self, _: &str) -> StreamsSettings {
+        StreamsSettings::default()
     }
 }
 

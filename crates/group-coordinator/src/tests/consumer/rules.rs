@@ -142,3 +142,44 @@ fn classic_members_take_over_all_partitions_even_if_the_group_may_not_be_downgra
     machine.join(join_of(&classic, ""));
     assert_eq!(machine.consumers().current_assignment(&classic).assigned.len(), 4);
 }
+
+#[test]
+fn another_preferred_assignor_starts_an_epoch() {
+    let (mut machine, mut first) = group_of_one();
+    for (assignor, epoch) in [("uniform", 2), ("range", 3)] {
+        (first.assignor, first.is_known) = (Some(assignor.to_owned()), false);
+        first.beat(&mut machine).unwrap();
+        assert_eq!(first.epoch, epoch);
+    }
+    assert_eq!(machine.latest_rebalance(), "3: AssignorChanged first");
+}
+
+#[test]
+fn an_emptied_group_has_its_target_and_does_not_delay_the_next_one() {
+    let (mut machine, mut first) = (Machine::with_topic(), Client::new("first"));
+    first.beat(&mut machine).unwrap();
+    first.leave(&mut machine, -1).unwrap();
+    assert_eq!(machine.consumers().assignment_epoch(), 3);
+    first.beat(&mut machine).unwrap();
+    assert_eq!((first.epoch, first.held.len()), (4, 4));
+}
+
+#[test]
+fn a_static_member_returns_to_a_full_group() {
+    let of_instance = |id| Client { instance_id: Some("instance".to_owned()), ..Client::new(id) };
+    let (mut machine, mut former) = (Machine::with_topic(), of_instance("former"));
+    machine.shard.config_mut().consumer_group_size_max = 1;
+    former.beat(&mut machine).unwrap();
+    former.leave(&mut machine, -2).unwrap();
+    assert_eq!(Client::new("other").beat(&mut machine), Err(ErrorCode::GroupMaxSizeReached));
+    assert_eq!(of_instance("successor").beat(&mut machine), Ok(()));
+}
+
+#[test]
+fn a_classic_member_with_a_malformed_subscription_is_refused() {
+    let (mut machine, _) = group_of_one();
+    let mut join = join_of("classic", "");
+    join.protocols[0].metadata.truncate(3);
+    let ticket = machine.join(join);
+    assert_eq!(machine.join_reply(ticket).unwrap().error_code, ErrorCode::InconsistentGroupProtocol.code());
+}

@@ -1,14 +1,7 @@
 //! Records of groups whose ids other groups have taken over.
 
-use bytes::Bytes;
-
 use super::*;
-use crate::tests::machine::compact;
-
-/// The types of the records from an index on, with a minus for tombstones.
-fn types(machine: &Machine, from: usize) -> Vec<i16> {
-    machine.log[from..].iter().map(|(key, value)| i16::from(key[1]) * if value.is_some() { 1 } else { -1 }).collect()
-}
+use crate::tests::machine::{compact, types};
 
 #[test]
 fn a_load_removes_the_consumer_group_behind_a_classic_one() {
@@ -21,25 +14,5 @@ fn a_load_removes_the_consumer_group_behind_a_classic_one() {
         compact(&mut loaded, end, end);
         let again = loaded.replayed();
         assert_eq!((&again.log, again.group().members.len()), (&loaded.log, 1));
-    }
-}
-
-#[test]
-fn a_streams_group_stays_in_the_log_until_its_id_is_taken() {
-    for is_classic in [true, false] {
-        let mut machine = Machine::with_topic();
-        for key in [&b"\0\x17\0\x05group"[..], b"\0\x13\0\x05group\0\x01m", b"\0\x11\0\x05other"] {
-            machine.log.push((Bytes::from_static(key), Some(Bytes::from_static(b"\0\0"))));
-        }
-        let mut machine = machine.replayed();
-        assert_eq!(machine.log.len(), 3);
-        if is_classic {
-            machine.stable_group(&["classic"]);
-        } else {
-            machine.settle(&mut [&mut Client::new("first"), &mut Client::new("second")]);
-        }
-        let written = types(&machine.replayed(), 3);
-        assert_eq!(written[..5], [-2, -20, -19, -17, -23]);
-        assert!(written[5..].iter().all(|kind| *kind > 0), "{written:?}");
     }
 }

@@ -131,6 +131,10 @@ impl ClusterView for Cluster {
     fn share_group_settings(&self, _: &str) -> GroupSettings {
         *self.share_settings.lock().unwrap()
     }
+
+    fn streams_group_settings(&self, _: &str) -> crate::StreamsSettings {
+        crate::StreamsSettings::default()
+    }
 }
 
 /// The coordinator of a single partition, whose share groups have at most four members.
