@@ -1,4 +1,5 @@
-//! What the console itself measures over time: the lag of groups, and the traffic of brokers that do not report theirs.
+//! What the console itself measures over time: the lag of groups, and the traffic of brokers that do not report theirs. The lag before
+//! the first sample comes from the brokers, if they keep it.
 //!
 //! Each viewer has a history of their own, because ACLs decide what it holds. Its task starts with the first chart, and ends an
 //! hour after the viewer's last request.
@@ -13,6 +14,7 @@ use dohle_client::admin::{LagDetail, OffsetSpec, Offsets};
 use dohle_client::{Admin, ClientError};
 use dohle_seams::WallClock;
 use dohle_seams::live::LiveClock;
+use futures_util::future::join;
 use maud::{Markup, html};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
@@ -65,10 +67,23 @@ impl History {
         self.samples.lock()
     }
 
+    /// Fills in the time before the first sample. Without an answer, as from Apache Kafka, the chart says since when it has samples.
+    async fn add_earlier(&self, admin: &Admin, group_id: Option<&str>) {
+        if let Ok(earlier) = admin.describe_lag_history(group_id).await {
+            self.samples().add_earlier(LiveClock.now_ms(), earlier);
+        }
+    }
+
     async fn run(self: Arc<Self>, viewer: Arc<Viewer>) {
         while viewer.idle_time() < IDLE_MAX {
             let start = Instant::now();
-            let lags = viewer.admin().list_group_lag(None, LagDetail::Topics).await;
+            let earlier = async {
+                let is_first = *self.phase.borrow() == Phase::Starting;
+                if is_first {
+                    self.add_earlier(viewer.admin(), None).await;
+                }
+            };
+            let ((), lags) = join(earlier, viewer.admin().list_group_lag(None, LagDetail::Topics)).await;
             self.samples().add_lags(LiveClock.now_ms(), lags);
             self.phase.send_replace(Phase::Sampled);
             let wants_end_offsets = self.samples().wants_end_offsets;
@@ -101,10 +116,13 @@ pub(crate) fn measured_since(first_ms: Option<i64>, now_ms: i64) -> String {
 }
 
 /// Charts of the lag of one group, in records and in time.
-pub(crate) fn group_lag_chart(request: &Request, group_id: &str) -> Markup {
+pub(crate) async fn group_lag_chart(request: &Request, group_id: &str) -> Markup {
     let history = History::of(request);
-    let mut samples = history.samples();
-    samples.watch(group_id);
+    let is_new = history.samples().watch(group_id);
+    if is_new {
+        history.add_earlier(request.admin(), Some(group_id)).await;
+    }
+    let samples = history.samples();
     let now_ms = request.now_ms();
     let remark = &measured_since(samples.lag_of(group_id).next().map(|point| point.time_ms), now_ms);
     let chart = |title, label: &str, unit, value: fn(&LagPoint) -> Option<(i64, f64)>| {

@@ -35,7 +35,7 @@ use crate::peers::Peers;
 use crate::rate_limit::RateLimit;
 use crate::replica_fetcher::{FetcherSettings, ReplicaFetchers};
 use crate::throttle::{Throttle, ThrottleSide};
-use crate::traffic::{Traffic, TrafficTotals};
+use crate::traffic::{TopicCount, Traffic, TrafficTotals};
 use crate::traffic_history::{ClientTraffic, TrafficHistory};
 
 /// Resolves a topic's configuration from its overrides.
@@ -300,6 +300,13 @@ impl ReplicaManager {
     #[must_use]
     pub fn traffic_totals(&self) -> (BTreeMap<TopicName, TrafficTotals>, TrafficTotals) {
         self.traffic.load()
+    }
+
+    /// The bytes that leaders and followers have appended since the start, also to internal topics.
+    #[must_use]
+    pub fn appended_bytes(&self) -> u64 {
+        let sum = self.traffic.visit(|_, _, _| ());
+        sum.get(TopicCount::BytesIn) + sum.get(TopicCount::ReplicationBytesIn)
     }
 
     /// Takes a sample for [`Self::traffic_history`] and [`Self::recent_topic_traffic`].

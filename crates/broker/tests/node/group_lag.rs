@@ -6,11 +6,12 @@ use dohle_broker::Node;
 use dohle_protocol::messages::create_acls_request::AclCreation;
 use dohle_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use dohle_protocol::messages::describe_group_lag_response::GroupLagResult;
+use dohle_protocol::messages::describe_lag_history_response::LagSample;
 use dohle_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use dohle_protocol::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteRecordsRequest, DeleteRecordsResponse, DescribeGroupLagRequest,
-    DescribeGroupLagResponse, DescribeRebalancesRequest, DescribeRebalancesResponse, OffsetCommitRequest,
-    OffsetCommitResponse,
+    DescribeGroupLagResponse, DescribeLagHistoryRequest, DescribeLagHistoryResponse, DescribeRebalancesRequest,
+    DescribeRebalancesResponse, OffsetCommitRequest, OffsetCommitResponse,
 };
 use dohle_protocol::rebalances::RebalanceReason;
 use dohle_protocol::{ApiKey, ErrorCode};
@@ -117,6 +118,56 @@ fn lag_is_reported_for_the_groups_and_topics_that_the_client_may_describe() {
             lags(&mut client, Some(&["readers", HIDDEN, "missing", "readers"]), None).await,
             ["hidden GroupAuthorizationFailed", "missing GroupIdNotFound", "readers open=6"]
         );
+    });
+}
+
+async fn history(client: &mut Client, group: Option<&str>) -> DescribeLagHistoryResponse {
+    let request = DescribeLagHistoryRequest { group_id: group.map(str::to_owned) };
+    client.call(ApiKey::DescribeLagHistory, 0, &request).await.unwrap()
+}
+
+#[test]
+fn earlier_lag_is_known_although_nobody_has_asked_for_it() {
+    const MINUTE_MS: i64 = 60_000;
+    let minutes = |count: u64| sleep(Duration::from_secs(60 * count));
+    simulate(4, move |mut world| async move {
+        let (_node, _) = start(&mut world).await;
+        minutes(6).await;
+        world.connect().produce(OPEN, 0, &vec!["value".to_owned(); 5]).await.unwrap().unwrap();
+        minutes(6).await;
+        for (topic, end) in [(OPEN, 15), (HIDDEN, 10)] {
+            commit(&mut world.connect(), "readers", topic, end).await;
+        }
+        minutes(4).await;
+
+        let samples = history(&mut world.connect(), Some("readers")).await.groups.remove(0).samples;
+        assert!((15 * MINUTE_MS..=16 * MINUTE_MS).contains(&samples[0].age_ms), "{:?}", samples[0]);
+        assert!(samples.windows(2).all(|pair| (1..=MINUTE_MS).contains(&(pair[0].age_ms - pair[1].age_ms))));
+        let mut lags: Vec<i64> = samples.iter().map(|sample| sample.lag).collect();
+        lags.dedup();
+        assert_eq!(lags, [12, 17, 0]);
+        for LagSample { age_ms, lag, lag_ms } in samples {
+            let expected_ms = if lag > 0 { 16 * MINUTE_MS - age_ms } else { 0 };
+            assert!((lag_ms - expected_ms).abs() < MINUTE_MS, "{lag_ms} ms behind, {age_ms} ms ago");
+        }
+    });
+}
+
+#[test]
+fn a_history_of_lag_needs_the_permission_for_its_group_and_for_all_its_topics() {
+    simulate(5, |mut world| async move {
+        let (_node, mut client) = start(&mut world).await;
+        sleep(Duration::from_secs(40)).await;
+        let ids = |response: DescribeLagHistoryResponse| {
+            let mut ids: Vec<String> = response.groups.into_iter().map(|group| group.group_id).collect();
+            ids.sort();
+            ids
+        };
+        assert_eq!(ids(history(&mut client, None).await), [HIDDEN, "readers", "workers"]);
+        hide(&mut client).await;
+        assert_eq!(ids(history(&mut client, None).await), ["workers"]);
+        assert_eq!(ids(history(&mut client, Some("readers")).await), [""; 0]);
+        assert_eq!(history(&mut client, Some(HIDDEN)).await.error_code, ErrorCode::GroupAuthorizationFailed.code());
     });
 }
 

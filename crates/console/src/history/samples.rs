@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use dohle_client::ClientError;
-use dohle_client::admin::{GroupLag, GroupLags, Lag, Offsets};
+use dohle_client::admin::{GroupLag, GroupLags, Lag, LagHistory, Offsets};
 
 /// For how long a sample is kept.
 pub(super) const KEPT_MS: i64 = 3_600_000;
@@ -25,6 +25,14 @@ pub(crate) struct LagPoint {
 }
 
 impl LagPoint {
+    fn new(time_ms: i64, lag: Lag) -> Self {
+        Self {
+            time_ms,
+            records: lag.records.map(|records| records as f32),
+            seconds: lag.age.map(|age| age.as_secs_f32()),
+        }
+    }
+
     /// The point of a chart of records, if their number is known.
     pub(crate) fn records(&self) -> Option<(i64, f64)> {
         Some((self.time_ms, self.records?.into()))
@@ -41,7 +49,7 @@ pub(crate) struct Samples {
     /// The groups with the oldest unread records in the latest sample, the oldest first.
     pub(crate) furthest_behind: Vec<(String, GroupLag)>,
     /// The age in seconds of the oldest record that any group has yet to read, by time.
-    pub(crate) longest_lags: VecDeque<(i64, f64)>,
+    longest_lags: VecDeque<(i64, f64)>,
     /// Why the latest sample lacks groups, if it does.
     pub(crate) lag_error: Option<ClientError>,
     /// Whether the traffic is to be derived from end offsets, because the brokers do not report it to this viewer.
@@ -72,11 +80,44 @@ impl Samples {
         peaks.into_iter().take(count).filter(|(_, peak)| *peak > 0.0).map(|(id, _)| id).collect()
     }
 
-    /// Tracks a group from the next sample on.
-    pub(super) fn watch(&mut self, group_id: &str) {
+    /// Tracks a group from the next sample on. Returns whether it was not watched before.
+    pub(super) fn watch(&mut self, group_id: &str) -> bool {
+        let is_new = !self.watched.iter().any(|watched| watched == group_id);
         self.watched.retain(|watched| watched != group_id);
         self.watched.truncate(WATCHED_MAX - 1);
         self.watched.push_front(group_id.to_owned());
+        is_new
+    }
+
+    /// Puts the brokers' samples before those that are here already.
+    pub(super) fn add_earlier(&mut self, now_ms: i64, earlier: LagHistory) {
+        for (id, samples) in earlier {
+            let points = self.lags.entry(id).or_default();
+            let first_ms = points.front().map_or(now_ms, |point| point.time_ms);
+            for (age, lag) in samples.into_iter().rev() {
+                let time_ms = now_ms.saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
+                // The brokers count in whole seconds, so a sample that is here may arrive again with another time.
+                if time_ms < first_ms - 2000 {
+                    points.push_front(LagPoint::new(time_ms, lag));
+                }
+            }
+        }
+    }
+
+    /// The time of the oldest sample of any group.
+    pub(crate) fn first_lag_ms(&self) -> Option<i64> {
+        let of_groups = self.lags.values().filter_map(|points| Some(points.front()?.time_ms));
+        of_groups.chain(self.longest_lags.front().map(|(time_ms, _)| *time_ms)).min()
+    }
+
+    /// The age in seconds of the oldest record that any group has yet to read, by time. The brokers' samples of different groups are not
+    /// compared, so this is only for a time without [peaks](Self::highest_peaks).
+    pub(crate) fn longest_lag_points(&self) -> Vec<(i64, f64)> {
+        let own_ms = self.longest_lags.front().map_or(i64::MAX, |(time_ms, _)| *time_ms);
+        let earlier =
+            self.lags.values().flatten().filter_map(LagPoint::seconds).filter(|(time_ms, _)| *time_ms < own_ms);
+        let earlier: BTreeMap<i64, f64> = earlier.collect();
+        earlier.into_iter().chain(self.longest_lags.iter().copied()).collect()
     }
 
     pub(super) fn add_lags(&mut self, now_ms: i64, lags: Result<GroupLags, ClientError>) {
@@ -101,8 +142,7 @@ impl Samples {
         let mut tracked = BTreeMap::new();
         for (id, lag) in totals.into_iter().take(TRACKED_MAX) {
             let mut points = self.lags.remove(id).unwrap_or_default();
-            let (records, seconds) = (lag.records.map(|records| records as f32), lag.age.map(|age| age.as_secs_f32()));
-            points.push_back(LagPoint { time_ms: now_ms, records, seconds });
+            points.push_back(LagPoint::new(now_ms, lag));
             tracked.insert(id.clone(), points);
         }
         // The coordinator of a missing group may be restarting, so its history stays while there is room.
@@ -182,6 +222,21 @@ mod tests {
         samples.add_lags(KEPT_MS + 1, lags([0]));
         assert_eq!(records(&samples, "g0"), [(20, 8.0), (KEPT_MS + 1, 0.0)]);
         assert!(samples.lag_error.is_none() && samples.furthest_behind.is_empty());
+    }
+
+    #[test]
+    fn samples_of_the_brokers_come_before_the_own_ones_and_only_once() {
+        let earlier = || {
+            let sample =
+                |(seconds, records)| (Duration::from_secs(seconds), Lag { records: Some(records), ..Lag::default() });
+            [("g0".to_owned(), [(90, 1), (60, 2), (0, 3)].map(sample).to_vec())].into()
+        };
+        let mut samples = Samples::default();
+        samples.add_lags(70_000, lags([7]));
+        samples.add_earlier(100_000, earlier());
+        samples.add_earlier(99_100, earlier());
+        assert_eq!(records(&samples, "g0"), [(10_000, 1.0), (40_000, 2.0), (70_000, 7.0)]);
+        assert_eq!(samples.first_lag_ms(), Some(10_000));
     }
 
     #[test]

@@ -77,12 +77,9 @@ impl Activity {
         });
         let mut lags: Vec<_> = lags.collect();
         if lags.is_empty() {
-            lags.push(Series {
-                label: "All groups".to_owned(),
-                points: samples.longest_lags.iter().copied().collect(),
-            });
+            lags.push(Series { label: "All groups".to_owned(), points: samples.longest_lag_points() });
         }
-        let lag_remark = &measured_since(samples.longest_lags.front().map(|(time_ms, _)| *time_ms), now_ms);
+        let lag_remark = &measured_since(samples.first_lag_ms(), now_ms);
         let lag = Chart { title: "Lag", remark: lag_remark, unit: Unit::Seconds, series: lags, now_ms };
         let Some(traffic) = &self.traffic else {
             let remark = &measured_since(samples.record_rates.front().map(|(time_ms, _)| *time_ms), now_ms);

@@ -1,0 +1,98 @@
+//! Samples the lag of this broker's groups for its [history](super::lag_history), unless it cannot have changed.
+
+use std::sync::Weak;
+use std::time::Duration;
+
+use dohle_group_coordinator::GroupSummary;
+use dohle_model::PartitionIndex;
+use tokio::task::coop::consume_budget;
+use tokio::time::{Instant, sleep};
+
+use super::lag::{self, PartitionProgress};
+use super::lag_history::{KEPT, TotalLag};
+use crate::state::BrokerState;
+
+const INTERVAL: Duration = Duration::from_secs(30);
+/// Samples are one more interval apart for each of these numbers of committed offsets, which limits their share of the CPU.
+const OFFSETS_PER_INTERVAL: usize = 10_000;
+/// A chart interrupts its lines where the samples are much further apart.
+const INTERVALS_MAX: u32 = 4;
+/// The groups beyond this number of committed offsets have no history.
+const OFFSETS_MAX: usize = 100_000;
+
+/// Everything on this broker that moves when a lag changes. Commits are appends, too.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Position {
+    appended_bytes: u64,
+    metadata_offset: i64,
+}
+
+/// What the last sample says about the next one.
+struct Sampled {
+    at: Instant,
+    position: Position,
+    /// Whether the lag stays the same for as long as the position does.
+    is_settled: bool,
+    pause: Duration,
+}
+
+/// Runs until the broker is gone.
+pub(crate) async fn run(state: Weak<BrokerState>) {
+    let mut last: Option<Sampled> = None;
+    loop {
+        sleep(INTERVAL).await;
+        let Some(state) = state.upgrade() else { return };
+        let metadata_offset = state.image.load().metadata_offset();
+        let (now, position) =
+            (Instant::now(), Position { appended_bytes: state.replicas.appended_bytes(), metadata_offset });
+        match &mut last {
+            // Retention changes the oldest unread record without an append, so no sample holds for ever.
+            Some(last) if last.is_settled && last.position == position && now < last.at + KEPT => {
+                state.lag_history.lock().confirm(now);
+            }
+            Some(last) if now < last.at + last.pause => last.is_settled = false,
+            _ => last = sample(&state, position, last.map(|last| last.position)).await,
+        }
+    }
+}
+
+/// Returns `None` while groups are loading.
+async fn sample(state: &BrokerState, position: Position, previous: Option<Position>) -> Option<Sampled> {
+    let at = Instant::now();
+    let groups = state.coordinators.groups.list_summaries(None).await.ok()?;
+    let measured = lag::measure(state, &Vec::from_iter(&groups), OFFSETS_MAX).await;
+    // A high watermark moves a moment after its append, so the first sample at a position may have come too early.
+    let mut is_settled = previous == Some(position);
+    let (mut lags, mut offset_count) = (Vec::new(), 0);
+    for (group, partitions) in groups.into_iter().zip(measured) {
+        is_settled = is_settled && changes_are_visible(state, &group, &partitions);
+        offset_count += partitions.len();
+        lags.extend(total(group.group_id, &partitions));
+        consume_budget().await;
+    }
+    state.lag_history.lock().add(at, lags);
+    let intervals = u32::try_from(offset_count.div_ceil(OFFSETS_PER_INTERVAL)).unwrap_or(u32::MAX);
+    Some(Sampled { at, position, is_settled, pause: INTERVAL * intervals.min(INTERVALS_MAX) })
+}
+
+/// Whether each change of the group's lag comes with an append on this broker.
+fn changes_are_visible(state: &BrokerState, group: &GroupSummary, partitions: &[PartitionProgress]) -> bool {
+    let image = state.image.load();
+    let is_replicated_here = |progress: &PartitionProgress| {
+        let partition = image.topic(&progress.topic).and_then(|it| it.partition(PartitionIndex(progress.partition)));
+        partition.is_some_and(|partition| partition.isr.contains(&state.node_id))
+    };
+    // The state of a share group may be on another broker.
+    (group.share_partitions.is_empty() || group.members == 0)
+        && partitions.iter().all(|progress| progress.lag.is_some() && is_replicated_here(progress))
+}
+
+/// Sums up the partitions whose lag is known. Returns `None` if there is none.
+fn total(group_id: String, partitions: &[PartitionProgress]) -> Option<TotalLag> {
+    let lags = || partitions.iter().filter_map(|partition| partition.lag);
+    let records = lags().map(|lag| lag.records).reduce(i64::saturating_add)?;
+    // The partitions without lag say nothing about the age in the others.
+    let time = lags().filter(|lag| lag.records > 0 || records == 0).filter_map(|lag| lag.time).max();
+    let topics = partitions.chunk_by(|a, b| a.topic == b.topic).map(|chunk| chunk[0].topic.clone()).collect();
+    Some(TotalLag { group_id, topics, records, time })
+}

@@ -1,0 +1,54 @@
+//! DescribeLagHistory (API key 10010, ours): tells the console how far the groups of this broker were behind in the last hour.
+
+use std::cmp::Reverse;
+
+use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::describe_lag_history_response::{GroupLagHistory, LagSample};
+use dohle_protocol::messages::{DescribeLagHistoryRequest, DescribeLagHistoryResponse};
+use dohle_security::{Operation, ResourceType};
+use tokio::time::Instant;
+
+use super::{Answer, RequestContext};
+use crate::authorization::access::Access;
+use crate::coordination::lag_history::LagPoint;
+use crate::request::api::{Api, Authorization};
+use crate::request::response::milliseconds_field;
+
+/// A request without a group gets so many of those that were furthest behind.
+const GROUPS_MAX: usize = 8;
+
+/// A history is a sum over topics, so it needs Describe on the group and on all of them. The handler leaves out the others.
+impl Api for DescribeLagHistoryRequest {
+    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeLagHistoryResponse> {
+        if self.group_id.as_ref().is_some_and(|id| !access.group(Operation::Describe, id)) {
+            let error_code = ErrorCode::GroupAuthorizationFailed.code();
+            return Authorization::Denied(DescribeLagHistoryResponse { error_code, groups: Vec::new() });
+        }
+        Authorization::Allowed
+    }
+}
+
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: DescribeLagHistoryRequest,
+) -> Answer<DescribeLagHistoryResponse> {
+    let (history, now) = (context.broker.lag_history.lock(), Instant::now());
+    let may_see =
+        |resource, name: &str| context.access.as_ref().is_none_or(|it| it.permits(Operation::Describe, resource, name));
+    let mut groups: Vec<_> =
+        history.groups().filter(|(id, _)| request.group_id.as_deref().is_none_or(|wanted| wanted == *id)).collect();
+    groups.sort_by_cached_key(|(id, _)| Reverse(history.points(id, now).filter_map(|(_, point)| point.time()).max()));
+    let visible = groups.into_iter().filter(|(id, topics)| {
+        may_see(ResourceType::Group, id) && topics.iter().all(|topic| may_see(ResourceType::Topic, topic))
+    });
+    let sample = |(age, point): (_, LagPoint)| LagSample {
+        age_ms: milliseconds_field(age),
+        lag: point.records,
+        lag_ms: point.time().map_or(-1, milliseconds_field),
+    };
+    let groups = visible.take(GROUPS_MAX).map(|(id, _)| GroupLagHistory {
+        group_id: id.to_owned(),
+        samples: history.points(id, now).map(sample).collect(),
+    });
+    Answer::Now(DescribeLagHistoryResponse { error_code: ErrorCode::None.code(), groups: groups.collect() })
+}
