@@ -107,6 +107,13 @@ export function testRecords (cluster, url) {
     await cluster.produce('live', [{ value: 'second' }])
     await viewer.main.getByRole('link', { name: 'Resume' }).click()
     await showsOffsets(viewer, [1, 0])
+
+    await viewer.main.getByRole('button', { name: 'Pause' }).click()
+    await cluster.tool('kafka-topics', '--alter', '--topic', 'live', '--partitions', '2')
+    await eventually(async () => assert.match(await cluster.tool('kafka-get-offsets', '--topic', 'live'), /:1:0/))
+    await cluster.produce('live', [{ value: 'in the new partition', partition: 1 }])
+    await viewer.main.getByRole('link', { name: 'Resume' }).click()
+    await eventually(() => viewer.sees('in the new partition'))
   })
 
   viewerTest('a produced record, its copy and that of the command are the same', url, async viewer => {

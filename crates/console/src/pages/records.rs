@@ -111,7 +111,7 @@ async fn first_scan(cluster: Cluster, selector: Selector, view: View) -> Result<
         }
     };
     let report = if view.is_live {
-        Report::of_tail(&view, scan.end_offsets(), &scan.selector.findings, 0, 0)
+        Report::before_tail(&view, &scan)
     } else {
         Report::of_scan(&view, &scan, Some(ending), rows.len())
     };

@@ -32,8 +32,8 @@ pub(crate) struct Tail {
     reader: TopicReader,
     /// The next offset of each partition.
     cursor: Cursor,
-    /// The partitions at the start. Those that are added later are read from their beginning.
-    first_partitions: BTreeSet<i32>,
+    /// The first partition that the topic lacked when the live view began. It and later ones are read from their beginning.
+    pub(crate) first_added: i32,
     /// The partition with which the next round begins, so that a busy one cannot starve the others.
     next_partition: i32,
     next_lookup: Instant,
@@ -45,19 +45,25 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
-    /// Starts at `cursor`, and at the end of the partitions that it lacks.
+    /// Starts at `cursor`, and at the end of the partitions that it lacks. A tail that resumes another gets its `first_added`.
     ///
     /// # Errors
     /// If the topic or the partition does not exist, the viewer may not describe it, or no broker answers.
-    pub(crate) async fn open(cluster: &Cluster, selector: Selector, mut cursor: Cursor) -> Result<Self, ClientError> {
+    pub(crate) async fn open(
+        cluster: &Cluster,
+        selector: Selector,
+        mut cursor: Cursor,
+        first_added: Option<i32>,
+    ) -> Result<Self, ClientError> {
         let reader = TopicReader::open(cluster, &selector.selection.topic, PATIENCE).await?;
-        let first_partitions: BTreeSet<i32> = partitions_of(&reader, &selector.selection)?.into_iter().collect();
-        cursor.0.retain(|partition, _| first_partitions.contains(partition));
+        let partitions: BTreeSet<i32> = partitions_of(&reader, &selector.selection)?.into_iter().collect();
+        cursor.0.retain(|partition, _| partitions.contains(partition));
+        let first_added = first_added.unwrap_or_else(|| partitions.last().map_or(0, |last| last.saturating_add(1)));
         let mut tail = Self {
             selector,
             reader,
             cursor,
-            first_partitions,
+            first_added,
             next_partition: 0,
             next_lookup: Instant::now() + LOOKUP_INTERVAL,
             next_round: Instant::now(),
@@ -84,7 +90,7 @@ impl Tail {
     async fn locate(&mut self) -> Result<(), ClientError> {
         let mut missing = partitions_of(&self.reader, &self.selector.selection)?;
         missing.retain(|partition| !self.cursor.0.contains_key(partition));
-        let (old, added): (Vec<i32>, Vec<i32>) = missing.into_iter().partition(|it| self.first_partitions.contains(it));
+        let (old, added): (Vec<i32>, Vec<i32>) = missing.into_iter().partition(|it| *it < self.first_added);
         let ends = self.reader.end_offsets(&old, self.isolation_level()).await;
         for (partition, offset) in ends.into_iter().chain(self.reader.start_offsets(&added).await) {
             match offset {
@@ -116,7 +122,7 @@ impl Tail {
                 Err(error)
             }
             Err(error) if error.is_temporary() => {
-                self.first_partitions.iter().for_each(|partition| self.selector.findings.fail(*partition, &error));
+                self.cursor.0.keys().for_each(|partition| self.selector.findings.fail(*partition, &error));
                 Ok(Vec::new())
             }
             other => other,

@@ -7,7 +7,7 @@ use maud::{Markup, html};
 
 use super::view::View;
 use crate::http::Url;
-use crate::records::{Cursor, Direction, Ending, Findings, Scan};
+use crate::records::{Direction, Ending, Findings, Scan, Tail};
 use crate::ui::{self, Emphasis, Tone};
 
 #[derive(Debug)]
@@ -78,9 +78,19 @@ impl Report {
         Self { is_live: false, stream, progress, outcome, failures, notes: findings.remarks(), pager }
     }
 
+    /// A live view that is about to begin where `scan` has found the ends of the partitions.
+    pub(super) fn before_tail(view: &View, scan: &Scan) -> Self {
+        Self::live(view, view.url().join("tail").with("cursor", scan.end_offsets()), &scan.selector.findings, 0, 0)
+    }
+
+    /// `omitted` counts the records that were not shown, also by the tails that this one resumes.
+    pub(super) fn of_tail(view: &View, tail: &Tail, omitted: u64) -> Self {
+        let stream = view.url().join("tail").with("cursor", tail.cursor()).with("added", tail.first_added);
+        Self::live(view, stream.with("omitted", omitted), &tail.selector.findings, omitted, tail.lag)
+    }
+
     /// `omitted` counts the records that were not shown, and `lag` the offsets that were not yet read.
-    pub(super) fn of_tail(view: &View, cursor: &Cursor, findings: &Findings, omitted: u64, lag: u64) -> Self {
-        let stream = view.url().join("tail").with("cursor", cursor).with("omitted", omitted);
+    fn live(view: &View, stream: Url, findings: &Findings, omitted: u64, lag: u64) -> Self {
         let gaps = html! {
             @if omitted > 0 {
                 " Records arrive faster than anybody reads, so " (ui::number(omitted)) " were left out. The stored records have all."

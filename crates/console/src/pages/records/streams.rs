@@ -58,8 +58,9 @@ pub(super) async fn search(request: Request) -> PageResult {
 /// Sends the records that arrive.
 pub(super) async fn tail(request: Request) -> PageResult {
     let omitted: u64 = request.query().number("omitted")?.unwrap_or(0);
+    let first_added: Option<i32> = request.query().number("added")?;
     events(&request, JobKind::Tail, move |cluster, selector, view, output| async move {
-        let mut tail = Tail::open(&cluster, selector, view.cursor.clone().unwrap_or_default()).await?;
+        let mut tail = Tail::open(&cluster, selector, view.cursor.clone().unwrap_or_default(), first_added).await?;
         let (started, mut last_update) = (Instant::now(), String::new());
         while started.elapsed() < TAIL_TIME_MAX {
             let mut rows = Vec::new();
@@ -67,8 +68,7 @@ pub(super) async fn tail(request: Request) -> PageResult {
                 rows.push(rows::cells(&entry, &mut tail.selector, &view).await);
             }
             let omitted = omitted.saturating_add(tail.omitted_count);
-            let event =
-                update(&rows, &Report::of_tail(&view, tail.cursor(), &tail.selector.findings, omitted, tail.lag));
+            let event = update(&rows, &Report::of_tail(&view, &tail, omitted));
             if event.data != last_update {
                 last_update.clone_from(&event.data);
                 output.send(event).await?;
