@@ -1,0 +1,115 @@
+//! Requests to an OTLP/HTTP collector, and what its responses mean.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dohle_oauth::{OAuthContext, Service, Timeouts};
+use dohle_protocol::compression::{Compression, compress};
+use dohle_seams::OffloadExt as _;
+use hyper::header::{ACCEPT, CONTENT_ENCODING, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
+use hyper::{HeaderMap, Response, StatusCode};
+
+use crate::otlp;
+use crate::settings::{Settings, SettingsError};
+
+const TIMEOUTS: Timeouts = Timeouts { connect: Duration::from_secs(10), read: Duration::from_secs(30) };
+/// The names of metrics repeat so often that the fastest level is enough.
+const GZIP_LEVEL: i32 = 1;
+
+/// Why a collector has not taken a request.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum ExportError {
+    /// The same request may succeed later, but not before `retry_after`.
+    Transient { reason: String, retry_after: Duration },
+    /// The content is malformed or too long. Parts of it may succeed.
+    Content(String),
+    /// The collector takes no such request, for example because of its path or its credentials.
+    Permanent(String),
+}
+
+/// The destination of exports.
+pub(crate) trait Collector {
+    /// Sends an `ExportMetricsServiceRequest`.
+    fn export(&self, request: Vec<u8>) -> impl Future<Output = Result<(), ExportError>> + Send;
+}
+
+pub(crate) struct HttpCollector {
+    service: Service,
+    headers: HeaderMap,
+    context: OAuthContext,
+}
+
+impl HttpCollector {
+    pub(crate) fn new(settings: &Settings<'_>, context: OAuthContext) -> Result<Self, SettingsError> {
+        let mut headers = settings.headers.clone();
+        let protobuf = HeaderValue::from_static("application/x-protobuf");
+        headers.insert(ACCEPT, protobuf.clone());
+        headers.insert(CONTENT_TYPE, protobuf);
+        // Every server of OTLP must accept it.
+        headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+        let service = Service::new(settings.url.clone(), &|name| settings.tls(name), TIMEOUTS)?;
+        Ok(Self { service, headers, context })
+    }
+}
+
+impl Collector for HttpCollector {
+    async fn export(&self, request: Vec<u8>) -> Result<(), ExportError> {
+        let exchange = async {
+            let gzip = move || compress(Compression::Gzip, &request, Some(GZIP_LEVEL));
+            let body = self.context.environment.offload.run(gzip).await?;
+            self.service.post(&self.context, self.headers.clone(), body).await
+        };
+        match exchange.await {
+            Ok(response) => outcome(&response),
+            Err(error) => Err(ExportError::Transient { reason: error.to_string(), retry_after: Duration::ZERO }),
+        }
+    }
+}
+
+/// OTLP permits a retry after four statuses only.
+fn outcome(response: &Response<Bytes>) -> Result<(), ExportError> {
+    let status = response.status();
+    if status.is_success() {
+        if let Some((rejected_data_points, reason)) = otlp::partial_success(response.body()) {
+            tracing::warn!(rejected_data_points, reason, "the collector objects to some client metrics");
+        }
+        return Ok(());
+    }
+    let reason = match otlp::status_message(response.body()).as_str() {
+        "" => format!("it answers {status}"),
+        message => format!("it answers {status}: {message}"),
+    };
+    Err(match status {
+        StatusCode::TOO_MANY_REQUESTS
+        | StatusCode::BAD_GATEWAY
+        | StatusCode::SERVICE_UNAVAILABLE
+        | StatusCode::GATEWAY_TIMEOUT => {
+            let seconds = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+            ExportError::Transient { reason, retry_after: Duration::from_secs(seconds.unwrap_or(0)) }
+        }
+        StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE => ExportError::Content(reason),
+        _ => ExportError::Permanent(reason),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn status_decides_whether_a_request_is_repeated() {
+        let answer = |status: u16, body: &'static [u8]| {
+            outcome(&Response::builder().status(status).header(RETRY_AFTER, "7").body(Bytes::from(body)).unwrap())
+        };
+        assert_eq!(answer(200, b""), Ok(()));
+        let (reason, retry_after) = ("it answers 429 Too Many Requests".to_owned(), Duration::from_secs(7));
+        assert_eq!(answer(429, b""), Err(ExportError::Transient { reason, retry_after }));
+        assert_eq!(
+            answer(400, b"\x12\x03bad"),
+            Err(ExportError::Content("it answers 400 Bad Request: bad".to_owned()))
+        );
+        for status in [301, 401, 404, 500] {
+            assert!(matches!(answer(status, b"<html>"), Err(ExportError::Permanent(_))), "{status}");
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! The queue of accepted pushes, and the task that exports them in batches.
+//!
+//! A push occupies the queue until the collector has taken or rejected it. While the collector is away, the queue keeps what it has
+//! and refuses more.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use dohle_protocol::ErrorCode;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::collector::{Collector, ExportError};
+
+/// How long a batch waits for more pushes. Each request opens a connection.
+const LINGER: Duration = Duration::from_millis(200);
+/// A batch is complete once it has this size before compression.
+const BATCH_BYTES: usize = 2 * 1024 * 1024;
+const BACKOFF_MIN: Duration = Duration::from_millis(500);
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// A collector cannot ask for a longer pause.
+const RETRY_AFTER_MAX: Duration = Duration::from_mins(5);
+const WARNING_INTERVAL: Duration = Duration::from_mins(1);
+
+struct QueuedPush {
+    metrics: Box<[u8]>,
+    _room: OwnedSemaphorePermit,
+}
+
+/// The numbers of pushes that have left the queue.
+#[derive(Debug, Default)]
+pub(crate) struct Outcomes {
+    pub(crate) exported: AtomicU64,
+    pub(crate) dropped: AtomicU64,
+}
+
+#[derive(Debug)]
+pub(crate) struct ExportQueue {
+    /// Bounded by `room`.
+    sender: mpsc::UnboundedSender<QueuedPush>,
+    /// One permit for each free byte.
+    room: Arc<Semaphore>,
+    bytes_max: u32,
+    pub(crate) outcomes: Arc<Outcomes>,
+}
+
+impl ExportQueue {
+    /// Returns the queue, and the task that empties it.
+    pub(crate) fn new<C: Collector>(bytes_max: u32, collector: C) -> (Self, Exporter<C>) {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        let (room, outcomes) = (Arc::new(Semaphore::new(bytes_max as usize)), Arc::default());
+        let exporter = Exporter { receiver, collector, outcomes: Arc::clone(&outcomes), last_warning: None };
+        (Self { sender, room, bytes_max, outcomes }, exporter)
+    }
+
+    /// Adds a `MetricsData`. After either error, clients push again one interval later.
+    pub(crate) fn add(&self, metrics: Vec<u8>) -> Result<(), ErrorCode> {
+        let size = u32::try_from(metrics.len()).ok().filter(|size| *size <= self.bytes_max);
+        let room = Arc::clone(&self.room).try_acquire_many_owned(size.ok_or(ErrorCode::TelemetryTooLarge)?);
+        let push = QueuedPush { metrics: metrics.into(), _room: room.map_err(|_| ErrorCode::ThrottlingQuotaExceeded)? };
+        self.sender.send(push).map_err(|_| ErrorCode::ThrottlingQuotaExceeded)
+    }
+
+    pub(crate) fn size_bytes(&self) -> usize {
+        self.bytes_max as usize - self.room.available_permits()
+    }
+
+    /// Waits until the queue is empty, and refuses pushes in the meantime.
+    pub(crate) async fn drain(&self) {
+        drop(self.room.acquire_many(self.bytes_max).await);
+    }
+}
+
+pub(crate) struct Exporter<C> {
+    receiver: mpsc::UnboundedReceiver<QueuedPush>,
+    collector: C,
+    outcomes: Arc<Outcomes>,
+    /// `None` while exports succeed.
+    last_warning: Option<Instant>,
+}
+
+impl<C: Collector> Exporter<C> {
+    pub(crate) async fn run(mut self) {
+        while let Some(batch) = self.next_batch().await {
+            self.export(batch).await;
+        }
+    }
+
+    async fn next_batch(&mut self) -> Option<Vec<QueuedPush>> {
+        let first = self.receiver.recv().await?;
+        let (deadline, mut size_bytes) = (Instant::now() + LINGER, first.metrics.len());
+        let mut batch = vec![first];
+        while size_bytes < BATCH_BYTES
+            && let Ok(Some(push)) = timeout_at(deadline, self.receiver.recv()).await
+        {
+            size_bytes += push.metrics.len();
+            batch.push(push);
+        }
+        Some(batch)
+    }
+
+    /// Halves a batch whose content is rejected, so that the push of one client does not cost those of others.
+    async fn export(&mut self, batch: Vec<QueuedPush>) {
+        let (mut parts, mut backoff, mut is_complete) = (vec![batch], BACKOFF_MIN, true);
+        while let Some(mut part) = parts.pop() {
+            let request = part.iter().map(|push| &*push.metrics).collect::<Vec<_>>().concat();
+            match self.collector.export(request).await {
+                Ok(()) => {
+                    self.outcomes.exported.fetch_add(part.len() as u64, Ordering::Relaxed);
+                }
+                Err(ExportError::Transient { reason, retry_after }) => {
+                    if self.is_warning_due() {
+                        tracing::warn!(reason, "cannot export client metrics to the collector; trying again");
+                    }
+                    parts.push(part);
+                    sleep(retry_after.clamp(backoff, RETRY_AFTER_MAX)).await;
+                    backoff = BACKOFF_MAX.min(backoff * 2);
+                }
+                Err(ExportError::Content(_)) if part.len() > 1 => {
+                    let later = part.split_off(part.len() / 2);
+                    parts.extend([later, part]);
+                }
+                Err(ExportError::Content(reason) | ExportError::Permanent(reason)) => {
+                    self.outcomes.dropped.fetch_add(part.len() as u64, Ordering::Relaxed);
+                    is_complete = false;
+                    if self.is_warning_due() {
+                        tracing::warn!(reason, "the collector rejects client metrics; they are dropped");
+                    }
+                }
+            }
+        }
+        // Success only counts as a recovery once the warning is old. Otherwise, one faulty client would fill the log.
+        if is_complete && self.last_warning.take_if(|last| last.elapsed() >= WARNING_INTERVAL).is_some() {
+            tracing::info!("the collector accepts client metrics again");
+        }
+    }
+
+    fn is_warning_due(&mut self) -> bool {
+        let is_due = self.last_warning.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL);
+        if is_due {
+            self.last_warning = Some(Instant::now());
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    type Answer = fn(&str, Duration) -> Result<(), ExportError>;
+
+    /// Answers by the content of a request and the time since the start, and notes both.
+    #[derive(Clone)]
+    struct Recorder {
+        answer: Answer,
+        started: Instant,
+        requests: Arc<Mutex<Vec<String>>>,
+    }
+
+    impl Collector for Recorder {
+        async fn export(&self, request: Vec<u8>) -> Result<(), ExportError> {
+            let (text, time) = (String::from_utf8(request).unwrap(), self.started.elapsed());
+            self.requests.lock().push(format!("{text:.9}@{}", time.as_millis()));
+            (self.answer)(&text, time)
+        }
+    }
+
+    fn start(bytes_max: u32, answer: Answer) -> (ExportQueue, Recorder) {
+        let recorder = Recorder { answer, started: Instant::now(), requests: Arc::default() };
+        let (queue, exporter) = ExportQueue::new(bytes_max, recorder.clone());
+        tokio::spawn(exporter.run());
+        (queue, recorder)
+    }
+
+    /// Returns the requests, and the numbers of exported and dropped pushes.
+    async fn export(queue: &ExportQueue, recorder: &Recorder, pushes: &[&str]) -> (String, u64, u64) {
+        for push in pushes {
+            queue.add(push.as_bytes().to_vec()).unwrap();
+        }
+        queue.drain().await;
+        let Outcomes { exported, dropped } = &*queue.outcomes;
+        (recorder.requests.lock().join(" "), exported.load(Ordering::Relaxed), dropped.load(Ordering::Relaxed))
+    }
+
+    fn transient(retry_after_seconds: u64) -> ExportError {
+        ExportError::Transient { reason: String::new(), retry_after: Duration::from_secs(retry_after_seconds) }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pushes_share_a_request_until_it_is_full() {
+        let (queue, recorder) = start(1 << 24, |_, _| Ok(()));
+        let large = "x".repeat(BATCH_BYTES);
+        let found = export(&queue, &recorder, &["a", &large, "b", "c"]).await;
+        assert_eq!(found, ("axxxxxxxx@0 bc@200".to_owned(), 4, 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn full_queue_refuses_pushes_and_keeps_its_own_until_the_collector_returns() {
+        let (queue, recorder) = start(4, |_, time| if time.as_secs() < 3 { Err(transient(0)) } else { Ok(()) });
+        queue.add("abc".into()).unwrap();
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!((queue.add("de".into()), queue.size_bytes()), (Err(ErrorCode::ThrottlingQuotaExceeded), 3));
+        assert_eq!(queue.add("large".into()), Err(ErrorCode::TelemetryTooLarge));
+        let found = export(&queue, &recorder, &["f"]).await;
+        assert_eq!(found, ("abc@200 abc@700 abc@1700 abc@3700 f@3900".to_owned(), 2, 0));
+        assert_eq!(queue.size_bytes(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn collector_can_ask_for_a_pause_of_up_to_five_minutes() {
+        let (queue, recorder) = start(4, |_, time| match time.as_secs() {
+            0 => Err(transient(7)),
+            7 => Err(transient(u64::MAX)),
+            _ => Ok(()),
+        });
+        assert_eq!(export(&queue, &recorder, &["a"]).await, ("a@200 a@7200 a@307200".to_owned(), 1, 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn rejected_push_does_not_cost_those_of_other_clients() {
+        let (queue, recorder) =
+            start(4, |text, _| if text.contains('!') { Err(ExportError::Content(String::new())) } else { Ok(()) });
+        let found = export(&queue, &recorder, &["a", "!", "b", "c"]).await;
+        assert_eq!(found, ("a!bc@200 a!@200 a@200 !@200 bc@200".to_owned(), 3, 1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn permanent_error_drops_the_batch_at_once() {
+        let (queue, recorder) = start(4, |_, _| Err(ExportError::Permanent(String::new())));
+        assert_eq!(export(&queue, &recorder, &["a", "b"]).await, ("ab@200".to_owned(), 0, 2));
+    }
+}
