@@ -1,9 +1,7 @@
 //! Maps the names in client certificates to principals, as `ssl.principal.mapping.rules` says.
 
-use fancy_regex::{Captures, Regex};
-
 use crate::error::TlsError;
-use crate::java_pattern::{self, PatternError};
+use crate::substitution::{JavaPattern, Substitution, SubstitutionError, UnknownGroups};
 
 /// Why a rule of `ssl.principal.mapping.rules` is malformed.
 #[derive(Debug, thiserror::Error)]
@@ -17,18 +15,9 @@ pub enum MappingRuleError {
     /// Other text follows the rule.
     #[error("expected a comma after the rule")]
     MissingComma,
-    /// The pattern is malformed or not supported.
+    /// The pattern or the replacement is malformed.
     #[error(transparent)]
-    Pattern(#[from] PatternError),
-    /// The replacement names a group that the pattern lacks.
-    #[error("the pattern has no group {0}")]
-    UnknownGroup(String),
-    /// The replacement ends within an escape sequence.
-    #[error("nothing follows the last backslash")]
-    TrailingBackslash,
-    /// Neither a number nor a name follows `$` in the replacement.
-    #[error("no group follows a dollar sign")]
-    MissingGroup,
+    Substitution(#[from] SubstitutionError),
 }
 
 /// The rules of `ssl.principal.mapping.rules`: `DEFAULT`, or `RULE:pattern/replacement/` with an optional `L` or `U` for lower or
@@ -45,10 +34,8 @@ enum Rule {
 
 #[derive(Clone, Debug)]
 struct Replacement {
-    /// Matches the whole name only.
-    whole: Regex,
-    pattern: Regex,
-    parts: Vec<Part>,
+    filter: JavaPattern,
+    substitution: Substitution,
     case: Case,
 }
 
@@ -57,14 +44,6 @@ enum Case {
     Kept,
     Lower,
     Upper,
-}
-
-/// A piece of a replacement.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Part {
-    Text(char),
-    Group(usize),
-    NamedGroup(String),
 }
 
 impl Default for PrincipalRules {
@@ -119,7 +98,7 @@ impl PrincipalRules {
         for rule in &self.0 {
             let Rule::Replace(replacement) = rule else { return Some(distinguished_name.to_owned()) };
             // A pattern that takes too long might have matched. So no later rule may decide.
-            if replacement.whole.is_match(distinguished_name).ok()? {
+            if replacement.filter.matches_whole(distinguished_name)? {
                 return replacement.apply(distinguished_name);
             }
         }
@@ -140,91 +119,16 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
 
 impl Replacement {
     fn new(pattern: &str, replacement: &str, case: Case) -> Result<Self, MappingRuleError> {
-        let pattern = &java_pattern::translate(pattern)?;
-        let whole =
-            Regex::new(&format!(r"\A(?:{pattern})\z")).map_err(|error| PatternError::Compilation(error.into()))?;
-        let pattern = Regex::new(pattern).map_err(|error| PatternError::Compilation(error.into()))?;
-        let parts = parts(replacement, pattern.captures_len() - 1)?;
-        for part in &parts {
-            // It would drop out of the principal, so that different clients could get the same one.
-            if let Part::NamedGroup(name) = part
-                && !pattern.capture_names().any(|known| known == Some(name))
-            {
-                return Err(MappingRuleError::UnknownGroup(name.clone()));
-            }
-        }
-        Ok(Self { whole, pattern, parts, case })
+        let filter = JavaPattern::new(pattern).map_err(SubstitutionError::from)?;
+        Ok(Self { filter, substitution: Substitution::new(pattern, replacement, UnknownGroups::AreText)?, case })
     }
 
-    /// Replaces every match, as Java does: a pattern that also matches nothing, such as `.*`, matches again at the end.
     fn apply(&self, name: &str) -> Option<String> {
-        let mut result = String::new();
-        let (mut copied, mut from) = (0, 0);
-        while from <= name.len()
-            && let Some(captures) = self.pattern.captures_from_pos(name, from).ok()?
-        {
-            let found = captures.get(0)?;
-            result.push_str(&name[copied..found.start()]);
-            self.parts.iter().for_each(|part| part.append(&captures, &mut result));
-            copied = found.end();
-            from = match name[copied..].chars().next() {
-                Some(next) if found.start() == copied => copied + next.len_utf8(),
-                None if found.start() == copied => break,
-                _ => copied,
-            };
-        }
-        result.push_str(&name[copied..]);
+        let result = self.substitution.apply(name, usize::MAX)?;
         Some(match self.case {
             Case::Kept => result,
             Case::Lower => result.to_lowercase(),
             Case::Upper => result.to_uppercase(),
         })
     }
-}
-
-impl Part {
-    fn append(&self, captures: &Captures<'_, str>, result: &mut String) {
-        let group = match self {
-            Self::Text(character) => return result.push(*character),
-            Self::Group(number) => captures.get(*number),
-            Self::NamedGroup(name) => captures.name(name),
-        };
-        result.push_str(group.map_or("", |group| group.as_str()));
-    }
-}
-
-/// Splits a replacement into text and groups: `$` begins a group, a backslash makes the next character text. A group that the pattern
-/// does not have is text.
-fn parts(replacement: &str, groups: usize) -> Result<Vec<Part>, MappingRuleError> {
-    let mut parts = Vec::new();
-    let mut characters = replacement.chars().peekable();
-    while let Some(character) = characters.next() {
-        match character {
-            '\\' => parts.push(Part::Text(characters.next().ok_or(MappingRuleError::TrailingBackslash)?)),
-            '$' if characters.next_if_eq(&'{').is_some() => {
-                let name: String = characters.by_ref().take_while(|character| *character != '}').collect();
-                parts.push(Part::NamedGroup(name));
-            }
-            '$' => {
-                let digit = |character: &char| character.to_digit(10).map(|digit| digit as usize);
-                let first = characters.peek().and_then(digit).ok_or(MappingRuleError::MissingGroup)?;
-                if first > groups {
-                    parts.push(Part::Text('$'));
-                    continue;
-                }
-                characters.next();
-                let mut group = first;
-                // Further digits belong to the number as long as there is such a group.
-                while let Some(digit) = characters.peek().and_then(digit)
-                    && group * 10 + digit <= groups
-                {
-                    group = group * 10 + digit;
-                    characters.next();
-                }
-                parts.push(Part::Group(group));
-            }
-            _ => parts.push(Part::Text(character)),
-        }
-    }
-    Ok(parts)
 }
