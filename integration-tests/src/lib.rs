@@ -14,6 +14,7 @@ pub mod families;
 pub mod hosts;
 pub mod java;
 pub mod kafka_tools;
+pub mod kdc;
 pub mod log_file;
 pub mod memory;
 pub mod node_js;

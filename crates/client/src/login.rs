@@ -4,14 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dohle_config::ReferenceSource;
+use dohle_kerberos::Initiator;
 use dohle_network::{Credentials, LoginError};
 use dohle_oauth::{Settings, TokenSource};
 use dohle_protocol::ErrorCode;
+use dohle_seams::Environment;
 use dohle_security::SaslMechanism;
 use dohle_security::jaas::{LoginModule, parse_module};
 use dohle_security::login::{Account, Exchange};
 use dohle_security::scram::ScramHash;
 use futures_util::future::BoxFuture;
+use tokio::runtime::Handle;
 
 use crate::credentials::nonce;
 use crate::errors::ClientError;
@@ -33,6 +36,17 @@ pub(crate) enum Login {
     Password(Account),
     Token(Arc<TokenSource>),
     FixedToken(BearerToken),
+    /// The user is the id of the token, and the password its HMAC.
+    DelegationToken(Account),
+    Kerberos(Arc<Initiator>),
+}
+
+/// The account of a client on one connection.
+#[derive(Debug)]
+struct ConnectionLogin {
+    login: Login,
+    /// The node's host, for which a Kerberos ticket is issued.
+    host: String,
 }
 
 /// An access token that a person has supplied.
@@ -64,18 +78,18 @@ impl Login {
             return Ok(login.clone());
         }
         // Java's default.
-        let mechanism = properties.text(MECHANISM).unwrap_or("GSSAPI");
+        let mechanism = properties.text(MECHANISM).unwrap_or(dohle_kerberos::MECHANISM);
         let supported = SaslMechanism::from_name(mechanism);
         if supported == Some(SaslMechanism::OAuthBearer) {
             return Self::with_token(properties, machine);
         }
         properties.refuse_classes(&["sasl.login.callback.handler.class"])?;
         let hash = supported.and_then(SaslMechanism::scram_hash);
+        if supported == Some(SaslMechanism::Gssapi) {
+            return Self::with_kerberos(properties, machine);
+        }
         if supported.is_none() {
-            let instead = match properties.text(MECHANISM) {
-                None => format!("it is the default: set sasl.mechanism={}", SaslMechanism::SUPPORTED),
-                Some(_) => format!("set it to {}", SaslMechanism::SUPPORTED),
-            };
+            let instead = format!("set it to {}", SaslMechanism::SUPPORTED);
             return Err(PropertyError::not_supported(MECHANISM, mechanism, &instead));
         }
         let own = if hash.is_some() { "scram.ScramLoginModule" } else { "plain.PlainLoginModule" };
@@ -92,7 +106,31 @@ impl Login {
         let Some((user, password)) = module.login() else {
             return Err(PropertyError::value(JAAS, HIDDEN, "username or password is missing"));
         };
-        Ok(Self::Password(Account { hash, user: user.to_owned(), password: password.to_owned() }))
+        let account = Account { hash, user: user.to_owned(), password: password.to_owned() };
+        Ok(if module.has_delegation_token() { Self::DelegationToken(account) } else { Self::Password(account) })
+    }
+
+    /// The credentials of a connection to `host`.
+    pub(crate) fn at(&self, host: &str) -> Arc<dyn Credentials> {
+        Arc::new(ConnectionLogin { login: self.clone(), host: host.to_owned() })
+    }
+
+    fn with_kerberos(properties: &Properties, machine: &dyn ReferenceSource) -> Result<Self, PropertyError> {
+        let fits = |module: &LoginModule| module.kind() == dohle_kerberos::LOGIN_MODULE;
+        let refusal = |reason: &str| PropertyError::value(MECHANISM, dohle_kerberos::MECHANISM, reason);
+        let Some(module) = login_module(properties, machine, &fits)?.filter(fits) else {
+            let line = "com.sun.security.auth.module.Krb5LoginModule required useTicketCache=true;";
+            return Err(refusal(&match properties.text(MECHANISM) {
+                None => format!(
+                    "it is the default: set {MECHANISM}={}. For Kerberos, write {JAAS}={line}",
+                    SaslMechanism::SUPPORTED
+                ),
+                Some(_) => format!("there is no login module for Kerberos; write {JAAS}={line}"),
+            }));
+        };
+        let property = |name: &str| properties.get(name).map(str::to_owned);
+        let initiator = Initiator::new(&dohle_kerberos::Settings { property: &property, module: &module });
+        initiator.map(|initiator| Self::Kerberos(Arc::new(initiator))).map_err(|error| refusal(&error.to_string()))
     }
 
     fn with_token(properties: &Properties, machine: &dyn ReferenceSource) -> Result<Self, PropertyError> {
@@ -113,22 +151,34 @@ impl Login {
     }
 }
 
-impl Credentials for Login {
+impl Credentials for ConnectionLogin {
     fn mechanism(&self) -> &'static str {
-        match self {
-            Self::Password(account) => account.mechanism(),
-            Self::Token(_) | Self::FixedToken(_) => dohle_oauth::MECHANISM,
+        match &self.login {
+            Login::Password(account) | Login::DelegationToken(account) => account.mechanism(),
+            Login::Token(_) | Login::FixedToken(_) => dohle_oauth::MECHANISM,
+            Login::Kerberos(_) => dohle_kerberos::MECHANISM,
         }
     }
 
     fn begin(&self) -> BoxFuture<'_, Result<Exchange, String>> {
         Box::pin(async move {
-            match self {
-                Self::Password(account) => Ok(account.begin(&nonce())),
-                Self::Token(source) => bearer::begin(source).await,
-                Self::FixedToken(token) => Ok(Exchange::of_bearer(dohle_oauth::encode_token(&token.0, &[]))),
+            match &self.login {
+                Login::Password(account) => Ok(account.begin(&nonce())),
+                Login::DelegationToken(account) => Ok(account.begin_with_token(&nonce())),
+                Login::Token(source) => bearer::begin(source).await,
+                Login::FixedToken(token) => Ok(Exchange::of_bearer(dohle_oauth::encode_token(&token.0, &[]))),
+                Login::Kerberos(initiator) => {
+                    let environment = Environment::live(Handle::current(), Handle::current());
+                    initiator.begin(&self.host, &environment).await.map_err(|error| error.to_string())
+                }
             }
         })
+    }
+
+    fn on_refusal(&self) {
+        if let Login::Kerberos(initiator) = &self.login {
+            initiator.on_refusal();
+        }
     }
 }
 
@@ -168,11 +218,6 @@ fn login_module(
 /// Refuses modules that do not contain the account, with the reason.
 fn check(module: &LoginModule, hash: Option<ScramHash>) -> Result<(), String> {
     match (module.kind(), hash) {
-        ("ScramLoginModule", _)
-            if module.options.get("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true")) =>
-        {
-            Err("tokenauth: delegation tokens are not supported".to_owned())
-        }
         // Java logs in with PLAIN whichever of the two it is.
         ("ScramLoginModule", _) | ("PlainLoginModule", None) => Ok(()),
         ("PlainLoginModule", Some(hash)) => Err(format!("PlainLoginModule does not log in with {}", hash.mechanism())),
@@ -251,7 +296,10 @@ mod tests {
     fn unsupported_ways_are_refused_by_name() {
         const ACCOUNT: &str = "required username=a password=s3cret";
         for (lines, words) in [
-            (String::new(), "sasl.mechanism=GSSAPI is not supported: it is the default: set sasl.mechanism=SCRAM"),
+            (format!("sasl.jaas.config=x.PlainLoginModule {ACCOUNT};"), "it is the default: set sasl.mechanism=SCRAM"),
+            ("sasl.mechanism=GSSAPI".to_owned(), "there is no login module for Kerberos"),
+            ("sasl.jaas.config=x.Krb5LoginModule required;".to_owned(), "needs useTicketCache=true, or useKeyTab"),
+            ("sasl.mechanism=NTLM".to_owned(), "sasl.mechanism=NTLM is not supported"),
             ("sasl.mechanism=OAUTHBEARER".to_owned(), "there is no token to log in with"),
             ("sasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.header.urlencode=yes".to_owned(), "either true or false"),
             ("sasl.client.callback.handler.class=x.Y".to_owned(), "sasl.client.callback.handler.class=x.Y is not"),
@@ -265,10 +313,6 @@ mod tests {
             (
                 format!("sasl.mechanism=SCRAM-SHA-256\nsasl.jaas.config=x.PlainLoginModule {ACCOUNT};"),
                 "PlainLoginModule does not log in with SCRAM-SHA-256",
-            ),
-            (
-                format!("sasl.mechanism=SCRAM-SHA-256\nsasl.jaas.config=x.ScramLoginModule {ACCOUNT} tokenauth=True;"),
-                "delegation tokens",
             ),
             (
                 "sasl.mechanism=PLAIN\nsasl.jaas.config=x.PlainLoginModule required username=a;".to_owned(),

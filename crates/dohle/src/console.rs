@@ -144,10 +144,13 @@ fn identity_in(properties: &Properties) -> anyhow::Result<Identity> {
         return Ok(Identity::Operator);
     }
     Ok(Identity::Viewer(match text("sasl.mechanism") {
+        Some(dohle_kerberos::MECHANISM) => {
+            bail!("viewers cannot log in with GSSAPI: set sasl.jaas.config to your own account")
+        }
         Some(name) => vec![SaslMechanism::from_name(name).with_context(|| {
             format!("sasl.mechanism={name} is not supported: set it to {}", SaslMechanism::SUPPORTED)
         })?],
-        None => SaslMechanism::ALL.into(),
+        None => SaslMechanism::ALL.into_iter().filter(SaslMechanism::has_text_credentials).collect(),
     }))
 }
 
@@ -200,7 +203,7 @@ mod tests {
 
     #[test]
     fn file_with_sasl_but_no_account_lets_viewers_log_in() {
-        assert_eq!(identity("security.protocol=sasl_ssl").unwrap(), Identity::Viewer(SaslMechanism::ALL.into()));
+        assert_eq!(identity("security.protocol=sasl_ssl").unwrap(), Identity::Viewer(SaslMechanism::ALL[..4].into()));
         let plain = identity("security.protocol=SASL_SSL\nsasl.mechanism=PLAIN").unwrap();
         assert_eq!(plain, Identity::Viewer(vec![SaslMechanism::Plain]));
         assert!(identity("security.protocol=SASL_SSL\nsasl.mechanism=GSSAPI").is_err());

@@ -26,7 +26,11 @@ pub(crate) fn apply(settings: &mut Settings, disk: &dyn Disk, options: &str) -> 
             for mechanism in mechanisms(module) {
                 let name = format!("listener.name.{listener}.{mechanism}.sasl.jaas.config");
                 if settings.get(&name).is_none() {
-                    let module = options.expand(module).map_err(in_file)?;
+                    let module = match options.expand(module) {
+                        // Many files have such a module that no listener uses. One that does reports the reference.
+                        Err(_) if module.kind() == dohle_kerberos::LOGIN_MODULE => module.clone(),
+                        expanded => expanded.map_err(in_file)?,
+                    };
                     settings.set(&name, &module.to_text(), Origin::Option { name: "KAFKA_OPTS" });
                 }
             }
@@ -50,6 +54,7 @@ fn mechanisms(module: &LoginModule) -> &'static [&'static str] {
         "PlainLoginModule" => &["plain"],
         "ScramLoginModule" => &["scram-sha-256", "scram-sha-512"],
         "OAuthBearerLoginModule" => &["oauthbearer"],
+        dohle_kerberos::LOGIN_MODULE => &["gssapi"],
         _ => &[],
     }
 }
@@ -65,7 +70,7 @@ mod tests {
         let disk = SimulatedDisk::new(1);
         disk.create_directories(Path::new("/etc")).unwrap();
         let file = "\u{feff}KafkaServer { a.ScramLoginModule required username='${x}'; };\r\n\
-                    tls.KafkaServer { a.PlainLoginModule required user_x=\"1\"; };";
+                    tls.KafkaServer { a.PlainLoginModule required user_x=\"1\"; a.Krb5LoginModule required k='${y}'; };";
         disk.replace_file(Path::new("/etc/jaas.conf"), file.as_bytes()).unwrap();
         let text = "listeners=PLAIN://:1,TLS://:2\nlistener.name.plain.scram-sha-512.sasl.jaas.config=own\n";
         let mut settings = Settings::from_properties("s", text.as_bytes()).unwrap();
@@ -77,6 +82,7 @@ mod tests {
         assert_eq!(value("plain.scram-sha-256"), Some("a.ScramLoginModule required username=\"all\";"));
         assert_eq!(value("tls.plain"), Some("a.PlainLoginModule required user_x=\"1\";"));
         assert_eq!(value("tls.scram-sha-256"), None);
+        assert_eq!(value("tls.gssapi"), Some("a.Krb5LoginModule required k=\"${y}\";"));
         assert!(apply(&mut settings, &*disk, "-Djava.security.auth.login.config=/none").is_err());
         apply(&mut settings, &*disk, "-Xmx1g").unwrap();
     }

@@ -41,6 +41,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let started = tokio::time::Instant::now();
+    dohle_kerberos::apply_java_options();
     let line = match without_run_class(std::env::args_os().collect()) {
         Ok(line) => line,
         Err(text) => {

@@ -42,6 +42,12 @@ impl LoginModule {
         Some((self.options.get("username")?, self.options.get("password")?))
     }
 
+    /// Whether the name and password are the id and HMAC of a delegation token.
+    #[must_use]
+    pub fn has_delegation_token(&self) -> bool {
+        self.options.get("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
+
     /// Whether a user has this password according to the module, in an entry such as `user_alice="secret"`. An empty password
     /// never counts (RFC 4616): it is what a template leaves if a secret is not set.
     #[must_use]

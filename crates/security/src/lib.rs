@@ -5,7 +5,9 @@ mod acl_codes;
 mod acl_filter;
 mod acls;
 mod authorizer;
+mod cidr;
 mod client_identity;
+pub mod delegation_tokens;
 pub mod jaas;
 pub mod login;
 mod principal;
@@ -20,6 +22,7 @@ pub use acl_codes::{CLUSTER_NAME, Operation, PatternType, Permission, ResourceTy
 pub use acl_filter::AclBindingFilter;
 pub use acls::{Acl, Acls, is_network};
 pub use authorizer::{AuthorizationResult, Authorizer, Reason};
+pub use cidr::Cidr;
 pub use client_identity::{ClientIdentity, InvalidIdentity};
 pub use principal::Principal;
 pub use sasl_mechanism::SaslMechanism;

@@ -43,6 +43,34 @@ impl Account {
         let (client, token) = ScramClient::begin(hash, &self.user, &self.password, nonce);
         Exchange { token, awaited: ExpectedMessage::Challenge(client) }
     }
+
+    /// Like [`begin`](Self::begin), if the user is the id of a delegation token. As in Java, PLAIN ignores that.
+    #[must_use]
+    pub fn begin_with_token(&self, nonce: &str) -> Exchange {
+        let Some(hash) = self.hash else { return self.begin(nonce) };
+        let (client, token) = ScramClient::begin_with_token(hash, &self.user, &self.password, nonce);
+        Exchange { token, awaited: ExpectedMessage::Challenge(client) }
+    }
+}
+
+/// The steps of a login with GSSAPI after its first token. They must not block.
+pub trait SecurityContext: Send + Sync {
+    /// Takes the server's token, and returns the next one, or `None` once the login is complete.
+    ///
+    /// # Errors
+    /// The reason why the login cannot go on.
+    fn advance(&mut self, answer: &[u8]) -> Result<Option<Vec<u8>>, String>;
+}
+
+/// Why a client does not accept a token of the server.
+#[derive(Debug, thiserror::Error)]
+pub enum ExchangeError {
+    /// The token is malformed, or the server does not prove that it knows the user.
+    #[error(transparent)]
+    Scram(#[from] ScramError),
+    /// The reason of a [`SecurityContext`].
+    #[error("{0}")]
+    Gssapi(String),
 }
 
 /// A login that has a token to send.
@@ -60,6 +88,7 @@ enum ExpectedMessage {
     Failure,
     Challenge(ScramClient),
     Signature(ScramClient),
+    Gssapi(Box<dyn SecurityContext>),
 }
 
 impl Exchange {
@@ -67,6 +96,12 @@ impl Exchange {
     #[must_use]
     pub fn of_bearer(message: Vec<u8>) -> Self {
         Self { token: message, awaited: ExpectedMessage::SuccessOrStatus }
+    }
+
+    /// Begins a login with GSSAPI (RFC 4752), with the first token of its context.
+    #[must_use]
+    pub fn of_security_context(token: Vec<u8>, context: Box<dyn SecurityContext>) -> Self {
+        Self { token, awaited: ExpectedMessage::Gssapi(context) }
     }
 
     /// The content of the next SaslAuthenticate request.
@@ -78,18 +113,22 @@ impl Exchange {
     /// Takes the token of a response without an error. Returns `None` once the login is complete.
     ///
     /// # Errors
-    /// If the token is malformed, or the server does not prove that it knows the user.
-    pub fn advance(self, answer: &[u8]) -> Result<Option<Self>, ScramError> {
+    /// If the token is malformed, or the server does not prove itself.
+    pub fn advance(self, answer: &[u8]) -> Result<Option<Self>, ExchangeError> {
         match self.awaited {
             ExpectedMessage::Success => Ok(None),
             ExpectedMessage::SuccessOrStatus if answer.is_empty() => Ok(None),
             // The server ends the login once the client has acknowledged the reason.
             ExpectedMessage::SuccessOrStatus => Ok(Some(Self { token: vec![1], awaited: ExpectedMessage::Failure })),
-            ExpectedMessage::Failure => Err(ScramError::InvalidCredentials),
+            ExpectedMessage::Failure => Err(ScramError::InvalidCredentials.into()),
             ExpectedMessage::Challenge(mut client) => {
                 Ok(Some(Self { token: client.prove(answer)?, awaited: ExpectedMessage::Signature(client) }))
             }
-            ExpectedMessage::Signature(client) => client.verify(answer).map(|()| None),
+            ExpectedMessage::Signature(client) => Ok(client.verify(answer).map(|()| None)?),
+            ExpectedMessage::Gssapi(mut context) => {
+                let token = context.advance(answer).map_err(ExchangeError::Gssapi)?;
+                Ok(token.map(|token| Self::of_security_context(token, context)))
+            }
         }
     }
 }

@@ -11,15 +11,17 @@ pub enum SaslMechanism {
     Scram(ScramHash),
     /// `OAUTHBEARER` (RFC 7628)
     OAuthBearer,
+    /// `GSSAPI` (RFC 4752), which means Kerberos
+    Gssapi,
 }
 
 impl SaslMechanism {
     /// All mechanisms, beginning with the one to prefer for passwords.
-    pub const ALL: [Self; 4] =
-        [Self::Scram(ScramHash::Sha512), Self::Scram(ScramHash::Sha256), Self::Plain, Self::OAuthBearer];
+    pub const ALL: [Self; 5] =
+        [Self::Scram(ScramHash::Sha512), Self::Scram(ScramHash::Sha256), Self::Plain, Self::OAuthBearer, Self::Gssapi];
 
     /// The names of all mechanisms, for messages about one that is not supported.
-    pub const SUPPORTED: &str = "SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER";
+    pub const SUPPORTED: &str = "SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER or GSSAPI";
 
     /// Returns the mechanism with this name, or `None` if it is not supported. As in Kafka, the case matters.
     #[must_use]
@@ -35,7 +37,14 @@ impl SaslMechanism {
             Self::Scram(ScramHash::Sha256) => "SCRAM-SHA-256",
             Self::Scram(ScramHash::Sha512) => "SCRAM-SHA-512",
             Self::OAuthBearer => "OAUTHBEARER",
+            Self::Gssapi => "GSSAPI",
         }
+    }
+
+    /// Whether the credentials are a password or a token, which a person can enter in a form.
+    #[must_use]
+    pub fn has_text_credentials(&self) -> bool {
+        *self != Self::Gssapi
     }
 
     /// The hash function, if this is a SCRAM mechanism.
@@ -43,7 +52,7 @@ impl SaslMechanism {
     pub fn scram_hash(self) -> Option<ScramHash> {
         match self {
             Self::Scram(hash) => Some(hash),
-            Self::Plain | Self::OAuthBearer => None,
+            Self::Plain | Self::OAuthBearer | Self::Gssapi => None,
         }
     }
 }

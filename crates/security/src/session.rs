@@ -9,25 +9,38 @@ use crate::Principal;
 pub struct Session {
     principal: Principal,
     ends_at: Option<Instant>,
+    is_token_authenticated: bool,
 }
 
 impl Session {
     /// The session of a connection that is not authenticated. It lasts as long as the connection.
     #[must_use]
     pub fn anonymous() -> Self {
-        Self { principal: Principal::anonymous(), ends_at: None }
+        Self::of(Principal::anonymous())
     }
 
     /// A session that lasts as long as the connection.
     #[must_use]
     pub fn of(principal: Principal) -> Self {
-        Self { principal, ends_at: None }
+        Self { principal, ends_at: None, is_token_authenticated: false }
     }
 
     /// A session that ends at a certain time, unless the client authenticates again before.
     #[must_use]
     pub fn until(principal: Principal, ends_at: Instant) -> Self {
-        Self { principal, ends_at: Some(ends_at) }
+        Self { ends_at: Some(ends_at), ..Self::of(principal) }
+    }
+
+    /// Marks whether the client has logged in with a delegation token.
+    #[must_use]
+    pub fn token_authenticated(self, is_token_authenticated: bool) -> Self {
+        Self { is_token_authenticated, ..self }
+    }
+
+    /// Whether the client has logged in with a delegation token, so that it may not manage tokens.
+    #[must_use]
+    pub fn is_token_authenticated(&self) -> bool {
+        self.is_token_authenticated
     }
 
     /// The principal on whose behalf requests are made. It stays the same for the life of the connection.

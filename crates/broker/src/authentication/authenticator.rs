@@ -83,7 +83,7 @@ impl Authenticators {
             Action::Reply(reply) => Some(Box::pin(authenticator.apply(connection, reply, form))),
             Action::Evaluate { mechanism, exchange, token } => Some(Box::pin(async move {
                 let reply = authenticator.evaluate(login, mechanism, exchange, &token).await;
-                authenticator.apply(connection, reply, form).await
+                authenticator.apply(connection, reply, form.of_mechanism(mechanism)).await
             })),
         }
     }

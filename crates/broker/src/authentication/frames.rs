@@ -23,11 +23,23 @@ const ALREADY_AUTHENTICATED: &str = "SaslAuthenticate request received after suc
 pub(super) enum ResponseForm {
     /// A token without a header. Errors can only close the connection.
     Raw,
+    /// Like `Raw`, but the client expects nothing after its last token.
+    RawChallenge,
     Message {
         key: ApiKey,
         version: i16,
         correlation_id: i32,
     },
+}
+
+impl ResponseForm {
+    /// The form of the response to a token of this mechanism.
+    pub(super) fn of_mechanism(self, mechanism: SaslMechanism) -> Self {
+        match (self, mechanism) {
+            (Self::Raw, SaslMechanism::Gssapi) => Self::RawChallenge,
+            _ => self,
+        }
+    }
 }
 
 /// Decodes a frame. Every request on a listener with SASL passes here, so those of other APIs are recognized by their key alone.
@@ -83,6 +95,7 @@ pub(super) fn outcome(reply: Reply, form: ResponseForm, enabled: &[SaslMechanism
         Reply::Close(reason) => return close(reason.to_owned()),
         Reply::MechanismAccepted => (ErrorCode::None, None, Vec::new(), None),
         Reply::Challenge(token) => (ErrorCode::None, None, token, None),
+        Reply::Authenticated { .. } if matches!(form, ResponseForm::RawChallenge) => return Outcome::NoResponse,
         Reply::Authenticated { token, lifetime, .. } => (ErrorCode::None, None, token, lifetime),
         Reply::AlreadyAuthenticated => {
             (ErrorCode::IllegalSaslState, Some(ALREADY_AUTHENTICATED.to_owned()), Vec::new(), None)
@@ -95,8 +108,10 @@ pub(super) fn outcome(reply: Reply, form: ResponseForm, enabled: &[SaslMechanism
     };
     let error_code = error.code();
     let response = match form {
-        ResponseForm::Raw if error != ErrorCode::None => return close(error_message.unwrap_or_default()),
-        ResponseForm::Raw => {
+        ResponseForm::Raw | ResponseForm::RawChallenge if error != ErrorCode::None => {
+            return close(error_message.unwrap_or_default());
+        }
+        ResponseForm::Raw | ResponseForm::RawChallenge => {
             let mut writer = Response::writer();
             writer.raw(&token);
             Response::from_writer(writer)

@@ -186,12 +186,13 @@ impl Login {
             Evaluation::Success { principal, .. } if former.is_some_and(|former| *former != principal) => {
                 Reply::Failed(Failure::Authentication("Cannot change principals during re-authentication".to_owned()))
             }
-            Evaluation::Success { principal, token, lifetime } => {
+            Evaluation::Success { principal, token, lifetime, is_token_authenticated } => {
                 let lifetime = lifetime.into_iter().chain(session_max).min();
                 let session = match lifetime {
                     Some(lifetime) => Session::until(principal, now + lifetime),
                     None => Session::of(principal),
                 };
+                let session = session.token_authenticated(is_token_authenticated);
                 *self = Self { state: State::Complete, authenticated: Some((mechanism, session.clone())) };
                 Reply::Authenticated { session, token, lifetime }
             }
@@ -227,7 +228,6 @@ impl Login {
 
 #[cfg(test)]
 mod tests {
-    use dohle_security::Principal;
     use dohle_security::SaslMechanism::{OAuthBearer, Plain};
     use dohle_security::scram::ScramHash;
 
@@ -257,7 +257,7 @@ mod tests {
     }
 
     fn success(user: &str, lifetime: Option<Duration>) -> Evaluation {
-        Evaluation::Success { principal: Principal::new(Principal::USER, user), token: Vec::new(), lifetime }
+        Evaluation::user(user, Vec::new(), lifetime)
     }
 
     fn challenge() -> Evaluation {

@@ -3,19 +3,25 @@
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
+use dohle_kerberos::{AcceptError, AcceptedContext, Acceptor, Step};
 use dohle_oauth::{OAuthContext, ValidatedToken, ValidationError, Validator};
+use dohle_protocol::records::metadata::DelegationTokenRecord;
 use dohle_seams::Randomness;
 use dohle_security::jaas::LoginModule;
-use dohle_security::scram::{ScramError, ScramHash, ScramKeys, ScramServer};
+use dohle_security::scram::{ScramError, ScramHash, ScramKeys, ScramServer, names_delegation_token};
 use dohle_security::{Principal, SaslMechanism};
 
 use super::empty_passwords::EmptyPasswords;
-use super::settings::{SaslConfigError, login_module, with_oauth_settings};
+use super::settings::{SaslConfigError, login_module, with_kerberos_settings, with_oauth_settings};
+use super::token_logins::{TokenLogin, TokenLogins};
 
 /// The SCRAM credentials of a cluster.
 pub(super) trait ScramCredentials: Sync {
     /// Returns the keys of a user, or `None` if it has none for this mechanism.
     fn find(&self, user: &str, hash: ScramHash) -> Option<ScramKeys>;
+
+    /// Returns the delegation token with this id.
+    fn token(&self, id: &str) -> Option<DelegationTokenRecord>;
 
     /// Returns the keys to show if the user does not exist.
     fn decoy(&self, user: &str, hash: ScramHash) -> ScramKeys;
@@ -31,6 +37,10 @@ pub(super) enum Exchange {
     Scram(Box<ScramServer>),
     /// The client has to acknowledge this status of its bearer token, after which the login fails.
     InvalidBearerToken(String),
+    /// The client has to prove that it knows the HMAC of a delegation token.
+    DelegationToken(Box<ScramServer>),
+    /// The client has shown a Kerberos ticket, and has to agree to do without a security layer.
+    Gssapi(AcceptedContext),
 }
 
 /// The result of one token.
@@ -39,7 +49,7 @@ pub(super) enum Evaluation {
     /// The client must answer this token with another one.
     Challenge(Vec<u8>, Exchange),
     /// The client is this principal, for the lifetime of its credentials if they expire. It gets a last token.
-    Success { principal: Principal, token: Vec<u8>, lifetime: Option<Duration> },
+    Success { principal: Principal, token: Vec<u8>, lifetime: Option<Duration>, is_token_authenticated: bool },
     /// The credentials are wrong. The message is for the client.
     Failure(String),
     /// The credentials cannot be checked now.
@@ -47,8 +57,13 @@ pub(super) enum Evaluation {
 }
 
 impl Evaluation {
-    fn user(name: &str, token: Vec<u8>, lifetime: Option<Duration>) -> Self {
-        Self::Success { principal: Principal::new(Principal::USER, name), token, lifetime }
+    pub(super) fn user(name: &str, token: Vec<u8>, lifetime: Option<Duration>) -> Self {
+        Self::Success {
+            principal: Principal::new(Principal::USER, name),
+            token,
+            lifetime,
+            is_token_authenticated: false,
+        }
     }
 }
 
@@ -58,9 +73,11 @@ pub(super) enum Mechanism {
     /// The users are in the settings.
     Plain(LoginModule),
     /// The users are in the metadata.
-    Scram(ScramMechanism),
+    Scram(Box<ScramMechanism>),
     /// An issuer of tokens vouches for the users.
     OAuthBearer(Validator),
+    /// A KDC vouches for the users.
+    Gssapi(Acceptor),
 }
 
 /// SCRAM with one hash function.
@@ -70,6 +87,8 @@ pub(super) struct ScramMechanism {
     /// The account with which this node itself logs in. It counts unless the metadata has a user of this name, with any mechanism.
     own_account: Option<(String, ScramKeys)>,
     empty_passwords: EmptyPasswords,
+    /// `None` if delegation tokens are disabled.
+    tokens: Option<TokenLogins>,
 }
 
 impl Mechanism {
@@ -90,6 +109,11 @@ impl Mechanism {
                 with_oauth_settings(config, listener, |settings| Validator::start(settings, oauth))
                     .map(Self::OAuthBearer)
             }
+            SaslMechanism::Gssapi => {
+                let offload = &*oauth.environment.offload;
+                with_kerberos_settings(config, listener, "sasl.enabled.mechanisms", |it| Acceptor::new(it, offload))
+                    .map(Self::Gssapi)
+            }
             SaslMechanism::Plain => {
                 let module = login_module(config, listener, name)?;
                 module.users_without_password().for_each(|user| warn_of_empty_password(listener, name, user));
@@ -102,12 +126,14 @@ impl Mechanism {
                 if let Some((user, _)) = own_account.take_if(|(_, password)| password.is_empty()) {
                     warn_of_empty_password(listener, name, user);
                 }
-                Ok(Self::Scram(ScramMechanism::new(hash, own_account, users)))
+                let tokens = TokenLogins::new(hash, config, &oauth.environment.clock);
+                Ok(Self::Scram(Box::new(ScramMechanism { tokens, ..ScramMechanism::new(hash, own_account, users) })))
             }
         }
     }
 
-    /// Checks the next token of a client. `exchange` is `None` for its first one. Only OAUTHBEARER may wait, for the keys of an issuer.
+    /// Checks the next token of a client. `exchange` is `None` for its first one. OAUTHBEARER may wait for the keys of an issuer,
+    /// and GSSAPI for its keytab.
     pub(super) async fn evaluate(
         &self,
         exchange: Option<Exchange>,
@@ -121,9 +147,19 @@ impl Mechanism {
                 Err(reason) => Evaluation::Failure(format!("Authentication failed: {reason}")),
             },
             (Self::Scram(scram), Some(Exchange::Scram(server))) => scram.finish(*server, token, users),
+            (Self::Scram(scram), Some(Exchange::DelegationToken(server))) => {
+                scram.finish_with_token(*server, token, users)
+            }
+            (Self::Scram(scram), _) if names_delegation_token(token) => {
+                scram.begin_with_token(token, users, randomness)
+            }
             (Self::Scram(scram), _) => scram.begin(token, users, randomness),
             (Self::OAuthBearer(_), Some(Exchange::InvalidBearerToken(status))) => Evaluation::Failure(status),
             (Self::OAuthBearer(validator), _) => bearer(validator.validate(token).await),
+            (Self::Gssapi(acceptor), Some(Exchange::Gssapi(context))) => {
+                kerberos(acceptor.evaluate(Some(context), token).await)
+            }
+            (Self::Gssapi(acceptor), _) => kerberos(acceptor.evaluate(None, token).await),
         }
     }
 }
@@ -134,7 +170,7 @@ impl ScramMechanism {
             let ScramKeys { salt, iterations, .. } = ScramKeys::decoy(hash, users.secret(), user, &[]);
             (user.to_owned(), hash.keys(&hash.salted_password(password, &salt, iterations), &salt, iterations))
         });
-        Self { hash, own_account, empty_passwords: EmptyPasswords::default() }
+        Self { hash, own_account, empty_passwords: EmptyPasswords::default(), tokens: None }
     }
 
     /// The keys with which a user may log in now.
@@ -169,13 +205,53 @@ impl ScramMechanism {
         }
     }
 
-    /// The client gets the same message for every error.
+    fn begin_with_token(
+        &self,
+        message: &[u8],
+        users: &dyn ScramCredentials,
+        randomness: &dyn Randomness,
+    ) -> Evaluation {
+        let tokens = self.tokens.as_ref().ok_or(ScramError::InvalidCredentials);
+        match tokens.and_then(|tokens| tokens.begin(message, &nonce(randomness), &|id| users.token(id))) {
+            Ok((server, challenge)) => Evaluation::Challenge(challenge, Exchange::DelegationToken(Box::new(server))),
+            Err(error) => self.failure(&error),
+        }
+    }
+
+    fn finish_with_token(&self, server: ScramServer, message: &[u8], users: &dyn ScramCredentials) -> Evaluation {
+        let tokens = self.tokens.as_ref().ok_or(ScramError::InvalidCredentials);
+        match tokens.and_then(|tokens| tokens.finish(server, message, &|id| users.token(id))) {
+            Ok(TokenLogin { owner, lifetime, signature }) => Evaluation::Success {
+                principal: owner,
+                token: signature,
+                lifetime: Some(lifetime),
+                is_token_authenticated: true,
+            },
+            Err(error) => self.failure(&error),
+        }
+    }
+
     fn failure(&self, error: &ScramError) -> Evaluation {
         tracing::debug!(%error, "a login failed");
-        Evaluation::Failure(format!(
-            "Authentication failed during authentication due to invalid credentials with SASL mechanism {}",
-            self.hash.mechanism()
-        ))
+        invalid_credentials(self.hash.mechanism())
+    }
+}
+
+/// The client gets the same message for every error.
+fn invalid_credentials(mechanism: &str) -> Evaluation {
+    Evaluation::Failure(format!(
+        "Authentication failed during authentication due to invalid credentials with SASL mechanism {mechanism}"
+    ))
+}
+
+fn kerberos(step: Result<Step, AcceptError>) -> Evaluation {
+    match step.inspect_err(|error| tracing::info!(reason = error.to_string(), "refusing a Kerberos login")) {
+        Ok(Step::Challenge(token, context)) => Evaluation::Challenge(token, Exchange::Gssapi(context)),
+        // As in Kafka, a session outlasts its ticket.
+        Ok(Step::Complete(user)) => Evaluation::user(&user, Vec::new(), None),
+        Err(AcceptError::Invalid(_)) => invalid_credentials(dohle_kerberos::MECHANISM),
+        Err(AcceptError::Unmapped(reason)) => Evaluation::Failure(format!("Authentication failed: {reason}")),
+        Err(AcceptError::Transient(_)) => Evaluation::Unavailable,
     }
 }
 
@@ -245,6 +321,10 @@ mod tests {
             Some(hash.keys(&hash.salted_password(password, b"salt", ITERATIONS_MIN), b"salt", ITERATIONS_MIN))
         }
 
+        fn token(&self, _: &str) -> Option<DelegationTokenRecord> {
+            None
+        }
+
         fn decoy(&self, user: &str, hash: ScramHash) -> ScramKeys {
             ScramKeys::decoy(hash, self.secret(), user, &[])
         }
@@ -285,7 +365,7 @@ mod tests {
 
     #[test]
     fn scram_accepts_only_the_password_that_is_valid_at_the_time_of_the_proof() {
-        let mechanism = Mechanism::Scram(ScramMechanism::new(HASH, Some(("alice", "own")), &Alice(None)));
+        let mechanism = Mechanism::Scram(Box::new(ScramMechanism::new(HASH, Some(("alice", "own")), &Alice(None))));
         for (typed, at_challenge, at_proof, is_accepted) in [
             ("pencil", Some("pencil"), Some("pencil"), true),
             ("pen", Some("pencil"), Some("pencil"), false),

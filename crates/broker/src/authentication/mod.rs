@@ -10,9 +10,10 @@ mod login;
 mod mechanisms;
 mod scram_users;
 mod settings;
+mod token_logins;
 
 pub(crate) use authenticator::Authenticators;
 pub(crate) use mechanisms::nonce;
 pub(crate) use scram_users::ScramUsers;
 pub use settings::SaslConfigError;
-pub(crate) use settings::{login_module, with_oauth_settings};
+pub(crate) use settings::{login_module, with_kerberos_settings, with_oauth_settings};

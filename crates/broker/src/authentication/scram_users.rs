@@ -1,6 +1,6 @@
 //! The credentials against which a node checks logins with SCRAM.
 
-use dohle_protocol::records::metadata::UserScramCredentialRecord;
+use dohle_protocol::records::metadata::{DelegationTokenRecord, UserScramCredentialRecord};
 use dohle_security::scram::{ScramHash, ScramKeys};
 
 use super::mechanisms::ScramCredentials;
@@ -53,6 +53,10 @@ impl ScramCredentials for ScramUsers {
         }
         let stored = image.accounts().credential(user, hash.code())?;
         Some(keys(&stored.salt, stored.iterations, &stored.stored_key, &stored.server_key))
+    }
+
+    fn token(&self, id: &str) -> Option<DelegationTokenRecord> {
+        self.metadata.image().accounts().token(id).cloned()
     }
 
     fn decoy(&self, user: &str, hash: ScramHash) -> ScramKeys {

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use dohle_config::ServerConfig;
+use dohle_kerberos::Initiator;
 use dohle_network::Credentials;
 use dohle_oauth::{OAuthContext, TokenSource};
 use dohle_security::SaslMechanism;
 use dohle_security::login::{Account, Exchange};
 use futures_util::future::BoxFuture;
 
-use crate::authentication::{SaslConfigError, login_module, nonce, with_oauth_settings};
+use crate::authentication::{SaslConfigError, login_module, nonce, with_kerberos_settings, with_oauth_settings};
 
 /// The account of this node.
 #[derive(Clone, Debug)]
@@ -22,6 +23,15 @@ pub(crate) struct Login {
 enum Credential {
     Password(Account),
     Token(Arc<TokenSource>),
+    Kerberos(Arc<Initiator>),
+}
+
+/// The account of this node on one connection.
+#[derive(Debug)]
+struct ConnectionLogin {
+    login: Login,
+    /// The other node's host, for which a Kerberos ticket is issued.
+    host: String,
 }
 
 impl Login {
@@ -44,7 +54,17 @@ impl Login {
             let source = with_oauth_settings(config, listener, TokenSource::new)?;
             return Ok(Self { credential: Credential::Token(Arc::new(source)), oauth: oauth.clone() });
         }
+        if supported == SaslMechanism::Gssapi {
+            let initiator = with_kerberos_settings(config, listener, property, Initiator::new)?;
+            return Ok(Self { credential: Credential::Kerberos(Arc::new(initiator)), oauth: oauth.clone() });
+        }
         let module = login_module(config, listener, &mechanism)?;
+        if supported.scram_hash().is_some() && module.has_delegation_token() {
+            return Err(SaslConfigError(format!(
+                "listener {listener}: the login settings of {mechanism} have tokenauth=true, but a node cannot log in with a \
+                 delegation token"
+            )));
+        }
         let (user, password) = module.login().ok_or_else(|| {
             SaslConfigError(format!(
                 "listener {listener}: the login settings of {mechanism} have no username and password, with which \
@@ -54,30 +74,42 @@ impl Login {
         let account = Account { hash: supported.scram_hash(), user: user.to_owned(), password: password.to_owned() };
         Ok(Self { credential: Credential::Password(account), oauth: oauth.clone() })
     }
+
+    /// The credentials of a connection to `host`.
+    pub(crate) fn at(&self, host: &str) -> Arc<dyn Credentials> {
+        Arc::new(ConnectionLogin { login: self.clone(), host: host.to_owned() })
+    }
 }
 
-impl Credentials for Login {
+impl Credentials for ConnectionLogin {
     fn mechanism(&self) -> &'static str {
-        match &self.credential {
+        match &self.login.credential {
             Credential::Password(account) => account.mechanism(),
             Credential::Token(_) => dohle_oauth::MECHANISM,
+            Credential::Kerberos(_) => dohle_kerberos::MECHANISM,
         }
     }
 
     fn begin(&self) -> BoxFuture<'_, Result<Exchange, String>> {
+        let Login { credential, oauth } = &self.login;
         Box::pin(async move {
-            match &self.credential {
-                Credential::Password(account) => Ok(account.begin(&nonce(&*self.oauth.environment.randomness))),
+            match credential {
+                Credential::Password(account) => Ok(account.begin(&nonce(&*oauth.environment.randomness))),
                 Credential::Token(source) => {
-                    source.message(&self.oauth).await.map(Exchange::of_bearer).map_err(|error| error.to_string())
+                    source.message(oauth).await.map(Exchange::of_bearer).map_err(|error| error.to_string())
+                }
+                Credential::Kerberos(initiator) => {
+                    initiator.begin(&self.host, &oauth.environment).await.map_err(|error| error.to_string())
                 }
             }
         })
     }
 
     fn on_refusal(&self) {
-        if let Credential::Token(source) = &self.credential {
-            source.refused();
+        match &self.login.credential {
+            Credential::Password(_) => {}
+            Credential::Token(source) => source.refused(),
+            Credential::Kerberos(initiator) => initiator.on_refusal(),
         }
     }
 }

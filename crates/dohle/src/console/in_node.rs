@@ -120,9 +120,10 @@ fn client_of(config: &ServerConfig, listener: &Listener) -> anyhow::Result<(Prop
         return Ok((properties, Identity::Anonymous));
     }
     let enabled = config.list_of_listener(name, "sasl.enabled.mechanisms");
-    let mechanisms: Vec<_> = enabled.iter().filter_map(|mechanism| SaslMechanism::from_name(mechanism)).collect();
+    let mechanisms = enabled.iter().filter_map(|mechanism| SaslMechanism::from_name(mechanism));
+    let mechanisms: Vec<_> = mechanisms.filter(SaslMechanism::has_text_credentials).collect();
     if mechanisms.is_empty() {
-        bail!("the listener {name} has none of the mechanisms {}", SaslMechanism::SUPPORTED);
+        bail!("the listener {name} has no mechanism with a password or token, which viewers could enter");
     }
     Ok((properties, Identity::Viewer(mechanisms)))
 }

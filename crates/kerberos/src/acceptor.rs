@@ -1,0 +1,124 @@
+//! The server's side of a login. It needs the keytab, but never the KDC.
+
+use std::ops::Range;
+use std::sync::{Arc, Once};
+
+use dohle_seams::{Offload, OffloadExt};
+
+use crate::error::{AcceptError, KerberosError};
+use crate::library::{Context, Credential, GssError};
+use crate::principal_rules::{PrincipalRules, RULES};
+use crate::settings::{Keytab, Settings};
+use crate::{NO_SECURITY_LAYER, java_options};
+
+/// The number of first tokens that a listener checks at the same time.
+const THREADS_MAX: usize = 4;
+/// The library's code for error 0 of RFC 4120.
+const PROTOCOL_ERRORS: i32 = -1_765_328_384;
+/// The errors of RFC 4120 after which Kafka lets a client try again: the client or its ticket is not valid yet, or the token
+/// is a replay.
+const TRANSIENT_ERRORS: [i32; 3] = [PROTOCOL_ERRORS + 21, PROTOCOL_ERRORS + 33, PROTOCOL_ERRORS + 34];
+/// The values of `errno`, as for a replay cache on a full disk.
+const SYSTEM_ERRORS: Range<i32> = 1..4096;
+
+/// Checks the tickets of the clients of a listener.
+#[derive(Debug)]
+pub struct Acceptor {
+    keys: Arc<Credential>,
+    rules: PrincipalRules,
+    pool: Arc<dyn Offload>,
+    /// Clients repeat their logins many times a second while the replay cache fails.
+    system_warning: Once,
+}
+
+/// A login whose client has shown a valid ticket.
+#[derive(Debug)]
+pub struct AcceptedContext {
+    context: Context,
+    principal: String,
+    has_offered: bool,
+}
+
+/// The result of a valid token.
+#[derive(Debug)]
+pub enum Step {
+    /// The client must answer this token.
+    Challenge(Vec<u8>, AcceptedContext),
+    /// The login is complete, and the client has this short name.
+    Complete(String),
+}
+
+impl Acceptor {
+    /// Reads the settings, loads the library and checks the keytab. Blocks.
+    ///
+    /// # Errors
+    /// If nobody could log in with them.
+    pub fn new(settings: &Settings<'_>, offload: &dyn Offload) -> Result<Self, KerberosError> {
+        let options = settings.module_options()?;
+        let Some((keytab, principal)) = options.keytab.zip(options.principal) else {
+            return Err(KerberosError("the login module needs useKeyTab=true with keyTab and principal".to_owned()));
+        };
+        let library = java_options::library()?;
+        let keys = Keytab::open(library, &keytab, Some(principal.as_str()).filter(|principal| *principal != "*"))?.keys;
+        let rules = (settings.property)(RULES).unwrap_or_else(|| "DEFAULT".to_owned());
+        let rules = PrincipalRules::parse(&rules, library.default_realm().as_deref())?;
+        Ok(Self {
+            keys: Arc::new(keys),
+            rules,
+            pool: offload.pool("kerberos-accept", THREADS_MAX),
+            system_warning: Once::new(),
+        })
+    }
+
+    /// Checks the next token of a client. `accepted` is `None` for its first one.
+    ///
+    /// # Errors
+    /// If the login has failed.
+    pub async fn evaluate(&self, accepted: Option<AcceptedContext>, token: &[u8]) -> Result<Step, AcceptError> {
+        match accepted {
+            None => {
+                let (keys, token) = (Arc::clone(&self.keys), token.to_vec());
+                let (context, principal, proof) =
+                    self.pool.run(move || Context::accept(&keys, &token)).await.map_err(|it| self.refusal(it))?;
+                let accepted = AcceptedContext { context, principal, has_offered: false };
+                // A client that has asked for the proof acknowledges it with an empty token.
+                if proof.is_empty() { accepted.offer() } else { Ok(Step::Challenge(proof, accepted)) }
+            }
+            Some(accepted) if !accepted.has_offered => accepted.offer(),
+            Some(AcceptedContext { mut context, principal, .. }) => {
+                // The identity that the client asks for follows. As in Kafka, it gets its own.
+                match context.unwrap_token(token)?[..] {
+                    [layers, _, _, _, ..] if layers & !NO_SECURITY_LAYER[0] == 0 => {}
+                    _ => return Err(AcceptError::Invalid(format!("{principal} asks for a security layer of SASL"))),
+                }
+                self.rules.short_name(&principal).map(Step::Complete).map_err(|error| AcceptError::Unmapped(error.0))
+            }
+        }
+    }
+
+    fn refusal(&self, error: GssError) -> AcceptError {
+        if !SYSTEM_ERRORS.contains(&error.code) {
+            return error.into();
+        }
+        self.system_warning.call_once(|| {
+            tracing::warn!(%error, "cannot check Kerberos logins; if the replay cache fails, set KRB5RCACHEDIR to a writable folder");
+        });
+        AcceptError::Transient(error.to_string())
+    }
+}
+
+impl AcceptedContext {
+    fn offer(mut self) -> Result<Step, AcceptError> {
+        let offer = self.context.wrap(&NO_SECURITY_LAYER)?;
+        Ok(Step::Challenge(offer, Self { has_offered: true, ..self }))
+    }
+}
+
+impl From<GssError> for AcceptError {
+    fn from(error: GssError) -> Self {
+        match TRANSIENT_ERRORS.contains(&error.code) {
+            true => Self::Transient(error.to_string()),
+            false => Self::Invalid(error.to_string()),
+        }
+    }
+}

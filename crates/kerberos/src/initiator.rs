@@ -1,0 +1,206 @@
+//! The client's side of a login, for nodes and tools.
+
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock};
+
+use dohle_seams::{Environment, Offload, OffloadExt};
+use dohle_security::login::{Exchange, SecurityContext};
+use parking_lot::Mutex;
+
+use crate::error::KerberosError;
+use crate::library::{Context, Credential, GssError, Library, Name};
+use crate::renewal::{Decision, Renewal};
+use crate::settings::{Keytab, Location, ModuleOptions, Settings};
+use crate::{NO_SECURITY_LAYER, java_options};
+
+/// The number of logins that can wait for the KDC at the same time.
+const THREADS_MAX: usize = 4;
+
+/// Logs in with the tickets in a cache, or with those that it gets for the keys in a keytab.
+#[derive(Debug)]
+pub struct Initiator {
+    library: &'static Library,
+    service: String,
+    principal: Option<String>,
+    /// As in Java, it takes precedence over the keytab. Each login reads it again, since other programs renew it.
+    ticket_cache: Option<Location>,
+    /// The path of the keytab.
+    keytab: Option<String>,
+    renewal: Mutex<Renewal<Arc<Credential>>>,
+    pool: OnceLock<Arc<dyn Offload>>,
+}
+
+impl Initiator {
+    /// Reads the settings, loads the library and checks the keytab. Blocks, but needs no KDC.
+    ///
+    /// # Errors
+    /// If no login could succeed with them.
+    pub fn new(settings: &Settings<'_>) -> Result<Self, KerberosError> {
+        let ModuleOptions { principal, keytab, ticket_cache } = settings.module_options()?;
+        if ticket_cache.is_none() && (keytab.is_none() || principal.is_none()) {
+            let needed = "the login module needs useTicketCache=true, or useKeyTab=true with keyTab and principal";
+            return Err(KerberosError(needed.to_owned()));
+        }
+        let (service, renewal) = (settings.service_name()?, Mutex::new(Renewal::new(settings)?));
+        let library = java_options::library()?;
+        let keytab =
+            keytab.zip(principal.as_deref()).map(|(it, principal)| Keytab::open(library, &it, Some(principal)));
+        let keytab = match keytab.transpose() {
+            Ok(keytab) => keytab.map(|keytab| keytab.path),
+            // The ticket cache may do.
+            Err(_) if ticket_cache.as_ref().is_some_and(|it| cached(library, it, principal.as_deref()).is_ok()) => None,
+            Err(error) => return Err(error),
+        };
+        Ok(Self { library, service, principal, ticket_cache, keytab, renewal, pool: OnceLock::new() })
+    }
+
+    /// Begins a login at the node on `host`. May be cancelled.
+    ///
+    /// # Errors
+    /// If there is no ticket for that node.
+    pub async fn begin(self: &Arc<Self>, host: &str, environment: &Environment) -> Result<Exchange, KerberosError> {
+        let (initiator, host, own_environment) = (Arc::clone(self), host.to_owned(), environment.clone());
+        // While the KDC is silent, callers give up faster than the queue moves.
+        let caller = Arc::new(());
+        let waiting = Arc::downgrade(&caller);
+        let work = move || waiting.upgrade().map(|_| initiator.first_token(&host, &own_environment));
+        let exchange = self.pool(environment).run(work).await;
+        drop(caller);
+        exchange.expect("the caller has been waiting")
+    }
+
+    /// Reports that a node has refused a login, so that new tickets are fetched soon.
+    pub fn on_refusal(&self) {
+        self.renewal.lock().on_refusal();
+    }
+
+    fn pool(&self, environment: &Environment) -> &dyn Offload {
+        &**self.pool.get_or_init(|| environment.offload.pool("kerberos-login", THREADS_MAX))
+    }
+
+    fn first_token(self: &Arc<Self>, host: &str, environment: &Environment) -> Result<Exchange, KerberosError> {
+        let tickets = self.tickets(environment)?;
+        let failed = |error| KerberosError(format!("cannot get a ticket for {}/{host}: {error}", self.service));
+        let service = self.service_on(host).map_err(failed)?;
+        let (context, token) = Context::initiate(&tickets, &service).map_err(failed)?;
+        let login = Login { context, tickets, service, awaited: ExpectedToken::Proof };
+        Ok(Exchange::of_security_context(token, Box::new(login)))
+    }
+
+    /// Java leaves a fully qualified name as it is, whereas the library would replace it by what DNS says about its address.
+    fn service_on(&self, host: &str) -> Result<Name, GssError> {
+        let Some(host) = fully_qualified(host) else { return Name::service(self.library, &self.service, host) };
+        let realm = self.library.realm_of_host(&host).unwrap_or_default();
+        Name::principal(self.library, &format!("{}/{host}@{realm}", self.service))
+    }
+
+    fn tickets(self: &Arc<Self>, environment: &Environment) -> Result<Arc<Credential>, KerberosError> {
+        match self.ticket_cache.as_ref().map(|cache| cached(self.library, cache, self.principal.as_deref())) {
+            Some(Ok(tickets)) => return Ok(Arc::new(tickets)),
+            Some(Err(error)) if self.keytab.is_none() => return Err(error),
+            _ => {}
+        }
+        let decision = self.renewal.lock().on_login(environment.clock.now_ms());
+        match decision {
+            Decision::Use(tickets) => Ok(tickets),
+            Decision::UseAndRenew(tickets) => {
+                let (initiator, own_environment) = (Arc::clone(self), environment.clone());
+                self.pool(environment).spawn(Box::new(move || {
+                    if let Err(error) = initiator.fetch(&own_environment) {
+                        tracing::warn!(%error, "cannot renew a Kerberos ticket; logins use the old one until it expires");
+                    }
+                }));
+                Ok(tickets)
+            }
+            Decision::Fetch => self.fetch(environment),
+            Decision::Fail(error) => Err(error),
+        }
+    }
+
+    /// Gets a new ticket-granting ticket for the keys that are in the keytab now.
+    fn fetch(&self, environment: &Environment) -> Result<Arc<Credential>, KerberosError> {
+        let (keytab, principal) = self
+            .keytab
+            .as_ref()
+            .zip(self.principal.as_ref())
+            .expect("an initiator without a ticket cache has a keytab");
+        let requested_at = environment.clock.now_ms();
+        let name = Name::principal(self.library, principal);
+        match name.and_then(|name| Credential::from_keytab(self.library, keytab, &name)) {
+            Ok((tickets, lifetime)) => {
+                tracing::debug!(principal, lifetime_s = lifetime.as_secs(), "got a ticket-granting ticket");
+                let (tickets, mut random) = (Arc::new(tickets), [0]);
+                environment.randomness.fill(&mut random);
+                let random = f64::from(random[0]) / f64::from(u8::MAX);
+                self.renewal.lock().on_ticket(Arc::clone(&tickets), requested_at, lifetime, random);
+                Ok(tickets)
+            }
+            Err(error) => {
+                let error = KerberosError(format!("cannot log in as {principal} with the keytab {keytab}: {error}"));
+                self.renewal.lock().on_failure(error.clone(), environment.clock.now_ms());
+                Err(error)
+            }
+        }
+    }
+}
+
+fn cached(library: &'static Library, cache: &Location, principal: Option<&str>) -> Result<Credential, KerberosError> {
+    let name = principal.map(|principal| Name::principal(library, principal)).transpose();
+    name.and_then(|name| Credential::from_cache(library, cache.name(), name.as_ref()))
+        .map_err(|error| KerberosError(format!("the ticket cache has no valid ticket, so run kinit: {error}")))
+}
+
+/// The name as it appears in a principal. Returns `None` for an address, and for a name without a domain.
+fn fully_qualified(host: &str) -> Option<String> {
+    let name = host.strip_suffix('.').unwrap_or(host);
+    (name.contains('.') && name.parse::<IpAddr>().is_err()).then(|| name.to_ascii_lowercase())
+}
+
+/// A login whose first token is on its way. Its remaining steps only compute.
+struct Login {
+    context: Context,
+    tickets: Arc<Credential>,
+    service: Name,
+    awaited: ExpectedToken,
+}
+
+enum ExpectedToken {
+    /// The node proves that it has the key of the service.
+    Proof,
+    /// The node offers its security layers.
+    Offer,
+    Success,
+}
+
+impl SecurityContext for Login {
+    fn advance(&mut self, answer: &[u8]) -> Result<Option<Vec<u8>>, String> {
+        let unproven = |error: GssError| format!("the node has not proven that it is the Kerberos service: {error}");
+        match self.awaited {
+            ExpectedToken::Proof => {
+                self.context.verify(&self.tickets, &self.service, answer).map_err(unproven)?;
+                self.awaited = ExpectedToken::Offer;
+                Ok(Some(Vec::new()))
+            }
+            ExpectedToken::Offer => {
+                let offer = self.context.unwrap_token(answer).map_err(unproven)?;
+                if !matches!(offer[..], [layers, _, _, _] if layers & NO_SECURITY_LAYER[0] != 0) {
+                    return Err("the node insists on a security layer of SASL".to_owned());
+                }
+                self.awaited = ExpectedToken::Success;
+                self.context.wrap(&NO_SECURITY_LAYER).map(Some).map_err(|error| error.to_string())
+            }
+            ExpectedToken::Success => Ok(None),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_addresses_and_short_names_are_left_to_the_library() {
+        assert_eq!(fully_qualified("Broker-1.Example.test.").as_deref(), Some("broker-1.example.test"));
+        assert_eq!(["broker-1", "10.0.0.1", "::1", "::ffff:10.0.0.1"].map(fully_qualified), [None, None, None, None]);
+    }
+}

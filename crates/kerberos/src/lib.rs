@@ -1,0 +1,31 @@
+//! SASL GSSAPI (RFC 4752) with Kafka's settings: an [`Acceptor`] for listeners, and an [`Initiator`] for nodes and tools that log in.
+//!
+//! MIT's library speaks Kerberos and does all cryptography. It is loaded when the first of the two is created, so a process
+//! without Kerberos does not need it. `docs/decisions/kerberos.md` gives the reasons. During a login, the calls that use a keytab,
+//! a cache or the KDC run in a pool of threads.
+
+mod acceptor;
+mod error;
+mod initiator;
+mod java_options;
+#[expect(unsafe_code, reason = "calls a C library")]
+mod library;
+mod principal_rules;
+mod renewal;
+mod settings;
+
+pub use acceptor::{AcceptedContext, Acceptor, Step};
+pub use error::{AcceptError, KerberosError};
+pub use initiator::Initiator;
+pub use java_options::apply_java_options;
+pub use principal_rules::PrincipalRules;
+pub use settings::Settings;
+
+/// The name of the mechanism.
+pub const MECHANISM: &str = dohle_security::SaslMechanism::Gssapi.name();
+
+/// The last part of the class name of the mechanism's login module.
+pub const LOGIN_MODULE: &str = "Krb5LoginModule";
+
+/// The bit for "no security layer", and a maximum message size of 0. Kafka leaves the protection of requests to TLS.
+const NO_SECURITY_LAYER: [u8; 4] = [1, 0, 0, 0];

@@ -1,0 +1,185 @@
+//! Reads Kafka's `sasl.kerberos.*` properties, and the options of Java's `Krb5LoginModule`.
+
+use std::ops::RangeInclusive;
+
+use dohle_security::jaas::LoginModule;
+
+use crate::LOGIN_MODULE;
+use crate::error::KerberosError;
+use crate::library::{Credential, Library, Name};
+
+const SERVICE_NAME: &str = "sasl.kerberos.service.name";
+
+/// The settings of GSSAPI on a listener or in a client.
+#[derive(Clone, Copy)]
+pub struct Settings<'a> {
+    /// Returns the value of a property, by its name without any prefix.
+    pub property: &'a dyn Fn(&str) -> Option<String>,
+    /// The module in `sasl.jaas.config`.
+    pub module: &'a LoginModule,
+}
+
+impl std::fmt::Debug for Settings<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Settings").field("module", self.module).finish_non_exhaustive()
+    }
+}
+
+/// The options of a login module that say where keys and tickets are.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct ModuleOptions {
+    pub(crate) principal: Option<String>,
+    /// `None` without `useKeyTab=true`.
+    pub(crate) keytab: Option<Location>,
+    /// `None` without `useTicketCache=true`.
+    pub(crate) ticket_cache: Option<Location>,
+}
+
+/// Where a keytab or a ticket cache is.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Location {
+    /// Where the environment or `krb5.conf` says.
+    Default,
+    Named(String),
+}
+
+/// A keytab that has a key of its principal.
+#[derive(Debug)]
+pub(crate) struct Keytab {
+    pub(crate) path: String,
+    pub(crate) keys: Credential,
+}
+
+impl Settings<'_> {
+    pub(crate) fn module_options(&self) -> Result<ModuleOptions, KerberosError> {
+        if self.module.kind() != LOGIN_MODULE {
+            return Err(KerberosError(format!(
+                "GSSAPI needs the login module com.sun.security.auth.module.{LOGIN_MODULE}, not {}",
+                self.module.class
+            )));
+        }
+        Ok(ModuleOptions {
+            principal: self.option("principal")?.map(str::to_owned),
+            keytab: self.location("useKeyTab", "keyTab")?,
+            ticket_cache: self.location("useTicketCache", "ticketCache")?,
+        })
+    }
+
+    /// The first part of the principals of the nodes.
+    pub(crate) fn service_name(&self) -> Result<String, KerberosError> {
+        match (self.option("serviceName")?, self.text(SERVICE_NAME)) {
+            (Some(option), Some(property)) if option != property => Err(KerberosError(format!(
+                "serviceName={option} in the login module conflicts with {SERVICE_NAME}={property}"
+            ))),
+            (Some(option), _) => Ok(option.to_owned()),
+            (None, Some(property)) => Ok(property),
+            (None, None) => Err(KerberosError(format!(
+                "No serviceName defined in either JAAS or Kafka config: set {SERVICE_NAME}, usually to kafka"
+            ))),
+        }
+    }
+
+    /// The value of a numeric property, or `default`.
+    pub(crate) fn number<T>(&self, name: &str, default: T, range: RangeInclusive<T>) -> Result<T, KerberosError>
+    where
+        T: std::str::FromStr + PartialOrd + std::fmt::Display,
+    {
+        let Some(text) = self.text(name) else { return Ok(default) };
+        text.parse().ok().filter(|number| range.contains(number)).ok_or_else(|| {
+            KerberosError(format!("{name}={text} is not a number from {} to {}", range.start(), range.end()))
+        })
+    }
+
+    fn text(&self, name: &str) -> Option<String> {
+        (self.property)(name).map(|text| text.trim().to_owned()).filter(|text| !text.is_empty())
+    }
+
+    fn option(&self, name: &str) -> Result<Option<&str>, KerberosError> {
+        match self.module.options.get(name).map(|value| value.trim()) {
+            Some(value) if value.contains("${") => {
+                Err(KerberosError(format!("{name}={value} refers to a system property that is not set")))
+            }
+            value => Ok(value.filter(|value| !value.is_empty())),
+        }
+    }
+
+    fn location(&self, switch: &str, name: &str) -> Result<Option<Location>, KerberosError> {
+        // As in Java, every other value means false.
+        if !self.option(switch)?.is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+            return Ok(None);
+        }
+        // Java takes the prefix in either case, and the library only in upper case.
+        let path = self.option(name)?.map(|path| path.strip_prefix("file:").unwrap_or(path));
+        Ok(Some(path.map_or(Location::Default, |path| Location::Named(path.to_owned()))))
+    }
+}
+
+impl Location {
+    pub(crate) fn name(&self) -> Option<&str> {
+        match self {
+            Self::Default => None,
+            Self::Named(name) => Some(name),
+        }
+    }
+}
+
+impl Keytab {
+    /// Checks that a keytab has a key of `principal`, or any key without one. Blocks, but needs no KDC.
+    pub(crate) fn open(
+        library: &'static Library,
+        location: &Location,
+        principal: Option<&str>,
+    ) -> Result<Self, KerberosError> {
+        let path = location.name().map(str::to_owned).or_else(|| library.default_keytab());
+        let path = path.ok_or_else(|| KerberosError("keyTab is missing, and krb5.conf cannot be read".to_owned()))?;
+        let name = principal.map(|principal| Name::principal(library, principal)).transpose();
+        match name.and_then(|name| Credential::of_service(library, &path, name.as_ref())) {
+            Ok(keys) => Ok(Self { path, keys }),
+            Err(error) => Err(KerberosError(format!(
+                "cannot use the keytab {path} for {}: {error}",
+                principal.unwrap_or("any principal")
+            ))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dohle_security::jaas::parse_module;
+
+    use super::*;
+
+    fn read<T>(options: &str, value: Option<&str>, read: impl FnOnce(&Settings<'_>) -> T) -> T {
+        let module =
+            parse_module(&format!("com.sun.security.auth.module.Krb5LoginModule required {options};")).unwrap();
+        read(&Settings { property: &|_| value.map(str::to_owned), module: &module })
+    }
+
+    #[test]
+    fn keytab_and_ticket_cache_count_only_if_they_are_switched_on() {
+        let options = |text| read(text, None, |settings| settings.module_options());
+        let found = options("useKeyTab=TRUE keyTab=\"file:/k\" principal=\"a@R\" ticketCache=\"/c\"").unwrap();
+        let keytab = Some(Location::Named("/k".to_owned()));
+        assert_eq!(found, ModuleOptions { principal: Some("a@R".to_owned()), keytab, ticket_cache: None });
+        let found = options("useTicketCache=true useKeyTab=false keyTab=\"/k\"").unwrap();
+        assert_eq!(found, ModuleOptions { principal: None, keytab: None, ticket_cache: Some(Location::Default) });
+        assert!(options("principal=\"kafka/${host}\"").unwrap_err().0.contains("system property that is not set"));
+    }
+
+    #[test]
+    fn service_name_comes_from_the_module_or_the_property_and_must_not_conflict() {
+        let name = |options, property| read(options, property, |it| it.service_name()).unwrap_or_else(|error| error.0);
+        assert_eq!(name("serviceName=a", None), "a");
+        assert_eq!(name("", Some("b ")), "b");
+        assert_eq!(name("serviceName=a", Some("a")), "a");
+        assert!(name("serviceName=a", Some("b")).contains("conflicts with sasl.kerberos.service.name=b"));
+        assert!(name("", Some("")).starts_with("No serviceName defined"));
+    }
+
+    #[test]
+    fn number_outside_its_range_is_refused_by_name() {
+        let factor = |text| read("", text, |settings| settings.number("factor", 8, 0..=10));
+        assert_eq!((factor(None), factor(Some(" 5 "))), (Ok(8), Ok(5)));
+        assert_eq!(factor(Some("80")).unwrap_err().0, "factor=80 is not a number from 0 to 10");
+    }
+}
