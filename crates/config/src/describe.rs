@@ -216,7 +216,13 @@ pub fn describe_group(
         let value = own.unwrap_or_else(|| group_config::fallback(server, name));
         entry(name, Some(property), value, false, layers, wanted)
     };
-    properties().of(Scope::Group).iter().filter(|property| wanted.includes(property.name)).map(describe).collect()
+    let is_shown = |property: &&Property| {
+        let is_set_for_broker =
+            || property.synonyms.iter().any(|synonym| server.set_values().contains_key(synonym.name));
+        wanted.includes(property.name)
+            && (!property.is_internal || overrides.contains_key(property.name) || is_set_for_broker())
+    };
+    properties().of(Scope::Group).iter().filter(is_shown).map(describe).collect()
 }
 
 /// Describes a client metrics subscription, whether it exists or not, ordered by property name. If `requested` is set,

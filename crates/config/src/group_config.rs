@@ -1,14 +1,16 @@
 //! Values and validation of group settings (KIP-848, KIP-932, KIP-1071), including the bounds that the broker's settings define.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use crate::property::{Scope, properties};
 use crate::server_config::ServerConfig;
 use crate::share_group_config::DEAD_LETTER_TOPIC;
+use crate::streams_group_config::{RACK_AWARE_TAGS, STICKY_ASSIGNOR};
 use crate::value::Value;
 
 /// The settings with bounds, in the order in which Kafka checks them.
-const BOUNDED: [&str; 13] = [
+const BOUNDED: [&str; 15] = [
     "consumer.heartbeat.interval.ms",
     "consumer.session.timeout.ms",
     "consumer.assignment.interval.ms",
@@ -22,34 +24,56 @@ const BOUNDED: [&str; 13] = [
     "streams.session.timeout.ms",
     "streams.num.standby.replicas",
     "streams.assignment.interval.ms",
+    "streams.task.offset.interval.ms",
+    "streams.num.warmup.replicas",
 ];
+
+/// The setting of a streams group that names its task assignor.
+const STREAMS_ASSIGNOR: &str = "streams.assignor.name";
 
 /// The value of `name` for a group that does not set it: the broker's value, or the default.
 pub(crate) fn fallback(server: &ServerConfig, name: &str) -> Value {
     let Some(property) = properties().find(Scope::Group, name) else { return Value::Null };
     match property.synonyms.first() {
+        // The broker's setting is a list, which may name Java classes.
+        Some(_) if name == STREAMS_ASSIGNOR => Value::Text(STICKY_ASSIGNOR.to_owned()),
         Some(synonym) => server.value(synonym.name).clone(),
         None => property.default_value(),
     }
+}
+
+/// The value of a setting of a group, regardless of the broker's bounds.
+pub(crate) fn group_value(server: &ServerConfig, overrides: &BTreeMap<String, String>, name: &str) -> Value {
+    let own = overrides.get(name).and_then(|text| properties().find(Scope::Group, name)?.config_type.parse(text).ok());
+    own.unwrap_or_else(|| fallback(server, name))
 }
 
 /// The value of a numeric setting of a group, such as `consumer.session.timeout.ms`. The broker's bounds may have changed since
 /// it was stored, and win.
 #[must_use]
 pub fn group_number(server: &ServerConfig, overrides: &BTreeMap<String, String>, name: &str) -> i64 {
-    let own = overrides.get(name).and_then(|text| text.trim().parse().ok());
-    let value = own.or_else(|| fallback(server, name).as_i64()).unwrap_or_default();
-    let (min, max) = bounds_of(name);
-    let bound = |name: String| server.value(&name).as_i64();
-    value.max(min.and_then(bound).unwrap_or(i64::MIN)).min(bound(max).unwrap_or(i64::MAX))
+    let value = group_value(server, overrides, name).as_i64().unwrap_or_default();
+    let (min, max) = bounds_of(server, name);
+    value.max(min.unwrap_or(i64::MIN)).min(max.unwrap_or(i64::MAX))
 }
 
-/// The names of the broker's lower and upper bound for a setting.
-fn bounds_of(name: &str) -> (Option<String>, String) {
-    match name.split_once('.').unwrap_or((name, "")) {
-        (_, "num.standby.replicas") => (None, "group.streams.max.standby.replicas".to_owned()),
-        (kind, rest) => (Some(format!("group.{kind}.min.{rest}")), format!("group.{kind}.max.{rest}")),
-    }
+/// Like [`group_number`], for a setting in milliseconds.
+pub(crate) fn group_duration(server: &ServerConfig, overrides: &BTreeMap<String, String>, name: &str) -> Duration {
+    Duration::from_millis(u64::try_from(group_number(server, overrides, name)).unwrap_or(0))
+}
+
+/// The broker's lower and upper bound for a setting, where it has them. Both are inclusive.
+fn bounds_of(server: &ServerConfig, name: &str) -> (Option<i64>, Option<i64>) {
+    let (kind, rest) = name.split_once('.').unwrap_or((name, ""));
+    let rest = rest.strip_prefix("num.").unwrap_or(rest);
+    let bound = |end: &str| server.value(&format!("group.{kind}.{end}.{rest}")).as_i64();
+    (bound("min"), bound("max"))
+}
+
+/// Whether a list, as it was written, has an entry twice. Parsing drops the second one.
+pub(crate) fn has_duplicates(list: &str) -> bool {
+    let mut seen = BTreeSet::new();
+    !list.split(',').all(|entry| seen.insert(entry.trim()))
 }
 
 /// The name of the assignor that an entry of `group.consumer.assignors` stands for. `None` for a class of the user's own.
@@ -70,32 +94,36 @@ pub fn validate_group_configs(server: &ServerConfig, overrides: &BTreeMap<String
     if let Some(name) = overrides.keys().find(|name| properties().find(Scope::Group, name).is_none()) {
         return Err(format!("Unknown group config name: {name}"));
     }
-    let mut values = BTreeMap::new();
-    for property in properties().of(Scope::Group) {
-        let value = match overrides.get(property.name) {
-            Some(text) => property.parse(text)?,
-            None => fallback(server, property.name),
-        };
-        values.insert(property.name, value.as_i64().unwrap_or_default());
+    if overrides.get(RACK_AWARE_TAGS).is_some_and(|tags| has_duplicates(tags)) {
+        return Err(format!("{RACK_AWARE_TAGS} must not contain duplicate tag keys."));
     }
-    let bound = |name: &str| server.value(name).as_i64();
-    for name in BOUNDED {
-        // The broker's own interval can change at any time, and is clamped to its bounds where it is used.
-        if name.ends_with("assignment.interval.ms") && !overrides.contains_key(name) {
-            continue;
+    for property in properties().of(Scope::Group) {
+        if let Some(text) = overrides.get(property.name) {
+            property.parse(text)?;
         }
-        let (min, max) = bounds_of(name);
-        let value = values[name];
-        if let Some(min) = min.filter(|min| bound(min).is_some_and(|bound| value < bound)) {
-            return Err(format!("{name} must be greater than or equal to {min}"));
+    }
+    let number = |name: &str| group_value(server, overrides, name).as_i64().unwrap_or_default();
+    for name in BOUNDED.into_iter().filter(|name| overrides.contains_key(*name)) {
+        let value = number(name);
+        match bounds_of(server, name) {
+            (Some(min), Some(max)) if !(min..=max).contains(&value) => {
+                return Err(format!("{name} must be in the range {min} to {max} inclusive."));
+            }
+            (Some(min), None) if value < min => return Err(format!("{name} must be greater than or equal to {min}")),
+            (None, Some(max)) if value > max => return Err(format!("{name} must be less than or equal to {max}")),
+            _ => {}
         }
-        if bound(&max).is_some_and(|bound| value > bound) {
-            return Err(format!("{name} must be less than or equal to {max}"));
-        }
+    }
+    if let Some(assignor) =
+        overrides.get(STREAMS_ASSIGNOR).map(|name| name.trim()).filter(|name| *name != STICKY_ASSIGNOR)
+    {
+        return Err(format!(
+            "{STREAMS_ASSIGNOR} '{assignor}' is not a registered task assignor. Registered assignors are: [{STICKY_ASSIGNOR}]."
+        ));
     }
     for kind in ["consumer", "share", "streams"] {
         let (session, heartbeat) = (format!("{kind}.session.timeout.ms"), format!("{kind}.heartbeat.interval.ms"));
-        if values[&*session] <= values[&*heartbeat] {
+        if number(&session) <= number(&heartbeat) {
             return Err(format!("{session} must be greater than {heartbeat}"));
         }
     }
@@ -115,7 +143,7 @@ mod tests {
         validate_group_configs(&server, &overrides)
     }
 
-    /// Responses of a Kafka 4.3.1 broker.
+    /// Responses of a Kafka 4.4.0 broker.
     #[test]
     fn errors_are_kafkas_word_for_word() {
         let reset = "Invalid value x for configuration share.auto.offset.reset: Invalid value `x` for configuration \
@@ -125,12 +153,12 @@ mod tests {
             (
                 "consumer.session.timeout.ms",
                 "5",
-                "consumer.session.timeout.ms must be greater than or equal to group.consumer.min.session.timeout.ms",
+                "consumer.session.timeout.ms must be in the range 45000 to 60000 inclusive.",
             ),
             (
                 "consumer.session.timeout.ms",
                 "500000",
-                "consumer.session.timeout.ms must be less than or equal to group.consumer.max.session.timeout.ms",
+                "consumer.session.timeout.ms must be in the range 45000 to 60000 inclusive.",
             ),
             (
                 "consumer.session.timeout.ms",
@@ -146,7 +174,7 @@ mod tests {
             (
                 "consumer.assignment.interval.ms",
                 "99999",
-                "consumer.assignment.interval.ms must be less than or equal to group.consumer.max.assignment.interval.ms",
+                "consumer.assignment.interval.ms must be in the range 0 to 15000 inclusive.",
             ),
             ("share.auto.offset.reset", "x", reset),
             (
@@ -160,20 +188,24 @@ mod tests {
                 "1",
                 "Invalid value 1 for configuration share.delivery.count.limit: Value must be at least 2",
             ),
-            (
-                "share.delivery.count.limit",
-                "11",
-                "share.delivery.count.limit must be less than or equal to group.share.max.delivery.count.limit",
-            ),
+            ("share.delivery.count.limit", "11", "share.delivery.count.limit must be in the range 2 to 10 inclusive."),
             (
                 "share.record.lock.duration.ms",
                 "1000",
-                "share.record.lock.duration.ms must be greater than or equal to group.share.min.record.lock.duration.ms",
+                "share.record.lock.duration.ms must be in the range 15000 to 60000 inclusive.",
             ),
+            ("streams.num.standby.replicas", "9", "streams.num.standby.replicas must be less than or equal to 2"),
+            ("streams.num.warmup.replicas", "21", "streams.num.warmup.replicas must be less than or equal to 20"),
             (
-                "streams.num.standby.replicas",
-                "9",
-                "streams.num.standby.replicas must be less than or equal to group.streams.max.standby.replicas",
+                "streams.task.offset.interval.ms",
+                "1",
+                "streams.task.offset.interval.ms must be greater than or equal to 15000",
+            ),
+            (RACK_AWARE_TAGS, "a, b,a", "streams.rack.aware.assignment.tags must not contain duplicate tag keys."),
+            (
+                STREAMS_ASSIGNOR,
+                "range",
+                "streams.assignor.name 'range' is not a registered task assignor. Registered assignors are: [sticky].",
             ),
         ] {
             assert_eq!(check(&[(name, value)]), Err(message.to_owned()), "{name}={value}");
@@ -183,6 +215,8 @@ mod tests {
             ("consumer.assignment.interval.ms", "5"),
             ("share.auto.offset.reset", "by_duration:PT5S"),
             ("streams.initial.rebalance.delay.ms", "9"),
+            (STREAMS_ASSIGNOR, "sticky"),
+            (RACK_AWARE_TAGS, ""),
         ] {
             assert_eq!(check(&[(name, value)]), Ok(()), "{name}={value}");
         }
@@ -214,7 +248,9 @@ mod tests {
     fn bounds_come_from_broker_settings() {
         for name in BOUNDED {
             let property = properties().find(Scope::Group, name).unwrap();
-            assert!(fallback(&ServerConfig::zero_config(None).unwrap(), name).as_i64().is_some());
+            let server = ServerConfig::zero_config(None).unwrap();
+            assert!(fallback(&server, name).as_i64().is_some());
+            assert_ne!(bounds_of(&server, name), (None, None), "{name}");
             assert_eq!(property.synonyms[0].name, format!("group.{name}"));
         }
         let mut settings = crate::Settings::built_in();

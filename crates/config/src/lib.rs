@@ -28,6 +28,7 @@ pub mod server_config;
 pub mod settings;
 mod share_group_config;
 mod slips;
+mod streams_group_config;
 mod synonyms;
 pub mod topic_config;
 pub mod value;
@@ -46,11 +47,13 @@ pub use encoding::unicode_text;
 pub use environment::EnvironmentSettings;
 pub use group_config::{built_in_assignor, group_number, validate_group_configs};
 pub use listener::{AdvertisedAddress, Listener, SecurityProtocol};
+pub use property::is_unknown_to_kafka_4_3;
 pub use references::{Providers, ReferenceSource};
 pub use resolution::Roles;
 pub use server_config::{ConfigSource, ServerConfig};
 pub use settings::{ConfigError, ConfigErrors, Origin, Setting, Settings};
 pub use share_group_config::{DEAD_LETTER_SETTINGS, ShareGroupConfig};
+pub use streams_group_config::{STICKY_ASSIGNOR, StreamsGroupConfig};
 pub use topic_config::{
     CleanupPolicy, CompressionType, TimestampType, TopicConfig, validate_topic_config, validate_topic_configs,
 };

@@ -1,4 +1,4 @@
-//! The table of all properties of Kafka 4.3, of Kafka 4.4's dead-letter queues and of Dohle itself, from `properties.tsv`.
+//! The table of all properties of Kafka 4.4 and of Dohle itself, from `properties.tsv`.
 
 use std::sync::OnceLock;
 
@@ -201,6 +201,7 @@ impl Property {
                     | "controller.listener.names"
                     | "group.consumer.assignors"
                     | "group.coordinator.rebalance.protocols"
+                    | "group.streams.assignors"
             )
     }
 }
@@ -236,6 +237,26 @@ pub fn properties() -> &'static PropertyTable {
             text.lines().skip(1).map(|line| row(line).unwrap_or_else(|| panic!("malformed row: {line}"))).collect();
         PropertyTable { rows }
     })
+}
+
+/// Whether a setting of a topic, a group or a broker came with Kafka 4.4. Kafka 4.3 refuses to change the settings of a topic or a
+/// group that has such a one.
+#[must_use]
+pub fn is_unknown_to_kafka_4_3(name: &str) -> bool {
+    const BEGINNINGS: [&str; 4] =
+        [crate::DEAD_LETTER_SETTINGS, "remote.copy.lag.", "log.remote.copy.lag.", "max.decompressed.message.bytes"];
+    const OF_GROUPS: [&str; 8] = [
+        "consumer.assignor.offload.enable",
+        "share.assignor.offload.enable",
+        "streams.acceptable.recovery.lag",
+        "streams.assignor.name",
+        "streams.assignor.offload.enable",
+        "streams.num.warmup.replicas",
+        "streams.rack.aware.assignment.tags",
+        "streams.task.offset.interval.ms",
+    ];
+    BEGINNINGS.iter().any(|beginning| name.starts_with(beginning))
+        || OF_GROUPS.contains(&name.strip_prefix("group.").unwrap_or(name))
 }
 
 fn row(line: &'static str) -> Option<Property> {

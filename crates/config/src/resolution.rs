@@ -18,13 +18,14 @@ use crate::authorizer::{AUDIT_LOG, CLASS, STANDARD, SUPER_USERS, parse_super_use
 use crate::broker_values::BrokerValues;
 use crate::dynamic_layers::DynamicLayers;
 use crate::dynamic_rules::{is_secret_of_store, listener_property};
-use crate::group_config::built_in_assignor;
+use crate::group_config::{built_in_assignor, has_duplicates};
 use crate::listener_security::names_foreign_handler;
 use crate::property::{DefaultValue, Property, Scope, Support, properties};
 use crate::references::is_detail;
 use crate::server_config::{DerivedFields, REPLICA_SELECTORS, SHARE_PERSISTERS, ServerConfig, Sources};
 use crate::settings::{ConfigError, ConfigErrors, Origin, Setting, Settings};
 use crate::slips::instead_of;
+use crate::streams_group_config::STICKY_ASSIGNOR;
 use crate::topic_config::TopicConfig;
 use crate::value::Value;
 
@@ -230,6 +231,7 @@ impl<'a> Resolution<'a> {
         self.check_limits();
         self.check_groups();
         self.check_share_groups();
+        self.check_streams_groups();
         self.check_replica_selector();
         self.check_authorizer();
     }
@@ -237,7 +239,10 @@ impl<'a> Resolution<'a> {
     fn check_roles(&mut self) {
         let (node_id, broker_id) = (self.number("node.id"), self.number("broker.id"));
         self.require("node.id", node_id == broker_id, || {
-            format!("You must set `node.id` to the same value as `broker.id`: they are {node_id} and {broker_id}.")
+            format!(
+                "`node.id` and `broker.id` must be set to the same value: they are {node_id} and {broker_id}. `broker.id` is \
+                 deprecated, please use `node.id` instead."
+            )
         });
         self.require("node.id", node_id >= 0, || "node.id: Value must be at least 0".to_owned());
     }
@@ -396,10 +401,29 @@ impl<'a> Resolution<'a> {
                 format!("{heartbeat} must be less than {session}")
             });
         }
-        let (standby, max) = ("group.streams.num.standby.replicas", "group.streams.max.standby.replicas");
-        self.require(standby, self.number(standby) <= self.number(max), || {
-            format!("{standby} must be less than or equal to {max}")
+    }
+
+    fn check_streams_groups(&mut self) {
+        const ASSIGNORS: &str = "group.streams.assignors";
+        const TAGS: &str = "group.streams.rack.aware.assignment.tags";
+        const STICKY: [&str; 2] =
+            [STICKY_ASSIGNOR, "org.apache.kafka.coordinator.group.streams.assignor.StickyTaskAssignor"];
+        for role in ["standby", "warmup"] {
+            let (count, max) =
+                (format!("group.streams.num.{role}.replicas"), format!("group.streams.max.{role}.replicas"));
+            self.require(&count, self.number(&count) <= self.number(&max), || {
+                format!("{count} must be less than or equal to {max}")
+            });
+        }
+        let (interval, min) = ("group.streams.task.offset.interval.ms", "group.streams.min.task.offset.interval.ms");
+        self.require(interval, self.number(interval) >= self.number(min), || {
+            format!("{interval} must be greater than or equal to {min}")
         });
+        let repeats_a_tag = self.settings.get(TAGS).is_some_and(|tags| has_duplicates(&tags.value));
+        self.require(TAGS, !repeats_a_tag, || format!("{TAGS} must not contain duplicate tag keys."));
+        for class in self.values.list(ASSIGNORS).iter().filter(|class| !STICKY.contains(&class.as_str())) {
+            self.warnings.push(format!("{ASSIGNORS}: {class} is ignored; Dohle has {STICKY_ASSIGNOR}"));
+        }
     }
 
     fn check_share_groups(&mut self) {

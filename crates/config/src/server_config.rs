@@ -195,6 +195,9 @@ server_config! {
     controller_quorum_request_timeout_ms: i32 = "controller.quorum.request.timeout.ms",
     cordoned_log_dirs: Vec<String> = "cordoned.log.dirs",
     default_replication_factor: i32 = "default.replication.factor",
+    delegation_token_expiry_check_interval_ms: i64 = "delegation.token.expiry.check.interval.ms",
+    delegation_token_expiry_time_ms: i64 = "delegation.token.expiry.time.ms",
+    delegation_token_max_lifetime_ms: i64 = "delegation.token.max.lifetime.ms",
     delete_topic_enable: bool = "delete.topic.enable",
     errors_deadletterqueue_auto_create_topics_enable: bool = "errors.deadletterqueue.auto.create.topics.enable",
     errors_deadletterqueue_topic_name_prefix: String = "errors.deadletterqueue.topic.name.prefix",
@@ -212,6 +215,7 @@ server_config! {
     group_share_max_share_sessions: i32 = "group.share.max.share.sessions",
     group_share_max_size: i32 = "group.share.max.size",
     group_share_persister_class_name: String = "group.share.persister.class.name",
+    group_streams_max_size: i32 = "group.streams.max.size",
     initial_broker_registration_timeout_ms: i32 = "initial.broker.registration.timeout.ms",
     leader_imbalance_check_interval_seconds: i64 = "leader.imbalance.check.interval.seconds",
     log_cleaner_backoff_ms: i64 = "log.cleaner.backoff.ms",
@@ -287,6 +291,7 @@ server_config! {
     socket_receive_buffer_bytes: i32 = "socket.receive.buffer.bytes",
     socket_request_max_bytes: i32 = "socket.request.max.bytes",
     socket_send_buffer_bytes: i32 = "socket.send.buffer.bytes",
+    telemetry_max_bytes: i32 = "telemetry.max.bytes",
     transaction_abort_timed_out_transaction_cleanup_interval_ms: i32 =
         "transaction.abort.timed.out.transaction.cleanup.interval.ms",
     transaction_max_timeout_ms: i32 = "transaction.max.timeout.ms",
@@ -319,6 +324,12 @@ impl ServerConfig {
     #[must_use]
     pub fn persists_share_state(&self) -> bool {
         !SHARE_PERSISTERS[1..].contains(&self.group_share_persister_class_name.as_str())
+    }
+
+    /// The secret that signs delegation tokens (`delegation.token.secret.key`). Without one, tokens are disabled.
+    #[must_use]
+    pub fn delegation_token_secret_key(&self) -> Option<&str> {
+        self.values.string("delegation.token.secret.key").filter(|secret| !secret.is_empty())
     }
 
     /// Whether consumers are directed to a replica in their own rack (`replica.selector.class`).

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dohle_model::TopicName;
 
-use crate::group_config::group_number;
+use crate::group_config::{group_duration, group_number};
 use crate::server_config::ServerConfig;
 use crate::value::OffsetReset;
 
@@ -48,7 +48,7 @@ impl ShareGroupConfig {
     #[must_use]
     pub fn resolve(server: &ServerConfig, overrides: &BTreeMap<String, String>) -> Self {
         let number = |name| group_number(server, overrides, name);
-        let duration = |name| Duration::from_millis(u64::try_from(number(name)).unwrap_or(0));
+        let duration = |name| group_duration(server, overrides, name);
         let text = |name: &str| overrides.get(name).map_or("", |text| text.trim());
         Self {
             assignment_interval: duration("share.assignment.interval.ms"),

@@ -97,6 +97,8 @@ pub struct TopicConfig {
     pub leader_throttled_replicas: ThrottledReplicas,
     /// `max.compaction.lag.ms`
     pub max_compaction_lag_ms: i64,
+    /// `max.decompressed.message.bytes`
+    pub max_decompressed_message_bytes: i32,
     /// `max.message.bytes`
     pub max_message_bytes: i32,
     /// `message.timestamp.after.max.ms`
@@ -146,6 +148,7 @@ impl Default for TopicConfig {
             index_interval_bytes: 4096,
             leader_throttled_replicas: ThrottledReplicas::default(),
             max_compaction_lag_ms: i64::MAX,
+            max_decompressed_message_bytes: 2_147_483_639,
             max_message_bytes: 1_048_588,
             message_timestamp_after_max_ms: 3_600_000,
             message_timestamp_before_max_ms: i64::MAX,
@@ -259,6 +262,7 @@ impl TopicConfig {
             "flush.ms" => long(&mut self.flush_ms),
             "index.interval.bytes" => int(&mut self.index_interval_bytes),
             "max.compaction.lag.ms" => long(&mut self.max_compaction_lag_ms),
+            "max.decompressed.message.bytes" => int(&mut self.max_decompressed_message_bytes),
             "max.message.bytes" => int(&mut self.max_message_bytes),
             "message.timestamp.after.max.ms" => long(&mut self.message_timestamp_after_max_ms),
             "message.timestamp.before.max.ms" => long(&mut self.message_timestamp_before_max_ms),

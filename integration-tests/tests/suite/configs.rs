@@ -128,7 +128,7 @@ fn groups(suite: &Suite, configs: &Configs<'_>) -> Result<()> {
                    synonyms={DYNAMIC_GROUP_CONFIG:consumer.session.timeout.ms=50000, \
                    DEFAULT_CONFIG:group.consumer.session.timeout.ms=45000}";
     configs.described(&entity, &heading, &[session])?;
-    let words = "consumer.session.timeout.ms must be greater than or equal to group.consumer.min.session.timeout.ms";
+    let words = "consumer.session.timeout.ms must be in the range";
     configs.refused(&entity, &["--add-config", "consumer.session.timeout.ms=5"], words)?;
     configs.refused(&entity, &["--add-config", "nope=5"], "Unknown group config name: nope")?;
     configs.alter(&entity, &["--delete-config", "consumer.session.timeout.ms"], &whom)?;

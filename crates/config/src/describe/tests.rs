@@ -51,7 +51,7 @@ fn topic_descriptions() {
     ] {
         assert_eq!(show(&described, name), expected, "{name}");
     }
-    assert_eq!(described.len(), 34, "all except the internal one");
+    assert_eq!(described.len(), 37, "all except the internal one");
 }
 
 #[test]
@@ -212,7 +212,7 @@ fn dynamic_settings_are_listed_by_precedence() {
 fn new_topic_descriptions() {
     let server = with_layers("log.retention.hours=24\nmessage.max.bytes=1500000\n", &[("log.roll.ms", "5000")], &[]);
     let described = describe_new_topic(&server, &map(&[("segment.bytes", "3000000")]));
-    assert_eq!(described.len(), 34);
+    assert_eq!(described.len(), 37);
     for (name, expected) in [
         ("retention.ms", "86400000 4 LONG"),
         ("max.message.bytes", "1500000 4 INT"),
@@ -229,7 +229,7 @@ fn group_and_client_metrics_descriptions() {
     let overrides = map(&[("consumer.session.timeout.ms", "50000"), ("share.auto.offset.reset", "earliest")]);
     let server = with_layers("", &[("group.share.assignment.interval.ms", "7")], &[]);
     let described = describe_group(&server, &overrides, None, true, false);
-    assert_eq!(described.len(), 19);
+    assert_eq!(described.len(), 21, "all except the internal ones");
     for (name, expected) in [
         (
             "consumer.session.timeout.ms",
@@ -239,6 +239,7 @@ fn group_and_client_metrics_descriptions() {
             "share.auto.offset.reset",
             "earliest 8 STRING 8:share.auto.offset.reset=earliest 5:share.auto.offset.reset=latest",
         ),
+        ("streams.assignor.name", "sticky 5 STRING 5:group.streams.assignors=sticky"),
         ("share.isolation.level", "read_uncommitted 5 STRING 5:share.isolation.level=read_uncommitted"),
         (
             "share.assignment.interval.ms",

@@ -42,7 +42,7 @@ fn errors_at_start_are_kafkas() {
     refused(&["-controller.listener.names"], "Missing required configuration \"controller.listener.names\"");
     refused(&["-listeners"], "controller.listener.names must contain at least one value appearing in the 'listeners'");
     refused(&["-controller.quorum.bootstrap.servers"], "If using process.roles, either controller.quorum.bootstrap");
-    refused(&["broker.id=2"], "You must set `node.id` to the same value as `broker.id`");
+    refused(&["broker.id=2"], "`node.id` and `broker.id` must be set to the same value");
     refused(&["node.id=-1"], "Invalid value -1 for configuration node.id: Value must be at least 0");
     refused(&["listeners="], "Configuration 'listeners' must not be empty. Valid values include: any non-empty value");
     refused(
@@ -97,6 +97,9 @@ fn errors_at_start_are_kafkas() {
         &["group.consumer.heartbeat.interval.ms=50000", "group.consumer.max.heartbeat.interval.ms=60000"],
         "group.consumer.heartbeat.interval.ms must be less than group.consumer.session.timeout.ms",
     );
+    refused(&["group.streams.num.warmup.replicas=21"], "must be less than or equal to group.streams.max.warmup");
+    refused(&["group.streams.task.offset.interval.ms=1"], "must be greater than or equal to group.streams.min.task");
+    refused(&["group.streams.rack.aware.assignment.tags=zone,zone"], "must not contain duplicate tag keys.");
     refused(&["group.streams.num.standby.replicas=9"], "must be less than or equal to group.streams.max.standby");
     refused(&["replica.fetch.wait.max.ms=40000"], "replica.fetch.wait.max.ms");
     refused(&["cordoned.log.dirs=/x"], "Missing entries : /x");
