@@ -1,6 +1,6 @@
 //! Generates messages, records, error codes and API keys from the tables in `schema/`.
 //!
-//! The tables describe Apache Kafka 4.3, with one line per field. The generated code supports every version in the
+//! The tables describe Apache Kafka 4.4, with one line per field. The generated code supports every version in the
 //! tables. When decoding, it never reserves more capacity than the remaining bytes could fill.
 
 #![expect(clippy::disallowed_methods, reason = "a build script writes the generated files")]

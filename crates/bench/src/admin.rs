@@ -103,6 +103,7 @@ impl Admin {
         let request = ApiVersionsRequest {
             client_software_name: "dohle-bench".to_owned(),
             client_software_version: "1".to_owned(),
+            ..ApiVersionsRequest::default()
         };
         let response: ApiVersionsResponse = self.call(ApiKey::ApiVersions, versions::API_VERSIONS, &request)?;
         succeeded("ApiVersions", response.error_code)

@@ -59,6 +59,7 @@ pub(crate) fn validation_rules(
     ValidationRules {
         topic_partition: topic_partition.clone(),
         max_message_bytes: size(config.max_message_bytes),
+        max_decompressed_message_bytes: size(config.max_decompressed_message_bytes),
         segment_bytes: size(config.segment_bytes),
         log_append_time: config.message_timestamp_type == TimestampType::LogAppendTime,
         timestamp_before_max_ms: config.message_timestamp_before_max_ms,

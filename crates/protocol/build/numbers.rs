@@ -8,12 +8,12 @@ use super::pascal;
 /// Generates `ApiKey` from the table of APIs.
 pub(super) fn api_keys(lines: &[Vec<String>]) -> String {
     let mut out = String::from(
-        "/// The APIs of Kafka 4.3. The discriminant is the key on the wire.\n#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]\n#[repr(i16)]\n#[expect(missing_docs, reason = \"each variant is the API of that name\")]\npub enum ApiKey {\n",
+        "/// The APIs of Kafka 4.4. The discriminant is the key on the wire.\n#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]\n#[repr(i16)]\n#[expect(missing_docs, reason = \"each variant is the API of that name\")]\npub enum ApiKey {\n",
     );
     for line in lines {
         let _ = writeln!(out, "{} = {},", line[1], line[0]);
     }
-    out.push_str("}\nimpl ApiKey {\n/// Returns the API with this key, if Kafka 4.3 has one.\n#[must_use]\npub const fn from_code(code: i16) -> Option<Self> {\nSome(match code {\n");
+    out.push_str("}\nimpl ApiKey {\n/// Returns the API with this key, if Kafka 4.4 has one.\n#[must_use]\npub const fn from_code(code: i16) -> Option<Self> {\nSome(match code {\n");
     for line in lines {
         let _ = writeln!(out, "{} => Self::{},", line[0], line[1]);
     }
@@ -44,7 +44,7 @@ pub(super) fn error_codes(lines: &[Vec<String>]) -> String {
         assert!(seen.insert(&line[0]), "duplicate error code {}", line[0]);
         let _ = writeln!(out, "{}{} = {},", if line[0] == "0" { "#[default]\n" } else { "" }, name(&line[1]), line[0]);
     }
-    out.push_str("}\nimpl ErrorCode {\n/// Returns the error with this code, if Kafka 4.3 has one.\n#[must_use]\npub const fn from_code(code: i16) -> Option<Self> {\nSome(match code {\n");
+    out.push_str("}\nimpl ErrorCode {\n/// Returns the error with this code, if Kafka 4.4 has one.\n#[must_use]\npub const fn from_code(code: i16) -> Option<Self> {\nSome(match code {\n");
     for line in lines {
         let _ = writeln!(out, "{} => Self::{},", line[0], name(&line[1]));
     }

@@ -44,7 +44,7 @@ reasons! {
     MissedRevocation = 6 => "a member did not release its partitions",
     /// A member subscribes to other topics.
     SubscriptionChanged = 7 => "a member's subscription changed",
-    /// A classic member has rejoined with other metadata, as a cooperative consumer does after it has revoked partitions.
+    /// A member has other metadata, as a classic cooperative consumer has after it has revoked partitions.
     MetadataChanged = 8 => "a member's metadata changed",
     /// The leader of a classic group has rejoined.
     LeaderRejoined = 9 => "the leader rejoined",
@@ -70,6 +70,10 @@ reasons! {
     PartitionsInitialized = 19 => "partitions were initialized",
     /// A share group tries again to create its state.
     InitializationRepeated = 20 => "the initialization of partitions was repeated",
+    /// Most members of a consumer group now ask for another assignor.
+    AssignorChanged = 21 => "the preferred assignor changed",
+    /// A streams group has another number of standby replicas, or other tags for their assignment.
+    SettingsChanged = 22 => "the settings of the group changed",
 }
 
 impl RebalanceReason {

@@ -16,6 +16,8 @@ pub(crate) struct RecordOutline {
     pub(crate) offset_delta: i32,
     /// Whether the record has a key, which may be empty.
     pub(crate) has_key: bool,
+    /// The size of the record without its length field.
+    pub(crate) body_bytes: usize,
 }
 
 /// Walks `record_count` records and then expects the end of the input, unless `visit` stops the walk earlier.
@@ -85,7 +87,7 @@ fn walk_body(body: &[u8]) -> Option<RecordOutline> {
         }
         skip_sized(&mut rest)?;
     }
-    rest.is_empty().then_some(RecordOutline { timestamp_delta, offset_delta, has_key })
+    rest.is_empty().then_some(RecordOutline { timestamp_delta, offset_delta, has_key, body_bytes: body.len() })
 }
 
 /// Skips bytes preceded by their length. Returns whether they are present: any negative length means null.
@@ -144,7 +146,8 @@ fn unzigzag(value: u64) -> i64 {
 fn walk_straddling<R: BufRead + ?Sized>(reader: &mut R) -> io::Result<RecordOutline> {
     let mut record = RecordBytes { reader, left: usize::MAX };
     let length = record.varint()?;
-    record.left = usize::try_from(length).map_err(|_| malformed())?;
+    let body_bytes = usize::try_from(length).map_err(|_| malformed())?;
+    record.left = body_bytes;
     record.byte()?;
     let timestamp_delta = record.varlong()?;
     let offset_delta = record.varint()?;
@@ -160,7 +163,11 @@ fn walk_straddling<R: BufRead + ?Sized>(reader: &mut R) -> io::Result<RecordOutl
         }
         record.skip_sized()?;
     }
-    if record.left == 0 { Ok(RecordOutline { timestamp_delta, offset_delta, has_key }) } else { Err(malformed()) }
+    if record.left == 0 {
+        Ok(RecordOutline { timestamp_delta, offset_delta, has_key, body_bytes })
+    } else {
+        Err(malformed())
+    }
 }
 
 /// The bytes of one record, which may span several buffers.

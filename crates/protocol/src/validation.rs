@@ -22,6 +22,8 @@ pub struct ValidationRules {
     pub topic_partition: TopicPartition,
     /// The maximum size of a batch in bytes, including its header (`max.message.bytes`).
     pub max_message_bytes: usize,
+    /// The maximum size in bytes of a record in a compressed batch, without its length field (`max.decompressed.message.bytes`).
+    pub max_decompressed_message_bytes: usize,
     /// The maximum size of a batch in bytes that fits in a segment (`segment.bytes`).
     pub segment_bytes: usize,
     /// Whether the broker assigns the timestamps (`message.timestamp.type=LogAppendTime`).
@@ -428,9 +430,16 @@ fn check_each(
     let mut max_timestamp = -1;
     let mut expected = 0;
     let mut in_order = true;
+    let mut oversized = None;
+    let is_compressed = header.compression()? != Compression::None;
+    let body_bytes_max = if is_compressed { rules.max_decompressed_message_bytes } else { usize::MAX };
     let accepted_times = accepted_times(header, rules, now_ms);
     walk(header, batch, plain_bytes_max, |outline| {
         let index = expected;
+        if outline.body_bytes > body_bytes_max {
+            oversized = Some(outline.body_bytes);
+            return ControlFlow::Break(());
+        }
         if outline.offset_delta != index {
             in_order = false;
             return ControlFlow::Break(());
@@ -451,6 +460,11 @@ fn check_each(
         }
         ControlFlow::Continue(())
     })?;
+    if let Some(size) = oversized {
+        let message =
+            format!("record {expected} takes {size} bytes, and max.decompressed.message.bytes is {body_bytes_max}");
+        return Err(ValidationError::new(ErrorCode::InvalidRecord, message).into());
+    }
     if !in_order {
         let message = format!("the offset of record {expected} in the batch is not consecutive");
         return Err(ValidationError::new(ErrorCode::InvalidRecord, message).into());
@@ -473,6 +487,7 @@ mod tests {
         ValidationRules {
             topic_partition: TopicPartition { topic: "orders".into(), partition: PartitionIndex(3) },
             max_message_bytes: 1_048_588,
+            max_decompressed_message_bytes: usize::MAX,
             segment_bytes: 1 << 30,
             log_append_time: false,
             timestamp_before_max_ms: i64::MAX,
@@ -480,6 +495,25 @@ mod tests {
             compacted: false,
             target_compression: None,
             produce_version: 13,
+        }
+    }
+
+    #[test]
+    fn size_of_a_record_is_limited_only_in_compressed_batches() {
+        // The larger record spans several buffers of the decompressor.
+        for (value_bytes, body_bytes) in [(50, 56), (500_000, 500_008)] {
+            let refusal = |codec, max_decompressed_message_bytes| {
+                let mut builder = BatchBuilder::new(codec);
+                builder.record(NOW, None, Some(b"small"), &[]);
+                builder.record(NOW, None, Some(&vec![0; value_bytes]), &[]);
+                let rules = ValidationRules { max_decompressed_message_bytes, ..rules() };
+                validate(builder.build(), &rules, NOW).err().map(|error| error.code)
+            };
+            for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
+                assert_eq!(refusal(codec, body_bytes), None, "{codec:?}");
+                assert_eq!(refusal(codec, body_bytes - 1), Some(ErrorCode::InvalidRecord), "{codec:?}");
+            }
+            assert_eq!(refusal(Compression::None, 1), None);
         }
     }
 

@@ -37,7 +37,7 @@ impl Api for InitProducerIdRequest {
     }
 }
 
-/// The version with two-phase commit (KIP-939), of which Kafka 4.3 has only the request.
+/// The version with two-phase commit (KIP-939), of which Kafka 4.4 has only the request.
 pub(crate) const UNSTABLE_VERSION: i16 = 6;
 
 /// The first version with an error of its own for fenced producers.

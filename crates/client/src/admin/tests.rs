@@ -102,7 +102,7 @@ impl Brokers {
                         ("active", _) => ErrorCode::NonEmptyGroup,
                         _ => ErrorCode::None,
                     };
-                    DeletableGroupResult { group_id, error_code: error.code() }
+                    DeletableGroupResult { group_id, error_code: error.code(), error_message: None }
                 });
                 DeleteGroupsResponse { results: results.collect(), ..Default::default() }.encode(writer, version);
             }

@@ -110,6 +110,7 @@ pub(crate) fn validated(batch: BatchBuilder) -> ValidatedBatch {
     let rules = ValidationRules {
         topic_partition: TopicPartition { topic: TopicName::from("t"), partition: PartitionIndex(0) },
         max_message_bytes: 1 << 20,
+        max_decompressed_message_bytes: usize::MAX,
         segment_bytes: 1 << 20,
         log_append_time: false,
         timestamp_before_max_ms: i64::MAX,
