@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use dohle_network::ExpectedNode;
 use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
 use dohle_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse, MetadataRequest, MetadataResponse};
 use dohle_protocol::{ErrorCode, Message, Request};
@@ -96,6 +97,8 @@ struct Shared {
     options: ConnectionOptions,
     api_timeout: Duration,
     retry_backoff: Duration,
+    /// `metadata.cluster.check.enable`
+    checks_brokers: bool,
     report: fn(&str),
     /// Never held while a call waits.
     state: Mutex<State>,
@@ -103,6 +106,8 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct State {
+    /// The cluster that `nodes` belong to, once a response has named it.
+    cluster_id: Option<String>,
     nodes: BTreeMap<i32, Node>,
     idle: BTreeMap<Route, Vec<Connection>>,
     /// The address that is tried first for [`Route::Any`], so that a dead one costs its timeout once: the last one that has accepted a
@@ -152,6 +157,7 @@ impl Cluster {
             options,
             api_timeout,
             retry_backoff: properties.milliseconds("retry.backoff.ms", 100)?,
+            checks_brokers: properties.flag("metadata.cluster.check.enable", true)?,
             report,
             state: Mutex::default(),
         };
@@ -439,7 +445,7 @@ impl Cluster {
         match route {
             Route::Node(id) => {
                 let node = self.node(id).await?;
-                self.open_address(&node.host, node.port).await
+                self.open_within(self.remaining(), (&node.host, node.port), self.expected_node(id)).await
             }
             Route::Any if self.shared.endpoint == Endpoint::Controller => self.open_active_controller().await,
             Route::Any => self.open_any().await,
@@ -448,8 +454,8 @@ impl Cluster {
 
     /// Like [`open`](Self::open), for a task of its own. `None` if no metadata has named the node.
     pub(crate) fn opening(&self, id: i32) -> Option<impl Future<Output = Result<Connection, ClientError>> + use<>> {
-        let (node, options) = (self.known_node(id)?, self.shared.options.clone());
-        Some(async move { Connection::open(&node.host, node.port, &options).await })
+        let (node, expected, cluster) = (self.known_node(id)?, self.expected_node(id), self.clone());
+        Some(async move { cluster.open_within(None, (&node.host, node.port), expected).await })
     }
 
     /// Opens a connection to an address, with the same settings as all others.
@@ -457,12 +463,35 @@ impl Cluster {
     /// # Errors
     /// [`ClientError::Disconnected`] if the address does not answer, and the errors of TLS and the login.
     pub async fn open_address(&self, host: &str, port: u16) -> Result<Connection, ClientError> {
-        self.open_within(self.remaining(), host, port).await
+        self.open_within(self.remaining(), (host, port), None).await
     }
 
-    async fn open_within(&self, time: Option<Duration>, host: &str, port: u16) -> Result<Connection, ClientError> {
-        let opened = within(time, Box::pin(Connection::open(host, port, &self.shared.options))).await;
-        opened.unwrap_or_else(|| Err(no_answer(&format!("{host}:{port}"))))
+    async fn open_within(
+        &self,
+        time: Option<Duration>,
+        (host, port): (&str, u16),
+        expected: Option<ExpectedNode>,
+    ) -> Result<Connection, ClientError> {
+        match within(time, Box::pin(Connection::open((host, port), expected, &self.shared.options))).await {
+            Some(Err(error)) if error.code() == Some(ErrorCode::RebootstrapRequired) => {
+                self.rebootstrap();
+                Err(ClientError::Disconnected(error.message()))
+            }
+            Some(opened) => opened,
+            None => Err(no_answer(&format!("{host}:{port}"))),
+        }
+    }
+
+    /// What the broker with this id must confirm when a connection opens (KIP-1242).
+    fn expected_node(&self, node_id: i32) -> Option<ExpectedNode> {
+        let cluster_id = self.state().cluster_id.clone().filter(|_| self.shared.checks_brokers)?;
+        Some(ExpectedNode { cluster_id, node_id })
+    }
+
+    /// Forgets the cluster, whose addresses are out of date. The next request starts at the bootstrap addresses.
+    fn rebootstrap(&self) {
+        let mut state = self.state();
+        *state = State { reported: std::mem::take(&mut state.reported), ..State::default() };
     }
 
     /// Closes the idle connections for a route, after an error. The next use opens another one.
@@ -492,19 +521,23 @@ impl Cluster {
     }
 
     async fn open_any(&self) -> Result<Connection, ClientError> {
-        let addresses: Vec<(String, u16)> = {
+        let (addresses, node_ids): (Vec<(String, u16)>, BTreeMap<_, _>) = {
             let state = self.state();
-            let known = state.nodes.values().map(|node| (node.host.clone(), node.port));
-            let all = self.shared.bootstrap.iter().cloned().chain(known);
+            let known = state.nodes.values().map(|node| ((node.host.clone(), node.port), node.id));
+            let all = self.shared.bootstrap.iter().cloned().chain(known.clone().map(|(address, _)| address));
             let others = all.filter(|address| state.preferred.as_ref() != Some(address));
-            state.preferred.iter().cloned().chain(others).collect()
+            // A bootstrap address may lead to any broker.
+            let node_ids = known.filter(|(address, _)| !self.shared.bootstrap.contains(address)).collect();
+            (state.preferred.iter().cloned().chain(others).collect(), node_ids)
         };
+        let expected = |address: &(String, u16)| self.expected_node(*node_ids.get(address)?);
+        let addresses: Vec<_> = addresses.into_iter().map(|address| (expected(&address), address)).collect();
         let mut failure = ClientError::Disconnected("there is no address".to_owned());
         let mut addresses = addresses.into_iter().peekable();
-        while let Some((host, port)) = addresses.next() {
+        while let Some((expected, (host, port))) = addresses.next() {
             // A node that hangs must leave time for the others.
             let time = self.remaining().map(|time| if addresses.peek().is_some() { time / 2 } else { time });
-            match self.open_within(time, &host, port).await {
+            match self.open_within(time, (&host, port), expected).await {
                 Ok(connection) => {
                     self.state().preferred = Some((host, port));
                     return Ok(connection);
@@ -549,6 +582,12 @@ impl Cluster {
         state.nodes.insert(node.id, node);
     }
 
+    /// Notes the cluster and the brokers that a response names.
+    pub(crate) fn remember_brokers(&self, metadata: &MetadataResponse) {
+        self.state().cluster_id.clone_from(&metadata.cluster_id);
+        brokers_in(metadata).for_each(|node| self.remember(node));
+    }
+
     /// The metadata of these topics, or of all with `None`. Never creates a topic.
     ///
     /// # Errors
@@ -562,7 +601,7 @@ impl Cluster {
         };
         let metadata = self.call(Route::Any, &request).await?;
         ClientError::check(metadata.error_code, None)?;
-        brokers_in(&metadata).for_each(|node| self.remember(node));
+        self.remember_brokers(&metadata);
         Ok(metadata)
     }
 
@@ -597,6 +636,7 @@ impl Cluster {
             ..Node::new(it.broker_id, it.host.clone(), it.port, it.rack.clone())
         });
         let nodes: Vec<Node> = nodes.collect();
+        self.state().cluster_id = Some(described.cluster_id.clone());
         nodes.iter().filter(|node| !node.is_fenced).for_each(|node| self.remember(node.clone()));
         Ok(nodes)
     }
@@ -633,4 +673,61 @@ fn needs_controller(response: &impl Message) -> bool {
     let mut is_refused = false;
     response.visit_errors(&mut |code| is_refused |= code == ErrorCode::NotController.code());
     is_refused
+}
+
+#[cfg(test)]
+mod tests {
+    use dohle_protocol::ApiKey;
+    use dohle_protocol::messages::metadata_response::MetadataResponseBroker;
+    use dohle_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, ListGroupsRequest, ListGroupsResponse};
+
+    use super::*;
+    use crate::scripted_broker::{Exchange, ScriptedBroker};
+
+    /// Sends a request to broker 1 in the background.
+    fn call_broker(properties: &Properties) -> tokio::task::JoinHandle<Result<ListGroupsResponse, ClientError>> {
+        let cluster = Cluster::new(properties, "test", |_| {}).unwrap().operation("listGroups");
+        tokio::spawn(async move { cluster.call(Route::Node(1), &ListGroupsRequest::default()).await })
+    }
+
+    /// The first request of the next connection, which must expect this broker of this cluster.
+    async fn next_connection(broker: &mut ScriptedBroker, cluster_id: Option<&str>, node_id: i32) -> Exchange {
+        let exchange = broker.next(ApiKey::ApiVersions).await;
+        let request: ApiVersionsRequest = exchange.request();
+        assert_eq!((request.cluster_id.as_deref(), request.node_id), (cluster_id, node_id));
+        exchange
+    }
+
+    /// Answers at the bootstrap address, as broker 1 of a cluster.
+    async fn bootstrap(broker: &mut ScriptedBroker, cluster_id: &str) {
+        let exchange = next_connection(broker, None, -1).await;
+        broker.answer(exchange);
+        let (host, port) = broker.properties("").bootstrap(ClientKind::Admin).unwrap().1.remove(0);
+        let brokers = vec![MetadataResponseBroker { node_id: 1, host, port: port.into(), rack: None }];
+        let metadata = MetadataResponse { brokers, cluster_id: Some(cluster_id.to_owned()), ..Default::default() };
+        broker.next(ApiKey::Metadata).await.answer(&metadata);
+    }
+
+    #[tokio::test]
+    async fn misrouted_client_starts_again_at_its_bootstrap_address() {
+        let mut broker = ScriptedBroker::start().await;
+        let call = call_broker(&broker.properties("retry.backoff.ms=1"));
+        bootstrap(&mut broker, "old").await;
+        let refusal = ApiVersionsResponse { error_code: ErrorCode::RebootstrapRequired.code(), ..Default::default() };
+        next_connection(&mut broker, Some("old"), 1).await.answer(&refusal);
+
+        bootstrap(&mut broker, "new").await;
+        let exchange = next_connection(&mut broker, Some("new"), 1).await;
+        broker.answer(exchange);
+        broker.next(ApiKey::ListGroups).await.answer(&ListGroupsResponse::default());
+        call.await.unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn check_of_the_cluster_can_be_disabled() {
+        let mut broker = ScriptedBroker::start().await;
+        let _call = call_broker(&broker.properties("metadata.cluster.check.enable=false"));
+        bootstrap(&mut broker, "cluster").await;
+        next_connection(&mut broker, None, -1).await;
+    }
 }

@@ -1,12 +1,11 @@
 //! A connection to one broker or controller, with the timeouts and the errors of the Java client.
 
 use std::io::ErrorKind;
-use std::sync::Arc;
 use std::time::Duration;
 
-use dohle_network::{Call, CallError, Client, ClientOptions, PendingClientResponse};
+use dohle_network::{Call, CallError, Client, ClientOptions, ExpectedNode, PendingClientResponse};
 use dohle_protocol::messages::ApiVersionsResponse;
-use dohle_protocol::{Message, Request};
+use dohle_protocol::{ErrorCode, Message, Request};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -40,16 +39,21 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects, asks for the versions, and logs in if the properties say so.
-    pub(crate) async fn open(host: &str, port: u16, options: &ConnectionOptions) -> Result<Self, ClientError> {
+    /// Connects, asks for the versions, and logs in if the properties say so. Fails with `REBOOTSTRAP_REQUIRED` if the address leads to
+    /// another broker than `expected_node`.
+    pub(crate) async fn open(
+        (host, port): (&str, u16),
+        expected_node: Option<ExpectedNode>,
+        options: &ConnectionOptions,
+    ) -> Result<Self, ClientError> {
         let ConnectionOptions { client_id, request_timeout, connect_timeout, security } = options;
         let address = format!("{host}:{port}");
         let stream = timeout(*connect_timeout, security.connect(host, port)).await.unwrap_or_else(|_| {
             Err(ClientError::Disconnected(format!("cannot connect to {address}: no answer in time")))
         })?;
-        let credentials = security.login().map(|login| Arc::new(login.clone()) as _);
+        let credentials = security.login().map(|login| login.at(host));
         let has_login = credentials.is_some();
-        let who = ClientOptions { client_id: client_id.clone(), is_node: false, credentials };
+        let who = ClientOptions { client_id: client_id.clone(), is_node: false, credentials, expected_node };
         match Client::open(stream, who, &Handle::current(), Instant::now() + *request_timeout).await {
             Ok(client) => {
                 Ok(Self { client, address, options: options.clone(), has_answered: has_login, throttled_until: None })
@@ -191,6 +195,9 @@ fn client_error(error: CallError, address: &str, protocol_fits: bool) -> ClientE
             ClientError::Disconnected(format!("{address} has closed the connection: {error}{hint}"))
         }
         CallError::Redirected(_) => ClientError::Disconnected(format!("{address}: {error}")),
+        CallError::Misrouted(_) => {
+            ClientError::refused(ErrorCode::RebootstrapRequired.code(), Some(&format!("{address}: {error}")))
+        }
         CallError::Unsupported(reason) => ClientError::Unsupported(reason),
         CallError::Login(error) => login::refusal(error, address),
         CallError::Malformed(error) => error.into(),

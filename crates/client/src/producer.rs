@@ -27,7 +27,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::catalog::ClientKind;
-use crate::cluster::{Cluster, CoordinatorKind, Node, Route};
+use crate::cluster::{Cluster, CoordinatorKind, Route};
 use crate::errors::ClientError;
 use crate::leaders::no_leader;
 use crate::properties::{Properties, PropertyError};
@@ -162,9 +162,7 @@ impl Producer {
 
     /// Takes the partitions and their leaders from metadata.
     fn update(&mut self, metadata: MetadataResponse) -> Result<(), ClientError> {
-        for broker in metadata.brokers {
-            self.cluster.remember(Node::new(broker.node_id, broker.host, broker.port, broker.rack));
-        }
+        self.cluster.remember_brokers(&metadata);
         let Some(topic) = metadata.topics.into_iter().next() else {
             return Err(ClientError::refused(ErrorCode::UnknownTopicOrPartition.code(), None));
         };

@@ -29,7 +29,7 @@ use tokio::time::{Instant, timeout_at};
 use self::session::Session;
 pub use self::session::{Credentials, LoginError};
 use self::task::{Queue, QueuedRequest};
-pub use self::versions::CLIENT_SOFTWARE_NAME;
+pub use self::versions::{CLIENT_SOFTWARE_NAME, ExpectedNode};
 use crate::byte_stream::ByteStream;
 
 /// Opens outbound streams.
@@ -67,6 +67,9 @@ pub enum CallError {
     /// The peer is not the active controller, and names the one that is, if it knows.
     #[error("the peer is not the active controller")]
     Redirected(ActiveController),
+    /// The address leads to another broker than the expected one (KIP-1242). Nothing was sent but the request for its versions.
+    #[error("the address leads to another broker than broker {} of cluster {}", .0.node_id, .0.cluster_id)]
+    Misrouted(ExpectedNode),
     /// The peer does not have the API, or no version of it that this side can send. Nothing was sent.
     #[error("{0}")]
     Unsupported(String),
@@ -87,6 +90,8 @@ pub struct ClientOptions {
     pub is_node: bool,
     /// The account, if the listener requires SASL.
     pub credentials: Option<Arc<dyn Credentials>>,
+    /// The broker that the address should lead to, if the metadata has named it.
+    pub expected_node: Option<ExpectedNode>,
 }
 
 /// An encoded request.
@@ -182,9 +187,9 @@ impl Client {
         runtime: &Handle,
         deadline: Instant,
     ) -> Result<Self, CallError> {
-        let ClientOptions { client_id, is_node, credentials } = options;
+        let ClientOptions { client_id, is_node, credentials, expected_node } = options;
         let mut client = Self::start(stream, client_id, is_node, runtime);
-        client.versions = Arc::new(versions::negotiate(&client, deadline).await?);
+        client.versions = Arc::new(versions::negotiate(&client, expected_node, deadline).await?);
         if let Some(credentials) = credentials {
             client.session = Session::begin(&client, credentials, runtime, deadline).await?;
         }

@@ -44,8 +44,8 @@ mod tests;
 
 pub use byte_stream::{Acceptor, ByteStream, WriteHint};
 pub use client::{
-    CLIENT_SOFTWARE_NAME, Call, CallError, Client, ClientOptions, ClientResponse, Connect, Credentials, LoginError,
-    PendingClientResponse,
+    CLIENT_SOFTWARE_NAME, Call, CallError, Client, ClientOptions, ClientResponse, Connect, Credentials, ExpectedNode,
+    LoginError, PendingClientResponse,
 };
 pub use connection::Connection;
 pub use connection_limits::{ConnectionLimits, ListenerLimits};

@@ -1,7 +1,9 @@
-//! ApiVersions (API key 18): the supported APIs and features (KIP-35, KIP-511, KIP-584).
+//! ApiVersions (API key 18): the supported APIs and features (KIP-35, KIP-511, KIP-584), and the check for misrouted
+//! connections (KIP-1242).
 
 use dohle_config::ServerConfig;
 use dohle_metadata::{FeatureRange, Image, features};
+use dohle_model::BrokerId;
 use dohle_network::CLIENT_SOFTWARE_NAME;
 use dohle_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use dohle_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
@@ -17,30 +19,40 @@ impl Api for ApiVersionsRequest {
     }
 }
 
-/// The feature that allows the voters of the metadata quorum to change (KIP-853).
-const KRAFT_VERSION: (&str, FeatureRange) = ("kraft.version", FeatureRange { min: 0, max: 1 });
 /// Earlier versions omit features that may be disabled: old clients fail on a minimum level of 0.
 const FEATURES_FROM_LEVEL_0_FROM: i16 = 4;
+/// The first version in which clients name their software.
+const SOFTWARE_FROM: i16 = 3;
 
 /// Returns the APIs declared by the handlers. Only Dohle's own client learns of those that Kafka lacks.
 pub(crate) async fn handle(context: &RequestContext<'_>, request: ApiVersionsRequest) -> Answer<ApiVersionsResponse> {
     let version = context.header.api_version;
-    if version >= 3 {
-        let valid =
-            is_software_name(&request.client_software_name) && is_software_name(&request.client_software_version);
-        if !valid {
-            return Answer::Now(ApiVersionsResponse {
-                error_code: ErrorCode::InvalidRequest.code(),
-                ..ApiVersionsResponse::default()
-            });
-        }
+    if let Err(error) = validate(&request, version, &context.broker.cluster_id, context.broker.node_id) {
+        return Answer::Now(ApiVersionsResponse { error_code: error.code(), ..ApiVersionsResponse::default() });
+    }
+    if version >= SOFTWARE_FROM {
         context.remember_client_software(&request.client_software_name, &request.client_software_version);
     }
     let config = &context.broker.config;
     let is_own_client = request.client_software_name == CLIENT_SOFTWARE_NAME;
     let apis = advertised_apis().filter(|(key, _)| is_own_client || !key.is_own());
+    let apis = apis.filter(|(key, _)| context.broker.telemetry.advertises(*key));
     let apis = apis.map(|(key, range)| (key, with_unstable(key, range, config)));
     Answer::Now(describe(apis, &context.image, config, version))
+}
+
+/// Checks the names of the client's software, and that the client means this broker of this cluster, if it says whom it means.
+fn validate(request: &ApiVersionsRequest, version: i16, cluster_id: &str, node_id: BrokerId) -> Result<(), ErrorCode> {
+    let names = [&request.client_software_name, &request.client_software_version];
+    if version >= SOFTWARE_FROM && !names.into_iter().all(|name| is_software_name(name)) {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    match (request.cluster_id.as_deref(), request.node_id) {
+        (None, -1) => Ok(()),
+        (None, _) | (Some(_), -1) => Err(ErrorCode::InvalidRequest),
+        (Some(cluster), node) if cluster == cluster_id && node == node_id.0 => Ok(()),
+        (Some(_), _) => Err(ErrorCode::RebootstrapRequired),
+    }
 }
 
 /// Returns the response of a listener that serves `apis` to a request of `version`.
@@ -50,14 +62,14 @@ pub(crate) fn describe(
     config: &ServerConfig,
     version: i16,
 ) -> ApiVersionsResponse {
-    // The level of this feature is not in the metadata: voters that the configuration lists cannot be changed.
-    let kraft_version = Some((KRAFT_VERSION.0, 1)).filter(|_| config.static_voters.is_empty());
-    let supported: Vec<_> = features::SUPPORTED.into_iter().chain([KRAFT_VERSION]).collect();
+    // A quorum that was founded as a dynamic one has no record of this level.
+    let lacks_record = config.static_voters.is_empty() && !features::has_upgraded_quorum(image);
+    let kraft_version = lacks_record.then_some((features::KRAFT_VERSION, 1));
     ApiVersionsResponse {
         api_keys: apis
             .map(|(key, range)| ApiVersion { api_key: key.code(), min_version: range.min, max_version: range.max })
             .collect(),
-        supported_features: supported_features(&supported, version),
+        supported_features: supported_features(&features::SUPPORTED, version),
         finalized_features_epoch: image.metadata_offset(),
         finalized_features: finalized_features(image.features().chain(kraft_version)),
         ..ApiVersionsResponse::default()

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_config::{SecurityProtocol, ServerConfig};
-use dohle_network::{ByteStream, CallError, Client, ClientOptions, Connect};
+use dohle_model::BrokerId;
+use dohle_network::{ByteStream, CallError, Client, ClientOptions, Connect, ExpectedNode};
 use dohle_oauth::OAuthContext;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -23,8 +24,8 @@ const UNTIL_NEXT_ATTEMPT: Duration = Duration::from_secs(1);
 /// The kind of listener at the other end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Destination {
-    /// The listener that brokers have for each other.
-    Broker,
+    /// The listener that brokers have for each other, on the broker with this id.
+    Broker(BrokerId),
     /// A listener of controllers.
     Controller,
 }
@@ -32,7 +33,7 @@ pub(crate) enum Destination {
 impl fmt::Display for Destination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Broker => "broker",
+            Self::Broker(_) => "broker",
             Self::Controller => "controller",
         })
     }
@@ -41,6 +42,7 @@ impl fmt::Display for Destination {
 /// Connects to other nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Dialer {
+    cluster_id: Arc<str>,
     network: Arc<dyn Connect>,
     oauth: OAuthContext,
     /// `None` without the broker role: a controller only probes brokers, and so needs no account for them.
@@ -76,13 +78,14 @@ impl Dialer {
     ///
     /// # Errors
     /// If a listener needs an account, and there is none.
-    pub(crate) fn new(oauth: OAuthContext, config: &ServerConfig) -> Result<Self, SaslConfigError> {
+    pub(crate) fn new(oauth: OAuthContext, config: &ServerConfig, cluster_id: &str) -> Result<Self, SaslConfigError> {
         let controllers = config.controller_listener_names.first().map_or("", String::as_str);
         let brokers = &config.inter_broker_listener_name;
         let to_brokers = || ListenerSecurity::new(config, brokers, "sasl.mechanism.inter.broker.protocol", &oauth);
         let to_brokers = config.roles.broker.then(to_brokers).transpose()?;
         let to_controllers = ListenerSecurity::new(config, controllers, "sasl.mechanism.controller.protocol", &oauth)?;
         Ok(Self {
+            cluster_id: cluster_id.into(),
             network: Arc::clone(&oauth.network),
             oauth,
             to_brokers,
@@ -110,19 +113,20 @@ impl Dialer {
         let address = (host.to_owned(), port);
         let limit = self.setup_timeouts.of(&address);
         let deadline = Instant::now() + limit;
-        let security = match destination {
-            Destination::Broker => {
-                self.to_brokers.as_ref().ok_or_else(|| io::Error::other("this node is no broker"))?
+        let (security, expected_node) = match destination {
+            Destination::Broker(BrokerId(node_id)) => {
+                let security = self.to_brokers.as_ref().ok_or_else(|| io::Error::other("this node is no broker"))?;
+                (security, Some(ExpectedNode { cluster_id: self.cluster_id.to_string(), node_id }))
             }
-            Destination::Controller => &self.to_controllers,
+            Destination::Controller => (&self.to_controllers, None),
         };
         let connecting = async {
             let mut stream = self.connect(host, port).await?;
             if security.protocol.has_tls() {
                 stream = self.network.encrypt(&security.listener, host, stream).await?;
             }
-            let credentials = security.login.clone().map(|login| Arc::new(login) as _);
-            let options = ClientOptions { client_id: client_id.to_owned(), is_node: true, credentials };
+            let credentials = security.login.as_ref().map(|login| login.at(host));
+            let options = ClientOptions { client_id: client_id.to_owned(), is_node: true, credentials, expected_node };
             Client::open(stream, options, runtime, deadline).await.map_err(|error| match error {
                 CallError::TimedOut => io::ErrorKind::TimedOut.into(),
                 CallError::Login(error) => io::Error::new(io::ErrorKind::PermissionDenied, error),

@@ -122,7 +122,7 @@ impl BrokerConnections {
         let (dialer, client_id, runtime) = (self.routes.dialer.clone(), self.client_id.clone(), self.runtime.clone());
         let (open, (done, outcome)) = (Arc::downgrade(&self.open), oneshot::channel());
         self.runtime.spawn(rescuable(async move {
-            let client = dialer.dial(Destination::Broker, (&host, port), &client_id, &runtime).await;
+            let client = dialer.dial(Destination::Broker(broker), (&host, port), &client_id, &runtime).await;
             if let (Err(Ok(client)), Some(open)) = (done.send(client), open.upgrade()) {
                 let mut open = open.lock();
                 let idle = open.entry((broker, lane)).or_default();

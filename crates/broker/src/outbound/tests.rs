@@ -108,7 +108,7 @@ fn dialer(network: &Arc<SimulatedNetwork>, extra: &str) -> Dialer {
         network: Arc::new(BrokerNetwork(Arc::clone(network))),
         environment: world(1, SimulatedDisk::new(1)),
     };
-    Dialer::new(oauth, &ServerConfig::resolve(&settings).unwrap().0).unwrap()
+    Dialer::new(oauth, &ServerConfig::resolve(&settings).unwrap().0, "cluster").unwrap()
 }
 
 #[tokio::test(start_paused = true)]

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::settings::Settings;
 use super::{Partitions, TopicIdPartition, joined};
-use crate::cluster::{Cluster, Node, Route};
+use crate::cluster::{Cluster, Route};
 use crate::errors::ClientError;
 
 pub(super) struct Leaders {
@@ -105,9 +105,7 @@ impl Leaders {
 
     fn update(&mut self, metadata: MetadataResponse) -> Result<(), ClientError> {
         ClientError::check(metadata.error_code, None)?;
-        for broker in metadata.brokers {
-            self.cluster.remember(Node::new(broker.node_id, broker.host, broker.port, broker.rack));
-        }
+        self.cluster.remember_brokers(&metadata);
         self.leaders.clear();
         for topic in metadata.topics {
             ClientError::check_topic(topic.error_code, &self.settings.topic)?;

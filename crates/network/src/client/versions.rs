@@ -9,11 +9,27 @@ use super::{Call, CallError, Client};
 /// The name that this client sends in ApiVersions. Brokers of Dohle then list their [own APIs](ApiKey::is_own), too.
 pub const CLIENT_SOFTWARE_NAME: &str = "dohle";
 
+/// The broker that a connection is meant for. An address may have passed to another one since the metadata named it (KIP-1242).
+/// Controllers, and brokers that lack version 5 of ApiVersions, do not check it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExpectedNode {
+    /// The id of its cluster.
+    pub cluster_id: String,
+    /// Its `node.id`.
+    pub node_id: i32,
+}
+
 /// Asks the peer for its versions, and returns them ordered by key.
-pub(super) async fn negotiate(client: &Client, deadline: Instant) -> Result<ApiVersionsResponse, CallError> {
+pub(super) async fn negotiate(
+    client: &Client,
+    expected: Option<ExpectedNode>,
+    deadline: Instant,
+) -> Result<ApiVersionsResponse, CallError> {
     let request = ApiVersionsRequest {
         client_software_name: CLIENT_SOFTWARE_NAME.to_owned(),
         client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+        cluster_id: expected.as_ref().map(|node| node.cluster_id.clone()),
+        node_id: expected.as_ref().map_or(-1, |node| node.node_id),
     };
     let mut version = ApiVersionsRequest::MAX_VERSION;
     loop {
@@ -23,6 +39,9 @@ pub(super) async fn negotiate(client: &Client, deadline: Instant) -> Result<ApiV
             let mut versions: ApiVersionsResponse = answer.decode()?;
             versions.api_keys.sort_by_key(|api| api.api_key);
             return Ok(versions);
+        }
+        if let Some(expected) = expected.as_ref().filter(|_| code == ErrorCode::RebootstrapRequired.code()) {
+            return Err(CallError::Misrouted(expected.clone()));
         }
         // A peer that does not know the version answers in version 0, with the versions of this API.
         let older = match code == ErrorCode::UnsupportedVersion.code() {

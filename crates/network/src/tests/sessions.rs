@@ -109,7 +109,12 @@ async fn start() -> (Server, Arc<Strict>, Client) {
     let (here, there) = (stream.local_address().ip(), stream.peer_address().ip());
     network.set_delay(here, there, ONE_WAY);
     network.set_delay(there, here, ONE_WAY);
-    let options = ClientOptions { client_id: "tool".to_owned(), is_node: false, credentials: Some(Arc::new(Alice)) };
+    let options = ClientOptions {
+        client_id: "tool".to_owned(),
+        is_node: false,
+        credentials: Some(Arc::new(Alice)),
+        expected_node: None,
+    };
     let client = Client::open(stream, options, &Handle::current(), Instant::now() + SESSION).await.unwrap();
     (server, service, client)
 }
