@@ -9,7 +9,7 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 use dohle_integration_tests::checkout::package_folder;
 
 /// The workspace crates that each crate may depend on. The list is kept minimal: adding an edge is a design decision.
-const ALLOWED: [(&str, &[&str]); 34] = [
+const ALLOWED: [(&str, &[&str]); 36] = [
     ("model", &[]),
     ("seams", &["model"]),
     ("config", &["model"]),
@@ -25,18 +25,20 @@ const ALLOWED: [(&str, &[&str]); 34] = [
     ("replication", &["model", "protocol", "config", "metadata", "log", "seams"]),
     // Coordinators reach logs through a trait of their own.
     ("coordinator-runtime", &["protocol", "seams"]),
-    ("group-coordinator", &["model", "protocol", "coordinator-runtime", "seams"]),
+    ("group-coordinator", &["model", "config", "protocol", "coordinator-runtime", "seams"]),
     ("transaction-coordinator", &["model", "protocol", "security", "coordinator-runtime", "seams"]),
     ("share-coordinator", &["model", "protocol", "coordinator-runtime", "seams"]),
     ("share-partitions", &["model", "protocol"]),
     ("network", &["protocol", "security", "quotas", "seams"]),
     ("tls", &["network"]),
     ("oauth", &["network", "seams", "security", "tls"]),
+    ("kerberos", &["seams", "security", "tls"]),
+    ("telemetry", &["config", "model", "oauth", "protocol", "record-formats", "seams"]),
     // Tries what it has written with the code of nodes and clients.
     ("certificates", &["seams", "tls"]),
     ("broker", &BELOW_BROKER),
     // Kafka's tools reach brokers as any client does, with its ways to encrypt and to log in.
-    ("client", &["oauth", "config", "model", "protocol", "network", "security", "seams", "tls"]),
+    ("client", &["oauth", "kerberos", "config", "model", "protocol", "network", "security", "seams", "tls"]),
     ("record-formats", &["protocol"]),
     // An ordinary client, also within a node: it can reach nothing of a broker except through requests.
     (
@@ -72,6 +74,7 @@ const ALLOWED: [(&str, &[&str]); 34] = [
             "model",
             "protocol",
             "config",
+            "kerberos",
             "log",
             "coordinator-runtime",
             "group-coordinator",
@@ -81,6 +84,7 @@ const ALLOWED: [(&str, &[&str]); 34] = [
             "oauth",
             "record-formats",
             "security",
+            "telemetry",
             "tls",
         ],
     ),
@@ -95,8 +99,10 @@ const ALLOWED: [(&str, &[&str]); 34] = [
 ];
 
 /// Everything except the quorum's store, which `dohle` passes in.
-const BELOW_BROKER: [&str; 18] = [
+const BELOW_BROKER: [&str; 20] = [
     "oauth",
+    "kerberos",
+    "telemetry",
     "model",
     "seams",
     "config",
@@ -118,7 +124,8 @@ const BELOW_BROKER: [&str; 18] = [
 
 /// The binary starts the broker with the network and store that it links, formats folders with the storage tool, and asks
 /// clusters for their state.
-const BELOW_DOHLE: [&str; 14] = [
+const BELOW_DOHLE: [&str; 15] = [
+    "kerberos",
     "seams",
     "config",
     "protocol",

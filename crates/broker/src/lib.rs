@@ -26,6 +26,7 @@ mod outbound;
 mod request;
 mod sharing;
 mod state;
+mod telemetry;
 mod topic_creation;
 
 pub use authentication::SaslConfigError;

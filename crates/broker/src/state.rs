@@ -10,9 +10,11 @@ use dohle_network::ServerMonitor;
 use dohle_quorum::ControllerHandle;
 use dohle_replication::ReplicaManager;
 use dohle_seams::Environment;
+use parking_lot::Mutex;
 
 use crate::authorization::access::AuditedAuthorizer;
 use crate::coordination::coordinators::Coordinators;
+use crate::coordination::lag_history::LagHistory;
 use crate::coordination::producer_ids::ProducerIds;
 use crate::coordination::share_state::ShareStatePersister;
 use crate::coordination::transaction_verification::TransactionVerifier;
@@ -26,6 +28,7 @@ use crate::request::errors::RequestErrors;
 use crate::request::metering::ClientQuotaManager;
 use crate::sharing::SharePartitionManager;
 use crate::sharing::dead_letters::DeadLetterQueue;
+use crate::telemetry::Telemetry;
 use crate::topic_creation::TopicCreation;
 
 /// The components used by handlers. Cheap to share; each component owns its own state.
@@ -57,6 +60,9 @@ pub(crate) struct BrokerState {
     pub(crate) topic_creation: Arc<TopicCreation>,
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) large_batches: LargeBatchValidator,
+    pub(crate) telemetry: Telemetry,
+    /// The lag of the groups in the last hour.
+    pub(crate) lag_history: Mutex<LagHistory>,
     /// The use of quotas on this node.
     pub(crate) quota_manager: Arc<ClientQuotaManager>,
     /// Observes the listeners, which start after this state exists.

@@ -23,13 +23,14 @@ const VARIABLE: &str = "DOHLE_LOG";
 const FORMAT_VARIABLE: &str = "DOHLE_LOG_FORMAT";
 
 /// The crates that log. They are loggers from the start; their modules become loggers when they first log something.
-const CRATES: [&str; 18] = [
+const CRATES: [&str; 20] = [
     "dohle",
     "dohle_broker",
     "dohle_console",
     "dohle_controller",
     "dohle_coordinator_runtime",
     "dohle_group_coordinator",
+    "dohle_kerberos",
     "dohle_log",
     "dohle_network",
     "dohle_oauth",
@@ -39,6 +40,7 @@ const CRATES: [&str; 18] = [
     "dohle_seams",
     "dohle_share_coordinator",
     "dohle_storage",
+    "dohle_telemetry",
     "dohle_tls",
     "dohle_transaction_coordinator",
     // Logs internal details at `info`.

@@ -10,11 +10,13 @@ use dohle_protocol::messages::{
     AddRaftVoterRequest, AllocateProducerIdsRequest, AlterClientQuotasRequest, AlterConfigsRequest,
     AlterPartitionReassignmentsRequest, AlterPartitionRequest, AlterUserScramCredentialsRequest, ApiVersionsRequest,
     AssignReplicasToDirsRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest, ConsensusRequest,
-    ControllerRegistrationRequest, CreateAclsRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest,
-    DeleteTopicsRequest, DescribeAclsRequest, DescribeClusterRequest, DescribeConfigsRequest, DescribeQuorumRequest,
-    ElectLeadersRequest, FollowMetadataRequest, IncrementalAlterConfigsRequest, ListPartitionReassignmentsRequest,
-    RemoveRaftVoterRequest, SaslAuthenticateRequest, SaslHandshakeRequest, UnregisterBrokerRequest,
-    UpdateFeaturesRequest, UpdateRaftVoterRequest,
+    ControllerRegistrationRequest, CreateAclsRequest, CreateDelegationTokenRequest, CreatePartitionsRequest,
+    CreateTopicsRequest, DeleteAclsRequest, DeleteTopicsRequest, DescribeAclsRequest, DescribeClusterRequest,
+    DescribeConfigsRequest, DescribeDelegationTokenRequest, DescribeQuorumRequest, ElectLeadersRequest,
+    ExpireDelegationTokenRequest, FollowMetadataRequest, IncrementalAlterConfigsRequest,
+    ListPartitionReassignmentsRequest, RemoveRaftVoterRequest, RenewDelegationTokenRequest, SaslAuthenticateRequest,
+    SaslHandshakeRequest, UnregisterBrokerRequest, UnregisterControllerRequest, UpdateFeaturesRequest,
+    UpdateRaftVoterRequest,
 };
 use dohle_protocol::{ApiKey, DecodeError, Request as _, VersionRange};
 use dohle_security::{InvalidIdentity, Operation};
@@ -22,8 +24,8 @@ use dohle_security::{InvalidIdentity, Operation};
 use crate::authorization::access::Access;
 use crate::controller_state::ControllerState;
 use crate::dispatch::dispatcher::{Apis, Request};
-use crate::handlers::api_versions;
 use crate::handlers::controller::{brokers, decide, describing, quorum};
+use crate::handlers::{api_versions, delegation_tokens, describe_delegation_token};
 use crate::request::api::Api;
 use crate::request::context::client_identity;
 use crate::request::controller_context::ControllerContext;
@@ -64,6 +66,7 @@ served! {
         AlterPartitionReassignmentsRequest,
         UpdateFeaturesRequest,
         UnregisterBrokerRequest,
+        UnregisterControllerRequest,
         AllocateProducerIdsRequest,
         AlterPartitionRequest,
         AssignReplicasToDirsRequest,
@@ -84,6 +87,10 @@ served! {
         AddRaftVoterRequest => quorum::change_voters::<AddRaftVoterRequest>,
         RemoveRaftVoterRequest => quorum::change_voters::<RemoveRaftVoterRequest>,
         UpdateRaftVoterRequest => quorum::change_voters::<UpdateRaftVoterRequest>,
+        CreateDelegationTokenRequest => delegation_tokens::at_controller::<CreateDelegationTokenRequest>,
+        RenewDelegationTokenRequest => delegation_tokens::at_controller::<RenewDelegationTokenRequest>,
+        ExpireDelegationTokenRequest => delegation_tokens::at_controller::<ExpireDelegationTokenRequest>,
+        DescribeDelegationTokenRequest => describe_delegation_token::at_controller,
         DescribeAclsRequest => describing::acls,
         DescribeClusterRequest => describing::cluster,
         DescribeQuorumRequest => describing::quorum,

@@ -16,7 +16,8 @@ impl Api for DeleteGroupsRequest {
         let denied: Vec<String> = self.groups_names.extract_if(.., |id| !access.group(Operation::Delete, id)).collect();
         Authorization::partial(move |response: &mut DeleteGroupsResponse| {
             let error_code = ErrorCode::GroupAuthorizationFailed.code();
-            response.results.extend(denied.into_iter().map(|group_id| DeletableGroupResult { group_id, error_code }));
+            let refuse = |group_id| DeletableGroupResult { group_id, error_code, error_message: None };
+            response.results.extend(denied.into_iter().map(refuse));
         })
     }
 }

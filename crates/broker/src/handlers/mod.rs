@@ -17,8 +17,10 @@ mod consumer_group_describe;
 mod consumer_group_heartbeat;
 pub(crate) mod controller;
 mod create_acls;
+mod create_delegation_token;
 mod create_partitions;
 mod create_topics;
+pub(crate) mod delegation_tokens;
 mod delete_acls;
 mod delete_groups;
 mod delete_records;
@@ -30,9 +32,11 @@ mod describe_client_quotas;
 mod describe_clients;
 mod describe_cluster;
 mod describe_configs;
+pub(crate) mod describe_delegation_token;
 mod describe_group_lag;
 mod describe_groups;
 mod describe_lag;
+mod describe_lag_history;
 mod describe_log_dirs;
 mod describe_open_transactions;
 mod describe_out_of_sync_replicas;
@@ -47,8 +51,10 @@ mod describe_transactions;
 mod describe_user_scram_credentials;
 mod elect_leaders;
 mod end_txn;
+mod expire_delegation_token;
 pub(crate) mod fetch;
 mod find_coordinator;
+mod get_telemetry_subscriptions;
 mod heartbeat;
 mod incremental_alter_configs;
 mod init_producer_id;
@@ -66,9 +72,11 @@ mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
 pub(crate) mod produce;
+mod push_telemetry;
 mod read_share_group_state;
 mod read_share_group_state_summary;
 mod remove_raft_voter;
+mod renew_delegation_token;
 mod sasl_authenticate;
 mod sasl_handshake;
 mod share_acknowledge;
@@ -78,9 +86,11 @@ mod share_group_heartbeat;
 mod share_group_state;
 mod streams_group_describe;
 mod streams_group_heartbeat;
+mod streams_group_topology_description_update;
 mod sync_group;
 mod txn_offset_commit;
 mod unregister_broker;
+mod unregister_controller;
 mod update_features;
 mod write_share_group_state;
 mod write_txn_markers;
@@ -94,22 +104,25 @@ use dohle_protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AddRaftVoterRequest, AlterClientQuotasRequest,
     AlterConfigsRequest, AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, AlterShareGroupOffsetsRequest,
     AlterUserScramCredentialsRequest, ApiVersionsRequest, ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest,
-    CreateAclsRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest, DeleteGroupsRequest,
-    DeleteRecordsRequest, DeleteShareGroupOffsetsRequest, DeleteShareGroupStateRequest, DeleteTopicsRequest,
-    DescribeAclsRequest, DescribeClientQuotasRequest, DescribeClientsRequest, DescribeClusterRequest,
-    DescribeConfigsRequest, DescribeGroupLagRequest, DescribeGroupsRequest, DescribeLagRequest, DescribeLogDirsRequest,
+    CreateAclsRequest, CreateDelegationTokenRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest,
+    DeleteGroupsRequest, DeleteRecordsRequest, DeleteShareGroupOffsetsRequest, DeleteShareGroupStateRequest,
+    DeleteTopicsRequest, DescribeAclsRequest, DescribeClientQuotasRequest, DescribeClientsRequest,
+    DescribeClusterRequest, DescribeConfigsRequest, DescribeDelegationTokenRequest, DescribeGroupLagRequest,
+    DescribeGroupsRequest, DescribeLagHistoryRequest, DescribeLagRequest, DescribeLogDirsRequest,
     DescribeOpenTransactionsRequest, DescribeOutOfSyncReplicasRequest, DescribeProducersRequest, DescribeQuorumRequest,
     DescribeRebalancesRequest, DescribeShareGroupHealthRequest, DescribeShareGroupOffsetsRequest,
     DescribeTopicPartitionsRequest, DescribeTrafficRequest, DescribeTransactionsRequest,
-    DescribeUserScramCredentialsRequest, ElectLeadersRequest, EndTxnRequest, FindCoordinatorRequest, HeartbeatRequest,
-    IncrementalAlterConfigsRequest, InitProducerIdRequest, InitializeShareGroupStateRequest, JoinGroupRequest,
-    LeaveGroupRequest, ListConfigResourcesRequest, ListGroupsRequest, ListOffsetsRequest,
-    ListPartitionReassignmentsRequest, ListTransactionsRequest, MetadataRequest, OffsetCommitRequest,
-    OffsetDeleteRequest, OffsetFetchRequest, OffsetForLeaderEpochRequest, ReadShareGroupStateRequest,
-    ReadShareGroupStateSummaryRequest, RemoveRaftVoterRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
+    DescribeUserScramCredentialsRequest, ElectLeadersRequest, EndTxnRequest, ExpireDelegationTokenRequest,
+    FindCoordinatorRequest, GetTelemetrySubscriptionsRequest, HeartbeatRequest, IncrementalAlterConfigsRequest,
+    InitProducerIdRequest, InitializeShareGroupStateRequest, JoinGroupRequest, LeaveGroupRequest,
+    ListConfigResourcesRequest, ListGroupsRequest, ListOffsetsRequest, ListPartitionReassignmentsRequest,
+    ListTransactionsRequest, MetadataRequest, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest,
+    OffsetForLeaderEpochRequest, PushTelemetryRequest, ReadShareGroupStateRequest, ReadShareGroupStateSummaryRequest,
+    RemoveRaftVoterRequest, RenewDelegationTokenRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
     ShareAcknowledgeRequest, ShareGroupDescribeRequest, ShareGroupHeartbeatRequest, StreamsGroupDescribeRequest,
-    StreamsGroupHeartbeatRequest, SyncGroupRequest, TxnOffsetCommitRequest, UnregisterBrokerRequest,
-    UpdateFeaturesRequest, WriteShareGroupStateRequest, WriteTxnMarkersRequest,
+    StreamsGroupHeartbeatRequest, StreamsGroupTopologyDescriptionUpdateRequest, SyncGroupRequest,
+    TxnOffsetCommitRequest, UnregisterBrokerRequest, UnregisterControllerRequest, UpdateFeaturesRequest,
+    WriteShareGroupStateRequest, WriteTxnMarkersRequest,
 };
 use dohle_protocol::{ApiKey, DecodeError, Message, Reader, Request as _, VersionRange};
 
@@ -184,6 +197,7 @@ handlers! {
     consumer_group_describe: ConsumerGroupDescribeRequest,
     consumer_group_heartbeat: ConsumerGroupHeartbeatRequest,
     create_acls: CreateAclsRequest,
+    create_delegation_token: CreateDelegationTokenRequest,
     create_partitions: CreatePartitionsRequest,
     create_topics: CreateTopicsRequest,
     delete_acls: DeleteAclsRequest,
@@ -197,9 +211,11 @@ handlers! {
     describe_clients: DescribeClientsRequest,
     describe_cluster: DescribeClusterRequest,
     describe_configs: DescribeConfigsRequest,
+    describe_delegation_token: DescribeDelegationTokenRequest,
     describe_group_lag: DescribeGroupLagRequest,
     describe_groups: DescribeGroupsRequest,
     describe_lag: DescribeLagRequest,
+    describe_lag_history: DescribeLagHistoryRequest,
     describe_log_dirs: DescribeLogDirsRequest,
     describe_open_transactions: DescribeOpenTransactionsRequest,
     describe_out_of_sync_replicas: DescribeOutOfSyncReplicasRequest,
@@ -214,7 +230,9 @@ handlers! {
     describe_user_scram_credentials: DescribeUserScramCredentialsRequest,
     elect_leaders: ElectLeadersRequest,
     end_txn: EndTxnRequest,
+    expire_delegation_token: ExpireDelegationTokenRequest,
     find_coordinator: FindCoordinatorRequest,
+    get_telemetry_subscriptions: GetTelemetrySubscriptionsRequest,
     heartbeat: HeartbeatRequest,
     incremental_alter_configs: IncrementalAlterConfigsRequest,
     init_producer_id: InitProducerIdRequest,
@@ -231,9 +249,11 @@ handlers! {
     offset_delete: OffsetDeleteRequest,
     offset_fetch: OffsetFetchRequest,
     offset_for_leader_epoch: OffsetForLeaderEpochRequest,
+    push_telemetry: PushTelemetryRequest,
     read_share_group_state: ReadShareGroupStateRequest,
     read_share_group_state_summary: ReadShareGroupStateSummaryRequest,
     remove_raft_voter: RemoveRaftVoterRequest,
+    renew_delegation_token: RenewDelegationTokenRequest,
     sasl_authenticate: SaslAuthenticateRequest,
     sasl_handshake: SaslHandshakeRequest,
     share_acknowledge: ShareAcknowledgeRequest,
@@ -241,9 +261,11 @@ handlers! {
     share_group_heartbeat: ShareGroupHeartbeatRequest,
     streams_group_describe: StreamsGroupDescribeRequest,
     streams_group_heartbeat: StreamsGroupHeartbeatRequest,
+    streams_group_topology_description_update: StreamsGroupTopologyDescriptionUpdateRequest,
     sync_group: SyncGroupRequest,
     txn_offset_commit: TxnOffsetCommitRequest,
     unregister_broker: UnregisterBrokerRequest,
+    unregister_controller: UnregisterControllerRequest,
     update_features: UpdateFeaturesRequest,
     write_share_group_state: WriteShareGroupStateRequest,
     write_txn_markers: WriteTxnMarkersRequest,

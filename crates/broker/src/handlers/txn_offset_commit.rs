@@ -1,6 +1,6 @@
 //! TxnOffsetCommit (API key 28): stores the offsets of a group in a producer's transaction.
 
-use dohle_model::{PartitionIndex, TopicPartition};
+use dohle_model::{PartitionIndex, TopicId, TopicPartition};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestTopic;
 use dohle_protocol::messages::txn_offset_commit_response::{
@@ -27,15 +27,12 @@ impl Api for TxnOffsetCommitRequest {
         } else {
             None
         };
-        let is_denied =
-            |topic: &mut TxnOffsetCommitRequestTopic| error.is_some() || !access.topic(Operation::Read, &topic.name);
+        let is_denied = |topic: &mut TxnOffsetCommitRequestTopic| {
+            error.is_some() || !access.topic_or_id(Operation::Read, &topic.name, topic.topic_id)
+        };
         let denied: Vec<_> = self.topics.extract_if(.., is_denied).collect();
-        let error_code = error.unwrap_or(ErrorCode::TopicAuthorizationFailed).code();
-        let refuse = move |partition_index| TxnOffsetCommitResponsePartition { partition_index, error_code };
-        let refused = denied.into_iter().map(move |topic| TxnOffsetCommitResponseTopic {
-            name: topic.name,
-            partitions: topic.partitions.into_iter().map(|asked| refuse(asked.partition_index)).collect(),
-        });
+        let denial = error.unwrap_or(ErrorCode::TopicAuthorizationFailed);
+        let refused = denied.into_iter().map(move |topic| refuse_topic(topic, |_| denial));
         if error.is_some() || self.topics.is_empty() {
             return Authorization::Denied(TxnOffsetCommitResponse { topics: refused.collect(), ..Default::default() });
         }
@@ -49,18 +46,30 @@ const LOADING_FROM: i16 = 2;
 const ABORTABLE_FROM: i16 = 4;
 /// The first version whose clients leave it to the broker to add the partition to the transaction.
 const WRITES_ONLY_FROM: i16 = 5;
+/// The first version that has the ids of topics instead of their names.
+const TOPIC_IDS_FROM: i16 = 6;
 
 /// Makes sure that the transaction includes the group's partition, and passes the offsets on to the group coordinator.
 pub(crate) async fn handle(
     context: &RequestContext<'_>,
-    request: TxnOffsetCommitRequest,
+    mut request: TxnOffsetCommitRequest,
 ) -> Answer<TxnOffsetCommitResponse> {
     let version = context.header.api_version;
+    // The ACLs of these were not checked, and the coordinator may know them after the verification.
+    let is_unknown = |topic: &mut TxnOffsetCommitRequestTopic| {
+        version >= TOPIC_IDS_FROM && context.image.topic_by_id(TopicId(topic.topic_id)).is_none()
+    };
+    let unknown = request.topics.extract_if(.., is_unknown);
+    let unknown: Vec<_> = unknown.map(|topic| refuse_topic(topic, |_| ErrorCode::UnknownTopicId)).collect();
     let check = match verify_transaction(context, &request).await {
         Ok(check) => check,
-        Err(error) => return Answer::Now(refuse(context, request, error)),
+        Err(error) => {
+            let mut response = refuse(context, request, error);
+            response.topics.extend(unknown);
+            return Answer::Now(response);
+        }
     };
-    let committing = context.broker.coordinators.groups.txn_offset_commit(request, check);
+    let committing = context.broker.coordinators.groups.txn_offset_commit(version, request, check);
     Answer::Later(Box::pin(async move {
         let mut response = committing.await;
         for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
@@ -68,6 +77,7 @@ pub(crate) async fn handle(
                 partition.error_code = ErrorCode::CoordinatorNotAvailable.code();
             }
         }
+        response.topics.extend(unknown);
         response
     }))
 }
@@ -109,17 +119,25 @@ async fn verify_transaction(
 
 /// Refuses all partitions. As in Kafka, those that do not exist have their own error.
 fn refuse(context: &RequestContext<'_>, request: TxnOffsetCommitRequest, error: ErrorCode) -> TxnOffsetCommitResponse {
+    let has_ids = context.header.api_version >= TOPIC_IDS_FROM;
     let topics = request.topics.into_iter().filter(|topic| !topic.partitions.is_empty()).map(|topic| {
-        let known = context.image.topic(&topic.name);
-        let error_of = |index: i32| match known.and_then(|known| known.partition(PartitionIndex(index))) {
+        let known =
+            if has_ids { context.image.topic_by_id(TopicId(topic.topic_id)) } else { context.image.topic(&topic.name) };
+        refuse_topic(topic, |index| match known.and_then(|known| known.partition(index)) {
             Some(_) => error,
             None => ErrorCode::UnknownTopicOrPartition,
-        };
-        let partitions = topic.partitions.into_iter().map(|partition| TxnOffsetCommitResponsePartition {
-            partition_index: partition.partition_index,
-            error_code: error_of(partition.partition_index).code(),
-        });
-        TxnOffsetCommitResponseTopic { partitions: partitions.collect(), name: topic.name }
+        })
     });
     TxnOffsetCommitResponse { topics: topics.collect(), ..TxnOffsetCommitResponse::default() }
+}
+
+fn refuse_topic(
+    topic: TxnOffsetCommitRequestTopic,
+    error_of: impl Fn(PartitionIndex) -> ErrorCode,
+) -> TxnOffsetCommitResponseTopic {
+    let partitions = topic.partitions.iter().map(|partition| TxnOffsetCommitResponsePartition {
+        partition_index: partition.partition_index,
+        error_code: error_of(PartitionIndex(partition.partition_index)).code(),
+    });
+    TxnOffsetCommitResponseTopic { partitions: partitions.collect(), name: topic.name, topic_id: topic.topic_id }
 }

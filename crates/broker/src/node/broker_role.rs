@@ -23,12 +23,15 @@ use dohle_replication::{
     StartError, UnopenedDirectory,
 };
 use dohle_seams::{Environment, OffloadExt, RandomnessExt};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::authentication::{Authenticators, SaslConfigError, ScramUsers};
 use crate::coordination::coordinators::Coordinators;
+use crate::coordination::lag_history::LagHistory;
+use crate::coordination::lag_sampling;
 use crate::coordination::producer_ids::ProducerIds;
 use crate::coordination::share_state::ShareStatePersister;
 use crate::coordination::transaction_markers::{self, Outbox};
@@ -51,6 +54,7 @@ use crate::outbound::peers::{BrokerConnections, Routes};
 use crate::sharing::dead_letters::{DeadLetterQueue, DeadLetterQueueOptions};
 use crate::sharing::{SharePartitionManager, SharePartitionManagerOptions};
 use crate::state::BrokerState;
+use crate::telemetry::Telemetry;
 use crate::topic_creation::TopicCreation;
 
 /// What a broker needs beside the [`NodeContext`].
@@ -84,6 +88,9 @@ pub enum BrokerError {
     /// Nobody could log in on a listener.
     #[error(transparent)]
     Login(#[from] SaslConfigError),
+    /// The settings of the collector for client telemetry cannot be used.
+    #[error(transparent)]
+    Telemetry(#[from] dohle_telemetry::SettingsError),
     /// A listener cannot be opened to connections.
     #[error(transparent)]
     Listen(#[from] ListenError),
@@ -99,6 +106,7 @@ pub(crate) struct BrokerRole {
     replicas: Arc<ReplicaManager>,
     share_partitions: SharePartitionManager,
     coordinators: Coordinators,
+    telemetry: Telemetry,
     broker_epoch: BrokerEpoch,
     lifecycle: Arc<Lifecycle>,
     server: Server,
@@ -114,6 +122,7 @@ impl BrokerRole {
     /// Starts the broker. It serves clients when this function returns.
     pub(crate) async fn start(context: &NodeContext, options: BrokerOptions) -> Result<Self, BrokerError> {
         let NodeContext { environment, config, network, .. } = context;
+        let telemetry = Telemetry::start(config, &context.cluster_id, context.dialer.oauth())?;
         let registration = registration(context, &options);
         let BrokerOptions { controller, mut metadata, mut logs, unopened, listeners, failures, .. } = options;
         let deadline = Instant::now() + milliseconds(config.initial_broker_registration_timeout_ms);
@@ -125,6 +134,7 @@ impl BrokerRole {
         }
         let broker_epoch = register(&controller, &registration, deadline, &*environment.randomness).await?;
         let image = registered_image(&mut metadata, config.node_id, broker_epoch).await;
+        telemetry.load_subscriptions(&image);
         let settings = DynamicSettings::start(Arc::clone(config), &image, Arc::clone(network)).await;
         let effective = Arc::clone(settings.effective());
         let followed_limits = Arc::new(FollowedLimits::new(Arc::clone(network), Arc::clone(&effective)));
@@ -141,7 +151,8 @@ impl BrokerRole {
 
         let (outbox, outgoing_markers) = Outbox::new();
         let (published_sender, published) = watch::channel(offset);
-        let state = Arc::new(broker_state(context, effective, peers, Arc::clone(&replicas), outbox, published));
+        let state =
+            Arc::new(broker_state(context, effective, peers, Arc::clone(&replicas), outbox, published, telemetry));
         let publisher = MetadataPublisher {
             node_id: config.node_id,
             subscription: metadata,
@@ -151,6 +162,7 @@ impl BrokerRole {
             image: Arc::clone(&state.image),
             share_partitions: state.share_partitions.clone(),
             coordinators: state.coordinators.clone(),
+            telemetry: state.telemetry.clone(),
             published: published_sender,
             lifecycle: Arc::clone(&lifecycle),
             replica_directories: Arc::default(),
@@ -172,11 +184,13 @@ impl BrokerRole {
         let (image, published) = (Arc::clone(&state.image), state.published.clone());
         let quotas = address_quotas::follow(image, published, Arc::clone(network), server.live_limits(), window);
         tasks.spawn_on(quotas, runtime);
+        tasks.spawn_on(lag_sampling::run(Arc::downgrade(&state)), runtime);
         Ok(Self {
             config: Arc::clone(config),
             replicas,
             share_partitions: state.share_partitions.clone(),
             coordinators: state.coordinators.clone(),
+            telemetry: state.telemetry.clone(),
             broker_epoch,
             lifecycle,
             server,
@@ -199,6 +213,7 @@ impl BrokerRole {
             replicas,
             share_partitions,
             coordinators,
+            telemetry,
             broker_epoch,
             lifecycle,
             server,
@@ -213,6 +228,7 @@ impl BrokerRole {
             }
         }
         server.shutdown(grace).await;
+        telemetry.flush().await;
         // Their last writes may need the share coordinator of this broker.
         share_partitions.shutdown().await;
         coordinators.shutdown().await;
@@ -254,6 +270,7 @@ fn broker_state(
     replicas: Arc<ReplicaManager>,
     outbox: Outbox,
     published: watch::Receiver<i64>,
+    telemetry: Telemetry,
 ) -> BrokerState {
     let NodeContext { environment, config, authorizer, .. } = context;
     let (controller, image) = (peers.controller.clone(), Arc::clone(&peers.routes.image));
@@ -301,6 +318,8 @@ fn broker_state(
             usize::try_from(config.max_incremental_fetch_session_cache_slots).unwrap_or(0),
         ),
         large_batches: LargeBatchValidator::new(Arc::clone(&environment.offload)),
+        telemetry,
+        lag_history: Mutex::new(LagHistory::new(Instant::now())),
         quota_manager: Arc::clone(&context.quota_manager),
         server: OnceLock::new(),
         request_errors: Arc::clone(&context.errors),

@@ -9,7 +9,7 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::ControllerRegistrationRequest;
 use dohle_protocol::messages::broker_registration_request::Listener as BrokerListener;
 use dohle_protocol::messages::controller_registration_request::{Feature, Listener};
-use dohle_quorum::ControllerHandle;
+use dohle_quorum::{ControllerHandle, DeltaSubscription};
 use dohle_seams::{Randomness, RandomnessExt};
 use tokio::time::sleep;
 
@@ -45,8 +45,24 @@ pub(crate) fn registration(
     }
 }
 
-/// Registers this controller, and ends once that is committed.
-pub(crate) async fn register(controller: ControllerHandle, request: ControllerRegistrationRequest) {
+/// Registers this controller, and again whenever it is unregistered while it runs, as in Kafka.
+pub(crate) async fn register(
+    controller: ControllerHandle,
+    mut metadata: DeltaSubscription,
+    request: ControllerRegistrationRequest,
+) {
+    loop {
+        register_once(&controller, &request).await;
+        while controller.image().controller(request.controller_id).is_some() {
+            if metadata.next().await.is_none() {
+                return;
+            }
+        }
+    }
+}
+
+/// Ends once the registration is committed.
+async fn register_once(controller: &ControllerHandle, request: &ControllerRegistrationRequest) {
     loop {
         let image = controller.image();
         let known = image.controller(request.controller_id);

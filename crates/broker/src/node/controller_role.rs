@@ -26,6 +26,7 @@ use crate::node::context::NodeContext;
 use crate::node::controller_registration::{register, registration};
 use crate::node::dynamic_settings::use_stored_stores;
 use crate::node::listeners::{ListenError, Listeners};
+use crate::node::token_expiry::remove_expired_tokens;
 use crate::outbound::lost_brokers::LostBrokers;
 use crate::outbound::reachable_brokers::ReachableBrokers;
 use crate::outbound::replica_connections::{ReplicaConnections, ReplicaTraffic};
@@ -125,11 +126,13 @@ impl ControllerRole {
         let server = (!addresses.is_empty()).then(|| serve(context, &quorum, listeners, &mut tasks)).transpose()?;
         quorum.wait_for_leader().await?;
         let runtime = &environment.control_runtime;
-        tasks.spawn_on(register(quorum.controller(), registration), runtime);
+        tasks.spawn_on(register(quorum.controller(), quorum.subscribe(), registration), runtime);
         if restores_leaders {
             tasks.spawn_on(restore_preferred_leaders(quorum.controller(), balance_interval), runtime);
         }
         tasks.spawn_on(elect_unclean_leaders(quorum.controller(), unclean_interval), runtime);
+        let expiry_interval_ms = config.delegation_token_expiry_check_interval_ms;
+        tasks.spawn_on(remove_expired_tokens(quorum.controller(), expiry_interval_ms), runtime);
         Ok(Self { quorum, own_host, server, addresses, replica_traffic, _tasks: tasks })
     }
 

@@ -17,6 +17,7 @@ pub(crate) mod listeners;
 pub(crate) mod publisher;
 pub(crate) mod removed_directories;
 pub(crate) mod replica_directories;
+mod token_expiry;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -196,7 +197,7 @@ impl Node {
             errors: Arc::default(),
             quota_manager: Arc::new(ClientQuotaManager::new(&config)),
             authorizer: AuditedAuthorizer::new(&config, &environment),
-            dialer: Dialer::new(oauth, &config)?,
+            dialer: Dialer::new(oauth, &config, &cluster_id)?,
             environment,
             config,
             cluster_id,

@@ -19,6 +19,7 @@ use crate::node::dynamic_settings::{DynamicSettings, warn_of_no_effect};
 use crate::node::lifecycle::Lifecycle;
 use crate::node::replica_directories::ReplicaDirectories;
 use crate::sharing::SharePartitionManager;
+use crate::telemetry::Telemetry;
 
 /// The only task that updates the broker's view of its cluster.
 pub(crate) struct MetadataPublisher {
@@ -30,6 +31,7 @@ pub(crate) struct MetadataPublisher {
     pub(crate) image: Arc<ArcSwap<Image>>,
     pub(crate) share_partitions: SharePartitionManager,
     pub(crate) coordinators: Coordinators,
+    pub(crate) telemetry: Telemetry,
     /// The offset of the published image.
     pub(crate) published: watch::Sender<i64>,
     /// Reports this offset to the controller.
@@ -60,6 +62,7 @@ impl MetadataPublisher {
     async fn publish(&mut self, delta: &Delta) {
         let has_other_settings = self.settings.follow_change(delta).await;
         warn_of_no_effect(delta);
+        self.telemetry.follow(delta);
         if has_other_settings {
             let settings = self.settings.effective().load_full();
             self.replicas.set_producer_id_expiration(i64::from(settings.producer_id_expiration_ms));

@@ -6,7 +6,7 @@ use crate::authorization::access::Access;
 
 /// The request of an API.
 pub(crate) trait Api: Request {
-    /// The versions that are served: all that Kafka 4.3 has, unless the API says otherwise.
+    /// The versions that are served: all that Kafka 4.4 has, unless the API says otherwise.
     const VERSIONS: VersionRange = VersionRange::new(Self::MIN_VERSION, Self::MAX_VERSION);
 
     /// Removes from the request what the client may not do, before anything is looked up. Not called without an authorizer.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use dohle_config::{AdvertisedAddress, Listener};
 use dohle_group_coordinator::RequestInfo;
-use dohle_metadata::features::GROUP_VERSION;
+use dohle_metadata::features::{GROUP_VERSION, has_streams_groups};
 use dohle_metadata::{BrokerImage, Image, PartitionImage, TopicImage};
 use dohle_model::{BrokerId, DirectoryId, PartitionIndex, TopicId};
 use dohle_network::Connection;
@@ -165,9 +165,16 @@ impl RequestContext<'_> {
 
     /// Whether both the cluster and this broker have enabled consumer groups (KIP-848).
     pub(crate) fn serves_consumer_groups(&self) -> bool {
-        let protocols = &self.broker.config.group_coordinator_rebalance_protocols;
-        self.image.feature_level(GROUP_VERSION) > Some(0)
-            && protocols.iter().any(|it| it.eq_ignore_ascii_case("consumer"))
+        self.image.feature_level(GROUP_VERSION) > Some(0) && self.has_rebalance_protocol("consumer")
+    }
+
+    /// Whether both the cluster and this broker have enabled streams groups (KIP-1071).
+    pub(crate) fn serves_streams_groups(&self) -> bool {
+        has_streams_groups(&self.image) && self.has_rebalance_protocol("streams")
+    }
+
+    fn has_rebalance_protocol(&self, protocol: &str) -> bool {
+        self.broker.config.group_coordinator_rebalance_protocols.iter().any(|it| it.eq_ignore_ascii_case(protocol))
     }
 
     /// Stores the client library's name and version for logs and metrics (KIP-511).

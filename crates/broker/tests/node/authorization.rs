@@ -15,7 +15,7 @@ use dohle_protocol::messages::{
 use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, Writer};
 use dohle_seams::Disk;
 
-use crate::every_api::{ADVERTISED, PRODUCE_SERVED_FROM, prepare};
+use crate::every_api::{ADVERTISED, PRODUCE_SERVED_FROM, is_for_tokens, prepare};
 use crate::requests::{TOPIC, errors, request};
 use crate::simulation::{Client, World, simulate};
 
@@ -61,7 +61,12 @@ fn every_api_is_denied_without_any_effect() {
                 let is_right = found.iter().all(|code| *code == 0 || is_denied(code)) && found.iter().any(is_denied);
                 // It has no field for the error, and names no directory.
                 let is_empty = api == ApiKey::DescribeLogDirs && version < 3;
-                assert!(is_right || is_empty || is_open(api), "{} version {version}: {found:?}", api.name());
+                let needs_login = is_for_tokens(api) && found == [ErrorCode::DelegationTokenRequestNotAllowed.code()];
+                assert!(
+                    is_right || is_empty || needs_login || is_open(api),
+                    "{} version {version}: {found:?}",
+                    api.name()
+                );
             }
         }
         assert_eq!(client.metadata().await.unwrap().topics, [], "no topic is visible");

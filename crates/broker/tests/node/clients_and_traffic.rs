@@ -53,6 +53,7 @@ fn only_the_own_client_learns_of_the_own_apis() {
         let request = ApiVersionsRequest {
             client_software_name: CLIENT_SOFTWARE_NAME.to_owned(),
             client_software_version: "1".to_owned(),
+            ..ApiVersionsRequest::default()
         };
         assert!(own_keys(ask(&mut client, &request).await).contains(&ApiKey::DescribeClients));
     });

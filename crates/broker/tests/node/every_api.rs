@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dohle_model::Uuid;
-use dohle_protocol::messages::ApiVersionsResponse;
+use dohle_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use dohle_protocol::{ApiKey, ErrorCode, Message, Reader};
 
 use crate::requests::share_groups::SHARE_GROUP;
@@ -12,8 +12,8 @@ use crate::requests::transactions::TRANSACTIONAL_ID;
 use crate::requests::{GROUP, TOPIC, errors, request};
 use crate::simulation::{Client, World, simulate};
 
-/// Kafka 4.3's versions of the supported APIs.
-pub(crate) const ADVERTISED: [(ApiKey, i16, i16); 71] = [
+/// Kafka 4.4's versions of the supported APIs.
+pub(crate) const ADVERTISED: [(ApiKey, i16, i16); 77] = [
     (ApiKey::Produce, 0, 13),
     (ApiKey::Fetch, 4, 18),
     (ApiKey::ListOffsets, 1, 11),
@@ -28,7 +28,7 @@ pub(crate) const ADVERTISED: [(ApiKey, i16, i16); 71] = [
     (ApiKey::DescribeGroups, 0, 6),
     (ApiKey::ListGroups, 0, 5),
     (ApiKey::SaslHandshake, 0, 1),
-    (ApiKey::ApiVersions, 0, 4),
+    (ApiKey::ApiVersions, 0, 5),
     (ApiKey::CreateTopics, 2, 7),
     (ApiKey::DeleteTopics, 1, 6),
     (ApiKey::DeleteRecords, 0, 2),
@@ -38,7 +38,7 @@ pub(crate) const ADVERTISED: [(ApiKey, i16, i16); 71] = [
     (ApiKey::AddOffsetsToTxn, 0, 4),
     (ApiKey::EndTxn, 0, 5),
     (ApiKey::WriteTxnMarkers, 1, 2),
-    (ApiKey::TxnOffsetCommit, 0, 5),
+    (ApiKey::TxnOffsetCommit, 0, 6),
     (ApiKey::DescribeAcls, 1, 3),
     (ApiKey::CreateAcls, 1, 3),
     (ApiKey::DeleteAcls, 1, 3),
@@ -48,7 +48,11 @@ pub(crate) const ADVERTISED: [(ApiKey, i16, i16); 71] = [
     (ApiKey::DescribeLogDirs, 1, 5),
     (ApiKey::SaslAuthenticate, 0, 2),
     (ApiKey::CreatePartitions, 0, 3),
-    (ApiKey::DeleteGroups, 0, 2),
+    (ApiKey::CreateDelegationToken, 1, 3),
+    (ApiKey::RenewDelegationToken, 1, 2),
+    (ApiKey::ExpireDelegationToken, 1, 2),
+    (ApiKey::DescribeDelegationToken, 1, 3),
+    (ApiKey::DeleteGroups, 0, 3),
     (ApiKey::ElectLeaders, 0, 2),
     (ApiKey::IncrementalAlterConfigs, 0, 1),
     (ApiKey::AlterPartitionReassignments, 0, 1),
@@ -80,15 +84,22 @@ pub(crate) const ADVERTISED: [(ApiKey, i16, i16); 71] = [
     (ApiKey::WriteShareGroupState, 0, 1),
     (ApiKey::DeleteShareGroupState, 0, 0),
     (ApiKey::ReadShareGroupStateSummary, 0, 1),
-    (ApiKey::StreamsGroupHeartbeat, 0, 0),
-    (ApiKey::StreamsGroupDescribe, 0, 0),
+    (ApiKey::StreamsGroupHeartbeat, 0, 1),
+    (ApiKey::StreamsGroupDescribe, 0, 1),
     (ApiKey::DescribeShareGroupOffsets, 0, 1),
     (ApiKey::AlterShareGroupOffsets, 0, 0),
     (ApiKey::DeleteShareGroupOffsets, 0, 0),
+    (ApiKey::StreamsGroupTopologyDescriptionUpdate, 0, 0),
+    (ApiKey::UnregisterController, 0, 0),
 ];
 
 /// The lowest supported version of Produce.
 pub(crate) const PRODUCE_SERVED_FROM: i16 = 3;
+
+/// Whether an API is about delegation tokens, which are only for clients that have logged in.
+pub(crate) fn is_for_tokens(api: ApiKey) -> bool {
+    (ApiKey::CreateDelegationToken..=ApiKey::DescribeDelegationToken).contains(&api)
+}
 
 fn expected_error(api: ApiKey, version: i16) -> ErrorCode {
     match api {
@@ -103,13 +114,16 @@ fn expected_error(api: ApiKey, version: i16) -> ErrorCode {
         ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => ErrorCode::IllegalSaslState,
         ApiKey::ElectLeaders => ErrorCode::ElectionNotNeeded,
         ApiKey::DescribeUserScramCredentials => ErrorCode::ResourceNotFound,
-        ApiKey::StreamsGroupHeartbeat | ApiKey::StreamsGroupDescribe => ErrorCode::UnsupportedVersion,
+        // Kafka needs a plug-in for it.
+        ApiKey::StreamsGroupTopologyDescriptionUpdate => ErrorCode::UnsupportedVersion,
+        _ if is_for_tokens(api) => ErrorCode::DelegationTokenRequestNotAllowed,
         ApiKey::AddPartitionsToTxn | ApiKey::AddOffsetsToTxn | ApiKey::EndTxn | ApiKey::TxnOffsetCommit => {
             ErrorCode::InvalidProducerIdMapping
         }
         ApiKey::WriteTxnMarkers => ErrorCode::UnknownTopicOrPartition,
         ApiKey::DescribeTransactions => ErrorCode::TransactionalIdNotFound,
         ApiKey::UnregisterBroker => ErrorCode::BrokerIdNotRegistered,
+        ApiKey::UnregisterController => ErrorCode::ControllerIdNotRegistered,
         ApiKey::AddRaftVoter => ErrorCode::InvalidRequest,
         ApiKey::RemoveRaftVoter => ErrorCode::InvalidRequest,
         _ => ErrorCode::None,
@@ -171,6 +185,10 @@ fn unadvertised_versions_close_the_connection() {
             let versions = match advertised.get(&key) {
                 Some(_) if key == ApiKey::ApiVersions.code() => continue,
                 Some((min, max)) => vec![min - 1, max + 1],
+                // A client may have learned of telemetry from a broker that has a collector.
+                None if [ApiKey::GetTelemetrySubscriptions.code(), ApiKey::PushTelemetry.code()].contains(&key) => {
+                    vec![1]
+                }
                 None => vec![0, 1],
             };
             for version in versions {
@@ -188,7 +206,7 @@ fn unadvertised_versions_close_the_connection() {
 fn unknown_version_of_api_versions_gets_a_response_in_version_0() {
     simulate(3, |mut world: World| async move {
         let node = world.start().await;
-        for version in [5, 99, i16::MAX] {
+        for version in [6, 99, i16::MAX] {
             let mut client = world.connect();
             client.send_bytes(&unknown_api_versions(version)).await.unwrap();
             let response = client.read_frame().await.unwrap();
@@ -198,9 +216,36 @@ fn unknown_version_of_api_versions_gets_a_response_in_version_0() {
             reader.finish().unwrap();
             assert_eq!(answer.error_code, ErrorCode::UnsupportedVersion.code());
             let range = &answer.api_keys[0];
-            assert_eq!((range.api_key, range.min_version, range.max_version), (18, 0, 4));
+            assert_eq!((range.api_key, range.min_version, range.max_version), (18, 0, 5));
             // The connection stays open.
             assert!(client.metadata().await.is_ok());
+        }
+        node.shutdown().await;
+    });
+}
+
+#[test]
+fn client_that_expects_another_broker_is_told_to_bootstrap_again() {
+    simulate(4, |mut world: World| async move {
+        let node = world.start().await;
+        let own = world.connect().metadata().await.unwrap().cluster_id.unwrap();
+        for (cluster_id, node_id, expected) in [
+            (None, -1, ErrorCode::None),
+            (Some(own.as_str()), 1, ErrorCode::None),
+            (Some(own.as_str()), 2, ErrorCode::RebootstrapRequired),
+            (Some("other"), 1, ErrorCode::RebootstrapRequired),
+            (Some(own.as_str()), -1, ErrorCode::InvalidRequest),
+            (None, 1, ErrorCode::InvalidRequest),
+        ] {
+            let request = ApiVersionsRequest {
+                client_software_name: "test".to_owned(),
+                client_software_version: "1".to_owned(),
+                cluster_id: cluster_id.map(str::to_owned),
+                node_id,
+            };
+            let response: ApiVersionsResponse = world.connect().call(ApiKey::ApiVersions, 5, &request).await.unwrap();
+            let found = (response.error_code, response.api_keys.is_empty());
+            assert_eq!(found, (expected.code(), expected != ErrorCode::None), "{request:?}");
         }
         node.shutdown().await;
     });

@@ -10,7 +10,7 @@ use crate::every_api::{ADVERTISED, prepare};
 use crate::requests::{errors, request};
 use crate::simulation::{Client, World, simulate};
 
-const FORWARDED: [ApiKey; 16] = [
+const FORWARDED: [ApiKey; 17] = [
     ApiKey::CreateTopics,
     ApiKey::DeleteTopics,
     ApiKey::CreatePartitions,
@@ -18,6 +18,7 @@ const FORWARDED: [ApiKey; 16] = [
     ApiKey::AlterPartitionReassignments,
     ApiKey::UpdateFeatures,
     ApiKey::UnregisterBroker,
+    ApiKey::UnregisterController,
     ApiKey::AlterConfigs,
     ApiKey::IncrementalAlterConfigs,
     ApiKey::CreateAcls,

@@ -101,7 +101,7 @@ fn requests(api: ApiKey, version: i16, topic_id: Uuid, entries: &[Entry]) -> Vec
         DeleteRecords => vec![list!(DeleteRecordsRequest: topics.name)],
         OffsetForLeaderEpoch => vec![list!(OffsetForLeaderEpochRequest: topics.topic)],
         AddPartitionsToTxn => vec![list!(AddPartitionsToTxnRequest: v3_and_below_topics.name)],
-        TxnOffsetCommit => vec![list!(TxnOffsetCommitRequest: topics.name)],
+        TxnOffsetCommit => vec![list!(TxnOffsetCommitRequest: topics.name, topic_id)],
         DescribeConfigs => vec![list!(DescribeConfigsRequest: resources.resource_name)],
         AlterConfigs => vec![list!(AlterConfigsRequest: resources.resource_name)],
         IncrementalAlterConfigs => vec![list!(IncrementalAlterConfigsRequest: resources.resource_name)],
@@ -119,6 +119,11 @@ fn requests(api: ApiKey, version: i16, topic_id: Uuid, entries: &[Entry]) -> Vec
         ConsumerGroupDescribe => vec![list!(ConsumerGroupDescribeRequest: group_ids)],
         ShareGroupDescribe => vec![list!(ShareGroupDescribeRequest: group_ids)],
         StreamsGroupDescribe => vec![list!(StreamsGroupDescribeRequest: group_ids)],
+        StreamsGroupHeartbeat => vec![with_entries(
+            model,
+            |it: &mut StreamsGroupHeartbeatRequest| Some(&mut it.topology.as_mut()?.subtopologies[0].source_topics),
+            |it, name, _| *it = name,
+        )],
         ShareGroupHeartbeat => vec![with_entries(
             model,
             |it: &mut ShareGroupHeartbeatRequest| it.subscribed_topic_names.as_mut(),
@@ -145,8 +150,10 @@ fn requests(api: ApiKey, version: i16, topic_id: Uuid, entries: &[Entry]) -> Vec
         ElectLeaders | AlterPartitionReassignments | ListPartitionReassignments | ListConfigResources => Vec::new(),
         DescribeClientQuotas | AlterClientQuotas | DescribeUserScramCredentials => Vec::new(),
         AlterUserScramCredentials | DescribeQuorum | UpdateFeatures | UnregisterBroker => Vec::new(),
-        AddRaftVoter | RemoveRaftVoter | StreamsGroupHeartbeat | InitializeShareGroupState => Vec::new(),
+        AddRaftVoter | RemoveRaftVoter | InitializeShareGroupState => Vec::new(),
         ReadShareGroupState | WriteShareGroupState | DeleteShareGroupState | ReadShareGroupStateSummary => Vec::new(),
+        StreamsGroupTopologyDescriptionUpdate | UnregisterController => Vec::new(),
+        CreateDelegationToken | RenewDelegationToken | ExpireDelegationToken | DescribeDelegationToken => Vec::new(),
         // These name no resource.
         ApiVersions | SaslHandshake | SaslAuthenticate | DescribeCluster | ListGroups | ListTransactions => Vec::new(),
         other => panic!("the lists of {} are not known", other.name()),

@@ -11,13 +11,14 @@ use crate::simulation::{Client, World, simulate};
 const TOPIC: &str = "orders";
 const GROUP: &str = "group";
 /// The requests of clients through the years.
-const GENERATIONS: [Versions; 6] = [
+const GENERATIONS: [Versions; 7] = [
     Versions { init: 0, add: Some(0), produce: 3, commit_offsets: 0, end: 0 },
     Versions { init: 1, add: Some(1), produce: 7, commit_offsets: 1, end: 1 },
     Versions { init: 2, add: Some(2), produce: 9, commit_offsets: 2, end: 2 },
     Versions { init: 3, add: Some(3), produce: 10, commit_offsets: 3, end: 3 },
     Versions { init: 4, add: Some(3), produce: 11, commit_offsets: 4, end: 4 },
     Versions::NEWEST,
+    Versions { commit_offsets: 6, ..Versions::NEWEST },
 ];
 
 pub(crate) async fn begin(client: &mut Client, transactional_id: &str, versions: Versions) -> Producer {
@@ -98,11 +99,34 @@ fn consumers_see_committed_transactions_of_every_generation() {
 }
 
 #[test]
+fn offsets_for_an_unknown_topic_id_are_refused_and_the_transaction_goes_on() {
+    simulate(9, |mut world: World| async move {
+        let node = world.start().await;
+        let (mut client, mut groups) = (world.connect(), world.connect());
+        client.create_topic(TOPIC, 1, &[]).await.unwrap();
+        while client.find_coordinator(GROUP).await.unwrap().is_err() {
+            sleep(Duration::from_millis(10)).await;
+        }
+        let mut producer = begin(&mut client, "id", Versions { commit_offsets: 6, ..Versions::NEWEST }).await;
+        for (topic, partition, expected) in [
+            ("missing", 0, Err(ErrorCode::UnknownTopicId.code())),
+            (TOPIC, 1, Err(ErrorCode::UnknownTopicOrPartition.code())),
+            (TOPIC, 0, Ok(())),
+        ] {
+            let committing = producer.commit_offset(&mut client, &mut groups, GROUP, topic, partition, 1);
+            assert_eq!(committing.await.unwrap(), expected, "{topic}-{partition}");
+        }
+        producer.end(&mut client, true).await.unwrap().unwrap();
+        node.shutdown().await;
+    });
+}
+
+#[test]
 fn new_producer_fences_the_one_before() {
     simulate(2, |mut world: World| async move {
         let node = world.start().await;
         let mut client = world.connect();
-        client.create_topic(TOPIC, 6, &[]).await.unwrap();
+        client.create_topic(TOPIC, 7, &[]).await.unwrap();
         for (partition, versions) in (0..).zip(GENERATIONS) {
             let id = format!("id-{partition}");
             let mut first = begin(&mut client, &id, versions).await;

@@ -1,6 +1,7 @@
 //! The same for cluster administration.
 
 use bytes::Bytes;
+use dohle_model::Uuid;
 use dohle_protocol::ApiKey;
 use dohle_protocol::messages::alter_client_quotas_request as client_quotas;
 use dohle_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
@@ -28,7 +29,7 @@ const USER: &str = "nobody";
 const UNKNOWN_BROKER: i32 = 99;
 
 /// Builds the body of a request about [`TOPIC`] and [`USER`].
-pub fn request(api: ApiKey, version: i16) -> Bytes {
+pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
     match api {
         ApiKey::CreatePartitions => {
             // Every version adds one partition.
@@ -140,7 +141,7 @@ pub fn request(api: ApiKey, version: i16) -> Bytes {
         ApiKey::UpdateFeatures => {
             let update = FeatureUpdateKey {
                 feature: "metadata.version".to_owned(),
-                max_version_level: 30,
+                max_version_level: 33,
                 ..Default::default()
             };
             encode(&UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() }, version)
@@ -150,6 +151,7 @@ pub fn request(api: ApiKey, version: i16) -> Bytes {
             encode(&SaslAuthenticateRequest { auth_bytes: Bytes::from_static(b"\0nobody\0password") }, version)
         }
         ApiKey::UnregisterBroker => encode(&UnregisterBrokerRequest { broker_id: UNKNOWN_BROKER }, version),
+        ApiKey::UnregisterController => encode(&UnregisterControllerRequest { controller_id: UNKNOWN_BROKER }, version),
         ApiKey::AddRaftVoter => {
             encode(&AddRaftVoterRequest { cluster_id: None, voter_id: UNKNOWN_BROKER, ..Default::default() }, version)
         }
@@ -157,7 +159,7 @@ pub fn request(api: ApiKey, version: i16) -> Bytes {
             &RemoveRaftVoterRequest { cluster_id: None, voter_id: UNKNOWN_BROKER, ..Default::default() },
             version,
         ),
-        other => transactions::request(other, version),
+        other => transactions::request(other, version, topic_id),
     }
 }
 
@@ -211,6 +213,7 @@ pub fn errors(api: ApiKey, version: i16, body: &Bytes) -> Vec<i16> {
         ApiKey::SaslHandshake => vec![decode!(SaslHandshakeResponse).error_code],
         ApiKey::SaslAuthenticate => vec![decode!(SaslAuthenticateResponse).error_code],
         ApiKey::UnregisterBroker => vec![decode!(UnregisterBrokerResponse).error_code],
+        ApiKey::UnregisterController => vec![decode!(UnregisterControllerResponse).error_code],
         ApiKey::AddRaftVoter => vec![decode!(AddRaftVoterResponse).error_code],
         ApiKey::RemoveRaftVoter => vec![decode!(RemoveRaftVoterResponse).error_code],
         other => transactions::errors(other, version, body),

@@ -3,6 +3,7 @@
 //! A valid request for every API and version, and the errors in its response.
 
 mod administration;
+mod delegation_tokens;
 mod newer_groups;
 pub mod share_groups;
 pub mod transactions;
@@ -136,8 +137,11 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
         }
         ApiKey::ListGroups => encode(&ListGroupsRequest::default(), version),
         ApiKey::ApiVersions => {
-            let request =
-                ApiVersionsRequest { client_software_name: "test".to_owned(), client_software_version: "1".to_owned() };
+            let request = ApiVersionsRequest {
+                client_software_name: "test".to_owned(),
+                client_software_version: "1".to_owned(),
+                ..Default::default()
+            };
             encode(&request, version)
         }
         ApiKey::CreateTopics => {
@@ -208,9 +212,8 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
             };
             encode(&request, version)
         }
-        other => {
-            share_groups::request(other, version, topic_id).unwrap_or_else(|| administration::request(other, version))
-        }
+        other => share_groups::request(other, version, topic_id)
+            .unwrap_or_else(|| administration::request(other, version, topic_id)),
     }
 }
 

@@ -1,17 +1,19 @@
-//! Requests for consumer groups (KIP-848), and for streams groups, which are always refused.
+//! Requests for consumer groups (KIP-848), and for streams groups (KIP-1071).
 
 use bytes::Bytes;
 use dohle_protocol::ApiKey;
+use dohle_protocol::messages::streams_group_heartbeat_request::{Subtopology, Topology};
 use dohle_protocol::messages::*;
 
-use super::{GROUP, TOPIC, decode, encode};
+use super::{TOPIC, decode, delegation_tokens, encode};
 
 const CONSUMER_GROUP: &str = "consumers";
+const STREAMS_GROUP: &str = "streams";
 
 /// Builds the body of a request about a group.
 pub fn request(api: ApiKey, version: i16) -> Bytes {
-    let group_id = GROUP.to_owned();
-    let group_ids = vec![GROUP.to_owned()];
+    let group_id = STREAMS_GROUP.to_owned();
+    let group_ids = vec![STREAMS_GROUP.to_owned()];
     match api {
         ApiKey::ConsumerGroupHeartbeat => {
             let join = ConsumerGroupHeartbeatRequest {
@@ -29,12 +31,28 @@ pub fn request(api: ApiKey, version: i16) -> Bytes {
             version,
         ),
         ApiKey::StreamsGroupHeartbeat => {
-            encode(&StreamsGroupHeartbeatRequest { group_id, ..Default::default() }, version)
+            let source_topics = vec![TOPIC.to_owned()];
+            let subtopology = Subtopology { subtopology_id: "0".to_owned(), source_topics, ..Default::default() };
+            let join = StreamsGroupHeartbeatRequest {
+                group_id,
+                member_id: "member".to_owned(),
+                rebalance_timeout_ms: 1000,
+                process_id: Some("process".to_owned()),
+                topology: Some(Topology { epoch: 0, subtopologies: vec![subtopology] }),
+                active_tasks: Some(Vec::new()),
+                standby_tasks: Some(Vec::new()),
+                warmup_tasks: Some(Vec::new()),
+                ..Default::default()
+            };
+            encode(&join, version)
+        }
+        ApiKey::StreamsGroupTopologyDescriptionUpdate => {
+            encode(&StreamsGroupTopologyDescriptionUpdateRequest { group_id, ..Default::default() }, version)
         }
         ApiKey::StreamsGroupDescribe => {
             encode(&StreamsGroupDescribeRequest { group_ids, ..Default::default() }, version)
         }
-        other => panic!("there is no request for {}", other.name()),
+        other => delegation_tokens::request(other, version),
     }
 }
 
@@ -54,6 +72,9 @@ pub fn errors(api: ApiKey, version: i16, body: &Bytes) -> Vec<i16> {
         ApiKey::StreamsGroupDescribe => {
             decode!(StreamsGroupDescribeResponse).groups.iter().map(|group| group.error_code).collect()
         }
-        other => panic!("there is no response for {}", other.name()),
+        ApiKey::StreamsGroupTopologyDescriptionUpdate => {
+            vec![decode!(StreamsGroupTopologyDescriptionUpdateResponse).error_code]
+        }
+        other => delegation_tokens::errors(other, version, body),
     }
 }

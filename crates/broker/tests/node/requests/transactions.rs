@@ -1,6 +1,7 @@
 //! Requests for a transactional id that does not exist.
 
 use bytes::Bytes;
+use dohle_model::Uuid;
 use dohle_protocol::ApiKey;
 use dohle_protocol::messages::add_partitions_to_txn_request::{AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction};
 use dohle_protocol::messages::txn_offset_commit_request::{
@@ -15,7 +16,7 @@ use super::{GROUP, TOPIC, decode, encode, newer_groups};
 pub const TRANSACTIONAL_ID: &str = "unknown";
 
 /// Builds the body of a request about [`TRANSACTIONAL_ID`].
-pub fn request(api: ApiKey, version: i16) -> Bytes {
+pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
     let transactional_id = TRANSACTIONAL_ID.to_owned();
     let (topic, group_id) = (TOPIC.to_owned(), GROUP.to_owned());
     match api {
@@ -47,7 +48,7 @@ pub fn request(api: ApiKey, version: i16) -> Bytes {
         }
         ApiKey::TxnOffsetCommit => {
             let partitions = vec![TxnOffsetCommitRequestPartition { committed_offset: 1, ..Default::default() }];
-            let topics = vec![TxnOffsetCommitRequestTopic { name: topic, partitions }];
+            let topics = vec![TxnOffsetCommitRequestTopic { name: topic, topic_id, partitions }];
             encode(&TxnOffsetCommitRequest { transactional_id, group_id, topics, ..Default::default() }, version)
         }
         ApiKey::DescribeTransactions => {

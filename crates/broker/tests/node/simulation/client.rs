@@ -118,6 +118,7 @@ impl Client {
         let request = ApiVersionsRequest {
             client_software_name: "simulation".to_owned(),
             client_software_version: "1".to_owned(),
+            ..ApiVersionsRequest::default()
         };
         self.call(ApiKey::ApiVersions, API_VERSIONS_VERSION, &request).await
     }

@@ -27,6 +27,7 @@ use super::client::{Client, next_batch};
 const TIMEOUT_MS: i32 = 60_000;
 const TRANSACTION: i8 = 1;
 const READ_COMMITTED: i8 = 1;
+const COMMIT_BY_TOPIC_ID_FROM: i16 = 6;
 
 /// The versions of the requests that a client uses together.
 #[derive(Clone, Copy, Debug)]
@@ -188,12 +189,18 @@ impl Producer {
             committed_leader_epoch: -1,
             committed_metadata: None,
         };
+        let mut offsets =
+            TxnOffsetCommitRequestTopic { name: topic.to_owned(), partitions: vec![committed], ..Default::default() };
+        if self.versions.commit_offsets >= COMMIT_BY_TOPIC_ID_FROM {
+            let mut topics = group_coordinator.metadata().await?.topics.into_iter();
+            offsets.topic_id = topics.find(|it| it.name.as_deref() == Some(topic)).unwrap_or_default().topic_id;
+        }
         let request = TxnOffsetCommitRequest {
             transactional_id,
             group_id,
             producer_id,
             producer_epoch,
-            topics: vec![TxnOffsetCommitRequestTopic { name: topic.to_owned(), partitions: vec![committed] }],
+            topics: vec![offsets],
             ..TxnOffsetCommitRequest::default()
         };
         let response: TxnOffsetCommitResponse =
