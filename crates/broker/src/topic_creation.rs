@@ -1,7 +1,8 @@
-//! Topics created on first use: `auto.create.topics.enable`, and the internal topics.
+//! Topics created on first use: `auto.create.topics.enable`, the coordinators' topics, and the internal topics of streams groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use dohle_config::{ConfigSource, ServerConfig};
 use dohle_model::TopicName;
@@ -12,6 +13,7 @@ use dohle_protocol::messages::create_topics_response::CreatableTopicResult;
 use dohle_quorum::ControllerHandle;
 use dohle_security::ClientIdentity;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::authorization::access::AuditedAuthorizer;
 use crate::controller_change::if_authorized;
@@ -20,6 +22,9 @@ use crate::coordination::internal_topics;
 /// Maximum number of topics being created at a time. Clients that exceed it have to ask again, as they do for any topic
 /// that does not exist yet.
 const IN_FLIGHT_MAX: usize = 10_000;
+
+/// The number of metadata records that the controller writes for one request at most.
+const RECORDS_PER_REQUEST_MAX: usize = 10_000;
 
 /// Creates the topics requested by clients, each only once regardless of the number of concurrent requests.
 #[derive(Debug)]
@@ -30,6 +35,26 @@ pub(crate) struct TopicCreation {
     runtime: tokio::runtime::Handle,
     in_flight: InFlightTopics,
     failures: LoggedFailures,
+    backoffs: Backoffs,
+}
+
+/// The topics that are not requested again for a while, each with the end of that time and the controller's reason.
+#[derive(Clone, Debug, Default)]
+struct Backoffs(Arc<Mutex<BTreeMap<TopicName, (Instant, String)>>>);
+
+impl Backoffs {
+    /// Begins the back-off of topics, given with their reasons.
+    fn begin(&self, failures: Vec<(TopicName, String)>, duration: Duration) {
+        let (mut known, now) = (self.0.lock(), Instant::now());
+        known.retain(|_, (end, _)| *end > now);
+        let room = IN_FLIGHT_MAX.saturating_sub(known.len());
+        known.extend(failures.into_iter().take(room).map(|(topic, reason)| (topic, (now + duration, reason))));
+    }
+
+    /// Why the latest attempt has failed, if the back-off after it lasts.
+    fn reason(&self, topic: &str) -> Option<String> {
+        self.0.lock().get(topic).filter(|(end, _)| *end > Instant::now()).map(|(_, reason)| reason.clone())
+    }
 }
 
 /// The reasons that are in the log already. Clients ask again every 100 ms.
@@ -90,6 +115,7 @@ impl TopicCreation {
             runtime,
             in_flight: InFlightTopics::default(),
             failures: LoggedFailures::default(),
+            backoffs: Backoffs::default(),
         }
     }
 
@@ -111,16 +137,37 @@ impl TopicCreation {
                 ..CreatableTopic::default()
             }),
         };
-        self.create(names.iter().filter_map(topic).collect(), client);
+        self.create(names.iter().filter_map(topic).collect(), client, None);
     }
 
-    fn create(&self, topics: Vec<CreatableTopic>, client: Option<ClientIdentity>) {
+    /// Starts creating the internal topics of a streams group on behalf of one of its members. A topic that cannot be created is
+    /// not requested again for the time of `backoff`. Returns the names of such topics with the reasons.
+    pub(crate) fn create_for_streams_group(
+        &self,
+        topics: Vec<CreatableTopic>,
+        client: &ClientIdentity,
+        backoff: Duration,
+    ) -> Vec<(String, String)> {
+        let (mut due, mut failed) = (Vec::new(), Vec::new());
+        for topic in topics {
+            match self.backoffs.reason(&topic.name) {
+                Some(reason) => failed.push((topic.name, reason)),
+                None => due.push(topic),
+            }
+        }
+        for topics in split_into_requests(due) {
+            self.create(topics, Some(client.clone()), Some(backoff));
+        }
+        failed
+    }
+
+    fn create(&self, topics: Vec<CreatableTopic>, client: Option<ClientIdentity>, backoff: Option<Duration>) {
         let topics = self.in_flight.begin(topics);
         if topics.is_empty() {
             return;
         }
         let (controller, decide) = (self.controller.clone(), if_authorized(self.authorizer.clone()));
-        let (in_flight, failures) = (self.in_flight.clone(), self.failures.clone());
+        let (in_flight, failures, backoffs) = (self.in_flight.clone(), self.failures.clone(), self.backoffs.clone());
         self.runtime.spawn(async move {
             let names: Vec<TopicName> = topics.iter().map(|topic| topic.name.as_str().into()).collect();
             let request = CreateTopicsRequest { topics, timeout_ms: 30_000, ..CreateTopicsRequest::default() };
@@ -128,13 +175,49 @@ impl TopicCreation {
                 Some(client) => controller.forward(request, client, decide).await.map(|decided| decided.response),
                 None => controller.ask(request).await,
             };
-            match answer {
-                Ok(response) => response.topics.iter().for_each(|result| log_result(result, &failures)),
-                Err(error) => tracing::warn!(?names, %error, "cannot create topics on first use"),
+            let failed: Vec<_> = match answer {
+                Ok(response) => {
+                    response.topics.iter().for_each(|result| log_result(result, &failures));
+                    response.topics.into_iter().filter_map(failure).collect()
+                }
+                Err(error) => {
+                    tracing::warn!(?names, %error, "cannot create topics on first use");
+                    names.iter().map(|name| (name.clone(), error.to_string())).collect()
+                }
+            };
+            if let Some(backoff) = backoff {
+                backoffs.begin(failed, backoff);
             }
             in_flight.end(&names);
         });
     }
+}
+
+/// The controller refuses a request that is too large as a whole, and a large topology would never get its topics.
+fn split_into_requests(topics: Vec<CreatableTopic>) -> Vec<Vec<CreatableTopic>> {
+    let (mut requests, mut room) = (Vec::<Vec<_>>::new(), 0);
+    for topic in topics {
+        let record_count = 1 + topic.configs.len() + usize::try_from(topic.num_partitions).unwrap_or(0);
+        match requests.last_mut().filter(|_| record_count <= room) {
+            Some(request) => request.push(topic),
+            None => {
+                requests.push(vec![topic]);
+                room = RECORDS_PER_REQUEST_MAX;
+            }
+        }
+        room = room.saturating_sub(record_count);
+    }
+    requests
+}
+
+/// The name of a topic with the reason why it does not exist, or `None` if it does.
+fn failure(result: CreatableTopicResult) -> Option<(TopicName, String)> {
+    let error = ErrorCode::from_code(result.error_code).unwrap_or(ErrorCode::UnknownServerError);
+    if matches!(error, ErrorCode::None | ErrorCode::TopicAlreadyExists) {
+        return None;
+    }
+    let message = result.error_message.filter(|message| !message.is_empty());
+    Some((result.name.into(), message.unwrap_or_else(|| error.name().to_owned())))
 }
 
 /// Logs the result for a topic.
@@ -170,6 +253,13 @@ mod tests {
         in_flight.end(&["t1".into(), "t4".into()]);
         let again: Vec<_> = in_flight.begin(topics(0..5)).into_iter().map(|topic| topic.name).collect();
         assert_eq!(again, ["t1", "t4"]);
+    }
+
+    #[test]
+    fn requests_stay_within_the_limit_of_the_controller() {
+        let sized = |num_partitions| CreatableTopic { num_partitions, ..CreatableTopic::default() };
+        let requests = split_into_requests([4999, 4999, 1, 20_000, 1, 1].map(sized).to_vec());
+        assert_eq!(requests.iter().map(Vec::len).collect::<Vec<_>>(), [2, 1, 1, 2]);
     }
 
     #[test]

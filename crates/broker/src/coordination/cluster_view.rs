@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use dohle_config::{ServerConfig, ShareGroupConfig, group_number};
-use dohle_group_coordinator::{ClusterView, GroupSettings, KnownTopic, MetadataChange};
+use dohle_config::{ServerConfig, ShareGroupConfig, StreamsGroupConfig, group_number};
+use dohle_group_coordinator::{ClusterView, GroupSettings, KnownTopic, MetadataChange, StreamsSettings};
 use dohle_metadata::{Delta, Image, TopicImage};
 use dohle_model::{BrokerId, TopicId};
 
@@ -41,6 +41,19 @@ impl ClusterView for PublishedCluster {
         GroupSettings { session_timeout, heartbeat_interval, assignment_interval }
     }
 
+    fn streams_group_settings(&self, group_id: &str) -> StreamsSettings {
+        let config = StreamsGroupConfig::resolve(&self.settings.load(), &self.image.load().group_overrides(group_id));
+        let StreamsGroupConfig { session_timeout, heartbeat_interval, assignment_interval, .. } = config;
+        StreamsSettings {
+            timing: GroupSettings { session_timeout, heartbeat_interval, assignment_interval },
+            initial_rebalance_delay: config.initial_rebalance_delay,
+            standby_replicas: config.num_standby_replicas as usize,
+            rack_aware_tags: config.rack_aware_assignment_tags,
+            task_offset_interval: config.task_offset_interval,
+            acceptable_recovery_lag: config.acceptable_recovery_lag,
+        }
+    }
+
     fn group_settings(&self, group_id: &str) -> GroupSettings {
         let (server, overrides) = (self.settings.load(), self.image.load().group_overrides(group_id));
         let time = |name| Duration::from_millis(u64::try_from(group_number(&server, &overrides, name)).unwrap_or(0));
@@ -52,7 +65,8 @@ impl ClusterView for PublishedCluster {
     }
 }
 
-/// The part of a change that matters to consumer and share groups, if any. The frequent ones, of leaders and in-sync replicas, do not.
+/// The part of a change that matters to consumer, share and streams groups, if any. The frequent ones, of leaders and in-sync
+/// replicas, do not.
 pub(crate) fn change_for_groups(Delta { from, to, touched, .. }: &Delta) -> Option<MetadataChange> {
     let ids = touched.topics().filter(|id| !replicas(from, *id).eq(replicas(to, *id)));
     let topics = ids.filter_map(|id| to.topic_by_id(id).or_else(|| from.topic_by_id(id)));

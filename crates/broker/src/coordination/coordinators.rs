@@ -228,6 +228,7 @@ fn group_coordinator_config(config: &ServerConfig) -> GroupCoordinatorConfig {
         group_size_max: count(config.group_max_size),
         consumer_group_size_max: count(config.group_consumer_max_size),
         share_group_size_max: count(config.group_share_max_size),
+        streams_group_size_max: count(config.group_streams_max_size),
         share_initialize_retry_interval: milliseconds(
             config.group_share_initialize_retry_interval_ms.max(config.offsets_commit_timeout_ms),
         ),

@@ -23,7 +23,7 @@ pub(super) async fn groups(values: &mut Values, state: &Arc<BrokerState>) {
     }
     values.by_label(&GROUPS, counts);
     let with_count = |kind| (kind, groups.iter().filter(|group| group.kind == kind).count());
-    values.by_label(&GROUPS_BY_PROTOCOL, ["classic", "consumer", "share"].map(with_count));
+    values.by_label(&GROUPS_BY_PROTOCOL, ["classic", "consumer", "share", "streams"].map(with_count));
     values.by_label(&GROUP_MEMBERS, groups.iter().map(|group| (&*group.group_id, group.members)));
     values.all(&GROUP_REBALANCED, groups.iter().filter_map(rebalance));
 
