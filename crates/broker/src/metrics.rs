@@ -12,6 +12,7 @@ mod quotas;
 mod recent;
 mod requests;
 pub(crate) mod share_groups;
+mod telemetry;
 mod values;
 
 pub use collection::NodeMonitor;
@@ -249,7 +250,7 @@ metrics! {
 
     GROUPS = Gauge "dohle_groups" ["state"], "The groups that this broker coordinates, by their state.";
     GROUPS_BY_PROTOCOL = Gauge "kafka_server_group_coordinator_metrics_group_count" ["protocol"],
-        "The groups that this broker coordinates, by their type: `classic`, `consumer` or `share`.";
+        "The groups that this broker coordinates, by their type: `classic`, `consumer`, `share` or `streams`.";
     GROUP_MEMBERS = Gauge "kafka_consumergroup_members" ["consumergroup"], "The members of a group.";
     GROUP_OFFSET = Gauge "kafka_consumergroup_current_offset" ["consumergroup", "topic", "partition"],
         "The committed offset of a group, reported by its coordinator.";
@@ -292,6 +293,13 @@ metrics! {
         "Attempts to append a batch of dead letters.";
     DEAD_LETTER_FAILED_REQUESTS = Counter "kafka_server_sharegroupmetrics_deadletterqueuefailedproducerequests_total" ["group"],
         "Those of these attempts that have failed.";
+
+    TELEMETRY_INSTANCES = Gauge "kafka_server_client_metrics_instance_count" [],
+        "Connected clients that have asked for their [telemetry](client-telemetry.md) subscription.";
+    TELEMETRY_PUSHES = Counter "dohle_telemetry_pushes_total" ["outcome"],
+        "Pushes of client metrics: `exported`, `dropped` because the collector has rejected them, or `refused` with an error to the client.";
+    TELEMETRY_QUEUED = Gauge "dohle_telemetry_queued_bytes" [],
+        "The size of the client metrics that wait for the collector.";
 
     TOPIC_PARTITIONS = Gauge "kafka_topic_partitions" ["topic"],
         "The partitions of a topic, reported by the leader of the first one. This metric and the next ones are those of Kafka exporter.";

@@ -110,6 +110,7 @@ impl NodeMonitor {
             partitions::directories(values, &state.replicas);
             partitions::compaction(values, &state.replicas);
             share_groups::add_deliveries(values, state);
+            telemetry::add_telemetry(values, state);
             values.by_label(&EXPORTER, [(env!("CARGO_PKG_VERSION"), 1)]);
         }
         connections(values, servers);
