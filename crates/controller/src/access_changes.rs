@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dohle_metadata::features;
 use dohle_model::Uuid;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::create_acls_request::AclCreation;
@@ -12,7 +13,7 @@ use dohle_protocol::messages::{CreateAclsRequest, CreateAclsResponse, DeleteAcls
 use dohle_protocol::records::metadata::{AccessControlEntryRecord, MetadataRecord, RemoveAccessControlEntryRecord};
 use dohle_seams::RandomnessExt;
 use dohle_security::{
-    Acl, AclBindingFilter, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType, is_network,
+    Acl, AclBindingFilter, CLUSTER_NAME, Cidr, Operation, PatternType, Permission, ResourceType, is_network,
 };
 
 use crate::decision::{ApiError, Context, Decision, RECORDS_MAX, TOO_MANY_RECORDS};
@@ -33,6 +34,7 @@ pub(crate) fn create_acls(context: &Context<'_>, request: &CreateAclsRequest) ->
     let (mut records, mut new) = (Vec::<MetadataRecord>::new(), BTreeSet::new());
     let mut create = |creation: &AclCreation| -> Result<(), ApiError> {
         let acl = acl(creation)?;
+        check_host(context, &acl.host)?;
         if context.image.acls().contains(&acl) || new.contains(&acl) {
             return Ok(());
         }
@@ -108,15 +110,23 @@ fn acl(creation: &AclCreation) -> Result<Acl, ApiError> {
              principal name)"
         )));
     }
-    // Both as in Kafka 4.4. Earlier releases store such an ACL, which then allows and denies nothing.
+    Ok(acl)
+}
+
+fn check_host(context: &Context<'_>, host: &str) -> Result<(), ApiError> {
     if host.is_empty() {
-        return Err(invalid("Host pattern cannot be null or empty".to_owned()));
+        return Err(ApiError::new(ErrorCode::InvalidRequest, "Host pattern cannot be null or empty"));
     }
-    if is_network(host) {
+    if !is_network(host) {
+        return Ok(());
+    }
+    if !features::has_cidr_hosts(context.image) {
         let message = "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.";
         return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
     }
-    Ok(acl)
+    let invalid =
+        |reason| ApiError::new(ErrorCode::InvalidRequest, format!("Invalid CIDR notation '{host}': {reason}"));
+    host.parse::<Cidr>().map(drop).map_err(invalid)
 }
 
 /// Removes the ACLs that the filters select. Either all of them are removed, or none.

@@ -22,6 +22,7 @@ use dohle_protocol::messages::{
 use dohle_protocol::records::metadata::{ClearElrRecord, ConfigRecord, MetadataRecord};
 
 use crate::decision::{ApiError, Context, Decision, MIN_INSYNC_REPLICAS, RECORDS_MAX, Requester, TOO_MANY_RECORDS};
+use crate::readable_records;
 
 /// The maximum length of a value in UTF-16 code units, as in Kafka.
 const VALUE_LENGTH_MAX: usize = i16::MAX as usize;
@@ -289,6 +290,9 @@ fn check(
         }
         if let (CORDONED_DIRECTORIES, Some(value), true) = (name.as_str(), value, requester.is_unchecked()) {
             check_cordoned(all.get(name), value)?;
+        }
+        if value.is_some() {
+            readable_records::check_setting(context, name)?;
         }
         match value {
             Some(value) if value.encode_utf16().count() > VALUE_LENGTH_MAX => {

@@ -12,20 +12,24 @@ use dohle_protocol::messages::{
     AlterPartitionRequest, AlterPartitionResponse, AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
     BrokerRegistrationRequest, BrokerRegistrationResponse, ControllerRegistrationRequest,
-    ControllerRegistrationResponse, CreateAclsRequest, CreateAclsResponse, CreatePartitionsRequest,
-    CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse, DeleteAclsRequest, DeleteAclsResponse,
-    DeleteTopicsRequest, DeleteTopicsResponse, ElectLeadersRequest, ElectLeadersResponse,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, UnregisterBrokerRequest, UnregisterBrokerResponse,
-    UpdateFeaturesRequest, UpdateFeaturesResponse,
+    ControllerRegistrationResponse, CreateAclsRequest, CreateAclsResponse, CreateDelegationTokenRequest,
+    CreateDelegationTokenResponse, CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest,
+    CreateTopicsResponse, DeleteAclsRequest, DeleteAclsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
+    ElectLeadersRequest, ElectLeadersResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, RenewDelegationTokenRequest,
+    RenewDelegationTokenResponse, UnregisterBrokerRequest, UnregisterBrokerResponse, UnregisterControllerRequest,
+    UnregisterControllerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 use dohle_protocol::records::metadata::{MetadataRecord, UserScramCredentialRecord};
 use dohle_quotas::{Ledger, QuotaKind, QuotaWindow, Usage};
-use dohle_seams::Randomness;
+use dohle_seams::{Randomness, WallClock};
 
 use crate::decision::Requester;
 use crate::decision::{Context, Decision};
+use crate::delegation_tokens::DelegationTokens;
 use crate::mutation_quota::MutationQuota;
 use crate::sessions::Sessions;
+use crate::update_features::QuorumKind;
 use crate::{
     access_changes, alter_partition, assign_replicas, bootstrap, config_changes, controller_registration,
     create_partitions, create_topics, credential_changes, delete_topics, elect_leaders, heartbeat, leadership,
@@ -45,6 +49,8 @@ pub struct ControllerSettings {
     pub new_cluster_accounts: Vec<UserScramCredentialRecord>,
     /// For generating ids and placing replicas.
     pub randomness: Arc<dyn Randomness>,
+    /// For the times of decisions and of delegation tokens.
+    pub clock: Arc<dyn WallClock>,
 }
 
 /// Makes the decisions of the leader. It is created once a node has become the leader and has applied everything
@@ -72,6 +78,8 @@ pub struct Controller {
     decided: Replay,
     records: Vec<MetadataRecord>,
     voters: Vec<i32>,
+    quorum_kind: QuorumKind,
+    tokens: DelegationTokens,
 }
 
 impl Controller {
@@ -87,8 +95,19 @@ impl Controller {
             controller_quota_window_num: samples, controller_quota_window_size_seconds: seconds, ..
         } = *settings.config;
         let mutations = Ledger::new(QuotaKind::ControllerMutation, QuotaWindow::new(samples, seconds));
-        let mut controller =
-            Self { settings, config, sessions, mutations, committed, decided, records: Vec::new(), voters: Vec::new() };
+        let tokens = DelegationTokens::new(&settings.config, &committed);
+        let mut controller = Self {
+            settings,
+            config,
+            sessions,
+            mutations,
+            committed,
+            decided,
+            records: Vec::new(),
+            voters: Vec::new(),
+            quorum_kind: QuorumKind::Dynamic,
+            tokens,
+        };
         controller.follow_dynamic_settings();
         controller
     }
@@ -203,7 +222,7 @@ impl Controller {
     /// only versions 0 and 1 need.
     pub fn update_features(&mut self, request: &UpdateFeaturesRequest) -> UpdateFeaturesResponse {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
-        let decision = update_features::update_features(&context, &self.settings.config, request);
+        let decision = update_features::update_features(&context, &self.settings.config, self.quorum_kind, request);
         self.adopt_settings(decision)
     }
 
@@ -233,6 +252,12 @@ impl Controller {
     /// Sets the ids of the controllers with a vote, which must be able to read every record.
     pub fn follow_voters(&mut self, voters: Vec<i32>) {
         self.voters = voters;
+    }
+
+    /// Sets whether the voters can change. **If a decision raises `kraft.version` of a static quorum, the caller must make the quorum
+    /// dynamic as it commits that record.**
+    pub fn follow_quorum_kind(&mut self, kind: QuorumKind) {
+        self.quorum_kind = kind;
     }
 
     /// Handles CreateAcls, versions 1 to 3. Errors are in the response, per rule.
@@ -271,6 +296,45 @@ impl Controller {
         self.adopt(decision)
     }
 
+    /// Handles CreateDelegationToken, versions 1 to 3.
+    pub fn create_token(
+        &mut self,
+        request: &CreateDelegationTokenRequest,
+        requester: &Requester,
+    ) -> CreateDelegationTokenResponse {
+        let context = context(&self.settings, &self.config, &self.decided, &self.voters);
+        let decision = self.tokens.create(&context, request, requester, self.settings.clock.now_ms());
+        self.adopt(decision)
+    }
+
+    /// Handles RenewDelegationToken, versions 1 and 2.
+    pub fn renew_token(
+        &mut self,
+        request: &RenewDelegationTokenRequest,
+        requester: &Requester,
+    ) -> RenewDelegationTokenResponse {
+        let context = context(&self.settings, &self.config, &self.decided, &self.voters);
+        let decision = self.tokens.renew(&context, request, requester, self.settings.clock.now_ms());
+        self.adopt(decision)
+    }
+
+    /// Handles ExpireDelegationToken, versions 1 and 2.
+    pub fn expire_token(
+        &mut self,
+        request: &ExpireDelegationTokenRequest,
+        requester: &Requester,
+    ) -> ExpireDelegationTokenResponse {
+        let context = context(&self.settings, &self.config, &self.decided, &self.voters);
+        let decision = self.tokens.expire(&context, request, requester, self.settings.clock.now_ms());
+        self.adopt(decision)
+    }
+
+    /// Removes the delegation tokens that have expired.
+    pub fn remove_expired_tokens(&mut self) {
+        let records = self.tokens.remove_expired(self.decided.image(), self.settings.clock.now_ms());
+        self.adopt(Decision { records, response: () });
+    }
+
     /// The quotas for creating and deleting partitions that are in use.
     #[must_use]
     pub fn mutation_usage(&self, now: Duration) -> Vec<Usage> {
@@ -281,6 +345,13 @@ impl Controller {
     pub fn register_controller(&mut self, request: &ControllerRegistrationRequest) -> ControllerRegistrationResponse {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
         let decision = controller_registration::register_controller(&context, request);
+        self.adopt(decision)
+    }
+
+    /// Handles UnregisterController, version 0.
+    pub fn unregister_controller(&mut self, request: &UnregisterControllerRequest) -> UnregisterControllerResponse {
+        let context = context(&self.settings, &self.config, &self.decided, &self.voters);
+        let decision = controller_registration::unregister_controller(&context, request);
         self.adopt(decision)
     }
 

@@ -1,8 +1,13 @@
-//! ControllerRegistration: controllers say where they are and what they support (KIP-919).
+//! ControllerRegistration and UnregisterController: the metadata says where the controllers are and what they support (KIP-919).
 
-use dohle_protocol::messages::{ControllerRegistrationRequest, ControllerRegistrationResponse};
-use dohle_protocol::records::metadata::RegisterControllerRecord;
+use dohle_metadata::features;
+use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::{
+    ControllerRegistrationRequest, ControllerRegistrationResponse, UnregisterControllerRequest,
+    UnregisterControllerResponse,
+};
 use dohle_protocol::records::metadata::register_controller_record::{ControllerEndpoint, ControllerFeature};
+use dohle_protocol::records::metadata::{RegisterControllerRecord, UnregisterControllerRecord};
 
 use crate::decision::{Context, Decision};
 
@@ -34,4 +39,26 @@ pub(crate) fn register_controller(
         features: features.collect(),
     };
     Decision { records: vec![record.into()], response: ControllerRegistrationResponse::default() }
+}
+
+/// Removes the registration of a controller, so that it no longer holds back feature levels. A voter keeps its vote.
+pub(crate) fn unregister_controller(
+    context: &Context<'_>,
+    request: &UnregisterControllerRequest,
+) -> Decision<UnregisterControllerResponse> {
+    let controller_id = request.controller_id;
+    let (error, message) = if controller_id == context.config.node_id.0 {
+        (ErrorCode::InvalidRequest, "Controller cannot unregister itself while it is active.".to_owned())
+    } else if !features::can_unregister_controllers(context.image) {
+        let message = "The current MetadataVersion is too old to support controller unregistration.";
+        (ErrorCode::UnsupportedVersion, message.to_owned())
+    } else if context.image.controller(controller_id).is_none() {
+        (ErrorCode::ControllerIdNotRegistered, format!("Controller ID {controller_id} is not currently registered."))
+    } else {
+        tracing::info!(controller = controller_id, "unregistering a controller");
+        let records = vec![UnregisterControllerRecord { controller_id }.into()];
+        return Decision { records, response: UnregisterControllerResponse::default() };
+    };
+    let (error_code, error_message) = (error.code(), Some(message));
+    Decision::unchanged(UnregisterControllerResponse { error_code, error_message, ..Default::default() })
 }

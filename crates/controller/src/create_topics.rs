@@ -15,6 +15,7 @@ use dohle_seams::RandomnessExt;
 use crate::decision::{ApiError, Context, Decision, RECORDS_MAX, TOO_MANY_RECORDS};
 use crate::mutation_quota::MutationQuota;
 use crate::new_partition::{NewPartition, check_replicas};
+use crate::readable_records;
 use crate::replica_placement::{candidates, place};
 
 /// The metadata log's own topic, which Kafka reserves.
@@ -127,6 +128,7 @@ impl NewTopic {
             topic.configs.iter().map(|config| (config.name.clone(), config.value.clone())).collect();
         validate_topic_configs(&context.config.topic_defaults, &configs)
             .map_err(|message| ApiError::new(ErrorCode::InvalidConfig, message))?;
+        configs.keys().try_for_each(|name| readable_records::check_setting(context, name))?;
         let overrides = configs.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
         let placed = if topic.assignments.is_empty() {
             place_automatically(context, topic)?

@@ -17,6 +17,7 @@ mod create_partitions;
 mod create_topics;
 mod credential_changes;
 mod decision;
+mod delegation_tokens;
 mod delete_topics;
 mod elect_leaders;
 mod heartbeat;
@@ -38,3 +39,5 @@ mod tests;
 
 pub use controller::{Controller, ControllerSettings};
 pub use decision::Requester;
+pub use delegation_tokens::named_owner;
+pub use update_features::QuorumKind;

@@ -67,10 +67,12 @@ pub(crate) fn check_replicas(
     sorted.sort_unstable();
     let mut previous = None;
     for id in sorted {
-        if image.broker(id).is_none() {
-            return Err(format!(
-                "The manual partition assignment includes broker {id}, but no such broker is registered."
-            ));
+        let unusable = match image.broker(id) {
+            None => Some("no such broker is registered"),
+            Some(broker) => broker.is_cordoned().then_some("all its log directories are cordoned"),
+        };
+        if let Some(reason) = unusable {
+            return Err(format!("The manual partition assignment includes broker {id}, but {reason}."));
         }
         if previous == Some(id) {
             return Err(format!("The manual partition assignment includes the broker {id} more than once."));

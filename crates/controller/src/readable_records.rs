@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use dohle_metadata::features::{GROUP_VERSION, READABLE_RECORDS};
+use dohle_config::{DEAD_LETTER_SETTINGS, is_unknown_to_kafka_4_3};
+use dohle_metadata::features::{GROUP_VERSION, KAFKA_4_3_LEVEL, METADATA_VERSION, READABLE_RECORDS, SHARE_VERSION};
 use dohle_metadata::{Accounts, FeatureRange, Image};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::records::metadata::MetadataRecord;
@@ -12,33 +13,52 @@ use crate::decision::{ApiError, Context};
 /// The level of ACLs, credentials, quotas and delegation tokens.
 const SECURITY: i16 = 1;
 
-/// Checks that every node can read records about access and accounts. Nodes that are down count, too. The first release has no
-/// registration, so a voter without one counts as long as that release could replay the metadata.
+/// What a refusal says after the name of a node.
+const REMEDY: &str =
+    "runs an earlier release, or has not registered since it was upgraded. Upgrade it, or unregister it if it is gone.";
+
+/// Checks that every node can read records about access and accounts.
 ///
 /// # Errors
 /// UNSUPPORTED_VERSION, with the name of a node that has to be upgraded first.
 pub(crate) fn check(context: &Context<'_>) -> Result<(), ApiError> {
-    let can_read = |features: &BTreeMap<String, FeatureRange>| {
-        features.get(READABLE_RECORDS.0).is_some_and(|range| range.contains(SECURITY))
+    let Some(node) = earlier_node(context, READABLE_RECORDS.0, SECURITY) else { return Ok(()) };
+    let message = format!("The metadata cannot contain ACLs, users or quotas yet: {node} {REMEDY}");
+    Err(ApiError::new(ErrorCode::UnsupportedVersion, message))
+}
+
+/// Checks that every node knows a setting. A broker of an earlier release would ignore it, and such a controller would refuse every
+/// later change of the same topic or group.
+///
+/// # Errors
+/// INVALID_CONFIG, with the name of a node that has to be upgraded first.
+pub(crate) fn check_setting(context: &Context<'_>, name: &str) -> Result<(), ApiError> {
+    let (feature, level) = match name {
+        _ if name.starts_with(DEAD_LETTER_SETTINGS) => (SHARE_VERSION, 2),
+        _ if is_unknown_to_kafka_4_3(name) => (METADATA_VERSION, KAFKA_4_3_LEVEL + 1),
+        _ => return Ok(()),
     };
+    // No node runs without support for the level of its cluster.
+    if context.image.feature_level(feature) >= Some(level) {
+        return Ok(());
+    }
+    let Some(node) = earlier_node(context, feature, level) else { return Ok(()) };
+    Err(ApiError::new(ErrorCode::InvalidConfig, format!("{name} cannot be set yet: {node} {REMEDY}")))
+}
+
+/// Names a broker or voter that does not support a level. Nodes that are down count, too. The first release has no registration, so a
+/// voter without one counts as long as that release could replay the metadata.
+fn earlier_node(context: &Context<'_>, feature: &str, level: i16) -> Option<String> {
+    let lacks_level =
+        |features: &BTreeMap<String, FeatureRange>| features.get(feature).is_none_or(|range| range.max < level);
     let image = context.image;
-    let broker =
-        image.brokers().find(|broker| !can_read(&broker.features)).map(|broker| format!("broker {}", broker.id));
-    let lacks = |voter: &&i32| match image.controller(**voter) {
-        Some(controller) => !can_read(&controller.features),
+    let broker = image.brokers().find(|broker| lacks_level(&broker.features));
+    let is_earlier = |voter: &&i32| match image.controller(**voter) {
+        Some(controller) => lacks_level(&controller.features),
         None => suits_first_release(image),
     };
-    let controller = || context.voters.iter().find(lacks).map(|voter| format!("controller {voter}"));
-    match broker.or_else(controller) {
-        None => Ok(()),
-        Some(node) => Err(ApiError::new(
-            ErrorCode::UnsupportedVersion,
-            format!(
-                "The metadata cannot contain ACLs, users or quotas yet: {node} runs an earlier release, or has not \
-                 registered since it was upgraded. Upgrade it, or unregister it if it is gone."
-            ),
-        )),
-    }
+    let controller = || context.voters.iter().find(is_earlier).map(|voter| format!("controller {voter}"));
+    broker.map(|broker| format!("broker {}", broker.id)).or_else(controller)
 }
 
 /// Logs that the first record about access or accounts ends the way back to the first release.

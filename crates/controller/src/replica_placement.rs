@@ -24,13 +24,9 @@ pub struct Candidate {
 /// The brokers that can host new replicas: all registered ones, except those with all log
 /// directories cordoned (KIP-1066).
 pub(crate) fn candidates(image: &Image) -> Vec<Candidate> {
-    let takes_partitions = |broker: &&dohle_metadata::BrokerImage| {
-        let cordoned = broker.cordoned_log_directories.as_deref().unwrap_or_default();
-        broker.log_directories.is_empty() || broker.log_directories.iter().any(|id| !cordoned.contains(id))
-    };
     image
         .brokers()
-        .filter(takes_partitions)
+        .filter(|broker| !broker.is_cordoned())
         .map(|broker| Candidate { id: broker.id, rack: broker.rack.clone(), fenced: broker.fenced })
         .collect()
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use dohle_config::ServerConfig;
 use dohle_metadata::features::{
-    self, ELIGIBLE_LEADER_REPLICAS, GROUP_VERSION, METADATA_VERSION, SHARE_VERSION, TRANSACTION_VERSION,
+    self, ELIGIBLE_LEADER_REPLICAS, KAFKA_4_3_LEVEL, KRAFT_VERSION, METADATA_VERSION, TRANSACTION_VERSION,
 };
 use dohle_metadata::{FeatureRange, metadata_versions};
 use dohle_protocol::ErrorCode;
@@ -17,24 +17,31 @@ use dohle_protocol::records::metadata::FeatureLevelRecord;
 use crate::bootstrap::common_min_isr;
 use crate::decision::{ApiError, Context, Decision};
 
-/// The version of Kafka's own consensus protocol. It cannot be changed here, and is never recorded.
-const KRAFT_VERSION: &str = "kraft.version";
-
-/// The other features known to Kafka 4.3. Unsupported ones are off, and may be set to off explicitly.
-const OTHER_FEATURES: [&str; 5] =
-    [ELIGIBLE_LEADER_REPLICAS, GROUP_VERSION, SHARE_VERSION, "streams.version", TRANSACTION_VERSION];
-
-/// The features that the first release lacks, with what they enable. Its controllers do not register.
-const LATER_FEATURES: [(&str, &str); 2] = [(GROUP_VERSION, "consumer groups"), (SHARE_VERSION, "share groups")];
+/// The highest levels that every release supports. The controllers of the first one do not register.
+const FIRST_RELEASE: [(&str, i16); 3] =
+    [(METADATA_VERSION, KAFKA_4_3_LEVEL), (ELIGIBLE_LEADER_REPLICAS, 1), (TRANSACTION_VERSION, 2)];
 
 /// The range of a feature that is always off.
 const OFF: FeatureRange = FeatureRange { min: 0, max: 0 };
+
+/// Whether the voters of the metadata quorum can change (KIP-853).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QuorumKind {
+    /// They are fixed: `kraft.version` is 0.
+    Static {
+        /// A voter whose directory id the leader has not learned yet, without which the quorum cannot become dynamic.
+        unidentified_voter: Option<i32>,
+    },
+    /// They can be added and removed: `kraft.version` is 1.
+    Dynamic,
+}
 
 /// Changes finalized levels. `file` is the configuration from the node's file. On success, the response has one result per
 /// feature, which versions 2 and later omit.
 pub(crate) fn update_features(
     context: &Context<'_>,
     file: &ServerConfig,
+    quorum: QuorumKind,
     request: &UpdateFeaturesRequest,
 ) -> Decision<UpdateFeaturesResponse> {
     // If a feature is updated twice, the last update wins.
@@ -49,8 +56,11 @@ pub(crate) fn update_features(
         None => context.image.feature_level(METADATA_VERSION).unwrap_or(0),
     };
     for update in updates.into_values() {
-        let current = context.image.feature_level(&update.feature).unwrap_or(0);
-        let checked = check_update(update, current, &nodes(context, &update.feature)).and_then(|record| {
+        let current = current_level(context, quorum, &update.feature);
+        let checked = check_update(update, current, &nodes(context, &update.feature, current)).and_then(|record| {
+            if let (KRAFT_VERSION, Some(_)) = (update.feature.as_str(), &record) {
+                check_voters_are_identified(quorum)?;
+            }
             let depends = features::check_dependency(&update.feature, update.max_version_level, metadata_version);
             depends.map(|()| record).map_err(|message| ApiError::new(ErrorCode::InvalidUpdateVersion, message))
         });
@@ -77,9 +87,10 @@ pub(crate) fn update_features(
     if request.validate_only {
         records.clear();
     } else {
-        for (feature, groups) in LATER_FEATURES {
-            if request.feature_updates.iter().any(|it| it.feature == feature && it.max_version_level > 0) {
-                tracing::info!("{groups} are enabled: nodes cannot return to a release without them any more");
+        for update in &request.feature_updates {
+            let (feature, level) = (&update.feature, update.max_version_level);
+            if level > current_level(context, quorum, feature).max(level_of_first_release(feature)) {
+                tracing::info!(feature, level, "raising a feature level: nodes cannot return to a release without it");
             }
         }
     }
@@ -93,17 +104,35 @@ pub(crate) fn update_features(
     Decision { records, response }
 }
 
+fn current_level(context: &Context<'_>, quorum: QuorumKind, feature: &str) -> i16 {
+    let without_record = i16::from(feature == KRAFT_VERSION && quorum == QuorumKind::Dynamic);
+    context.image.feature_level(feature).unwrap_or(without_record)
+}
+
+fn level_of_first_release(feature: &str) -> i16 {
+    FIRST_RELEASE.iter().find(|(name, _)| *name == feature).map_or(0, |(_, level)| *level)
+}
+
+fn check_voters_are_identified(quorum: QuorumKind) -> Result<(), ApiError> {
+    let QuorumKind::Static { unidentified_voter: Some(voter) } = quorum else { return Ok(()) };
+    let message = format!(
+        "Invalid upgrade of {KRAFT_VERSION} to 1 because voter {voter} has not told its directory id. All voters must be running."
+    );
+    Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message))
+}
+
 /// The nodes of the cluster, named as in Kafka's messages, with the levels of the feature that each supports.
-fn nodes(context: &Context<'_>, feature: &str) -> Vec<(String, FeatureRange)> {
+fn nodes(context: &Context<'_>, feature: &str, current: i16) -> Vec<(String, FeatureRange)> {
     let local = context.config.node_id.0;
     let own = features::SUPPORTED.iter().find(|(name, _)| *name == feature).map_or(OFF, |(_, range)| *range);
-    let range_in = |supported: &BTreeMap<String, FeatureRange>| supported.get(feature).copied().unwrap_or(OFF);
+    // Earlier releases can be part of a dynamic quorum, but do not list its feature.
+    let unlisted = if feature == KRAFT_VERSION { FeatureRange { min: 0, max: current } } else { OFF };
+    let range_in = |supported: &BTreeMap<String, FeatureRange>| supported.get(feature).copied().unwrap_or(unlisted);
     let brokers = context.image.brokers().map(|broker| (format!("Broker {}", broker.id), range_in(&broker.features)));
     let others = context.image.controllers().filter(|controller| controller.id != local);
     let controllers = others.map(|other| (format!("Controller {}", other.id), range_in(&other.features)));
     // A voter without a registration may run any release, so it cannot be relied on for more than the cluster has already.
-    let current = FeatureRange { min: 0, max: context.image.feature_level(feature).unwrap_or(0) };
-    let assumed = if LATER_FEATURES.iter().any(|(name, _)| *name == feature) { current } else { own };
+    let assumed = FeatureRange { min: own.min, max: current.max(level_of_first_release(feature)) };
     let unregistered = context.voters.iter().filter(|id| **id != local && context.image.controller(**id).is_none());
     let unregistered = unregistered.map(|id| (format!("Controller {id}"), assumed));
     [(format!("Local controller {local}"), own)]
@@ -164,10 +193,13 @@ pub(crate) fn check_update(
             return Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message));
         }
     }
-    if feature == KRAFT_VERSION {
+    if feature == KRAFT_VERSION && level < current {
+        return refuse("Can't downgrade the version of this feature.".to_owned());
+    }
+    if feature == KRAFT_VERSION && level == current {
         return Ok(None);
     }
-    if feature != METADATA_VERSION && !OTHER_FEATURES.contains(&feature) {
+    if features::SUPPORTED.iter().all(|(name, _)| *name != feature) {
         return refuse(format!("Feature {feature} not found."));
     }
     Ok(Some(FeatureLevelRecord { name: feature.to_owned(), feature_level: level }))

@@ -69,6 +69,12 @@ impl Accounts {
         &self.quota_table
     }
 
+    /// The delegation token with this id.
+    #[must_use]
+    pub fn token(&self, id: &str) -> Option<&DelegationTokenRecord> {
+        self.tokens.get(id)
+    }
+
     /// The delegation tokens, ordered by id.
     pub fn tokens(&self) -> impl Iterator<Item = &DelegationTokenRecord> {
         self.tokens.values()

@@ -58,6 +58,13 @@ impl BrokerImage {
         registered == ids.iter().copied().collect()
     }
 
+    /// Whether all log directories of the broker are cordoned, so that it takes no new replicas (KIP-1066).
+    #[must_use]
+    pub fn is_cordoned(&self) -> bool {
+        let cordoned = self.cordoned_log_directories.as_deref().unwrap_or_default();
+        !self.log_directories.is_empty() && self.log_directories.iter().all(|id| cordoned.contains(id))
+    }
+
     /// Whether the broker may lead partitions and be assigned new ones.
     #[must_use]
     pub fn is_active(&self) -> bool {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dohle_model::{BrokerId, TopicId, TopicName};
+use dohle_security::Acls;
 
 use crate::accounts::Accounts;
 use crate::config_resource::ConfigResource;
@@ -58,7 +59,7 @@ impl ChangedKeys {
         self.group_configs.iter().map(String::as_str)
     }
 
-    /// Controllers that registered.
+    /// Controllers that were registered or unregistered.
     pub fn controllers(&self) -> impl Iterator<Item = i32> {
         self.controllers.iter().copied()
     }
@@ -74,7 +75,7 @@ impl ChangedKeys {
         self.producer_ids
     }
 
-    /// Whether ACLs were added or removed.
+    /// Whether ACLs were added or removed, or those for networks have taken effect.
     #[must_use]
     pub fn acls(&self) -> bool {
         self.acls
@@ -100,7 +101,7 @@ impl ChangedKeys {
             controllers: image.controllers.keys().copied().collect(),
             features: image.features.keys().cloned().collect(),
             producer_ids: image.next_producer_id > 0,
-            acls: !image.acls.is_empty(),
+            acls: image.acls != Acls::default(),
             accounts: image.accounts != Accounts::default(),
             ..Self::default()
         };

@@ -6,8 +6,15 @@ use crate::metadata_versions;
 /// The feature whose level determines which metadata records may be written.
 pub const METADATA_VERSION: &str = "metadata.version";
 
-/// The highest level of `metadata.version`, and that of new clusters: that of Kafka 4.3 (`4.3-IV0`).
-pub const METADATA_VERSION_LEVEL: i16 = 30;
+/// The highest level of `metadata.version`, and that of new clusters: that of Kafka 4.4 (`4.4-IV2`).
+pub const METADATA_VERSION_LEVEL: i16 = 33;
+
+/// The level of `metadata.version` of Kafka 4.3 (`4.3-IV0`).
+pub const KAFKA_4_3_LEVEL: i16 = 30;
+
+/// The feature that lets the voters of the metadata quorum change (KIP-853). The image has it only if a static quorum has become
+/// dynamic: a quorum that was founded as a dynamic one needs no record of that.
+pub const KRAFT_VERSION: &str = "kraft.version";
 
 /// The feature that keeps replicas eligible for leadership after they have left the ISR (KIP-966).
 pub const ELIGIBLE_LEADER_REPLICAS: &str = "eligible.leader.replicas.version";
@@ -30,9 +37,14 @@ pub const SHARE_VERSION: &str = "share.version";
 /// The level of `metadata.version` from which new clusters have share groups.
 const SHARE_VERSION_1_BY_DEFAULT_FROM: i16 = 28;
 
-/// The level of `metadata.version` from which new clusters have dead-letter queues. Kafka has them from 31 on, but level 2 does not
-/// depend on it.
-const SHARE_VERSION_2_BY_DEFAULT_FROM: i16 = 30;
+/// The level of `metadata.version` from which new clusters have dead-letter queues.
+const SHARE_VERSION_2_BY_DEFAULT_FROM: i16 = 31;
+
+/// The feature that enables streams groups (KIP-1071).
+pub const STREAMS_VERSION: &str = "streams.version";
+
+/// The level of `metadata.version` from which new clusters have streams groups.
+const STREAMS_VERSION_1_BY_DEFAULT_FROM: i16 = 29;
 
 /// The feature that changes how transactions work (KIP-890). From level 2 on, each has an epoch of its own.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
@@ -55,6 +67,15 @@ const DIRECTORIES_FROM: i16 = 17;
 /// The level of `metadata.version` from which tools can address controllers directly.
 const DESCRIBED_CONTROLLERS_FROM: i16 = 15;
 
+/// The level of `metadata.version` from which the metadata may contain delegation tokens.
+const DELEGATION_TOKENS_FROM: i16 = 14;
+
+/// The level of `metadata.version` from which the host of an ACL may be a network in CIDR notation.
+const CIDR_HOSTS_FROM: i16 = 32;
+
+/// The level of `metadata.version` from which controllers can be unregistered.
+const CONTROLLER_UNREGISTRATION_FROM: i16 = 33;
+
 /// The levels of one feature that a node supports, both ends inclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FeatureRange {
@@ -73,11 +94,13 @@ impl FeatureRange {
 }
 
 /// Every feature that this release supports, by name. Any other feature is off (level 0) and cannot be enabled.
-pub const SUPPORTED: [(&str, FeatureRange); 5] = [
+pub const SUPPORTED: [(&str, FeatureRange); 7] = [
     (METADATA_VERSION, metadata_versions::RANGE),
     (ELIGIBLE_LEADER_REPLICAS, FeatureRange { min: 0, max: 1 }),
     (GROUP_VERSION, FeatureRange { min: 0, max: 1 }),
+    (KRAFT_VERSION, FeatureRange { min: 0, max: 1 }),
     (SHARE_VERSION, FeatureRange { min: 0, max: 2 }),
+    (STREAMS_VERSION, FeatureRange { min: 0, max: 1 }),
     (TRANSACTION_VERSION, FeatureRange { min: 0, max: 2 }),
 ];
 
@@ -86,11 +109,11 @@ pub const SUPPORTED: [(&str, FeatureRange); 5] = [
 pub const READABLE_RECORDS: (&str, FeatureRange) = ("dohle.readable.records", FeatureRange { min: 0, max: 1 });
 
 /// The levels at which a new cluster starts, unless it is formatted with others. Existing clusters keep theirs.
-pub const NEW_CLUSTER: [(&str, i16); 5] = new_cluster(METADATA_VERSION_LEVEL);
+pub const NEW_CLUSTER: [(&str, i16); 6] = new_cluster(METADATA_VERSION_LEVEL);
 
 /// The levels at which a new cluster with this level of `metadata.version` starts.
 #[must_use]
-pub const fn new_cluster(metadata_version: i16) -> [(&'static str, i16); 5] {
+pub const fn new_cluster(metadata_version: i16) -> [(&'static str, i16); 6] {
     let eligible = if metadata_version >= ELIGIBLE_LEADER_REPLICAS_BY_DEFAULT_FROM { 1 } else { 0 };
     let group = if metadata_version >= GROUP_VERSION_1_BY_DEFAULT_FROM { 1 } else { 0 };
     let share = match metadata_version {
@@ -98,14 +121,22 @@ pub const fn new_cluster(metadata_version: i16) -> [(&'static str, i16); 5] {
         SHARE_VERSION_1_BY_DEFAULT_FROM..SHARE_VERSION_2_BY_DEFAULT_FROM => 1,
         _ => 2,
     };
+    let streams = if metadata_version >= STREAMS_VERSION_1_BY_DEFAULT_FROM { 1 } else { 0 };
     let transaction = if metadata_version >= TRANSACTION_VERSION_2_BY_DEFAULT_FROM { 2 } else { 0 };
     [
         (METADATA_VERSION, metadata_version),
         (ELIGIBLE_LEADER_REPLICAS, eligible),
         (GROUP_VERSION, group),
         (SHARE_VERSION, share),
+        (STREAMS_VERSION, streams),
         (TRANSACTION_VERSION, transaction),
     ]
+}
+
+/// Whether a static quorum has become dynamic, so that `controller.quorum.voters` no longer counts.
+#[must_use]
+pub fn has_upgraded_quorum(image: &Image) -> bool {
+    image.feature_level(KRAFT_VERSION).is_some()
 }
 
 /// Whether share groups are enabled (KIP-932).
@@ -118,6 +149,30 @@ pub fn has_share_groups(image: &Image) -> bool {
 #[must_use]
 pub fn has_dead_letter_queues(image: &Image) -> bool {
     image.feature_level(SHARE_VERSION).is_some_and(|level| level >= 2)
+}
+
+/// Whether streams groups are enabled (KIP-1071).
+#[must_use]
+pub fn has_streams_groups(image: &Image) -> bool {
+    image.feature_level(STREAMS_VERSION).is_some_and(|level| level >= 1)
+}
+
+/// Whether the metadata may contain delegation tokens.
+#[must_use]
+pub fn has_delegation_tokens(image: &Image) -> bool {
+    has_metadata_version(image, DELEGATION_TOKENS_FROM)
+}
+
+/// Whether ACLs can have a network in CIDR notation as their host. Stored ones match no client before that.
+#[must_use]
+pub fn has_cidr_hosts(image: &Image) -> bool {
+    has_metadata_version(image, CIDR_HOSTS_FROM)
+}
+
+/// Whether controllers can be unregistered.
+#[must_use]
+pub fn can_unregister_controllers(image: &Image) -> bool {
+    has_metadata_version(image, CONTROLLER_UNREGISTRATION_FROM)
 }
 
 /// Whether log directories can be cordoned (KIP-1066).

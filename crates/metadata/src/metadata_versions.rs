@@ -15,7 +15,7 @@ const fn level(number: i16, name: &'static str, adds_records: bool) -> Level {
     Level { number, name, adds_records }
 }
 
-const LEVELS: [Level; 24] = [
+const LEVELS: [Level; 27] = [
     level(7, "3.3-IV3", true),
     level(8, "3.4-IV0", true),
     level(9, "3.5-IV0", false),
@@ -40,6 +40,9 @@ const LEVELS: [Level; 24] = [
     level(28, "4.2-IV0", false),
     level(29, "4.2-IV1", false),
     level(30, "4.3-IV0", true),
+    level(31, "4.4-IV0", false),
+    level(32, "4.4-IV1", true),
+    level(33, "4.4-IV2", true),
 ];
 
 /// The supported levels.
@@ -78,8 +81,9 @@ mod tests {
 
     #[test]
     fn releases_stand_for_their_last_level() {
-        let levels = ["3.3", "3.7", "3.9.1", "4.0", "4.0-IV1", "4.3", "4.4", "3.2", "4", "4.3-IV9", "x"].map(level_of);
-        assert_eq!(levels, [Some(7), Some(19), Some(21), Some(25), Some(23), Some(30), None, None, None, None, None]);
+        let levels = ["3.3", "3.7", "3.9.1", "4.0", "4.0-IV1", "4.3", "4.4"].map(level_of);
+        assert_eq!(levels, [7, 19, 21, 25, 23, 30, 33].map(Some));
+        assert_eq!(["4.5", "3.2", "4", "4.3-IV9", "x"].map(level_of), [None; 5]);
         assert_eq!((level_name(30), level_name(6)), (Some("4.3-IV0"), None));
         assert!(LEVELS.is_sorted_by_key(|level| level.number));
     }
@@ -87,6 +91,7 @@ mod tests {
     #[test]
     fn records_are_lost_only_across_levels_that_add_some() {
         assert!(may_lose_records(30, 29) && may_lose_records(25, 22) && may_lose_records(8, 7));
+        assert!(may_lose_records(33, 32) && may_lose_records(32, 31) && !may_lose_records(31, 30));
         assert!(!may_lose_records(29, 23) && !may_lose_records(30, 30) && !may_lose_records(10, 8));
     }
 }

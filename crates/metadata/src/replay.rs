@@ -85,6 +85,7 @@ impl Replay {
                 self.register_controller(record);
                 Ok(())
             }
+            MetadataRecord::UnregisterController(record) => self.unregister_controller(record.controller_id),
             MetadataRecord::Topic(record) => self.create_topic(record),
             MetadataRecord::RemoveTopic(record) => self.remove_topic(TopicId(record.topic_id)),
             MetadataRecord::Partition(record) => self.create_partition(record),
@@ -223,6 +224,14 @@ impl Replay {
             ControllerImage { id, incarnation_id, endpoints: endpoints.collect(), features: features.collect() };
         self.to.controllers.insert_mut(id, image);
         self.touched.controllers.insert(id);
+    }
+
+    fn unregister_controller(&mut self, id: i32) -> Result<(), ReplayError> {
+        if !self.to.controllers.remove_mut(&id) {
+            return Err(ReplayError::ImpossibleField { record: "UnregisterControllerRecord", field: "ControllerId" });
+        }
+        self.touched.controllers.insert(id);
+        Ok(())
     }
 
     fn create_topic(&mut self, record: &TopicRecord) -> Result<(), ReplayError> {
@@ -412,6 +421,10 @@ impl Replay {
             self.to.features.insert_mut(record.name.clone(), level);
         }
         self.touched.features.insert(record.name.clone());
+        if record.name == features::METADATA_VERSION {
+            let has_cidr_hosts = features::has_cidr_hosts(&self.to);
+            self.touched.acls |= self.to.acls.enable_networks(has_cidr_hosts);
+        }
         Ok(())
     }
 

@@ -8,19 +8,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
-use dohle_model::DirectoryId;
+use dohle_model::{DirectoryId, Uuid};
 use dohle_protocol::records::metadata::MetadataRecord;
 use dohle_protocol::{DecodeError, Reader, Writer};
 
 use crate::batch::Batch;
-use crate::replica::{Endpoint, Endpoints, ReplicaKey};
-use crate::types::{Entry, LogId, Membership, Payload, StoredMembership, Vote, log_id};
+use crate::replica::{Endpoint, Endpoints, Member, ReplicaKey};
+use crate::types::{Entry, LogId, Membership, Payload, StoredMembership, Vote, has_recorded_directories, log_id};
 
 /// The only version of all formats.
 const VERSION: i8 = 0;
 const BLANK: i8 = 0;
 const RECORDS: i8 = 1;
 const MEMBERSHIP: i8 = 2;
+/// A membership that is followed by the directory ids of its members. Earlier releases cannot read it.
+const MEMBERSHIP_WITH_DIRECTORIES: i8 = 3;
 
 /// Decodes a complete value. Errors mention `what`.
 pub(crate) fn decode<T>(
@@ -114,7 +116,11 @@ pub(crate) fn encode_entry(entry: &Entry) -> Bytes {
                 write_batch(writer, batch);
             }
             Payload::Membership(membership) => {
-                writer.int8(MEMBERSHIP);
+                writer.int8(if has_recorded_directories(membership) {
+                    MEMBERSHIP_WITH_DIRECTORIES
+                } else {
+                    MEMBERSHIP
+                });
                 write_membership(writer, membership);
             }
         }
@@ -127,7 +133,8 @@ pub(crate) fn decode_entry(bytes: &Bytes) -> io::Result<Entry> {
         let payload = match reader.int8()? {
             BLANK => Payload::Blank,
             RECORDS => Payload::Normal(read_batch(reader)?),
-            MEMBERSHIP => Payload::Membership(read_membership(reader)?),
+            MEMBERSHIP => Payload::Membership(read_membership(reader, |_| false)?),
+            MEMBERSHIP_WITH_DIRECTORIES => Payload::Membership(read_membership(reader, |_| true)?),
             _ => return Err(DecodeError::Malformed("a metadata log entry has an unknown kind")),
         };
         Ok(Entry { log_id, payload })
@@ -207,9 +214,14 @@ fn write_membership(writer: &mut Writer, membership: &Membership) {
     }
     let nodes: Vec<_> = membership.nodes().collect();
     writer.array_length(nodes.len(), true);
-    for (replica, endpoints) in nodes {
+    for (replica, member) in &nodes {
         write_replica(writer, replica);
-        write_endpoints(writer, endpoints);
+        write_endpoints(writer, &member.endpoints);
+    }
+    if has_recorded_directories(membership) {
+        for (_, member) in &nodes {
+            writer.uuid(member.directory.map_or(Uuid::ZERO, |directory| directory.0));
+        }
     }
 }
 
@@ -229,17 +241,26 @@ pub(crate) fn read_endpoints(reader: &mut Reader<'_>) -> Result<Endpoints, Decod
     Ok(Endpoints(endpoints.ok_or(DecodeError::Null("endpoints"))?))
 }
 
-fn read_membership(reader: &mut Reader<'_>) -> Result<Membership, DecodeError> {
+/// `has_directories` is asked at the place where the directory ids would begin.
+fn read_membership(
+    reader: &mut Reader<'_>,
+    has_directories: fn(&Reader<'_>) -> bool,
+) -> Result<Membership, DecodeError> {
     let configs = reader.array(true, |reader| {
         let config = reader.array(true, read_replica)?.ok_or(DecodeError::Null("voters"))?;
         Ok(BTreeSet::from_iter(config))
     })?;
     let nodes = reader.array(true, |reader| {
         let replica = read_replica(reader)?;
-        Ok((replica, read_endpoints(reader)?))
+        Ok((replica, Member::from(read_endpoints(reader)?)))
     })?;
     let configs = configs.ok_or(DecodeError::Null("configurations"))?;
-    let nodes: BTreeMap<_, _> = nodes.ok_or(DecodeError::Null("replicas"))?.into_iter().collect();
+    let mut nodes: BTreeMap<_, _> = nodes.ok_or(DecodeError::Null("replicas"))?.into_iter().collect();
+    if has_directories(reader) {
+        for member in nodes.values_mut() {
+            member.directory = Some(reader.uuid()?).filter(|id| !id.is_zero()).map(DirectoryId);
+        }
+    }
     Membership::new(configs, nodes).map_err(|_| DecodeError::Malformed("a membership contradicts itself"))
 }
 
@@ -257,7 +278,7 @@ pub(crate) fn encode_stored_membership(stored: &StoredMembership) -> Bytes {
 pub(crate) fn decode_stored_membership(bytes: &Bytes) -> io::Result<StoredMembership> {
     decode(bytes, "the membership in a snapshot", |reader| {
         let log_id = if reader.bool()? { Some(read_log_id(reader)?) } else { None };
-        let membership = read_membership(reader)?;
+        let membership = read_membership(reader, |rest| rest.remaining() > 0)?;
         // An empty membership is valid: before the first entry there are no voters.
         Ok(StoredMembership::new(log_id, membership))
     })

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_controller::{Controller, ControllerSettings};
-use dohle_metadata::features::METADATA_VERSION;
+use dohle_metadata::features::{KRAFT_VERSION, METADATA_VERSION};
 use dohle_protocol::records::metadata::MetadataRecord;
-use dohle_seams::WallClock;
 use futures_util::future::join_all;
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
@@ -25,6 +24,7 @@ use crate::operation::{Operation, OperationError, ResponseCallback};
 use crate::quorum_state::Metrics;
 use crate::subscription::Publications;
 use crate::types::{Raft, Types};
+use crate::voter_changes::VoterChanges;
 
 /// A batch is closed once it has this many records, as in Kafka.
 const BATCH_RECORDS_MAX: usize = 10_000;
@@ -49,7 +49,7 @@ pub(crate) struct ControllerActor {
     pub(crate) replicas: Arc<dyn ReplicaLink>,
     pub(crate) mailbox: mpsc::Receiver<Operation>,
     pub(crate) settings: ControllerSettings,
-    pub(crate) clock: Arc<dyn WallClock>,
+    pub(crate) changes: VoterChanges,
     /// The term in which this node is the active controller, or `None` if it is not.
     pub(crate) active_in: watch::Sender<Option<u64>>,
     /// The reference point for monotonic times.
@@ -172,6 +172,7 @@ impl ControllerActor {
         let now = self.epoch.elapsed();
         controller.begin_batch(self.publications.image());
         controller.follow_voters(self.metrics.voter_ids());
+        controller.follow_quorum_kind(self.metrics.quorum_kind());
         let mut answers: Vec<ResponseCallback> =
             first.map(|operation| operation.decide(controller, now)).into_iter().collect();
         let mut drained = false;
@@ -183,8 +184,7 @@ impl ControllerActor {
         }
         // Only when no heartbeats are waiting: a broker that has just sent one must not be fenced.
         while drained && controller.batch_size() < BATCH_RECORDS_MAX && controller.fence_expired_broker(now) {}
-        let records = controller.take_records();
-        let committed = if records.is_empty() { Ok(()) } else { self.commit(term, records).await };
+        let committed = self.carry_out(term, controller.take_records()).await;
         for answer in answers {
             answer(committed);
         }
@@ -221,10 +221,37 @@ impl ControllerActor {
         }
     }
 
+    /// Commits the records of a batch. The one that raises `kraft.version` becomes a change of the members, from which every replica
+    /// derives it again.
+    async fn carry_out(&mut self, term: u64, mut records: Vec<MetadataRecord>) -> Result<(), OperationError> {
+        let count = records.len();
+        records.retain(|record| !matches!(record, MetadataRecord::FeatureLevel(level) if level.name == KRAFT_VERSION));
+        if records.len() < count {
+            self.make_quorum_dynamic(term).await?;
+        }
+        if records.is_empty() { Ok(()) } else { self.commit(term, records).await }
+    }
+
+    async fn make_quorum_dynamic(&mut self, term: u64) -> Result<(), OperationError> {
+        let changes = self.changes.clone();
+        let mut changing = std::pin::pin!(changes.make_dynamic());
+        while self.leading() == Some(term) {
+            match timeout(MAJORITY_CHECK, &mut changing).await {
+                Ok(Ok(())) => return Ok(()),
+                Ok(Err((error, reason))) => {
+                    tracing::warn!(%error, reason, "cannot make the metadata quorum dynamic");
+                    break;
+                }
+                Err(_) => {}
+            }
+        }
+        Err(self.not_controller())
+    }
+
     /// Commits and applies records, provided that this replica has led without interruption.
     async fn commit(&mut self, term: u64, records: Vec<MetadataRecord>) -> Result<(), OperationError> {
         let (before, proposed) = (self.publications.image(), Instant::now());
-        let batch = Batch { decided_in: term, decided_at_ms: self.clock.now_ms(), records };
+        let batch = Batch { decided_in: term, decided_at_ms: self.settings.clock.now_ms(), records };
         loop {
             let (responder, completed) = ProgressResponder::complete_only();
             let written = self.raft.write(batch.clone()).responder(responder).with_leader(term).await;

@@ -377,6 +377,14 @@ impl ControllerHandle {
         }
     }
 
+    /// Removes the delegation tokens that have expired, if this node is the active controller.
+    pub async fn remove_expired_tokens(&self) {
+        if let ControllerLocation::Local { mailbox, .. } = &self.location {
+            // Sending fails only if the controller has stopped.
+            drop(mailbox.send(Operation::unanswered(|controller, _| controller.remove_expired_tokens())).await);
+        }
+    }
+
     /// Reads state of the controller that is not in the metadata, with the controller's time. Waits behind earlier requests. `None` if
     /// this node is not the active controller.
     pub async fn inspect<T: Send + 'static>(&self, read: fn(&Controller, Duration) -> T) -> Option<T> {

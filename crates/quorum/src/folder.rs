@@ -15,6 +15,9 @@ pub(crate) const STORE_FOLDER: &str = "quorum";
 /// Where Apache Kafka keeps its vote.
 pub(crate) const KAFKAS_VOTE: &str = "quorum-state";
 
+/// The snapshot in which Apache Kafka's storage tool describes a new cluster. It precedes all metadata.
+pub(crate) const INITIAL_SNAPSHOT: &str = "00000000000000000000-0000000000.checkpoint";
+
 /// Where the metadata of an Apache Kafka is kept while the folder belongs to this broker.
 pub(crate) const KEPT_FOLDER: &str = "kafka";
 /// Where an adoption prepares the files of this broker.
@@ -70,7 +73,7 @@ pub(crate) fn owner(disk: &dyn Disk, metadata_directory: &Path) -> Result<Owner,
     if files.iter().any(|file| file.name == KAFKAS_VOTE || file.name.ends_with(".log")) {
         return Ok(Owner::Kafka);
     }
-    let is_trace = |name: &str| name == synced_end::FILE || name.ends_with(".checkpoint");
+    let is_trace = |name: &str| name == synced_end::FILE || name.ends_with(".checkpoint") && name != INITIAL_SNAPSHOT;
     Ok(if files.iter().any(|file| is_trace(&file.name)) { Owner::StoreMissing } else { Owner::Nobody })
 }
 
@@ -118,7 +121,7 @@ mod tests {
     #[test]
     fn metadata_log_is_told_from_kafkas_and_from_its_traces() {
         let segment = "00000000000000000000.log";
-        assert!(!found(&[]).unwrap());
+        assert!(!found(&[]).unwrap() && !found(&[INITIAL_SNAPSHOT]).unwrap());
         assert!(found(&["quorum/CURRENT"]).unwrap());
         assert!(matches!(found(&["quorum-state", segment]), Err(QuorumError::KafkasLog { .. })));
         assert!(matches!(found(&[segment]), Err(QuorumError::KafkasLog { .. })));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
+use dohle_controller::QuorumKind;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::update_raft_voter_request::{KRaftVersionFeature, Listener};
 use dohle_protocol::messages::{
@@ -170,7 +171,7 @@ impl Membership {
     async fn join(&self) {
         let own = self.changes.own_key;
         let cluster_id = Some(self.changes.cluster_id.to_string());
-        let replaced = self.metrics.voter_keys().into_iter().find(|voter| voter.id == own.id);
+        let replaced = self.changes.voters().into_iter().find(|voter| voter.id == own.id);
         let error_code = if let Some(old) = replaced {
             let request = RemoveRaftVoterRequest { cluster_id, voter_id: old.id, voter_directory_id: old.directory.0 };
             self.ask(request).await.map(|response| response.error_code)
@@ -180,7 +181,7 @@ impl Membership {
                 cluster_id,
                 timeout_ms: i32::try_from(REQUEST_MAX.as_millis()).unwrap_or(i32::MAX),
                 voter_id: own.id,
-                voter_directory_id: own.directory.0,
+                voter_directory_id: self.changes.own_directory.0,
                 ..AddRaftVoterRequest::default()
             };
             self.ask(request).await.map(|response| response.error_code)
@@ -195,7 +196,8 @@ impl Membership {
     fn new_endpoints(&self) -> Option<Endpoints> {
         let own_key = self.changes.own_key;
         let Endpoints(recorded) = self.metrics.endpoints_of(own_key);
-        if self.changes.has_static_voters || recorded.is_empty() || !self.metrics.voter_keys().contains(&own_key) {
+        let is_static = self.metrics.quorum_kind() != QuorumKind::Dynamic;
+        if is_static || recorded.is_empty() || !self.metrics.voter_keys().contains(&own_key) {
             return None;
         }
         let mut own = self.changes.own_endpoints.0.clone();
@@ -216,7 +218,7 @@ impl Membership {
             cluster_id: Some(self.changes.cluster_id.to_string()),
             current_leader_epoch: self.metrics.leader().1,
             voter_id: self.changes.own_key.id,
-            voter_directory_id: self.changes.own_key.directory.0,
+            voter_directory_id: self.changes.own_directory.0,
             listeners: listeners.collect(),
             k_raft_version_feature: KRaftVersionFeature { min_supported_version: 0, max_supported_version: 1 },
         };

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use dohle_model::{DirectoryId, Uuid};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{ConsensusRequest, ConsensusResponse};
 use dohle_seams::{Offload, OffloadExt};
@@ -27,7 +28,7 @@ use crate::controller_handle::{ControllerCall, ControllerLink, ControllerRespons
 use crate::error::QuorumError;
 use crate::peer_codec::{self, Kind, SnapshotPart};
 use crate::quorum_state::Metrics;
-use crate::replica::{Endpoint, Endpoints, ReplicaKey};
+use crate::replica::{Endpoint, Endpoints, Member, ReplicaKey};
 use crate::snapshot::SnapshotFile;
 use crate::timeouts::Timeouts;
 use crate::types::{LogId, Snapshot, Types, Vote};
@@ -126,19 +127,19 @@ pub(crate) struct Peers {
 pub(crate) struct Peer {
     peers: Peers,
     key: ReplicaKey,
-    /// The addresses when the client was created.
-    recorded: Endpoints,
+    /// What the log said about the replica when the client was created.
+    recorded: Member,
     lane: Lane,
 }
 
 impl RaftNetworkFactory<Types> for Peers {
     type Network = Peer;
 
-    async fn new_client(&mut self, key: ReplicaKey, node: &Endpoints) -> Peer {
+    async fn new_client(&mut self, key: ReplicaKey, node: &Member) -> Peer {
         Peer { peers: self.clone(), key, recorded: node.clone(), lane: Lane::Entries }
     }
 
-    async fn new_heartbeat_client(&mut self, key: ReplicaKey, node: &Endpoints) -> Peer {
+    async fn new_heartbeat_client(&mut self, key: ReplicaKey, node: &Member) -> Peer {
         Peer { lane: Lane::Heartbeats, ..self.new_client(key, node).await }
     }
 }
@@ -147,8 +148,15 @@ impl Peer {
     /// The library keeps a client when the address of its replica changes.
     fn endpoint(&self) -> Option<Endpoint> {
         let current = self.peers.members.get().map(|members| members.endpoints_of(self.key));
-        let Endpoints(endpoints) = current.filter(|it| !it.0.is_empty()).unwrap_or_else(|| self.recorded.clone());
+        let Endpoints(endpoints) =
+            current.filter(|it| !it.0.is_empty()).unwrap_or_else(|| self.recorded.endpoints.clone());
         endpoints.into_iter().next()
+    }
+
+    /// The directory id that the replica must have although its key has none. Zero if any will do.
+    fn expected_directory(&self) -> Uuid {
+        let current = self.peers.members.get().and_then(|members| members.recorded_directory(self.key));
+        current.or(self.recorded.directory).map_or(Uuid::ZERO, |directory| directory.0)
     }
 
     fn unreachable(&self, reason: impl std::fmt::Display) -> Unreachable<Types> {
@@ -243,6 +251,7 @@ impl Peer {
             sender_directory_id: own_key.directory.0,
             receiver_id: self.key.id,
             receiver_directory_id: self.key.directory.0,
+            expected_directory_id: self.expected_directory(),
             kind: kind.code(),
             confirmed_term: number(confirmed.map(|end| end.leader_id.term)),
             confirmed_index: number(confirmed.map(|end| end.index)),
@@ -270,6 +279,9 @@ impl Peer {
         self.note(answered.as_ref().err());
         let response = answered.map_err(|reason| self.unreachable(reason))?;
         self.peers.replaced.lock().remove(&self.key);
+        if let Some(members) = self.peers.members.get() {
+            members.on_answer(self.key, DirectoryId(response.directory_id));
+        }
         decode(&response.body).map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
 }

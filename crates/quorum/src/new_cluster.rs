@@ -1,5 +1,6 @@
 //! The feature levels, the voters and the users with which a new cluster starts. The storage tool writes them to `bootstrap.checkpoint` in the
-//! metadata log directory, in Kafka's format, and the first controller reads them from there.
+//! metadata log directory, in Kafka's format, and the first controller reads them from there. Apache Kafka's tool writes
+//! them to an initial snapshot instead, which the first start converts.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,6 +13,7 @@ use dohle_model::DirectoryId;
 use dohle_protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, UserScramCredentialRecord};
 use dohle_seams::Disk;
 
+use crate::folder::{INITIAL_SNAPSHOT, METADATA_FOLDER};
 use crate::replica::{Endpoints, ReplicaKey, StaticVoters};
 use crate::snapshot::{self, InitialVoters, SnapshotFile};
 
@@ -51,7 +53,7 @@ impl NewCluster {
         metadata_versions::level_of(release).map(Self::at)
     }
 
-    /// The name of the level of `metadata.version`, such as `4.3-IV0`.
+    /// The name of the level of `metadata.version`, such as `4.4-IV2`.
     #[must_use]
     pub fn release(&self) -> &'static str {
         metadata_versions::level_name(self.metadata_version()).unwrap_or_default()
@@ -72,9 +74,10 @@ impl NewCluster {
     }
 
     /// Sets the level of a feature; 0 means off. Returns whether this release supports the level. If not, nothing changes.
+    /// `kraft.version` cannot be set, because it follows from the voters.
     #[must_use]
     pub fn set_level(&mut self, feature: &str, level: i16) -> bool {
-        if !features::is_supported(feature, level) {
+        if feature == features::KRAFT_VERSION || !features::is_supported(feature, level) {
             return false;
         }
         self.levels.retain(|(name, _)| name != feature);
@@ -133,7 +136,37 @@ impl NewCluster {
             MetadataRecord::from(FeatureLevelRecord { name: name.clone(), feature_level: *feature_level })
         });
         let records = records.chain(self.accounts.iter().cloned().map(MetadataRecord::from));
-        snapshot::write_bootstrap(disk, &metadata_directory.join(FILE), records, self.founders())
+        snapshot::write_bootstrap(disk, &metadata_directory.join(FILE), records, self.founders())?;
+        let folder = metadata_directory.join(METADATA_FOLDER);
+        if disk.facts(&folder.join(INITIAL_SNAPSHOT))?.is_some() {
+            disk.remove_file(&folder.join(INITIAL_SNAPSHOT))?;
+            disk.sync_directory(&folder)?;
+        }
+        Ok(())
+    }
+
+    /// Converts a metadata log directory that Apache Kafka's tool has formatted, and in which no broker has run yet. Does nothing to
+    /// others. The snapshot has no static voters, and they must be recorded: the configuration may lose them later. Blocks.
+    pub(crate) fn convert_initial_snapshot(
+        disk: &Arc<dyn Disk>,
+        metadata_directory: &Path,
+        config: &ServerConfig,
+    ) -> io::Result<()> {
+        let path = metadata_directory.join(METADATA_FOLDER).join(INITIAL_SNAPSHOT);
+        if disk.facts(&path)?.is_none() {
+            return Ok(());
+        }
+        let (records, founders) = SnapshotFile { disk: Arc::clone(disk), path }.read_bootstrap()?;
+        // Before 4.4, the snapshot has nothing but the voters.
+        let mut cluster =
+            if records.is_empty() { Self::read(disk, metadata_directory)? } else { Self::of_records(records) };
+        match founders {
+            Some(founders) => cluster.set_founders(founders),
+            // It was formatted with --no-initial-controllers.
+            None if config.static_voters.is_empty() => cluster.set_founders(Vec::new()),
+            None => cluster.found_with_static_voters(config),
+        }
+        cluster.write(&**disk, metadata_directory)
     }
 
     /// Removes the contents from a metadata log directory, if it has any. Blocks.
@@ -145,21 +178,26 @@ impl NewCluster {
         disk.sync_directory(metadata_directory)
     }
 
-    /// Reads the contents from a metadata log directory. Returns the default if it was formatted without any, and ignores
-    /// levels that this release does not support: those of Apache Kafka's tool. Blocks.
+    /// Reads the contents from a metadata log directory. Returns the default if it was formatted without any. Blocks.
     pub(crate) fn read(disk: &Arc<dyn Disk>, metadata_directory: &Path) -> io::Result<Self> {
         let path = metadata_directory.join(FILE);
         if disk.facts(&path)?.is_none() {
             return Ok(Self::default());
         }
         let (records, founders) = SnapshotFile { disk: Arc::clone(disk), path }.read_bootstrap()?;
+        Ok(Self { founders, ..Self::of_records(records) })
+    }
+
+    /// Ignores levels that this release does not support: those of the tool of a later Apache Kafka.
+    fn of_records(records: Vec<MetadataRecord>) -> Self {
         // Features at level 0 have no record.
-        let mut cluster = Self { founders, ..Self::default() };
+        let mut cluster = Self::default();
         cluster.levels.retain(|(name, _)| name == features::METADATA_VERSION);
         for record in records {
             if let MetadataRecord::UserScramCredential(account) = record {
                 cluster.add_account(account);
             } else if let MetadataRecord::FeatureLevel(FeatureLevelRecord { name, feature_level }) = record
+                && name != features::KRAFT_VERSION
                 && !cluster.set_level(&name, feature_level)
             {
                 tracing::warn!(
@@ -169,7 +207,7 @@ impl NewCluster {
                 );
             }
         }
-        Ok(cluster)
+        cluster
     }
 
     pub(crate) fn into_levels(self) -> Vec<(String, i16)> {
@@ -177,11 +215,12 @@ impl NewCluster {
     }
 }
 
-/// Lowers `levels` to the highest ones that another voter supports. A feature that it does not list is turned off. All releases
-/// support the same levels of `metadata.version`.
+/// Lowers `levels` to the highest ones that another voter supports. A feature that it does not list is turned off, except for
+/// `metadata.version`, which every release has.
 pub(crate) fn lower_to_supported(levels: &mut [(String, i16)], voter: i32, supported: &BTreeMap<String, i16>) {
-    for (feature, level) in levels.iter_mut().filter(|(name, _)| name != features::METADATA_VERSION) {
-        let highest = supported.get(feature).copied().unwrap_or(0);
+    for (feature, level) in levels {
+        let unlisted = if feature == features::METADATA_VERSION { features::KAFKA_4_3_LEVEL } else { 0 };
+        let highest = supported.get(feature).copied().unwrap_or(unlisted);
         if *level > highest {
             tracing::warn!(
                 feature,
@@ -207,7 +246,7 @@ mod tests {
             let levels = NewCluster::of_release(release).unwrap().into_levels();
             levels.into_iter().find(|(name, _)| name == features::SHARE_VERSION).unwrap().1
         };
-        assert_eq!(["4.1", "4.2-IV0", "4.2", "4.3"].map(level), [0, 1, 1, 2]);
+        assert_eq!(["4.1", "4.2-IV0", "4.3", "4.4-IV0"].map(level), [0, 1, 1, 2]);
     }
 
     #[test]
@@ -216,10 +255,11 @@ mod tests {
         let folder = Path::new("/data");
         let levels = || NewCluster::read(&disk, folder).unwrap().into_levels();
         let new = [
-            ("metadata.version", 30),
+            ("metadata.version", 33),
             ("eligible.leader.replicas.version", 1),
             ("group.version", 1),
             ("share.version", 2),
+            ("streams.version", 1),
             ("transaction.version", 2),
         ];
         let new = new.map(|(name, level)| (name.to_owned(), level));
@@ -230,7 +270,7 @@ mod tests {
         assert!(!cluster.set_level("eligible.leader.replicas.version", 2) && !cluster.set_level("share.version", 3));
         assert!(cluster.set_level("eligible.leader.replicas.version", 0) && cluster.set_level("share.version", 0));
         cluster.write(&*disk, folder).unwrap();
-        assert_eq!(levels(), [new[0].clone(), new[2].clone(), new[4].clone()]);
+        assert_eq!(levels(), [new[0].clone(), new[2].clone(), new[4].clone(), new[5].clone()]);
         let endpoint = Endpoint { listener: "CONTROLLER".to_owned(), host: "controller-2".to_owned(), port: 9093 };
         let founders =
             vec![(ReplicaKey::from(1), Endpoints::default()), (ReplicaKey::from(2), Endpoints(vec![endpoint]))];

@@ -11,9 +11,10 @@ use dohle_protocol::Request;
 use dohle_protocol::messages::{
     AllocateProducerIdsRequest, AlterClientQuotasRequest, AlterConfigsRequest, AlterPartitionReassignmentsRequest,
     AlterPartitionRequest, AlterUserScramCredentialsRequest, AssignReplicasToDirsRequest, BrokerHeartbeatRequest,
-    BrokerRegistrationRequest, ControllerRegistrationRequest, CreateAclsRequest, CreatePartitionsRequest,
-    CreateTopicsRequest, DeleteAclsRequest, DeleteTopicsRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest,
-    UnregisterBrokerRequest, UpdateFeaturesRequest,
+    BrokerRegistrationRequest, ControllerRegistrationRequest, CreateAclsRequest, CreateDelegationTokenRequest,
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest, DeleteTopicsRequest, ElectLeadersRequest,
+    ExpireDelegationTokenRequest, IncrementalAlterConfigsRequest, RenewDelegationTokenRequest, UnregisterBrokerRequest,
+    UnregisterControllerRequest, UpdateFeaturesRequest,
 };
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -89,6 +90,17 @@ macro_rules! decided_within_quota {
     )*};
 }
 
+/// Implements [`ControllerRequest`] for requests whose result depends on who asks.
+macro_rules! decided_for_requester {
+    ($($request:ident => $method:ident;)*) => {$(
+        impl ControllerRequest for $request {
+            fn decide(&self, controller: &mut Controller, requester: &Requester, _: Duration) -> Self::Response {
+                controller.$method(self, requester)
+            }
+        }
+    )*};
+}
+
 decided_within_quota! {
     CreateTopicsRequest => create_topics;
     DeleteTopicsRequest => delete_topics;
@@ -105,27 +117,19 @@ decided_by_method! {
     // As in Kafka, the timeout in the request is ignored.
     UpdateFeaturesRequest => update_features;
     UnregisterBrokerRequest => unregister_broker;
+    UnregisterControllerRequest => unregister_controller;
     AllocateProducerIdsRequest => allocate_producer_ids;
     AlterPartitionRequest => alter_partition;
     AssignReplicasToDirsRequest => assign_replicas_to_dirs;
 }
 
-impl ControllerRequest for IncrementalAlterConfigsRequest {
-    fn decide(&self, controller: &mut Controller, requester: &Requester, _: Duration) -> Self::Response {
-        controller.incremental_alter_configs(self, requester)
-    }
-}
-
-impl ControllerRequest for AlterConfigsRequest {
-    fn decide(&self, controller: &mut Controller, requester: &Requester, _: Duration) -> Self::Response {
-        controller.alter_configs(self, requester)
-    }
-}
-
-impl ControllerRequest for AlterClientQuotasRequest {
-    fn decide(&self, controller: &mut Controller, requester: &Requester, _: Duration) -> Self::Response {
-        controller.alter_quotas(self, requester)
-    }
+decided_for_requester! {
+    IncrementalAlterConfigsRequest => incremental_alter_configs;
+    AlterConfigsRequest => alter_configs;
+    AlterClientQuotasRequest => alter_quotas;
+    CreateDelegationTokenRequest => create_token;
+    RenewDelegationTokenRequest => renew_token;
+    ExpireDelegationTokenRequest => expire_token;
 }
 
 impl ControllerRequest for BrokerRegistrationRequest {

@@ -281,7 +281,7 @@ mod tests {
         }
         let voter = ReplicaKey::from(1);
         let membership =
-            Membership::new(vec![BTreeSet::from([voter])], BTreeMap::from([(voter, Endpoints::default())]));
+            Membership::new(vec![BTreeSet::from([voter])], BTreeMap::from([(voter, Endpoints::default().into())]));
         let meta = SnapshotMeta {
             last_log_id: last,
             last_membership: StoredMembership::new(Some(log_id(1, 0)), membership.unwrap()),

@@ -35,14 +35,14 @@ use crate::network::{Peers, ReplicaLink};
 use crate::new_cluster::NewCluster;
 use crate::operation::Operation;
 use crate::quorum_state::Metrics;
-use crate::replica::{Endpoints, ReplicaKey, StaticVoters};
+use crate::replica::{Endpoints, Member, ReplicaKey, StaticVoters};
 use crate::replica_service::{DurableEnd, ReplicaService};
 use crate::state_machine::StateMachine;
 use crate::store::{MetadataLogStore, OpenStore};
 use crate::subscription::{DeltaSubscription, Publications};
 use crate::synced_end::{Position, SyncedEnd};
 use crate::timeouts::Timeouts;
-use crate::types::{Raft, SeededRuntime, Types};
+use crate::types::{Raft, SeededRuntime, Types, has_recorded_directories};
 use crate::voter_changes::VoterChanges;
 use crate::{snapshot, snapshot_trigger, stalls};
 
@@ -415,8 +415,12 @@ impl Startup {
     ) -> Result<StoredState, QuorumError> {
         let (environment, snapshot_work) = (self.environment.clone(), Arc::clone(&self.snapshot_work));
         let (folder, publications) = (self.folder.clone(), Arc::clone(&self.publications));
+        let config = Arc::clone(&self.config);
         let opening = move || {
-            has_metadata_log(&*environment.disk, &metadata_directory)?;
+            if !has_metadata_log(&*environment.disk, &metadata_directory)? {
+                NewCluster::convert_initial_snapshot(&environment.disk, &metadata_directory, &config)
+                    .map_err(QuorumError::storage(&folder))?;
+            }
             open(&environment, snapshot_work, &metadata_directory, &folder, publications, unsnapshotted, open_store)
         };
         let opened = self.environment.offload.run(opening).await?;
@@ -461,9 +465,12 @@ impl Startup {
             |reason: &dyn fmt::Display| QuorumError::Start { path: self.folder.clone(), reason: reason.to_string() };
         let (timeouts, members) = (Arc::clone(&peers.timeouts), Arc::clone(&peers.members));
         let config = raft_config(&timeouts, &self.cluster_id).validate().map_err(|error| failed(&error))?;
-        let raft = Raft::new(peers.own_key, Arc::new(config), peers, log, machine).await;
+        let own_key = peers.own_key;
+        let raft = Raft::new(own_key, Arc::new(config), peers, log, machine).await;
         let raft = raft.map_err(|error| failed(&error))?;
-        let metrics = Metrics::new(raft.metrics(), timeouts, StaticVoters::new(&self.config));
+        let metrics =
+            Metrics::new(raft.metrics(), timeouts, StaticVoters::new(&self.config), Arc::clone(&self.publications));
+        metrics.on_answer(own_key, self.directory_id);
         let _ = members.set(metrics.clone());
         Ok((raft, metrics))
     }
@@ -480,9 +487,9 @@ impl Startup {
             metrics: metrics.clone(),
             cluster_id: Arc::clone(&self.cluster_id),
             own_key,
+            own_directory: self.directory_id,
             own_endpoints,
             listener: self.config.controller_listener_names.first().cloned().unwrap_or_default(),
-            has_static_voters: !self.config.static_voters.is_empty(),
             randomness: Arc::clone(&self.environment.randomness),
             one_at_a_time: Arc::default(),
         }
@@ -498,7 +505,6 @@ impl Startup {
             raft: changes.raft.clone(),
             cluster_id: Arc::clone(&self.cluster_id),
             own_key: changes.own_key,
-            directory: self.directory_id,
             changes,
             environment: Environment { offload: Arc::clone(&self.snapshot_work), ..self.environment.clone() },
             folder: self.folder.clone(),
@@ -520,6 +526,7 @@ impl Startup {
             raft: quorum.raft.clone(),
             server_metrics: quorum.raft.server_metrics(),
             metrics: quorum.metrics.clone(),
+            changes: quorum.service.changes.clone(),
             publications: Arc::clone(&self.publications),
             replicas,
             mailbox,
@@ -529,8 +536,8 @@ impl Startup {
                 new_cluster_accounts: new_cluster.accounts().to_vec(),
                 new_cluster_features: new_cluster.into_levels(),
                 randomness: Arc::clone(&self.environment.randomness),
+                clock: Arc::clone(&self.environment.clock),
             },
-            clock: Arc::clone(&self.environment.clock),
             active_in,
             epoch: Instant::now(),
         }
@@ -686,8 +693,8 @@ async fn take_part(
             None if config.controller_addresses.len() > 1 => {
                 return Err(QuorumError::NoFounders { path: folder.to_owned() });
             }
-            None => BTreeMap::from([(replica, Endpoints::default())]),
-            Some(founders) => founders.iter().cloned().collect(),
+            None => BTreeMap::from([(replica, Member::default())]),
+            Some(founders) => founders.iter().map(|(key, endpoints)| (*key, endpoints.clone().into())).collect(),
         };
         if !voters.contains_key(&replica) {
             tracing::info!(%replica, "this controller is not a voter, and waits until it is added to a quorum");
@@ -718,7 +725,12 @@ async fn take_part(
         tracing::info!(%replica, "the metadata log does not name this controller yet, which waits for the rest of the log");
         return Ok(false);
     }
-    if voters.len() < config.static_voters.len() {
+    if has_recorded_directories(membership.membership()) && !config.static_voters.is_empty() {
+        tracing::warn!(
+            "the metadata quorum has become dynamic, so controller.quorum.voters only serves to find it: replace it by \
+             controller.quorum.bootstrap.servers"
+        );
+    } else if voters.len() < config.static_voters.len() {
         tracing::warn!(
             voters = voters.len(),
             configured = config.static_voters.len(),

@@ -8,18 +8,22 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dohle_metadata::Image;
+use dohle_controller::QuorumKind;
+use dohle_metadata::{Image, features};
+use dohle_model::{DirectoryId, Uuid};
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftMetrics;
 use openraft::type_config::alias::WatchReceiverOf;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::decisions::{DecisionCounts, DecisionStatistics};
 use crate::error::QuorumError;
-use crate::replica::{Endpoints, ReplicaKey, StaticVoters};
+use crate::replica::{Endpoints, Member, ReplicaKey, StaticVoters};
+use crate::subscription::Publications;
 use crate::timeouts::Timeouts;
-use crate::types::{Types, Vote};
+use crate::types::{Membership, Types, Vote, has_recorded_directories};
 
 /// The metrics of the consensus library.
 #[derive(Clone)]
@@ -27,6 +31,9 @@ pub(crate) struct Metrics {
     latest: WatchReceiverOf<Types, RaftMetrics<Types>>,
     pub(crate) timeouts: Arc<Timeouts>,
     static_voters: StaticVoters,
+    publications: Arc<Publications>,
+    /// The directory ids that replicas have told whose keys have none.
+    told_directories: Arc<Mutex<BTreeMap<i32, DirectoryId>>>,
     pub(crate) decisions: Arc<DecisionCounts>,
 }
 
@@ -40,8 +47,75 @@ impl Metrics {
         latest: WatchReceiverOf<Types, RaftMetrics<Types>>,
         timeouts: Arc<Timeouts>,
         static_voters: StaticVoters,
+        publications: Arc<Publications>,
     ) -> Self {
-        Self { latest, timeouts, static_voters, decisions: Arc::default() }
+        Self {
+            latest,
+            timeouts,
+            static_voters,
+            publications,
+            told_directories: Arc::default(),
+            decisions: Arc::default(),
+        }
+    }
+
+    /// Notes the directory id with which a replica has answered.
+    pub(crate) fn on_answer(&self, replica: ReplicaKey, directory: DirectoryId) {
+        if replica.directory == DirectoryId::UNASSIGNED {
+            self.told_directories.lock().insert(replica.id, directory);
+        }
+    }
+
+    /// Whether the voters can change.
+    pub(crate) fn quorum_kind(&self) -> QuorumKind {
+        self.kind_of(self.latest.borrow_watched().membership_config.membership())
+    }
+
+    fn kind_of(&self, membership: &Membership) -> QuorumKind {
+        let is_unidentified = |voter: &ReplicaKey| voter.directory == DirectoryId::UNASSIGNED;
+        let was_founded_dynamic =
+            self.static_voters.is_empty() && !membership.voter_ids().any(|it| is_unidentified(&it));
+        if was_founded_dynamic || self.is_upgraded(membership) {
+            return QuorumKind::Dynamic;
+        }
+        let unidentified =
+            membership.voter_ids().map(|voter| self.identify_in(membership, voter)).find(is_unidentified);
+        QuorumKind::Static { unidentified_voter: unidentified.map(|voter| voter.id) }
+    }
+
+    /// Whether the quorum was static, and has become dynamic. The image lags behind the membership after a start, and the membership
+    /// no longer tells once all former voters are gone.
+    fn is_upgraded(&self, membership: &Membership) -> bool {
+        has_recorded_directories(membership) || features::has_upgraded_quorum(&self.publications.image())
+    }
+
+    /// The key of a member as Kafka's requests have it: with its directory id, if that is known.
+    pub(crate) fn identify(&self, replica: ReplicaKey) -> ReplicaKey {
+        self.identify_in(self.latest.borrow_watched().membership_config.membership(), replica)
+    }
+
+    fn identify_in(&self, membership: &Membership, replica: ReplicaKey) -> ReplicaKey {
+        let recorded = membership.get_node(&replica).map_or(replica, |member| member.identify(replica));
+        if recorded.directory != DirectoryId::UNASSIGNED {
+            return recorded;
+        }
+        self.told_directories.lock().get(&replica.id).map_or(replica, |told| ReplicaKey { directory: *told, ..replica })
+    }
+
+    /// The key under which the membership has, or would have, the replica that a request names.
+    pub(crate) fn member_key(&self, named: ReplicaKey) -> ReplicaKey {
+        let former_static = ReplicaKey { directory: DirectoryId::UNASSIGNED, ..named };
+        if self.is_member(former_static) && self.identify(former_static) == named { former_static } else { named }
+    }
+
+    /// The directory id that the log records for a former static voter.
+    pub(crate) fn recorded_directory(&self, replica: ReplicaKey) -> Option<DirectoryId> {
+        self.latest.borrow_watched().membership_config.membership().get_node(&replica)?.directory
+    }
+
+    /// What the log has to record of a member, so that neither `controller.quorum.voters` nor its answers are needed to know it.
+    pub(crate) fn complete_member(&self, replica: ReplicaKey) -> Member {
+        Member { endpoints: self.endpoints_of(replica), directory: Some(self.identify(replica).directory) }
     }
 
     /// The current leader's `node.id` and the epoch in which it leads, -1 for an unknown leader.
@@ -101,8 +175,7 @@ impl Metrics {
     pub(crate) fn voter_endpoints(&self) -> Vec<(i32, Endpoints)> {
         let metrics = self.latest.borrow_watched();
         let membership = metrics.membership_config.membership();
-        let endpoints = |voter: ReplicaKey| self.static_voters.endpoints_of(voter, membership.get_node(&voter));
-        membership.voter_ids().map(|voter| (voter.id, endpoints(voter))).collect()
+        membership.voter_ids().map(|voter| (voter.id, self.endpoints_in(membership, voter))).collect()
     }
 
     /// The voters.
@@ -176,8 +249,11 @@ impl Metrics {
 
     /// The endpoints of a replica. Empty if none is known.
     pub(crate) fn endpoints_of(&self, replica: ReplicaKey) -> Endpoints {
-        let metrics = self.latest.borrow_watched();
-        self.static_voters.endpoints_of(replica, metrics.membership_config.membership().get_node(&replica))
+        self.endpoints_in(self.latest.borrow_watched().membership_config.membership(), replica)
+    }
+
+    fn endpoints_in(&self, membership: &Membership, replica: ReplicaKey) -> Endpoints {
+        self.static_voters.endpoints_of(replica, membership.get_node(&replica), self.is_upgraded(membership))
     }
 
     /// The host and port of the leader, if it is another replica.
@@ -277,7 +353,7 @@ pub struct QuorumState {
 /// The state of one replica of the metadata log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaState {
-    /// The replica.
+    /// The replica. As in Kafka, the directory id of a voter is zero in a static quorum.
     pub replica: ReplicaKey,
     /// The addresses of a voter. Empty for observers, and for a voter that was the only one.
     pub endpoints: Endpoints,
@@ -298,12 +374,12 @@ pub struct Progress {
 
 impl QuorumState {
     /// Reads the state, which is at least as recent as `image`.
-    pub(crate) fn read(metrics: &Metrics, image: &Image) -> Result<Self, QuorumError> {
-        if !metrics.leads() {
-            return Err(QuorumError::NotController { leader: Some(metrics.leader().0).filter(|leader| *leader >= 0) });
+    pub(crate) fn read(source: &Metrics, image: &Image) -> Result<Self, QuorumError> {
+        if !source.leads() {
+            return Err(QuorumError::NotController { leader: Some(source.leader().0).filter(|leader| *leader >= 0) });
         }
-        let static_voters = &metrics.static_voters;
-        let metrics = metrics.latest.borrow_watched();
+        let metrics = source.latest.borrow_watched();
+        let membership = metrics.membership_config.membership();
         let end =
             |index: Option<u64>| index.map_or(0, |index| i64::try_from(index).map_or(i64::MAX, |index| index + 1));
         let committed = metrics.local_committed.as_ref().map(|committed| committed.index);
@@ -316,10 +392,9 @@ impl QuorumState {
             let followers_heartbeats = metrics.heartbeat.as_ref().filter(|_| replica != metrics.id);
             let fetched = followers_heartbeats.and_then(|acked| Some((*acked.get(&replica)?)?.elapsed()));
             let is_caught_up = matched.is_some_and(|matched| end(Some(matched.index)) >= own_end);
-            let recorded = metrics.membership_config.membership().get_node(&replica);
             ReplicaState {
-                replica,
-                endpoints: static_voters.endpoints_of(replica, recorded),
+                replica: source.identify_in(membership, replica),
+                endpoints: source.endpoints_in(membership, replica),
                 log_end_offset: match matched {
                     _ if replica == metrics.id => Some(own_end),
                     Some(matched) => Some(end(Some(matched.index))),
@@ -328,12 +403,17 @@ impl QuorumState {
                 progress: Progress { since_fetch: fetched, since_caught_up: fetched.filter(|_| is_caught_up) },
             }
         };
-        let membership = metrics.membership_config.membership();
+        let mut voters: Vec<ReplicaState> = membership.voter_ids().map(state_of).collect();
+        if source.kind_of(membership) != QuorumKind::Dynamic {
+            for voter in &mut voters {
+                voter.replica.directory = DirectoryId(Uuid::ZERO);
+            }
+        }
         Ok(Self {
             leader_id: metrics.id.id,
             leader_epoch: i32::try_from(metrics.vote.leader_id.term).unwrap_or(i32::MAX),
             high_watermark,
-            voters: membership.voter_ids().map(state_of).collect(),
+            voters,
             observers: membership.learner_ids().map(state_of).collect(),
         })
     }

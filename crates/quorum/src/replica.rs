@@ -46,8 +46,30 @@ pub struct Endpoint {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Endpoints(pub Vec<Endpoint>);
 
-/// The voters in `controller.quorum.voters`, by `node.id`. The file is where their addresses are changed, so these hold whatever
-/// the quorum recorded when it was founded.
+/// What the metadata log records about a voter or an observer.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Member {
+    pub(crate) endpoints: Endpoints,
+    /// The directory id that a voter had when its static quorum became dynamic. The key of such a voter has none, and the consensus
+    /// library cannot change the key of a replica.
+    pub(crate) directory: Option<DirectoryId>,
+}
+
+impl From<Endpoints> for Member {
+    fn from(endpoints: Endpoints) -> Self {
+        Self { endpoints, directory: None }
+    }
+}
+
+impl Member {
+    /// The key of this member as Kafka's requests and files have it.
+    pub(crate) fn identify(&self, key: ReplicaKey) -> ReplicaKey {
+        ReplicaKey { directory: self.directory.unwrap_or(key.directory), ..key }
+    }
+}
+
+/// The voters in `controller.quorum.voters`, by `node.id`. In a static quorum, the file is where their addresses are changed, so these
+/// hold whatever the quorum recorded when it was founded.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StaticVoters {
     voters: Arc<BTreeMap<i32, Endpoints>>,
@@ -68,10 +90,15 @@ impl StaticVoters {
         self.voters.iter().map(|(id, endpoints)| (*id, endpoints))
     }
 
-    /// The endpoints of a replica for which the quorum has recorded `recorded`. This node connects to the first one. Others may
-    /// use another one while the controllers change their listener.
-    pub(crate) fn endpoints_of(&self, replica: ReplicaKey, recorded: Option<&Endpoints>) -> Endpoints {
-        let mut endpoints = self.voters.get(&replica.id).or(recorded).cloned().unwrap_or_default();
+    pub(crate) fn is_empty(&self) -> bool {
+        self.voters.is_empty()
+    }
+
+    /// The endpoints of a replica for which the quorum has recorded `recorded`, which prevail if the quorum has become dynamic. This
+    /// node connects to the first one. Others may use another one while the controllers change their listener.
+    pub(crate) fn endpoints_of(&self, replica: ReplicaKey, recorded: Option<&Member>, is_upgraded: bool) -> Endpoints {
+        let listed = self.voters.get(&replica.id).filter(|_| !is_upgraded);
+        let mut endpoints = listed.or(recorded.map(|member| &member.endpoints)).cloned().unwrap_or_default();
         endpoints.0.sort_by_key(|endpoint| !endpoint.listener.eq_ignore_ascii_case(&self.listener));
         endpoints
     }

@@ -31,8 +31,6 @@ pub struct ReplicaService {
     pub(crate) raft: Raft,
     pub(crate) cluster_id: Arc<str>,
     pub(crate) own_key: ReplicaKey,
-    /// The `directory.id` of the metadata log directory, which the key of a static voter does not contain.
-    pub(crate) directory: DirectoryId,
     pub(crate) changes: VoterChanges,
     pub(crate) environment: Environment,
     /// The folder of the snapshots.
@@ -102,13 +100,21 @@ impl ReplicaService {
             let reason = format!("this is replica {}, not {receiver}", self.own_key);
             return refuse(ErrorCode::InvalidVoterKey, reason);
         }
+        let (directory, expected) = (self.changes.own_directory, message.expected_directory_id);
+        if !expected.is_zero() && expected != directory.0 {
+            let reason = format!(
+                "the voter has the directory id {expected}, but this controller has {directory}. The quorum has become dynamic, so \
+                 a new disk must be formatted with --no-initial-controllers"
+            );
+            return refuse(ErrorCode::InvalidVoterKey, reason);
+        }
         let Some(kind) = Kind::from_code(message.kind) else {
             return refuse(ErrorCode::InvalidRequest, format!("unknown kind of message {}", message.kind));
         };
         // The library draws random election timeouts when it handles a message.
         let seed = self.environment.randomness.below(u64::MAX);
         match SeededRuntime::scope(seed, self.handle(kind, confirmed_end(&message), &message.body)).await {
-            Ok(body) => ConsensusResponse { directory_id: self.directory.0, body, ..ConsensusResponse::default() },
+            Ok(body) => ConsensusResponse { directory_id: directory.0, body, ..ConsensusResponse::default() },
             Err(error) => refuse(ErrorCode::UnknownServerError, error.to_string()),
         }
     }

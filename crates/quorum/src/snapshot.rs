@@ -20,7 +20,7 @@ use dohle_seams::{Disk, DiskFile, OpenMode};
 
 use crate::adoption::KafkaQuorum;
 use crate::codec;
-use crate::replica::{self, Endpoints, ReplicaKey};
+use crate::replica::{self, Endpoints, Member, ReplicaKey};
 use crate::room::SnapshotSpace;
 use crate::types::{LogId, SnapshotMeta, StoredMembership, log_id};
 
@@ -378,8 +378,11 @@ fn encode_header(contents: &SnapshotContents) -> Bytes {
 }
 
 fn voters(membership: &StoredMembership) -> VotersRecord {
-    let no_endpoints = Endpoints::default();
-    let voter = |key| voter(&key, membership.get_node(&key).unwrap_or(&no_endpoints));
+    let unknown = Member::default();
+    let voter = |key| {
+        let member = membership.get_node(&key).unwrap_or(&unknown);
+        voter(&member.identify(key), &member.endpoints)
+    };
     VotersRecord { version: 0, voters: membership.voter_ids().map(voter).collect() }
 }
 

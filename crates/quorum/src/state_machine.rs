@@ -8,8 +8,8 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use dohle_metadata::{Delta, Replay};
-use dohle_protocol::records::metadata::MetadataRecord;
+use dohle_metadata::{Delta, Replay, features};
+use dohle_protocol::records::metadata::{FeatureLevelRecord, MetadataRecord};
 use dohle_seams::{Disk, Offload};
 use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
@@ -21,7 +21,7 @@ use crate::codec;
 use crate::snapshot::{SnapshotContents, SnapshotFile};
 use crate::snapshot_store::SnapshotStore;
 use crate::subscription::{MetadataProvenance, Publications};
-use crate::types::{LogId, Payload, Snapshot, SnapshotMeta, StoredMembership, Types};
+use crate::types::{LogId, Payload, Snapshot, SnapshotMeta, StoredMembership, Types, has_recorded_directories};
 
 /// What the applied entries result in, and the position of the last one.
 #[derive(Debug)]
@@ -86,6 +86,13 @@ impl SnapshotContents {
         let applied = match payload {
             Payload::Blank => ApplyResult::Replayed,
             Payload::Membership(membership) => {
+                // One entry makes the quorum dynamic and raises the level, by which brokers learn of that.
+                if has_recorded_directories(&membership) && !features::has_upgraded_quorum(&self.image) {
+                    let record =
+                        FeatureLevelRecord { name: features::KRAFT_VERSION.to_owned(), feature_level: 1 }.into();
+                    replay.apply(&record).map_err(io::Error::other)?;
+                    replayed.push(record);
+                }
                 self.membership = StoredMembership::new(Some(log_id), membership);
                 ApplyResult::Replayed
             }

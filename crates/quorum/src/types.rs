@@ -4,7 +4,7 @@ use openraft::impls::leader_id_std::LeaderId;
 use openraft::rt::deterministic_rng::DeterministicRng;
 
 use crate::batch::{ApplyResult, Batch};
-use crate::replica::{Endpoints, ReplicaKey};
+use crate::replica::{Member, ReplicaKey};
 use crate::runtime::Runtime;
 use crate::state_machine::StateMachine;
 
@@ -18,7 +18,7 @@ openraft::declare_raft_types!(
         D = Batch,
         R = ApplyResult,
         NodeId = ReplicaKey,
-        Node = Endpoints,
+        Node = Member,
         LeaderId = LeaderId<u64, ReplicaKey>,
         AsyncRuntime = SeededRuntime,
 );
@@ -28,13 +28,18 @@ pub(crate) type Raft = openraft::Raft<Types, StateMachine>;
 pub(crate) type CommittedLeaderId = <LeaderId<u64, ReplicaKey> as openraft::vote::RaftLeaderId>::Committed;
 pub(crate) type LogId = openraft::LogId<CommittedLeaderId>;
 pub(crate) type Vote = openraft::Vote<LeaderId<u64, ReplicaKey>>;
-pub(crate) type Payload = openraft::EntryPayload<Batch, ReplicaKey, Endpoints>;
+pub(crate) type Payload = openraft::EntryPayload<Batch, ReplicaKey, Member>;
 pub(crate) type Entry = openraft::Entry<CommittedLeaderId, Payload>;
-pub(crate) type Membership = openraft::Membership<ReplicaKey, Endpoints>;
-pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, ReplicaKey, Endpoints>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, ReplicaKey, Endpoints>;
-pub(crate) type Snapshot = openraft::Snapshot<CommittedLeaderId, ReplicaKey, Endpoints, crate::snapshot::SnapshotFile>;
+pub(crate) type Membership = openraft::Membership<ReplicaKey, Member>;
+pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, ReplicaKey, Member>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, ReplicaKey, Member>;
+pub(crate) type Snapshot = openraft::Snapshot<CommittedLeaderId, ReplicaKey, Member, crate::snapshot::SnapshotFile>;
 
 pub(crate) fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(term.into(), index)
+}
+
+/// Whether a membership has the directory ids with which a static quorum becomes dynamic.
+pub(crate) fn has_recorded_directories(membership: &Membership) -> bool {
+    membership.nodes().any(|(_, member)| member.directory.is_some())
 }

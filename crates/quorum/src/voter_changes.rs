@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_controller::QuorumKind;
 use dohle_model::{DirectoryId, Uuid};
 use dohle_protocol::messages::update_raft_voter_response::CurrentLeader;
 use dohle_protocol::messages::{
@@ -19,7 +20,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::quorum_state::Metrics;
-use crate::replica::{Endpoint, Endpoints, ReplicaKey};
+use crate::replica::{Endpoint, Endpoints, Member, ReplicaKey};
 use crate::types::{Raft, SeededRuntime};
 
 /// How often the leader looks whether a new voter has caught up.
@@ -104,12 +105,12 @@ pub struct VoterChanges {
     pub(crate) metrics: Metrics,
     pub(crate) cluster_id: Arc<str>,
     pub(crate) own_key: ReplicaKey,
+    /// The `directory.id` of the metadata log directory, which the key of a static voter does not contain.
+    pub(crate) own_directory: DirectoryId,
     /// The addresses of this replica, for a quorum that was founded without any.
     pub(crate) own_endpoints: Endpoints,
     /// The name of the listener through which the replicas reach each other.
     pub(crate) listener: String,
-    /// Whether `controller.quorum.voters` fixes the voters.
-    pub(crate) has_static_voters: bool,
     pub(crate) randomness: Arc<dyn Randomness>,
     pub(crate) one_at_a_time: Arc<Mutex<()>>,
 }
@@ -128,10 +129,11 @@ impl VoterChanges {
     /// Adds a voter once it has copied the log.
     async fn add(&self, request: &AddRaftVoterRequest) -> Result<(), VoterChangeError> {
         self.check_cluster(request.cluster_id.as_deref())?;
-        let key = ReplicaKey { id: request.voter_id, directory: DirectoryId(request.voter_directory_id) };
-        if !names_replica(key) {
+        let named = ReplicaKey { id: request.voter_id, directory: DirectoryId(request.voter_directory_id) };
+        if !names_replica(named) {
             return Err((ErrorCode::InvalidRequest, "Add voter request didn't include a valid voter".to_owned()));
         }
+        let key = self.metrics.member_key(named);
         let endpoints = request.listeners.iter().map(|listener| Endpoint {
             listener: listener.name.clone(),
             host: listener.host.clone(),
@@ -147,15 +149,20 @@ impl VoterChanges {
         let deadline = Instant::now() + request.time_max();
         let Ok(_turn) = timeout_at(deadline, self.one_at_a_time.lock()).await else { return Err(timed_out()) };
         self.check_reconfigurable("adding")?;
-        let voters = self.metrics.voter_keys();
+        let voters = self.voters();
         if voters.iter().any(|voter| voter.id == key.id) {
-            let reason = format!("The voter id for {key} is already part of the set of voters {}.", list(&voters));
+            let reason = format!("The voter id for {named} is already part of the set of voters {}.", list(&voters));
             return Err((ErrorCode::DuplicateVoter, reason));
         }
         self.record_own_address(deadline).await?;
         // An observer has reported its addresses already.
         if let Some(endpoints) = endpoints.filter(|_| !is_observer) {
-            self.change(ChangeMembers::AddNodes(BTreeMap::from([(key, endpoints)])), deadline).await?;
+            self.change(ChangeMembers::AddNodes(BTreeMap::from([(key, endpoints.into())])), deadline).await?;
+        }
+        // A former static voter loses its directory id if it is dropped as an observer.
+        if key != named && self.metrics.recorded_directory(key).is_none() {
+            let member = self.metrics.complete_member(key);
+            self.change(ChangeMembers::SetNodes(BTreeMap::from([(key, member)])), deadline).await?;
         }
         let end = self.metrics.last_index();
         while self.metrics.progress_of(key) < end {
@@ -165,7 +172,7 @@ impl VoterChanges {
             sleep(PROGRESS_CHECK).await;
         }
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([key])), deadline).await?;
-        tracing::info!(voter = %key, "added a voter to the metadata quorum");
+        tracing::info!(voter = %named, "added a voter to the metadata quorum");
         Ok(())
     }
 
@@ -179,12 +186,12 @@ impl VoterChanges {
         let deadline = Instant::now() + request.time_max();
         let Ok(_turn) = timeout_at(deadline, self.one_at_a_time.lock()).await else { return Err(timed_out()) };
         self.check_reconfigurable("removing")?;
-        let voters = self.metrics.voter_keys();
+        let voters = self.voters();
         if !voters.contains(&key) || voters.len() == 1 {
             let reason = format!("Cannot remove voter {key} from the set of voters {}", list(&voters));
             return Err((ErrorCode::VoterNotFound, reason));
         }
-        self.change(ChangeMembers::RemoveVoters(BTreeSet::from([key])), deadline).await?;
+        self.change(ChangeMembers::RemoveVoters(BTreeSet::from([self.metrics.member_key(key)])), deadline).await?;
         tracing::info!(voter = %key, "removed a voter from the metadata quorum");
         Ok(())
     }
@@ -211,14 +218,43 @@ impl VoterChanges {
         let deadline = Instant::now() + request.time_max();
         let Ok(_turn) = timeout_at(deadline, self.one_at_a_time.lock()).await else { return Err(timed_out()) };
         self.check_reconfigurable("updating")?;
-        let voters = self.metrics.voter_keys();
+        let voters = self.voters();
         if !voters.contains(&key) {
             return Err((ErrorCode::VoterNotFound, format!("{key} is not one of the voters {}", list(&voters))));
         }
         // A message for another replica is refused there, so that even a wrong address cannot create a second quorum.
-        self.change(ChangeMembers::SetNodes(BTreeMap::from([(key, endpoints)])), deadline).await?;
+        self.set_endpoints(self.metrics.member_key(key), endpoints, deadline).await?;
         tracing::info!(voter = %key, "changed the addresses of a voter of the metadata quorum");
         Ok(())
+    }
+
+    /// Makes a static quorum dynamic, which raises `kraft.version` to 1: records the directory ids and the addresses of the voters.
+    /// The ids of all of them must be known.
+    pub(crate) async fn make_dynamic(&self) -> Result<(), VoterChangeError> {
+        let deadline = Instant::now() + CHANGE_MAX;
+        let Ok(_turn) = timeout_at(deadline, self.one_at_a_time.lock()).await else { return Err(timed_out()) };
+        let members = self.metrics.voter_keys().into_iter().map(|voter| (voter, self.metrics.complete_member(voter)));
+        self.change(ChangeMembers::SetNodes(members.collect()), deadline).await?;
+        tracing::info!(
+            voters = list(&self.voters()),
+            "the metadata quorum is dynamic now: replace controller.quorum.voters by controller.quorum.bootstrap.servers on all nodes"
+        );
+        Ok(())
+    }
+
+    /// The voters as requests name them.
+    pub(crate) fn voters(&self) -> Vec<ReplicaKey> {
+        self.metrics.voter_keys().into_iter().map(|voter| self.metrics.identify(voter)).collect()
+    }
+
+    async fn set_endpoints(
+        &self,
+        key: ReplicaKey,
+        endpoints: Endpoints,
+        deadline: Instant,
+    ) -> Result<(), VoterChangeError> {
+        let member = Member { endpoints, directory: self.metrics.recorded_directory(key) };
+        self.change(ChangeMembers::SetNodes(BTreeMap::from([(key, member)])), deadline).await
     }
 
     /// Moves the listener that the other replicas use to the front. Returns `None` if it is missing.
@@ -238,7 +274,7 @@ impl VoterChanges {
     }
 
     fn check_reconfigurable(&self, what: &str) -> Result<(), VoterChangeError> {
-        if self.has_static_voters || self.own_key.directory == DirectoryId::UNASSIGNED {
+        if self.metrics.quorum_kind() != QuorumKind::Dynamic {
             let reason = format!("Cluster doesn't support {what} voter because the kraft.version feature is 0");
             return Err((ErrorCode::UnsupportedVersion, reason));
         }
@@ -253,7 +289,7 @@ impl VoterChanges {
             return Ok(());
         }
         self.record_own_address(deadline).await?;
-        self.change(ChangeMembers::AddNodes(BTreeMap::from([(key, endpoints)])), deadline).await
+        self.change(ChangeMembers::AddNodes(BTreeMap::from([(key, endpoints.into())])), deadline).await
     }
 
     /// Adds the address of this replica to a quorum that was founded without any, so that the others reach it.
@@ -261,14 +297,13 @@ impl VoterChanges {
         if !self.metrics.endpoints_of(self.own_key).0.is_empty() {
             return Ok(());
         }
-        let own = BTreeMap::from([(self.own_key, self.own_endpoints.clone())]);
-        self.change(ChangeMembers::SetNodes(own), deadline).await
+        self.set_endpoints(self.own_key, self.own_endpoints.clone(), deadline).await
     }
 
     /// Commits a change of the members. Removed voters remain as observers.
     pub(crate) async fn change(
         &self,
-        change: ChangeMembers<ReplicaKey, Endpoints>,
+        change: ChangeMembers<ReplicaKey, Member>,
         deadline: Instant,
     ) -> Result<(), VoterChangeError> {
         let changed = async {
@@ -289,7 +324,7 @@ impl VoterChanges {
         timeout_at(deadline, changed).await.unwrap_or_else(|_| Err(timed_out()))
     }
 
-    async fn propose(&self, change: ChangeMembers<ReplicaKey, Endpoints>) -> Result<(), String> {
+    async fn propose(&self, change: ChangeMembers<ReplicaKey, Member>) -> Result<(), String> {
         loop {
             let seed = self.randomness.below(u64::MAX);
             let changing = SeededRuntime::scope(seed, self.raft.change_membership(change.clone(), true));
@@ -305,7 +340,7 @@ impl VoterChanges {
 }
 
 /// Whether a quorum with these voters is the result of a change.
-fn is_aimed_at(change: &ChangeMembers<ReplicaKey, Endpoints>, voters: &BTreeSet<ReplicaKey>) -> bool {
+fn is_aimed_at(change: &ChangeMembers<ReplicaKey, Member>, voters: &BTreeSet<ReplicaKey>) -> bool {
     match change {
         ChangeMembers::AddVoterIds(added) => added.is_subset(voters),
         ChangeMembers::RemoveVoters(removed) => removed.is_disjoint(voters),

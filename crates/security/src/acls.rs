@@ -29,7 +29,7 @@ pub struct Acl {
     pub name: String,
     /// The principal as `Type:name`; `User:*` stands for all users.
     pub principal: String,
-    /// The address of the client, or `*`.
+    /// The address of the client, a network in CIDR notation, or `*`.
     pub host: String,
     /// The operation.
     pub operation: Operation,
@@ -60,6 +60,9 @@ pub struct Acls {
     by_resource: RedBlackTreeMapSync<ResourceType, ByName>,
     /// The ids of the ACLs whose host matches no client.
     without_address: RedBlackTreeSetSync<Uuid>,
+    /// The ids of the ACLs whose host is a network.
+    for_networks: RedBlackTreeSetSync<Uuid>,
+    are_networks_enabled: bool,
 }
 
 impl Acls {
@@ -70,8 +73,10 @@ impl Acls {
         }
         let acl = Arc::new(acl);
         self.change_acls_like(&acl, |acls| acls.insert(&acl));
-        if matches!(Host::of(&acl), Host::Other(_)) {
-            self.without_address.insert_mut(id);
+        match Host::of(&acl) {
+            Host::Other(_) => self.without_address.insert_mut(id),
+            Host::Network(_) => self.for_networks.insert_mut(id),
+            Host::Any | Host::Address(_) => {}
         }
         self.by_id.insert_mut(id, acl);
         true
@@ -82,6 +87,7 @@ impl Acls {
         let acl = Arc::clone(self.by_id.get(&id)?);
         self.by_id.remove_mut(&id);
         self.without_address.remove_mut(&id);
+        self.for_networks.remove_mut(&id);
         self.change_acls_like(&acl, |acls| acls.remove(&acl));
         Some(acl)
     }
@@ -91,9 +97,27 @@ impl Acls {
         change(&mut self.by_resource, &acl.resource, |names| change(names.of(acl.pattern), &acl.name, edit));
     }
 
-    /// The ACLs that have no effect because their host is neither an address nor `*`, except those that `earlier` has, too.
-    pub fn without_address_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a Acl> {
-        let new = self.without_address.iter().filter(|id| !earlier.without_address.contains(*id));
+    /// Sets whether the ACLs for networks match clients, which at first they do not: all nodes of a cluster must agree on that. Returns
+    /// whether the setting has changed.
+    pub fn enable_networks(&mut self, are_enabled: bool) -> bool {
+        std::mem::replace(&mut self.are_networks_enabled, are_enabled) != are_enabled
+    }
+
+    /// Whether decisions have to look for networks.
+    pub(crate) fn has_effective_networks(&self) -> bool {
+        self.are_networks_enabled && !self.for_networks.is_empty()
+    }
+
+    /// The ACLs whose host is a network, whether or not those are enabled.
+    pub fn for_networks(&self) -> impl Iterator<Item = &Acl> {
+        self.for_networks.iter().filter_map(|id| self.by_id.get(id)).map(|acl| &**acl)
+    }
+
+    /// The ACLs whose host matches no client, except those that `earlier` has, too.
+    pub fn ineffective_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a Acl> {
+        let disabled = (!self.are_networks_enabled).then_some(&self.for_networks);
+        let ids = disabled.into_iter().chain([&self.without_address]).flatten();
+        let new = ids.filter(|id| !earlier.by_id.contains_key(*id));
         new.filter_map(|id| self.by_id.get(id)).map(|acl| &**acl)
     }
 
@@ -190,7 +214,7 @@ mod tests {
     /// The ACLs that a decision about alice and a topic reads.
     fn read<'a>(acls: &'a Acls, topic: &'a str) -> impl Iterator<Item = &'a Acl> {
         let alice = Principal::new(Principal::USER, "alice");
-        acls.matching(ResourceType::Topic, topic).flat_map(move |acls| acls.of_client((&alice, HERE)))
+        acls.matching(ResourceType::Topic, topic).flat_map(move |acls| acls.of_client((&alice, HERE), true))
     }
 
     fn acl(pattern: PatternType, name: &str) -> Acl {
@@ -279,26 +303,30 @@ mod tests {
         let of_host = |number| Acl { host: format!("10.0.0.{number}"), ..own.clone() };
         let for_all = Acl { principal: "User:*".to_owned(), host: "127.0.0.1".to_owned(), ..own.clone() };
         let mut acls = Acls::default();
-        let all = (0..100).map(of_device).chain((0..100).map(of_host)).chain([own.clone(), for_all.clone()]);
+        let of_network = |number| Acl { host: format!("{number}.0.0.0/8"), ..own.clone() };
+        let others = (0..100).map(of_device).chain((0..100).map(of_host)).chain((100..150).map(of_network));
+        let all = others.chain([own.clone(), for_all.clone()]);
         for (number, acl) in all.enumerate() {
             assert!(acls.insert(Uuid([number as u8; 16]), acl));
         }
-        assert_eq!(read(&acls, "telemetry-1").collect::<Vec<_>>(), [&own, &for_all]);
+        assert_eq!(read(&acls, "telemetry-1").collect::<Vec<_>>(), [&own, &of_network(127), &for_all]);
         assert!(acls.contains(&of_device(99)) && acls.contains(&of_host(99)));
         assert!(!acls.contains(&of_device(100)) && !acls.contains(&of_host(100)));
     }
 
     #[test]
-    fn acls_whose_host_is_no_address_are_named_once() {
+    fn acls_whose_host_matches_no_client_are_named_once() {
         let from = |host: &str| Acl { host: host.to_owned(), ..acl(PatternType::Literal, "a") };
         let named = |now: &Acls, earlier: &Acls| -> Vec<String> {
-            now.without_address_since(earlier).map(|acl| acl.host.clone()).collect()
+            now.ineffective_since(earlier).map(|acl| acl.host.clone()).collect()
         };
         let mut first = Acls::default();
         for (number, host) in ["*", "127.0.0.0/8", "::1", ""].into_iter().enumerate() {
             first.insert(Uuid([number as u8; 16]), from(host));
         }
         assert_eq!(named(&first, &Acls::default()), ["127.0.0.0/8", ""]);
+        assert!(first.enable_networks(true) && !first.enable_networks(true));
+        assert_eq!(named(&first, &Acls::default()), [""]);
         let mut second = first.clone();
         second.insert(Uuid([9; 16]), from("localhost"));
         second.remove(Uuid([1; 16]));

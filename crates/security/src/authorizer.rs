@@ -50,7 +50,8 @@ impl Authorizer {
         }
         let (mut allowing, mut is_mentioned) = (None, false);
         let matching = acls.matching(resource, name).inspect(|_| is_mentioned = true);
-        for acl in matching.flat_map(|acls| acls.of_client((principal, host))) {
+        let with_networks = acls.has_effective_networks();
+        for acl in matching.flat_map(|acls| acls.of_client((principal, host), with_networks)) {
             match acl.permission {
                 Permission::Deny if denies(acl, operation) => {
                     return AuthorizationResult { is_allowed: false, reason: Reason::MatchingAcl(acl) };
@@ -82,7 +83,8 @@ impl Authorizer {
         if self.authorize(acls, client, operation, (resource, UNUSED_NAME)).is_allowed {
             return true;
         }
-        let of_client = acls.of_type(resource).flat_map(|acls| acls.of_client(client));
+        let with_networks = acls.has_effective_networks();
+        let of_client = acls.of_type(resource).flat_map(|acls| acls.of_client(client, with_networks));
         let concerned = |acl: &&Acl| acl.operation == operation || acl.operation == Operation::All;
         let (denying, allowing): (Vec<_>, Vec<_>) =
             of_client.filter(concerned).partition(|acl| acl.permission == Permission::Deny);
@@ -181,6 +183,33 @@ mod tests {
         };
         assert!(may(Ipv6Addr::LOCALHOST.into(), "a") && !may(HERE, "a"));
         assert!(may(Ipv4Addr::LOCALHOST.to_ipv6_mapped().into(), "b"));
+    }
+
+    #[test]
+    fn networks_match_their_addresses_once_they_are_enabled() {
+        let mut acls = acls(&[
+            "allow User:alice from 10.0.0.0/8 to READ on a",
+            "deny User:* from 10.1.2.3/16 to READ on a",
+            "allow User:alice from 10.1.0.1 to READ on a",
+            "allow User:alice from 2001:db8::/32 to READ on a",
+            "allow User:alice from 192.0.2.7/32 to READ on a",
+            "allow User:alice from ::/0 to READ on b",
+        ]);
+        let may = |acls: &Acls, host: &str, topic| {
+            let client = (&alice(), host.parse().unwrap());
+            Authorizer::default().authorize(acls, client, Operation::Read, (ResourceType::Topic, topic)).is_allowed
+        };
+        assert!(!may(&acls, "10.0.0.1", "a") && may(&acls, "10.1.0.1", "a"));
+        acls.enable_networks(true);
+        for host in ["10.0.0.0", "10.255.255.255", "::ffff:10.2.0.1", "2001:db8:ffff::1", "192.0.2.7"] {
+            assert!(may(&acls, host, "a"), "{host}");
+        }
+        for host in ["9.255.255.255", "11.0.0.0", "10.1.0.1", "2001:db9::", "192.0.2.6", "a00::"] {
+            assert!(!may(&acls, host, "a"), "{host}");
+        }
+        assert!(may(&acls, "::1", "b") && !may(&acls, "10.0.0.1", "b"));
+        let client = (&alice(), "10.0.0.1".parse().unwrap());
+        assert!(Authorizer::default().authorize_by_resource_type(&acls, client, Operation::Read, ResourceType::Topic));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::sync::{Arc, LazyLock};
 use rpds::RedBlackTreeMapSync;
 
 use crate::acls::ANY;
-use crate::{Acl, Principal};
+use crate::{Acl, Cidr, Principal};
 
 /// The principal of the ACLs for all users.
 static ALL_USERS: LazyLock<Principal> = LazyLock::new(|| Principal::new(Principal::USER, ANY));
@@ -18,7 +18,8 @@ pub(crate) enum Host {
     Any,
     /// Not compared as text: Java writes IPv6 addresses in full, other tools do not.
     Address(IpAddr),
-    /// A network or a name, which matches no client.
+    Network(Cidr),
+    /// A name or a malformed network, which matches no client.
     Other(String),
 }
 
@@ -27,7 +28,7 @@ impl Host {
         match acl.host.parse::<IpAddr>() {
             Ok(address) => Self::Address(address.to_canonical()),
             Err(_) if acl.host == ANY => Self::Any,
-            Err(_) => Self::Other(acl.host.clone()),
+            Err(_) => acl.host.parse().map_or_else(|_| Self::Other(acl.host.clone()), Self::Network),
         }
     }
 }
@@ -69,17 +70,30 @@ impl ResourceAcls {
         acls.is_some_and(|acls| acls.iter().any(|other| **other == *acl))
     }
 
-    /// The ACLs that concern a client.
+    /// The ACLs that concern a client. Those for networks count only `with_networks`.
     pub(crate) fn of_client<'a>(
         &'a self,
         (principal, address): (&Principal, IpAddr),
+        with_networks: bool,
     ) -> impl Iterator<Item = &'a Acl> + use<'a> {
+        let address = address.to_canonical();
         let of_host = move |by_host: &'a ByHost| {
-            [by_host.get(&Host::Address(address.to_canonical())), by_host.get(&Host::Any)].into_iter().flatten()
+            let of_networks = with_networks.then(|| of_networks(by_host, address)).into_iter().flatten();
+            [by_host.get(&Host::Address(address)), by_host.get(&Host::Any)].into_iter().flatten().chain(of_networks)
         };
         let of_principal = [self.0.get(principal), self.0.get(&*ALL_USERS)].into_iter().flatten();
         of_principal.flat_map(of_host).flatten().map(|acl| &**acl)
     }
+}
+
+/// The ACLs for the networks that contain an address. Takes one look for each length of prefix in use, however many networks there are.
+fn of_networks(by_host: &ByHost, address: IpAddr) -> impl Iterator<Item = &Vec<Arc<Acl>>> {
+    let length_from = move |prefix_bits: u8| match by_host.range(Host::Network(Cidr::lowest(prefix_bits))..).next() {
+        Some((Host::Network(network), _)) => Some(network.prefix_bits),
+        _ => None,
+    };
+    let lengths = std::iter::successors(length_from(0), move |prefix_bits| length_from(prefix_bits + 1));
+    lengths.filter_map(move |prefix_bits| by_host.get(&Host::Network(Cidr::around(address, prefix_bits)?)))
 }
 
 /// Changes the value of a key. A missing value counts as empty, and an empty one is removed.

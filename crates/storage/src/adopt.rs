@@ -48,8 +48,8 @@ pub(crate) fn adopt(
                     "  {name} changes from {present} to {new}, the highest level that this release supports."
                 )?;
             }
-            for kept in &found.without_effect {
-                writeln!(out, "  This release keeps {kept}, which has no effect yet.")?;
+            for network in &found.ineffective_networks {
+                writeln!(out, "  The ACLs for {network} have no effect until you raise metadata.version to 4.4-IV1.")?;
             }
             writeln!(out, "  A copy of Apache Kafka's metadata stays in {}.", adoption.kept_in().display())?;
             writeln!(out, "`dohle storage release` gives the log directories back to Apache Kafka.")?;

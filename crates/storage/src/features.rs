@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use anyhow::{Context, bail};
-use dohle_metadata::features::{self, METADATA_VERSION, METADATA_VERSION_LEVEL};
+use dohle_metadata::features::{self, KRAFT_VERSION, METADATA_VERSION, METADATA_VERSION_LEVEL};
 use dohle_metadata::metadata_versions::{level_name, level_names, level_of};
 
 /// Kafka's features other than `metadata.version`, in the order in which its tool shows them.
@@ -13,13 +13,12 @@ const FEATURES: [&str; 6] = [
     features::GROUP_VERSION,
     features::ELIGIBLE_LEADER_REPLICAS,
     features::SHARE_VERSION,
-    "streams.version",
+    features::STREAMS_VERSION,
 ];
-/// The feature of the metadata quorum. Every quorum of this broker has its highest level.
-const KRAFT_VERSION: &str = "kraft.version";
+/// The level of `kraft.version` of a dynamic quorum, which this broker can found at every `metadata.version`.
 const KRAFT_VERSION_LEVEL: i16 = 1;
 
-/// Prints the levels with which `format --release-version` begins a cluster. Features that are not supported are at level 0.
+/// Prints the levels with which `format --release-version` begins a cluster.
 pub(crate) fn map(release: Option<&str>, out: &mut dyn Write) -> anyhow::Result<()> {
     let metadata_version = match release {
         None => METADATA_VERSION_LEVEL,
@@ -32,11 +31,7 @@ pub(crate) fn map(release: Option<&str>, out: &mut dyn Write) -> anyhow::Result<
     writeln!(out, "{METADATA_VERSION}={metadata_version} ({name})")?;
     let levels = features::new_cluster(metadata_version);
     for feature in FEATURES {
-        let level = match levels.iter().find(|(name, _)| *name == feature) {
-            Some((_, level)) => *level,
-            None if feature == KRAFT_VERSION => KRAFT_VERSION_LEVEL,
-            None => 0,
-        };
+        let level = levels.iter().find(|(name, _)| *name == feature).map_or(KRAFT_VERSION_LEVEL, |(_, level)| *level);
         writeln!(out, "{}", shown(feature, level))?;
     }
     Ok(())
@@ -66,9 +61,7 @@ fn check(name: &str, level: i16) -> anyhow::Result<()> {
         level_name(level).with_context(|| format!("Unknown metadata.version {level}"))?;
     } else if !FEATURES.contains(&name) {
         bail!("Unknown feature: {name}");
-    } else if !(features::is_supported(name, level)
-        || name == KRAFT_VERSION && (0..=KRAFT_VERSION_LEVEL).contains(&level))
-    {
+    } else if !features::is_supported(name, level) {
         bail!("Feature level {level} is not supported for feature {name}");
     }
     Ok(())

@@ -5,14 +5,13 @@ use std::io::Write;
 use anyhow::{Context, bail};
 use dohle_config::ServerConfig;
 use dohle_log::{LogDirectory, LogDirectoryError, MetaProperties};
+use dohle_metadata::features::{KRAFT_VERSION, METADATA_VERSION};
 use dohle_model::{DirectoryId, Uuid};
 use dohle_quorum::{Endpoint, Endpoints, NewCluster, ReplicaKey};
 use dohle_seams::{Disk, Randomness, RandomnessExt};
 
 use crate::options::FormatOptions;
 use crate::{log_directories, scram_option};
-
-const METADATA_VERSION: &str = "metadata.version";
 
 pub(crate) fn format(
     disk: &dyn Disk,
@@ -21,7 +20,7 @@ pub(crate) fn format(
     options: &FormatOptions,
     out: &mut dyn Write,
 ) -> anyhow::Result<()> {
-    let mut new_cluster = initial_features(options)?;
+    let mut new_cluster = initial_features(config, options)?;
     for credential in &options.add_scram {
         new_cluster.add_account(scram_option::parse(credential, randomness)?);
     }
@@ -93,7 +92,7 @@ pub(crate) fn format(
 }
 
 /// The feature levels that the options select for a new cluster.
-fn initial_features(options: &FormatOptions) -> anyhow::Result<NewCluster> {
+fn initial_features(config: &ServerConfig, options: &FormatOptions) -> anyhow::Result<NewCluster> {
     let mut levels = Vec::new();
     for feature in &options.feature {
         let (name, level) = feature
@@ -112,18 +111,37 @@ fn initial_features(options: &FormatOptions) -> anyhow::Result<NewCluster> {
             bail!("Use --release-version instead of --feature {METADATA_VERSION}=X to avoid ambiguity.")
         }
         (Some(release), None) => NewCluster::of_release(release)
-            .with_context(|| format!("--release-version {release} is not supported: use one from 3.3 to 4.3"))?,
+            .with_context(|| format!("--release-version {release} is not supported: use one from 3.3 to 4.4"))?,
         (None, Some(level)) => NewCluster::of_metadata_version(level)
             .with_context(|| format!("--feature {METADATA_VERSION}={level} is not supported yet"))?,
         (None, None) => NewCluster::default(),
     };
     for (name, level) in levels {
-        if !new_cluster.set_level(name, level) {
+        if name == KRAFT_VERSION {
+            check_kraft_version(config, level)?;
+        } else if !new_cluster.set_level(name, level) {
             bail!("--feature {name}={level} is not supported yet");
         }
     }
     new_cluster.check().map_err(anyhow::Error::msg)?;
     Ok(new_cluster)
+}
+
+/// The level follows from the kind of the quorum, so the option can only confirm it.
+fn check_kraft_version(config: &ServerConfig, level: i16) -> anyhow::Result<()> {
+    let is_dynamic = config.static_voters.is_empty();
+    match level {
+        0 if is_dynamic && config.roles.controller => bail!(
+            "Cannot set {KRAFT_VERSION} to 0 if controller.quorum.voters is empty: such a quorum is dynamic. Remove the --feature \
+             option, or list the voters."
+        ),
+        1 if !is_dynamic => bail!(
+            "Cannot set {KRAFT_VERSION} to 1 unless controller.quorum.voters is empty. For a dynamic quorum, set \
+             controller.quorum.bootstrap.servers instead, and use --standalone, --initial-controllers or --no-initial-controllers."
+        ),
+        0 | 1 => Ok(()),
+        _ => bail!("--feature {KRAFT_VERSION}={level} is not supported yet"),
+    }
 }
 
 /// Sets the voters with which the quorum begins, and returns the directory id for the metadata log directory.
@@ -216,7 +234,7 @@ mod tests {
     use super::*;
     use crate::fixtures::{CLUSTER, config, run_format};
 
-    /// The expected output is that of Kafka 4.3.1, which also prints its bootstrap records.
+    /// The expected output is that of Kafka 4.4.0, which also prints its bootstrap records.
     #[test]
     fn format_skips_or_rejects_formatted_directories() {
         let (disk, config) = (SimulatedDisk::new(1), config(""));
@@ -228,8 +246,8 @@ mod tests {
         );
         assert_eq!(
             run_format(&disk, &config, &standalone).unwrap(),
-            "Formatting dynamic metadata voter directory /d1 with metadata.version 4.3-IV0.\n\
-             Formatting data directory /d2 with metadata.version 4.3-IV0.\n"
+            "Formatting dynamic metadata voter directory /d1 with metadata.version 4.4-IV2.\n\
+             Formatting data directory /d2 with metadata.version 4.4-IV2.\n"
         );
         assert_eq!(
             run_format(&disk, &config, &standalone).unwrap_err(),
@@ -272,8 +290,8 @@ mod tests {
         assert_eq!(error, "You can only use --standalone on a controller.");
         assert_eq!(
             run_format(&disk, &config, &format!("-t {CLUSTER}")).unwrap(),
-            "Formatting metadata directory /d1 with metadata.version 4.3-IV0.\n\
-             Formatting data directory /d2 with metadata.version 4.3-IV0.\n"
+            "Formatting metadata directory /d1 with metadata.version 4.4-IV2.\n\
+             Formatting data directory /d2 with metadata.version 4.4-IV2.\n"
         );
         disk.create_directories(Path::new("/d2/orders-0")).unwrap();
         disk.replace_file(Path::new("/d2/orders-0/partition.metadata"), b"version: 0\n").unwrap();
@@ -294,10 +312,13 @@ mod tests {
         let fixed = config("controller.quorum.voters=1@localhost:9093\n");
         for (config, options) in [
             (&dynamic, "-s --add-scram SCRAM-SHA-256=[name=a]"),
-            (&dynamic, "-s -r 4.4"),
+            (&dynamic, "-s -r 4.5"),
             (&dynamic, "-s -r 3.9 -f eligible.leader.replicas.version=1"),
             (&dynamic, "-s -f transaction.version=3"),
-            (&dynamic, "-s -f metadata.version=31"),
+            (&dynamic, "-s -f metadata.version=34"),
+            (&dynamic, "-s -f kraft.version=0"),
+            (&dynamic, "-s -f kraft.version=2"),
+            (&fixed, "-f kraft.version=1"),
             (&dynamic, "-s -f eligible.leader.replicas.version=2"),
             (&dynamic, "-s -f metadata.version"),
             (&dynamic, "-s -r 4.3 -f metadata.version=30"),
@@ -308,7 +329,7 @@ mod tests {
             run_format(&disk, config, &format!("-t {CLUSTER} {options}")).unwrap_err();
         }
         assert_eq!(disk.facts(Path::new("/d1")).unwrap(), None, "nothing was written");
-        let options = format!("-t {CLUSTER} -r 3.9 -f transaction.version=0");
+        let options = format!("-t {CLUSTER} -r 3.9 -f transaction.version=0 -f kraft.version=0");
         let text = run_format(&disk, &fixed, &options).unwrap();
         assert!(text.starts_with("Formatting metadata directory /d1 with metadata.version 3.9-IV0."), "{text}");
     }

@@ -46,7 +46,7 @@ pub struct ReleaseOptions {
     #[expect(missing_docs, reason = "a comment would replace the help text of the command")]
     pub handover: HandoverOptions,
 
-    /// Version of the Kafka that continues [default: 4.4 for data that was adopted with share.version 2, else 4.3]
+    /// Version of the Kafka that continues [default: 4.4 for data from that release or with its metadata.version, else 4.3]
     #[arg(long, value_name = "VERSION")]
     pub kafka_version: Option<KafkaVersion>,
 }
@@ -54,7 +54,7 @@ pub struct ReleaseOptions {
 /// The versions of Apache Kafka that differ in what they can take over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum KafkaVersion {
-    /// Kafka 4.3 or earlier, which has no dead-letter queues
+    /// Kafka 4.3 or earlier, which has neither dead-letter queues nor ACLs for networks
     #[value(name = "4.3")]
     V4_3,
     /// Kafka 4.4 or later
@@ -89,7 +89,7 @@ pub struct FormatOptions {
     #[arg(long, short = 'I', value_name = "VOTERS")]
     pub initial_controllers: Option<String>,
 
-    /// Release that determines the initial feature levels of the cluster, from 3.3 to 4.3 [default: 4.3]
+    /// Release that determines the initial feature levels of the cluster, from 3.3 to 4.4 [default: 4.4]
     #[arg(long, short, value_name = "VERSION")]
     pub release_version: Option<String>,
 
@@ -109,7 +109,7 @@ pub struct FormatOptions {
 /// The options of `version-mapping`.
 #[derive(Debug, Args)]
 pub struct MappingOptions {
-    /// Release, from 3.3-IV3 to 4.3-IV0 [default: 4.3-IV0]
+    /// Release, from 3.3-IV3 to 4.4-IV2 [default: 4.4-IV2]
     #[arg(long, short, value_name = "VERSION")]
     pub release_version: Option<String>,
 }

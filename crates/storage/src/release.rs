@@ -31,15 +31,16 @@ pub(crate) fn release(
          controller.quorum.bootstrap.servers"
     );
     let target = ReleaseTarget {
-        has_dead_letter_queues: options.kafka_version.map(|version| version == KafkaVersion::V4_4),
-        dynamic_voter: config.static_voters.is_empty().then(|| controller_endpoints(config)),
+        is_at_least_4_4: options.kafka_version.map(|version| version == KafkaVersion::V4_4),
+        has_dynamic_quorum: config.static_voters.is_empty(),
+        endpoints: controller_endpoints(config),
     };
     let release = Release::plan(disk, &config.metadata_log_dir, directories.replica, &target, open_store)?;
     match release.found() {
         None => writeln!(out, "An earlier release was interrupted. Its last steps will be repeated.")?,
         Some(found) => {
             directories.check_shutdown("Dohle")?;
-            if !found.has_dead_letter_queues {
+            if !found.is_at_least_4_4 {
                 share_state::check_no_letters_wait(disk, config, &directories.locked)?;
             }
             describe(found, out)?;
@@ -76,7 +77,11 @@ fn describe(found: &ReleasedMetadata, out: &mut dyn Write) -> anyhow::Result<()>
         "Found metadata up to offset {} in epoch {} (topics: {}, partitions: {}).",
         found.end_offset, found.epoch, found.topics, found.partitions
     )?;
-    writeln!(out, "Apache Kafka will continue there:")?;
+    if found.is_at_least_4_4 {
+        writeln!(out, "Apache Kafka 4.4 or later will continue there (for Kafka 4.3, use --kafka-version 4.3):")?;
+    } else {
+        writeln!(out, "Apache Kafka will continue there:")?;
+    }
     writeln!(out, "  Records, committed offsets and settings stay as they are, in their folders.")?;
     writeln!(out, "  Records of groups that other groups have replaced get their tombstones.")?;
     for (name, present, new) in &found.changed_levels {
@@ -89,7 +94,7 @@ fn describe(found: &ReleasedMetadata, out: &mut dyn Write) -> anyhow::Result<()>
     if !found.removed_settings.is_empty() {
         writeln!(
             out,
-            "  Kafka 4.3 has no dead-letter queues. These settings are removed, unless you use --kafka-version 4.4:"
+            "  Kafka 4.3 does not know these settings. They are removed, unless you use --kafka-version 4.4:"
         )?;
     }
     for (resource, name, value) in &found.removed_settings {

@@ -23,7 +23,8 @@ use crate::authorization::denials::{Denial, denying_acl};
 const LOGGER: &str = "kafka.authorizer.logger";
 
 /// Operations that change something. The audit log has them even if they are allowed.
-const CHANGES: [Operation; 4] = [Operation::Create, Operation::Delete, Operation::Alter, Operation::AlterConfigs];
+const CHANGES: [Operation; 5] =
+    [Operation::Create, Operation::Delete, Operation::Alter, Operation::AlterConfigs, Operation::CreateTokens];
 
 /// A node's authorizer, and the log of its decisions.
 #[derive(Debug)]
@@ -108,6 +109,16 @@ impl Access {
         TopicFilter::new(move |name| {
             Self { image: image.load_full(), ..access.clone() }.permits(Operation::Describe, ResourceType::Topic, name)
         })
+    }
+
+    /// The principal of the client.
+    pub(crate) fn principal(&self) -> &Principal {
+        &self.principal
+    }
+
+    /// Whether the client may do something with the delegation tokens of a user.
+    pub(crate) fn user(&self, operation: Operation, user: &Principal) -> bool {
+        self.may(operation, ResourceType::User, &user.to_string())
     }
 
     /// Whether the node had no metadata, and so no ACLs, at the start of the request.

@@ -1,8 +1,7 @@
-//! Names the stored ACLs that match no client. An earlier release or an Apache Kafka may have accepted them, and an operator who
-//! relies on such a denial must learn that it stops nobody.
+//! Names the stored ACLs that match no client. An operator who relies on such a denial must learn that it stops nobody.
 
 use dohle_quorum::DeltaSubscription;
-use dohle_security::Acls;
+use dohle_security::{Acls, Cidr};
 
 /// Logs a warning for each such ACL that the metadata has now or gets later, until the subscription ends.
 pub(crate) async fn warn_of_ineffective_acls(mut metadata: DeltaSubscription) {
@@ -15,11 +14,15 @@ pub(crate) async fn warn_of_ineffective_acls(mut metadata: DeltaSubscription) {
 }
 
 fn warn(acls: &Acls, earlier: &Acls) {
-    for acl in acls.without_address_since(earlier) {
+    for acl in acls.ineffective_since(earlier) {
+        let reason = match acl.host.parse::<Cidr>() {
+            Ok(_) => "networks as hosts need metadata.version 4.4-IV1 or higher",
+            Err(_) => "its host is neither an IP address, a network nor *",
+        };
         tracing::warn!(
             permission = %acl.permission, principal = acl.principal, host = acl.host, operation = %acl.operation,
             resource = %acl.resource, pattern = %acl.pattern, name = acl.name,
-            "an ACL has no effect, because its host is neither a single IP address nor *"
+            "an ACL has no effect, because {reason}"
         );
     }
 }

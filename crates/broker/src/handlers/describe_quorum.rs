@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use dohle_config::ServerConfig;
-use dohle_model::Uuid;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_quorum_request;
 use dohle_protocol::messages::describe_quorum_response::{Listener, Node, PartitionData, ReplicaState, TopicData};
@@ -128,13 +127,6 @@ fn describe(state: QuorumState, config: &ServerConfig, now_ms: i64) -> DescribeQ
         }
         described
     };
-    // As in Kafka, static voters are known by their ids alone.
-    let has_static_voters = !config.static_voters.is_empty();
-    let voter = |of: &dohle_quorum::ReplicaState| {
-        let described = replica(of);
-        let replica_directory_id = if has_static_voters { Uuid::ZERO } else { described.replica_directory_id };
-        ReplicaState { replica_directory_id, ..described }
-    };
     let listener = |(listener, (host, port)): (&dohle_config::Listener, &(String, u16))| Listener {
         name: listener.name.to_string(),
         host: host.clone(),
@@ -159,7 +151,7 @@ fn describe(state: QuorumState, config: &ServerConfig, now_ms: i64) -> DescribeQ
         leader_id: state.leader_id,
         leader_epoch: state.leader_epoch,
         high_watermark: state.high_watermark,
-        current_voters: state.voters.iter().map(voter).collect(),
+        current_voters: state.voters.iter().map(replica).collect(),
         observers: state.observers.iter().map(replica).collect(),
         ..Default::default()
     };

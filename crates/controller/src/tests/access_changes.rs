@@ -78,16 +78,22 @@ fn invalid_rules_are_rejected_one_by_one() {
     assert_eq!(cluster.commit().len(), 1);
 }
 
-/// The errors are those of Kafka 4.4.0 with the `metadata.version` of 4.3.
+/// The errors are those of Kafka 4.4.0.
 #[test]
-fn rules_for_networks_and_for_no_host_are_refused() {
-    let mut cluster = Cluster::of(&[1]);
+fn rules_for_networks_need_their_metadata_version() {
+    let mut cluster = Cluster::with_features(&[("metadata.version", 31)], 1, |_| {});
     let from = |host: &str| AclCreation { host: host.to_owned(), ..creation("a") };
     let network = (35, "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.".to_owned());
     let empty = (42, "Host pattern cannot be null or empty".to_owned());
     let results = create(&mut cluster, &["127.0.0.0/8", "2001:db8::/32", "", "127.0.0.1"].map(from));
-    assert_eq!(results, [network.clone(), network, empty, SUCCESS]);
+    assert_eq!(results, [network.clone(), network, empty.clone(), SUCCESS]);
     assert_eq!(cluster.commit().len(), 1);
+
+    let mut cluster = Cluster::with_features(&[("metadata.version", 32)], 1, |_| {});
+    let malformed = (42, "Invalid CIDR notation '10.0.0.0/33': Value [33] not in range [0,32]".to_owned());
+    let results = create(&mut cluster, &["127.0.0.0/8", "2001:db8::/32", "", "10.0.0.0/33"].map(from));
+    assert_eq!(results, [SUCCESS, SUCCESS, empty, malformed]);
+    assert_eq!(cluster.commit().len(), 2);
 }
 
 #[test]

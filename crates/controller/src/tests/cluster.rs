@@ -47,6 +47,7 @@ impl Cluster {
             new_cluster_features: levels.iter().map(|(name, level)| ((*name).to_owned(), *level)).collect(),
             new_cluster_accounts: Vec::new(),
             randomness: Arc::new(SeededRandomness::new(seed)),
+            clock: Arc::new(super::delegation_tokens::ManualClock::default()),
         };
         let now = Duration::from_secs(100);
         let controller = Controller::new(settings.clone(), Arc::default(), now);
@@ -216,6 +217,12 @@ pub(super) fn registration(id: i32, number: u8) -> BrokerRegistrationRequest {
         log_dirs: vec![directory(id, 0)],
         previous_broker_epoch: -1,
     }
+}
+
+/// The request of a broker from before share groups and the features of Kafka 4.4.
+pub(super) fn registration_of_earlier_release(id: i32) -> BrokerRegistrationRequest {
+    let features = vec![feature(features::METADATA_VERSION, 7, 30), feature(features::READABLE_RECORDS.0, 0, 1)];
+    BrokerRegistrationRequest { features, ..registration(id, 1) }
 }
 
 pub(super) fn listener(name: &str, port: u16) -> Listener {

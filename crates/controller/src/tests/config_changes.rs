@@ -11,7 +11,7 @@ use dohle_protocol::messages::incremental_alter_configs_request::{AlterConfigsRe
 use dohle_protocol::messages::{AlterConfigsRequest, CreateTopicsRequest, IncrementalAlterConfigsRequest};
 use dohle_security::{ClientIdentity, Principal};
 
-use super::cluster::{Cluster, new_topic, with_configs};
+use super::cluster::{Cluster, new_topic, registration, registration_of_earlier_release, with_configs};
 use crate::Requester;
 
 const TOPIC: i8 = 2;
@@ -343,4 +343,24 @@ fn client_of_a_controller_may_only_uncordon_directories() {
     assert_eq!(code, ErrorCode::InvalidConfig.code());
     assert!(message.contains("must be a subset"), "{message}");
     assert_eq!(set("", &direct).0, 0);
+}
+
+#[test]
+fn settings_of_kafka_4_4_wait_until_every_node_knows_them() {
+    const LIMIT: &str = "max.decompressed.message.bytes";
+    let mut cluster = Cluster::with_features(&[("metadata.version", 30)], 1, |_| {});
+    cluster.join(1);
+    cluster.create_assigned("t", &[&[1]]);
+    cluster.register(&registration_of_earlier_release(2)).unwrap();
+    for (resource_type, setting, value) in
+        [(TOPIC, LIMIT, "1000"), (GROUP, "errors.deadletterqueue.topic.name", "dlq.a")]
+    {
+        let (code, message) = alter_one(&mut cluster, resource_type, "t", &[(setting, SET, value)]);
+        assert!(code == 40 && message.unwrap().contains("broker 2 runs an earlier release"), "{setting}");
+    }
+    let created = cluster.create(vec![with_configs(new_topic("u", 1, 1), &[(LIMIT, Some("1000"))])]);
+    assert_eq!(created[0].error_code, 40);
+    sets(&mut cluster, TOPIC, "t", &[("retention.ms", SET, "1"), (LIMIT, DELETE, "")]);
+    cluster.register(&registration(2, 2)).unwrap();
+    sets(&mut cluster, TOPIC, "t", &[(LIMIT, SET, "1000")]);
 }

@@ -187,7 +187,7 @@ fn configuration() {
     let configs = [("retention.ms", Some("5")), ("cleanup.policy", Some("compact")), ("retention.ms", Some("6"))];
     let results = cluster.create(vec![with_configs(new_topic("x", 1, 1), &configs)]);
     let shown = results[0].configs.as_deref().unwrap();
-    assert_eq!(shown.len(), 34);
+    assert_eq!(shown.len(), 37);
     let show = |name: &str| {
         let config = shown.iter().find(|config| config.name == name).unwrap();
         (config.value.as_deref().unwrap(), config.config_source, config.read_only, config.is_sensitive)

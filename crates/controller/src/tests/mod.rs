@@ -8,6 +8,7 @@ mod config_changes;
 mod create_partitions;
 mod create_topics;
 mod credential_changes;
+mod delegation_tokens;
 mod delete_topics;
 mod elect_leaders;
 mod eligible_leaders;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_model::BrokerId;
+use dohle_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use dohle_seams::simulated::SeededRandomness;
 use proptest::prelude::*;
 
@@ -61,13 +62,16 @@ fn impossible_placements_are_rejected() {
 }
 
 #[test]
-fn broker_with_all_directories_cordoned_gets_only_manually_assigned_replicas() {
+fn broker_with_all_directories_cordoned_gets_no_replicas() {
     let mut cluster = Cluster::of(&[1]);
     let epoch = cluster.join(7);
     cluster.heartbeat(7, epoch, |request| request.cordoned_log_dirs = Some(vec![directory(7, 0)]));
     let refused = cluster.create(vec![new_topic("x", 4, 2)]);
     assert!(refused[0].error_message.as_deref().unwrap().contains("only 1 broker(s) are registered"));
-    cluster.create_assigned("assigned", &[&[7]]);
+    let assignments = vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![1, 7] }];
+    let refused = cluster.create(vec![CreatableTopic { assignments, ..new_topic("x", -1, -1) }]).remove(0);
+    let message = "The manual partition assignment includes broker 7, but all its log directories are cordoned.";
+    assert_eq!((refused.error_code, refused.error_message.as_deref()), (39, Some(message)));
     cluster.heartbeat(7, epoch, |request| request.cordoned_log_dirs = Some(Vec::new()));
     assert_eq!(cluster.create(vec![new_topic("x", 4, 2)])[0].error_code, 0);
 }

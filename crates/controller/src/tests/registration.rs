@@ -5,7 +5,10 @@ use std::time::Duration;
 use dohle_metadata::Image;
 use dohle_model::{BrokerEpoch, BrokerId, Uuid};
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::{AllocateProducerIdsRequest, BrokerRegistrationRequest, UnregisterBrokerRequest};
+use dohle_protocol::messages::{
+    AllocateProducerIdsRequest, BrokerRegistrationRequest, ControllerRegistrationRequest, UnregisterBrokerRequest,
+    UnregisterControllerRequest,
+};
 use dohle_protocol::records::metadata::{FeatureLevelRecord, MetadataRecord};
 
 use super::cluster::{Cluster, SESSION, directory, feature, listener, registration};
@@ -14,10 +17,10 @@ use crate::Requester;
 #[test]
 fn new_cluster_starts_with_its_feature_level() {
     let mut cluster = Cluster::of(&[]);
-    assert_eq!(cluster.committed.feature_level("metadata.version"), Some(30));
+    assert_eq!(cluster.committed.feature_level("metadata.version"), Some(33));
     cluster.controller.activate();
     assert_eq!(cluster.commit(), [], "written only once");
-    let level = FeatureLevelRecord { name: "metadata.version".to_owned(), feature_level: 30 };
+    let level = FeatureLevelRecord { name: "metadata.version".to_owned(), feature_level: 33 };
     assert_eq!(cluster.committed.to_records(), [MetadataRecord::from(level)]);
 }
 
@@ -60,7 +63,7 @@ fn registration_contains_the_data_sent_by_the_broker() {
     let mut cluster = Cluster::of(&[]);
     let request = BrokerRegistrationRequest {
         listeners: vec![listener("A", 1), listener("B", 2), listener("A", 3)],
-        features: vec![feature("metadata.version", 7, 30), feature("group.version", 0, 1)],
+        features: vec![feature("metadata.version", 7, 33), feature("group.version", 0, 1)],
         rack: Some("r".to_owned()),
         log_dirs: vec![directory(7, 0), directory(7, 1)],
         ..registration(7, 1)
@@ -212,4 +215,23 @@ fn producer_ids_are_allocated_in_blocks() {
     assert_eq!(allocate(7, epoch), (0, 1000, 1000), "also within one batch");
     assert_eq!(cluster.commit().len(), 2);
     assert_eq!(cluster.committed.next_producer_id(), 2000);
+}
+
+#[test]
+fn only_another_registered_controller_is_unregistered_and_only_from_level_33() {
+    let errors = |level| {
+        let mut cluster = Cluster::with_features(&[("metadata.version", level)], 1, |_| {});
+        for controller_id in [1, 2] {
+            cluster
+                .controller
+                .register_controller(&ControllerRegistrationRequest { controller_id, ..Default::default() });
+        }
+        let errors = [1, 2, 2].map(|controller_id| {
+            cluster.controller.unregister_controller(&UnregisterControllerRequest { controller_id }).error_code
+        });
+        cluster.commit();
+        (errors, cluster.committed.controllers().map(|controller| controller.id).collect::<Vec<_>>())
+    };
+    assert_eq!(errors(33), ([42, 0, 136], vec![1]));
+    assert_eq!(errors(32), ([42, 35, 35], vec![1, 2]));
 }

@@ -1,7 +1,7 @@
-//! UpdateFeatures: results and messages are those of a Kafka 4.3.1 controller.
+//! UpdateFeatures: results and messages are those of a Kafka 4.4.0 controller.
 
 use dohle_metadata::FeatureRange;
-use dohle_metadata::features::SHARE_VERSION;
+use dohle_metadata::features::{KRAFT_VERSION, METADATA_VERSION, SHARE_VERSION, STREAMS_VERSION};
 use dohle_model::Uuid;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::ControllerRegistrationRequest;
@@ -10,8 +10,8 @@ use dohle_protocol::messages::update_features_request::FeatureUpdateKey;
 use dohle_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use dohle_protocol::records::metadata::{FeatureLevelRecord, MetadataRecord};
 
-use super::cluster::Cluster;
-use crate::update_features::check_update;
+use super::cluster::{Cluster, registration_of_earlier_release};
+use crate::update_features::{QuorumKind, check_update};
 
 const UPGRADE: i8 = 1;
 const SAFE: i8 = 2;
@@ -96,7 +96,7 @@ fn updates_are_checked_individually() {
 fn updates_are_applied_all_or_nothing() {
     let mut cluster = Cluster::of(&[1]);
     let (response, records) =
-        ask(&mut cluster, vec![update("metadata.version", 30, UPGRADE), update("nope", 1, UPGRADE)], false);
+        ask(&mut cluster, vec![update("metadata.version", 33, UPGRADE), update("nope", 1, UPGRADE)], false);
     let message = "The update failed for all features since the following feature had an error: Invalid update version \
                    1 for feature nope. Local controller 1 does not support this feature.";
     assert_eq!(response.error_code, ErrorCode::InvalidUpdateVersion.code());
@@ -108,13 +108,13 @@ fn updates_are_applied_all_or_nothing() {
 fn level_is_recorded_unless_validate_only() {
     let mut cluster = Cluster::of(&[1]);
     for validate_only in [true, false] {
-        let updates = vec![update("metadata.version", 30, UPGRADE), update("group.version", 0, SAFE)];
+        let updates = vec![update("metadata.version", 33, UPGRADE), update("group.version", 0, SAFE)];
         let (response, records) = ask(&mut cluster, updates, validate_only);
         assert_eq!((response.error_code, response.error_message), (0, None));
         let results: Vec<_> = response.results.iter().map(|it| (it.feature.as_str(), it.error_code)).collect();
         assert_eq!(results, [("metadata.version", 0), ("group.version", 0)]);
         let level = |name: &str, feature_level| FeatureLevelRecord { name: name.to_owned(), feature_level };
-        let expected = [level("group.version", 0), level("metadata.version", 30)].map(MetadataRecord::from);
+        let expected = [level("group.version", 0), level("metadata.version", 33)].map(MetadataRecord::from);
         assert_eq!(records, if validate_only { &[][..] } else { &expected });
     }
     let (response, records) = ask(&mut cluster, Vec::new(), false);
@@ -125,12 +125,12 @@ fn level_is_recorded_unless_validate_only() {
 fn unsupported_features_cannot_be_enabled() {
     let mut cluster = Cluster::of(&[1]);
     for (feature, level, reason) in [
-        ("metadata.version", 6, "Local controller 1 only supports versions 7-30"),
-        ("metadata.version", 31, "Local controller 1 only supports versions 7-30"),
+        ("metadata.version", 6, "Local controller 1 only supports versions 7-33"),
+        ("metadata.version", 34, "Local controller 1 only supports versions 7-33"),
         ("transaction.version", 3, "Local controller 1 only supports versions 0-2"),
         ("share.version", 3, "Local controller 1 only supports versions 0-2"),
-        ("streams.version", 1, "Local controller 1 does not support this feature."),
-        ("kraft.version", 1, "Local controller 1 does not support this feature."),
+        ("streams.version", 2, "Local controller 1 only supports versions 0-1"),
+        ("kraft.version", 2, "Local controller 1 only supports versions 0-1"),
     ] {
         let (response, records) = ask(&mut cluster, vec![update(feature, level, UPGRADE)], false);
         assert!(response.error_message.as_deref().unwrap().ends_with(reason), "{response:?}");
@@ -165,7 +165,7 @@ fn eligible_leader_replicas_depend_on_the_metadata_version() {
 #[test]
 fn last_update_of_a_feature_wins() {
     let mut cluster = Cluster::of(&[1]);
-    let twice = vec![update("metadata.version", 31, UPGRADE), update("metadata.version", 30, UPGRADE)];
+    let twice = vec![update("metadata.version", 34, UPGRADE), update("metadata.version", 33, UPGRADE)];
     let (response, _) = ask(&mut cluster, twice, true);
     assert_eq!((response.error_code, response.results.len()), (0, 2));
 }
@@ -203,4 +203,44 @@ fn share_groups_wait_until_every_node_supports_them() {
     cluster.controller.follow_voters(vec![1, 7, 8]);
     assert_eq!(refusal(&mut cluster, 1, SAFE), "", "a voter that can follow level 2 can follow level 1");
     assert!(refusal(&mut cluster, 2, UPGRADE).ends_with("Controller 8 only supports versions 0-1"));
+}
+
+#[test]
+fn levels_of_kafka_4_4_wait_for_earlier_brokers_and_for_voters_that_have_not_registered() {
+    for (feature, level, reason) in [
+        (METADATA_VERSION, 31, "only supports versions 7-30"),
+        (STREAMS_VERSION, 1, "does not support this feature."),
+        (KRAFT_VERSION, 1, "does not support this feature."),
+    ] {
+        let mut cluster = Cluster::with_features(&[(METADATA_VERSION, 30)], 1, |_| {});
+        cluster.controller.follow_quorum_kind(QuorumKind::Static { unidentified_voter: None });
+        let refusal = |cluster: &mut Cluster| ask(cluster, vec![update(feature, level, UPGRADE)], true).0.error_message;
+        assert_eq!(refusal(&mut cluster), None);
+        cluster.controller.follow_voters(vec![1, 7]);
+        assert!(refusal(&mut cluster).unwrap().ends_with(&format!("Controller 7 {reason}")), "{feature}");
+        cluster.register(&registration_of_earlier_release(2)).unwrap();
+        assert!(refusal(&mut cluster).unwrap().ends_with(&format!("Broker 2 {reason}")), "{feature}");
+    }
+}
+
+#[test]
+fn kraft_version_is_raised_once_all_voters_are_identified_and_never_lowered() {
+    let mut cluster = Cluster::of(&[1]);
+    let raise = |cluster: &mut Cluster| ask(cluster, vec![update(KRAFT_VERSION, 1, UPGRADE)], false);
+    cluster.controller.follow_quorum_kind(QuorumKind::Static { unidentified_voter: Some(3) });
+    let (response, records) = raise(&mut cluster);
+    assert!(response.error_message.unwrap().contains("voter 3 has not told its directory id") && records.is_empty());
+    cluster.controller.follow_quorum_kind(QuorumKind::Static { unidentified_voter: None });
+    assert_eq!(raise(&mut cluster).1, [FeatureLevelRecord { name: KRAFT_VERSION.to_owned(), feature_level: 1 }.into()]);
+    assert_eq!(raise(&mut cluster).1, []);
+    let (response, _) = ask(&mut cluster, vec![update(KRAFT_VERSION, 0, UNSAFE)], false);
+    assert!(response.error_message.unwrap().ends_with("Can't downgrade the version of this feature."));
+}
+
+#[test]
+fn quorum_that_was_founded_as_a_dynamic_one_gets_no_record_that_earlier_releases_would_stop_at() {
+    let mut cluster = Cluster::with_features(&[(METADATA_VERSION, 30)], 1, |_| {});
+    cluster.register(&registration_of_earlier_release(2)).unwrap();
+    let (response, records) = ask(&mut cluster, vec![update(KRAFT_VERSION, 1, UPGRADE)], false);
+    assert_eq!((response.error_code, records), (0, vec![]));
 }

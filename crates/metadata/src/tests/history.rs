@@ -11,7 +11,7 @@ use dohle_protocol::records::metadata::{
     DelegationTokenRecord, FeatureLevelRecord, FenceBrokerRecord, MetadataRecord, NoOpRecord, PartitionChangeRecord,
     PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord, RegisterControllerRecord, RemoveAccessControlEntryRecord,
     RemoveDelegationTokenRecord, RemoveTopicRecord, RemoveUserScramCredentialRecord, TopicRecord, UnfenceBrokerRecord,
-    UnregisterBrokerRecord, UserScramCredentialRecord,
+    UnregisterBrokerRecord, UnregisterControllerRecord, UserScramCredentialRecord,
 };
 use proptest::prelude::*;
 
@@ -26,6 +26,7 @@ pub(super) enum Step {
     Unfence(i32),
     Unregister(i32),
     RegisterController(i32, u8),
+    UnregisterController(i32),
     CreateTopic(u8),
     CreatePartition { topic: u8, partition: i32, replicas: Vec<i32>, eligible: bool },
     ChangePartition { topic: u8, partition: i32, isr: Option<usize>, leader: Option<usize>, recovering: Option<bool> },
@@ -40,7 +41,7 @@ pub(super) enum Step {
     SetQuota { entity: Option<u8>, value: Option<u8> },
     ChangeToken(u8),
     GiveProducerIds(i64),
-    SetFeatureLevel,
+    SetMetadataVersion(i16),
     NoOp,
 }
 
@@ -81,6 +82,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => broker.clone().prop_map(Step::Unfence),
         1 => broker.clone().prop_map(Step::Unregister),
         1 => (broker.clone(), 0..3u8).prop_map(|(id, incarnation)| Step::RegisterController(id, incarnation)),
+        1 => broker.clone().prop_map(Step::UnregisterController),
         4 => topic.clone().prop_map(Step::CreateTopic),
         6 => (topic.clone(), 0..4i32, replicas.clone(), flag).prop_map(|(topic, partition, replicas, eligible)| {
             Step::CreatePartition { topic, partition, replicas, eligible }
@@ -110,7 +112,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         }),
         1 => (0..3u8).prop_map(Step::ChangeToken),
         1 => (1..5000i64).prop_map(Step::GiveProducerIds),
-        1 => Just(Step::SetFeatureLevel),
+        1 => (30..=33i16).prop_map(Step::SetMetadataVersion),
         1 => Just(Step::NoOp),
     ]
 }
@@ -190,6 +192,9 @@ pub(super) fn record(image: &Image, step: &Step) -> Option<MetadataRecord> {
             }],
         }
         .into(),
+        Step::UnregisterController(id) => {
+            UnregisterControllerRecord { controller_id: image.controller(*id)?.id }.into()
+        }
         Step::CreateTopic(number) => {
             let name = NAMES[usize::from(*number)];
             if image.topic(name).is_some() {
@@ -315,7 +320,9 @@ pub(super) fn record(image: &Image, step: &Step) -> Option<MetadataRecord> {
             ProducerIdsRecord { broker_id: 1, broker_epoch: 1, next_producer_id: image.next_producer_id() + count }
                 .into()
         }
-        Step::SetFeatureLevel => FeatureLevelRecord { name: "metadata.version".to_owned(), feature_level: 30 }.into(),
+        Step::SetMetadataVersion(level) => {
+            FeatureLevelRecord { name: "metadata.version".to_owned(), feature_level: *level }.into()
+        }
         Step::NoOp => NoOpRecord {}.into(),
     })
 }

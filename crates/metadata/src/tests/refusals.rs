@@ -58,7 +58,7 @@ fn records_of_unsupported_features() {
 #[test]
 fn feature_levels() {
     let feature = |name: &str, feature_level| FeatureLevelRecord { name: name.to_owned(), feature_level };
-    for level in [0, 6, 31] {
+    for level in [0, 6, 34] {
         check(
             feature("metadata.version", level),
             &format!("feature metadata.version is finalized at level {level}, which this release does not support"),

@@ -11,7 +11,7 @@ use crate::error::QuorumError;
 #[derive(Debug, thiserror::Error)]
 pub enum AdoptionError {
     /// There is nothing to adopt.
-    #[error("{0} holds no metadata of an Apache Kafka")]
+    #[error("{0} holds no metadata of an Apache Kafka. Folders that are only formatted need no adoption")]
     NotKafkas(PathBuf),
     /// It has been adopted already, or has never belonged to an Apache Kafka.
     #[error("{0} belongs to Dohle already: start the node with `dohle server --config FILE`")]
@@ -98,6 +98,12 @@ pub enum ReleaseError {
     /// The node has never run.
     #[error("{0} holds no metadata, so there is nothing to release")]
     Empty(PathBuf),
+    /// The Apache Kafka would store ACLs for these networks, but neither allow nor deny anything by them.
+    #[error(
+        "Kafka 4.3 would ignore the ACLs for these networks: {}. Replace them by ACLs for single addresses, or use --kafka-version 4.4",
+        .0.join(", ")
+    )]
+    Networks(Vec<String>),
     /// The same conditions apply as to an adoption, and Apache Kafka's former metadata must be readable.
     #[error(transparent)]
     Condition(#[from] AdoptionError),

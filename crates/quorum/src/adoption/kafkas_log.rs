@@ -99,6 +99,10 @@ impl Contents {
 
     fn set_feature_level(&mut self, record: FeatureLevelRecord) -> Result<(), ReplayError> {
         let FeatureLevelRecord { name, feature_level } = record;
+        // Kafka 3.9 writes this record, but only the control records count.
+        if name == features::KRAFT_VERSION {
+            return Ok(());
+        }
         let supported = features::highest_supported(&name, feature_level);
         // Another metadata.version may give the same records another meaning.
         let supported = supported.filter(|level| *level == feature_level || name != features::METADATA_VERSION);
@@ -149,7 +153,8 @@ impl LogReplay {
         while let Some((header, batch)) = batches.next().map_err(AdoptionError::storage(&checkpoint.path))? {
             if header.is_control() {
                 is_complete = self.read_control(&checkpoint.path, &batch)?;
-            } else {
+            } else if end > 0 {
+                // The records of the initial snapshot are only what the first leader has to write to the log.
                 for record in record_batch::records(&batch).map_err(|error| damaged(&error.to_string()))? {
                     records.push((record.offset, decode(&checkpoint.path, &record)?));
                 }

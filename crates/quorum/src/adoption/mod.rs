@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 
-use dohle_metadata::{Image, TopicImage};
+use dohle_metadata::{Image, TopicImage, features};
 use dohle_model::BrokerId;
 use dohle_seams::{Disk, OpenMode};
 
@@ -37,7 +37,7 @@ use crate::folder::{
     ADOPTION_FOLDER, KAFKAS_VOTE, KEPT_FOLDER, METADATA_FOLDER, OWNED, Owner, RELEASE_FOLDER, STORE_FOLDER, list, owner,
 };
 use crate::log_store::position;
-use crate::replica::{Endpoints, ReplicaKey};
+use crate::replica::{Member, ReplicaKey};
 use crate::snapshot::{self, SnapshotContents};
 use crate::store::{Change, MetadataLogStore, StoredValue};
 use crate::synced_end;
@@ -78,8 +78,8 @@ pub struct AdoptedMetadata {
     pub partitions: usize,
     /// The features whose levels are lowered: name, present level, new level.
     pub lowered: Vec<(String, i16, i16)>,
-    /// Metadata that is kept, but that this release does not enforce, such as delegation tokens.
-    pub without_effect: Vec<String>,
+    /// The networks that are hosts of ACLs, if `metadata.version` is too low for them. Kafka 4.4 enforces such ACLs at any level.
+    pub ineffective_networks: BTreeSet<String>,
 }
 
 impl Adoption {
@@ -114,7 +114,7 @@ impl Adoption {
             topics: image.topic_count(),
             partitions: image.partitions().count(),
             lowered: metadata.lowered.iter().map(|(name, level)| (name.clone(), *level, new_level(name))).collect(),
-            without_effect: without_effect(image),
+            ineffective_networks: if features::has_cidr_hosts(image) { BTreeSet::new() } else { networks(image) },
         })
     }
 
@@ -160,7 +160,7 @@ impl Adoption {
 
         disk.create_directories(&store_folder)?;
         let last = metadata.last;
-        let members = BTreeMap::from([(self.replica, Endpoints::default())]);
+        let members = BTreeMap::from([(self.replica, Member::default())]);
         let membership = Membership::new(vec![BTreeSet::from([self.replica])], members).map_err(io::Error::other)?;
         let contents = SnapshotContents {
             image: Arc::clone(&metadata.image),
@@ -205,9 +205,9 @@ impl Adoption {
     }
 }
 
-/// Names the delegation tokens, which have no effect yet.
-fn without_effect(image: &Image) -> Vec<String> {
-    image.accounts().tokens().map(|token| format!("the delegation token {}", token.token_id)).collect()
+/// The networks that are hosts of ACLs.
+fn networks(image: &Image) -> BTreeSet<String> {
+    image.acls().for_networks().map(|acl| acl.host.clone()).collect()
 }
 
 fn find(disk: &Arc<dyn Disk>, folder: &Path, replica: ReplicaKey) -> Result<AdoptionSource, AdoptionError> {

@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dohle_config::DEAD_LETTER_SETTINGS;
-use dohle_metadata::features::SHARE_VERSION;
+use dohle_config::is_unknown_to_kafka_4_3;
+use dohle_metadata::features::{KAFKA_4_3_LEVEL, KRAFT_VERSION, METADATA_VERSION, SHARE_VERSION, STREAMS_VERSION};
 use dohle_metadata::{ConfigResource, Image, features};
 use dohle_model::BrokerId;
 use dohle_protocol::records::control::VotersRecord;
@@ -24,7 +24,7 @@ use dohle_seams::Disk;
 
 use super::error::{AdoptionError, ReleaseError};
 use super::kafkas_log::{self, KafkaMetadata, KafkaQuorum};
-use super::{quorum_state, remove_folder};
+use super::{networks, quorum_state, remove_folder};
 use crate::folder::{
     ADOPTION_FOLDER, KAFKAS_VOTE, KEPT_FOLDER, METADATA_FOLDER, OWNED, Owner, RELEASE_FOLDER, STORE_FOLDER, list, owner,
 };
@@ -41,10 +41,12 @@ const READ_BYTES: usize = 1024 * 1024;
 /// The Apache Kafka that continues with the metadata.
 #[derive(Clone, Debug, Default)]
 pub struct ReleaseTarget {
-    /// Whether it has dead-letter queues, as Kafka has from 4.4 on. With `None`, it has them if it had them before the adoption.
-    pub has_dead_letter_queues: Option<bool>,
-    /// Its controller listeners, or `None` if `controller.quorum.voters` names it. Only a cluster that was not adopted needs them.
-    pub dynamic_voter: Option<Endpoints>,
+    /// Whether it is 4.4 or later. With `None`, it is if `metadata.version` needs that, or if the folders were adopted from such a one.
+    pub is_at_least_4_4: Option<bool>,
+    /// Whether its settings lack `controller.quorum.voters`, so that the metadata must name the voter.
+    pub has_dynamic_quorum: bool,
+    /// Its controller listeners.
+    pub endpoints: Endpoints,
 }
 
 /// A planned release. Nothing has been changed yet.
@@ -79,9 +81,9 @@ pub struct ReleasedMetadata {
     pub partitions: usize,
     /// The features whose levels are restored, or lowered to those that Apache Kafka has: name, present level, new level.
     pub changed_levels: Vec<(String, i16, i16)>,
-    /// Whether Apache Kafka is taken to have dead-letter queues.
-    pub has_dead_letter_queues: bool,
-    /// The settings of dead-letter queues that are removed otherwise: resource, name, value.
+    /// Whether Apache Kafka is taken to be 4.4 or later.
+    pub is_at_least_4_4: bool,
+    /// The settings of Kafka 4.4 that are removed otherwise: resource, name, value.
     pub removed_settings: Vec<(ConfigResource, String, String)>,
 }
 
@@ -205,7 +207,8 @@ fn find(
     let read = read_current(disk, folder, &*store);
     store.close();
     let (contents, last, epoch) = read.map_err(QuorumError::storage(folder))?;
-    let voters: BTreeSet<ReplicaKey> = contents.membership.voter_ids().collect();
+    let identify = |voter| contents.membership.get_node(&voter).map_or(voter, |member| member.identify(voter));
+    let voters: BTreeSet<ReplicaKey> = contents.membership.voter_ids().map(identify).collect();
     if voters != BTreeSet::from([replica]) {
         return Err(AdoptionError::Voters(voters.into_iter().map(|voter| voter.id).collect()).into());
     }
@@ -216,18 +219,28 @@ fn find(
     }
     // Apache Kafka takes broker epochs from offsets, and they must grow.
     let end_offset = (last.index + 1).max(u64::try_from(image.next_broker_epoch()).unwrap_or(0));
-    let had_dead_letter_queues = kafkas.as_ref().is_some_and(|kafkas| features::has_dead_letter_queues(&kafkas.image));
-    let has_dead_letter_queues = target.has_dead_letter_queues.unwrap_or(had_dead_letter_queues);
+    let is_at_least_4_4 = target.is_at_least_4_4.unwrap_or_else(|| {
+        image.feature_level(METADATA_VERSION) > Some(KAFKA_4_3_LEVEL)
+            || kafkas.as_ref().is_some_and(|kafkas| was_written_by_4_4(&kafkas.image))
+    });
+    let networks = networks(image);
+    if !is_at_least_4_4 && features::has_cidr_hosts(image) && !networks.is_empty() {
+        return Err(ReleaseError::Networks(networks.into_iter().collect()));
+    }
     let summary = ReleasedMetadata {
         end_offset,
         epoch,
         topics: image.topic_count(),
         partitions: image.partitions().count(),
-        changed_levels: changed_levels(kafkas.as_ref(), image, has_dead_letter_queues),
-        has_dead_letter_queues,
-        removed_settings: if has_dead_letter_queues { Vec::new() } else { dead_letter_settings(image) },
+        changed_levels: changed_levels(kafkas.as_ref(), image, is_at_least_4_4),
+        is_at_least_4_4,
+        removed_settings: if is_at_least_4_4 { Vec::new() } else { settings_of_4_4(image) },
     };
-    let quorum = kafkas.map_or_else(|| founded_quorum(replica, target), |kafkas| kafkas.quorum);
+    let quorum = match kafkas {
+        Some(kafkas) if kafkas.quorum.kraft_version > 0 => kafkas.quorum,
+        _ if target.has_dynamic_quorum || features::has_upgraded_quorum(image) => dynamic_quorum(replica, target),
+        _ => KafkaQuorum::default(),
+    };
     Ok(ReleaseSource {
         records: records(image, &summary),
         last: log_id(last.leader_id.term, end_offset - 1),
@@ -278,54 +291,59 @@ fn read_current(
     Ok((contents, last, term))
 }
 
-/// The quorum that Apache Kafka would have, had it formatted the folder with the same settings.
-fn founded_quorum(replica: ReplicaKey, target: &ReleaseTarget) -> KafkaQuorum {
-    let Some(endpoints) = &target.dynamic_voter else { return KafkaQuorum::default() };
-    let voters = VotersRecord { version: 0, voters: vec![snapshot::voter(&replica, endpoints)] };
+/// Whether Kafka 4.4 or later has written this metadata last, as its registration or its features tell.
+fn was_written_by_4_4(image: &Image) -> bool {
+    let mut supported = image.brokers().filter_map(|broker| broker.features.get(METADATA_VERSION));
+    supported.any(|range| range.max > KAFKA_4_3_LEVEL) || features::has_dead_letter_queues(image)
+}
+
+/// The quorum that Apache Kafka would have, had it formatted the folder with `--standalone`.
+fn dynamic_quorum(replica: ReplicaKey, target: &ReleaseTarget) -> KafkaQuorum {
+    let voters = VotersRecord { version: 0, voters: vec![snapshot::voter(&replica, &target.endpoints)] };
     KafkaQuorum { kraft_version: 1, voters: Some(voters) }
 }
 
 /// The features whose levels change: name, present level, new level. Levels that the adoption has lowered are restored, unless they
 /// were changed in the meantime.
-fn changed_levels(
-    kafkas: Option<&KafkaMetadata>,
-    image: &Image,
-    has_dead_letter_queues: bool,
-) -> Vec<(String, i16, i16)> {
+fn changed_levels(kafkas: Option<&KafkaMetadata>, image: &Image, is_at_least_4_4: bool) -> Vec<(String, i16, i16)> {
     let level = |image: &Image, name: &str| image.feature_level(name).unwrap_or(0);
-    let mut levels = BTreeMap::from([(SHARE_VERSION, level(image, SHARE_VERSION))]);
+    let mut levels: BTreeMap<&str, i16> = image.features().collect();
     if let Some(kafkas) = kafkas {
-        // Earlier releases turned share groups off when they adopted a folder.
-        if !features::has_share_groups(image) {
-            levels.insert(SHARE_VERSION, level(&kafkas.image, SHARE_VERSION));
+        // Earlier releases turned these off when they adopted a folder.
+        for name in [SHARE_VERSION, STREAMS_VERSION] {
+            levels.entry(name).or_insert_with(|| level(&kafkas.image, name));
         }
         let unchanged = kafkas.lowered.iter().filter(|(name, _)| level(image, name) == level(&kafkas.image, name));
         levels.extend(unchanged.map(|(name, before)| (name.as_str(), *before)));
     }
-    if !has_dead_letter_queues {
-        levels.entry(SHARE_VERSION).and_modify(|level| *level = (*level).min(1));
+    if !is_at_least_4_4 {
+        // The levels above these add nothing else to a checkpoint than ACLs for networks and settings.
+        for (name, highest) in [(METADATA_VERSION, KAFKA_4_3_LEVEL), (SHARE_VERSION, 1)] {
+            levels.entry(name).and_modify(|level| *level = (*level).min(highest));
+        }
     }
     let changes = levels.into_iter().map(|(name, new)| (name.to_owned(), level(image, name), new));
     changes.filter(|(_, present, new)| present != new).collect()
 }
 
 /// The stored settings that Apache Kafka knows only from 4.4 on: resource, name, value.
-fn dead_letter_settings(image: &Image) -> Vec<(ConfigResource, String, String)> {
+fn settings_of_4_4(image: &Image) -> Vec<(ConfigResource, String, String)> {
     let settings = image.configured().flat_map(|resource| {
         image.overrides(resource).into_iter().map(|(name, value)| (resource.clone(), name, value))
     });
-    settings.filter(|(_, name, _)| name.starts_with(DEAD_LETTER_SETTINGS)).collect()
+    settings.filter(|(_, name, _)| is_unknown_to_kafka_4_3(name)).collect()
 }
 
 /// The records of a checkpoint, in the versions that belong to the level of `metadata.version`.
 fn records(image: &Image, summary: &ReleasedMetadata) -> Vec<Bytes> {
-    let ReleasedMetadata { changed_levels, has_dead_letter_queues, .. } = summary;
+    let ReleasedMetadata { changed_levels, is_at_least_4_4, .. } = summary;
     let level =
         |(name, _, level): &(String, i16, i16)| FeatureLevelRecord { name: name.clone(), feature_level: *level };
     let is_changed = |name: &str| changed_levels.iter().any(|(changed, ..)| changed == name);
     let is_part = |record: &MetadataRecord| match record {
-        MetadataRecord::FeatureLevel(record) => !is_changed(&record.name),
-        MetadataRecord::Config(record) => *has_dead_letter_queues || !record.name.starts_with(DEAD_LETTER_SETTINGS),
+        // Apache Kafka has the level of `kraft.version` in a control record.
+        MetadataRecord::FeatureLevel(record) => !is_changed(&record.name) && record.name != KRAFT_VERSION,
+        MetadataRecord::Config(record) => *is_at_least_4_4 || !is_unknown_to_kafka_4_3(&record.name),
         // Keeps the next broker epoch in a snapshot of this broker. Apache Kafka takes it from the offset.
         MetadataRecord::RegisterBroker(record) => image.broker(BrokerId(record.broker_id)).is_some(),
         MetadataRecord::UnregisterBroker(_) => false,
@@ -336,7 +354,7 @@ fn records(image: &Image, summary: &ReleasedMetadata) -> Vec<Bytes> {
     records.extend(changed_levels.iter().map(|changed| level(changed).into()));
     // The meaning of all others depends on metadata.version.
     records.sort_by_key(|record| match record {
-        MetadataRecord::FeatureLevel(record) if record.name == features::METADATA_VERSION => 0,
+        MetadataRecord::FeatureLevel(record) if record.name == METADATA_VERSION => 0,
         MetadataRecord::FeatureLevel(_) => 1,
         _ => 2,
     });

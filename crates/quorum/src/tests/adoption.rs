@@ -21,7 +21,7 @@ use dohle_seams::{Disk, Offload};
 
 use super::{DIRECTORY, Machine, contents, create_topic, simulate};
 use crate::adoption::{KafkaQuorum, read_kafkas};
-use crate::folder::{Owner, owner};
+use crate::folder::{INITIAL_SNAPSHOT, Owner, owner};
 use crate::snapshot;
 use crate::types::log_id;
 use crate::{
@@ -115,7 +115,7 @@ fn begin() -> MetadataRecord {
 /// Everything that an Apache Kafka may write, in 4 batches. The last one completes a metadata transaction.
 fn usual_log() -> Log {
     let mut log = Log::default();
-    let levels = [("metadata.version", 30), ("share.version", 1), ("streams.version", 1), ("transaction.version", 2)];
+    let levels = [("metadata.version", 30), ("share.version", 1), ("later.version", 1), ("transaction.version", 2)];
     log.push([begin()].into_iter().chain(levels.map(|(name, level)| feature(name, level))));
     let broker = RegisterBrokerRecord {
         broker_id: 1,
@@ -203,7 +203,7 @@ fn quorum_continues_where_kafka_has_stopped() {
         let found = plan.found().unwrap();
         assert_eq!((found.end_offset, found.epoch), (u64::try_from(log.next_offset).unwrap(), 4));
         assert_eq!((found.topics, found.partitions), (2, 4), "aborted changes do not count");
-        assert_eq!(found.lowered, [("streams.version".to_owned(), 1, 0)]);
+        assert_eq!(found.lowered, [("later.version".to_owned(), 1, 0)]);
         plan.carry_out(&open_store(&machine.disk)).unwrap();
 
         let shared = Arc::clone(&machine.disk) as Arc<dyn Disk>;
@@ -293,9 +293,8 @@ fn snapshot_name(end: u64) -> PathBuf {
     format!("{end:020}-0000000003.checkpoint").into()
 }
 
-#[test]
-fn acls_and_accounts_are_kept() {
-    let rule = AccessControlEntryRecord {
+fn acl_for_a_network() -> MetadataRecord {
+    MetadataRecord::from(AccessControlEntryRecord {
         id: Uuid([8; 16]),
         resource_type: 2,
         pattern_type: 3,
@@ -303,8 +302,12 @@ fn acls_and_accounts_are_kept() {
         permission_type: 3,
         principal: "User:alice".to_owned(),
         resource_name: "orders".to_owned(),
-        ..Default::default()
-    };
+        host: "10.0.0.0/8".to_owned(),
+    })
+}
+
+#[test]
+fn acls_and_accounts_are_kept() {
     let quota = ClientQuotaRecord {
         entity: vec![EntityData { entity_type: "user".to_owned(), entity_name: None }],
         key: "producer_byte_rate".to_owned(),
@@ -313,16 +316,17 @@ fn acls_and_accounts_are_kept() {
     let disk = SimulatedDisk::new(3);
     let mut log = usual_log();
     log.push(vec![
-        rule.into(),
+        acl_for_a_network(),
         quota.into(),
         UserScramCredentialRecord { name: "bob".to_owned(), mechanism: 1, ..Default::default() }.into(),
         DelegationTokenRecord { token_id: "t-1".to_owned(), ..Default::default() }.into(),
     ]);
     write_folder(&disk, &log);
     let found = plan(&disk).unwrap().found().unwrap();
-    assert_eq!(found.without_effect, ["the delegation token t-1"]);
+    assert_eq!(Vec::from_iter(found.ineffective_networks), ["10.0.0.0/8"]);
     let image = kafkas_image(&disk).unwrap();
     assert!(image.acls().len() == 1 && image.accounts().credential("bob", 1).is_some());
+    assert!(image.accounts().token("t-1").is_some());
 }
 
 #[test]
@@ -337,7 +341,7 @@ fn unserved_metadata_is_refused_by_name_and_nothing_is_changed() {
         (vec![tiered.into()], Some("tiered storage (remote.storage.enable of orders)")),
         (vec![begin(), NoOpRecord::default().into()], Some("a metadata transaction is open")),
         (vec![EndTransactionRecord::default().into()], Some("ends that has not begun")),
-        (vec![feature("metadata.version", 31)], Some("metadata.version is finalized at level 31")),
+        (vec![feature("metadata.version", 34)], Some("metadata.version is finalized at level 34")),
         (vec![feature("new.feature", 3)], None),
         (
             vec![RegisterBrokerRecord { broker_id: 2, broker_epoch: 90, ..Default::default() }.into()],
@@ -517,7 +521,8 @@ fn release_of_a_founded_cluster_can_be_interrupted_at_every_step() {
             super::join(&quorum.controller(), 2).await;
             assert_eq!(create_topic(&quorum.controller(), "new").await.unwrap(), ErrorCode::None);
             quorum.shutdown().await;
-            let target = ReleaseTarget { dynamic_voter: Some(machine.endpoints()), ..ReleaseTarget::default() };
+            let target =
+                ReleaseTarget { is_at_least_4_4: None, has_dynamic_quorum: true, endpoints: machine.endpoints() };
             machine.disk.fail_after(Some(changes));
             let result = release_to(&machine.disk, &target);
             machine.disk.fail_after(None);
@@ -531,7 +536,7 @@ fn release_of_a_founded_cluster_can_be_interrupted_at_every_step() {
             let released = read_kafkas(&(Arc::clone(&machine.disk) as Arc<dyn Disk>), &Machine::folder()).unwrap();
             assert!(machine.disk.facts(Path::new("/data/bootstrap.checkpoint")).unwrap().is_none(), "step {changes}");
             assert!(released.image.topic("new").is_some(), "step {changes}");
-            assert_eq!((released.image.feature_level("share.version"), released.quorum.kraft_version), (Some(1), 1));
+            assert_eq!((released.image.feature_level("share.version"), released.quorum.kraft_version), (Some(2), 1));
             assert_eq!(released.quorum.voters.unwrap().voters[0].voter_directory_id, DIRECTORY.0);
             result.is_ok()
         });
@@ -544,7 +549,7 @@ fn release_of_a_founded_cluster_can_be_interrupted_at_every_step() {
 #[test]
 fn dead_letter_queues_are_released_only_to_a_kafka_that_has_them() {
     const NAME: &str = "errors.deadletterqueue.topic.name";
-    for (adopted_at, has_dead_letter_queues, level, keeps_setting) in
+    for (adopted_at, is_at_least_4_4, level, keeps_setting) in
         [(1, None, 1, false), (2, None, 2, true), (2, Some(false), 1, false), (1, Some(true), 1, true)]
     {
         let disk = SimulatedDisk::new(6);
@@ -557,12 +562,54 @@ fn dead_letter_queues_are_released_only_to_a_kafka_that_has_them() {
         write_folder(&disk, &log);
         simulate(6, async {
             adopt(&disk).unwrap();
-            release_to(&disk, &ReleaseTarget { has_dead_letter_queues, dynamic_voter: None }).unwrap();
+            release_to(&disk, &ReleaseTarget { is_at_least_4_4, ..Default::default() }).unwrap();
         });
         let image = kafkas_image(&disk).unwrap();
         let found = (image.feature_level("share.version"), image.group_overrides("workers").contains_key(NAME));
-        assert_eq!(found, (Some(level), keeps_setting), "from level {adopted_at} to {has_dead_letter_queues:?}");
+        assert_eq!(found, (Some(level), keeps_setting), "from level {adopted_at} to {is_at_least_4_4:?}");
     }
+}
+
+#[test]
+fn metadata_of_kafka_4_4_is_released_to_4_3_unless_acls_for_networks_would_lose_their_effect() {
+    let released = |is_at_least_4_4, more: Option<MetadataRecord>| {
+        let disk = SimulatedDisk::new(7);
+        let mut log = usual_log();
+        let (resource_name, name) = ("orders".to_owned(), "max.decompressed.message.bytes".to_owned());
+        let limit = ConfigRecord { resource_type: 2, resource_name, name, value: Some("1000".to_owned()) };
+        log.push([feature("metadata.version", 33), limit.into()].into_iter().chain(more));
+        write_folder(&disk, &log);
+        adopt(&disk).unwrap();
+        release_to(&disk, &ReleaseTarget { is_at_least_4_4, ..Default::default() })?;
+        let image = kafkas_image(&disk)?;
+        let settings = image.topic_overrides(&"orders".into()).len();
+        Ok::<_, String>((image.feature_level("metadata.version"), settings, image.acls().len()))
+    };
+    assert_eq!(released(None, Some(acl_for_a_network())), Ok((Some(33), 2, 1)));
+    assert_eq!(released(Some(false), None), Ok((Some(30), 1, 0)));
+    let refusal = released(Some(false), Some(acl_for_a_network())).unwrap_err();
+    assert!(refusal.contains("would ignore the ACLs for these networks: 10.0.0.0/8"), "{refusal}");
+}
+
+#[test]
+fn cluster_is_founded_with_the_levels_and_users_that_kafka_4_4_has_formatted() {
+    simulate(8, async {
+        let mut machines = super::voters::machines(8);
+        let admin = UserScramCredentialRecord { name: "admin".to_owned(), mechanism: 1, ..Default::default() };
+        let initial = Machine::folder().join(INITIAL_SNAPSHOT);
+        for machine in &machines {
+            NewCluster::remove(&*machine.disk, Path::new("/data")).unwrap();
+            machine.disk.create_directories(&Machine::folder()).unwrap();
+            let records = [feature("metadata.version", 32), admin.clone().into()];
+            snapshot::write_bootstrap(&*machine.disk, &initial, records.into_iter(), None).unwrap();
+        }
+        let quorums = super::voters::start_all(&mut machines).await;
+        let controller = quorums[super::voters::leader(&quorums).await].as_ref().unwrap().controller();
+        assert_eq!(controller.image().features().collect::<Vec<_>>(), [("metadata.version", 32)]);
+        assert!(controller.image().accounts().credential("admin", 1).is_some());
+        assert_eq!(controller.voters().len(), 3);
+        assert_eq!(machines[0].disk.facts(&initial).unwrap(), None);
+    });
 }
 
 #[test]

@@ -12,7 +12,7 @@ use proptest::prelude::*;
 
 use crate::batch::Batch;
 use crate::codec;
-use crate::replica::{Endpoint, Endpoints, ReplicaKey};
+use crate::replica::{Endpoint, Endpoints, Member, ReplicaKey};
 use crate::types::{Entry, LogId, Membership, Payload, StoredMembership, Vote, log_id};
 
 fn positions() -> impl Strategy<Value = LogId> {
@@ -30,11 +30,10 @@ fn memberships() -> impl Strategy<Value = Membership> {
         host,
         port,
     });
-    let nodes = proptest::collection::btree_map(
-        replicas(),
-        proptest::collection::vec(endpoint, 0..3).prop_map(Endpoints),
-        1..6,
-    );
+    let directory = proptest::option::weighted(0.2, (1..=u8::MAX).prop_map(|byte| DirectoryId(Uuid([byte; 16]))));
+    let member = (proptest::collection::vec(endpoint, 0..3).prop_map(Endpoints), directory)
+        .prop_map(|(endpoints, directory)| Member { endpoints, directory });
+    let nodes = proptest::collection::btree_map(replicas(), member, 1..6);
     (nodes, proptest::collection::vec(any::<u8>(), 1..3)).prop_map(|(nodes, picks): (BTreeMap<_, _>, Vec<u8>)| {
         let configs = picks.iter().map(|pick| {
             let first = usize::from(*pick) % nodes.len();

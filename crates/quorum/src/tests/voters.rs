@@ -278,14 +278,16 @@ fn second_voter_is_added_over_a_slow_network() {
 
 #[test]
 fn new_cluster_starts_at_the_levels_that_all_running_voters_support() {
-    for (earlier, running, expected) in [(vec![], 3, Some(2)), (vec![], 2, Some(2)), (vec![2, 3], 3, None)] {
+    let (newest, lowered) = ([Some(33), Some(2), Some(1)], [Some(30), None, None]);
+    for (earlier, running, expected) in [(vec![], 3, newest), (vec![], 2, newest), (vec![2, 3], 3, lowered)] {
         simulate(7, async {
             let mut machines = machines(7);
             // With two earlier voters, every possible leader meets one.
             machines[0].wire.earlier.lock().extend(&earlier);
             let quorums = start_all(&mut machines[..running]).await;
             let image = quorums[leader(&quorums).await].as_ref().unwrap().controller().image();
-            assert_eq!(image.feature_level("share.version"), expected, "{earlier:?} of {running}");
+            let levels = ["metadata.version", "share.version", "streams.version"].map(|name| image.feature_level(name));
+            assert_eq!(levels, expected, "{earlier:?} of {running}");
             assert_eq!(image.feature_level("group.version"), Some(1));
         });
     }

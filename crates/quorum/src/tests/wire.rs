@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_metadata::features::{SHARE_VERSION, SUPPORTED};
+use dohle_metadata::features::{METADATA_VERSION, SHARE_VERSION, STREAMS_VERSION, SUPPORTED};
 use dohle_protocol::messages::{
     AddRaftVoterRequest, ConsensusRequest, ConsensusResponse, RemoveRaftVoterRequest, UpdateRaftVoterRequest,
 };
@@ -32,7 +32,7 @@ pub(super) struct Wire {
     /// The additional time that a part of a snapshot takes.
     snapshot_delay: Mutex<Duration>,
     feeds: Mutex<BTreeMap<u16, MetadataFeed>>,
-    /// The replicas that run a release without share groups.
+    /// The replicas that run a release without share groups, streams groups and the levels of Kafka 4.4.
     pub(super) earlier: Mutex<BTreeSet<u16>>,
 }
 
@@ -128,8 +128,10 @@ impl ReplicaLink for Line {
     fn supported_features(&self, of: Endpoint, _: Instant) -> BoxFuture<'_, Option<BTreeMap<String, i16>>> {
         let answers = self.wire.services.lock().contains_key(&of.port) && !self.wire.is_cut(self.from, of.port);
         let is_earlier = self.wire.earlier.lock().contains(&of.port);
-        let known = SUPPORTED.into_iter().filter(|(name, _)| !is_earlier || *name != SHARE_VERSION);
-        let levels = known.map(|(name, range)| (name.to_owned(), range.max)).collect();
+        let known =
+            SUPPORTED.into_iter().filter(|(name, _)| !is_earlier || ![SHARE_VERSION, STREAMS_VERSION].contains(name));
+        let highest = |name: &str, max: i16| if is_earlier && name == METADATA_VERSION { 30 } else { max };
+        let levels = known.map(|(name, range)| (name.to_owned(), highest(name, range.max))).collect();
         Box::pin(std::future::ready(answers.then_some(levels)))
     }
 }
