@@ -1,4 +1,4 @@
-//! The parts of `--reset-offsets` that are the same for consumer groups and share groups.
+//! The parts of `--reset-offsets` that are the same for all types of groups.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -20,10 +20,19 @@ pub(crate) async fn scope(options: &Options, admin: &Admin) -> Result<ResetScope
     if !options.has("topic") && !options.has("from-file") {
         return Err(options.usage("One of the reset scopes should be defined: --all-topics, --topic."));
     }
-    let names: Vec<_> = options.values("topic").map(|it| it.split(':').next().unwrap_or_default().to_owned()).collect();
+    named_partitions(options, "topic", admin).await.map(ResetScope::Partitions)
+}
+
+/// The partitions that the values of `option` name, as `TOPIC` or `TOPIC:0,1`. All of them must exist.
+pub(crate) async fn named_partitions(
+    options: &Options,
+    option: &str,
+    admin: &Admin,
+) -> Result<BTreeSet<PartitionName>, Failure> {
+    let names: Vec<_> = options.values(option).map(|it| it.split(':').next().unwrap_or_default().to_owned()).collect();
     let described = all(admin.describe_topics(&names).await).map_err(|error| Failure::Text(error.message()))?;
     let mut partitions = BTreeSet::new();
-    for (topic, name) in options.values("topic").zip(&names) {
+    for (topic, name) in options.values(option).zip(&names) {
         let known: BTreeSet<PartitionName> = partitions_of(name, &described[name]).collect();
         if !topic.contains(':') {
             partitions.extend(known);
@@ -36,7 +45,7 @@ pub(crate) async fn scope(options: &Options, admin: &Admin) -> Result<ResetScope
         }
         partitions.extend(asked);
     }
-    Ok(ResetScope::Partitions(partitions))
+    Ok(partitions)
 }
 
 pub(crate) fn target(options: &Options, plan: Option<Plan>) -> Result<ResetTarget, Failure> {
@@ -60,7 +69,7 @@ pub(crate) fn review(
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     if matches!(target, ResetTarget::Listed(groups) if !groups.contains_key(id)) {
-        report(out, &format!("No reset plan for group {id} found"))?;
+        report(out, &format!("No reset plan for group {id} found."))?;
     }
     for ((topic, index), OffsetReset { committed, wanted, offset, .. }) in plan {
         match (target, wanted) {

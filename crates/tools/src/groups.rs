@@ -1,4 +1,4 @@
-//! What `kafka-consumer-groups` and `kafka-share-groups` have in common.
+//! What the tools for consumer groups, share groups and streams groups have in common.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -6,7 +6,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use dohle_client::admin::TopicDescription;
-use dohle_client::{Admin, Cluster, PartitionName};
+use dohle_client::{Admin, ClientError, Cluster, PartitionName};
 
 use crate::java;
 use crate::options::Options;
@@ -105,6 +105,21 @@ pub(crate) fn report_deletions(
 /// An error that does not end the command, after an empty line.
 pub(crate) fn report(out: &mut dyn Write, text: &str) -> std::io::Result<()> {
     writeln!(out, "\nError: {text}")
+}
+
+/// An error as Kafka's tools word it for some of their calls.
+pub(crate) fn wrapped(error: &ClientError) -> Failure {
+    Failure::text(format!("java.util.concurrent.ExecutionException: {error}"))
+}
+
+/// The width of a column of names.
+pub(crate) fn column_width(cells: impl IntoIterator<Item: AsRef<str>>) -> usize {
+    cells.into_iter().map(|cell| cell.as_ref().chars().count()).fold(15, usize::max)
+}
+
+/// A number, or the sign for a missing one.
+pub(crate) fn cell(number: Option<impl ToString>) -> String {
+    number.map_or(NONE.to_owned(), |number| number.to_string())
 }
 
 /// Reads `TOPIC:0,1`.

@@ -1,6 +1,5 @@
 //! `kafka-consumer-groups`: lists, describes and deletes groups, and changes their offsets.
 
-mod deletion;
 mod description;
 mod reset;
 
@@ -10,6 +9,7 @@ use std::process::ExitCode;
 use dohle_client::Admin;
 
 use crate::groups::{check_available, check_views, connect, end_command, report_deletions, states};
+use crate::offset_deletion::delete_named_offsets;
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::tool::{Ended, Failure, Output, block_on};
 
@@ -130,7 +130,7 @@ async fn carry_out(options: &Options, admin: &Admin, output: &mut Output<'_>) ->
         return list(options, admin, output.out).await;
     }
     if options.has("delete-offsets") {
-        return deletion::delete_offsets(options, admin, output.out).await;
+        return delete_named_offsets(options, "topic", admin, output.out).await;
     }
     let groups: Vec<String> = if options.has("all-groups") {
         admin.list_consumer_groups(&[], &[]).await?.into_iter().map(|group| group.group_id).collect()

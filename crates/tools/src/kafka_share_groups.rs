@@ -7,10 +7,10 @@ mod reset;
 use std::io::Write;
 use std::process::ExitCode;
 
+use dohle_client::Admin;
 use dohle_client::admin::GroupListing;
-use dohle_client::{Admin, ClientError};
 
-use crate::groups::{check_available, check_views, connect, end_command, states};
+use crate::groups::{check_available, check_views, column_width, connect, end_command, states, wrapped};
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::tool::{Ended, Failure, Output, block_on};
 
@@ -146,16 +146,6 @@ async fn list(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(
 
 async fn all_groups(admin: &Admin) -> Result<Vec<GroupListing>, Failure> {
     admin.list_share_groups(&[]).await.map_err(|error| wrapped(&error))
-}
-
-/// An error as Kafka's tool words it for some of its calls.
-fn wrapped(error: &ClientError) -> Failure {
-    Failure::text(format!("java.util.concurrent.ExecutionException: {error}"))
-}
-
-/// The width of a column of names.
-fn column_width(cells: impl IntoIterator<Item: AsRef<str>>) -> usize {
-    cells.into_iter().map(|cell| cell.as_ref().chars().count()).fold(15, usize::max)
 }
 
 #[cfg(test)]

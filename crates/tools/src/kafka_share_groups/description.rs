@@ -5,8 +5,8 @@ use std::io::{self, Write};
 use dohle_client::admin::{MemberDescription, ShareGroupDescription, ShareGroupOffsets, all};
 use dohle_client::{Admin, Node};
 
-use super::{all_groups, column_width, wrapped};
-use crate::groups::{NONE, assignment, report};
+use super::all_groups;
+use crate::groups::{assignment, cell, column_width, report, wrapped};
 use crate::options::Options;
 use crate::tool::{Failure, Output, warn};
 
@@ -36,10 +36,6 @@ pub(super) async fn describe(options: &Options, admin: &Admin, output: &mut Outp
         }
     }
     Ok(())
-}
-
-fn cell(number: Option<impl ToString>) -> String {
-    number.map_or(NONE.to_owned(), |number| number.to_string())
 }
 
 fn write_offsets(id: &str, offsets: &ShareGroupOffsets, is_verbose: bool, out: &mut dyn Write) -> io::Result<()> {

@@ -1,19 +1,25 @@
-//! Deletes the offsets of topics that a group no longer reads.
+//! Deletes the offsets of topics that a consumer group or a streams group no longer reads.
 
 use std::collections::BTreeSet;
 use std::io::Write;
 
 use dohle_client::admin::Results;
-use dohle_client::{Admin, ClientError, exception_of};
+use dohle_client::{Admin, ClientError, PartitionName, exception_of};
 use dohle_protocol::ErrorCode;
 
 use crate::groups::{NONE, parse_partitions, partitions_of, report};
 use crate::options::Options;
 use crate::tool::Failure;
 
-pub(super) async fn delete_offsets(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
-    let group = options.value("group")?.unwrap_or_default();
-    let (listed, whole): (Vec<_>, Vec<_>) = options.values("topic").map(str::to_owned).partition(|it| it.contains(':'));
+/// Deletes the offsets of `--group` in the partitions that the values of `option` name, as `TOPIC` or `TOPIC:0,1`.
+pub(crate) async fn delete_named_offsets(
+    options: &Options,
+    option: &str,
+    admin: &Admin,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
+    let group = options.text("group")?;
+    let (listed, whole): (Vec<_>, Vec<_>) = options.values(option).map(str::to_owned).partition(|it| it.contains(':'));
     let mut partitions = BTreeSet::new();
     for topic in listed {
         partitions.extend(parse_partitions(&topic).map_err(|wrong| options.usage(&wrong))?);
@@ -26,6 +32,17 @@ pub(super) async fn delete_offsets(options: &Options, admin: &Admin, out: &mut d
             Err(error) => drop(results.insert((name, -1), Err(error))),
         }
     }
+    delete_offsets(group, partitions, results, admin, out).await
+}
+
+/// Deletes offsets, and writes the result of each partition in one table with the earlier `results`.
+pub(crate) async fn delete_offsets(
+    group: &str,
+    partitions: BTreeSet<PartitionName>,
+    mut results: Results<PartitionName, ()>,
+    admin: &Admin,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     match admin.delete_consumer_group_offsets(group, &partitions).await {
         Ok(deleted) => {
             // Topics that could not be described do not count.
