@@ -12,7 +12,7 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{DescribeGroupLagRequest, ListOffsetsRequest, ListOffsetsResponse};
 use dohle_seams::WallClock as _;
 use dohle_seams::live::LiveClock;
-use futures_util::future::join4;
+use futures_util::future::join5;
 
 use super::{Admin, GroupLag, GroupListing, Lag, MemberDescription, OffsetSpec, PartitionProgress, Results};
 use crate::cluster::{Cluster, Route};
@@ -109,27 +109,30 @@ impl Admin {
         is_wanted: impl Fn(&String) -> bool,
     ) -> Results<String, GroupOffsets> {
         let is_share = |group: &GroupListing| group.group_type.eq_ignore_ascii_case("share");
+        let is_streams = |group: &GroupListing| group.group_type.eq_ignore_ascii_case("streams");
         let ids = |test: &dyn Fn(&GroupListing) -> bool| -> Vec<String> {
             listed.iter().filter(|group| test(group)).map(|group| group.group_id.clone()).collect()
         };
         let (sharing, committing) = (ids(&is_share), ids(&|group| !is_share(group)));
         let active_sharing = ids(&|group| is_share(group) && group.group_state != "Empty");
-        let active_committing = ids(&|group| !is_share(group) && group.group_state != "Empty");
-        let (mut committed, mut started, consumers, sharers) = join4(
+        let active_streams = ids(&|group| is_streams(group) && group.group_state != "Empty");
+        let active_consuming = ids(&|group| !is_share(group) && !is_streams(group) && group.group_state != "Empty");
+        let (mut committed, mut started, consumers, sharers, streams) = join5(
             self.list_consumer_group_offsets(&committing),
             self.list_share_group_offsets(&sharing),
-            self.describe_consumer_groups(&active_committing),
+            self.describe_consumer_groups(&active_consuming),
             self.describe_share_groups(&active_sharing),
+            self.describe_streams_groups(&active_streams),
         )
         .await;
+        let mut described = BTreeMap::<String, Option<Vec<MemberDescription>>>::new();
+        described.extend(consumers.into_iter().map(|(id, group)| (id, group.ok().map(|it| it.members))));
+        described.extend(sharers.into_iter().map(|(id, group)| (id, group.ok().map(|it| it.members))));
+        described.extend(streams.into_iter().map(|(id, group)| (id, group.ok().map(|it| it.consumers()))));
         let mut results = Results::new();
         for listing in listed {
             let id = &listing.group_id;
-            let members: Option<&[MemberDescription]> = match (consumers.get(id), sharers.get(id)) {
-                (Some(described), _) => described.as_ref().ok().map(|it| it.members.as_slice()),
-                (_, Some(described)) => described.as_ref().ok().map(|it| it.members.as_slice()),
-                (None, None) => Some(&[]),
-            };
+            let members: Option<&[MemberDescription]> = described.get(id).map_or(Some(&[]), Option::as_deref);
             let partitions: Result<BTreeMap<_, _>, _> = match (committed.remove(id), started.remove(id)) {
                 (Some(offsets), _) => offsets.map(|offsets| {
                     offsets.into_iter().map(|(name, it)| (name, progress(Some(it.offset), None))).collect()

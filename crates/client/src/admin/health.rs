@@ -7,8 +7,8 @@ use dohle_protocol::messages::describe_share_group_health_response::ShareGroupHe
 use futures_util::future::{join, join_all};
 
 use super::{
-    Admin, ConfigEntry, ConfigResourceType, DescribeConfigsOptions, LogDirDescription, QuorumInfo, TopicDescription,
-    only,
+    Admin, ConfigEntry, ConfigResourceType, DescribeConfigsOptions, LogDirDescription, NotReadyCause, QuorumInfo,
+    TopicDescription, only,
 };
 use crate::cluster::{Node, Route};
 use crate::errors::ClientError;
@@ -44,6 +44,8 @@ pub struct ClusterHealth {
     pub share_groups: BTreeMap<String, ShareGroupHealth>,
     /// The brokers that are up, but have not reported on share groups. Apache Kafka never does.
     pub silent_on_share_groups: Vec<i32>,
+    /// The streams groups that are not ready and that the client may describe, by id.
+    pub waiting_streams_groups: BTreeMap<String, NotReadyCause>,
     /// What needs a certain number of brokers and has not been done yet.
     pub requirements: BTreeSet<BrokerRequirement>,
     /// What the client may not see.
@@ -118,6 +120,7 @@ struct BrokerAnswers {
     configs: Vec<ConfigEntry>,
     hidden: BTreeSet<HiddenPart>,
     has_share_groups: bool,
+    waiting_streams_groups: Vec<String>,
 }
 
 /// How much of a cluster is examined.
@@ -128,14 +131,15 @@ enum Detail {
 }
 
 impl Admin {
-    /// Asks each broker once, with three requests and a fourth if there are share groups, and reports those that do not answer.
-    /// Fails only if the first broker does not.
+    /// Asks each broker once, with three requests, and one more each for share groups and for streams groups that are not ready.
+    /// Reports the brokers that do not answer, and fails only if the first one does not.
     pub async fn describe_health(&self) -> Result<ClusterHealth, ClientError> {
         self.examine_cluster(Detail::Full).await
     }
 
     /// Like [`describe_health`](Self::describe_health) and with the same [findings](ClusterHealth::findings), but much faster in a
-    /// large cluster. The log directories list no replicas, and `min_isr` is 1 in topics whose replicas are all in sync.
+    /// large cluster. The log directories list no replicas, `min_isr` is 1 in topics whose replicas are all in sync, and no
+    /// streams group is described.
     pub async fn describe_health_briefly(&self) -> Result<ClusterHealth, ClientError> {
         self.examine_cluster(Detail::Brief).await
     }
@@ -166,10 +170,11 @@ impl Admin {
         // Settings of small clusters that predate share groups are no problem until somebody uses one.
         let is_settled = |topic: &str| exists(topic) || (topic == SHARE_GROUP_STATE && !has_share_groups);
         let pending: Vec<_> = REQUIREMENTS.into_iter().filter(|(.., topic)| !topic.is_some_and(is_settled)).collect();
-        let (mut brokers, mut requirements) = (Vec::new(), BTreeSet::new());
+        let (mut brokers, mut requirements, mut waiting) = (Vec::new(), BTreeSet::new(), Vec::new());
         for (node, answers) in examined {
             let state = answers.map(|answers| {
                 hidden.extend(answers.hidden);
+                waiting.extend(answers.waiting_streams_groups);
                 requirements.extend(pending.iter().filter_map(|(property, consequence, _)| {
                     Some(BrokerRequirement { consequence, property, brokers: number(&answers.configs, property)? })
                 }));
@@ -185,13 +190,26 @@ impl Admin {
             partitions,
             share_groups: BTreeMap::new(),
             silent_on_share_groups: Vec::new(),
+            waiting_streams_groups: BTreeMap::new(),
             requirements,
             hidden,
         };
         if has_share_groups {
             admin.examine_share_groups(&mut health).await;
         }
+        if detail == Detail::Full && !waiting.is_empty() {
+            admin.examine_streams_groups(&waiting, &mut health).await;
+        }
         Ok(health)
+    }
+
+    /// A group that cannot be described still counts among those of its state.
+    async fn examine_streams_groups(&self, ids: &[String], health: &mut ClusterHealth) {
+        let topics: BTreeSet<&str> = health.partitions.iter().map(|partition| partition.topic.as_str()).collect();
+        for (id, group) in self.describe_streams_groups(ids).await {
+            let cause = group.ok().and_then(|group| group.not_ready_cause(|topic| topics.contains(topic)));
+            health.waiting_streams_groups.extend(cause.map(|cause| (id, cause)));
+        }
     }
 
     async fn examine_share_groups(&self, health: &mut ClusterHealth) {
@@ -223,6 +241,9 @@ impl Admin {
         // Without a permission, this lists fewer groups.
         for group in self.list_groups_of(id, &[], &[]).await? {
             answers.has_share_groups |= group.group_type.eq_ignore_ascii_case("share");
+            if group.group_state == "NotReady" {
+                answers.waiting_streams_groups.push(group.group_id);
+            }
             *answers.state.groups.entry(group.group_state).or_default() += 1;
         }
         let names = Some(REQUIREMENTS.map(|(property, ..)| property.to_owned()).to_vec());

@@ -222,6 +222,10 @@ impl fmt::Display for RebalanceCause {
             Reason::SizeExceeded => f.write_str("The group had more members than group.max.size allows."),
             Reason::PartitionsInitialized => f.write_str("Further partitions became ready for the group."),
             Reason::InitializationRepeated => f.write_str("The coordinator tried again to initialize partitions."),
+            Reason::AssignorChanged => write!(f, "{member} changed which assignor the group prefers."),
+            Reason::SettingsChanged => {
+                f.write_str("The group's number of standby replicas or its rack-aware tags changed.")
+            }
         }?;
         self.client_reason.iter().try_for_each(|reason| write!(f, " The client's reason: \"{reason}\""))
     }

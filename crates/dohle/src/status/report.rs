@@ -11,6 +11,8 @@ use super::text::{printable, table};
 
 /// The number of share groups that are shown.
 const SHARE_GROUPS_MAX: usize = 10;
+/// The number of waiting streams groups that are named.
+const STREAMS_GROUPS_MAX: usize = 10;
 
 /// Returns the report, and whether all is well.
 pub(super) fn report(cluster: &ClusterHealth) -> (String, bool) {
@@ -36,6 +38,7 @@ pub(super) fn report(cluster: &ClusterHealth) -> (String, bool) {
     } else {
         writeln!(text, "{total}: {}", by_state.join(", "))
     };
+    text.push_str(&streams_groups(cluster));
     text.push_str(&share_groups(cluster));
     if findings.is_empty() {
         text.push_str(if cluster.hidden.is_empty() { "\nno problems\n" } else { "\nno visible problems\n" });
@@ -93,6 +96,18 @@ fn controllers_table(controllers: &[ControllerState]) -> Vec<Vec<String>> {
         rows.push(vec![controller.id.to_string(), state.to_owned(), behind]);
     }
     rows
+}
+
+/// Says what streams groups wait for. That is no problem of the cluster, because a new application waits for a moment, too.
+fn streams_groups(cluster: &ClusterHealth) -> String {
+    let (groups, mut text) = (&cluster.waiting_streams_groups, String::new());
+    for (id, cause) in groups.iter().take(STREAMS_GROUPS_MAX) {
+        let _ = writeln!(text, "{}", printable(&format!("streams group {id} is not ready: {cause}")));
+    }
+    if groups.len() > STREAMS_GROUPS_MAX {
+        let _ = writeln!(text, "and {}", counted(groups.len() - STREAMS_GROUPS_MAX, "more streams group"));
+    }
+    text
 }
 
 /// Shows the share groups that need attention most. A blocking record is no problem of the cluster, because a slow member causes one, too.
@@ -202,6 +217,7 @@ mod tests {
             partitions: vec![partition(0, Some(1), &[1, 2, 3])],
             share_groups: BTreeMap::new(),
             silent_on_share_groups: Vec::new(),
+            waiting_streams_groups: BTreeMap::new(),
             requirements: [BrokerRequirement { consequence: "transactions cannot begin", property, brokers: 3 }].into(),
             hidden: BTreeSet::new(),
         }
