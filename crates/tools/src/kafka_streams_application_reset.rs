@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::process::ExitCode;
 
-use dohle_client::Admin;
-use dohle_client::admin::{OffsetSpec, Offsets, all, only};
+use dohle_client::admin::{MemberDescription, OffsetSpec, Offsets, all, only};
+use dohle_client::{Admin, ClientError};
 use dohle_protocol::ErrorCode;
 
 use crate::options::{COMMAND_CONFIG, Options, Spec, Takes};
@@ -16,6 +16,8 @@ use crate::{java, topics};
 
 const PURPOSE: &str = "Resets a stopped Kafka Streams application: sets the offsets of its input, and deletes its internal topics for \
                        good.\nTry --dry-run first. Afterwards, delete the application's folder in state.dir on each of its hosts.";
+/// The type of a group with `group.protocol=streams`.
+const STREAMS: &str = "Streams";
 const TARGETS: [&str; 7] =
     ["to-offset", "to-datetime", "by-duration", "to-earliest", "to-latest", "from-file", "shift-by"];
 pub(crate) const OPTIONS: [Spec; 16] = [
@@ -97,9 +99,9 @@ impl Reset<'_> {
 
     async fn remove_members(&mut self) -> Result<(), Failure> {
         let group = self.group;
-        let members = match only(self.admin.describe_consumer_groups(&[group.to_owned()]).await) {
-            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Vec::new(),
-            described => described?.members,
+        let (kind, members) = match only(self.admin.describe_consumer_groups(&[group.to_owned()]).await) {
+            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => (STREAMS, self.streams_members().await?),
+            described => ("Consumer", described?.members),
         };
         if members.is_empty() {
             return Ok(());
@@ -107,7 +109,7 @@ impl Reset<'_> {
         if !self.options.has("force") {
             let members = java::list(members.iter().map(|member| format!("{} at {}", member.client_id, member.host)));
             return Err(Failure::text(format!(
-                "Consumer group '{group}' is still active: {members}. Stop all instances. Then wait until their sessions expire, \
+                "{kind} group '{group}' is still active: {members}. Stop all instances. Then wait until their sessions expire, \
                  or use --force."
             )));
         }
@@ -115,7 +117,22 @@ impl Reset<'_> {
         if self.options.has("dry-run") {
             return Ok(());
         }
+        if kind == STREAMS {
+            return Ok(self.admin.remove_members_from_streams_group(group, &members).await?);
+        }
         Ok(self.admin.remove_members_from_consumer_group(group, &members, "the application is being reset").await?)
+    }
+
+    /// Kafka's tool overlooks the members of a streams group, and so may delete the internal topics of a running application.
+    async fn streams_members(&self) -> Result<Vec<MemberDescription>, ClientError> {
+        match only(self.admin.describe_streams_groups(&[self.group.to_owned()]).await) {
+            Ok(group) => Ok(group.consumers()),
+            Err(ClientError::Unsupported(_)) => Ok(Vec::new()),
+            Err(error) if matches!(error.code(), Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion)) => {
+                Ok(Vec::new())
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Names the topics whose offsets change. The tool goes on without those that do not exist, and fails in the end.
@@ -176,7 +193,7 @@ impl Reset<'_> {
 }
 
 /// Whether Kafka Streams gives such a name to a topic of an application.
-fn is_internal(topic: &str, application: &str) -> bool {
+pub(crate) fn is_internal(topic: &str, application: &str) -> bool {
     const ENDS: [&str; 4] =
         ["-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
     const JOINS: [&str; 2] = ["-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION", "-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE"];
