@@ -6,11 +6,12 @@ mod list;
 mod members;
 mod rebalances;
 mod reset;
+mod streams;
 
 use std::time::Duration;
 
 use dohle_client::ClientError;
-use dohle_client::admin::{GroupLag, Lag, LagDetail, MemberDescription, only};
+use dohle_client::admin::{GroupLag, Lag, LagDetail, MemberDescription, NotReadyCause, only};
 use dohle_protocol::ErrorCode;
 use hyper::StatusCode;
 use maud::{Markup, html};
@@ -28,6 +29,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/groups", list::show),
         Route::get("/groups/{group}", lag::show),
         Route::get("/groups/{group}/members", members::show),
+        Route::get("/groups/{group}/topology", streams::topology),
         Route::get("/groups/{group}/rebalances", rebalances::show),
         Route::get("/groups/{group}/reset", reset::preview),
         Route::post("/groups/{group}/reset", reset::apply),
@@ -102,6 +104,8 @@ struct Membership {
     assignor: String,
     epoch: Option<i32>,
     members: Vec<MemberDescription>,
+    /// Only a streams group has one.
+    not_ready_cause: Option<NotReadyCause>,
 }
 
 impl<'a> Group<'a> {
@@ -117,11 +121,15 @@ impl<'a> Group<'a> {
     }
 
     async fn membership(&self) -> Result<Membership, ClientError> {
+        if self.is_streams_group() {
+            return streams::membership(self).await;
+        }
         let (admin, ids) = (self.request.admin(), [self.id.to_owned()]);
         if self.lag.is_share_group() {
             let group = only(admin.describe_share_groups(&ids).await)?;
             let (coordinator_id, epoch) = (group.coordinator.id, Some(group.group_epoch));
-            return Ok(Membership { coordinator_id, assignor: String::new(), epoch, members: group.members });
+            let (assignor, members) = (String::new(), group.members);
+            return Ok(Membership { coordinator_id, assignor, epoch, members, not_ready_cause: None });
         }
         let mut group = only(admin.describe_consumer_groups(&ids).await)?;
         if !reads_topics(&self.lag.protocol_type) {
@@ -129,7 +137,17 @@ impl<'a> Group<'a> {
             group.members.iter_mut().for_each(|member| member.assignment.clear());
         }
         let (coordinator_id, epoch) = (group.coordinator.id, group.group_epoch);
-        Ok(Membership { coordinator_id, assignor: group.assignor, epoch, members: group.members })
+        Ok(Membership {
+            coordinator_id,
+            assignor: group.assignor,
+            epoch,
+            members: group.members,
+            not_ready_cause: None,
+        })
+    }
+
+    fn is_streams_group(&self) -> bool {
+        self.lag.group_type == "streams"
     }
 
     fn url(&self) -> Url {
@@ -148,11 +166,20 @@ impl<'a> Group<'a> {
 
     /// The command of the tool for this type of group, with an action such as `--delete`.
     fn command(&self, action: &str) -> Vec<String> {
-        let tool = if self.lag.is_share_group() { "kafka-share-groups" } else { "kafka-consumer-groups" };
+        let tool = match self.lag.group_type.as_str() {
+            "share" => "kafka-share-groups",
+            "streams" => "kafka-streams-groups",
+            _ => "kafka-consumer-groups",
+        };
         let mut words = self.request.command(tool);
         words.push(action.to_owned());
         words.extend(option("--group", self.id));
         words
+    }
+
+    /// The options with which that tool names one topic, and all topics.
+    fn topic_options(&self) -> (&'static str, &'static str) {
+        if self.is_streams_group() { ("--input-topic", "--all-input-topics") } else { ("--topic", "--all-topics") }
     }
 
     /// A view of the group. `tab` is the last segment of its address, or empty.
@@ -163,6 +190,9 @@ impl<'a> Group<'a> {
             .badge(ui::badge(Tone::Neutral, type_label(&self.lag.group_type, &self.lag.protocol_type)))
             .tab(if self.lag.is_share_group() { "Backlog" } else { "Lag" }, self.url(), tab.is_empty())
             .tab("Members", self.url().join("members"), tab == "members");
+        if self.is_streams_group() {
+            page = page.tab("Topology", self.url().join("topology"), tab == "topology");
+        }
         if self.has_history() {
             page = page.tab("Rebalances", self.url().join("rebalances"), tab == "rebalances");
         }

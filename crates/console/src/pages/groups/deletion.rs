@@ -32,6 +32,9 @@ pub(super) async fn confirm(request: Request) -> PageResult {
             (extent) ". This cannot be undone."
         }
         p { "Members that join later start where " code { (setting) } " says, and may skip records or process them again." }
+        @if group.is_streams_group() && topic.is_none() {
+            p { "The repartition and changelog topics of the application stay." }
+        }
         @if let Some(name) = topic { (ui::hidden("topic", name)) }
     };
     let command = ui::command(command(&group, topic));
@@ -85,7 +88,7 @@ fn offsets_in<'a>(group: &'a Group<'_>, topic: &str) -> Result<&'a TopicLag, Pag
 
 fn command(group: &Group<'_>, topic: Option<&str>) -> Vec<String> {
     match topic {
-        Some(name) => [group.command("--delete-offsets"), option("--topic", name)].concat(),
+        Some(name) => [group.command("--delete-offsets"), option(group.topic_options().0, name)].concat(),
         None => group.command("--delete"),
     }
 }

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use dohle_client::ClientError;
 use dohle_client::admin::{Lag, LagDetail, MemberDescription, PartitionProgress, Rebalance, ShareDeliveries, only};
-use futures_util::future::join3;
+use futures_util::future::join4;
 use maud::{Markup, Render as _, html};
 
-use super::{Group, Membership, host_of, lag_age, lag_records, name_of, reads_topics, rebalances};
+use super::{Group, Membership, host_of, lag_age, lag_records, name_of, reads_topics, rebalances, streams};
 use crate::history::group_lag_chart;
 use crate::http::{PageResult, Request};
 use crate::ui::{self, Column, Emphasis, Listing, Table, Tone};
@@ -22,17 +22,20 @@ struct Row<'a> {
 
 pub(super) async fn show(request: Request) -> PageResult {
     let group = Group::load(&request, LagDetail::Partitions).await?;
-    let (membership, deliveries, latest) =
-        join3(group.membership(), deliveries(&group), latest_rebalance(&group)).await;
+    let (membership, deliveries, latest, charts) =
+        join4(group.membership(), deliveries(&group), latest_rebalance(&group), group_lag_chart(&request, group.id))
+            .await;
+    let not_ready_cause = membership.as_ref().ok().and_then(|it| it.not_ready_cause.as_ref());
     let body = html! {
         (figures(&group, membership.as_ref().ok(), deliveries.as_ref().and_then(|it| it.as_ref().ok())))
+        @if let Some(cause) = not_ready_cause { (streams::not_ready_notice(cause)) }
         (findings(&group, deliveries.as_ref()))
         @if let Some(rebalance) = &latest { (rebalances::latest(&group, rebalance)) }
         @if let Err(error) = &membership {
             (ui::notice(Tone::Warning, "The members are not known", error.message()))
         }
         @if reads_topics(&group.lag.protocol_type) {
-            (group_lag_chart(&request, group.id))
+            (charts)
             @if !group.lag.topics.is_empty() { (ui::panel("Topics", topics(&group))) }
             (ui::panel("Partitions", partitions(&group, membership.as_ref().map_or(&[][..], |it| &it.members))))
         } @else {

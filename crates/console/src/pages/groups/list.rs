@@ -20,8 +20,13 @@ const MEASURE_ALL: &str = "measure";
 /// The number of topics that a row names.
 const TOPICS_MAX: usize = 3;
 /// The values of the field `kind`, with their labels.
-const KINDS: [(&str, &str); 4] =
-    [("", "All"), ("consumer", "Consumer groups"), ("share", "Share groups"), ("other", "Other protocols")];
+const KINDS: [(&str, &str); 5] = [
+    ("", "All"),
+    ("consumer", "Consumer groups"),
+    ("share", "Share groups"),
+    ("streams", "Streams groups"),
+    ("other", "Other protocols"),
+];
 
 /// The lag of groups, as far as it is known.
 #[derive(Default)]
@@ -121,6 +126,7 @@ fn merge(
 fn kind_of(group: &GroupListing) -> &'static str {
     match reads_topics(&group.protocol_type) {
         true if group.group_type.eq_ignore_ascii_case("share") => "share",
+        true if group.group_type.eq_ignore_ascii_case("streams") => "streams",
         true => "consumer",
         false => "other",
     }
@@ -130,7 +136,9 @@ impl<'a> Selection<'a> {
     async fn load(request: &'a Request) -> Result<Self, PageError> {
         let kind = request.query().text("kind").unwrap_or("");
         if !KINDS.iter().any(|(known, _)| *known == kind) {
-            return Err(PageError::invalid(format!("\"{kind}\" is no kind of group. Use consumer, share or other.")));
+            return Err(PageError::invalid(format!(
+                "\"{kind}\" is no kind of group. Use consumer, share, streams or other."
+            )));
         }
         let url = request.current_url().without(MEASURE_ALL);
         let listing = Listing::new(&url, "name");
@@ -225,7 +233,8 @@ impl<'a> Selection<'a> {
     }
 
     fn filter(&self) -> Markup {
-        let is_offered = |kind: &str| kind != "other" || kind == self.kind || self.counts.contains_key(kind);
+        let is_offered =
+            |kind: &str| !matches!(kind, "streams" | "other") || kind == self.kind || self.counts.contains_key(kind);
         let choices = KINDS.into_iter().filter(|(kind, _)| is_offered(kind)).map(|(kind, label)| {
             let all = self.url.clone().without("page").without("kind");
             let count = ui::number(self.counts.get(kind).copied().unwrap_or(0));
@@ -241,6 +250,7 @@ impl<'a> Selection<'a> {
     fn next_step(&self) -> Markup {
         let (tool, sentence) = match self.kind {
             "other" => return "Programs such as Kafka Connect form such groups.".render(),
+            "streams" => return "A Kafka Streams application with group.protocol=streams forms such a group.".render(),
             "share" => (
                 "kafka-console-share-consumer",
                 "A share group works through a topic like a queue. It appears when its first member joins.",

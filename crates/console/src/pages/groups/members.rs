@@ -6,7 +6,7 @@ use dohle_client::admin::{GroupLag, Lag, LagDetail, MemberDescription};
 use dohle_client::{PartitionName, by_topic};
 use maud::{Markup, html};
 
-use super::{Group, host_of, lag_age, lag_records, reads_topics};
+use super::{Group, host_of, lag_age, lag_records, reads_topics, streams};
 use crate::http::{PageResult, Request};
 use crate::ui::{self, Column, Listing, Table, Tone};
 
@@ -15,12 +15,8 @@ const TOPICS_MAX: usize = 10;
 
 pub(super) async fn show(request: Request) -> PageResult {
     let group = Group::load(&request, LagDetail::Partitions).await?;
-    if group.lag.group_type == "streams" {
-        let body = ui::empty(
-            "The console does not show the members of streams groups",
-            "Use kafka-streams-groups.sh of Apache Kafka.",
-        );
-        return Ok(group.page("members", body).into());
+    if group.is_streams_group() {
+        return streams::members(&group).await;
     }
     let members = group.membership().await?.members;
     let listing = Listing::new(&request.current_url(), "client");
@@ -55,7 +51,7 @@ pub(super) async fn show(request: Request) -> PageResult {
     Ok(group.page("members", ui::refreshing("members", table)).into())
 }
 
-fn lag_of(group: &GroupLag, member: &MemberDescription) -> Lag {
+pub(super) fn lag_of(group: &GroupLag, member: &MemberDescription) -> Lag {
     member
         .assignment
         .iter()
@@ -96,7 +92,7 @@ fn assignment(group: &Group<'_>, partitions: &BTreeSet<PartitionName>) -> Markup
 }
 
 /// Writes ascending indexes as `0–3, 7`.
-fn ranges(indexes: &[i32]) -> String {
+pub(super) fn ranges(indexes: &[i32]) -> String {
     let runs = indexes.chunk_by(|left, right| left.checked_add(1) == Some(*right)).map(|run| match run {
         [first, .., last] => format!("{first}–{last}"),
         _ => run[0].to_string(),

@@ -11,7 +11,7 @@ use dohle_protocol::ErrorCode;
 use maud::{Markup, Render as _, html};
 
 use self::input::{ResetInput, TARGETS, offset_fields, parse_offsets};
-use super::{Group, change_error};
+use super::{Group, change_error, streams};
 use crate::http::{Notice, PageError, PageResult, Request, Response};
 use crate::ui::{self, Column, Confirmation, Emphasis, Field, Form, Listing, Table, Tone};
 
@@ -63,6 +63,10 @@ async fn plan(group: &Group<'_>, input: &ResetInput) -> Result<OffsetResetPlan, 
         Some(name) => ResetScope::Partitions(input.partitions.iter().map(|index| (name.clone(), *index)).collect()),
     };
     let plan = match group.lag.is_share_group() {
+        false if group.is_streams_group() && input.topic.is_none() => {
+            let groups = [(group.id.to_owned(), streams::describe(group).await?)].into();
+            only(admin.plan_input_offset_reset(&groups, &input.target).await)?
+        }
         true => admin.plan_share_group_offset_reset(group.id, &scope, &input.target).await?,
         false => only(admin.plan_offset_reset(&[group.id.to_owned()], &scope, &input.target).await)?,
     };
@@ -102,7 +106,7 @@ async fn alter(group: &Group<'_>, offsets: Offsets) -> Result<(), PageError> {
 }
 
 fn command(group: &Group<'_>, input: &ResetInput) -> Vec<String> {
-    [group.command("--reset-offsets"), input.options(), vec!["--execute".to_owned()]].concat()
+    [group.command("--reset-offsets"), input.options(group.topic_options()), vec!["--execute".to_owned()]].concat()
 }
 
 fn form(group: &Group<'_>, error: Option<&str>) -> Markup {
@@ -112,11 +116,8 @@ fn form(group: &Group<'_>, error: Option<&str>) -> Markup {
         true => Field::text("topic", "Topic").required(),
         false => {
             topics.extend(group.request.query().text("topic"));
-            Field::select(
-                "topic",
-                "Topic",
-                [("", "All topics of the group")].into_iter().chain(topics.into_iter().map(|it| (it, it))),
-            )
+            let all = if group.is_streams_group() { "All input topics" } else { "All topics of the group" };
+            Field::select("topic", "Topic", [("", all)].into_iter().chain(topics.into_iter().map(|it| (it, it))))
         }
     };
     let targets = TARGETS.into_iter().filter(|(name, _)| *name != "shift" || !group.lag.is_share_group());
@@ -211,6 +212,7 @@ fn last_step(group: &Group<'_>, input: &ResetInput, plan: &OffsetResetPlan) -> M
         p {
             "Nothing has changed yet. The button sets exactly the offsets above."
             @if group.lag.is_share_group() { " The group forgets which later records it has finished, and how often it has received them." }
+            @if group.is_streams_group() { " The application keeps its state, so it counts again what it reads again." }
         }
         @for name in ["topic", "partitions", "to", "value"] { (ui::hidden(name, query.get(name).unwrap_or(""))) }
         @for (name, value) in offset_fields(plan) { (ui::hidden(name, value)) }

@@ -72,13 +72,13 @@ impl ResetInput {
         Ok(Self { topic, partitions, target, target_options })
     }
 
-    /// The options of `--reset-offsets`.
-    pub(super) fn options(&self) -> Vec<String> {
+    /// The options of `--reset-offsets`, for a tool that names one topic and all topics with these.
+    pub(super) fn options(&self, (one, all): (&str, &str)) -> Vec<String> {
         let indexes: Vec<String> = self.partitions.iter().map(i32::to_string).collect();
         let scope = match &self.topic {
-            None => vec!["--all-topics".to_owned()],
-            Some(topic) if indexes.is_empty() => option("--topic", topic),
-            Some(topic) => option("--topic", &format!("{topic}:{}", indexes.join(","))),
+            None => vec![all.to_owned()],
+            Some(topic) if indexes.is_empty() => option(one, topic),
+            Some(topic) => option(one, &format!("{topic}:{}", indexes.join(","))),
         };
         [scope, self.target_options.clone()].concat()
     }
@@ -138,7 +138,7 @@ mod tests {
 
     fn options(query: &str) -> Result<String, String> {
         let input = ResetInput::parse(&Parameters::parse(query.as_bytes()).unwrap(), false);
-        input.map(|input| input.options().join(" ")).map_err(|error| error.message)
+        input.map(|input| input.options(("--topic", "--all-topics")).join(" ")).map_err(|error| error.message)
     }
 
     #[test]
