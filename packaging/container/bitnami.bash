@@ -301,6 +301,8 @@ mechanisms_of_jaas_file() {
     text=$(text_of "$(jaas_file)" 2>/dev/null)
     [[ $text != *PlainLoginModule* ]] || mechanisms=,PLAIN
     [[ $text != *ScramLoginModule* ]] || mechanisms+=,SCRAM-SHA-256,SCRAM-SHA-512
+    # Beside others, the module may be there for ZooKeeper.
+    [[ $text != *Krb5LoginModule* || -n $mechanisms ]] || mechanisms=GSSAPI
     echo "${mechanisms#,}"
 }
 
