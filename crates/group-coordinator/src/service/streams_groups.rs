@@ -119,6 +119,8 @@ fn validate(request: &StreamsGroupHeartbeatRequest) -> Result<(), GroupError> {
     let joins = epoch == JOIN_EPOCH;
     let tasks = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
     let [has_active, has_standby, has_warmup] = tasks.map(|tasks| !tasks.as_ref().is_some_and(Vec::is_empty));
+    let invalid_epoch = (epoch < STATIC_LEAVE_EPOCH)
+        .then(|| format!("MemberEpoch is {epoch}, but must be greater than or equal to -2."));
     let checks = [
         (is_blank(&request.member_id), "MemberId can't be empty."),
         (is_blank(&request.group_id), "GroupId can't be empty."),
@@ -133,6 +135,7 @@ fn validate(request: &StreamsGroupHeartbeatRequest) -> Result<(), GroupError> {
         (joins && has_warmup, "WarmupTasks must be empty when (re-)joining."),
         (joins && request.topology.is_none(), "Topology must be non-null when (re-)joining."),
         (epoch == STATIC_LEAVE_EPOCH && request.instance_id.is_none(), "InstanceId can't be null."),
+        (invalid_epoch.is_some(), invalid_epoch.as_deref().unwrap_or_default()),
         (
             tasks.iter().any(|it| it.is_some() != request.active_tasks.is_some()),
             "If one task-type is non-null, all must be non-null.",
@@ -141,9 +144,6 @@ fn validate(request: &StreamsGroupHeartbeatRequest) -> Result<(), GroupError> {
     ];
     if let Some((_, message)) = checks.into_iter().find(|(applies, _)| *applies) {
         return Err(invalid(message));
-    }
-    if epoch < STATIC_LEAVE_EPOCH {
-        return Err(invalid(format!("MemberEpoch is {epoch}, but must be greater than or equal to -2.")));
     }
     request.topology.iter().try_for_each(topology::validate)
 }

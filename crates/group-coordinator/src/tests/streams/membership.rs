@@ -182,7 +182,7 @@ fn an_invalid_request_names_its_fault_and_changes_nothing() {
     check(join(), &|it| it.standby_tasks = tasks("0", 0), "StandbyTasks must be empty");
     check(join(), &|it| it.topology.as_mut().unwrap().epoch = 1, "Topology updates are not supported");
     check(join(), &|it| it.client_tags = Some(vec![KeyValue::default(); 2]), "ClientTags contain the key");
-    check(first.request(), &|it| it.member_epoch = -3, "MemberEpoch is -3");
+    check(join(), &|it| it.member_epoch = -3, "MemberEpoch is -3");
     check(first.request(), &|it| it.member_epoch = -2, "InstanceId can't be null");
     check(first.request(), &|it| it.warmup_tasks = None, "If one task-type is non-null");
     check(first.request(), &|it| it.topology = Some(topology()), "Topology can only be provided");
