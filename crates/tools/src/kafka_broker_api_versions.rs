@@ -21,7 +21,8 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn show(admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
+/// Prints the APIs of each node.
+pub(crate) async fn show(admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
     for (Node { id, host, port, rack, is_fenced }, versions) in admin.describe_api_versions().await? {
         let rack = rack.unwrap_or_else(|| "null".to_owned());
         write!(out, "{host}:{port} (id: {id} rack: {rack} isFenced: {is_fenced}) -> ")?;
@@ -33,7 +34,7 @@ async fn show(admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The APIs of Kafka 4.3: key, name, the nodes that advertise it, the listeners that it belongs to, and its versions.
+/// Kafka's APIs: key, name, the nodes that advertise it, the listeners that it belongs to, and its versions.
 const APIS: &str = include_str!("../../protocol/schema/apis.tsv");
 
 /// An API that Kafka's clients know.

@@ -1,12 +1,14 @@
-//! `kafka-cluster`: shows the id and the nodes of a cluster, and unregisters brokers.
+//! `kafka-cluster`: shows the id and the nodes of a cluster with their APIs, and unregisters nodes.
 
 use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
 use dohle_client::{Admin, ClientError, Endpoint, Node};
+use dohle_protocol::ErrorCode;
 
 use crate::commands::{self, Target};
+use crate::kafka_broker_api_versions;
 use crate::tool::{Ended, Failure, Output, block_on, report_deprecated};
 
 /// The Kafka cluster tool.
@@ -31,6 +33,19 @@ enum Command {
         /// Id of the broker
         #[arg(long, short)]
         id: i32,
+    },
+    /// Remove a controller that has been shut down for good
+    UnregisterController {
+        #[command(flatten)]
+        connection: Connection,
+        /// Id of the controller
+        #[arg(long, short)]
+        id: i32,
+    },
+    /// Show the requests that each broker or controller understands
+    ApiVersions {
+        #[command(flatten)]
+        connection: Connection,
     },
     /// Show the addresses of the nodes
     ListEndpoints {
@@ -85,13 +100,15 @@ async fn carry_out(command: Command, out: &mut dyn Write) -> Result<(), Failure>
             let described = connection.admin(out)?.describe_cluster().await?;
             Ok(writeln!(out, "Cluster ID: {}", described.id)?)
         }
-        Command::Unregister { connection, id } => match connection.admin(out)?.unregister_broker(id).await {
-            Ok(()) => Ok(writeln!(out, "Broker {id} is no longer registered.")?),
-            Err(ClientError::Unsupported(_)) => {
-                Ok(writeln!(out, "The target cluster does not support the broker unregistration API.")?)
-            }
-            Err(error) => Err(error.into()),
-        },
+        Command::Unregister { connection, id } => {
+            let result = connection.admin(out)?.unregister_broker(id).await;
+            report_unregistration("Broker", id, result, out)
+        }
+        Command::UnregisterController { connection, id } => {
+            let result = connection.admin(out)?.unregister_controller(id).await;
+            report_unregistration("Controller", id, result, out)
+        }
+        Command::ApiVersions { connection } => kafka_broker_api_versions::show(&connection.admin(out)?, out).await,
         Command::ListEndpoints { connection, include_fenced_brokers } => {
             let admin = connection.admin(out)?;
             let endpoint = admin.cluster().endpoint();
@@ -107,6 +124,24 @@ async fn carry_out(command: Command, out: &mut dyn Write) -> Result<(), Failure>
             list(&described.map_err(|error| error.naming_feature("--include-fenced-brokers"))?.nodes, endpoint, out)
         }
     }
+}
+
+fn report_unregistration(
+    role: &str,
+    id: i32,
+    result: Result<(), ClientError>,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
+    if result.as_ref().is_err_and(is_unsupported) {
+        writeln!(out, "The target cluster does not support the {} unregistration API.", role.to_lowercase())?;
+    }
+    result?;
+    Ok(writeln!(out, "{role} {id} is no longer registered.")?)
+}
+
+/// Whether the cluster lacks an API, or the feature level for it.
+pub(crate) fn is_unsupported(error: &ClientError) -> bool {
+    matches!(error, ClientError::Unsupported(_)) || error.code() == Some(ErrorCode::UnsupportedVersion)
 }
 
 fn list(nodes: &[Node], endpoint: Endpoint, out: &mut dyn Write) -> Result<(), Failure> {

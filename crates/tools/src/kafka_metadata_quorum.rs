@@ -8,10 +8,13 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use dohle_client::admin::RaftVoterEndpoint;
+use dohle_client::{Admin, ClientError};
 use dohle_model::Uuid;
+use dohle_protocol::ErrorCode;
 
 use crate::commands::{self, Target};
 use crate::java;
+use crate::kafka_cluster::is_unsupported;
 use crate::tool::{Ended, Failure, Output, block_on, client_properties};
 use new_voter::NewVoter;
 
@@ -56,6 +59,9 @@ enum Command {
         /// Only show the change
         #[arg(long)]
         dry_run: bool,
+        /// Remove its registration, too; shut the controller down first, or it registers again
+        #[arg(long)]
+        unregister: bool,
     },
 }
 
@@ -91,20 +97,45 @@ async fn carry_out(line: CommandLine, out: &mut dyn Write) -> Result<(), Failure
             let done = if dry_run { "DRY RUN of adding" } else { "Added" };
             Ok(writeln!(out, "{done} controller {id} with directory id {directory} and endpoints: {endpoints}")?)
         }
-        Command::RemoveController { controller_id: id, controller_directory_id, dry_run } => {
+        Command::RemoveController { controller_id: id, controller_directory_id, dry_run, unregister } => {
             if id < 0 {
                 return Err(Failure::text(format!("Invalid negative --controller-id: {id}")));
             }
             let wrong = |error| Failure::text(format!("Failed to parse --controller-directory-id: {error}"));
             let directory: Uuid = controller_directory_id.parse().map_err(wrong)?;
             if !dry_run {
-                admin.remove_raft_voter(id, directory).await?;
+                remove_voter(admin, id, directory, unregister).await?;
             }
             let done = if dry_run { "DRY RUN of removing" } else { "Removed" };
-            // Kafka writes two blanks.
-            Ok(writeln!(out, "{done}  KRaft controller {id} with directory id {directory}")?)
+            writeln!(out, "{done} KRaft controller {id} with directory id {directory}")?;
+            if unregister { unregister_controller(admin, id, dry_run, out).await } else { Ok(()) }
         }
     }
+}
+
+async fn remove_voter(admin: &Admin, id: i32, directory: Uuid, will_unregister: bool) -> Result<(), Failure> {
+    match admin.remove_raft_voter(id, directory).await {
+        Err(error) if will_unregister && (is_unsupported(&error) || error.code() == Some(ErrorCode::VoterNotFound)) => {
+            Err(still_registered("remove KRaft voter", id, &error))
+        }
+        other => Ok(other?),
+    }
+}
+
+async fn unregister_controller(admin: &Admin, id: i32, is_dry_run: bool, out: &mut dyn Write) -> Result<(), Failure> {
+    if !is_dry_run {
+        admin.unregister_controller(id).await.map_err(|error| still_registered("unregister controller", id, &error))?;
+    }
+    let done = if is_dry_run { "DRY RUN of unregistering" } else { "Unregistered" };
+    Ok(writeln!(out, "{done} KRaft controller {id}")?)
+}
+
+fn still_registered(step: &str, id: i32, error: &ClientError) -> Failure {
+    Failure::text(format!(
+        "Failed to {step} {id}: {}. To unregister the controller from the cluster, run `kafka-cluster.sh unregister-controller \
+         --id {id}`.",
+        error.message()
+    ))
 }
 
 fn endpoint(RaftVoterEndpoint { name, host, port }: &RaftVoterEndpoint) -> String {

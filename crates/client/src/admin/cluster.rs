@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dohle_protocol::ApiKey;
 pub use dohle_protocol::messages::api_versions_response::ApiVersion;
-use dohle_protocol::messages::{DescribeClusterRequest, UnregisterBrokerRequest};
+use dohle_protocol::messages::{DescribeClusterRequest, UnregisterBrokerRequest, UnregisterControllerRequest};
 use futures_util::future::join_all;
 
 use super::Admin;
@@ -72,6 +72,13 @@ impl Admin {
     pub async fn unregister_broker(&self, id: i32) -> Result<(), ClientError> {
         let cluster = self.cluster.operation("unregisterBroker");
         let response = cluster.call(Route::Any, &UnregisterBrokerRequest { broker_id: id }).await?;
+        ClientError::check(response.error_code, response.error_message.as_deref())
+    }
+
+    /// Removes the registration of a controller that has been shut down for good. Needs Kafka 4.4, and `metadata.version` 33.
+    pub async fn unregister_controller(&self, id: i32) -> Result<(), ClientError> {
+        let cluster = self.cluster.operation("unregisterController");
+        let response = cluster.call(Route::Any, &UnregisterControllerRequest { controller_id: id }).await?;
         ClientError::check(response.error_code, response.error_message.as_deref())
     }
 }

@@ -2,32 +2,21 @@
 
 use std::io::Write;
 
-use dohle_metadata::features::{METADATA_VERSION, METADATA_VERSION_LEVEL};
+use dohle_metadata::features::{
+    self, ELIGIBLE_LEADER_REPLICAS, GROUP_VERSION, KRAFT_VERSION, METADATA_VERSION, METADATA_VERSION_LEVEL,
+    SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION,
+};
 use dohle_metadata::metadata_versions::{level_name, level_names, level_of};
 
 use crate::java;
 use crate::tool::Failure;
 
-/// A feature other than `metadata.version`.
-struct Feature {
-    name: &'static str,
-    highest: i16,
-    /// The level of a release that has the feature. Level 2 of `share.version` belongs to Kafka 4.4.
-    default: i16,
-    /// The level of `metadata.version` from which a release has the feature. Earlier releases have level 0.
-    default_from: i16,
-    /// The level of `metadata.version` that every level above 0 needs.
-    requires: Option<i16>,
-}
+/// The features other than `metadata.version`, in the order in which Kafka's tool shows them.
+const FEATURES: [&str; 6] =
+    [KRAFT_VERSION, TRANSACTION_VERSION, GROUP_VERSION, ELIGIBLE_LEADER_REPLICAS, SHARE_VERSION, STREAMS_VERSION];
 
-const FEATURES: [Feature; 6] = [
-    Feature { name: "kraft.version", highest: 1, default: 1, default_from: 21, requires: None },
-    Feature { name: "transaction.version", highest: 2, default: 2, default_from: 24, requires: None },
-    Feature { name: "group.version", highest: 1, default: 1, default_from: 22, requires: None },
-    Feature { name: "eligible.leader.replicas.version", highest: 1, default: 1, default_from: 26, requires: Some(23) },
-    Feature { name: "share.version", highest: 2, default: 1, default_from: 28, requires: None },
-    Feature { name: "streams.version", highest: 1, default: 1, default_from: 29, requires: None },
-];
+/// The level of `metadata.version` from which a release has dynamic quorums.
+const KRAFT_VERSION_1_FROM: i16 = 21;
 
 /// The level of `metadata.version` of a release such as `4.0` or `4.0-IV1`.
 pub(super) fn metadata_version(release: &str) -> Result<i16, Failure> {
@@ -39,7 +28,11 @@ pub(super) fn metadata_version(release: &str) -> Result<i16, Failure> {
 
 /// The levels of the other features in the release with this level of `metadata.version`.
 pub(super) fn levels(metadata_version: i16) -> [(&'static str, i16); 6] {
-    FEATURES.map(|feature| (feature.name, if metadata_version >= feature.default_from { feature.default } else { 0 }))
+    let levels = features::new_cluster(metadata_version);
+    let kraft_version = i16::from(metadata_version >= KRAFT_VERSION_1_FROM);
+    FEATURES.map(|feature| {
+        (feature, levels.iter().find(|(name, _)| *name == feature).map_or(kraft_version, |(_, level)| *level))
+    })
 }
 
 /// Reads `NAME=LEVEL`.
@@ -66,12 +59,13 @@ pub(super) fn write_dependencies(text: &str, out: &mut dyn Write) -> Result<(), 
     if name == METADATA_VERSION {
         return Ok(writeln!(out, "{} has no dependencies.", release(level)?)?);
     }
-    let feature = FEATURES.iter().find(|feature| feature.name == name);
-    let feature = feature.ok_or_else(|| Failure::text(format!("Unknown feature: {name}")))?;
-    if !(0..=feature.highest).contains(&level) {
+    if !FEATURES.contains(&name) {
+        return Err(Failure::text(format!("Unknown feature: {name}")));
+    }
+    if !features::is_supported(name, level) {
         return Err(Failure::text(format!("No feature:{name} with feature level {level}")));
     }
-    match feature.requires.filter(|_| level > 0) {
+    match features::required_metadata_version(name, level) {
         Some(required) => writeln!(out, "{name}={level} requires:\n    {}", release(required)?)?,
         None => writeln!(out, "{name}={level} has no dependencies.")?,
     }
