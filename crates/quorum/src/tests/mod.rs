@@ -5,6 +5,7 @@ mod bytes;
 mod chaos;
 mod failures;
 mod following;
+mod kraft_version;
 mod life;
 mod quorum_state;
 mod restored;
