@@ -82,7 +82,7 @@ struct Failover {
     /// Number of rounds of each kind with Dohle.
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// Number of rounds of each kind with an Apache Kafka 4.3.1, which is fetched with Maven.
+    /// Number of rounds of each kind with an Apache Kafka 4.4.0, which is fetched with Maven.
     #[arg(long, default_value_t = 0, conflicts_with = "secured")]
     kafka_rounds: usize,
     /// Add the rounds to the earlier results in the output folder, which must belong to the same commit.

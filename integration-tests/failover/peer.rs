@@ -15,7 +15,7 @@ const JVM_OPTIONS: [&str; 4] =
 pub(crate) enum Peer {
     /// The binary under test.
     Dohle,
-    /// Apache Kafka 4.3.1.
+    /// Apache Kafka 4.4.0.
     Kafka,
 }
 

@@ -11,7 +11,7 @@ use crate::process::{Finished, Running};
 use crate::requirement::Missing;
 use crate::waiting::PATIENCE;
 
-const NAMES_AND_CLASSES: [(&str, &str); 30] = [
+const NAMES_AND_CLASSES: [(&str, &str); 32] = [
     ("kafka-acls", "AclCommand"),
     ("kafka-broker-api-versions", "BrokerApiVersionsCommand"),
     ("kafka-client-metrics", "ClientMetricsCommand"),
@@ -22,6 +22,7 @@ const NAMES_AND_CLASSES: [(&str, &str); 30] = [
     ("kafka-console-share-consumer", "consumer.ConsoleShareConsumer"),
     ("kafka-consumer-groups", "consumer.group.ConsumerGroupCommand"),
     ("kafka-consumer-perf-test", "ConsumerPerformance"),
+    ("kafka-delegation-tokens", "DelegationTokenCommand"),
     ("kafka-delete-records", "DeleteRecordsCommand"),
     ("kafka-dump-log", "DumpLogSegments"),
     ("kafka-e2e-latency", "EndToEndLatency"),
@@ -38,13 +39,14 @@ const NAMES_AND_CLASSES: [(&str, &str); 30] = [
     ("kafka-share-consumer-perf-test", "ShareConsumerPerformance"),
     ("kafka-share-groups", "consumer.group.ShareGroupCommand"),
     ("kafka-streams-application-reset", "StreamsResetter"),
+    ("kafka-streams-groups", "streams.StreamsGroupCommand"),
     ("kafka-topics", "TopicCommand"),
     ("kafka-transactions", "TransactionsCommand"),
     ("kafka-verifiable-consumer", "VerifiableConsumer"),
     ("kafka-verifiable-producer", "VerifiableProducer"),
 ];
 
-/// The folder with the jars of Apache Kafka 4.3.1, its broker included. Fetches them if they are not in the cache.
+/// The folder with the jars of Apache Kafka 4.4.0, its broker included. Fetches them if they are not in the cache.
 ///
 /// # Errors
 /// Fetching them fails.
@@ -61,6 +63,14 @@ pub fn earlier_kafka_jars(version: &str) -> Result<PathBuf> {
     jars(&format!("kafka-{version}"), &pom, &[format!("kafka.version={version}")])
 }
 
+/// The same for MirrorMaker 4.3.1.
+///
+/// # Errors
+/// Fetching them fails.
+pub fn mirror_maker_jars() -> Result<PathBuf> {
+    jars("kafka-mirror", &package_folder().join("kafka-tools/mirror/pom.xml"), &[])
+}
+
 /// The main class of a tool, given by the name of Kafka's script.
 ///
 /// # Errors
@@ -69,7 +79,6 @@ pub fn main_class(name: &str) -> Result<String> {
     let class = NAMES_AND_CLASSES.iter().find(|(known, _)| *known == name).map(|(_, class)| *class);
     let class = class.ok_or_else(|| anyhow::anyhow!("no main class known for {name}"))?;
     let package = match name {
-        "kafka-configs" => "kafka.admin",
         "kafka-metadata-shell" => "org.apache.kafka.shell",
         _ => "org.apache.kafka.tools",
     };

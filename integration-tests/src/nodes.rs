@@ -32,7 +32,7 @@ pub fn dohle() -> Result<Program> {
     binary().map(Program::Dohle)
 }
 
-/// Apache Kafka 4.3.1, with little memory.
+/// Apache Kafka 4.4.0, with little memory.
 ///
 /// # Errors
 /// Its jars cannot be fetched.

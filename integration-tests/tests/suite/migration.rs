@@ -6,7 +6,7 @@ use std::fs;
 use anyhow::{Context, Result, ensure};
 use dohle_integration_tests::checkout::package_folder;
 use dohle_integration_tests::java::java;
-use dohle_integration_tests::kafka_tools::kafka_jars;
+use dohle_integration_tests::kafka_tools::mirror_maker_jars;
 use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::process::Running;
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
@@ -76,7 +76,7 @@ fn mirror(source: &ToolCluster, target: &ToolCluster) -> Result<Running> {
         page.split("```").find_map(|block| block.strip_prefix("properties")).context("the page has no properties")?;
     let file = target.nodes.folder().join("mirror.properties");
     fs::write(&file, settings.replace("old1:9092", &source.address()).replace("new1:9092", &target.address()))?;
-    let mut command = java(&[kafka_jars()?.join("*")]);
+    let mut command = java(&[mirror_maker_jars()?.join("*")]);
     command.arg("org.apache.kafka.connect.mirror.MirrorMaker").arg(file).args(["--clusters", "new"]);
     Running::start("MirrorMaker", command)
 }

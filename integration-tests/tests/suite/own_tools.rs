@@ -12,8 +12,6 @@
 //!     in own words: cannot read FOLDER/missing          the same status, but our tool says this
 //! kafka-console-consumer @ --formatter org.example.F
 //!     refused: Java classes cannot be loaded            our tool fails and says this; Kafka's is not called
-//! kafka-share-groups @ ... --export
-//!     since 4.4: orders,0,3                             our tool succeeds with just these words; Kafka's has no such option yet
 //! kafka-groups --help
 //!     same options                                      the same status and options in the help
 //! kafka-e2e-latency ...
@@ -24,6 +22,7 @@
 //! cluster 3 num.partitions=2                            first line only: the number of nodes, and their settings
 //! peer zookeeper-3.0.2                                  the nodes are of this kind, whatever `DOHLE_TOOLS_PEER` says
 //! kill 2                                                kills a node
+//! streams app join a b                                  members of a streams group join, or with `leave`, leave
 //! shell rm FOLDER/a                                     runs a command of the system
 //! ```
 //!
@@ -58,7 +57,7 @@ use crate::stage::{same, trial_with_brokers, with_tools};
 use outcome::{Outcome, option_of};
 use side::Side;
 
-const SCRIPTS: [&str; 20] = [
+const SCRIPTS: [&str; 21] = [
     "acls",
     "cluster",
     "configs",
@@ -77,6 +76,7 @@ const SCRIPTS: [&str; 20] = [
     "share_groups",
     "storage",
     "streams",
+    "streams_groups",
     "topics",
     "transactions",
 ];
@@ -117,8 +117,6 @@ enum Expectation<'a> {
     OwnWords(&'a str),
     /// Status 1, and these words.
     Refused(&'a str),
-    /// Status 0, and an output of just these words, as with the tool of Kafka 4.4.
-    Newer(&'a str),
 }
 
 /// A line of a script.
@@ -129,6 +127,7 @@ enum Step<'a> {
     Wait { words: &'a str, line: &'a str },
     Kill(&'a str),
     Shell(&'a str),
+    Streams(&'a str),
     Call { line: &'a str, input: String, expected: Expectation<'a> },
 }
 
@@ -155,13 +154,14 @@ fn steps(script: &str) -> Vec<Step<'_>> {
             Step::Kill(id)
         } else if let Some(line) = line.strip_prefix("shell ") {
             Step::Shell(line)
+        } else if let Some(line) = line.strip_prefix("streams ") {
+            Step::Streams(line)
         } else if let Some(line) = line.strip_prefix("= ") {
             Step::Call { line, input, expected: Expectation::Identical }
         } else {
             let expected = lines.next_if(|next| next.starts_with("    ")).map_or("", str::trim_start);
             let expected = match expected.split_once(": ") {
                 Some(("refused", words)) => Expectation::Refused(words),
-                Some(("since 4.4", words)) => Expectation::Newer(words),
                 Some(("in own words", words)) => Expectation::OwnWords(words),
                 _ if expected == "except numbers" => Expectation::SameShape,
                 _ if expected == "same options" => Expectation::SameOptions,
@@ -231,12 +231,6 @@ fn difference(call: &Step<'_>, ours: &mut Side, theirs: &mut Side, kafka: &mut S
     let expected = match expected {
         Expectation::Refused(words) if own.status == 1 && says(words) => return Ok(None),
         Expectation::Refused(words) => format!("refused: {words}"),
-        Expectation::Newer(words)
-            if own.status == 0 && ours.last_output.join(" ").split_whitespace().eq(words.split(' ')) =>
-        {
-            return Ok(None);
-        }
-        Expectation::Newer(words) => format!("since 4.4: {words}"),
         Expectation::Identical => {
             let letters = std::mem::take(&mut ours.last_output);
             let said = kafka.run(line, input, ours)?;
@@ -303,7 +297,7 @@ fn every_option_is_called() -> Result<()> {
         }
     }
     let tools: BTreeSet<String> = called.iter().map(|(tool, _)| tool.clone()).collect();
-    ensure!(tools.len() == 29, "{tools:?}");
+    ensure!(tools.len() == 30, "{tools:?}");
     let mut missing = Vec::new();
     for tool in tools {
         let help = help(&[&tool])?;

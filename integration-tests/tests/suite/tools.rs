@@ -242,21 +242,14 @@ fn broker_api_versions(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result
     Ok(())
 }
 
-/// APIs that Kafka's clients know but this broker does not support: delegation tokens and client metrics.
+/// A broker offers all APIs that Kafka's clients know, but those for telemetry only with a collector.
 fn unsupported_apis(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
     let finished = tools.succeed("kafka-broker-api-versions", &["--bootstrap-server", bootstrap], "")?;
     let unsupported = finished.output.iter().filter_map(|line| {
         let (api, key) = line.trim().trim_end_matches(',').strip_suffix("): UNSUPPORTED")?.split_once('(')?;
         Some((key.parse::<i16>().ok()?, api))
     });
-    let expected = [
-        (38, "CreateDelegationToken"),
-        (39, "RenewDelegationToken"),
-        (40, "ExpireDelegationToken"),
-        (41, "DescribeDelegationToken"),
-        (71, "GetTelemetrySubscriptions"),
-        (72, "PushTelemetry"),
-    ];
+    let expected = [(71, "GetTelemetrySubscriptions"), (72, "PushTelemetry")];
     same("unsupported APIs", &expected, &unsupported.collect::<Vec<_>>())
 }
 

@@ -58,6 +58,7 @@ impl Side {
             }
             Step::Kill(id) => self.cluster.nodes[id.parse()?].kill(),
             Step::Shell(line) => drop(said("bash", &["-ec", &self.with_values(line)])?),
+            Step::Streams(line) => crate::streams_groups::members::act(&self.cluster.address(), line)?,
             Step::Call { .. } => {}
         }
         Ok(())
