@@ -99,6 +99,29 @@ impl Formatter {
     }
 }
 
+/// Replaces the number of a transaction's status by its name in the JSON of a value. An unknown number becomes a string.
+pub(crate) fn with_status_name(log: CoordinatorLog, json: String) -> String {
+    // No string precedes this field, so its first occurrence is the real one.
+    const FIELD: &str = r#""transactionStatus":"#;
+    const NAMES: [&str; 8] = [
+        "Empty",
+        "Ongoing",
+        "PrepareCommit",
+        "PrepareAbort",
+        "CompleteCommit",
+        "CompleteAbort",
+        "Dead",
+        "PrepareEpochFence",
+    ];
+    let named = || {
+        let (before, rest) = json.split_once(FIELD).filter(|_| log == CoordinatorLog::Transaction)?;
+        let (number, after) = rest.split_once(',')?;
+        let name = number.parse().ok().and_then(|status: usize| NAMES.get(status).copied()).unwrap_or(number);
+        Some(format!(r#"{before}{FIELD}"{name}",{after}"#))
+    };
+    named().unwrap_or(json)
+}
+
 /// Empty for a record of another type. As in Kafka, no line feed follows.
 fn coordinator_json(log: CoordinatorLog, kinds: &[i16], record: &ConsumerRecord) -> Result<String, DecodeError> {
     let Some(mut key) = record.key.as_ref().map(Reader::new) else { return Ok(String::new()) };
@@ -107,7 +130,7 @@ fn coordinator_json(log: CoordinatorLog, kinds: &[i16], record: &ConsumerRecord)
     let value = match &record.value {
         Some(value) => {
             let (version, data) = record_type.value_json(value, Embedded::Base64)?;
-            format!(r#"{{"version":{version},"data":{data}}}"#)
+            format!(r#"{{"version":{version},"data":{}}}"#, with_status_name(log, data))
         }
         None => "null".to_owned(),
     };

@@ -154,7 +154,7 @@ fn parse_settings(text: &str) -> Result<Vec<(String, String)>, Failure> {
     };
     parts.iter().map(setting).collect::<Option<_>>().ok_or_else(|| {
         Failure::text(
-            "requirement failed: Invalid entity config: all configs to be added must be in the format \"key=val\" or  \
+            "Invalid entity config: all configs to be added must be in the format \"key=val\" or  \
              \"key=[val1,val2]\" to group values which contain commas.",
         )
     })

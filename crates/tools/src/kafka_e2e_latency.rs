@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout};
 use crate::measurement::Latencies;
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::payloads::Payloads;
+use crate::splittable_random::SplittableRandom;
 use crate::tool::{Ended, Failure, Output, block_on, command_config, now_ms, warn};
 
 const PURPOSE: &str =
@@ -71,15 +72,15 @@ fn records(options: &Options) -> Result<impl Fn(u64) -> ProducerRecord, Failure>
         let size = usize::try_from(options.number::<i32>(name)?.unwrap_or(0));
         size.map_err(|_| options.usage(&format!("Value for --{name} must be a non-negative integer.")))
     };
-    let (values, keys) = (Payloads::letters(size("record-size")?), Payloads::letters(size("record-key-size")?));
+    let (values, keys) = (Payloads::letters(size("record-size")?, 0), Payloads::letters(size("record-key-size")?, 1));
     let header_value = match options.text("record-header-size")? {
         "-1" => None,
         _ => Some(Bytes::from("V".repeat(size("record-header-size")?))),
     };
     let headers = vec![("K".repeat(size("record-header-key-size")?), header_value); size("num-headers")?];
     Ok(move |number| ProducerRecord {
-        key: Some(keys.value(number)),
-        value: Some(values.value(number)),
+        key: Some(keys.value(number, &mut SplittableRandom::default())),
+        value: Some(values.value(number, &mut SplittableRandom::default())),
         headers: headers.clone(),
         timestamp_ms: now_ms(),
     })

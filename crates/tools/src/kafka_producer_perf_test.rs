@@ -7,13 +7,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use bytes::Bytes;
-use clap::{ArgGroup, Parser, value_parser};
+use clap::{ArgGroup, Parser, ValueEnum, value_parser};
 use dohle_client::{Producer, ProducerRecord, Properties};
 use dohle_seams::RandomnessExt;
 use dohle_seams::live::LiveRandomness;
 use tokio::time::Instant;
 
 use crate::payloads::Payloads;
+use crate::splittable_random::SplittableRandom;
 use crate::tool::{Ended, Failure, Output, block_on, now_ms, read_properties, report_deprecated, warn};
 use crate::{commands, files};
 use report::Report;
@@ -52,6 +53,15 @@ pub(crate) struct CommandLine {
     /// The separator of the values in the file
     #[arg(long, value_name = "REGEX", default_value = r"\r?\n")]
     payload_delimiter: String,
+    /// The keys of the records
+    #[arg(long, value_name = "KIND", value_enum, default_value_t = KeyDistribution::None)]
+    key_distribution: KeyDistribution,
+    /// The keys are numbers from 0 to below this one
+    #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(1..1 << 31))]
+    record_key_range: Option<u32>,
+    /// Runs with the same seed send the same keys and values
+    #[arg(long, value_name = "NUMBER", default_value_t = 0, allow_negative_numbers = true)]
+    random_seed: i64,
     /// Properties of the producer, such as acks, batch.size, linger.ms and compression.type
     #[arg(long, value_name = "NAME=VALUE", num_args = 1..)]
     command_property: Vec<String>,
@@ -81,6 +91,14 @@ pub(crate) struct CommandLine {
     print_metrics: bool,
 }
 
+/// The keys of the records: none, the numbers of the range in turn, or random ones of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum KeyDistribution {
+    None,
+    Range,
+    Random,
+}
+
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let line: CommandLine = match arguments {
         [] => commands::parse(&["--help".to_owned()]).map_err(Failure::with_successful_help)?,
@@ -91,6 +109,9 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     }
     if !line.throughput.is_normal() {
         return Err(Failure::text("--throughput must be above 0, or -1 for no limit"));
+    }
+    if (line.key_distribution == KeyDistribution::None) != line.record_key_range.is_none() {
+        return Err(Failure::text("--record-key-range and --key-distribution range or random need each other"));
     }
     let payloads = line.payloads(output.out)?;
     let properties = line.properties(output.out)?;
@@ -113,7 +134,9 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
 impl CommandLine {
     fn payloads(&self, out: &mut dyn Write) -> Result<Payloads, Failure> {
         let Some(path) = &self.payload_file else {
-            return Ok(self.record_size.map_or(Payloads::Numbers, |size| Payloads::letters(size as usize)));
+            return Ok(self
+                .record_size
+                .map_or(Payloads::Numbers, |size| Payloads::letters(size as usize, self.random_seed)));
         };
         let text = files::decode(path, &files::bytes(path)?)?;
         writeln!(out, "Reading payloads from: {}", std::path::absolute(path)?.display())?;
@@ -157,6 +180,17 @@ impl CommandLine {
         Ok(properties.resolved())
     }
 
+    /// The key of the record with this number.
+    fn key(&self, number: u64, random: &mut SplittableRandom) -> Option<Bytes> {
+        let range = self.record_key_range?;
+        let key = match self.key_distribution {
+            KeyDistribution::None => return None,
+            KeyDistribution::Range => number % u64::from(range),
+            KeyDistribution::Random => random.below(range).into(),
+        };
+        Some(key.to_string().into())
+    }
+
     /// The time after the start at which a record is due.
     fn due(&self, number: u64) -> Duration {
         if self.throughput < 0.0 {
@@ -174,10 +208,13 @@ impl CommandLine {
     ) -> Result<(), Failure> {
         let began = Instant::now();
         let (mut next, mut last_commit) = (0, began);
+        let mut random = SplittableRandom::new(self.random_seed);
         while next < self.num_records {
             let (elapsed, timestamp_ms, end) = (began.elapsed(), now_ms(), self.num_records.min(next + BURST_MAX));
             while next < end && !producer.is_full() && self.due(next) <= elapsed {
-                let record = ProducerRecord { value: Some(payloads.value(next)), timestamp_ms, ..Default::default() };
+                let value = Some(payloads.value(next, &mut random));
+                let record =
+                    ProducerRecord { key: self.key(next, &mut random), value, timestamp_ms, ..Default::default() };
                 next += 1;
                 if producer.add(record) {
                     break;

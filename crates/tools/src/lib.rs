@@ -1,4 +1,4 @@
-//! Kafka's command-line tools without a JVM: the same options, output and exit status as those of Apache Kafka 4.3.
+//! Kafka's command-line tools without a JVM: the same options, output and exit status as those of Apache Kafka 4.4.
 //!
 //! Each tool is a module with a function `run`. Its options come from `options` or `commands`, its operations from
 //! `dohle_client::Admin`. Output
@@ -24,6 +24,7 @@ mod kafka_console_producer;
 mod kafka_console_share_consumer;
 mod kafka_consumer_groups;
 mod kafka_consumer_perf_test;
+mod kafka_delegation_tokens;
 mod kafka_delete_records;
 mod kafka_dump_log;
 mod kafka_e2e_latency;
@@ -41,16 +42,19 @@ mod kafka_run_class;
 mod kafka_share_consumer_perf_test;
 mod kafka_share_groups;
 mod kafka_streams_application_reset;
+mod kafka_streams_groups;
 mod kafka_topics;
 mod kafka_transactions;
 mod lines;
 mod measurement;
+mod offset_deletion;
 mod offset_plan;
 mod options;
 mod payloads;
 mod segment_file;
 mod share_consumer;
 mod signals;
+mod splittable_random;
 mod standard_error;
 mod standard_input;
 mod standard_output;
@@ -115,7 +119,7 @@ const TOOLS: &[Tool] = &[
     Tool {
         name: "kafka-cluster",
         class: "ClusterTool",
-        purpose: "Show the id and the nodes of a cluster",
+        purpose: "Show the id, the nodes and the APIs of a cluster; unregister nodes",
         syntax: Syntax::Commands(kafka_cluster::CommandLine::command),
         run: kafka_cluster::run,
     },
@@ -160,6 +164,13 @@ const TOOLS: &[Tool] = &[
         purpose: "Measure the throughput of a consumer",
         syntax: Syntax::Options(&kafka_consumer_perf_test::OPTIONS),
         run: kafka_consumer_perf_test::run,
+    },
+    Tool {
+        name: "kafka-delegation-tokens",
+        class: "DelegationTokenCommand",
+        purpose: "Create, renew, expire and show delegation tokens",
+        syntax: Syntax::Options(&kafka_delegation_tokens::OPTIONS),
+        run: kafka_delegation_tokens::run,
     },
     Tool {
         name: "kafka-delete-records",
@@ -272,6 +283,13 @@ const TOOLS: &[Tool] = &[
         purpose: "Make a Kafka Streams application start over",
         syntax: Syntax::Options(&kafka_streams_application_reset::OPTIONS),
         run: kafka_streams_application_reset::run,
+    },
+    Tool {
+        name: "kafka-streams-groups",
+        class: "StreamsGroupCommand",
+        purpose: "Show the lag and the tasks of streams groups, delete them, and change their offsets",
+        syntax: Syntax::Options(&kafka_streams_groups::OPTIONS),
+        run: kafka_streams_groups::run,
     },
     Tool {
         name: "kafka-topics",

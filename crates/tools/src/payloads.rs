@@ -1,10 +1,8 @@
 //! The values of the records in performance tests.
 
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-
 use bytes::Bytes;
-use dohle_seams::Randomness;
-use dohle_seams::live::LiveRandomness;
+
+use crate::splittable_random::SplittableRandom;
 
 /// More than the largest batch, so that no codec finds a repetition.
 const LETTERS_BYTES_MIN: usize = 1 << 20;
@@ -20,25 +18,20 @@ pub(crate) enum Payloads {
 }
 
 impl Payloads {
-    pub(crate) fn letters(size_bytes: usize) -> Self {
-        let mut text = vec![0; LETTERS_BYTES_MIN + size_bytes];
-        LiveRandomness.fill(&mut text);
-        text.iter_mut().for_each(|byte| *byte = b'A' + *byte % 26);
+    pub(crate) fn letters(size_bytes: usize, seed: i64) -> Self {
+        let mut random = SplittableRandom::new(seed);
+        let text: Vec<u8> = (0..LETTERS_BYTES_MIN + size_bytes).map(|_| b'A' + random.below(26) as u8).collect();
         Self::Letters { text: text.into(), size_bytes }
     }
 
     /// The value of the record with this number.
-    pub(crate) fn value(&self, number: u64) -> Bytes {
+    pub(crate) fn value(&self, number: u64, random: &mut SplittableRandom) -> Bytes {
         match self {
             Self::Letters { text, size_bytes } => {
                 let start = (number as usize).wrapping_mul(*size_bytes) % LETTERS_BYTES_MIN;
                 text.slice(start..start + size_bytes)
             }
-            Self::Samples(samples) => {
-                // The same choices in every run.
-                let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(number);
-                samples[hash as usize % samples.len()].clone()
-            }
+            Self::Samples(samples) => samples[random.below(samples.len() as u32) as usize].clone(),
             Self::Numbers => number.to_string().into(),
         }
     }

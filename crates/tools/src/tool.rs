@@ -9,7 +9,7 @@ use crate::options::Options;
 use crate::{files, standard_error, times};
 
 /// The version of Kafka that the tools correspond to.
-pub const KAFKA_VERSION: &str = "4.3.1";
+pub const KAFKA_VERSION: &str = "4.4.0";
 
 /// Why a tool ends early.
 #[derive(Debug, thiserror::Error)]

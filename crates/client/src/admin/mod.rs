@@ -11,6 +11,7 @@ mod acls;
 mod clients;
 mod cluster;
 mod configs;
+mod delegation_tokens;
 mod elections;
 mod estimated_lag;
 mod features;
@@ -19,6 +20,7 @@ mod group_lag;
 mod group_offsets;
 mod groups;
 mod health;
+mod lag_history;
 mod log_dirs;
 mod offset_reset;
 mod offsets;
@@ -35,6 +37,7 @@ mod rebalances;
 mod scram;
 mod share_deliveries;
 mod share_groups;
+mod streams_groups;
 #[cfg(test)]
 mod tests;
 mod throttles;
@@ -53,6 +56,7 @@ pub use self::cluster::{ApiVersion, ClusterDescription};
 pub use self::configs::{
     ConfigChanges, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource, ConfigSynonym, DescribeConfigsOptions,
 };
+pub use self::delegation_tokens::{DelegationToken, NewDelegationToken};
 pub use self::elections::ElectionType;
 pub use self::features::{FeatureLevels, FeatureMetadata, UpgradeType};
 pub use self::findings::{AffectedPartitions, ControllerState, Finding, ReplicaCounts, Severity};
@@ -60,6 +64,7 @@ pub use self::group_lag::{GroupLag, GroupLags, Lag, LagDetail, PartitionProgress
 pub use self::group_offsets::{CommittedOffset, CommittedOffsets, PartitionLag};
 pub use self::groups::{ConsumerGroupDescription, GroupListing, MemberDescription};
 pub use self::health::{BrokerHealth, BrokerRequirement, BrokerState, ClusterHealth, HiddenPart, PartitionHealth};
+pub use self::lag_history::LagHistory;
 pub use self::log_dirs::{LogDirDescription, LogDirMoves, Replica, ReplicaInfo, ReplicaLocation, ReplicaLocations};
 pub use self::offset_reset::{OffsetReset, OffsetResetPlan, ResetScope, ResetTarget};
 pub use self::offsets::{OffsetSpec, Offsets};
@@ -76,6 +81,10 @@ pub use self::rebalances::{Rebalance, RebalanceCause, RebalanceMember, Rebalance
 pub use self::scram::{ScramCredentialInfo, ScramCredentialUpsertion};
 pub use self::share_deliveries::ShareDeliveries;
 pub use self::share_groups::{ShareGroupDescription, ShareGroupOffsets, SharePartitionOffsetInfo};
+pub use self::streams_groups::{
+    NotReadyCause, StoredTopology, StreamsAssignment, StreamsGroupDescription, StreamsMemberDescription, Subtopology,
+    TaskIds, TopologyDescription, TopologyNode,
+};
 pub use self::topics::{NewPartitions, NewTopic, PartitionInfo, Replicas, TopicDescription};
 pub use self::traffic::{Rates, TRAFFIC_STEP, TopicRates, TrafficHistory};
 pub use self::transactions::{TransactionDescription, TransactionFilter, TransactionListing};

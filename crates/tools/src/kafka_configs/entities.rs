@@ -21,6 +21,7 @@ pub(super) enum EntityType {
 impl EntityType {
     /// In the order of Kafka's messages.
     const ALL: [Self; 8] = [
+        Self::BrokerLoggers,
         Self::Topics,
         Self::Clients,
         Self::Users,
@@ -28,7 +29,6 @@ impl EntityType {
         Self::Ips,
         Self::ClientMetrics,
         Self::Groups,
-        Self::BrokerLoggers,
     ];
 
     pub(super) fn name(self) -> &'static str {

@@ -30,9 +30,9 @@ fn check(entities: &Entities, changes: &Changes) -> Result<(), Failure> {
         names.iter().copied().filter(|name| !is_known(name)).collect()
     };
     let refuse = |what: &str, kind: &str, unexpected: Vec<&str>| {
-        // As Scala writes a set.
-        let shown = if kind == "ips" { unexpected.join(",") } else { format!("Set({})", unexpected.join(", ")) };
-        let done = if changes.set.keys().any(|name| unexpected.contains(&name.as_str())) { "added" } else { "deleted" };
+        let is_added = kind == "ips" || changes.set.keys().any(|name| unexpected.contains(&name.as_str()));
+        let done = if is_added { "added" } else { "deleted" };
+        let shown = java::hash_order(unexpected, |name| name).join(if kind == "ips" { ", " } else { "," });
         Err(Failure::text(format!(
             "Only {what} can be {done} for '{kind}' using --bootstrap-server. Unexpected config names: {shown}"
         )))
