@@ -2,6 +2,7 @@
 
 mod groups;
 mod share_groups;
+mod streams_groups;
 
 use std::sync::Arc;
 
@@ -31,6 +32,9 @@ pub(crate) fn trials(_suite: &Arc<Suite>) -> Vec<Trial> {
         trial_with_brokers("adoption::founded_cluster_is_released_with_its_share_groups", || {
             with_tools(|_| share_groups::founded_cluster_is_released())
         }),
+        trial_with_brokers("adoption::running_streams_application_moves_from_kafka_to_dohle_and_back", || {
+            with_tools(|_| streams_groups::there_and_back())
+        }),
     ]
 }
 
@@ -44,12 +48,16 @@ struct Node {
 impl Node {
     /// Lets Apache Kafka format the folders. `more` are further lines of the configuration.
     fn new(more: &str) -> Result<Self> {
+        Self::formatted_by(&kafka()?, more)
+    }
+
+    fn formatted_by(program: &Program, more: &str) -> Result<Self> {
         // Every few changes of the metadata, there is a new checkpoint.
         let settings = "offsets.topic.num.partitions=3\noffsets.topic.replication.factor=1\n\
                         transaction.state.log.num.partitions=2\ntransaction.state.log.replication.factor=1\n\
                         transaction.state.log.min.isr=1\nmetadata.log.max.record.bytes.between.snapshots=3000";
         let _permit = JvmPermits::acquire(1);
-        let builder = Builder::new(folder_in_memory()?, &kafka()?, [(1, Roles::Combined)]).quorum(Quorum::Standalone);
+        let builder = Builder::new(folder_in_memory()?, program, [(1, Roles::Combined)]).quorum(Quorum::Standalone);
         let nodes = builder.log_directories(&["one", "two"]).settings(settings).settings(more).format()?;
         Ok(Self { nodes, _permit })
     }
@@ -153,7 +161,7 @@ fn there_and_back() -> Result<()> {
     let refused = dohle(&["server", "--config", &node.file()])?;
     one_line("a plain start", &refused, &["Apache Kafka", "`dohle storage adopt --config FILE`"])?;
     let planned = node.storage(&["adopt", "--dry-run"])?;
-    ensure!(planned.status.success() && planned.text().contains("streams.version changes from 1 to 0"), "{planned:?}");
+    ensure!(planned.status.success() && !planned.text().contains("changes from"), "{planned:?}");
     ensure!(planned.text().contains("Nothing was changed") && node.storage(&["release"])?.status.code() == Some(1));
     let adopted = node.storage(&["adopt"])?;
     ensure!(adopted.status.success(), "{adopted:?}");
@@ -167,10 +175,7 @@ fn there_and_back() -> Result<()> {
     let refused = Running::start("Apache Kafka", node.nodes.command(1)?)?.finish(PATIENCE)?;
     ensure!(!refused.status.success() && refused.text().contains("dohle storage release"), "{refused:?}");
     let released = node.storage(&["release"])?;
-    ensure!(
-        released.status.success() && released.text().contains("streams.version changes from 0 back to 1"),
-        "{released:?}"
-    );
+    ensure!(released.status.success() && !released.text().contains("changes from"), "{released:?}");
     let first = node.checkpoints()?;
     node.with_kafka(|observer| {
         same("after the release", &expected, &seen(observer)?)?;

@@ -11,7 +11,7 @@ use dohle_integration_tests::process::Finished;
 use libtest_mimic::Trial;
 use serde_json::json;
 
-use crate::stage::{Suite, explained_by, same, trial, trial_with_brokers, with_tools};
+use crate::stage::{Suite, explained_by, same, trial, with_tools};
 
 type Test = fn(&Suite, &KafkaTools, bootstrap: &str) -> Result<()>;
 
@@ -35,12 +35,7 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
             })
         }
     };
-    let mut trials: Vec<Trial> =
-        tests.into_iter().map(|(name, test)| trial(format!("cluster_tools::{name}"), run(suite, test))).collect();
-    // Apache Kafka supports these features.
-    let ours = run(suite, unsupported_features_are_refused);
-    trials.push(trial_with_brokers("cluster_tools::unsupported_features_are_refused", ours));
-    trials
+    tests.into_iter().map(|(name, test)| trial(format!("cluster_tools::{name}"), run(suite, test))).collect()
 }
 
 fn run(tools: &KafkaTools, bootstrap: &str, tool: &str, arguments: &[&str]) -> Result<Finished> {
@@ -76,30 +71,23 @@ fn features(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
     let described = tool(&["describe"])?;
     let metadata = described.iter().find(|line| line.starts_with("Feature: metadata.version"));
     let words: Vec<&str> = metadata.context("no metadata.version")?.split_whitespace().collect();
-    ensure!(words[5] == "4.3-IV0" && words[7] == "4.3-IV0", "{words:?}");
+    ensure!(words[5] == "4.4-IV2" && words[7] == "4.4-IV2", "{words:?}");
     let epoch: i64 = words[9].parse()?;
     ensure!(epoch > 0, "{words:?}");
-    let dry = tool(&["upgrade", "--feature", "metadata.version=30", "--dry-run"])?;
-    same("dry run", &["metadata.version can be upgraded to 30.".to_owned()], &dry)?;
-    let upgraded = tool(&["upgrade", "--feature", "metadata.version=30"])?;
-    same("upgrade", &["metadata.version was upgraded to 30.".to_owned()], &upgraded)?;
+    let dry = tool(&["upgrade", "--feature", "metadata.version=33", "--dry-run"])?;
+    same("dry run", &["metadata.version can be upgraded to 33.".to_owned()], &dry)?;
+    let upgraded = tool(&["upgrade", "--feature", "metadata.version=33"])?;
+    same("upgrade", &["metadata.version was upgraded to 33.".to_owned()], &upgraded)?;
     let message = "Invalid update version 1 for feature nope. Local controller 1 does not support this feature.";
     refused(tools, bootstrap, "kafka-features", &["upgrade", "--feature", "nope=1"], message)?;
-    let message = "Invalid update version 31 for feature metadata.version. Local controller 1 only supports versions";
-    refused(tools, bootstrap, "kafka-features", &["upgrade", "--feature", "metadata.version=31"], message)?;
+    let message = "Invalid update version 34 for feature metadata.version. Local controller 1 only supports versions";
+    refused(tools, bootstrap, "kafka-features", &["upgrade", "--feature", "metadata.version=34"], message)?;
+    let message = "downgrade from 33 to 32. Refusing to perform the requested downgrade";
+    refused(tools, bootstrap, "kafka-features", &["downgrade", "--feature", "metadata.version=32"], message)?;
     let mapping = tool(&["version-mapping", "--release-version", "4.3-IV0"])?;
     ensure!(mapping.first().is_some_and(|line| line == "metadata.version=30 (4.3-IV0)"), "{mapping:?}");
     let dependencies = tool(&["feature-dependencies", "--feature", "metadata.version=30"])?;
     same("dependencies", &["metadata.version=30 (4.3-IV0) has no dependencies.".to_owned()], &dependencies)
-}
-
-fn unsupported_features_are_refused(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
-    let described = lines(tools, bootstrap, "kafka-features", &["describe"])?;
-    ensure!(described.len() == 6, "unsupported features are listed: {described:?}");
-    let message = "Local controller 1 does not support this feature.";
-    refused(tools, bootstrap, "kafka-features", &["upgrade", "--feature", "streams.version=1"], message)?;
-    let message = "downgrade from 30 to 29. Refusing to perform the requested downgrade";
-    refused(tools, bootstrap, "kafka-features", &["downgrade", "--feature", "metadata.version=29"], message)
 }
 
 fn metadata_quorum(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
@@ -132,7 +120,9 @@ fn cluster(_: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
     ensure!(words[..3] == ["1", host, port], "{endpoints:?}");
     ensure!(words.ends_with(&["unfenced", "broker"]), "{endpoints:?}");
     let message = "Broker ID 99 is not currently registered";
-    refused(tools, bootstrap, "kafka-cluster", &["unregister", "--id", "99"], message)
+    refused(tools, bootstrap, "kafka-cluster", &["unregister", "--id", "99"], message)?;
+    let message = "Controller ID 99 is not currently registered";
+    refused(tools, bootstrap, "kafka-cluster", &["unregister-controller", "--id", "99"], message)
 }
 
 fn more_partitions(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {

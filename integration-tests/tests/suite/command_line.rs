@@ -141,7 +141,7 @@ fn format_and_info() -> Result<()> {
     );
 
     let done = format(&["--cluster-id", CLUSTER, "--standalone"])?;
-    let words = format!("Formatting dynamic metadata voter directory {data} with metadata.version 4.3-IV0.");
+    let words = format!("Formatting dynamic metadata voter directory {data} with metadata.version 4.4-IV2.");
     ensure!(done.status.success() && done.output.contains(&words), "{done:?}");
     let again = format(&["--cluster-id", CLUSTER, "--standalone"])?;
     let words = format!("Log directory {data} is already formatted. Use --ignore-formatted to ignore this directory");

@@ -47,10 +47,15 @@ fn storage(node: &Node, arguments: &[&str]) -> Result<String> {
     Ok(finished.text())
 }
 
+fn kafka_4_3() -> Result<Program> {
+    Ok(Program::Kafka { jars: earlier_kafka_jars("4.3.1")?, jvm_options: JVM_OPTIONS.map(Into::into).into() })
+}
+
+/// Kafka 4.3 has no dead-letter queues.
 pub(super) fn there_and_back() -> Result<()> {
-    let mut node = Node::new(PROPERTIES)?;
+    let mut node = Node::formatted_by(&kafka_4_3()?, PROPERTIES)?;
     let address = node.address();
-    node.with_kafka(|observer| begin(&address, observer))?;
+    node.run(kafka_4_3()?, |observer| begin(&address, observer))?;
     let adopted = storage(&node, &["adopt"])?;
     ensure!(!adopted.contains("share.version"), "{adopted}");
     node.with_dohle(|observer| {
@@ -63,7 +68,7 @@ pub(super) fn there_and_back() -> Result<()> {
     {
         ensure!(released.contains(line), "{released}");
     }
-    node.with_kafka(|observer| {
+    node.run(kafka_4_3()?, |observer| {
         work(&address, observer, "by-kafka-again")?;
         configure(&address, "share.delivery.count.limit=3")
     })
@@ -92,11 +97,11 @@ pub(super) fn founded_cluster_is_released() -> Result<()> {
     drop(observer);
     node.nodes[1].stop()?;
 
-    one_line("a release to 4.3", &node.storage(&["release"])?, &["dead letters that are not written yet", "workers"])?;
-    let released = storage(&node, &["release", "--kafka-version", "4.4"])?;
+    let refused = node.storage(&["release", "--kafka-version", "4.3"])?;
+    one_line("a release to 4.3", &refused, &["dead letters that are not written yet", "workers"])?;
+    let released = storage(&node, &["release"])?;
     ensure!(!released.contains("share.version") && !released.contains("errors.deadletterqueue"), "{released}");
-    let newer = Program::Kafka { jars: earlier_kafka_jars("4.4.0")?, jvm_options: JVM_OPTIONS.map(Into::into).into() };
-    node.run(newer, |observer| {
+    node.with_kafka(|observer| {
         run(&address, &format!("kafka-topics --create --topic dlq.jobs --config {ACCEPTS_LETTERS}"))?;
         configure(&address, "errors.deadletterqueue.topic.name=dlq.jobs")?;
         work(&address, observer, "by-kafka-4.4")?;
@@ -106,6 +111,7 @@ pub(super) fn founded_cluster_is_released() -> Result<()> {
 
     storage(&node, &["adopt"])?;
     node.with_dohle(|observer| work(&address, observer, "by-dohle"))?;
-    storage(&node, &["release", "--kafka-version", "4.3"])?;
-    node.with_kafka(|observer| work(&address, observer, "by-kafka-4.3"))
+    let released = storage(&node, &["release", "--kafka-version", "4.3"])?;
+    ensure!(released.contains("metadata.version changes from 33 to 30"), "{released}");
+    node.run(kafka_4_3()?, |observer| work(&address, observer, "by-kafka-4.3"))
 }

@@ -7,7 +7,7 @@ to=(--bootstrap-server "$1")
 ./kafka-metadata-quorum.sh "${to[@]}" describe --status | awk '/^LeaderId/ { print $2 }'
 #> 1
 ./kafka-features.sh "${to[@]}" describe | awk '$2 == "metadata.version" { print $8 }'
-#> 4.3-IV0
+#> 4.4-IV2
 
 # Fill a topic, and count its records.
 ./kafka-topics.sh "${to[@]}" --create --topic orders --replica-assignment 2,2 >/dev/null
