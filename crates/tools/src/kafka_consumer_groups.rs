@@ -13,8 +13,7 @@ use crate::offset_deletion::delete_named_offsets;
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::tool::{Ended, Failure, Output, block_on};
 
-const PURPOSE: &str = "This tool helps to list all consumer groups, describe a consumer group, delete consumer group info, or reset \
-                       consumer group offsets.";
+const PURPOSE: &str = "This tool helps to list, describe, delete and manage the offsets of consumer groups.";
 const ACTIONS: [&str; 6] = ["list", "describe", "delete", "reset-offsets", "delete-offsets", "validate-regex"];
 const STATES: [&str; 7] =
     ["PreparingRebalance", "CompletingRebalance", "Stable", "Dead", "Empty", "Assigning", "Reconciling"];
