@@ -27,7 +27,7 @@ pub fn families(librdkafka_driver: &Path) -> Vec<Family> {
         ("librdkafka", Program(librdkafka_driver.to_owned()), Crc32),
         ("java-2.8.2", Java(java::Client { version: "2.8.2", example: "poll-long" }), Murmur2),
         ("java-3.9.1", Java(java::Client { version: "3.9.1", example: "poll-long" }), Murmur2),
-        ("java-4.3.1", Java(java::Client { version: "4.3.1", example: "poll-duration" }), Murmur2),
+        ("java-4.4.0", Java(java::Client { version: "4.4.0", example: "poll-duration" }), Murmur2),
         ("franz-go", Go(go::Library { folder: "franz-go" }), Murmur2),
         ("sarama", Go(go::Library { folder: "sarama" }), Fnv1a),
         ("kafka-go", Go(go::Library { folder: "kafka-go" }), Fnv1a),

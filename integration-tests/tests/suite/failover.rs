@@ -14,7 +14,7 @@ use crate::stage::{LOGINS, Suite, trial_with_brokers};
 use crate::transactions::transactions_through_failovers;
 
 /// The two client libraries that most others are built on or resemble.
-const FAMILIES: [&str; 2] = ["librdkafka", "java-4.3.1"];
+const FAMILIES: [&str; 2] = ["librdkafka", "java-4.4.0"];
 
 type Test = fn(&Family, Option<Login>) -> Result<()>;
 

@@ -21,7 +21,7 @@ use crate::monitoring::get;
 use crate::raw_connection::{RawConnection, batch, header, produce_request, produced};
 use crate::stage::{Suite, trial, trial_with_brokers};
 
-const FAMILIES: [&str; 3] = ["java-4.3.1", "librdkafka", "franz-go"];
+const FAMILIES: [&str; 3] = ["java-4.4.0", "librdkafka", "franz-go"];
 const LIMIT_BYTES: usize = 1_000_000;
 const VALUE_BYTES: usize = 5000;
 const RECORDS_PER_SECOND: usize = LIMIT_BYTES / VALUE_BYTES;
