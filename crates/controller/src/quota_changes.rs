@@ -106,7 +106,10 @@ fn changes(context: &Context<'_>, entity: &QuotaEntity, asked: &[OpData]) -> Res
 fn check_limit(entity: &QuotaEntity, key: &str, limit: f64) -> Result<f64, ApiError> {
     let kind = QuotaKind::from_key(key).filter(|kind| (*kind == QuotaKind::Connection) == (entity[0].0 == IP));
     let kind = kind.ok_or_else(|| invalid(format!("Invalid configuration key {key}")))?;
-    if limit <= 0.0 || limit.is_nan() {
+    if !limit.is_finite() {
+        return Err(invalid(format!("Quota {key} must be a finite number")));
+    }
+    if limit <= 0.0 {
         return Err(invalid(format!("Quota {key} must be greater than 0")));
     }
     let (limit_max, java_type) = match kind {

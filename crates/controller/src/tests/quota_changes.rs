@@ -39,7 +39,7 @@ fn entity_with_an_error_stays_as_it_is() {
     let valid = (BYTES, Some(5.0));
     let entries = vec![
         entry("a", &[valid]),
-        entry("b", &[valid, ("request_percentage", Some(f64::NAN))]),
+        entry("b", &[valid, ("request_percentage", Some(f64::INFINITY))]),
         entry("c", &[valid, ("connection_creation_rate", Some(1.0))]),
         entry("d", &[valid, valid]),
         entry("e", &[valid]),
