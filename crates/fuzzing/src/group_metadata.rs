@@ -23,8 +23,8 @@ use dohle_protocol::records::embedded::ConsumerProtocolSubscription;
 use dohle_protocol::{ErrorCode, Message, Reader, Writer};
 use dohle_seams::simulated::{SimulatedDisk, world};
 
-const GROUP: &str = "group";
-const TOPIC: &str = "topic";
+pub(crate) const GROUP: &str = "group";
+pub(crate) const TOPIC: &str = "topic";
 const PROTOCOL: &str = "range";
 /// The maximum batch size of the offsets topic. Larger metadata is rejected.
 const BATCH_BYTES_MAX: usize = 32 * 1024;
@@ -35,7 +35,7 @@ fn cluster() -> FixedCluster {
     FixedCluster(vec![topic(TOPIC, TopicId(Uuid([1; 16])), 1), topic("__consumer_offsets", TopicId(Uuid([2; 16])), 1)])
 }
 
-fn coordinator(logs: &Arc<MemoryLogs>) -> GroupCoordinator {
+pub(crate) fn coordinator(logs: &Arc<MemoryLogs>) -> GroupCoordinator {
     let config = GroupCoordinatorConfig {
         initial_rebalance_delay: Duration::ZERO,
         batch_bytes_max: BATCH_BYTES_MAX,
@@ -44,14 +44,14 @@ fn coordinator(logs: &Arc<MemoryLogs>) -> GroupCoordinator {
     GroupCoordinator::new(config, Arc::clone(logs) as _, Arc::new(cluster()), world(1, SimulatedDisk::new(1)))
 }
 
-async fn elect(groups: &GroupCoordinator, leader_epoch: i32) {
+pub(crate) async fn elect(groups: &GroupCoordinator, leader_epoch: i32) {
     groups.elected(0, leader_epoch);
     while !groups.is_active(0) {
         tokio::task::yield_now().await;
     }
 }
 
-fn info(api_version: i16) -> RequestInfo {
+pub(crate) fn info(api_version: i16) -> RequestInfo {
     RequestInfo {
         client_id: "client".to_owned(),
         client_address: Ipv4Addr::LOCALHOST.into(),

@@ -7,6 +7,7 @@
 
 pub mod bearer_tokens;
 pub mod certificates;
+pub mod client_metrics;
 pub mod frames;
 pub mod group_metadata;
 pub mod log_opening;
@@ -19,6 +20,7 @@ pub mod registry_schemas;
 pub mod requests;
 pub mod responses_of_fetch;
 pub mod share_state;
+pub mod streams_heartbeat;
 
 /// Code that processes untrusted bytes.
 #[derive(Clone, Copy, Debug)]
@@ -34,7 +36,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 13] = [
+pub const TARGETS: [Target; 15] = [
     Target { name: "frames", run: frames::run, seeds: frames::seeds, cost: 8 },
     Target { name: "requests", run: requests::run, seeds: requests::seeds, cost: 1 },
     Target { name: "produce_view", run: produce_view::run, seeds: produce_view::seeds, cost: 1 },
@@ -48,4 +50,6 @@ pub const TARGETS: [Target; 13] = [
     Target { name: "certificates", run: certificates::run, seeds: certificates::seeds, cost: 20 },
     Target { name: "record_formats", run: record_formats::run, seeds: record_formats::seeds, cost: 12 },
     Target { name: "registry_schemas", run: registry_schemas::run, seeds: registry_schemas::seeds, cost: 30 },
+    Target { name: "client_metrics", run: client_metrics::run, seeds: client_metrics::seeds, cost: 4 },
+    Target { name: "streams_heartbeat", run: streams_heartbeat::run, seeds: streams_heartbeat::seeds, cost: 15 },
 ];

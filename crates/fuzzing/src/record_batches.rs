@@ -15,6 +15,7 @@ fn rules(target: Option<Compression>) -> ValidationRules {
     ValidationRules {
         topic_partition: TopicPartition { topic: TopicName::from("t"), partition: PartitionIndex(0) },
         max_message_bytes: LIMIT,
+        max_decompressed_message_bytes: LIMIT,
         segment_bytes: LIMIT,
         log_append_time: false,
         timestamp_before_max_ms: i64::MAX,

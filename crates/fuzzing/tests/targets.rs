@@ -104,4 +104,6 @@ tests! {
     certificates
     record_formats
     registry_schemas
+    client_metrics
+    streams_heartbeat
 }
