@@ -53,8 +53,9 @@ impl LagPoint {
 
 #[derive(Debug, Default)]
 struct GroupHistory {
-    /// All topics that the points include, because a client must be allowed to describe each of them.
-    topics: BTreeSet<TopicName>,
+    /// All topics that the points include, because a client must be allowed to describe each of them. Each has the second of the last
+    /// such point.
+    topics: BTreeMap<TopicName, u32>,
     points: VecDeque<LagPoint>,
 }
 
@@ -87,9 +88,9 @@ impl LagHistory {
         let furthest = lags.iter().take(FURTHEST_MAX).take_while(|lag| lag.records > 0).count();
         lags[furthest..].sort_by_cached_key(|lag| !self.groups.contains_key(&lag.group_id));
         let mut tracked = BTreeMap::new();
-        for TotalLag { group_id, mut topics, records, time } in lags.into_iter().take(TRACKED_MAX) {
+        for TotalLag { group_id, topics, records, time } in lags.into_iter().take(TRACKED_MAX) {
             let mut group = self.groups.remove(&group_id).unwrap_or_default();
-            group.topics.append(&mut topics);
+            group.topics.extend(topics.into_iter().map(|topic| (topic, second)));
             // Only a group without lag has an age of zero.
             let lag_seconds = time.map_or(LagPoint::UNKNOWN, |time| whole_seconds(time).max(u32::from(records > 0)));
             group.points.push_back(LagPoint { second, lag_seconds, records });
@@ -99,6 +100,7 @@ impl LagHistory {
         tracked.extend(std::mem::take(&mut self.groups).into_iter().take(room));
         tracked.retain(|_, group| {
             group.points.retain(|point| point.second >= oldest);
+            group.topics.retain(|_, second| *second >= oldest);
             !group.points.is_empty()
         });
         self.groups = tracked;
@@ -113,8 +115,8 @@ impl LagHistory {
     }
 
     /// The groups that have a history, each with the topics that it includes.
-    pub(crate) fn groups(&self) -> impl Iterator<Item = (&str, &BTreeSet<TopicName>)> {
-        self.groups.iter().map(|(id, group)| (id.as_str(), &group.topics))
+    pub(crate) fn groups(&self) -> impl Iterator<Item = (&str, impl Iterator<Item = &TopicName>)> {
+        self.groups.iter().map(|(id, group)| (id.as_str(), group.topics.keys()))
     }
 
     /// The lag of a group in the last hour, oldest first. Each point comes with the time since then.
@@ -181,6 +183,18 @@ mod tests {
         history.add(at(4201), lags([3]));
         assert_eq!(points(&history, "g0", at(4201)), [(31, 2, 2), (0, 3, 3)]);
         assert_eq!(history.groups().count(), 1);
+    }
+
+    #[test]
+    fn a_topic_is_forgotten_with_the_last_point_that_includes_it() {
+        let (mut history, at) = begin();
+        for (second, topic) in [(0, "first"), (30, "second"), (3601, "third")] {
+            let mut sample = lags([1]);
+            sample[0].topics.insert(TopicName::from(topic));
+            history.add(at(second), sample);
+        }
+        let topics: Vec<_> = history.groups().flat_map(|(_, topics)| topics).map(ToString::to_string).collect();
+        assert_eq!(topics, ["second", "third"]);
     }
 
     #[test]

@@ -6,13 +6,15 @@ use std::time::Duration;
 use dohle_group_coordinator::GroupSummary;
 use dohle_model::PartitionIndex;
 use tokio::task::coop::consume_budget;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 use super::lag::{self, PartitionProgress};
 use super::lag_history::{KEPT, TotalLag};
 use crate::state::BrokerState;
 
 const INTERVAL: Duration = Duration::from_secs(30);
+/// A timer that is later than this means that the process was frozen.
+const DELAY_MAX: Duration = Duration::from_secs(5);
 /// Samples are one more interval apart for each of these numbers of committed offsets, which limits their share of the CPU.
 const OFFSETS_PER_INTERVAL: usize = 10_000;
 /// A chart interrupts its lines where the samples are much further apart.
@@ -40,7 +42,13 @@ struct Sampled {
 pub(crate) async fn run(state: Weak<BrokerState>) {
     let mut last: Option<Sampled> = None;
     loop {
-        sleep(INTERVAL).await;
+        let due = Instant::now() + INTERVAL;
+        sleep_until(due).await;
+        if due.elapsed() > DELAY_MAX {
+            // The groups may have moved and read on in the meantime, and this broker has yet to learn of it.
+            last = None;
+            continue;
+        }
         let Some(state) = state.upgrade() else { return };
         let metadata_offset = state.image.load().metadata_offset();
         let (now, position) =
@@ -87,9 +95,12 @@ fn changes_are_visible(state: &BrokerState, group: &GroupSummary, partitions: &[
         && partitions.iter().all(|progress| progress.lag.is_some() && is_replicated_here(progress))
 }
 
-/// Sums up the partitions whose lag is known. Returns `None` if there is none.
+/// Sums up the partitions. Returns `None` unless the lag of all is known, because a smaller sum would look like progress.
 fn total(group_id: String, partitions: &[PartitionProgress]) -> Option<TotalLag> {
     let lags = || partitions.iter().filter_map(|partition| partition.lag);
+    if lags().count() < partitions.len() {
+        return None;
+    }
     let records = lags().map(|lag| lag.records).reduce(i64::saturating_add)?;
     // The partitions without lag say nothing about the age in the others.
     let time = lags().filter(|lag| lag.records > 0 || records == 0).filter_map(|lag| lag.time).max();

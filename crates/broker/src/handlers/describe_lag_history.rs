@@ -38,17 +38,16 @@ pub(crate) async fn handle(
     let mut groups: Vec<_> =
         history.groups().filter(|(id, _)| request.group_id.as_deref().is_none_or(|wanted| wanted == *id)).collect();
     groups.sort_by_cached_key(|(id, _)| Reverse(history.points(id, now).filter_map(|(_, point)| point.time()).max()));
-    let visible = groups.into_iter().filter(|(id, topics)| {
-        may_see(ResourceType::Group, id) && topics.iter().all(|topic| may_see(ResourceType::Topic, topic))
+    let visible = groups.into_iter().filter_map(|(id, mut topics)| {
+        (may_see(ResourceType::Group, id) && topics.all(|topic| may_see(ResourceType::Topic, topic))).then_some(id)
     });
     let sample = |(age, point): (_, LagPoint)| LagSample {
         age_ms: milliseconds_field(age),
         lag: point.records,
         lag_ms: point.time().map_or(-1, milliseconds_field),
     };
-    let groups = visible.take(GROUPS_MAX).map(|(id, _)| GroupLagHistory {
-        group_id: id.to_owned(),
-        samples: history.points(id, now).map(sample).collect(),
-    });
+    let groups = visible
+        .take(GROUPS_MAX)
+        .map(|id| GroupLagHistory { group_id: id.to_owned(), samples: history.points(id, now).map(sample).collect() });
     Answer::Now(DescribeLagHistoryResponse { error_code: ErrorCode::None.code(), groups: groups.collect() })
 }

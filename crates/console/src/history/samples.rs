@@ -25,7 +25,9 @@ pub(crate) struct LagPoint {
 }
 
 impl LagPoint {
+    /// A lag that lacks partitions counts as unknown, because the smaller sum would look like progress.
     fn new(time_ms: i64, lag: Lag) -> Self {
+        let lag = if lag.unknown_partition_count == 0 { lag } else { Lag::default() };
         Self {
             time_ms,
             records: lag.records.map(|records| records as f32),
@@ -135,6 +137,7 @@ impl Samples {
             Some((_, group)) => group.total().age,
             None => self.lag_error.is_none().then_some(Duration::ZERO),
         };
+        let longest = longest.filter(|_| totals.iter().all(|(_, lag)| lag.unknown_partition_count == 0));
         self.longest_lags.extend(longest.map(|age| (now_ms, age.as_secs_f64())));
 
         let is_needed = |id: &String| self.watched.contains(id) || self.furthest_behind.iter().any(|(it, _)| it == id);
@@ -237,6 +240,17 @@ mod tests {
         samples.add_earlier(99_100, earlier());
         assert_eq!(records(&samples, "g0"), [(10_000, 1.0), (40_000, 2.0), (70_000, 7.0)]);
         assert_eq!(samples.first_lag_ms(), Some(10_000));
+    }
+
+    #[test]
+    fn lag_that_lacks_a_partition_is_not_charted() {
+        let mut partial = lags([0]).unwrap();
+        partial.groups.get_mut("g0").unwrap().topics.get_mut("orders").unwrap().lag.unknown_partition_count = 1;
+        let mut samples = Samples::default();
+        samples.add_lags(0, lags([7]));
+        samples.add_lags(10, Ok(partial));
+        assert_eq!(records(&samples, "g0"), [(0, 7.0)]);
+        assert_eq!(samples.longest_lags, [(0, 7.0)]);
     }
 
     #[test]
