@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::cursor::Cursor;
 use super::entry::{Content, Entry};
-use super::scan::{DELETED_NOTE, PATIENCE, UNREADABLE_NOTE, is_throttled, partitions_of};
+use super::scan::{DELETED_NOTE, PATIENCE, Scan, UNREADABLE_NOTE, is_throttled, partitions_of};
 use super::selection::{Direction, Visibility};
 use super::selector::{Selector, Wanted};
 
@@ -72,6 +72,12 @@ impl Tail {
         };
         tail.locate().await?;
         Ok(tail)
+    }
+
+    /// The `first_added` of a tail that begins where `scan` has found the ends of the partitions, or has failed to.
+    pub(crate) fn first_added_after(scan: &Scan) -> i32 {
+        let partitions = scan.end_offsets().0.keys().chain(scan.selector.findings.failures.keys());
+        partitions.max().map_or(i32::MAX, |last| last.saturating_add(1))
     }
 
     /// Where another tail goes on after the entries that this one has returned.

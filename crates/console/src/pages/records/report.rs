@@ -80,7 +80,8 @@ impl Report {
 
     /// A live view that is about to begin where `scan` has found the ends of the partitions.
     pub(super) fn before_tail(view: &View, scan: &Scan) -> Self {
-        Self::live(view, view.url().join("tail").with("cursor", scan.end_offsets()), &scan.selector.findings, 0, 0)
+        let stream = view.url().join("tail").with("cursor", scan.end_offsets());
+        Self::live(view, stream.with("added", Tail::first_added_after(scan)), &scan.selector.findings, 0, 0)
     }
 
     /// `omitted` counts the records that were not shown, also by the tails that this one resumes.
