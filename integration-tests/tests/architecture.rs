@@ -33,13 +33,13 @@ const ALLOWED: [(&str, &[&str]); 36] = [
     ("tls", &["network"]),
     ("oauth", &["network", "seams", "security", "tls"]),
     ("kerberos", &["seams", "security", "tls"]),
-    ("telemetry", &["config", "model", "oauth", "protocol", "record-formats", "seams"]),
     // Tries what it has written with the code of nodes and clients.
     ("certificates", &["seams", "tls"]),
+    ("record-formats", &["protocol"]),
+    ("telemetry", &["config", "model", "oauth", "protocol", "record-formats", "seams"]),
     ("broker", &BELOW_BROKER),
     // Kafka's tools reach brokers as any client does, with its ways to encrypt and to log in.
     ("client", &["oauth", "kerberos", "config", "model", "protocol", "network", "security", "seams", "tls"]),
-    ("record-formats", &["protocol"]),
     // An ordinary client, also within a node: it can reach nothing of a broker except through requests.
     (
         "console",
