@@ -20,7 +20,7 @@ const START_SECONDS: f64 = 6.0;
 /// A round that is merely wanted must leave this share of the remaining time for cases that turn out unstable.
 const RESERVE: f64 = 0.3;
 /// Warming is given up after this many times its usual duration, so that a run always ends.
-const WARMING_PATIENCE: f64 = 10.0;
+const WARMING_PATIENCE: f64 = 15.0;
 /// The most rounds of a case that are repeated because the cost was still falling.
 const REPEATED_ROUNDS_MAX: usize = 10;
 

@@ -27,7 +27,6 @@ use crate::session::{Conditions, Slot};
 use crate::{guard, interrupt, report};
 
 const QUICK_ROUNDS: usize = 3;
-const QUICK_SCALE: f64 = 0.6;
 /// This is long enough for a broker to delete the topic of the previous measurement.
 const IDLE_WAIT: Duration = Duration::from_secs(2);
 const QUICK_IDLE_WAIT: Duration = Duration::from_secs(1);
@@ -76,7 +75,7 @@ pub(crate) fn run(options: &RunOptions) -> Result<ExitCode> {
         machine: Facts::gather(work.path(), network),
         servers: servers.collect(),
         quick: options.quick,
-        scale: if options.quick { options.scale * QUICK_SCALE } else { options.scale },
+        scale: options.scale,
         seconds: 0.0,
         finished: false,
         cases: Vec::new(),

@@ -72,7 +72,8 @@ impl Meter {
     /// If the broker has ended.
     pub(crate) fn advance(&mut self, now: Instant, bytes: u64) -> Result<Phase> {
         match self.phase {
-            Phase::Warm if now >= self.phase_end => {
+            // On a fast machine, the load before the window would use up its bytes.
+            Phase::Warm if now >= self.phase_end || bytes >= self.window.bytes_max / 3 => {
                 self.phase = Phase::Counting;
                 self.cpu_used = self.cpu_now()?;
                 self.counted = Some((now, now));
@@ -150,6 +151,13 @@ mod tests {
         assert!(meter.covers(at(2099)) && !meter.covers(at(2100)));
         assert!((meter.used().0 - 1.0).abs() < 1e-9);
         assert_eq!(meter.advance(at(3100), 0).unwrap(), Phase::Over);
+    }
+
+    #[test]
+    fn warm_up_leaves_most_bytes_to_the_window() {
+        let (mut meter, start) = meter(300);
+        assert_eq!(meter.advance(start, 99).unwrap(), Phase::Warm);
+        assert_eq!(meter.advance(start, 100).unwrap(), Phase::Counting);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use crate::interrupt::pause;
 
 /// The minimum idle share for starting a measurement.
 const IDLE_SHARE: f64 = 0.9;
-const MOMENT: Duration = Duration::from_millis(350);
+const MOMENT: Duration = Duration::from_millis(200);
 
 /// Waits until the machine is idle, for at most `limit`. Returns the last observed idle share.
 ///

@@ -25,7 +25,7 @@ pub(super) fn table(results: &Results) -> String {
             text += &format!("FAILED: {server} in {}: {failure}\n", case.spec.name);
         }
     }
-    if results.scale < 1.0 && !results.quick {
+    if results.scale < 1.0 {
         text += &format!("reduced scale ({} of the full length): the figures mean little\n", results.scale);
     }
     text

@@ -19,7 +19,7 @@ use crate::load::exchange::Produce;
 use crate::load::meter::Window;
 
 /// The size of the log before its compaction.
-const BYTES: u64 = 600_000_000;
+const BYTES: u64 = 300_000_000;
 const KEYS: u64 = 200_000;
 const SHAPE: Shape = Shape::plain(128, 100);
 const SEGMENT_BYTES: u64 = 16 << 20;
@@ -42,11 +42,11 @@ impl Case for Compaction {
             goals: vec![Goal { metric: MB_PER_CPU.into(), wanted: Wanted::TimesKafka(2.0) }],
             floor: false,
             rounds: LONG_ROUNDS,
-            seconds: 10.0,
+            seconds: 5.0,
             ..Spec::new(
                 22,
                 "compaction",
-                "600 MB of records of 100 bytes in one partition, compacted to the latest of 200 000 keys",
+                "300 MB of records of 100 bytes in one partition, compacted to the latest of 200 000 keys",
                 metrics,
             )
         }

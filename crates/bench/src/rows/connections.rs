@@ -41,7 +41,7 @@ impl Case for Connections {
             goals: vec![goal(CPU, 5.0), goal("resident_mb", 10.0)],
             floor: false,
             fresh: true,
-            seconds: 5.5,
+            seconds: 3.5,
             ..Spec::new(16, "connections-5k", about, metrics)
         }
     }
@@ -58,7 +58,7 @@ impl Case for Connections {
                     let grown = context.running.resident_bytes()? - before;
                     sample = sample.with(MEMORY, grown / 1e3 / idle.len() as f64);
                 }
-                let outcome = context.run_closed(context.window(1.0), 1, &mut producers(topic)?)?;
+                let outcome = context.run_closed(context.window(0.5), 1, &mut producers(topic)?)?;
                 let cpu = outcome.cpu_micros_per_request();
                 sample = sample.with(&format!("{CPU}@{count}"), cpu).with(CPU, cpu);
                 sample = with_percentiles(sample, &outcome.closed.latencies);

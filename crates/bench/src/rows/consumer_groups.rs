@@ -154,7 +154,7 @@ impl Case for Heartbeats {
             goals: vec![goal(BUSY_CPU), goal(PACED_CPU)],
             fresh: true,
             rounds: LONG_ROUNDS,
-            seconds: 9.0,
+            seconds: 7.2,
             warming_seconds: 45.0,
             ..Spec::new(25, "consumer-heartbeats", about, metrics)
         }
@@ -173,8 +173,8 @@ impl Case for Heartbeats {
             |index| Box::new(Repeat::new(group.heartbeat(index), check_throttle_then_error)) as Box<dyn Exchange>;
         let mut heartbeats: Vec<_> = (0..BUSY_MEMBERS).map(repeat).collect();
         // This warms the code for the load that is measured next.
-        context.run_closed(context.window(2.0), 1, &mut heartbeats)?;
-        let busy = context.run_closed(context.window(1.0), 1, &mut heartbeats)?;
+        context.run_closed(context.window(1.0), 1, &mut heartbeats)?;
+        let busy = context.run_closed(context.window(0.6), 1, &mut heartbeats)?;
         ensure!(paced > 0 && busy.closed.requests > 0, "no heartbeats were answered");
         self.groups.borrow_mut().insert(context.running.address(), group);
         Ok(Sample::default()

@@ -17,12 +17,12 @@ use crate::server::{Launcher, Running};
 use crate::socket::Target;
 
 /// Data beyond this size would use memory that has not been primed.
-const BYTES_MAX: u64 = 1_500_000_000;
-const PRIMING_BYTES: u64 = 1_600_000_000;
-const WARM: Duration = Duration::from_millis(200);
+const BYTES_MAX: u64 = 550_000_000;
+const PRIMING_BYTES: u64 = 600_000_000;
+const WARM: Duration = Duration::from_millis(100);
 /// Keeps up the load after the window, so that the last scheduled requests are handled under the same conditions as the
 /// first.
-const COOL: Duration = Duration::from_millis(500);
+const COOL: Duration = Duration::from_millis(150);
 
 /// The environment for measuring one server in one round.
 pub(crate) struct Context<'a> {
@@ -77,12 +77,12 @@ impl Context<'_> {
         memory::prime(self.work, self.count(PRIMING_BYTES, 1 << 20))
     }
 
-    /// Primes memory for `bytes` of new data, and half as much again for headers and for the buffers of the client.
+    /// Primes memory for `bytes` of new data, and a quarter more for headers and for the buffers of the client.
     ///
     /// # Errors
     /// If the disk fails.
     pub(crate) fn prime_for(&self, bytes: u64) -> Result<()> {
-        memory::prime(self.work, (bytes * 3 / 2).min(PRIMING_BYTES))
+        memory::prime(self.work, bytes * 5 / 4)
     }
 
     /// The shared cluster.

@@ -20,8 +20,8 @@ use crate::load::exchange::{AtEnd, Consume, Exchange, Produce};
 use crate::load::meter::Window;
 
 const MIB: i32 = 1 << 20;
-const HOT_BYTES: u64 = 512 << 20;
-const COLD_BYTES: u64 = 1200 << 20;
+const HOT_BYTES: u64 = 256 << 20;
+const COLD_BYTES: u64 = 600 << 20;
 const IN_FLIGHT: usize = 5;
 
 /// The cases.
@@ -96,7 +96,7 @@ impl Case for Hot {
             goals: vec![goal(Wanted::TimesKafka(2.5)), goal(Wanted::WithinFloor(1.4))],
             guard: plain.then(|| Guard { metric: CPU_PER_GB.into(), ratio_max: 2.5 }),
             recorded_kafka_over_floor: Some(self.recorded),
-            seconds: 3.0,
+            seconds: 1.5,
             ..Spec::new(12, self.name, about, metrics)
         }
     }
@@ -108,7 +108,7 @@ impl Case for Hot {
             let bytes = context.count(HOT_BYTES, 4 << 20);
             context.prime_for(bytes)?;
             let end_offset = fill(context, topic, &stored_batch(), bytes)?;
-            let window = Window { bytes_max: u64::MAX, ..context.window(1.0) };
+            let window = Window { bytes_max: u64::MAX, ..context.window(0.6) };
             let outcome = context.run_closed(window, 1, &mut self.consumers(topic, end_offset))?;
             throughput_sample(context, &outcome)
         })
@@ -135,7 +135,7 @@ impl Case for Cold {
             goals: vec![Goal { metric: UNHURT.into(), wanted: Wanted::AtMost(1.5) }],
             floor: false,
             rounds: LONG_ROUNDS,
-            seconds: 9.0,
+            seconds: 4.5,
             ..Spec::new(13, "fetch-cold", about, metrics)
         }
     }
@@ -143,15 +143,16 @@ impl Case for Cold {
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
         context.with_topic("fetch-cold", 1, &[], |cold| {
             let batch = stored_batch();
-            context.prime()?;
-            fill(context, cold, &batch, context.count(COLD_BYTES, 8 << 20))?;
+            let bytes = context.count(COLD_BYTES, 8 << 20);
+            context.prime_for(bytes)?;
+            fill(context, cold, &batch, bytes)?;
             context.with_topic("fetch-cold-live", 1, &[], |live| {
                 let quiet = producing(context, live, None, u64::MAX)?;
                 evict(&context.partition_folder(cold, 0)?)?;
                 let limits = FetchLimits { max_bytes: MIB, max_wait_ms: 500 };
                 let mut reader = Consume::new(cold, 0, limits, &batch, 0, AtEnd::Wait);
                 // The window ends when all cold data has been read.
-                let cold = producing(context, live, Some(&mut reader), context.count(COLD_BYTES, 8 << 20))?;
+                let cold = producing(context, live, Some(&mut reader), bytes)?;
                 let (quiet_latencies, latencies) = (&quiet.scheduled.latencies, &cold.scheduled.latencies);
                 let over = |percentile| latencies.micros_at(percentile) / quiet_latencies.micros_at(percentile);
                 Ok(Sample::default()
@@ -171,7 +172,7 @@ fn producing(context: &Context<'_>, topic: &str, reader: Option<&mut Consume>, b
     let exchanges = producers.iter_mut().map(|producer| producer as &mut dyn Exchange).collect();
     let closed =
         reader.into_iter().map(|exchange| Closed { exchange, in_flight: 1, ending: Ending::Dropped }).collect();
-    let window = Window { bytes_max, ..context.scheduled_window(3.0) };
+    let window = Window { bytes_max, ..context.scheduled_window(1.5) };
     context.plan(window, closed, Some(Scheduled { per_second: 2000.0, exchanges })).run()
 }
 
@@ -206,7 +207,7 @@ impl Case for FanOut {
         let goal = |wanted| Goal { metric: CPU_PER_DELIVERED.into(), wanted };
         Spec {
             goals: vec![goal(Wanted::TimesKafka(3.0)), goal(Wanted::WithinFloor(1.4))],
-            seconds: 3.8,
+            seconds: 2.1,
             ..Spec::new(
                 14,
                 "fanout",
@@ -229,7 +230,7 @@ impl Case for FanOut {
                 .collect();
             let per_second = BYTES_PER_SECOND / batch.bytes.len() as f64;
             let scheduled = Scheduled { per_second, exchanges: vec![&mut producer] };
-            let window = context.scheduled_window(2.0);
+            let window = context.scheduled_window(1.5);
             context.prime_for((BYTES_PER_SECOND * (window.warm + window.length).as_secs_f64()) as u64)?;
             let outcome = context.plan(window, closed, Some(scheduled)).run()?;
             let (delivered, produced) = (outcome.closed.moved.bytes, outcome.scheduled.moved.bytes);

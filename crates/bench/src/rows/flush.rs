@@ -14,7 +14,7 @@ use crate::machine::disk::sync_latencies;
 const APPENDS: &str = "appends_per_s";
 const OVER_RAW: &str = "appends_per_raw_sync";
 const RAW_SECONDS: f64 = 0.3;
-const SECONDS: f64 = 1.0;
+const SECONDS: f64 = 0.6;
 
 /// Appends of 1 KiB from a number of connections with one request in flight each.
 struct Flush {
@@ -43,7 +43,7 @@ impl Case for Flush {
             // Group commit must exceed the rate of individual syncs.
             goals.push(Goal { metric: OVER_RAW.into(), wanted: Wanted::AtLeast(1.0) });
         }
-        Spec { goals, seconds: 2.0, ..Spec::new(9, name, about, metrics) }
+        Spec { goals, seconds: 1.3, ..Spec::new(9, name, about, metrics) }
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {

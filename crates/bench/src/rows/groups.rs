@@ -43,7 +43,7 @@ impl Case for Groups {
             goals: vec![goal(COMMIT_CPU, 5.0), goal(STORM_CPU, 5.0), goal("resident_mb", 10.0)],
             floor: false,
             fresh: true,
-            seconds: 8.0,
+            seconds: 4.5,
             ..Spec::new(17, "groups", about, metrics)
         }
     }
@@ -70,13 +70,13 @@ impl Case for Groups {
             let frame = frame(ApiKey::Heartbeat, versions::HEARTBEAT, &heartbeat(member));
             Box::new(Repeat::new(frame, check_throttle_then_error)) as Box<dyn Exchange>
         });
-        let beats = context.run_closed(context.window(1.0), 1, &mut beats.collect::<Vec<_>>())?;
+        let beats = context.run_closed(context.window(0.5), 1, &mut beats.collect::<Vec<_>>())?;
         let commits = joined.iter().enumerate().map(|(number, member)| {
             let request = commit(member, i32::try_from(number % 4).unwrap_or(0));
             let frame = frame(ApiKey::OffsetCommit, versions::OFFSET_COMMIT, &request);
             Box::new(Repeat::new(frame, check_offset_commit)) as Box<dyn Exchange>
         });
-        let commits = context.run_closed(context.window(2.0), 1, &mut commits.collect::<Vec<_>>())?;
+        let commits = context.run_closed(context.window(1.0), 1, &mut commits.collect::<Vec<_>>())?;
         ensure!(beats.closed.requests > 0 && commits.closed.requests > 0, "no requests were answered");
         let sample = Sample::default()
             .with(COMMIT_CPU, commits.cpu_micros_per_request())

@@ -40,7 +40,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
             name: "java-5k",
             about: "Kafka's `ProducerPerformance` sends 5000 records of 1 KiB a second, acks=all; it reports whole \
                     milliseconds, which include its linger.ms of 5",
-            records: if nodes == Nodes::One { 30_000 } else { 20_000 },
+            records: if nodes == Nodes::One { 20_000 } else { 15_000 },
             same_batches: None,
             ..full
         };

@@ -67,7 +67,7 @@ impl Case for Partitions {
             goals: vec![goal(CPU, 5.0), goal("resident_mb", 10.0)],
             floor: false,
             fresh: true,
-            seconds: 5.5,
+            seconds: 3.5,
             ..Spec::new(15, "partitions-10k", about, metrics)
         }
     }
@@ -118,7 +118,7 @@ fn produce(context: &Context<'_>, count: i32) -> Result<f64> {
         let frames = own.map(|partition| requests::produce(TOPIC, [partition], &batch.bytes, 1)).collect();
         exchanges.push(Box::new(Produce::new(frames, &batch, 1)));
     }
-    let outcome = context.run_closed(context.window(0.6), IN_FLIGHT, &mut exchanges)?;
+    let outcome = context.run_closed(context.window(0.4), IN_FLIGHT, &mut exchanges)?;
     Ok(outcome.cpu_micros_per_request())
 }
 
@@ -160,7 +160,7 @@ fn session(context: &Context<'_>, admin: &mut Admin, all: i32) -> Result<f64> {
     let first = fetch(admin, 0, 0, &everything)?;
     let session_id = first.session_id;
     ensure!(session_id != 0, "the broker did not create a fetch session");
-    let end = Instant::now() + context.seconds(0.6);
+    let end = Instant::now() + context.seconds(0.4);
     let before = context.running.cpu().now()?;
     let mut turns = 0_i32;
     // An incremental fetch lists only the partitions whose offset has changed: the one from the previous iteration.

@@ -15,7 +15,7 @@ use crate::frames::requests;
 use crate::load::exchange::{Exchange, Produce, ProduceSequenced};
 
 const CPU_PER_PLAIN_GB: &str = "cpu_s_per_uncompressed_gb";
-const SECONDS: f64 = 1.0;
+const SECONDS: f64 = 0.6;
 
 /// The layout of connections and partitions.
 #[derive(Clone, Copy)]
@@ -115,7 +115,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
 }
 
 fn spec(row: u32, name: &'static str, about: &'static str, metrics: Vec<super::spec::Metric>) -> Spec {
-    Spec { seconds: 2.5, ..Spec::new(row, name, about, metrics) }
+    Spec { seconds: 1.4, ..Spec::new(row, name, about, metrics) }
 }
 
 fn goals(metric: &'static str, times_kafka: f64) -> Vec<Goal> {

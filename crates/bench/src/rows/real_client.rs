@@ -39,8 +39,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         let large = Workload {
             name: "librdkafka-1KiB",
             about: "librdkafka produces records of 1 KiB in batches of 1 MB, acks=all",
-            // Three copies of more records would not fit into the memory that is primed.
-            records: if nodes == Nodes::One { 1_000_000 } else { 350_000 },
+            records: if nodes == Nodes::One { 600_000 } else { 200_000 },
             value_bytes: 1024,
             stored_bytes: 1034,
             same_batches: Some("produce-large"),

@@ -29,7 +29,7 @@ const IN_FLIGHT: usize = 5;
 /// The brokers write each byte three times.
 const COPIES: u64 = 3;
 /// The size of the records that a returning follower lacks.
-const MISSED_BYTES: u64 = 400_000_000;
+const MISSED_BYTES: u64 = 200_000_000;
 /// Kafka's limits for replica fetches.
 const FOLLOWING: FetchLimits = FetchLimits { max_bytes: 1 << 20, max_wait_ms: 500 };
 
@@ -53,7 +53,7 @@ impl Case for Replication {
                 goal(LEADER_CPU, Wanted::WithinFloor(1.4)),
                 goal(P99, Wanted::TimesKafka(2.0)),
             ],
-            seconds: 5.5,
+            seconds: 2.8,
             cluster: true,
             ..Spec::new(
                 8,
@@ -89,11 +89,11 @@ pub(super) struct CatchUp;
 impl Case for CatchUp {
     fn spec(&self) -> Spec {
         let metrics = vec![lower(CATCH_UP, "time until a restarted follower is in sync, per GB that it lacks", "s")];
-        let about = "three brokers and replicas: a follower is stopped, misses 400 MB, and is started again";
+        let about = "three brokers and replicas: a follower is stopped, misses 200 MB, and is started again";
         Spec {
             floor: false,
             rounds: 2,
-            seconds: 12.0,
+            seconds: 9.0,
             warming_seconds: 0.0,
             cluster: true,
             ..Spec::new(8, "follower-catch-up", about, metrics)
@@ -186,7 +186,7 @@ impl Load<'_> {
         let mut producers: Vec<_> = (0..CONNECTIONS).map(|_| Produce::new(vec![frame.clone()], &single, 1)).collect();
         let exchanges = producers.iter_mut().map(|producer| producer as &mut dyn Exchange).collect();
         let scheduled = Scheduled { per_second: 1000.0, exchanges };
-        self.plan(self.context.scheduled_window(3.0), Vec::new(), Some(scheduled)).run()
+        self.plan(self.context.scheduled_window(1.5), Vec::new(), Some(scheduled)).run()
     }
 
     /// Measures CPU time and throughput at full speed.

@@ -16,7 +16,7 @@ use crate::interrupt;
 use crate::load::share_consumer::ShareConsumer;
 
 const PARTITIONS: i32 = 10;
-const BATCHES_OF_EACH: u64 = 2000;
+const BATCHES_OF_EACH: u64 = 1000;
 const RECORDS_OF_BATCH: usize = 100;
 const LIMIT: Duration = Duration::from_secs(120);
 const FIRST_RECORD: &str = "first_record_s";
@@ -74,11 +74,11 @@ impl Case for Queue {
             goals.push(Goal { metric: FIRST_RECORD.into(), wanted: Wanted::AtMost(0.3) });
         }
         let about = format!(
-            "a new share group with {} worker{} accepts 2 million records of 100 B from 10 partitions, 500 with each fetch",
+            "a new share group with {} worker{} accepts a million records of 100 B from 10 partitions, 500 with each fetch",
             self.workers,
             if self.workers > 1 { "s" } else { "" }
         );
-        Spec { goals, floor: false, seconds: 8.0, warming_seconds: 40.0, ..Spec::new(31, self.name, about, metrics) }
+        Spec { goals, floor: false, seconds: 3.5, warming_seconds: 35.0, ..Spec::new(31, self.name, about, metrics) }
     }
 
     fn prepare(&self, context: &Context<'_>) -> Result<Sample> {

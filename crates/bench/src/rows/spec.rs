@@ -78,7 +78,7 @@ impl Spec {
             floor: true,
             rounds: ROUNDS,
             seconds: 3.0,
-            warming_seconds: 12.0,
+            warming_seconds: 8.0,
             headline: false,
             client: None,
             same_batches: None,

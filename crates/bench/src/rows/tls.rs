@@ -15,7 +15,7 @@ const ROW: u32 = 23;
 /// The cases of other rows that are repeated with TLS.
 const REPEATED: [&str; 3] = ["produce-default", "produce-large", "fetch-hot"];
 const CLIENTS: u64 = 4;
-const HANDSHAKES_OF_EACH: u64 = 400;
+const HANDSHAKES_OF_EACH: u64 = 200;
 const CPU_PER_HANDSHAKE: &str = "cpu_us_per_handshake";
 const HANDSHAKES: &str = "handshakes_per_s";
 
@@ -61,7 +61,7 @@ impl Case for Handshakes {
         Spec {
             goals: goals(CPU_PER_HANDSHAKE),
             tls: true,
-            seconds: 1.8,
+            seconds: 1.2,
             warming_seconds: 20.0,
             ..Spec::new(ROW, "tls-handshakes", about, metrics)
         }

@@ -15,7 +15,9 @@ use crate::interrupt;
 use crate::statistics::Summary;
 
 const ROW: u32 = 26;
-const RECORDS: u64 = 2_000_000;
+const RECORDS: u64 = 1_000_000;
+/// About how much a record of 100 bytes takes in the log.
+const STORED_BYTES: u64 = 110;
 const ROUND_TRIPS: u64 = 4000;
 const CALLS_OF_EACH: u64 = 10;
 /// Calls that change nothing, one for each tool with such a call. `TOPIC` stands for the name of a topic.
@@ -77,15 +79,15 @@ impl Case for Throughput {
             lower(CPU_TO_CONSUME, "broker CPU per million records consumed", "s"),
             higher(CONSUMED, "records consumed, after the group has formed", "1/s"),
         ];
-        let about = "`dohle kafka-producer-perf-test --num-records 2000000 --record-size 100 --throughput -1` on 4 partitions, then \
+        let about = "`dohle kafka-producer-perf-test --num-records 1000000 --record-size 100 --throughput -1` on 4 partitions, then \
                      `dohle kafka-consumer-perf-test`";
-        Spec { seconds: 3.0, ..spec("tools-throughput", about, metrics) }
+        Spec { seconds: 1.8, ..spec("tools-throughput", about, metrics) }
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
         context.with_topic("tools-throughput", 4, &[], |topic| {
-            context.prime()?;
             let records = context.count(RECORDS, 1000);
+            context.prime_for(records * STORED_BYTES)?;
             let run = |tool: &str| {
                 let before = context.running.cpu().now()?;
                 let lines = call(context, &format!("{tool} --topic {topic} --num-records {records}"))?;

@@ -62,7 +62,7 @@ impl Case for Transactions {
         Spec {
             goals: vec![goal(CPU, 3.0), goal(COMMIT_P99, 2.0)],
             floor: false,
-            seconds: 3.2,
+            seconds: 2.0,
             ..Spec::new(21, self.name, self.about, metrics)
         }
     }
@@ -82,7 +82,7 @@ impl Case for Transactions {
                 .iter_mut()
                 .map(|exchange| Closed { exchange, in_flight: 1, ending: Ending::Drained })
                 .collect();
-            let outcome = context.plan(context.window(2.5), loops, None).run()?;
+            let outcome = context.plan(context.window(1.5), loops, None).run()?;
             let transactions = outcome.closed.moved.records as f64 / (self.shape.records * self.batches) as f64;
             ensure!(transactions > 0.0, "no transaction was committed within {} s", outcome.seconds);
             let mut commits = Latencies::default();

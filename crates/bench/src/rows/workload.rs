@@ -18,7 +18,7 @@ pub(super) const RECORDS_PER_SECOND: &str = "records_per_s";
 pub(super) const P99_MS: &str = "p99_ms";
 /// Brokers delete the files of a topic half a second later. After this pause, the wait for an idle machine notices that
 /// work, which would otherwise count towards the next measurement.
-const UNTIL_DELETION: Duration = Duration::from_millis(300);
+const UNTIL_DELETION: Duration = Duration::from_millis(400);
 const ACKS_ALL: i16 = -1;
 /// The goal where even the floor is not as much cheaper than Kafka as wanted.
 const WITHIN_FLOOR: f64 = 1.1;
