@@ -56,8 +56,19 @@ pub(crate) struct ClaimRules {
 /// The rules in which Kafka's two handlers differ.
 #[derive(Debug)]
 enum HandlerRules {
-    Signed { issuer: Option<String>, audiences: Vec<String> },
+    Signed { issuer: Option<String>, audiences: Audiences },
     Unsigned { scopes: Vec<String> },
+}
+
+/// The audiences for which a listener accepts tokens.
+#[derive(Debug)]
+enum Audiences {
+    /// A token must name one of these.
+    Expected(Vec<String>),
+    /// None is configured. A token for another service must not pass, so it may name none.
+    None,
+    /// None is configured, and `sasl.oauthbearer.allow.unverified.audience` is set.
+    Any,
 }
 
 fn list(text: Option<String>, separator: char) -> Vec<String> {
@@ -67,14 +78,31 @@ fn list(text: Option<String>, separator: char) -> Vec<String> {
 impl ClaimRules {
     pub(crate) fn for_signed(settings: &Settings<'_>) -> Result<Self, SettingsError> {
         let text = |name: &str| settings.text(&format!("sasl.oauthbearer.{name}"));
+        let allows_any = |claim: &str| settings.flag(&format!("sasl.oauthbearer.allow.unverified.{claim}"));
+        let (issuer, expected) = (text("expected.issuer"), list(text("expected.audience"), ','));
+        // Kafka does not start in the two cases with a warning. Configurations of earlier releases must keep working.
+        if issuer.is_none() && !allows_any("issuer")? {
+            tracing::warn!(
+                "a listener accepts the tokens of any issuer: set sasl.oauthbearer.expected.issuer, or confirm this with \
+                 sasl.oauthbearer.allow.unverified.issuer=true"
+            );
+        }
+        let audiences = if !expected.is_empty() {
+            Audiences::Expected(expected)
+        } else if allows_any("audience")? {
+            Audiences::Any
+        } else {
+            tracing::warn!(
+                "a listener accepts only tokens without an audience: set sasl.oauthbearer.expected.audience, or accept any \
+                 with sasl.oauthbearer.allow.unverified.audience=true"
+            );
+            Audiences::None
+        };
         Ok(Self {
             user_claim: text("sub.claim.name").unwrap_or_else(|| "sub".to_owned()),
             scope_claim: text("scope.claim.name").unwrap_or_else(|| "scope".to_owned()),
             skew_ms: 1000 * i64::from(settings.number("sasl.oauthbearer.clock.skew.seconds", 30_u32)?),
-            handler_rules: HandlerRules::Signed {
-                issuer: text("expected.issuer"),
-                audiences: list(text("expected.audience"), ','),
-            },
+            handler_rules: HandlerRules::Signed { issuer, audiences },
         })
     }
 
@@ -101,10 +129,12 @@ impl ClaimRules {
                 require(token.time_ms("iat").is_some(), "the token has no claim iat")?;
                 let is_of_issuer = issuer.as_ref().is_none_or(|issuer| token.claims["iss"] == *issuer);
                 require(is_of_issuer, "the claim iss differs from sasl.oauthbearer.expected.issuer")?;
-                // A token for another service must not pass, even if no audience is configured.
-                let is_for_us = token.texts("aud").any(|named| audiences.iter().any(|own| own == named));
-                let is_for_all = audiences.is_empty() && !has("aud");
-                require(is_for_us || is_for_all, "the claim aud is not in sasl.oauthbearer.expected.audience")?;
+                let is_for_us = match audiences {
+                    Audiences::Expected(own) => token.texts("aud").any(|named| own.iter().any(|own| own == named)),
+                    Audiences::None => !has("aud"),
+                    Audiences::Any => true,
+                };
+                require(is_for_us, "the claim aud is not in sasl.oauthbearer.expected.audience")?;
                 require(token.texts(&self.scope_claim).all(|scope| !scope.trim().is_empty()), "a scope is empty")?;
             }
             HandlerRules::Unsigned { scopes } => {

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::future::poll_fn;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,8 +12,9 @@ use dohle_network::{ByteStream, Connect};
 use dohle_seams::{Environment, OffloadExt as _};
 use dohle_security::jaas::JavaOptions;
 use dohle_tls::{ClientTls, TlsOptions};
-use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION, USER_AGENT};
-use hyper::{Method, Request, Response, StatusCode, Uri};
+use http_body_util::Full;
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue, LOCATION, USER_AGENT};
+use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use iri_string::types::{UriAbsoluteStr, UriReferenceStr};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
@@ -40,7 +41,7 @@ pub struct OAuthContext {
 
 /// The content of a POST.
 pub(crate) struct Form {
-    pub(crate) authorization: String,
+    pub(crate) authorization: Option<String>,
     pub(crate) body: String,
 }
 
@@ -105,16 +106,32 @@ impl Endpoint {
 
     /// Returns the text without a byte order mark and surrounding white space.
     pub(crate) async fn fetch(&self, oauth: &OAuthContext, form: Option<&Form>) -> Result<String, FetchError> {
-        let bytes = match self {
-            Self::File(path) => {
-                let (disk, path) = (Arc::clone(&oauth.environment.disk), path.clone());
-                oauth.environment.offload.run(move || disk.read_to_end(&path)).await
-            }
-            Self::Service(service) => service.ask(oauth, form).await,
-        };
-        let text = String::from_utf8(bytes?).map_err(|_| FetchError::NotUtf8)?;
-        Ok(text.trim_start_matches('\u{feff}').trim().to_owned())
+        match self {
+            Self::File(path) => read_text(&oauth.environment, path).await,
+            Self::Service(service) => text_of(&service.ask(oauth, form).await?),
+        }
     }
+}
+
+/// Returns the text of a file without a byte order mark and surrounding white space.
+pub(crate) async fn read_text(environment: &Environment, path: &Path) -> Result<String, FetchError> {
+    let (disk, path) = (Arc::clone(&environment.disk), path.to_owned());
+    text_of(&environment.offload.run(move || disk.read_to_end(&path)).await?)
+}
+
+fn text_of(bytes: &[u8]) -> Result<String, FetchError> {
+    let text = str::from_utf8(bytes).map_err(|_| FetchError::NotUtf8)?;
+    Ok(text.trim_start_matches('\u{feff}').trim().to_owned())
+}
+
+/// The headers of a request whose response is JSON.
+fn json_headers(authorization: Option<&str>) -> io::Result<HeaderMap> {
+    let mut headers = HeaderMap::new();
+    headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
+    if let Some(authorization) = authorization {
+        headers.insert(AUTHORIZATION, HeaderValue::from_str(authorization).map_err(io::Error::other)?);
+    }
+    Ok(headers)
 }
 
 fn kafka_opts() -> String {
@@ -160,15 +177,27 @@ impl Service {
         authorization: Option<&str>,
     ) -> io::Result<Response<Bytes>> {
         let url = format!("{}/{path}", self.url.to_string().trim_end_matches('/')).parse().map_err(io::Error::other)?;
-        self.exchange(context, &url, authorization, None).await
+        self.exchange(context, &url, json_headers(authorization)?, None).await
+    }
+
+    /// Posts a body to the URL, and returns the response whatever its status. It follows no redirection.
+    ///
+    /// # Errors
+    /// See [`get`](Self::get).
+    pub async fn post(&self, context: &OAuthContext, headers: HeaderMap, body: Bytes) -> io::Result<Response<Bytes>> {
+        self.exchange(context, &self.url, headers, Some(body)).await
     }
 
     /// Follows redirections, and returns the body of the last response.
     async fn ask(&self, oauth: &OAuthContext, form: Option<&Form>) -> io::Result<Vec<u8>> {
         let mut url = self.url.clone();
+        let mut headers = json_headers(form.and_then(|form| form.authorization.as_deref()))?;
+        let body = form.map(|form| Bytes::from(form.body.clone()));
+        if body.is_some() {
+            headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
+        }
         for _ in 0..=REDIRECTIONS_MAX {
-            let (authorization, body) = form.map(|form| (form.authorization.as_str(), form.body.as_str())).unzip();
-            let response = self.exchange(oauth, &url, authorization, body).await?;
+            let response = self.exchange(oauth, &url, headers.clone(), body.clone()).await?;
             let status = response.status();
             if status.is_success() {
                 return Ok(response.into_body().into());
@@ -186,12 +215,13 @@ impl Service {
         Err(io::Error::other(format!("the service redirects more than {REDIRECTIONS_MAX} times")))
     }
 
+    /// Sends a POST if there is a body, and otherwise a GET.
     async fn exchange(
         &self,
         oauth: &OAuthContext,
         url: &Uri,
-        authorization: Option<&str>,
-        form: Option<&str>,
+        headers: HeaderMap,
+        body: Option<Bytes>,
     ) -> io::Result<Response<Bytes>> {
         self.proxy.iter().try_for_each(|proxy| proxy.check_supported(url)).map_err(io::Error::other)?;
         let proxy = self.proxy.as_ref().filter(|proxy| proxy.serves(url));
@@ -200,20 +230,14 @@ impl Service {
             _ if proxy.is_some() && self.tls.is_none() => url.to_string(),
             path => path.map_or("/", |path| path.as_str()).to_owned(),
         };
-        let mut request = Request::get(target)
+        let mut request = Request::builder()
+            .method(if body.is_some() { Method::POST } else { Method::GET })
+            .uri(target)
             .header(HOST, url.authority().map_or("", |authority| authority.as_str()))
             .header(USER_AGENT, "dohle")
-            .header(ACCEPT, "application/json");
-        if let Some(authorization) = authorization {
-            request = request.header(AUTHORIZATION, authorization);
-        }
-        let request = match form {
-            None => request.body(String::new()),
-            Some(body) => (request.method(Method::POST))
-                .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
-                .body(body.to_owned()),
-        };
-        let request = request.map_err(io::Error::other)?;
+            .body(Full::new(body.unwrap_or_default()))
+            .map_err(io::Error::other)?;
+        request.headers_mut().extend(headers);
         let stream = timeout(self.timeouts.connect, self.connect(oauth, url, proxy)).await??;
         timeout(self.timeouts.read, http::exchange(stream, request)).await?
     }

@@ -1,12 +1,13 @@
 //! Errors in settings, and of attempts to get keys or tokens. No text contains a token or a secret.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use dohle_tls::TlsError;
+use dohle_tls::{SigningError, TlsError};
 
 use crate::settings::PACKAGE;
-use crate::{token_source, validator};
+use crate::{assertion, token_source, validator};
 
 /// Why the settings of a listener or a client cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -14,7 +15,7 @@ pub enum SettingsError {
     /// A property that is needed is not set.
     #[error("{0} is missing")]
     Missing(String),
-    /// A number cannot be parsed.
+    /// A value cannot be parsed, or is out of range.
     #[error("{name} has the invalid value {value}")]
     InvalidValue {
         /// The property or option.
@@ -50,13 +51,22 @@ pub enum SettingsError {
     )]
     NoTokenSource,
     /// The id or the secret of a client is not set.
-    #[error("{property} is missing, and so is {option} in sasl.jaas.config; assertions are not supported")]
+    #[error("{property} is missing, and so is {option} in sasl.jaas.config")]
     MissingCredential {
         /// The property.
         property: String,
         /// The option of the login module that can take its place.
         option: &'static str,
     },
+    /// A client is to present an assertion, but can neither read nor sign one.
+    #[error("there is no assertion: set {} or {}", assertion::KEY_FILE, assertion::FILE)]
+    NoAssertion,
+    /// A client has a key but no secret, and lacks the setting that makes it use the key.
+    #[error("{} is missing, without which {} has no effect", assertion::ISSUER, assertion::KEY_FILE)]
+    KeyWithoutIssuer,
+    /// The grant for assertions has no service to go to.
+    #[error("JwtBearerJwtRetriever needs a {} with https:// or http://", token_source::URL)]
+    AssertionForFile,
     /// The URL in this property cannot be used.
     #[error("{0} must start with https://, http:// or file:, and name no user")]
     InvalidUrl(String),
@@ -101,6 +111,9 @@ pub enum RefreshError {
         /// The problem.
         reason: Arc<FetchError>,
     },
+    /// There is no assertion to exchange for a token.
+    #[error(transparent)]
+    Assertion(#[from] Arc<AssertionError>),
     /// The keys did not arrive while a login could wait for them.
     #[error("the service with the keys does not answer")]
     KeysTimeout,
@@ -116,6 +129,16 @@ pub enum RefreshError {
     /// The task that fetches has ended.
     #[error("the process is shutting down")]
     ShuttingDown,
+}
+
+/// A file that an assertion needs cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot make an assertion with {}: {reason}", path.display())]
+pub struct AssertionError {
+    /// The file with the assertion, the key or the template.
+    pub path: PathBuf,
+    /// The problem.
+    pub reason: FetchError,
 }
 
 /// Why a file or a service has not delivered what was expected.
@@ -139,4 +162,16 @@ pub enum FetchError {
     /// The response of a token endpoint has no token.
     #[error("the response has no access_token")]
     NoAccessToken,
+    /// A file has something else than an assertion.
+    #[error("the text is no JWT")]
+    NoJwt,
+    /// The template of assertions cannot be parsed.
+    #[error("the template is no JSON object: {0}")]
+    TemplateNotJson(serde_json::Error),
+    /// This field of a template is unknown, or no object.
+    #[error("a template has only the objects \"header\" and \"payload\"; correct its field \"{0}\"")]
+    InvalidTemplatePart(String),
+    /// A private key cannot sign.
+    #[error(transparent)]
+    Key(#[from] SigningError),
 }

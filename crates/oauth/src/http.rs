@@ -6,14 +6,17 @@ use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
 use dohle_network::{ByteStream, WriteHint};
-use http_body_util::{BodyExt as _, Limited};
+use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::header::HOST;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper::{Request, Response};
 
 const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
 
-pub(crate) async fn exchange(stream: Box<dyn ByteStream>, request: Request<String>) -> io::Result<Response<Bytes>> {
+pub(crate) async fn exchange(
+    stream: Box<dyn ByteStream>,
+    request: Request<Full<Bytes>>,
+) -> io::Result<Response<Bytes>> {
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(Adapter(stream)).await.map_err(io::Error::other)?;
     // The connection ends once the sender and the body are gone, and reports its errors through them.

@@ -4,9 +4,13 @@
 //! Keys and tokens are fetched by tasks of their own. A login waits for them only if it cannot do with the previous ones, so a slow
 //! service delays no other connection. No error or log line contains a token or a secret.
 
+mod assertion;
+#[cfg(test)]
+mod assertion_tests;
 mod claims;
 mod endpoint;
 mod error;
+mod grant;
 mod http;
 mod jwt;
 mod keys;
@@ -24,7 +28,7 @@ mod validator;
 
 pub use claims::{ValidatedToken, ValidationError};
 pub use endpoint::{OAuthContext, Service, Timeouts};
-pub use error::{FetchError, RefreshError, SettingsError};
+pub use error::{AssertionError, FetchError, RefreshError, SettingsError};
 pub use sasl::encode as encode_token;
 pub use settings::Settings;
 pub use token_source::TokenSource;

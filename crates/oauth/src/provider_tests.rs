@@ -92,7 +92,7 @@ async fn fetch(url: &str, java_options: &str, has_form: bool) -> String {
     let oauth = OAuthContext { network, environment: world(1, SimulatedDisk::new(1)) };
     let property = |name: &str| (name == "url").then(|| url.to_owned());
     let settings = Settings { property: &property, module: &parse_module(&module).unwrap() };
-    let form = has_form.then(|| Form { authorization: "Basic secret".to_owned(), body: String::new() });
+    let form = has_form.then(|| Form { authorization: Some("Basic secret".to_owned()), body: String::new() });
     let fetched = match Endpoint::with_options(&settings, "url", JavaOptions(java_options)) {
         Ok(endpoint) => endpoint.fetch(&oauth, form.as_ref()).await.map_err(|error| error.to_string()),
         Err(error) => Err(error.to_string()),

@@ -38,6 +38,11 @@ impl Settings<'_> {
         parse(name, self.text(name), default)
     }
 
+    /// A property that is `true` or `false`, in any case. The default is `false`.
+    pub(crate) fn flag(&self, name: &str) -> Result<bool, SettingsError> {
+        parse(name, self.text(name).map(|text| text.to_ascii_lowercase()), false)
+    }
+
     pub(crate) fn milliseconds(&self, name: &str, default: u64) -> Result<Duration, SettingsError> {
         self.number(name, default).map(Duration::from_millis)
     }

@@ -39,7 +39,7 @@ impl Connect for Silence {
 }
 
 /// `lines` are properties without `sasl.`, and with `@` for Kafka's package.
-fn with_settings<T>(lines: &[&str], options: &str, read: impl FnOnce(&Settings<'_>) -> T) -> T {
+pub(crate) fn with_settings<T>(lines: &[&str], options: &str, read: impl FnOnce(&Settings<'_>) -> T) -> T {
     let property = |name: &str| {
         let value = lines.iter().find_map(|line| line.strip_prefix(name.strip_prefix("sasl.")?)?.strip_prefix('='));
         value.map(|value| value.replace('@', PACKAGE))
@@ -52,7 +52,7 @@ fn key(number: u8) -> Ed25519KeyPair {
 }
 
 impl OAuthContext {
-    fn with_key(number: u8) -> Self {
+    pub(crate) fn with_key(number: u8) -> Self {
         let oauth = Self { network: Arc::new(Silence), environment: world(1, SimulatedDisk::new(1)) };
         oauth.environment.disk.create_directories(Path::new("/etc")).unwrap();
         oauth.publish(number);
@@ -60,7 +60,7 @@ impl OAuthContext {
     }
 
     /// As an editor on Windows would.
-    fn save(&self, path: &str, text: &str) {
+    pub(crate) fn save(&self, path: &str, text: &str) {
         self.environment.disk.replace_file(Path::new(path), format!("\u{feff}{text}\r\n").as_bytes()).unwrap();
     }
 
@@ -114,6 +114,8 @@ async fn claims_decide_about_the_user_and_the_session() {
         ("", json!({"aud": "other"}), "claim aud"),
         ("expected.audience=a, b", json!({"aud": ["other", "b"]}), "alice for"),
         ("expected.audience=a", json!({}), "claim aud"),
+        ("allow.unverified.audience=TRUE", json!({"aud": "other"}), "alice for"),
+        ("allow.unverified.issuer=true", json!({"aud": "other", "iss": "them"}), "claim aud"),
         ("expected.issuer=us", json!({"iss": "us"}), "alice for"),
         ("expected.issuer=us", json!({"iss": "them"}), "claim iss"),
     ] {

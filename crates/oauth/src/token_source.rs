@@ -4,13 +4,12 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use dohle_seams::RandomnessExt as _;
 use serde_json::Value;
 
-use crate::endpoint::{Endpoint, Form, OAuthContext};
+use crate::endpoint::{Endpoint, OAuthContext};
 use crate::error::{FetchError, RefreshError, SettingsError};
+use crate::grant::Grant;
 use crate::jwt::Jwt;
 use crate::refreshed::{Backoff, RefreshedValue};
 use crate::sasl;
@@ -21,7 +20,8 @@ pub(crate) const HANDLER: &str = "sasl.login.callback.handler.class";
 pub(crate) const SIGNED: &str = "OAuthBearerLoginCallbackHandler";
 const UNSIGNED: &str = "internals.unsecured.OAuthBearerUnsecuredLoginCallbackHandler";
 pub(crate) const URL: &str = "sasl.oauthbearer.token.endpoint.url";
-const RETRIEVERS: [&str; 3] = ["DefaultJwtRetriever", "ClientCredentialsJwtRetriever", "FileJwtRetriever"];
+const JWT_BEARER: &str = "JwtBearerJwtRetriever";
+const RETRIEVERS: [&str; 4] = ["DefaultJwtRetriever", "ClientCredentialsJwtRetriever", "FileJwtRetriever", JWT_BEARER];
 
 struct Token {
     text: String,
@@ -29,8 +29,8 @@ struct Token {
 }
 
 enum Retriever {
-    /// A file has no form.
-    Endpoint(Endpoint, Option<Form>),
+    /// A file needs no grant.
+    Endpoint(Endpoint, Option<Box<Grant>>),
     Unsigned(ClaimsTemplate),
 }
 
@@ -115,7 +115,11 @@ async fn next_token(
     let clock = &oauth.environment.clock;
     let text = match &*retriever {
         Retriever::Unsigned(template) => template.token(clock.now_ms()),
-        Retriever::Endpoint(endpoint, form) => {
+        Retriever::Endpoint(endpoint, grant) => {
+            let form = match grant {
+                Some(grant) => Some(grant.form(&oauth.environment).await.map_err(Arc::new)?),
+                None => None,
+            };
             let text = endpoint.fetch(&oauth, form.as_ref()).await;
             let text = text.and_then(|text| if form.is_some() { token_in(&text) } else { Ok(text) });
             text.map_err(|error| RefreshError::Token { endpoint: endpoint.to_string(), reason: Arc::new(error) })?
@@ -144,32 +148,14 @@ impl Retriever {
         if settings.class(HANDLER, &[SIGNED, UNSIGNED])? != Some(SIGNED) {
             return ClaimsTemplate::new(settings)?.map(Self::Unsigned).ok_or(SettingsError::NoTokenSource);
         }
-        settings.class("sasl.oauthbearer.jwt.retriever.class", &RETRIEVERS)?;
+        let is_jwt_bearer = settings.class("sasl.oauthbearer.jwt.retriever.class", &RETRIEVERS)? == Some(JWT_BEARER);
         let endpoint = Endpoint::new(settings, URL)?;
-        let form = matches!(endpoint, Endpoint::Service(_)).then(|| client_credentials(settings)).transpose()?;
-        Ok(Self::Endpoint(endpoint, form))
+        let grant = match (&endpoint, is_jwt_bearer) {
+            (Endpoint::Service(_), true) => Some(Grant::jwt_bearer(settings)?),
+            (Endpoint::Service(_), false) => Some(Grant::client_credentials(settings)?),
+            (Endpoint::File(_), true) => return Err(SettingsError::AssertionForFile),
+            (Endpoint::File(_), false) => None,
+        };
+        Ok(Self::Endpoint(endpoint, grant.map(Box::new)))
     }
-}
-
-/// The grant `client_credentials` (RFC 6749, section 4.4).
-fn client_credentials(settings: &Settings<'_>) -> Result<Form, SettingsError> {
-    let is_encoded =
-        settings.text("sasl.oauthbearer.header.urlencode").is_some_and(|it| it.eq_ignore_ascii_case("true"));
-    let credential = |name: &str, option: &'static str| {
-        let property = format!("sasl.oauthbearer.client.credentials.client.{name}");
-        let text = settings
-            .text(&property)
-            .or_else(|| settings.option(option))
-            .ok_or(SettingsError::MissingCredential { property, option })?;
-        Ok::<String, SettingsError>(if is_encoded {
-            form_urlencoded::byte_serialize(text.as_bytes()).collect()
-        } else {
-            text
-        })
-    };
-    let account = format!("{}:{}", credential("id", "clientId")?, credential("secret", "clientSecret")?);
-    let scope = settings.text("sasl.oauthbearer.scope").or_else(|| settings.option("scope"));
-    let mut body = form_urlencoded::Serializer::new(String::new());
-    body.append_pair("grant_type", "client_credentials").extend_pairs(scope.map(|scope| ("scope", scope)));
-    Ok(Form { authorization: format!("Basic {}", STANDARD.encode(account)), body: body.finish() })
 }

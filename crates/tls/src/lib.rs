@@ -27,9 +27,11 @@ mod pem;
 mod pkcs12;
 mod principal_rules;
 mod signatures;
+mod signing_key;
 mod store_error;
 mod stores;
 mod stream;
+mod substitution;
 #[cfg(test)]
 mod tests;
 mod trust;
@@ -41,4 +43,6 @@ pub use error::TlsError;
 pub use java_pattern::PatternError;
 pub use options::{ClientAuth, NameChanges, Store, TlsOptions};
 pub use principal_rules::{MappingRuleError, PrincipalRules};
+pub use signing_key::{SigningError, SigningKey};
 pub use store_error::{JksError, PemError, Pkcs12Error, StoreError};
+pub use substitution::{JavaPattern, Substitution, SubstitutionError, UnknownGroups};

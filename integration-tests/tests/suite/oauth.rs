@@ -47,7 +47,7 @@ impl Realm {
         let mut issuer = java(&[kafka_jars()?.join("*")]);
         issuer.arg(format!("-Djavax.net.ssl.keyStore={}", certificates.path("localhost/node.p12")));
         issuer.arg(format!("-Djavax.net.ssl.keyStorePassword={}", password.trim()));
-        issuer.arg(package_folder().join("issuer/Issuer.java")).arg(port.to_string());
+        issuer.arg(package_folder().join("issuer/Issuer.java")).arg(port.to_string()).arg(builder.folder());
         let (issuer, url) = (Running::start("issuer", issuer)?, format!("https://localhost:{port}"));
         let nodes = builder.protocol("CLIENTS", "SASL_PLAINTEXT").protocol("CONTROLLER", "SASL_PLAINTEXT").build();
         let mut realm = Self { issuer, url, nodes };
@@ -73,6 +73,13 @@ impl Realm {
         )
     }
 
+    /// The settings with which a client signs assertions. They take precedence over its secret.
+    fn assertion(&self, prefix: &str, client: &str, algorithm: &str) -> String {
+        let key = format!("private.key.file={}/{algorithm}.pem", self.nodes.folder().display());
+        let lines = format!("{key}\nalgorithm={algorithm}\nclaim.iss={client}\nclaim.sub={client}\nclaim.aud=issuer");
+        lines.lines().map(|line| format!("{prefix}sasl.oauthbearer.assertion.{line}\n")).collect()
+    }
+
     fn node_settings(&self) -> String {
         let mut text = format!(
             "default.replication.factor=3\nmin.insync.replicas=2\n\
@@ -86,7 +93,7 @@ impl Realm {
             text += &self.login(prefix, "node", "RS256");
             text += &format!("{prefix}sasl.server.callback.handler.class={CLASSES}ValidatorCallbackHandler\n");
         }
-        text
+        text + &self.assertion("listener.name.controller.oauthbearer.", "node", "RS256")
     }
 
     /// The arguments with which a tool logs in.
@@ -148,6 +155,13 @@ fn play(realm: &mut Realm) -> Result<()> {
     for algorithm in ["RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA"] {
         realm.expect("admin", algorithm, "", "Created topic")?;
     }
+    // Only the subject of the assertions may create topics.
+    let jwt_bearer =
+        "sasl.oauthbearer.jwt.retriever.class=org.apache.kafka.common.security.oauthbearer.JwtBearerJwtRetriever";
+    realm.expect("signer", "RS256", &realm.assertion("", "admin", "ES256"), "Created topic")?;
+    realm.expect("bearer", "RS256", &(realm.assertion("", "admin", "RS256") + jwt_bearer), "Created topic")?;
+    let elsewhere = realm.assertion("", "admin", "ES256").replace("aud=issuer", "aud=another");
+    realm.expect("admin", "RS256", &elsewhere, "401 Unauthorized (invalid_client)")?;
     realm.expect("guest", "RS256", "", "uthorization failed")?;
     let mut guest = realm.connect_as("guest")?;
     realm.expect("stranger", "RS256", "", r#"{"status":"invalid_token"}"#)?;
