@@ -112,6 +112,7 @@ impl ClientError {
                     | ErrorCode::TopicAuthorizationFailed
                     | ErrorCode::GroupAuthorizationFailed
                     | ErrorCode::TransactionalIdAuthorizationFailed
+                    | ErrorCode::DelegationTokenAuthorizationFailed
             )
         )
     }
@@ -252,6 +253,16 @@ fn usual_message(code: i16) -> String {
             "The requested offset is not within the range of offsets maintained by the server."
         }
         Some(ErrorCode::PolicyViolation) => "Request parameters do not satisfy the configured policy.",
+        Some(ErrorCode::DelegationTokenAuthDisabled) => "Delegation Token feature is not enabled.",
+        Some(ErrorCode::DelegationTokenNotFound) => "Delegation Token is not found on server.",
+        Some(ErrorCode::DelegationTokenOwnerMismatch) => "Specified Principal is not valid Owner/Renewer.",
+        Some(ErrorCode::DelegationTokenRequestNotAllowed) => {
+            "Delegation Token requests are not allowed on PLAINTEXT/1-way SSL channels and on delegation token \
+             authenticated channels."
+        }
+        Some(ErrorCode::DelegationTokenAuthorizationFailed) => "Delegation Token authorization failed.",
+        Some(ErrorCode::DelegationTokenExpired) => "Delegation Token is expired.",
+        Some(ErrorCode::InvalidPrincipalType) => "Supplied principalType is not supported.",
         Some(ErrorCode::DuplicateVoter) => "The voter is already part of the set of voters.",
         Some(ErrorCode::VoterNotFound) => "The voter is not part of the set of voters.",
         Some(ErrorCode::InvalidRegularExpression) => "The regular expression is not valid.",

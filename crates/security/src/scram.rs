@@ -17,6 +17,8 @@ pub const ITERATIONS_MAX: u32 = 16_384;
 const CLIENT_ITERATIONS_MAX: u32 = 1_000_000;
 /// The part of the first message before the name: no channel binding.
 const GS2_HEADER: &str = "n,";
+/// Kafka's extension of the first message, with which a client says that its name is the id of a delegation token.
+const TOKEN_EXTENSION: &str = "tokenauth=true";
 
 /// Why an exchange fails. The peer learns less.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -159,6 +161,12 @@ fn text_of(message: &[u8]) -> Result<&str, ScramError> {
     std::str::from_utf8(message).map_err(|_| ScramError::Malformed("it is not text"))
 }
 
+/// Whether a client's first message names a delegation token instead of a user.
+#[must_use]
+pub fn names_delegation_token(first_message: &[u8]) -> bool {
+    first_message.split(|byte| *byte == b',').any(|part| part.eq_ignore_ascii_case(TOKEN_EXTENSION.as_bytes()))
+}
+
 /// A server's side of one exchange.
 pub struct ScramServer {
     hash: ScramHash,
@@ -264,7 +272,17 @@ impl ScramClient {
     /// Returns the exchange and the first message.
     #[must_use]
     pub fn begin(hash: ScramHash, user: &str, password: &str, nonce: &str) -> (Self, Vec<u8>) {
-        let bare = format!("n={},r={nonce}", user.replace('=', "=3D").replace(',', "=2C"));
+        Self::with_extensions(hash, user, password, nonce, "")
+    }
+
+    /// Like [`begin`](Self::begin), with the id and the password of a delegation token.
+    #[must_use]
+    pub fn begin_with_token(hash: ScramHash, token_id: &str, password: &str, nonce: &str) -> (Self, Vec<u8>) {
+        Self::with_extensions(hash, token_id, password, nonce, &format!(",{TOKEN_EXTENSION}"))
+    }
+
+    fn with_extensions(hash: ScramHash, user: &str, password: &str, nonce: &str, extensions: &str) -> (Self, Vec<u8>) {
+        let bare = format!("n={},r={nonce}{extensions}", user.replace('=', "=3D").replace(',', "=2C"));
         let message = format!("{GS2_HEADER},{bare}").into_bytes();
         let client = Self { hash, password: password.to_owned(), nonce: nonce.to_owned(), bare, expected: Vec::new() };
         (client, message)
@@ -330,6 +348,15 @@ mod tests {
             assert_eq!(exchange(hash, "a=b,c", "password", "Password"), Err(ScramError::InvalidCredentials));
             assert_eq!(exchange(hash, "unknown", "password", "password"), Err(ScramError::InvalidCredentials));
         }
+    }
+
+    #[test]
+    fn only_the_extension_names_a_delegation_token() {
+        let (_, first) = ScramClient::begin_with_token(ScramHash::Sha256, "id", "password", "nonce");
+        assert_eq!(first, b"n,,n=id,r=nonce,tokenauth=true");
+        assert!(names_delegation_token(&first) && names_delegation_token(b"n,,n=id,r=x,a=b,tokenauth=TRUE"));
+        let (_, of_user) = ScramClient::begin(ScramHash::Sha256, "a,tokenauth=true", "password", "nonce");
+        assert!(!names_delegation_token(&of_user) && !names_delegation_token(b"n,,n=id,r=x,tokenauth=false"));
     }
 
     #[test]

@@ -1,0 +1,16 @@
+//! Has the active controller remove the delegation tokens that have expired.
+
+use std::time::Duration;
+
+use dohle_quorum::ControllerHandle;
+use tokio::time::sleep;
+
+/// Runs until it is dropped. `interval_ms` is `delegation.token.expiry.check.interval.ms`.
+pub(super) async fn remove_expired_tokens(controller: ControllerHandle, interval_ms: i64) {
+    loop {
+        sleep(Duration::from_millis(interval_ms.unsigned_abs())).await;
+        if controller.is_active() && controller.image().accounts().tokens().next().is_some() {
+            controller.remove_expired_tokens().await;
+        }
+    }
+}
