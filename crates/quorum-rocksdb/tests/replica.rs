@@ -44,10 +44,11 @@ async fn register(quorum: &Quorum, incarnation: u8) -> BrokerRegistrationRespons
         cluster_id: CLUSTER_ID.to_owned(),
         incarnation_id: Uuid([incarnation; 16]),
         features: vec![
-            feature("metadata.version", 30, 30),
+            feature("metadata.version", 33, 33),
             feature("eligible.leader.replicas.version", 0, 1),
             feature("group.version", 0, 1),
             feature("share.version", 0, 2),
+            feature("streams.version", 0, 1),
             feature("transaction.version", 0, 2),
         ],
         log_dirs: vec![Uuid([7; 16])],

@@ -7,7 +7,10 @@ use dohle_model::Uuid;
 use dohle_network::simulated::SimulatedNetwork;
 use dohle_protocol::ApiKey;
 use dohle_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
-use dohle_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
+use dohle_protocol::messages::update_features_request::FeatureUpdateKey;
+use dohle_protocol::messages::{
+    DescribeQuorumRequest, DescribeQuorumResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
+};
 
 use crate::replication::{PARTITIONS, ask_for_leaders, cluster_heals, create_topic, produce, read_all};
 use crate::world::{Cluster, connect};
@@ -182,6 +185,40 @@ fn controllers_move_to_other_ports_one_by_one() {
         cluster.start(&[stopped]);
     }
     wait_for_members(&mut cluster, 1, voters, &[]);
+}
+
+#[test]
+fn static_quorum_becomes_dynamic_and_replaces_a_disk() {
+    let mut cluster = Cluster::with_controllers(7, 4, 3, "");
+    cluster.start(&[1, 2, 3, 4]);
+    wait_for_members(&mut cluster, 4, &[(1, 0), (2, 0), (3, 0)], &[4]);
+    let network = Arc::clone(&cluster.network);
+    cluster.run(async move {
+        let mut client = connect(&network, 4).await.unwrap();
+        let feature = "kraft.version".to_owned();
+        let update = FeatureUpdateKey { feature, max_version_level: 1, upgrade_type: 1, ..Default::default() };
+        let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
+        let response: UpdateFeaturesResponse = client.call(ApiKey::UpdateFeatures, 2, &request).await.unwrap();
+        assert_eq!((response.error_code, response.error_message), (0, None));
+    });
+    let dynamic = "controller.quorum.voters=\ncontroller.quorum.bootstrap.servers=10.0.0.1:9193,10.0.0.2:9193,10.0.0.3:9093\n\
+                   controller.quorum.auto.join.enable=true\n";
+    // The addresses in the log count, although the others still list the former ones.
+    for id in [1, 2] {
+        cluster.stop(id);
+        cluster.reconfigure(id, &(moved(id) + dynamic));
+        cluster.start(&[id]);
+    }
+    cluster.stop(4);
+    cluster.reconfigure(4, &format!("\n{dynamic}controller.quorum.auto.join.enable=false\n"));
+    cluster.start(&[4]);
+    cluster.kill(3);
+    decide(&mut cluster, 1, "without-the-third".to_owned());
+    wait_for_members(&mut cluster, 1, &[(1, 1), (2, 2), (3, 3)], &[4]);
+    cluster.reconfigure(3, &format!("\n{dynamic}"));
+    cluster.replace_disk(3);
+    cluster.start(&[3]);
+    wait_for_members(&mut cluster, 1, &[(1, 1), (2, 2), (3, 103)], &[4]);
 }
 
 /// Where `controller.quorum.voters` lists the voters, it is also the place to change their addresses.

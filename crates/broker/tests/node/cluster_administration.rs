@@ -186,8 +186,11 @@ fn feature_levels_are_returned_and_updated_in_every_version() {
         let node = world.start().await;
         let mut client = world.connect();
         for version in 0..=4 {
-            let request =
-                ApiVersionsRequest { client_software_name: "test".to_owned(), client_software_version: "1".to_owned() };
+            let request = ApiVersionsRequest {
+                client_software_name: "test".to_owned(),
+                client_software_version: "1".to_owned(),
+                ..Default::default()
+            };
             let response: ApiVersionsResponse = client.call(ApiKey::ApiVersions, version, &request).await.unwrap();
             let supported: Vec<_> = response
                 .supported_features
@@ -202,22 +205,24 @@ fn feature_levels_are_returned_and_updated_in_every_version() {
             let finalized_levels = vec![
                 (eligible, 1, 1),
                 ("group.version", 1, 1),
-                (metadata, 30, 30),
+                (metadata, 33, 33),
                 ("share.version", 2, 2),
+                ("streams.version", 1, 1),
                 (transaction, 2, 2),
                 (quorum, 1, 1),
             ];
             let expected = match version {
                 0..=2 => (vec![], vec![]),
-                3 => (vec![(metadata, 7, 30)], finalized_levels),
+                3 => (vec![(metadata, 7, 33)], finalized_levels),
                 _ => (
                     vec![
-                        (metadata, 7, 30),
+                        (metadata, 7, 33),
                         (eligible, 0, 1),
                         ("group.version", 0, 1),
-                        ("share.version", 0, 2),
-                        (transaction, 0, 2),
                         (quorum, 0, 1),
+                        ("share.version", 0, 2),
+                        ("streams.version", 0, 1),
+                        (transaction, 0, 2),
                     ],
                     finalized_levels,
                 ),
@@ -227,12 +232,13 @@ fn feature_levels_are_returned_and_updated_in_every_version() {
         }
         for version in 0..=2 {
             for (feature, level, expected) in [
-                ("metadata.version", 30, ErrorCode::None),
-                ("metadata.version", 31, ErrorCode::InvalidUpdateVersion),
+                ("metadata.version", 33, ErrorCode::None),
+                ("metadata.version", 34, ErrorCode::InvalidUpdateVersion),
                 ("eligible.leader.replicas.version", 1, ErrorCode::None),
                 ("share.version", 2, ErrorCode::None),
                 ("share.version", 3, ErrorCode::InvalidUpdateVersion),
-                ("streams.version", 1, ErrorCode::InvalidUpdateVersion),
+                ("streams.version", 1, ErrorCode::None),
+                ("kraft.version", 1, ErrorCode::None),
                 ("nope", 0, ErrorCode::InvalidUpdateVersion),
             ] {
                 let update =
