@@ -26,22 +26,17 @@ final class DohleNode implements Node {
         this.files = files;
     }
 
-    /**
-     * Formats the node's folders. Feature levels that equal the defaults of the metadata version are not passed on, so
-     * that the binary uses the levels it supports. Levels that a test chose explicitly are requested, and refused if
-     * unsupported. The same applies to the metadata version, because tests use an unreleased one by default.
-     */
+    /** Formats the node's folders with the feature levels of the test, whose defaults are not those of the binary. */
     @Override
     public void format(Format format) throws IOException, InterruptedException {
         List<String> command = new ArrayList<>(List.of(
             binary, "storage", "format", "--config", files.settings.toString(), "--cluster-id", format.clusterId()));
         MetadataVersion version = format.bootstrap().metadataVersion();
-        if (version.isLessThan(MetadataVersion.latestProduction())) {
-            command.addAll(List.of("--feature", MetadataVersion.FEATURE_NAME + "=" + version.featureLevel()));
-        }
+        command.addAll(List.of("--feature", MetadataVersion.FEATURE_NAME + "=" + version.featureLevel()));
         for (Feature feature : Feature.PRODUCTION_FEATURES) {
-            short level = format.bootstrap().featureLevel(feature.featureName());
-            if (feature != Feature.KRAFT_VERSION && level != feature.defaultLevel(version)) {
+            // The level of kraft.version follows from the type of the quorum.
+            if (feature != Feature.KRAFT_VERSION) {
+                short level = format.bootstrap().featureLevel(feature.featureName());
                 command.addAll(List.of("--feature", feature.featureName() + "=" + level));
             }
         }

@@ -9,9 +9,9 @@ final class KafkaTestsSection {
     private static final String ABOUT = """
         ## Apache Kafka's own integration tests
 
-        Dohle is tested with the integration tests of Apache Kafka 4.3.1. The published test jars are used unchanged,
-        but the nodes of their clusters are separate processes. The reference is an Apache Kafka that is tested in the
-        same way.
+        Dohle is tested with the integration tests of Apache Kafka 4.3.1.
+        The test jars are used unchanged, but the nodes of their clusters are separate processes. The reference is an
+        Apache Kafka 4.3.1 that is tested in the same way.
 
         """;
     private static final String COLUMNS = """

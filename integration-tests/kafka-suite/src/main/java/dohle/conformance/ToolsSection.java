@@ -38,7 +38,7 @@ final class ToolsSection {
         StringBuilder text = new StringBuilder("""
             ## Console tools
 
-            The published command-line tools of Apache Kafka 4.3.1. *Tested*: the project's own tests run the tool
+            The published command-line tools of Apache Kafka 4.4.0. *Tested*: the project's own tests run the tool
             against a broker for every change. The counts are those of the tool's integration tests in `kafka-tools`.
 
             | Tool | Tested | Pass on Kafka | Pass on Dohle |
