@@ -11,10 +11,11 @@ use serde_json::json;
 
 use crate::monitoring::get;
 use crate::stage::trial_with_brokers;
+use crate::streams_groups::members;
 use crate::tool_cluster::{Server, ToolCluster, call, start, until};
 
 /// `TOPICS` and `GROUPS` stand for an option for each one, and `NAMES` for a list of the topics.
-const CALLS: [&str; 31] = [
+const CALLS: [&str; 34] = [
     "status @",
     "kafka-topics @ --list",
     "kafka-topics @ --describe",
@@ -32,6 +33,9 @@ const CALLS: [&str; 31] = [
     "kafka-share-groups @ --reset-offsets --group share-group-0 --all-topics --to-latest --execute",
     "kafka-share-groups @ --delete-offsets --group share-group-0 TOPICS",
     "kafka-share-groups @ --delete --all-groups",
+    "kafka-streams-groups @ --describe --all-groups",
+    "kafka-streams-groups @ --reset-offsets --all-groups --all-input-topics --to-earliest --execute",
+    "kafka-streams-groups @ --delete --all-groups",
     "kafka-streams-application-reset @ --application-id group-0 --input-topics NAMES --to-offset 0",
     "kafka-acls @ --add --allow-principal User:alice --consumer TOPICS GROUPS",
     "kafka-acls @ --list TOPICS GROUPS",
@@ -97,6 +101,9 @@ fn requests_of_calls(size: usize) -> Result<Vec<BTreeMap<String, usize>>> {
         call(&expand(&format!(
             "kafka-share-groups @ --reset-offsets --group share-{group} TOPICS --to-earliest --execute"
         )))?;
+        for action in ["join", "leave"] {
+            members::act(&cluster.address(), &format!("streams-{group} {action} member"))?;
+        }
     }
     let partitions = || topics.iter().flat_map(|topic| (0..size).map(move |index| (topic, index)));
     let offsets = partitions().map(|(topic, index)| json!({"topic": topic, "partition": index, "offset": 0}));
