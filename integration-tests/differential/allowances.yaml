@@ -41,23 +41,6 @@ own:
 
 # Known deviations with their reasons.
 deviations:
-  - reason: unsupported APIs and features are not advertised
-    places:
-      - { api: ApiVersions, field: ApiKeys, dohle: (missing) }
-      - { api: ApiVersions, field: SupportedFeatures, dohle: (missing) }
-  - reason: a quota that is not a number (NaN) is refused, because it would limit nothing
-    places:
-      - { api: AlterClientQuotas, field: Entries.ErrorCode, case: Value=NaN, kafka: "0", dohle: "42" }
-      - { api: AlterClientQuotas, field: Entries.ErrorMessage, case: Value=NaN }
-  - reason: share groups have the dead-letter queues of Kafka 4.4, with their feature level and their properties
-    places:
-      - { api: ApiVersions, field: SupportedFeatures.MaxVersion, kafka: "1", dohle: "2" }
-      - { api: DescribeConfigs, field: "Configs[errors.deadletterqueue.auto.create.topics.enable]", kafka: (missing) }
-      - { api: DescribeConfigs, field: "Configs[errors.deadletterqueue.topic.name.prefix]", kafka: (missing) }
-      - { api: DescribeConfigs, field: "Configs[errors.deadletterqueue.group.enable]", kafka: (missing) }
-      - { api: DescribeConfigs, field: "Configs[errors.deadletterqueue.topic.name]", kafka: (missing) }
-      - { api: DescribeConfigs, field: "Configs[errors.deadletterqueue.copy.record.enable]", kafka: (missing) }
-      - { api: CreateTopics, field: "Configs[errors.deadletterqueue.group.enable]", kafka: (missing) }
   - reason: a member of a share group gets new partitions in its first response, and its assignment again after a lost response
     places:
       - { api: ShareGroupHeartbeat, field: Assignment.TopicPartitions, case: GroupId=, kafka: (missing) }
@@ -95,6 +78,16 @@ deviations:
       - { api: ReadShareGroupState, field: StateBatches, case: StateBatches.LastOffset= }
       - { api: ReadShareGroupStateSummary, field: StartOffset, case: StateBatches.LastOffset= }
       - { api: ReadShareGroupStateSummary, field: DeliveryCompleteCount, case: StateBatches.LastOffset= }
+  - reason: a member of a streams group is told about a negative topology epoch, or a repeated subtopology or tag, for which Kafka fails
+    places:
+      - { api: StreamsGroupHeartbeat, field: ErrorCode, kafka: "-1", dohle: "130" }
+      - { api: StreamsGroupHeartbeat, field: ErrorCode, case: ClientTags=, kafka: "-1", dohle: "42" }
+      - { api: StreamsGroupHeartbeat, field: ErrorMessage, case: ClientTags=, kafka: "null" }
+      - { api: StreamsGroupHeartbeat, field: ErrorMessage, case: Topology.Epoch=-, kafka: "null" }
+      - { api: StreamsGroupHeartbeat, field: ErrorMessage, case: Topology.Subtopologies=, kafka: "null" }
+  - reason: a source topic that a subtopology names twice is described once
+    places:
+      - { api: StreamsGroupDescribe, field: SourceTopics, case: twice the same }
   - reason: batches and markers of a transaction must have a producer id and an epoch
     places:
       - { api: WriteTxnMarkers, field: Markers.Topics.Partitions.ErrorCode, dohle: "-1" }
@@ -106,10 +99,11 @@ deviations:
       - { api: AlterConfigs, field: (outcome), case: twice the same }
       - { api: AddPartitionsToTxn, field: (outcome), case: Transactions=empty }
       - { api: WriteTxnMarkers, field: (outcome), case: twice the same }
-  - reason: Kafka returns an unknown server error for two billion partitions, and for the largest and smallest session ids
+  - reason: two billion partitions are refused with another message
     places:
-      - { api: CreatePartitions, field: ErrorCode, kafka: "-1", dohle: "44" }
       - { api: CreatePartitions, field: ErrorMessage, case: Topics.Count=2147483647 }
+  - reason: Kafka returns an unknown server error for the largest and smallest session ids
+    places:
       - { api: Fetch, field: ErrorCode, case: SessionId=, kafka: "-1" }
       - { api: Fetch, field: Responses, case: SessionId= }
       - { api: Fetch, field: AbortedTransactions, case: SessionId= }

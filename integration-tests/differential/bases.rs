@@ -2,8 +2,8 @@
 //! for fields.
 
 use crate::batches::Batch;
-use crate::share_groups;
 use crate::value::Value;
+use crate::{share_groups, streams_groups};
 
 /// A topic's name, number of partitions, and configurations.
 type StandingTopic = (&'static str, i64, &'static [(&'static str, &'static str)]);
@@ -46,6 +46,8 @@ pub(crate) enum Before {
     ShareSession,
     /// A state of partition 0 of `plain` for the case's own group, which only the share coordinator knows.
     ShareState,
+    /// The case's own streams group, with the member `first`.
+    StreamsMember,
 }
 
 /// The starting point for the requests of one API.
@@ -79,7 +81,7 @@ fn setting(name: &str, value: &str) -> Value {
 }
 
 /// Topic configurations with valid, out-of-range and malformed values.
-const TOPIC_SETTINGS: [(&str, &str); 34] = [
+const TOPIC_SETTINGS: [(&str, &str); 38] = [
     ("cleanup.policy", "compact,delete"),
     ("cleanup.policy", "nonsense"),
     ("cleanup.policy", ""),
@@ -98,6 +100,10 @@ const TOPIC_SETTINGS: [(&str, &str); 34] = [
     ("segment.ms", "0"),
     ("max.message.bytes", "-1"),
     ("max.message.bytes", "1"),
+    ("max.decompressed.message.bytes", "0"),
+    ("max.decompressed.message.bytes", "2147483640"),
+    ("max.decompressed.message.bytes", "100"),
+    ("remote.copy.lag.ms", "-2"),
     ("min.insync.replicas", "0"),
     ("min.insync.replicas", "2"),
     ("min.cleanable.dirty.ratio", "1.1"),
@@ -162,6 +168,12 @@ fn alterations() -> Vec<(&'static str, Vec<(&'static str, Value)>)> {
         (32, "group-a", "consumer.session.timeout.ms", "1"),
         (32, "group-a", "consumer.session.timeout.ms", "45000"),
         (32, "group-a", "consumer.heartbeat.interval.ms", "100000"),
+        (32, "group-a", "streams.assignor.name", "range"),
+        (32, "group-a", "streams.num.standby.replicas", "3"),
+        (32, "group-a", "streams.num.warmup.replicas", "21"),
+        (32, "group-a", "streams.rack.aware.assignment.tags", "a,a"),
+        (32, "group-a", "streams.rack.aware.assignment.tags", "a,"),
+        (32, "group-a", "streams.task.offset.interval.ms", "1"),
         (32, "group-a", "nonsense", "1"),
         (32, "", "consumer.session.timeout.ms", "45000"),
         (1, "x", "retention.ms", "1"),
@@ -320,7 +332,9 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
         }
         "ApiVersions" => {
             base.fields =
-                vec![("ClientSoftwareName", text("apache-kafka-java")), ("ClientSoftwareVersion", text("4.3.1"))];
+                vec![("ClientSoftwareName", text("apache-kafka-java")), ("ClientSoftwareVersion", text("4.4.0"))];
+            base.fields.extend([("ClusterId", Value::symbol("cluster")), ("NodeId", int(1))]);
+            base.others = vec![("without ids", vec![("ClusterId", Value::Null), ("NodeId", int(-1))])];
             base.special = vec![
                 ("ClientSoftwareName", text("-a")),
                 ("ClientSoftwareName", text("a-")),
@@ -590,6 +604,8 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
             base.fixed = vec!["BrokerId"];
             base.others = vec![("a negative id", vec![("BrokerId", int(-1))]), ("id 0", vec![("BrokerId", int(0))])];
         }
+        "CreateDelegationToken" => base.fields = vec![("OwnerPrincipalType", text("User"))],
+        "UnregisterController" => base.fields = vec![("ControllerId", int(99))],
         "ListConfigResources" => {
             base.fields = vec![("ResourceTypes", Value::Array(vec![int(2)]))];
             base.others = [1, 3, 4, 8, 16, 32, 64]
@@ -609,6 +625,7 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ("one partition at a time", vec![("ResponsePartitionLimit", int(1))]),
             ];
         }
+        _ if streams_groups::is_api(name) => streams_groups::extend_base(name, group, &mut base),
         _ => share_groups::extend_base(name, group, &mut base),
     }
     base

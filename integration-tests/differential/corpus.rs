@@ -6,6 +6,7 @@ use crate::batches::oddities;
 use crate::consumer_groups;
 use crate::schema::{Field, Schema, Type, Versions};
 use crate::share_groups;
+use crate::streams_groups;
 use crate::value::{Value, default};
 
 /// One request of a case.
@@ -220,6 +221,7 @@ fn preparation(before: Before, group: &str) -> Vec<Step> {
         Before::ShareMember => share_groups::member(group),
         Before::ShareSession => share_groups::session(group),
         Before::ShareState => share_groups::state(group),
+        Before::StreamsMember => streams_groups::member(group),
     }
 }
 
@@ -245,6 +247,7 @@ fn look_after(name: &str, topic: &str, group: &str) -> Vec<Step> {
         "DeleteTopics" | "CreatePartitions" | "AlterPartitionReassignments" => vec![describe_topic],
         "JoinGroup" | "SyncGroup" | "Heartbeat" | "LeaveGroup" => vec![describe_group],
         "ConsumerGroupHeartbeat" => vec![consumer_groups::describe(group)],
+        "StreamsGroupHeartbeat" => vec![streams_groups::describe(group)],
         "OffsetCommit" | "OffsetDelete" => vec![offsets],
         "DeleteGroups" => vec![describe_group, offsets],
         _ => share_groups::look_after(name, group),

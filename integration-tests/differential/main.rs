@@ -15,6 +15,7 @@ mod report;
 mod schema;
 mod sequences;
 mod share_groups;
+mod streams_groups;
 mod transactions;
 mod value;
 
@@ -30,7 +31,7 @@ use crate::bases::{STANDING_GROUP, STANDING_TOPICS};
 use crate::batches::Batch;
 use crate::compare::differences;
 use crate::corpus::{Case, Generator, Preparation, Step, commit, create_topic, delete_topic, produce};
-use crate::peer::{Outcome, Peer, Release};
+use crate::peer::{Outcome, Peer};
 use crate::report::Report;
 use crate::schema::{Schema, Versions};
 use crate::value::Value;
@@ -41,8 +42,7 @@ const PROGRESS: Duration = Duration::from_secs(10);
 /// Cases that take longer are named in the report.
 const SLOW: Duration = Duration::from_secs(2);
 
-/// Sends a corpus of requests to an Apache Kafka and to Dohle, and prints where their answers differ. The Kafka is 4.4.0 for
-/// share groups, and 4.3.1 for everything else.
+/// Sends a corpus of requests to an Apache Kafka and to Dohle, and prints where their answers differ.
 #[derive(Debug, Parser)]
 struct Arguments {
     /// Only test this API; may be given several times. `sequences` selects the cases with several steps.
@@ -63,11 +63,19 @@ struct Arguments {
 }
 
 impl Arguments {
-    /// Whether the cases of an API, or the `sequences`, are compared with this release.
-    fn selects(&self, name: &str, release: Release) -> bool {
-        let is_of_release = name == SEQUENCES || share_groups::is_api(name) == (release == Release::ForShareGroups);
-        is_of_release && (self.apis.is_empty() || self.apis.iter().any(|wanted| wanted == name))
+    /// Whether the cases of an API, or the `sequences`, run in this part.
+    fn selects(&self, name: &str, part: Part) -> bool {
+        let is_of_groups = share_groups::is_api(name) || streams_groups::is_api(name);
+        let is_of_part = name == SEQUENCES || is_of_groups == (part == Part::ShareAndStreamsGroups);
+        is_of_part && (self.apis.is_empty() || self.apis.iter().any(|wanted| wanted == name))
     }
+}
+
+/// Cases that share a pair of brokers. The parts need different ACLs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Part {
+    General,
+    ShareAndStreamsGroups,
 }
 
 /// Stands for the cases with several steps in the list of APIs.
@@ -83,9 +91,9 @@ fn main() -> Result<ExitCode> {
         bail!("unknown API {unknown}");
     }
     let mut report = Report::default();
-    for release in [Release::Specified, Release::ForShareGroups] {
-        if known.iter().any(|name| arguments.selects(name, release)) {
-            compare_with(release, &arguments, &schema, &allowances, &mut report)?;
+    for part in [Part::General, Part::ShareAndStreamsGroups] {
+        if known.iter().any(|name| arguments.selects(name, part)) {
+            compare_with(part, &arguments, &schema, &allowances, &mut report)?;
         }
     }
     // A denied client does not get far enough for most deviations.
@@ -96,24 +104,24 @@ fn main() -> Result<ExitCode> {
     Ok(if report.is_clean() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Starts both brokers, and runs the selected cases of a release.
+/// Starts both brokers, and runs the selected cases of a part.
 fn compare_with(
-    release: Release,
+    part: Part,
     arguments: &Arguments,
     schema: &Schema,
     allowances: &Allowances,
     report: &mut Report,
 ) -> Result<()> {
-    report::starting(release.version());
+    report::starting();
     let mut pair = Pair {
-        kafka: Peer::kafka(release, arguments.denied)?,
-        dohle: Peer::dohle(release, arguments.denied)?,
+        kafka: Peer::kafka(arguments.denied)?,
+        dohle: Peer::dohle(arguments.denied)?,
         schema,
         is_topic_ready: false,
         is_denied: false,
     };
     let (kafka, dohle) = (pair.kafka.advertised(schema)?, pair.dohle.advertised(schema)?);
-    for (key, versions) in kafka.iter().filter(|_| release == Release::Specified) {
+    for (key, versions) in kafka.iter().filter(|_| part == Part::General) {
         let name = schema.requests.get(key).map_or_else(|| key.to_string(), |message| message.name.clone());
         match dohle.get(key) {
             None => report.not_served(name),
@@ -126,11 +134,11 @@ fn compare_with(
     }
     pair.begin()?;
 
-    let denials: &[Option<Denial>] = match (arguments.denied, release) {
+    let denials: &[Option<Denial>] = match (arguments.denied, part) {
         (false, _) => &[None],
-        (true, Release::Specified) => &[Some(Denial::AllButClusterAction)],
+        (true, Part::General) => &[Some(Denial::AllButClusterAction)],
         // A request that is refused for its group does not show how its topics are checked.
-        (true, Release::ForShareGroups) => &[Some(Denial::Topics), Some(Denial::All)],
+        (true, Part::ShareAndStreamsGroups) => &[Some(Denial::Topics), Some(Denial::All)],
     };
     let mut generator = Generator { schema, number: 0 };
     for (run, denial) in denials.iter().enumerate() {
@@ -140,7 +148,7 @@ fn compare_with(
         let mut cases = Vec::new();
         for (key, own) in &dohle {
             let (message, kafka) = (&schema.requests[key], kafka[key]);
-            if arguments.selects(&message.name, release) {
+            if arguments.selects(&message.name, part) {
                 let both = Versions {
                     min: own.min.max(kafka.min).max(message.versions.min),
                     max: own.max.min(kafka.max).min(message.versions.max),
@@ -149,14 +157,14 @@ fn compare_with(
                 cases.extend(generator.cases(*key, Versions { min, max: both.max }));
             }
         }
-        if arguments.selects(SEQUENCES, release) {
-            cases.extend(match release {
-                Release::Specified => [sequences::sequences(), transactions::transactions()].concat(),
-                Release::ForShareGroups => share_groups::sequences(run),
+        if arguments.selects(SEQUENCES, part) {
+            cases.extend(match part {
+                Part::General => [sequences::sequences(), transactions::transactions()].concat(),
+                Part::ShareAndStreamsGroups => [share_groups::sequences(run), streams_groups::sequences(run)].concat(),
             });
         }
-        if let Some(part) = &arguments.case {
-            cases.retain(|case| case.name.contains(part));
+        if let Some(text) = &arguments.case {
+            cases.retain(|case| case.name.contains(text));
         }
         pair.run(&cases, allowances, report)?;
     }
@@ -217,6 +225,7 @@ impl Pair<'_> {
             steps.push(Step::new(10, 6, Value::of(request)));
         }
         steps.push(commit(STANDING_GROUP));
+        steps.push(Step::new(60, 0, Value::Struct(Vec::new())).remember("cluster".to_owned(), "ClusterId"));
         // Kafka's coordinator refuses the first requests.
         let begin = vec![
             ("TransactionalId", Value::text("standing-id")),

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use dohle_integration_tests::kafka_tools::{earlier_kafka_jars, kafka_jars};
+use dohle_integration_tests::kafka_tools::kafka_jars;
 use dohle_integration_tests::nodes::{Builder, Nodes, Program, Roles, dohle, folder_in_memory};
 
 use crate::schema::{Schema, Versions};
@@ -49,6 +49,10 @@ group.consumer.max.session.timeout.ms=7200000
 group.share.assignment.interval.ms=0
 group.share.session.timeout.ms=7200000
 group.share.max.session.timeout.ms=7200000
+group.streams.assignment.interval.ms=0
+group.streams.initial.rebalance.delay.ms=0
+group.streams.session.timeout.ms=7200000
+group.streams.max.session.timeout.ms=7200000
 share.coordinator.state.topic.replication.factor=1
 share.coordinator.state.topic.min.isr=1
 share.coordinator.state.topic.num.partitions=2
@@ -62,36 +66,6 @@ const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.author
 allow.everyone.if.no.acl.found=true
 ";
 
-/// The initial levels of the optional features, the same for both brokers.
-const FEATURES: [&str; 4] =
-    ["eligible.leader.replicas.version=1", "group.version=1", "streams.version=0", "transaction.version=2"];
-
-/// The release of Apache Kafka with which Dohle is compared.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Release {
-    /// 4.3.1, for everything but share groups.
-    Specified,
-    /// 4.4.0, for share groups.
-    ForShareGroups,
-}
-
-impl Release {
-    pub(crate) fn version(self) -> &'static str {
-        match self {
-            Self::Specified => "4.3.1",
-            Self::ForShareGroups => "4.4.0",
-        }
-    }
-
-    /// The highest level of `share.version` in this release.
-    fn share_feature(self) -> &'static str {
-        match self {
-            Self::Specified => "share.version=1",
-            Self::ForShareGroups => "share.version=2",
-        }
-    }
-}
-
 /// A running broker.
 pub(crate) struct Peer {
     pub(crate) name: &'static str,
@@ -102,35 +76,29 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// Starts Dohle with the feature levels for a comparison with this release.
+    /// Starts Dohle.
     ///
     /// # Errors
     /// It cannot be formatted or started.
-    pub(crate) fn dohle(release: Release, has_authorizer: bool) -> Result<Self> {
-        Self::start("dohle", &dohle()?, release, has_authorizer)
+    pub(crate) fn dohle(has_authorizer: bool) -> Result<Self> {
+        Self::start("dohle", &dohle()?, has_authorizer)
     }
 
-    /// Starts an Apache Kafka with the same feature levels as Dohle.
+    /// Starts an Apache Kafka with the same properties as Dohle.
     ///
     /// # Errors
     /// Its jars cannot be fetched, or it cannot be formatted or started.
-    pub(crate) fn kafka(release: Release, has_authorizer: bool) -> Result<Self> {
+    pub(crate) fn kafka(has_authorizer: bool) -> Result<Self> {
         let options = ["-Xmx512m", "-XX:+UseSerialGC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"];
-        let jars = match release {
-            Release::Specified => kafka_jars()?,
-            Release::ForShareGroups => earlier_kafka_jars(release.version())?,
-        };
-        let kafka = Program::Kafka { jars, jvm_options: options.map(Into::into).into() };
-        Self::start("kafka", &kafka, release, has_authorizer)
+        let kafka = Program::Kafka { jars: kafka_jars()?, jvm_options: options.map(Into::into).into() };
+        Self::start("kafka", &kafka, has_authorizer)
     }
 
-    fn start(name: &'static str, program: &Program, release: Release, has_authorizer: bool) -> Result<Self> {
+    fn start(name: &'static str, program: &Program, has_authorizer: bool) -> Result<Self> {
         let nodes = Builder::new(folder_in_memory()?, program, [(1, Roles::Combined)])
             .each(|node| node.set(&format!("advertised.listeners=PLAINTEXT://{}", node.address())))
             .settings(PROPERTIES)
             .settings(if has_authorizer { AUTHORIZER } else { "" })
-            .format_options(FEATURES.map(|feature| ["--feature", feature]).as_flattened())
-            .format_options(&["--feature", release.share_feature()])
             .start()
             .context(name)?;
         Ok(Self { name, nodes, connection: None, correlation: 0, symbols: BTreeMap::new() })

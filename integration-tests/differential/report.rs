@@ -37,8 +37,8 @@ impl Kind {
 }
 
 /// Explains the delay at the start.
-pub(crate) fn starting(kafka_version: &str) {
-    eprintln!("starting Apache Kafka {kafka_version} and Dohle");
+pub(crate) fn starting() {
+    eprintln!("starting Apache Kafka and Dohle");
 }
 
 /// Prints progress.

@@ -1,4 +1,4 @@
-//! Share groups (KIP-932): the starting points of their APIs, and sequences. They are compared with Kafka 4.4.
+//! Share groups (KIP-932): the starting points of their APIs, and sequences.
 
 use crate::bases::{Base, Before, STANDING_GROUP};
 use crate::corpus::{self, Case, Step};

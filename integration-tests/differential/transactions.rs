@@ -18,13 +18,14 @@ struct Versions {
     end: i16,
 }
 
-const GENERATIONS: [Versions; 6] = [
+const GENERATIONS: [Versions; 7] = [
     Versions { init: 0, add: Some(0), produce: 3, commit_offsets: 0, end: 0 },
     Versions { init: 1, add: Some(1), produce: 7, commit_offsets: 1, end: 1 },
     Versions { init: 2, add: Some(2), produce: 9, commit_offsets: 2, end: 2 },
     Versions { init: 3, add: Some(3), produce: 10, commit_offsets: 3, end: 3 },
     Versions { init: 4, add: Some(3), produce: 11, commit_offsets: 4, end: 4 },
     Versions { init: 5, add: None, produce: 12, commit_offsets: 5, end: 5 },
+    Versions { init: 5, add: None, produce: 12, commit_offsets: 6, end: 5 },
 ];
 
 /// Requests about one transactional id, with a topic and a group of the same name.
@@ -122,7 +123,11 @@ impl Script {
             ("CommittedOffset", Value::Int(offset)),
             ("CommittedMetadata", Value::text("note")),
         ]);
-        let topic = Value::of(vec![("Name", Value::text("plain")), ("Partitions", Value::Array(vec![partition]))]);
+        let topic = Value::of(vec![
+            ("Name", Value::text("plain")),
+            ("TopicId", Value::symbol("topic:plain")),
+            ("Partitions", Value::Array(vec![partition])),
+        ]);
         fields.push(("Topics", Value::Array(vec![topic])));
         let version = self.versions.commit_offsets;
         self.push(28, version, fields);
