@@ -1,22 +1,45 @@
-//! Which partitions the member behind an `application.server` has. Applications use this to route interactive queries.
+//! Which partitions the instance behind an `application.server` has. Applications use this to route interactive queries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_protocol::messages::streams_group_heartbeat_response::{Endpoint, EndpointToPartitions, TopicPartition};
+use dohle_protocol::records::group::streams_group_member_metadata_value as stored;
 
 use super::tasks::{TaskId, TasksTuple};
 use super::topology::ConfiguredTopology;
 
-/// Translates the tasks of a member into the partitions that they read. A warm-up task counts as a standby.
-pub(crate) fn partitions_of(
+/// Takes the endpoint and the tasks of each member. Returns each endpoint once, in the place of its last member.
+///
+/// The threads of an instance are members with the same endpoint. Kafka lists it for each of them, but clients before 4.4 keep only
+/// its last entry, and so cannot find the stores of the other threads.
+pub(crate) fn partitions_by_endpoint<'a>(
+    members: impl Iterator<Item = (&'a stored::Endpoint, &'a TasksTuple)>,
+    topology: &ConfiguredTopology,
+) -> Vec<EndpointToPartitions> {
+    let mut endpoints = BTreeMap::<(&str, u16), (usize, Vec<&TasksTuple>)>::new();
+    for (index, (endpoint, tasks)) in members.enumerate() {
+        let (place, threads) = endpoints.entry((endpoint.host.as_str(), endpoint.port)).or_default();
+        *place = index;
+        threads.push(tasks);
+    }
+    let by_place = endpoints.into_iter().map(|((host, port), (place, threads))| {
+        (place, partitions_of(Endpoint { host: host.to_owned(), port }, &threads, topology))
+    });
+    by_place.collect::<BTreeMap<_, _>>().into_values().collect()
+}
+
+/// Translates the tasks of an instance's threads into the partitions that they read. A warm-up task counts as a standby.
+fn partitions_of(
     user_endpoint: Endpoint,
-    tasks: &TasksTuple,
+    threads: &[&TasksTuple],
     topology: &ConfiguredTopology,
 ) -> EndpointToPartitions {
+    let active = threads.iter().flat_map(|tasks| &tasks.active);
+    let standby = threads.iter().flat_map(|tasks| tasks.standby.union(&tasks.warmup));
     EndpointToPartitions {
         user_endpoint,
-        active_partitions: input_partitions(tasks.active.iter(), topology),
-        standby_partitions: input_partitions(tasks.standby.union(&tasks.warmup), topology),
+        active_partitions: input_partitions(active, topology),
+        standby_partitions: input_partitions(standby, topology),
     }
 }
 
@@ -53,7 +76,7 @@ mod tests {
             standby: tasks(&[("0", 2), ("1", 2)]),
             warmup: tasks(&[("1", 0)]),
         };
-        let found = partitions_of(Endpoint::default(), &tasks, &topology);
+        let found = partitions_of(Endpoint::default(), &[&tasks], &topology);
         let topic =
             |name: &str, partitions: &[i32]| TopicPartition { topic: name.into(), partitions: partitions.into() };
         assert_eq!(found.active_partitions, [topic("large", &[1, 3]), topic("small", &[1])]);

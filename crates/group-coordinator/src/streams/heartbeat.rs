@@ -5,13 +5,13 @@ use std::sync::Arc;
 use dohle_coordinator_runtime::Responder;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::create_topics_request::CreatableTopic;
-use dohle_protocol::messages::streams_group_heartbeat_response::{Endpoint, EndpointToPartitions, Status, TaskIds};
+use dohle_protocol::messages::streams_group_heartbeat_response::{EndpointToPartitions, Status, TaskIds};
 use dohle_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use dohle_protocol::rebalances::RebalanceReason;
 use dohle_protocol::records::group::streams_group_member_metadata_value as stored;
 
 use super::draft::StreamsDraft;
-use super::endpoints::partitions_of;
+use super::endpoints::partitions_by_endpoint;
 use super::group::StreamsGroup;
 use super::manager::StreamsGroupManager;
 use super::reconciliation::CurrentAssignment;
@@ -139,7 +139,7 @@ impl StreamsGroupManager {
 
         // Nothing fails from here on, so the state outside the log may change.
         let state = self.states.entry(group_id).or_default();
-        draft.prepare_for_first_member(&id, state, &settings, context.effects);
+        draft.prepare_for_first_member(state, &settings, context.effects);
         state.set_configuration(configuration.clone(), &draft.group);
         state.report_offsets(&id, heartbeat.task_offsets.take(), heartbeat.task_end_offsets.take());
         if heartbeat.request.shutdown_application {
@@ -256,7 +256,6 @@ impl StreamsDraft<'_> {
     /// starts the initial rebalance delay.
     fn prepare_for_first_member(
         &self,
-        id: &str,
         state: &mut TransientState,
         settings: &StreamsSettings,
         effects: &mut GroupEffects,
@@ -265,7 +264,12 @@ impl StreamsDraft<'_> {
         if former.is_none() {
             *state = TransientState::default();
         }
-        if self.group.member_count() == 1 && former.is_none_or(|former| !former.has_member(id)) {
+        // Unlike Kafka, this does not wait until the sessions of static members that have left expire. Their successors would have to
+        // stop as well, and each attempt would renew the session.
+        let have_all_left = |group: &StreamsGroup| {
+            group.members.keys().all(|id| group.current_assignment(id).epoch == STATIC_LEAVE_EPOCH)
+        };
+        if state.shutdown_requester.is_some() && former.is_none_or(have_all_left) {
             state.shutdown_requester = None;
         }
         let was_empty = former.is_none_or(|former| former.members.is_empty());
@@ -296,11 +300,11 @@ impl StreamsDraft<'_> {
         if request.endpoint_information_epoch == state.endpoint_epoch && !has_changed && !is_from_predecessor {
             return None;
         }
-        let endpoints = group.members.keys().filter(|other| *other != id).chain([id]).filter_map(|id| {
-            let stored::Endpoint { host, port } = group.members[id].user_endpoint.clone()?;
-            Some(partitions_of(Endpoint { host, port }, &group.current_assignment(id).assigned, topology))
+        let members = group.members.keys().filter(|other| *other != id).chain([id]).filter_map(|id| {
+            let endpoint = group.members[id].user_endpoint.as_ref()?;
+            Some((endpoint, &group.current_assignment(id).assigned))
         });
-        Some(endpoints.collect())
+        Some(partitions_by_endpoint(members, topology))
     }
 
     /// Extends the session of the sender. Returns its tasks in each role if they have changed, or if it may have missed them.

@@ -80,6 +80,22 @@ fn a_shutdown_reaches_every_member_until_the_group_is_empty() {
 }
 
 #[test]
+fn a_shutdown_ends_once_all_static_members_have_left() {
+    let instance = |id: &str, name: &str| Client { instance_id: Some(name.to_owned()), ..Client::new(id) };
+    let (mut shard, mut first, mut second) = (Shard::new(), instance("first", "a"), instance("second", "b"));
+    shard.settle(&mut [&mut first, &mut second]);
+    first.epoch = -2;
+    shard.send(StreamsGroupHeartbeatRequest { shutdown_application: true, ..first.request() }).unwrap();
+    for mut client in [instance("early", "a"), second] {
+        assert!(status_codes(&client.beat(&mut shard).unwrap()).contains(&4));
+        client.leave(&mut shard, -2).unwrap();
+    }
+    for mut successor in [instance("third", "a"), instance("fourth", "b")] {
+        assert!(!status_codes(&successor.beat(&mut shard).unwrap()).contains(&4));
+    }
+}
+
+#[test]
 fn a_member_with_an_older_topology_is_told_so() {
     let mut shard = Shard::new();
     let newer = Topology { epoch: 1, ..topology() };
@@ -127,6 +143,20 @@ fn members_learn_of_every_change_of_an_endpoint_once() {
     shard.configure(|settings| settings.timing.assignment_interval = 60 * SECOND);
     second.leave(&mut shard, -1).unwrap();
     assert_eq!(endpoints(&mut outdated, &mut shard), Some(vec![(1, vec![0, 1])]));
+}
+
+#[test]
+fn the_threads_of_an_instance_share_one_entry_for_their_endpoint() {
+    let mut shard = Shard::new();
+    let member = |(id, port): (&str, u16)| Client { process_id: port.to_string(), port: Some(port), ..Client::new(id) };
+    let [mut first, mut other, mut second] = [("first", 1), ("other", 2), ("second", 1)].map(member);
+    shard.settle(&mut [&mut first, &mut other, &mut second]);
+    let [own, sibling, foreign] = [&first, &second, &other].map(|client| client.partitions()[0].clone());
+    assert!(!own.is_empty() && !sibling.is_empty());
+    let mut both = [own, sibling].concat();
+    both.sort_unstable();
+    first.endpoint_epoch = -1;
+    assert_eq!(endpoints(&mut first, &mut shard), Some(vec![(2, foreign), (1, both)]));
 }
 
 #[test]
