@@ -475,6 +475,10 @@ impl Cluster {
         match within(time, Box::pin(Connection::open((host, port), expected, &self.shared.options))).await {
             Some(Err(error)) if error.code() == Some(ErrorCode::RebootstrapRequired) => {
                 self.rebootstrap();
+                // Callers that look for leaders or coordinators again would end with a timeout that names no cause.
+                if self.retries {
+                    self.warn_once(error.message());
+                }
                 Err(ClientError::Disconnected(error.message()))
             }
             Some(opened) => opened,
@@ -721,6 +725,21 @@ mod tests {
         broker.answer(exchange);
         broker.next(ApiKey::ListGroups).await.answer(&ListGroupsResponse::default());
         call.await.unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn misrouted_connection_is_reported_whoever_retries() {
+        let mut broker = ScriptedBroker::start().await;
+        let cluster = Cluster::new(&broker.properties(""), "test", |_| {}).unwrap().operation("listOffsets");
+        let opener = cluster.clone();
+        let opening = tokio::spawn(async move { opener.open(Route::Node(1)).await.map(drop) });
+        bootstrap(&mut broker, "cluster").await;
+        let refusal = ApiVersionsResponse { error_code: ErrorCode::RebootstrapRequired.code(), ..Default::default() };
+        next_connection(&mut broker, Some("cluster"), 1).await.answer(&refusal);
+
+        let text = opening.await.unwrap().unwrap_err().message();
+        assert!(text.contains("leads to another broker than broker 1 of cluster cluster"), "{text}");
+        assert_eq!(cluster.state().reported, BTreeSet::from([text]));
     }
 
     #[tokio::test]

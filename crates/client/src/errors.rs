@@ -252,6 +252,7 @@ fn usual_message(code: i16) -> String {
         Some(ErrorCode::OffsetOutOfRange) => {
             "The requested offset is not within the range of offsets maintained by the server."
         }
+        Some(ErrorCode::InvalidRecord) => "This record has failed the validation on broker and hence will be rejected.",
         Some(ErrorCode::PolicyViolation) => "Request parameters do not satisfy the configured policy.",
         Some(ErrorCode::DelegationTokenAuthDisabled) => "Delegation Token feature is not enabled.",
         Some(ErrorCode::DelegationTokenNotFound) => "Delegation Token is not found on server.",

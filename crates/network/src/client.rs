@@ -68,7 +68,11 @@ pub enum CallError {
     #[error("the peer is not the active controller")]
     Redirected(ActiveController),
     /// The address leads to another broker than the expected one (KIP-1242). Nothing was sent but the request for its versions.
-    #[error("the address leads to another broker than broker {} of cluster {}", .0.node_id, .0.cluster_id)]
+    #[error(
+        "the address leads to another broker than broker {} of cluster {}; check advertised.listeners",
+        .0.node_id,
+        .0.cluster_id
+    )]
     Misrouted(ExpectedNode),
     /// The peer does not have the API, or no version of it that this side can send. Nothing was sent.
     #[error("{0}")]

@@ -463,7 +463,9 @@ fn check_each(
     if let Some(size) = oversized {
         let message =
             format!("record {expected} takes {size} bytes, and max.decompressed.message.bytes is {body_bytes_max}");
-        return Err(ValidationError::new(ErrorCode::InvalidRecord, message).into());
+        // Kafka sends no message, but nothing else tells the producer which limit it has met.
+        let error = ValidationError { is_told: true, ..ValidationError::new(ErrorCode::InvalidRecord, message) };
+        return Err(error.into());
     }
     if !in_order {
         let message = format!("the offset of record {expected} in the batch is not consecutive");
@@ -507,11 +509,11 @@ mod tests {
                 builder.record(NOW, None, Some(b"small"), &[]);
                 builder.record(NOW, None, Some(&vec![0; value_bytes]), &[]);
                 let rules = ValidationRules { max_decompressed_message_bytes, ..rules() };
-                validate(builder.build(), &rules, NOW).err().map(|error| error.code)
+                validate(builder.build(), &rules, NOW).err().map(|error| (error.code, error.is_told))
             };
             for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
                 assert_eq!(refusal(codec, body_bytes), None, "{codec:?}");
-                assert_eq!(refusal(codec, body_bytes - 1), Some(ErrorCode::InvalidRecord), "{codec:?}");
+                assert_eq!(refusal(codec, body_bytes - 1), Some((ErrorCode::InvalidRecord, true)), "{codec:?}");
             }
             assert_eq!(refusal(Compression::None, 1), None);
         }
