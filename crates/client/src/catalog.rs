@@ -62,9 +62,22 @@ fn is_for_tls(name: &str) -> bool {
     name.starts_with("ssl.") || name == "security.providers"
 }
 
-/// Whether only OAUTHBEARER uses a property. Every mechanism checks the classes of its login.
-fn is_for_tokens(name: &str) -> bool {
-    name.starts_with("sasl.oauthbearer.") || name.starts_with("sasl.login.") && !name.ends_with(".class")
+/// The only mechanism that uses a property. Every mechanism checks the classes of its login.
+fn mechanism_of(name: &str) -> Option<&'static str> {
+    if name.starts_with("sasl.oauthbearer.") || name.starts_with("sasl.login.") && !name.ends_with(".class") {
+        return Some(dohle_oauth::MECHANISM);
+    }
+    name.starts_with("sasl.kerberos.").then_some(dohle_kerberos::MECHANISM)
+}
+
+/// Whether a property belongs to assertions, but the client sends its secret, or an assertion that another program has signed.
+fn is_unused_for_assertions(name: &str, properties: &Properties) -> bool {
+    const PREFIX: &str = "sasl.oauthbearer.assertion.";
+    let Some(own) = name.strip_prefix(PREFIX) else { return false };
+    let has = |own: &str| properties.text(&format!("{PREFIX}{own}")).is_some();
+    let is_grant =
+        properties.text("sasl.oauthbearer.jwt.retriever.class").is_some_and(|class| class.contains("JwtBearer"));
+    if has("file") { own != "file" } else { !has("claim.iss") && !is_grant }
 }
 
 /// A line that names the properties which have no effect in a consumer without a group, if there are any.
@@ -82,8 +95,8 @@ pub fn warning_without_group(properties: &Properties) -> Option<String> {
 pub(crate) fn warnings(kind: ClientKind, properties: &Properties) -> Vec<String> {
     // An unknown protocol is an error of its own.
     let (has_tls, has_login) = protocol(properties).unwrap_or((true, true));
-    let mechanism = properties.text("sasl.mechanism").filter(|name| *name != dohle_oauth::MECHANISM);
-    let [mut unknown, mut ignored, mut unprotected, mut of_tokens] = [const { Vec::new() }; 4];
+    let mechanism = properties.text("sasl.mechanism").unwrap_or(dohle_kerberos::MECHANISM);
+    let [mut unknown, mut ignored, mut unprotected, mut of_others, mut of_assertions] = [const { Vec::new() }; 5];
     for (name, value) in properties.iter() {
         let cell = column(kind).find(|(known, _)| *known == name).map(|(_, cell)| cell);
         match cell {
@@ -96,7 +109,8 @@ pub(crate) fn warnings(kind: ClientKind, properties: &Properties) -> Vec<String>
             Some(_) if is_for_tls(name) && !has_tls || name.starts_with("sasl.") && !has_login => {
                 unprotected.push(name.to_owned());
             }
-            Some("used") if mechanism.is_some() && is_for_tokens(name) => of_tokens.push(name.to_owned()),
+            Some("used") if mechanism_of(name).is_some_and(|only| only != mechanism) => of_others.push(name.to_owned()),
+            Some("used") if is_unused_for_assertions(name, properties) => of_assertions.push(name.to_owned()),
             Some("ignored") => ignored.push(name.to_owned()),
             Some(cell) if cell.strip_prefix('=').is_some_and(|only| !only.eq_ignore_ascii_case(value.trim())) => {
                 ignored.push(name.to_owned());
@@ -109,7 +123,11 @@ pub(crate) fn warnings(kind: ClientKind, properties: &Properties) -> Vec<String>
         ("Unknown properties have no effect".to_owned(), unknown),
         ("These properties have no effect in this tool".to_owned(), ignored),
         (format!("These properties have no effect with security.protocol={in_use}"), unprotected),
-        (format!("These properties have no effect with sasl.mechanism={}", mechanism.unwrap_or_default()), of_tokens),
+        (format!("These properties have no effect with sasl.mechanism={mechanism}"), of_others),
+        (
+            "These properties have no effect with assertion.file, or without assertion.claim.iss".to_owned(),
+            of_assertions,
+        ),
     ];
     let lists = lists.into_iter().filter(|(_, names)| !names.is_empty());
     properties.slips().cloned().chain(lists.map(|(words, names)| format!("{words}: {}", names.join(", ")))).collect()
@@ -148,6 +166,9 @@ mod tests {
                      sasl.oauthbearer.client.credentials.client.id=a\nsasl.oauthbearer.client.credentials.client.secret=b";
         let stores = "security.protocol=SSL\nssl.keystore.location=/missing\nssl.truststore.location=/missing";
         let texts = "security.protocol=SSL\nssl.keystore.certificate.chain=c\nssl.keystore.key=k\nssl.truststore.certificates=t";
+        // The last property that Kerberos reads is invalid, so that its library is not loaded.
+        let kerberos = "security.protocol=SASL_PLAINTEXT\nsasl.jaas.config=a.Krb5LoginModule required useTicketCache=true;\n\
+                        sasl.kerberos.service.name=kafka\nsasl.kerberos.min.time.before.relogin=-1";
         for kind in KINDS {
             ASKED.take();
             for lines in ["", "group.protocol=consumer", token] {
@@ -156,6 +177,8 @@ mod tests {
             for lines in [stores, texts] {
                 prepare(kind, lines).unwrap_err();
             }
+            let refused = prepare(kind, kerberos).unwrap_err().to_string();
+            assert!(refused.contains("sasl.kerberos.min.time.before.relogin=-1 is not a number"), "{refused}");
             let mut asked: BTreeSet<String> = ASKED.take();
             // The tools pass the group to the consumer, and providers are found by going through all properties.
             asked.extend(["group.id", "config.providers"].map(str::to_owned));
@@ -217,6 +240,24 @@ mod tests {
             "These properties have no effect with sasl.mechanism=PLAIN: sasl.login.read.timeout.ms, sasl.oauthbearer.scope",
         ];
         assert_eq!(warnings(ClientKind::Admin, &file(&format!("{lines}\n{PLAIN}\nsecurity.providers=x.Y"))), expected);
+        let lines = "security.protocol=SASL_SSL\nsasl.kerberos.service.name=kafka\nsasl.oauthbearer.scope=a";
+        for (choice, expected) in [
+            ("", "GSSAPI: sasl.oauthbearer.scope"),
+            ("sasl.mechanism=OAUTHBEARER", "OAUTHBEARER: sasl.kerberos.service.name"),
+        ] {
+            let expected = [format!("These properties have no effect with sasl.mechanism={expected}")];
+            assert_eq!(warnings(ClientKind::Admin, &file(&format!("{lines}\n{choice}"))), expected);
+        }
+    }
+
+    #[test]
+    fn key_that_signs_no_assertion_is_named() {
+        let lines =
+            "security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.assertion.private.key.file=k";
+        for (more, count) in [("assertion.claim.iss=a", 0), ("scope=a", 1), ("assertion.file=f", 1)] {
+            let shown = warnings(ClientKind::Admin, &file(&format!("{lines}\nsasl.oauthbearer.{more}")));
+            assert_eq!(shown.iter().filter(|line| line.ends_with("private.key.file")).count(), count, "{more}");
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dohle_config::ReferenceSource;
-use dohle_kerberos::Initiator;
+use dohle_kerberos::{InitiateError, Initiator};
 use dohle_network::{Credentials, LoginError};
 use dohle_oauth::{Settings, TokenSource};
 use dohle_protocol::ErrorCode;
@@ -160,16 +160,19 @@ impl Credentials for ConnectionLogin {
         }
     }
 
-    fn begin(&self) -> BoxFuture<'_, Result<Exchange, String>> {
+    fn begin(&self) -> BoxFuture<'_, Result<Exchange, LoginError>> {
         Box::pin(async move {
             match &self.login {
                 Login::Password(account) => Ok(account.begin(&nonce())),
                 Login::DelegationToken(account) => Ok(account.begin_with_token(&nonce())),
-                Login::Token(source) => bearer::begin(source).await,
+                Login::Token(source) => bearer::begin(source).await.map_err(LoginError::Failed),
                 Login::FixedToken(token) => Ok(Exchange::of_bearer(dohle_oauth::encode_token(&token.0, &[]))),
                 Login::Kerberos(initiator) => {
                     let environment = Environment::live(Handle::current(), Handle::current());
-                    initiator.begin(&self.host, &environment).await.map_err(|error| error.to_string())
+                    initiator.begin(&self.host, &environment).await.map_err(|error| match error {
+                        InitiateError::Fatal(error) => LoginError::Failed(error.to_string()),
+                        InitiateError::Transient(error) => LoginError::Unavailable(error.to_string()),
+                    })
                 }
             }
         })
@@ -200,6 +203,9 @@ pub(crate) fn refusal(error: LoginError, address: &str) -> ClientError {
         }
         LoginError::Refused { code, message } => ClientError::refused(code, message.as_deref()),
         LoginError::Failed(reason) => ClientError::refused(ErrorCode::SaslAuthenticationFailed.code(), Some(&reason)),
+        LoginError::Unavailable(reason) => {
+            ClientError::Disconnected(format!("cannot log in at {address} now: {reason}"))
+        }
     }
 }
 
@@ -290,6 +296,13 @@ mod tests {
             assert_eq!((login.hash, login.user.as_str(), login.password.as_str()), (hash, "a", "b;"));
             assert!(!format!("{login:?}").contains("b;"), "{login:?}");
         }
+    }
+
+    #[test]
+    fn login_is_repeated_only_if_a_ticket_may_still_come() {
+        let waiting = refusal(LoginError::Unavailable("no KDC".to_owned()), "host:1");
+        assert!(waiting.is_transient() && waiting.message().ends_with("no KDC"), "{waiting}");
+        assert!(!refusal(LoginError::Failed("no KDC".to_owned()), "host:1").is_transient());
     }
 
     #[test]

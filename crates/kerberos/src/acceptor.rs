@@ -1,7 +1,8 @@
 //! The server's side of a login. It needs the keytab, but never the KDC.
 
 use std::ops::Range;
-use std::sync::{Arc, Once};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use dohle_seams::{Offload, OffloadExt};
 
@@ -9,12 +10,10 @@ use crate::error::{AcceptError, KerberosError};
 use crate::library::{Context, Credential, GssError};
 use crate::principal_rules::{PrincipalRules, RULES};
 use crate::settings::{Keytab, Settings};
-use crate::{NO_SECURITY_LAYER, java_options};
+use crate::{NO_SECURITY_LAYER, PROTOCOL_ERRORS, java_options};
 
 /// The number of first tokens that a listener checks at the same time.
 const THREADS_MAX: usize = 4;
-/// The library's code for error 0 of RFC 4120.
-const PROTOCOL_ERRORS: i32 = -1_765_328_384;
 /// The errors of RFC 4120 after which Kafka lets a client try again: the client or its ticket is not valid yet, or the token
 /// is a replay.
 const TRANSIENT_ERRORS: [i32; 3] = [PROTOCOL_ERRORS + 21, PROTOCOL_ERRORS + 33, PROTOCOL_ERRORS + 34];
@@ -24,11 +23,18 @@ const SYSTEM_ERRORS: Range<i32> = 1..4096;
 /// Checks the tickets of the clients of a listener.
 #[derive(Debug)]
 pub struct Acceptor {
-    keys: Arc<Credential>,
+    service: Arc<Service>,
     rules: PrincipalRules,
     pool: Arc<dyn Offload>,
-    /// Clients repeat their logins many times a second while the replay cache fails.
-    system_warning: Once,
+}
+
+/// What the threads of a listener share.
+#[derive(Debug)]
+struct Service {
+    keytab: Keytab,
+    keys: Credential,
+    /// Whether a fault of this node has been logged since the last valid ticket. Clients try again many times a second.
+    has_warned: AtomicBool,
 }
 
 /// A login whose client has shown a valid ticket.
@@ -59,15 +65,11 @@ impl Acceptor {
             return Err(KerberosError("the login module needs useKeyTab=true with keyTab and principal".to_owned()));
         };
         let library = java_options::library()?;
-        let keys = Keytab::open(library, &keytab, Some(principal.as_str()).filter(|principal| *principal != "*"))?.keys;
+        let keytab = Keytab::new(library, &keytab, Some(principal.as_str()).filter(|principal| *principal != "*"))?;
+        let service = Arc::new(Service { keys: keytab.keys()?, keytab, has_warned: AtomicBool::new(false) });
         let rules = (settings.property)(RULES).unwrap_or_else(|| "DEFAULT".to_owned());
         let rules = PrincipalRules::parse(&rules, library.default_realm().as_deref())?;
-        Ok(Self {
-            keys: Arc::new(keys),
-            rules,
-            pool: offload.pool("kerberos-accept", THREADS_MAX),
-            system_warning: Once::new(),
-        })
+        Ok(Self { service, rules, pool: offload.pool("kerberos-accept", THREADS_MAX) })
     }
 
     /// Checks the next token of a client. `accepted` is `None` for its first one.
@@ -77,9 +79,8 @@ impl Acceptor {
     pub async fn evaluate(&self, accepted: Option<AcceptedContext>, token: &[u8]) -> Result<Step, AcceptError> {
         match accepted {
             None => {
-                let (keys, token) = (Arc::clone(&self.keys), token.to_vec());
-                let (context, principal, proof) =
-                    self.pool.run(move || Context::accept(&keys, &token)).await.map_err(|it| self.refusal(it))?;
+                let (service, token) = (Arc::clone(&self.service), token.to_vec());
+                let (context, principal, proof) = self.pool.run(move || service.accept(&token)).await?;
                 let accepted = AcceptedContext { context, principal, has_offered: false };
                 // A client that has asked for the proof acknowledges it with an empty token.
                 if proof.is_empty() { accepted.offer() } else { Ok(Step::Challenge(proof, accepted)) }
@@ -95,15 +96,30 @@ impl Acceptor {
             }
         }
     }
+}
 
-    fn refusal(&self, error: GssError) -> AcceptError {
-        if !SYSTEM_ERRORS.contains(&error.code) {
-            return error.into();
+impl Service {
+    /// Like [`Context::accept`]. Clients give up after a refusal, so a fault of this node must not look like one. Blocks.
+    fn accept(&self, token: &[u8]) -> Result<(Context, String, Vec<u8>), AcceptError> {
+        let error = match Context::accept(&self.keys, token) {
+            Ok(accepted) => {
+                self.has_warned.store(false, Ordering::Relaxed);
+                return Ok(accepted);
+            }
+            Err(error) => error,
+        };
+        // The library has the same code for a missing keytab as for a ticket with an unknown key.
+        let reason = match self.keytab.keys() {
+            Err(fault) => fault.0,
+            Ok(_) if SYSTEM_ERRORS.contains(&error.code) => {
+                format!("{error}; if the replay cache fails, set KRB5RCACHEDIR to a writable folder")
+            }
+            Ok(_) => return Err(error.into()),
+        };
+        if !self.has_warned.swap(true, Ordering::Relaxed) {
+            tracing::warn!(reason, "cannot check Kerberos logins");
         }
-        self.system_warning.call_once(|| {
-            tracing::warn!(%error, "cannot check Kerberos logins; if the replay cache fails, set KRB5RCACHEDIR to a writable folder");
-        });
-        AcceptError::Transient(error.to_string())
+        Err(AcceptError::Transient(reason))
     }
 }
 

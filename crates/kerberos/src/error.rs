@@ -5,6 +5,17 @@
 #[error("{0}")]
 pub struct KerberosError(pub(crate) String);
 
+/// Why this side has no ticket for a node.
+#[derive(Debug, thiserror::Error)]
+pub enum InitiateError {
+    /// The account has never worked, or the KDC does not know the node.
+    #[error(transparent)]
+    Fatal(KerberosError),
+    /// The account has worked before, so the KDC may come back, or another program may renew the ticket cache.
+    #[error(transparent)]
+    Transient(KerberosError),
+}
+
 /// Why a listener does not accept a client.
 #[derive(Debug, thiserror::Error)]
 pub enum AcceptError {

@@ -1,20 +1,23 @@
 //! The client's side of a login, for nodes and tools.
 
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use dohle_seams::{Environment, Offload, OffloadExt};
 use dohle_security::login::{Exchange, SecurityContext};
 use parking_lot::Mutex;
 
-use crate::error::KerberosError;
+use crate::error::{InitiateError, KerberosError};
 use crate::library::{Context, Credential, GssError, Library, Name};
 use crate::renewal::{Decision, Renewal};
 use crate::settings::{Keytab, Location, ModuleOptions, Settings};
-use crate::{NO_SECURITY_LAYER, java_options};
+use crate::{NO_SECURITY_LAYER, PROTOCOL_ERRORS, java_options};
 
 /// The number of logins that can wait for the KDC at the same time.
 const THREADS_MAX: usize = 4;
+/// The error of RFC 4120 for a service that the KDC does not know.
+const UNKNOWN_SERVICE: i32 = PROTOCOL_ERRORS + 7;
 
 /// Logs in with the tickets in a cache, or with those that it gets for the keys in a keytab.
 #[derive(Debug)]
@@ -27,6 +30,8 @@ pub struct Initiator {
     /// The path of the keytab.
     keytab: Option<String>,
     renewal: Mutex<Renewal<Arc<Credential>>>,
+    /// Whether a login has ever got a ticket for a node.
+    has_worked: AtomicBool,
     pool: OnceLock<Arc<dyn Offload>>,
 }
 
@@ -43,27 +48,37 @@ impl Initiator {
         }
         let (service, renewal) = (settings.service_name()?, Mutex::new(Renewal::new(settings)?));
         let library = java_options::library()?;
-        let keytab =
-            keytab.zip(principal.as_deref()).map(|(it, principal)| Keytab::open(library, &it, Some(principal)));
-        let keytab = match keytab.transpose() {
-            Ok(keytab) => keytab.map(|keytab| keytab.path),
-            // The ticket cache may do.
-            Err(_) if ticket_cache.as_ref().is_some_and(|it| cached(library, it, principal.as_deref()).is_ok()) => None,
-            Err(error) => return Err(error),
-        };
-        Ok(Self { library, service, principal, ticket_cache, keytab, renewal, pool: OnceLock::new() })
+        let keytab = keytab.zip(principal.as_deref()).map(|(it, principal)| Keytab::new(library, &it, Some(principal)));
+        let keytab = keytab.transpose()?;
+        // The ticket cache may do for now, and the keytab may be usable by the time its ticket expires.
+        if let Some(Err(error)) = keytab.as_ref().map(Keytab::keys)
+            && ticket_cache.as_ref().is_none_or(|it| cached(library, it, principal.as_deref()).is_err())
+        {
+            return Err(error);
+        }
+        let (keytab, has_worked) = (keytab.map(|keytab| keytab.path), AtomicBool::new(false));
+        Ok(Self { library, service, principal, ticket_cache, keytab, renewal, has_worked, pool: OnceLock::new() })
     }
 
     /// Begins a login at the node on `host`. May be cancelled.
     ///
     /// # Errors
     /// If there is no ticket for that node.
-    pub async fn begin(self: &Arc<Self>, host: &str, environment: &Environment) -> Result<Exchange, KerberosError> {
+    pub async fn begin(self: &Arc<Self>, host: &str, environment: &Environment) -> Result<Exchange, InitiateError> {
         let (initiator, host, own_environment) = (Arc::clone(self), host.to_owned(), environment.clone());
         // While the KDC is silent, callers give up faster than the queue moves.
         let caller = Arc::new(());
         let waiting = Arc::downgrade(&caller);
-        let work = move || waiting.upgrade().map(|_| initiator.first_token(&host, &own_environment));
+        let work = move || {
+            let exchange = (waiting.strong_count() > 0).then(|| initiator.first_token(&host, &own_environment));
+            // A caller that has given up knows only that its connection has taken too long.
+            if let Some(Err(error)) = &exchange
+                && waiting.strong_count() == 0
+            {
+                tracing::warn!(%error, "a login has waited for the KDC in vain");
+            }
+            exchange
+        };
         let exchange = self.pool(environment).run(work).await;
         drop(caller);
         exchange.expect("the caller has been waiting")
@@ -78,20 +93,39 @@ impl Initiator {
         &**self.pool.get_or_init(|| environment.offload.pool("kerberos-login", THREADS_MAX))
     }
 
-    fn first_token(self: &Arc<Self>, host: &str, environment: &Environment) -> Result<Exchange, KerberosError> {
-        let tickets = self.tickets(environment)?;
-        let failed = |error| KerberosError(format!("cannot get a ticket for {}/{host}: {error}", self.service));
-        let service = self.service_on(host).map_err(failed)?;
-        let (context, token) = Context::initiate(&tickets, &service).map_err(failed)?;
+    fn first_token(self: &Arc<Self>, host: &str, environment: &Environment) -> Result<Exchange, InitiateError> {
+        // As in Java, an outage of the KDC does not end a client that has been running.
+        let failure = |error| match self.has_worked.load(Ordering::Relaxed) {
+            true => InitiateError::Transient(error),
+            false => InitiateError::Fatal(error),
+        };
+        let tickets = self.tickets(environment).map_err(failure)?;
+        let (service, context, token) = self.initiate(&tickets, host).map_err(|error| {
+            let reason = KerberosError(format!("cannot get a ticket for {}/{host}: {error}", self.service));
+            if error.code == UNKNOWN_SERVICE { InitiateError::Fatal(reason) } else { failure(reason) }
+        })?;
+        self.has_worked.store(true, Ordering::Relaxed);
         let login = Login { context, tickets, service, awaited: ExpectedToken::Proof };
         Ok(Exchange::of_security_context(token, Box::new(login)))
     }
 
-    /// Java leaves a fully qualified name as it is, whereas the library would replace it by what DNS says about its address.
-    fn service_on(&self, host: &str) -> Result<Name, GssError> {
-        let Some(host) = fully_qualified(host) else { return Name::service(self.library, &self.service, host) };
+    /// Returns the name of the service on `host`, with a context and its first token.
+    fn initiate(&self, tickets: &Credential, host: &str) -> Result<(Name, Context, Vec<u8>), GssError> {
+        let at = |service: Name| -> Result<_, GssError> {
+            let (context, token) = Context::initiate(tickets, &service)?;
+            Ok((service, context, token))
+        };
+        // Java leaves a fully qualified name as it is, whereas the library would replace it by what DNS says about its address.
+        let Some(host) = fully_qualified(host) else { return at(Name::service(self.library, &self.service, host)?) };
+        let in_realm = |realm: &str| Name::principal(self.library, &format!("{}/{host}@{realm}", self.service));
         let realm = self.library.realm_of_host(&host).unwrap_or_default();
-        Name::principal(self.library, &format!("{}/{host}@{realm}", self.service))
+        match at(in_realm(&realm)?) {
+            // The library has tried the user's realm and the host's domain. Java takes the default realm.
+            Err(error) if error.code == UNKNOWN_SERVICE && realm.is_empty() => {
+                at(in_realm(&self.library.default_realm().ok_or(error)?)?)
+            }
+            result => result,
+        }
     }
 
     fn tickets(self: &Arc<Self>, environment: &Environment) -> Result<Arc<Credential>, KerberosError> {

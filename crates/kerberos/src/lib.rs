@@ -15,7 +15,7 @@ mod renewal;
 mod settings;
 
 pub use acceptor::{AcceptedContext, Acceptor, Step};
-pub use error::{AcceptError, KerberosError};
+pub use error::{AcceptError, InitiateError, KerberosError};
 pub use initiator::Initiator;
 pub use java_options::apply_java_options;
 pub use principal_rules::PrincipalRules;
@@ -26,6 +26,9 @@ pub const MECHANISM: &str = dohle_security::SaslMechanism::Gssapi.name();
 
 /// The last part of the class name of the mechanism's login module.
 pub const LOGIN_MODULE: &str = "Krb5LoginModule";
+
+/// The library's code for error 0 of RFC 4120.
+const PROTOCOL_ERRORS: i32 = -1_765_328_384;
 
 /// The bit for "no security layer", and a maximum message size of 0. Kafka leaves the protection of requests to TLS.
 const NO_SECURITY_LAYER: [u8; 4] = [1, 0, 0, 0];

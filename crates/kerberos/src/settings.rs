@@ -43,11 +43,13 @@ pub(crate) enum Location {
     Named(String),
 }
 
-/// A keytab that has a key of its principal.
+/// A keytab, which other programs may replace at any time.
 #[derive(Debug)]
 pub(crate) struct Keytab {
+    library: &'static Library,
     pub(crate) path: String,
-    pub(crate) keys: Credential,
+    /// `None` stands for all of its principals.
+    principal: Option<String>,
 }
 
 impl Settings<'_> {
@@ -124,22 +126,25 @@ impl Location {
 }
 
 impl Keytab {
-    /// Checks that a keytab has a key of `principal`, or any key without one. Blocks, but needs no KDC.
-    pub(crate) fn open(
+    /// Finds the path, without reading the keytab. Blocks.
+    pub(crate) fn new(
         library: &'static Library,
         location: &Location,
         principal: Option<&str>,
     ) -> Result<Self, KerberosError> {
         let path = location.name().map(str::to_owned).or_else(|| library.default_keytab());
         let path = path.ok_or_else(|| KerberosError("keyTab is missing, and krb5.conf cannot be read".to_owned()))?;
+        Ok(Self { library, path, principal: principal.map(str::to_owned) })
+    }
+
+    /// Checks that the keytab has a key of its principal now. Blocks, but needs no KDC.
+    pub(crate) fn keys(&self) -> Result<Credential, KerberosError> {
+        let (library, path, principal) = (self.library, &self.path, self.principal.as_deref());
         let name = principal.map(|principal| Name::principal(library, principal)).transpose();
-        match name.and_then(|name| Credential::of_service(library, &path, name.as_ref())) {
-            Ok(keys) => Ok(Self { path, keys }),
-            Err(error) => Err(KerberosError(format!(
-                "cannot use the keytab {path} for {}: {error}",
-                principal.unwrap_or("any principal")
-            ))),
-        }
+        name.and_then(|name| Credential::of_service(library, path, name.as_ref())).map_err(|error| {
+            let principal = principal.unwrap_or("any principal");
+            KerberosError(format!("cannot use the keytab {path} for {principal}: {error}"))
+        })
     }
 }
 

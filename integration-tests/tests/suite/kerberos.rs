@@ -185,6 +185,14 @@ fn accept_clients(realm: &mut Realm) -> Result<()> {
     realm.expect("denied", &format!("{CACHED} serviceName=other"), "invalid credentials with SASL mechanism GSSAPI")?;
     realm.nodes[1].wait_for_log(&["refusing a Kerberos login", "other/localhost"])?;
 
+    // A client waits while the node's keytab is missing.
+    let (keytab, moved) = (realm.kdc.keytab(SERVICE), realm.kdc.path("moved"));
+    fs::rename(&keytab, &moved)?;
+    let waiting = realm.start_own("kafka-topics --list", CACHED)?;
+    realm.nodes[1].wait_for_log(&["WARN", "cannot use the keytab"])?;
+    fs::rename(&moved, &keytab)?;
+    waiting.succeed(PATIENCE)?;
+
     // The listener finds a new key without a restart, and still accepts the tickets for the old one.
     realm.kdc.replace_key(SERVICE, "aes256-cts-hmac-sha384-192", &realm.kdc.keytab(SERVICE))?;
     realm.expect("new-key", &realm.keys_of("admin"), CREATED)?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dohle_config::ServerConfig;
 use dohle_kerberos::Initiator;
-use dohle_network::Credentials;
+use dohle_network::{Credentials, LoginError};
 use dohle_oauth::{OAuthContext, TokenSource};
 use dohle_security::SaslMechanism;
 use dohle_security::login::{Account, Exchange};
@@ -90,10 +90,10 @@ impl Credentials for ConnectionLogin {
         }
     }
 
-    fn begin(&self) -> BoxFuture<'_, Result<Exchange, String>> {
+    fn begin(&self) -> BoxFuture<'_, Result<Exchange, LoginError>> {
         let Login { credential, oauth } = &self.login;
         Box::pin(async move {
-            match credential {
+            let exchange = match credential {
                 Credential::Password(account) => Ok(account.begin(&nonce(&*oauth.environment.randomness))),
                 Credential::Token(source) => {
                     source.message(oauth).await.map(Exchange::of_bearer).map_err(|error| error.to_string())
@@ -101,7 +101,9 @@ impl Credentials for ConnectionLogin {
                 Credential::Kerberos(initiator) => {
                     initiator.begin(&self.host, &oauth.environment).await.map_err(|error| error.to_string())
                 }
-            }
+            };
+            // A node tries again after every kind of failure.
+            exchange.map_err(LoginError::Failed)
         })
     }
 

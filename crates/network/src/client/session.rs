@@ -31,8 +31,8 @@ pub trait Credentials: Send + Sync + Debug {
     /// Begins a login.
     ///
     /// # Errors
-    /// The reason why there is no token to log in with.
-    fn begin(&self) -> BoxFuture<'_, Result<Exchange, String>>;
+    /// [`LoginError::Failed`] or [`LoginError::Unavailable`] if there is no token to log in with.
+    fn begin(&self) -> BoxFuture<'_, Result<Exchange, LoginError>>;
 
     /// Called when a peer has refused the login, so that the next one can use a new token.
     fn on_refusal(&self) {}
@@ -62,6 +62,9 @@ pub enum LoginError {
     /// This side has no token, or the peer has not proven that it knows the user.
     #[error("{0}")]
     Failed(String),
+    /// This side has no token now, but may get one for a later connection.
+    #[error("{0}")]
+    Unavailable(String),
 }
 
 /// The times of a session that ends.
@@ -154,7 +157,7 @@ async fn log_in(
     deadline: Instant,
 ) -> Result<Option<SessionTimes>, CallError> {
     let mechanism = credentials.mechanism();
-    let mut exchange = credentials.begin().await.map_err(LoginError::Failed)?;
+    let mut exchange = credentials.begin().await?;
     let chosen = client.request(&SaslHandshakeRequest { mechanism: mechanism.to_owned() }, deadline).await?;
     if chosen.error_code != ErrorCode::None.code() {
         return Err(LoginError::Handshake { code: chosen.error_code, mechanism, enabled: chosen.mechanisms }.into());

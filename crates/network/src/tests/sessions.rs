@@ -93,7 +93,7 @@ impl Credentials for Alice {
         "PLAIN"
     }
 
-    fn begin(&self) -> BoxFuture<'_, Result<Exchange, String>> {
+    fn begin(&self) -> BoxFuture<'_, Result<Exchange, LoginError>> {
         Box::pin(async {
             Ok(Account { hash: None, user: "alice".to_owned(), password: "pencil".to_owned() }.begin(""))
         })
