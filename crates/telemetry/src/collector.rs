@@ -16,9 +16,11 @@ const TIMEOUTS: Timeouts = Timeouts { connect: Duration::from_secs(10), read: Du
 /// The names of metrics repeat so often that the fastest level is enough.
 const GZIP_LEVEL: i32 = 1;
 
-/// Why a collector has not taken a request.
+/// Why a collector has not taken all of a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ExportError {
+    /// It has taken the request, but objects to some of its metrics. These must not be sent again.
+    Partial { rejected_data_points: u64, reason: String },
     /// The same request may succeed later, but not before `retry_after`.
     Transient { reason: String, retry_after: Duration },
     /// The content is malformed or too long. Parts of it may succeed.
@@ -71,11 +73,11 @@ fn outcome(response: &Response<Bytes>) -> Result<(), ExportError> {
     let status = response.status();
     if status.is_success() {
         if let Some((rejected_data_points, reason)) = otlp::partial_success(response.body()) {
-            tracing::warn!(rejected_data_points, reason, "the collector objects to some client metrics");
+            return Err(ExportError::Partial { rejected_data_points, reason });
         }
         return Ok(());
     }
-    let reason = match otlp::status_message(response.body()).as_str() {
+    let reason = match explanation(response).as_str() {
         "" => format!("it answers {status}"),
         message => format!("it answers {status}: {message}"),
     };
@@ -92,6 +94,16 @@ fn outcome(response: &Response<Bytes>) -> Result<(), ExportError> {
     })
 }
 
+/// OTLP asks for a `Status` in Protobuf, but Prometheus and many gateways explain their errors in text.
+fn explanation(response: &Response<Bytes>) -> String {
+    let kind = response.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
+    if kind.starts_with(b"text/plain") || kind.starts_with(b"application/json") {
+        otlp::excerpt(response.body().trim_ascii())
+    } else {
+        otlp::status_message(response.body())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -102,6 +114,8 @@ mod tests {
             outcome(&Response::builder().status(status).header(RETRY_AFTER, "7").body(Bytes::from(body)).unwrap())
         };
         assert_eq!(answer(200, b""), Ok(()));
+        let partial = ExportError::Partial { rejected_data_points: 3, reason: "old".to_owned() };
+        assert_eq!(answer(200, b"\x0a\x07\x08\x03\x12\x03old"), Err(partial));
         let (reason, retry_after) = ("it answers 429 Too Many Requests".to_owned(), Duration::from_secs(7));
         assert_eq!(answer(429, b""), Err(ExportError::Transient { reason, retry_after }));
         assert_eq!(
@@ -111,5 +125,12 @@ mod tests {
         for status in [301, 401, 404, 500] {
             assert!(matches!(answer(status, b"<html>"), Err(ExportError::Permanent(_))), "{status}");
         }
+    }
+
+    #[test]
+    fn explanation_in_plain_text_is_kept() {
+        let response = Response::builder().status(400).header(CONTENT_TYPE, "text/plain; charset=utf-8");
+        let error = outcome(&response.body(Bytes::from("no deltas\n")).unwrap());
+        assert_eq!(error, Err(ExportError::Content("it answers 400 Bad Request: no deltas".to_owned())));
     }
 }

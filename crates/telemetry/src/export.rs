@@ -3,6 +3,7 @@
 //! A push occupies the queue until the collector has taken or rejected it. While the collector is away, the queue keeps what it has
 //! and refuses more.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -28,11 +29,22 @@ struct QueuedPush {
     _room: OwnedSemaphorePermit,
 }
 
-/// The numbers of pushes that have left the queue.
+/// The numbers of pushes that have left the queue, or have not fitted into it.
 #[derive(Debug, Default)]
 pub(crate) struct Outcomes {
     pub(crate) exported: AtomicU64,
     pub(crate) dropped: AtomicU64,
+    /// Since the exporter has last warned of them.
+    overflowed: AtomicU64,
+}
+
+/// Each of these has its own warning, so that a frequent one does not hide the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Problem {
+    Outage,
+    Rejection,
+    Objection,
+    Overflow,
 }
 
 #[derive(Debug)]
@@ -50,7 +62,8 @@ impl ExportQueue {
     pub(crate) fn new<C: Collector>(bytes_max: u32, collector: C) -> (Self, Exporter<C>) {
         let (sender, receiver) = mpsc::unbounded_channel();
         let (room, outcomes) = (Arc::new(Semaphore::new(bytes_max as usize)), Arc::default());
-        let exporter = Exporter { receiver, collector, outcomes: Arc::clone(&outcomes), last_warning: None };
+        let exporter =
+            Exporter { receiver, collector, outcomes: Arc::clone(&outcomes), last_warnings: BTreeMap::new() };
         (Self { sender, room, bytes_max, outcomes }, exporter)
     }
 
@@ -58,7 +71,11 @@ impl ExportQueue {
     pub(crate) fn add(&self, metrics: Vec<u8>) -> Result<(), ErrorCode> {
         let size = u32::try_from(metrics.len()).ok().filter(|size| *size <= self.bytes_max);
         let room = Arc::clone(&self.room).try_acquire_many_owned(size.ok_or(ErrorCode::TelemetryTooLarge)?);
-        let push = QueuedPush { metrics: metrics.into(), _room: room.map_err(|_| ErrorCode::ThrottlingQuotaExceeded)? };
+        let Ok(room) = room else {
+            self.outcomes.overflowed.fetch_add(1, Ordering::Relaxed);
+            return Err(ErrorCode::ThrottlingQuotaExceeded);
+        };
+        let push = QueuedPush { metrics: metrics.into(), _room: room };
         self.sender.send(push).map_err(|_| ErrorCode::ThrottlingQuotaExceeded)
     }
 
@@ -76,8 +93,8 @@ pub(crate) struct Exporter<C> {
     receiver: mpsc::UnboundedReceiver<QueuedPush>,
     collector: C,
     outcomes: Arc<Outcomes>,
-    /// `None` while exports succeed.
-    last_warning: Option<Instant>,
+    /// Empty while exports succeed.
+    last_warnings: BTreeMap<Problem, Instant>,
 }
 
 impl<C: Collector> Exporter<C> {
@@ -105,12 +122,21 @@ impl<C: Collector> Exporter<C> {
         let (mut parts, mut backoff, mut is_complete) = (vec![batch], BACKOFF_MIN, true);
         while let Some(mut part) = parts.pop() {
             let request = part.iter().map(|push| &*push.metrics).collect::<Vec<_>>().concat();
-            match self.collector.export(request).await {
+            let result = self.collector.export(request).await;
+            self.warn_of_overflow();
+            match result {
                 Ok(()) => {
                     self.outcomes.exported.fetch_add(part.len() as u64, Ordering::Relaxed);
                 }
+                Err(ExportError::Partial { rejected_data_points, reason }) => {
+                    self.outcomes.exported.fetch_add(part.len() as u64, Ordering::Relaxed);
+                    is_complete = false;
+                    if self.is_warning_due(Problem::Objection) {
+                        tracing::warn!(rejected_data_points, reason, "the collector objects to some client metrics");
+                    }
+                }
                 Err(ExportError::Transient { reason, retry_after }) => {
-                    if self.is_warning_due() {
+                    if self.is_warning_due(Problem::Outage) {
                         tracing::warn!(reason, "cannot export client metrics to the collector; trying again");
                     }
                     parts.push(part);
@@ -124,22 +150,31 @@ impl<C: Collector> Exporter<C> {
                 Err(ExportError::Content(reason) | ExportError::Permanent(reason)) => {
                     self.outcomes.dropped.fetch_add(part.len() as u64, Ordering::Relaxed);
                     is_complete = false;
-                    if self.is_warning_due() {
+                    if self.is_warning_due(Problem::Rejection) {
                         tracing::warn!(reason, "the collector rejects client metrics; they are dropped");
                     }
                 }
             }
         }
         // Success only counts as a recovery once the warning is old. Otherwise, one faulty client would fill the log.
-        if is_complete && self.last_warning.take_if(|last| last.elapsed() >= WARNING_INTERVAL).is_some() {
+        if is_complete && self.last_warnings.values().max().is_some_and(|last| last.elapsed() >= WARNING_INTERVAL) {
+            self.last_warnings.clear();
             tracing::info!("the collector accepts client metrics again");
         }
     }
 
-    fn is_warning_due(&mut self) -> bool {
-        let is_due = self.last_warning.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL);
+    /// A collector that is merely too slow answers every request with success, so nothing else would tell of the loss.
+    fn warn_of_overflow(&mut self) {
+        if self.outcomes.overflowed.load(Ordering::Relaxed) > 0 && self.is_warning_due(Problem::Overflow) {
+            let pushes = self.outcomes.overflowed.swap(0, Ordering::Relaxed);
+            tracing::warn!(pushes, "client metrics are lost, because telemetry.otlp.queue.max.bytes is reached");
+        }
+    }
+
+    fn is_warning_due(&mut self, problem: Problem) -> bool {
+        let is_due = self.last_warnings.get(&problem).is_none_or(|last| last.elapsed() >= WARNING_INTERVAL);
         if is_due {
-            self.last_warning = Some(Instant::now());
+            self.last_warnings.insert(problem, Instant::now());
         }
         is_due
     }
@@ -182,7 +217,7 @@ mod tests {
             queue.add(push.as_bytes().to_vec()).unwrap();
         }
         queue.drain().await;
-        let Outcomes { exported, dropped } = &*queue.outcomes;
+        let Outcomes { exported, dropped, .. } = &*queue.outcomes;
         (recorder.requests.lock().join(" "), exported.load(Ordering::Relaxed), dropped.load(Ordering::Relaxed))
     }
 
@@ -226,6 +261,29 @@ mod tests {
             start(4, |text, _| if text.contains('!') { Err(ExportError::Content(String::new())) } else { Ok(()) });
         let found = export(&queue, &recorder, &["a", "!", "b", "c"]).await;
         assert_eq!(found, ("a!bc@200 a!@200 a@200 !@200 bc@200".to_owned(), 3, 1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_problem_has_its_own_warning_once_a_minute() {
+        let answer: Answer = |text, time| match text {
+            "a" if time.as_secs() < 1 => Err(transient(0)),
+            "a" => Err(ExportError::Partial { rejected_data_points: 1, reason: String::new() }),
+            "b" => Err(ExportError::Permanent(String::new())),
+            _ => Ok(()),
+        };
+        let recorder = Recorder { answer, started: Instant::now(), requests: Arc::default() };
+        let (queue, mut exporter) = ExportQueue::new(1, recorder);
+        let mut warnings = Vec::new();
+        for push in ["c", "a", "b", "a"] {
+            queue.add(push.into()).unwrap();
+            assert_eq!(queue.add("x".into()), Err(ErrorCode::ThrottlingQuotaExceeded));
+            let batch = exporter.next_batch().await.unwrap();
+            exporter.export(batch).await;
+            warnings.push(exporter.last_warnings.clone());
+        }
+        assert_eq!(warnings[0].keys().collect::<Vec<_>>(), [&Problem::Overflow]);
+        assert_eq!((warnings[2].len(), &warnings[2]), (4, &warnings[3]));
+        assert_eq!(queue.outcomes.exported.load(Ordering::Relaxed), 3);
     }
 
     #[tokio::test(start_paused = true)]

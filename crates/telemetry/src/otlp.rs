@@ -133,7 +133,11 @@ pub(crate) fn status_message(response: &[u8]) -> String {
 
 /// The start of a string field, for the log.
 fn text_of(message: &[u8], number: u64) -> String {
-    let text = values_of(message, number).unwrap_or_default().pop().unwrap_or_default();
+    excerpt(values_of(message, number).unwrap_or_default().pop().unwrap_or_default())
+}
+
+/// The start of a collector's text, for the log.
+pub(crate) fn excerpt(text: &[u8]) -> String {
     String::from_utf8_lossy(text).chars().take(200).collect()
 }
 
