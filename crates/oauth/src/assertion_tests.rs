@@ -73,6 +73,18 @@ async fn assertion_in_a_file_takes_the_place_of_the_secret_and_of_the_key() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn key_needs_no_lines_around_its_base64() {
+    let oauth = OAuthContext::with_key(1);
+    let key = new_key(&oauth);
+    let pem = key.serialize_pem();
+    oauth.save("/etc/key", &pem.lines().filter(|line| !line.starts_with('-')).collect::<Vec<_>>().join("\r\n"));
+    let fields = form(&oauth, Grant::jwt_bearer, &[KEY, ES256]).await.unwrap();
+    let assertion = Jwt::parse(&fields["assertion"]).unwrap();
+    let public = UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, key.public_key_raw());
+    assert!(public.verify(assertion.signed.as_bytes(), &assertion.signature).is_ok());
+}
+
+#[tokio::test(start_paused = true)]
 async fn mistakes_are_named() {
     let oauth = OAuthContext::with_key(1);
     new_key(&oauth);

@@ -36,12 +36,17 @@ pub enum SigningError {
 pub struct SigningKey(PrivateKeyDer<'static>);
 
 impl SigningKey {
-    /// Reads the first private key of a PEM text. Decrypting it may take a second.
+    /// Reads the first private key of a PEM text. As in Kafka, a key in PKCS8 may lack the lines `BEGIN` and `END`. Decrypting it may
+    /// take a second.
     ///
     /// # Errors
     /// If there is none, or the password does not fit.
     pub fn from_pem(text: &str, password: Option<&str>) -> Result<Self, SigningError> {
-        let first = pem::keys(text, "", password)?.into_iter().next();
+        let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || byte.is_ascii_whitespace() || b"+/=".contains(&byte);
+        let is_bare = !text.trim().is_empty() && text.bytes().all(is_base64);
+        let label = if password.is_some() { "ENCRYPTED PRIVATE KEY" } else { "PRIVATE KEY" };
+        let framed = is_bare.then(|| format!("-----BEGIN {label}-----{text}-----END {label}-----"));
+        let first = pem::keys(framed.as_deref().unwrap_or(text), "", password)?.into_iter().next();
         first.map(|entry| Self(entry.key)).ok_or(SigningError::NoKey)
     }
 
