@@ -26,7 +26,7 @@ use dohle_seams::{Randomness, WallClock};
 
 use crate::decision::Requester;
 use crate::decision::{Context, Decision};
-use crate::delegation_tokens::DelegationTokens;
+use crate::delegation_tokens::{DelegationTokens, expired_tokens};
 use crate::mutation_quota::MutationQuota;
 use crate::sessions::Sessions;
 use crate::update_features::QuorumKind;
@@ -329,7 +329,13 @@ impl Controller {
         self.adopt(decision)
     }
 
-    /// Removes the delegation tokens that have expired.
+    /// Whether [`Self::remove_expired_tokens`] has anything to do.
+    #[must_use]
+    pub fn has_expired_tokens(&self) -> bool {
+        expired_tokens(self.decided.image(), self.settings.clock.now_ms()).next().is_some()
+    }
+
+    /// Removes the delegation tokens that have expired, as many as fit into a batch.
     pub fn remove_expired_tokens(&mut self) {
         let records = self.tokens.remove_expired(self.decided.image(), self.settings.clock.now_ms());
         self.adopt(Decision { records, response: () });

@@ -169,8 +169,7 @@ impl DelegationTokens {
 
     /// Removes the tokens that have expired, as many as fit into a batch.
     pub(crate) fn remove_expired(&mut self, image: &Image, now_ms: i64) -> Vec<MetadataRecord> {
-        let expired = image.accounts().tokens().filter(|token| valid_until_ms(token) < now_ms);
-        expired.take(RECORDS_MAX).map(|token| self.remove(token)).collect()
+        expired_tokens(image, now_ms).take(RECORDS_MAX).map(|token| self.remove(token)).collect()
     }
 
     fn remove(&mut self, token: &DelegationTokenRecord) -> MetadataRecord {
@@ -198,6 +197,10 @@ impl DelegationTokens {
 pub fn named_owner(request: &CreateDelegationTokenRequest) -> Option<Principal> {
     let name = request.owner_principal_name.as_deref().filter(|name| !name.is_empty())?;
     Some(Principal::new(request.owner_principal_type.as_deref().unwrap_or_default(), name))
+}
+
+pub(crate) fn expired_tokens(image: &Image, now_ms: i64) -> impl Iterator<Item = &DelegationTokenRecord> {
+    image.accounts().tokens().filter(move |token| valid_until_ms(token) < now_ms)
 }
 
 /// Nodes have no tokens of their own.

@@ -68,7 +68,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
 async fn create(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
     let renewers = principals(options, RENEWER)?;
     let max_lifetime_ms: i64 = options.number(MAX_LIFETIME)?.unwrap_or(-1);
-    let owner = options.value(OWNER)?.map(principal).transpose()?;
+    let owner = new_owner(options)?;
     let shown = java::list(&renewers);
     writeln!(out, "Calling create token operation with renewers :{shown} , max-life-time-period :{max_lifetime_ms}")?;
     let token = admin.create_delegation_token(NewDelegationToken { owner, renewers, max_lifetime_ms }).await?;
@@ -99,6 +99,14 @@ async fn describe(options: &Options, admin: &Admin, out: &mut dyn Write) -> Resu
     let tokens = admin.describe_delegation_tokens(&users).await?;
     write!(out, "Total number of tokens : {}", tokens.len())?;
     print(&tokens, out)
+}
+
+/// Kafka's tool passes over an option without a value. An empty variable in a script would then get a job the rights of its scheduler.
+fn new_owner(options: &Options) -> Result<Option<Principal>, Failure> {
+    match options.value(OWNER)? {
+        None if options.has(OWNER) => Err(Failure::text(format!("Option {OWNER} requires an argument"))),
+        owner => owner.map(principal).transpose(),
+    }
 }
 
 fn principals(options: &Options, name: &str) -> Result<Vec<Principal>, Failure> {
@@ -139,4 +147,22 @@ fn print(tokens: &[DelegationToken], out: &mut dyn Write) -> Result<(), Failure>
 fn date(milliseconds: i64) -> String {
     let time = DateTime::from_timestamp_millis(milliseconds).unwrap_or(DateTime::<chrono::Utc>::MAX_UTC);
     time.format("%Y-%m-%dT%H:%M").to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn token_belongs_to_the_client_only_if_no_owner_is_asked_for() {
+        let owner = |line: &str| {
+            let arguments: Vec<String> = line.split(' ').map(str::to_owned).collect();
+            new_owner(&Options::parse(PURPOSE, &OPTIONS, &arguments).unwrap()).ok()
+        };
+        assert_eq!(owner("--create"), Some(None));
+        assert_eq!(owner("--create --owner-principal User:a"), Some(Some(Principal::new(Principal::USER, "a"))));
+        for line in ["--owner-principal --create", "--create --owner-principal=", "--create --owner-principal User:"] {
+            assert_eq!(owner(line), None, "{line}");
+        }
+    }
 }

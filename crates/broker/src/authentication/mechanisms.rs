@@ -211,8 +211,11 @@ impl ScramMechanism {
         users: &dyn ScramCredentials,
         randomness: &dyn Randomness,
     ) -> Evaluation {
-        let tokens = self.tokens.as_ref().ok_or(ScramError::InvalidCredentials);
-        match tokens.and_then(|tokens| tokens.begin(message, &nonce(randomness), &|id| users.token(id))) {
+        let Some(tokens) = &self.tokens else {
+            tracing::info!("refusing a delegation token, because this node has no delegation.token.secret.key");
+            return self.failure(&ScramError::InvalidCredentials);
+        };
+        match tokens.begin(message, &nonce(randomness), &|id| users.token(id)) {
             Ok((server, challenge)) => Evaluation::Challenge(challenge, Exchange::DelegationToken(Box::new(server))),
             Err(error) => self.failure(&error),
         }

@@ -136,7 +136,9 @@ fn only_expired_tokens_are_removed() {
     let mut fixture = Fixture::new(SETTINGS, METADATA_VERSION_LEVEL);
     let [short, long] = [40, -1].map(|lifetime| fixture.create(&request(lifetime)).unwrap());
     assert_eq!(fixture.at(40).remaining_after_removal().len(), 2);
-    assert_eq!(fixture.at(41).remaining_after_removal(), [long.token_id]);
+    assert!(fixture.at(41).cluster.controller.has_expired_tokens());
+    assert_eq!(fixture.remaining_after_removal(), [long.token_id]);
+    assert!(!fixture.cluster.controller.has_expired_tokens());
     assert_eq!(fixture.renew("alice", &short, -1), Err(ErrorCode::DelegationTokenNotFound));
 }
 
