@@ -58,6 +58,7 @@ pub(crate) fn update_features(
     for update in updates.into_values() {
         let current = current_level(context, quorum, &update.feature);
         let checked = check_update(update, current, &nodes(context, &update.feature, current)).and_then(|record| {
+            check_voters_are_registered(context, update, current)?;
             if let (KRAFT_VERSION, Some(_)) = (update.feature.as_str(), &record) {
                 check_voters_are_identified(quorum)?;
             }
@@ -113,6 +114,20 @@ fn level_of_first_release(feature: &str) -> i16 {
     FIRST_RELEASE.iter().find(|(name, _)| *name == feature).map_or(0, |(_, level)| *level)
 }
 
+/// A voter without a registration may run any release, so it cannot be relied on for more than the cluster has already.
+fn check_voters_are_registered(context: &Context<'_>, update: &FeatureUpdateKey, current: i16) -> Result<(), ApiError> {
+    let (feature, level) = (update.feature.as_str(), update.max_version_level);
+    if level <= current.max(level_of_first_release(feature)) {
+        return Ok(());
+    }
+    let is_unregistered = |id: &&i32| **id != context.config.node_id.0 && context.image.controller(**id).is_none();
+    let Some(voter) = context.voters.iter().find(is_unregistered) else { return Ok(()) };
+    let message = format!(
+        "Invalid update version {level} for feature {feature}. controller {voter} has not registered, and may not support this feature"
+    );
+    Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message))
+}
+
 fn check_voters_are_identified(quorum: QuorumKind) -> Result<(), ApiError> {
     let QuorumKind::Static { unidentified_voter: Some(voter) } = quorum else { return Ok(()) };
     let message = format!(
@@ -121,7 +136,7 @@ fn check_voters_are_identified(quorum: QuorumKind) -> Result<(), ApiError> {
     Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message))
 }
 
-/// The nodes of the cluster, named as in Kafka's messages, with the levels of the feature that each supports.
+/// The registered nodes of the cluster, named as in Kafka's messages, with the levels of the feature that each supports.
 fn nodes(context: &Context<'_>, feature: &str, current: i16) -> Vec<(String, FeatureRange)> {
     let local = context.config.node_id.0;
     let own = features::SUPPORTED.iter().find(|(name, _)| *name == feature).map_or(OFF, |(_, range)| *range);
@@ -131,16 +146,7 @@ fn nodes(context: &Context<'_>, feature: &str, current: i16) -> Vec<(String, Fea
     let brokers = context.image.brokers().map(|broker| (format!("Broker {}", broker.id), range_in(&broker.features)));
     let others = context.image.controllers().filter(|controller| controller.id != local);
     let controllers = others.map(|other| (format!("Controller {}", other.id), range_in(&other.features)));
-    // A voter without a registration may run any release, so it cannot be relied on for more than the cluster has already.
-    let assumed = FeatureRange { min: own.min, max: current.max(level_of_first_release(feature)) };
-    let unregistered = context.voters.iter().filter(|id| **id != local && context.image.controller(**id).is_none());
-    let unregistered = unregistered.map(|id| (format!("Controller {id}"), assumed));
-    [(format!("Local controller {local}"), own)]
-        .into_iter()
-        .chain(brokers)
-        .chain(controllers)
-        .chain(unregistered)
-        .collect()
+    [(format!("Local controller {local}"), own)].into_iter().chain(brokers).chain(controllers).collect()
 }
 
 /// Checks one update in Kafka's order, against the feature's current level and the levels that each node supports.

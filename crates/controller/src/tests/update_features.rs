@@ -170,12 +170,17 @@ fn last_update_of_a_feature_wins() {
     assert_eq!((response.error_code, response.results.len()), (0, 2));
 }
 
+/// How a refusal ends that names a voter without a registration.
+fn unregistered(voter: i32) -> String {
+    format!("controller {voter} has not registered, and may not support this feature")
+}
+
 #[test]
 fn consumer_groups_wait_for_voters_that_have_not_registered() {
     let mut cluster = Cluster::of(&[1]);
     cluster.controller.follow_voters(vec![1, 7]);
     let (response, _) = ask(&mut cluster, vec![update("group.version", 1, UPGRADE)], false);
-    assert!(response.error_message.unwrap().ends_with("Controller 7 does not support this feature."));
+    assert!(response.error_message.unwrap().ends_with(&unregistered(7)));
     assert_eq!(ask(&mut cluster, vec![update("transaction.version", 2, UPGRADE)], false).0.error_code, 0);
 }
 
@@ -195,14 +200,14 @@ fn share_groups_wait_until_every_node_supports_them() {
         cluster.controller.register_controller(&request);
         cluster.commit();
     };
-    assert!(refusal(&mut cluster, 1, UPGRADE).ends_with("Controller 7 does not support this feature."));
+    assert!(refusal(&mut cluster, 1, UPGRADE).ends_with(&unregistered(7)));
     register_voter(&mut cluster, 0);
     assert!(refusal(&mut cluster, 1, UPGRADE).ends_with("Controller 7 does not support this feature."));
     register_voter(&mut cluster, 2);
     assert_eq!(refusal(&mut cluster, 2, UPGRADE), "");
     cluster.controller.follow_voters(vec![1, 7, 8]);
     assert_eq!(refusal(&mut cluster, 1, SAFE), "", "a voter that can follow level 2 can follow level 1");
-    assert!(refusal(&mut cluster, 2, UPGRADE).ends_with("Controller 8 only supports versions 0-1"));
+    assert!(refusal(&mut cluster, 2, UPGRADE).ends_with(&unregistered(8)));
 }
 
 #[test]
@@ -217,7 +222,7 @@ fn levels_of_kafka_4_4_wait_for_earlier_brokers_and_for_voters_that_have_not_reg
         let refusal = |cluster: &mut Cluster| ask(cluster, vec![update(feature, level, UPGRADE)], true).0.error_message;
         assert_eq!(refusal(&mut cluster), None);
         cluster.controller.follow_voters(vec![1, 7]);
-        assert!(refusal(&mut cluster).unwrap().ends_with(&format!("Controller 7 {reason}")), "{feature}");
+        assert!(refusal(&mut cluster).unwrap().ends_with(&unregistered(7)), "{feature}");
         cluster.register(&registration_of_earlier_release(2)).unwrap();
         assert!(refusal(&mut cluster).unwrap().ends_with(&format!("Broker 2 {reason}")), "{feature}");
     }
