@@ -268,8 +268,9 @@ impl Peer {
             self.peers.timeouts.on_round_trip(sent.elapsed(), Instant::now());
         }
         let is_replaced = matches!(&response, Ok(response) if response.error_code == ErrorCode::InvalidVoterKey.code());
-        if is_replaced {
-            self.peers.replaced.lock().insert(self.key);
+        if is_replaced && self.peers.replaced.lock().insert(self.key) {
+            // The outage before was logged with another reason, and this one does not end by itself.
+            self.peers.silent.lock().remove(&self.key);
         }
         let answered = match response {
             Err(error) => Err(error.to_string()),

@@ -511,6 +511,7 @@ impl Startup {
             received: Arc::default(),
             durable_end,
             lost_entries,
+            has_named_wrong_directory: Arc::default(),
         }
     }
 

@@ -4,6 +4,7 @@ use std::io::{self, IoSlice};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use dohle_model::DirectoryId;
@@ -39,6 +40,8 @@ pub struct ReplicaService {
     pub(crate) received: Arc<Mutex<PartialSnapshot>>,
     pub(crate) durable_end: DurableEnd,
     pub(crate) lost_entries: Arc<LostEntries>,
+    /// Whether the log has said that the quorum knows this voter by another directory.
+    pub(crate) has_named_wrong_directory: Arc<AtomicBool>,
 }
 
 /// How far this replica is certain to have the log after a power failure: in the log itself, or in a snapshot.
@@ -106,6 +109,9 @@ impl ReplicaService {
                 "the voter has the directory id {expected}, but this controller has {directory}. The quorum has become dynamic, so \
                  a new disk must be formatted with --no-initial-controllers"
             );
+            if !self.has_named_wrong_directory.swap(true, Ordering::Relaxed) {
+                tracing::error!(reason, "this controller cannot take part in the metadata quorum");
+            }
             return refuse(ErrorCode::InvalidVoterKey, reason);
         }
         let Some(kind) = Kind::from_code(message.kind) else {
