@@ -1,12 +1,12 @@
 //! The options of most of Kafka's tools, as their Java library reads them.
 //!
 //! `--name VALUE`, `--name=VALUE` and the same with a single dash are equal. Names are never abbreviated. An option that takes no
-//! value ignores one. Arguments without an option are ignored.
+//! value ignores one. Arguments without an option are ignored, too, but Kafka does not warn of them.
 
 use std::fmt::Write as _;
 use std::str::FromStr;
 
-use crate::tool::Failure;
+use crate::tool::{Failure, warn};
 
 /// Whether an option takes a value. The text names it in the help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,13 +36,15 @@ pub(crate) struct Options {
     specs: Vec<Spec>,
     /// In the order of the command line.
     given: Vec<(&'static str, Option<String>)>,
+    /// The positions of the arguments that belong to no option, from 1.
+    ignored: Vec<usize>,
 }
 
 impl Options {
     fn none(purpose: &'static str, specs: &[Spec]) -> Self {
         let mut specs = [specs, &[HELP, VERSION]].concat();
         specs.sort_by_key(|(name, ..)| *name);
-        Self { purpose, specs, given: Vec::new() }
+        Self { purpose, specs, given: Vec::new(), ignored: Vec::new() }
     }
 
     /// Like [`parse`](Self::parse), for tools that show their help after every mistake. They miss `required` before all else.
@@ -67,10 +69,15 @@ impl Options {
         let mut options = Self::none(purpose, specs);
         let mut rest = arguments.iter().peekable();
         while let Some(argument) = rest.next() {
+            let position = arguments.len() - rest.len();
             if argument == "--" {
+                options.ignored.extend(position + 1..=arguments.len());
                 break;
             }
-            let Some(dashed) = argument.strip_prefix('-').filter(|rest| !rest.is_empty()) else { continue };
+            let Some(dashed) = argument.strip_prefix('-').filter(|rest| !rest.is_empty()) else {
+                options.ignored.push(position);
+                continue;
+            };
             let dashed = dashed.strip_prefix('-').unwrap_or(dashed);
             let (name, attached) = match dashed.split_once('=') {
                 Some((name, value)) => (name, Some(value.to_owned())),
@@ -94,6 +101,10 @@ impl Options {
         }
         if options.has("version") {
             return Err(Failure::Version);
+        }
+        for position in &options.ignored {
+            // Its text is not shown, since it may be the second word of a password.
+            warn(&format!("Argument {position} is ignored, because it belongs to no option"));
         }
         Ok(options)
     }
@@ -236,6 +247,12 @@ mod tests {
         assert_eq!(parse("--state a --list").unwrap().value("state").unwrap(), Some("a"));
         assert_eq!(parse("--state --list").unwrap().value("state").unwrap(), None);
         assert!(!parse("--state -- --list").unwrap().has("list"));
+    }
+
+    #[test]
+    fn arguments_without_an_option_are_noted() {
+        assert_eq!(parse("x --topic a y --state b -- --list").unwrap().ignored, [1, 4, 8]);
+        assert!(parse("--topic a --list").unwrap().ignored.is_empty());
     }
 
     #[test]
