@@ -96,7 +96,8 @@ simulate-quorum: setup ## Simulate controllers under random faults, 80 ms a seed
 lint: setup-clients ## Check formatting, lints, types and documentation
 	cargo fmt --all --check
 	cargo clippy --release --locked --workspace --all-targets -- --deny warnings
-	RUSTDOCFLAGS="--deny warnings" cargo doc --release --locked --workspace --no-deps --document-private-items
+	RUSTDOC=$(CURDIR)/scripts/rustdoc RUSTDOCFLAGS="--deny warnings" \
+		cargo doc --release --locked --workspace --no-deps --document-private-items
 	@scripts/setup linters
 	scripts/lint
 
