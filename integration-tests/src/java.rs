@@ -7,6 +7,7 @@ use std::sync::{Condvar, Mutex, PoisonError};
 use anyhow::{Context, Result};
 
 use crate::cache::made_once;
+use crate::class_data;
 use crate::process::run_to_end;
 use crate::requirement::{Missing, program};
 use crate::sources::{sources, texts};
@@ -15,7 +16,7 @@ use crate::sources::{sources, texts};
 const JVMS_AT_ONCE: usize = 4;
 
 /// Options that suit programs running for a few seconds.
-pub const JVM_OPTIONS: [&str; 5] = [
+const JVM_OPTIONS: [&str; 5] = [
     "-Xmx256m",
     "-XX:+UseSerialGC",
     "-XX:TieredStopAtLevel=1",
@@ -95,12 +96,21 @@ pub fn classes(name: &str, folders: &[PathBuf], jars: &Path) -> Result<PathBuf> 
     })
 }
 
-/// The `java` command with a class path and [`JVM_OPTIONS`].
+/// Options for a program that runs for a few seconds, and whose class path begins with all jars of this folder.
+pub(crate) fn jvm_options(jars: &Path) -> Vec<String> {
+    JVM_OPTIONS.map(String::from).into_iter().chain(class_data::options(jars)).collect()
+}
+
+/// The `java` command for a program that runs for a few seconds. Entries of the class path that end with `*` are searched first.
 #[must_use]
 pub fn java(class_path: &[PathBuf]) -> Command {
+    let (jars, folders): (Vec<_>, Vec<_>) = class_path.iter().partition(|path| path.ends_with("*"));
     let mut command = Command::new("java");
-    command.args(JVM_OPTIONS);
-    let paths: Vec<String> = class_path.iter().map(|path| path.display().to_string()).collect();
+    match jars.first().and_then(|all| all.parent()) {
+        Some(folder) => command.args(jvm_options(folder)),
+        None => command.args(JVM_OPTIONS),
+    };
+    let paths: Vec<String> = jars.iter().chain(&folders).map(|path| path.display().to_string()).collect();
     command.args(["-cp", &paths.join(":")]);
     command
 }

@@ -8,6 +8,7 @@ pub mod broker;
 pub mod cache;
 pub mod certificates;
 pub mod checkout;
+mod class_data;
 pub mod cluster;
 pub mod events;
 pub mod families;

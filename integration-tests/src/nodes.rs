@@ -1,6 +1,7 @@
 //! The clusters that tests begin with. [`Builder`] describes them further, and starts them.
 
 use std::fs;
+use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 pub use dohle_nodes::{
@@ -9,8 +10,8 @@ pub use dohle_nodes::{
 
 use crate::broker::{QUICK_GROUPS, binary};
 use crate::checkout::package_folder;
-use crate::java::JVM_OPTIONS;
-use crate::kafka_tools::kafka_jars;
+use crate::java::jvm_options;
+use crate::kafka_tools::{earlier_kafka_jars, kafka_jars};
 
 /// The properties in the files of `config` that the builder determines.
 const OF_THE_BUILDER: [&str; 8] = [
@@ -37,7 +38,19 @@ pub fn dohle() -> Result<Program> {
 /// # Errors
 /// Its jars cannot be fetched.
 pub fn kafka() -> Result<Program> {
-    Ok(Program::Kafka { jars: kafka_jars()?, jvm_options: JVM_OPTIONS.map(Into::into).into() })
+    kafka_jars().map(kafka_of)
+}
+
+/// An earlier version of Apache Kafka, such as `3.0.2`, with little memory.
+///
+/// # Errors
+/// Its jars cannot be fetched.
+pub fn earlier_kafka(version: &str) -> Result<Program> {
+    earlier_kafka_jars(version).map(kafka_of)
+}
+
+fn kafka_of(jars: PathBuf) -> Program {
+    Program::Kafka { jvm_options: jvm_options(&jars), jars }
 }
 
 /// Nodes of the binary under test with these ids and roles, in a temporary folder. They serve no metrics, because all would

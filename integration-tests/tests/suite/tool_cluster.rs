@@ -9,10 +9,10 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use dohle_integration_tests::broker::{binary, wait_until_listening};
 use dohle_integration_tests::certificates::Certificates;
-use dohle_integration_tests::java::{JVM_OPTIONS, java};
+use dohle_integration_tests::java::java;
 use dohle_integration_tests::kafka_tools::earlier_kafka_jars;
 use dohle_integration_tests::nodes::{
-    Builder, Listener, Nodes, Program, Purpose, Quorum, Roles, dohle, kafka, with_roles,
+    Builder, Listener, Nodes, Program, Purpose, Quorum, Roles, dohle, earlier_kafka, kafka, with_roles,
 };
 use dohle_integration_tests::ports::free_port;
 use dohle_integration_tests::process::Running;
@@ -53,10 +53,7 @@ impl<'a> Server<'a> {
         match self {
             Self::Dohle => dohle(),
             Self::Kafka => kafka(),
-            Self::EarlierKafka(version) | Self::KafkaWithZooKeeper(version) => Ok(Program::Kafka {
-                jars: earlier_kafka_jars(version)?,
-                jvm_options: JVM_OPTIONS.map(Into::into).into(),
-            }),
+            Self::EarlierKafka(version) | Self::KafkaWithZooKeeper(version) => earlier_kafka(version),
         }
     }
 

@@ -1,8 +1,7 @@
 //! Share groups (KIP-932) and their dead letters (KIP-1191) in data directories that change hands.
 
 use anyhow::{Result, ensure};
-use dohle_integration_tests::java::{JVM_OPTIONS, JvmPermits};
-use dohle_integration_tests::kafka_tools::earlier_kafka_jars;
+use dohle_integration_tests::java::JvmPermits;
 use dohle_integration_tests::nodes::{self, Builder, Program, Quorum, Roles, folder_in_memory};
 use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
@@ -48,7 +47,7 @@ fn storage(node: &Node, arguments: &[&str]) -> Result<String> {
 }
 
 fn kafka_4_3() -> Result<Program> {
-    Ok(Program::Kafka { jars: earlier_kafka_jars("4.3.1")?, jvm_options: JVM_OPTIONS.map(Into::into).into() })
+    nodes::earlier_kafka("4.3.1")
 }
 
 /// Kafka 4.3 has no dead-letter queues.
