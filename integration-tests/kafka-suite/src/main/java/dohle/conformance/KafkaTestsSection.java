@@ -78,7 +78,8 @@ final class KafkaTestsSection {
         SortedMap<String, Integer> counts = new TreeMap<>();
         gaps.forEach(gap -> gap.waitsFor().ifPresent(capability -> counts.merge(capability, 1, Integer::sum)));
         text.append("### Missing capabilities\n\n");
-        text.append("These tests pass on Kafka and fail on Dohle, for want of a capability:\n\n");
+        text.append("These tests pass on Kafka 4.3.1 and fail on Dohle. Each row names the missing capability, or the cause\n");
+        text.append("if none is missing:\n\n");
         text.append("| Capability | Tests |\n| --- | --: |\n");
         counts.forEach((capability, count) -> text.append(String.format("| %s | %d |%n", capability, count)));
         text.append('\n');

@@ -13,13 +13,15 @@ import java.util.stream.Collectors;
 /** {@code slice}: runs some of the tests recorded as passing on Dohle. It fails if one does not pass any more. */
 final class SliceCommand {
     /**
-     * Tests that pass only by chance, and so are in no slice. They expect the error that the client reports after its
-     * broker was down for seconds. After a quicker restart, it usually reports the lost connection instead.
+     * Tests that pass only by chance, and so are in no slice. Three expect the error that the client reports after its
+     * broker was down for seconds. After a quicker restart, it usually reports the lost connection instead. The last one
+     * creates a topic and then waits until it does not exist, so it passes only while the creation is under way.
      */
     private static final Set<String> RACY_METHODS = Set.of(
         "testLeaderRestartWithoutLeadershipChangeExplicitAcknowledgementAsync",
         "testLeaderRestartWithoutLeadershipChangeExplicitAcknowledgementSync",
-        "testLeaderRestartWithoutLeadershipChangeImplicitAcknowledgement");
+        "testLeaderRestartWithoutLeadershipChangeImplicitAcknowledgement",
+        "testCannotSendToInternalTopic");
 
     private SliceCommand() {}
 
