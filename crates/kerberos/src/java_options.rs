@@ -2,6 +2,7 @@
 
 use dohle_security::jaas::JavaOptions;
 
+use crate::configuration;
 use crate::error::KerberosError;
 use crate::library::{Library, set_variable};
 
@@ -22,16 +23,14 @@ pub fn apply_java_options() {
 /// Loads the library. Blocks.
 ///
 /// # Errors
-/// If it is not installed, or would not use the configuration that the options name.
+/// If it is not installed, or would not use the configuration that the options or the environment name.
 pub(crate) fn library() -> Result<&'static Library, KerberosError> {
     let options = kafka_opts();
-    check(JavaOptions(&options), std::env::var(FILE_VARIABLE).ok().as_deref())?;
-    if let Some(file) = file(JavaOptions(&options)) {
-        // The library would go on without the file.
-        #[expect(clippy::disallowed_methods, reason = "the library reads the real disk")]
-        std::fs::read(file)
-            .map_err(|error| KerberosError(format!("cannot read {file}, which KAFKA_OPTS names: {error}")))?;
-    }
+    let variable = std::env::var(FILE_VARIABLE).ok();
+    check(JavaOptions(&options), variable.as_deref())?;
+    let origin = if file(JavaOptions(&options)).is_some() { "KAFKA_OPTS" } else { FILE_VARIABLE };
+    #[expect(clippy::disallowed_methods, reason = "the library reads the real disk")]
+    configuration::check(variable.as_deref(), origin, |path| std::fs::read(path))?;
     Library::get().map_err(|error| {
         KerberosError(format!(
             "GSSAPI needs the library of MIT Kerberos: install the package libgssapi-krb5-2 (Debian, Ubuntu) or krb5-libs \

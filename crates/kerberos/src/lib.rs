@@ -5,6 +5,7 @@
 //! a cache or the KDC run in a pool of threads.
 
 mod acceptor;
+mod configuration;
 mod error;
 mod initiator;
 mod java_options;
