@@ -1,0 +1,295 @@
+"""Runs the chart's clusters on a real control plane with a stand-in for the kubelet, and disturbs them under load."""
+
+import argparse
+import base64
+import json
+import os
+import re
+import shutil
+import socket
+import ssl
+import sys
+import tempfile
+import time
+import traceback
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from urllib.request import urlopen
+
+from control_plane import CORE, NAMESPACE, ControlPlane
+from kubelet import Kubelet
+from load import TOPIC, Load
+from network import HOST, SUFFIX
+from programs import CHART, CHECKOUT, PATIENCE_SECONDS, attempt, check, confine, refused, require, run, shell, wait_for
+
+WAITING = "waiting until the cluster can do without this node"
+UNSAFE = "stopping although it is not safe"
+UPGRADE = ["helm", "upgrade", "dohle", str(CHART), "--values=my-values.yaml", "--wait", f"--timeout={PATIENCE_SECONDS}s"]
+# Leaves room for a busy machine, and is still below the 9 s of a broker's default session.
+FAILOVER_SECONDS_MAX = 7
+
+
+def printed(heading: str, block: int = 0) -> None:
+    """Runs a block of commands of the manual."""
+    section = (CHECKOUT / "docs/kubernetes.md").read_text().split(f"\n## {heading}\n")[1]
+    shell(re.findall(r"(?s)```sh\n(.*?)```", section)[block])
+
+
+class Cluster:
+    """The cluster of the manual, under load. Each step begins and ends with three ready nodes."""
+
+    def __init__(self, api: ControlPlane, kubelet: Kubelet) -> None:
+        self.api, self.kubelet = api, kubelet
+        printed("Install")
+        self.await_health(3)
+        printed("Topics and users")
+        password = base64.b64decode(api.call("GET", f"{CORE}/secrets/alice")["data"]["password"]).decode()
+        self.client = {"bootstrap.servers": f"dohle.{SUFFIX}:9092", "security.protocol": "SASL_SSL",
+                       "ssl.ca.location": "certificates/trust/ca.pem", "sasl.mechanism": "SCRAM-SHA-512",
+                       "sasl.username": "alice", "sasl.password": password}
+        racks = re.findall(r"zone-.", self.admin("kafka-cluster", "list-endpoints"))
+        check(sorted(racks) == ["zone-a", "zone-b", "zone-c"], f"the racks are {racks}")
+        self.load = Load(self.client)
+        self.load.await_progress()
+
+    def tool(self, name: str, *words: str) -> list[str]:
+        connection = [f"--bootstrap-server=dohle.{SUFFIX}:9094", "--command-config=/etc/dohle/settings/admin.properties"]
+        pod = next(it for it in reversed(self.kubelet.history) if it.is_ready and it.grace is None and it.is_running())
+        # Only this tool wants the options before its subcommand.
+        return pod.command(["dohle", name, *([*connection, *words] if name.endswith("quorum") else [*words, *connection])])
+
+    def admin(self, name: str, *words: str) -> str:
+        return run(*self.tool(name, *words))
+
+    def replicas(self, column: str = "Replicas") -> list[set[int]]:
+        lists = re.findall(rf"\t{column}: ([0-9,]+)", self.admin("kafka-topics", "--describe", "--topic", TOPIC))
+        return [set(map(int, it.split(","))) for it in lists]
+
+    def quorum(self, line: str) -> str:
+        return str(re.findall(rf"{line}: *(.*)", self.admin("kafka-metadata-quorum", "describe", "--status"))[0])
+
+    def voters(self) -> dict[int, str]:
+        return {it["id"]: it["directoryId"] for it in json.loads(self.quorum("CurrentVoters"))}
+
+    def leaderships(self) -> int:
+        pages = (urlopen(f"http://{pod.address}:9404/metrics").read() for pod in self.kubelet.history if pod.is_ready)
+        return sum(int(re.findall(rb"(?m)^kafka_server_replicamanager_leadercount\S* (\d+)", it)[0]) for it in pages)
+
+    def lead(self, partitions: int) -> bool:
+        return self.leaderships() == partitions
+
+    def running(self) -> set[str]:
+        return {pod.uid for pod in self.kubelet.history if pod.is_running()}
+
+    def await_health(self, nodes: int) -> None:
+        def is_settled() -> bool:
+            sets = self.api.items(f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets")
+            is_rolled = all(it["status"].get("updatedReplicas") == it["spec"]["replicas"] for it in sets)
+            pods = [pod for pod in self.kubelet.history if pod.is_running()]
+            return is_rolled and len(pods) == nodes and all(pod.is_ready and pod.grace is None for pod in pods)
+
+        wait_for(f"{nodes} ready pods", is_settled)
+        wait_for("a status without problems", lambda: attempt(*self.tool("status")).returncode == 0)
+
+    def roll(self) -> None:
+        before = self.running()
+        printed("Change settings and upgrade")
+        self.await_health(3)
+        check(not before & self.running(), "a pod has kept its former settings")
+
+    def roll_with_a_lagging_replica(self) -> None:
+        Path("lag.yaml").write_text("nodes: {config: {replica.lag.time.max.ms: 5000}}")
+        run(*UPGRADE, "--values=lag.yaml")
+        self.await_health(3)
+        first, last = self.kubelet.pod("dohle-combined-0"), self.kubelet.pod("dohle-combined-2")
+        # Node 0 stays ready and keeps its vote, but can fetch no records.
+        rule = f"from {first.address} ipproto tcp dport 9094 blackhole"
+        shell(f"ip rule add {rule}")
+        first_is_behind = ["kafka-topics", "--describe", "--under-replicated-partitions"]
+        wait_for("node 0 to fall behind", lambda: self.admin(*first_is_behind))
+        with ThreadPoolExecutor() as background:
+            upgrade = background.submit(run, *UPGRADE)
+            wait_for("node 2 to say what it waits for", lambda: re.search(f"{WAITING}.*{TOPIC}-", last.log.read_text()))
+            for _ in range(50):
+                self.load.await_progress()
+            check(last.is_running(), "node 2 has stopped although its partitions need it")
+            shell(f"ip rule delete {rule}")
+            upgrade.result()
+
+    def evict(self) -> None:
+        def eviction(name: str) -> int:
+            body = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}}
+            return self.api.request("POST", f"{CORE}/pods/{name}/eviction", body)[0]
+
+        evicted = self.kubelet.pod("dohle-combined-1")
+        wait_for("the first eviction", lambda: eviction(evicted.name) == 201)
+        check(eviction("dohle-combined-2") == 429, "the budget allows two evictions at once")
+        wait_for("the end of the pod", lambda: not evicted.is_running())
+
+    def delete_all_pods(self) -> None:
+        run("kubectl", "delete", "pods", "--selector=app.kubernetes.io/component=node")
+
+    def kill(self) -> None:
+        for is_active in (False, True) * 3:
+            self.admin("kafka-leader-election", "--election-type=preferred", "--all-topic-partitions")
+            pod = self.kubelet.pod(f"dohle-combined-{(int(self.quorum('LeaderId')) + (not is_active)) % 3}")
+            self.load.await_progress()
+            partitions, since = self.leaderships(), time.monotonic()
+            pod.kill()
+            check(self.leaderships() < partitions, f"{pod.name} led nothing")
+            wait_for("new leaders", partial(self.lead, partitions))
+            elected, pause = time.monotonic() - since, self.load.longest_pause(since)
+            print(f"  a leader{' and the active controller' if is_active else ''} went silent: "
+                  f"new leaders after {elected:.1f} s, acknowledgements after {pause:.1f} s")
+            check(elected < FAILOVER_SECONDS_MAX, "the failover is too slow")
+            run("kubectl", "delete", "pod", pod.name, "--force")
+            self.await_health(3)
+
+    def grow(self) -> None:
+        before = self.running()
+        printed("Grow and shrink")
+        wait_for("replicas on the new brokers", lambda: {200, 201} <= set().union(*self.replicas("Isr")))
+        printed("Grow and shrink", 1)
+        self.check_shrunk(before)
+
+    def grow_the_quorum(self) -> None:
+        before = self.running()
+        # The second round finds the claims of the first.
+        for shrink in (UPGRADE, ["helm", "rollback", "dohle", "--wait"]):
+            run(*UPGRADE, "--set=pools.combined.replicas=5")
+            self.await_health(5)
+            wait_for("five voters", lambda: len(self.voters()) == 5)
+            self.admin("rebalance", "--execute")
+            check({3, 4} <= set().union(*self.replicas()), "a new broker has no replicas")
+            run(*shrink)
+            self.check_shrunk(before)
+
+    def check_shrunk(self, pods: set[str]) -> None:
+        self.await_health(3)
+        check(self.running() == pods, "a change of the number of nodes has restarted a pod")
+        check(all(it == {0, 1, 2} for it in self.replicas()), "replicas are left on a removed broker")
+        check(set(self.voters()) == {0, 1, 2}, "a removed controller still has a vote")
+        brokers = self.admin("kafka-cluster", "list-endpoints", "--include-fenced-brokers")
+        check(brokers.count(SUFFIX) == 3, f"a removed broker is still registered:\n{brokers}")
+
+    def refuse_harmful_upgrades(self) -> None:
+        before = self.running()
+        factors = ("default", "offsets.topic", "transaction.state.log", "share.coordinator.state.topic")
+        Path("two.yaml").write_text(json.dumps({"nodes": {"config": {f"{it}.replication.factor": 2 for it in factors}}}))
+        for reason, options in {
+            "clusterId cannot change": ["--set=clusterId=c2l4dGVlbiBieXRlcyBpZA"],
+            "idOffset of a pool cannot change": ["--set=pools.combined.idOffset=10"],
+            "no majority": ["--set=pools.combined.replicas=0,pools.controller.replicas=3,pools.broker.replicas=3"],
+            TOPIC: ["--set=pools.combined.replicas=2", "--values=two.yaml"],
+        }.items():
+            refused("pre-upgrade hooks failed", *UPGRADE, *options)
+            log = run("kubectl", "logs", "job/dohle-drain")
+            check(reason in log, f"the Job does not say '{reason}':\n{log}")
+        self.check_shrunk(before)
+
+    def lose_the_first_volume(self) -> None:
+        before = self.voters()
+        printed("Replace a volume")
+        self.await_health(3)
+        wait_for("the vote of the new volume", lambda: self.voters().get(0, before[0]) != before[0])
+        check(all(it == {0, 1, 2} for it in self.replicas("Isr")), "node 0 is ready without its replicas")
+        # The final check then reads from the new volume, too.
+        self.admin("kafka-leader-election", "--election-type=preferred", "--all-topic-partitions")
+
+    def renew_certificates(self) -> None:
+        def all_present_the_new_one() -> bool:
+            context = ssl.create_default_context(cafile="certificates/trust/ca.pem")
+            wanted = re.findall(r"(?s)-----BEGIN.*?END CERTIFICATE-----", Path("certificates/dohle/node.pem").read_text())[0]
+            for host in (f"dohle-combined-{number}.dohle-nodes.{SUFFIX}" for number in range(3)):
+                with context.wrap_socket(socket.create_connection((host, 9092), 10), server_hostname=host) as connection:
+                    if connection.getpeercert(binary_form=True) != ssl.PEM_cert_to_DER_cert(wanted):
+                        return False
+            return True
+
+        before = self.running()
+        printed("Renew certificates")
+        wait_for("the renewed certificate", all_present_the_new_one)
+        check(self.running() == before, "the renewal has restarted a pod")
+
+    def open_node_ports(self) -> None:
+        """Also changes to another Secret, whose certificate has the address of the machines."""
+        names = f"dohle,dohle.{SUFFIX},*.dohle-nodes.{SUFFIX},{HOST}"
+        run("dohle", "certificates", "--out=certificates", "--renew", f"--node={names}")
+        files = {"tls.crt": "node.pem", "tls.key": "node.key", "ca.crt": "ca.pem"}
+        run("kubectl", "create", "secret", "generic", "outside",
+            *(f"--from-file={key}=certificates/dohle/{name}" for key, name in files.items()))
+        run(*UPGRADE, f"--values={CHART}/examples/node-ports.yaml", "--set=tls.existingSecret=outside")
+        self.await_health(3)
+        check(self.load.brokers_from(f"{HOST}:30092") == {it: f"{HOST}:{30100 + it}" for it in range(3)}, "wrong addresses")
+
+
+def try_example(name: str) -> None:
+    """Installs an example in the place of the cluster of the manual, whose Secrets it uses."""
+    run("helm", "uninstall", "dohle")
+    run("kubectl", "delete", "pods,jobs", "--all", "--force")
+    run("kubectl", "delete", "persistentvolumeclaims", "--all")
+    values = ["--values=my-values.yaml", f"--values={CHART}/examples/{name}.yaml"]
+    run("helm", "install", "dohle", CHART, *values, "--wait")
+    run("helm", "test", "dohle")
+
+
+STEPS: list[Callable[[Cluster], None]] = [
+    Cluster.roll, Cluster.roll_with_a_lagging_replica, Cluster.evict, Cluster.delete_all_pods, Cluster.kill, Cluster.grow,
+    Cluster.grow_the_quorum, Cluster.refuse_harmful_upgrades, Cluster.lose_the_first_volume, Cluster.renew_certificates,
+    Cluster.open_node_ports]
+EXAMPLES = ["separate-roles", "pool-per-zone", "one-node"]
+
+
+def test(folder: Path, image: Path, chosen: list[str]) -> None:
+    (folder / "bin").mkdir()
+    (folder / "bin/dohle").symlink_to(image / "usr/bin/dohle")
+    (folder / "packaging").symlink_to(CHECKOUT / "packaging")
+    os.environ["PATH"] = f"{folder}/bin:{os.environ['PATH']}"
+    os.chdir(folder)
+    api = ControlPlane(folder)
+    api.start_controllers()
+    kubelet = Kubelet(api, image)
+    print("install")
+    cluster = Cluster(api, kubelet)
+    for step in (it for it in STEPS if it.__name__ in chosen):
+        print(step.__name__)
+        since = time.monotonic()
+        step(cluster)
+        cluster.await_health(3)
+        print(f"  took {time.monotonic() - since:.0f} s; the longest pause was {cluster.load.longest_pause(since):.1f} s")
+    print(f"all {cluster.load.verify()} acknowledged records are there")
+    for pod in kubelet.history:
+        check(pod.restarts == 0 and UNSAFE not in pod.log.read_text(), f"{pod.folder.name} has crashed or stopped unsafely")
+    for name in (it for it in EXAMPLES if it in chosen):
+        print(name)
+        try_example(name)
+
+
+def main() -> None:
+    names = [step.__name__ for step in STEPS] + EXAMPLES
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("image", type=Path, help="the folder container/root of a package")
+    parser.add_argument("steps", nargs="*", help=f"some of: {', '.join(names)}")
+    arguments = parser.parse_args()
+    if unknown := set(arguments.steps) - set(names):
+        parser.error(f"unknown steps: {', '.join(unknown)}")
+    if os.getuid() != 0:
+        parser.error("containers with a user of their own need root")
+    require("helm", "kubectl", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "etcd", "openssl", "ip", "unshare")
+    confine()
+    folder = Path(tempfile.mkdtemp(prefix="dohle-kubernetes-"))
+    try:
+        test(folder, arguments.image.resolve(), arguments.steps or names)
+    except Exception:
+        traceback.print_exc()
+        print(f"The logs are in {folder}.", file=sys.stderr)
+        # The threads of the kubelet and the client would otherwise go on.
+        os._exit(1)
+    shutil.rmtree(folder, ignore_errors=True)
+    print("passed")
+    os._exit(0)
+
+
+main()

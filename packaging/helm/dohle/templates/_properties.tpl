@@ -1,0 +1,134 @@
+{{/* The settings files. */}}
+
+{{- define "dohle.providers" -}}
+config.providers=dir,file
+config.providers.dir.class=org.apache.kafka.common.config.provider.DirectoryConfigProvider
+config.providers.dir.param.allowed.paths=/etc/dohle
+config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider
+config.providers.file.param.allowed.paths=/etc/dohle
+{{- end -}}
+
+{{- define "dohle.trustStore" -}}
+ssl.truststore.type=PEM
+ssl.truststore.location=/etc/dohle/tls/ca.crt
+{{- end -}}
+
+{{/* For tools. A node reads the folder instead, which it also watches. */}}
+{{- define "dohle.keyStore" -}}
+ssl.keystore.type=PEM
+ssl.keystore.key=${dir:/etc/dohle/tls:tls.key}
+ssl.keystore.certificate.chain=${dir:/etc/dohle/tls:tls.crt}
+{{- end -}}
+
+{{/* The administrator's account. Takes the root context. */}}
+{{- define "dohle.login" -}}
+org.apache.kafka.common.security.scram.ScramLoginModule required username="{{ .Values.clients.admin.name }}" password="${dir:/etc/dohle/admin:password}";
+{{- end -}}
+
+{{/* For tools that act as a node. Takes the root context. */}}
+{{- define "dohle.adminProperties" -}}
+bootstrap.servers={{ include "dohle.host" . }}:9094
+security.protocol=SSL
+{{ include "dohle.providers" . }}
+{{ include "dohle.keyStore" . }}
+{{ include "dohle.trustStore" . }}
+{{- end -}}
+
+{{/* For tools that connect as applications do. Takes the root context. */}}
+{{- define "dohle.clientProperties" -}}
+bootstrap.servers={{ include "dohle.host" . }}:9092
+security.protocol={{ include "dohle.clientProtocol" . }}
+{{ include "dohle.providers" . }}
+{{ include "dohle.trustStore" . }}
+{{- if eq .Values.clients.authentication "password" }}
+sasl.mechanism=SCRAM-SHA-512
+sasl.jaas.config={{ include "dohle.login" . }}
+{{- else }}
+{{ include "dohle.keyStore" . }}
+{{- end }}
+{{- end -}}
+
+{{/* What the chart derives from other values. Takes the root context and a pool. Nothing here may depend on the number of brokers. */}}
+{{- define "dohle.derivedProperties" -}}
+{{- $root := first . -}}
+{{- $pool := last . -}}
+{{- $values := $root.Values -}}
+{{- $founders := list -}}
+{{- $servers := list -}}
+{{- range include "dohle.founders" $root | fromJsonArray -}}
+  {{- $address := printf "%s.%s:9093" .pod (include "dohle.domain" $root) -}}
+  {{- $servers = append $servers $address -}}
+  {{- $founders = append $founders (printf "%d@%s" (int .id) $address) -}}
+{{- end -}}
+{{- $directories := list -}}
+{{- range until (int $pool.storage.disks) -}}
+  {{- $directories = append $directories (printf "/var/lib/dohle/disk-%d/log" .) -}}
+{{- end -}}
+{{- $clientListeners := dict -}}
+{{- $listeners := list -}}
+{{- if $pool.isBroker -}}
+  {{- $listeners = list "CLIENTS://:9092" "INTERNAL://:9094" -}}
+  {{- $_ := set $clientListeners "clients" true -}}
+  {{- if $values.external.type -}}
+    {{- $listeners = append $listeners "EXTERNAL://:9095" -}}
+    {{- $_ = set $clientListeners "external" true -}}
+  {{- end -}}
+{{- end -}}
+{{- if $pool.isController -}}
+  {{- $listeners = append $listeners "CONTROLLER://:9093" -}}
+{{- end -}}
+{{- $protocol := include "dohle.clientProtocol" $root -}}
+{{- $superUsers := concat (list (include "dohle.commonName" $root) $values.clients.admin.name) $values.clients.superUsers -}}
+cluster.id={{ $values.clusterId }}
+process.roles={{ sortAlpha $pool.roles | join "," }}
+node.id.offset={{ int $pool.idOffset }}
+log.dirs={{ join "," $directories }}
+
+controller.quorum.founders={{ join "," $founders }}
+controller.quorum.bootstrap.servers={{ join "," $servers }}
+{{- if $pool.isController }}
+controller.quorum.auto.join.enable=true
+{{- end }}
+
+listeners={{ join "," $listeners }}
+listener.security.protocol.map=CLIENTS:{{ $protocol }},EXTERNAL:{{ $protocol }},INTERNAL:SSL,CONTROLLER:SSL
+inter.broker.listener.name=INTERNAL
+controller.listener.names=CONTROLLER
+
+{{ include "dohle.providers" $root }}
+ssl.keystore.type=PEM
+ssl.keystore.location=/etc/dohle/tls
+{{ include "dohle.trustStore" $root }}
+ssl.client.auth=required
+ssl.principal.mapping.rules=RULE:^(?:.*,)?CN=([^,]+).*$/$1/,DEFAULT
+{{- if eq $values.clients.authentication "password" }}
+sasl.enabled.mechanisms=SCRAM-SHA-512
+{{- range $name, $_ := $clientListeners }}
+listener.name.{{ $name }}.scram-sha-512.sasl.jaas.config={{ include "dohle.login" $root }}
+{{- end }}
+{{- end }}
+authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+super.users=User:{{ uniq $superUsers | join ";User:" }}
+{{- end -}}
+
+{{/* The whole file of a pool. Takes the root context and the pool. */}}
+{{- define "dohle.serverProperties" -}}
+{{- $pool := last . -}}
+{{- $derived := include "dohle.derivedProperties" . -}}
+{{- $perPod := list "node.id" "broker.id" "broker.rack" "advertised.listeners" "log.dir" "metadata.log.dir" "controller.quorum.voters" -}}
+{{ $derived }}
+{{ range $name, $value := $pool.config -}}
+  {{- if or (has $name $perPod) (contains (printf "\n%s=" $name) (print "\n" $derived)) -}}
+    {{- fail (printf "The chart derives %s from other values (see values.yaml). Remove it from config." $name) -}}
+  {{- end -}}
+  {{- if kindIs "slice" $value -}}
+    {{- $value = join "," $value -}}
+  {{- else if kindIs "float64" $value -}}
+    {{- /* Helm would print a million as 1e+06. */ -}}
+    {{- $value = toJson $value -}}
+  {{- end -}}
+  {{- if not (kindIs "invalid" $value) }}
+{{ $name }}={{ toString $value | replace "\\" "\\\\" | replace "\n" "\\n" }}
+  {{- end -}}
+{{- end -}}
+{{- end -}}

@@ -1,0 +1,67 @@
+{{- /* Refuses values that values.schema.json cannot judge, or not with a remedy. This file renders nothing. */ -}}
+{{- $name := include "dohle.name" . -}}
+{{- $brokers := include "dohle.brokers" . | fromJsonArray -}}
+
+{{- if not .Values.clusterId -}}
+  {{- fail "Set clusterId. `dohle storage random-uuid` makes one. Keep it with your values, because it can never change." -}}
+{{- else if not (regexMatch "^[A-Za-z0-9_-]{22}$" .Values.clusterId) -}}
+  {{- fail "clusterId must be 22 characters of URL-safe Base64. `dohle storage random-uuid` makes one." -}}
+{{- else if has .Values.clusterId (list "5L6g3nShT-eMCtK--X86sw" "4L6g3nShT-eMCtK--X86sw" "MkU3OEVBNTcwNTJENDM2Qk") -}}
+  {{- fail "This clusterId is public, so failed logins would reveal which users exist. `dohle storage random-uuid` makes another." -}}
+{{- end -}}
+
+{{- if eq (empty .Values.tls.existingSecret) (not .Values.tls.certManager.enabled) -}}
+  {{- fail (printf "Set either tls.existingSecret or tls.certManager.enabled. The Secret needs tls.crt, tls.key and ca.crt, with a certificate for the common name %s and the hosts %s and *.%s." (include "dohle.commonName" .) (include "dohle.host" .) (include "dohle.domain" .)) -}}
+{{- end -}}
+{{- if and (eq .Values.clients.authentication "password") (not .Values.clients.admin.existingSecret) -}}
+  {{- fail (printf "Set clients.admin.existingSecret to a Secret whose key `%s` has the password of the first user." .Values.clients.admin.key) -}}
+{{- end -}}
+
+{{- if not (include "dohle.founders" . | fromJsonArray) -}}
+  {{- fail "No pool with the role controller has replicas." -}}
+{{- else if not $brokers -}}
+  {{- fail "No pool with the role broker has replicas." -}}
+{{- end -}}
+
+{{- range $pool := include "dohle.pools" . | fromJsonArray -}}
+  {{- if gt (len (print $name "-" $pool.name)) 48 -}}
+    {{- fail (printf "The name %s-%s has more than 48 characters. Set a shorter fullnameOverride." $name $pool.name) -}}
+  {{- end -}}
+  {{- /* Kafka's defaults. */ -}}
+  {{- $factors := dict "default.replication.factor" 1 "offsets.topic.replication.factor" 3 "transaction.state.log.replication.factor" 3 "share.coordinator.state.topic.replication.factor" 3 -}}
+  {{- range $property, $default := $factors -}}
+    {{- $factor := get $pool.config $property | default $default | int -}}
+    {{- if gt $factor (len $brokers) -}}
+      {{- fail (printf "%s is %d, but the number of brokers is %d. Add brokers, or lower it in nodes.config as examples/one-node.yaml does." $property $factor (len $brokers)) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+
+{{- with .Values.external -}}
+  {{- if and .type (ne .type "NodePort") (not .host) -}}
+    {{- fail (printf "external.type %s needs external.host, such as \"kafka-{{ .id }}.example.com\"." .type) -}}
+  {{- else if and (eq .type "TLSRoute") (not (and .bootstrap.host .tlsRoute.parentRefs)) -}}
+    {{- fail "external.type TLSRoute needs external.bootstrap.host and external.tlsRoute.parentRefs." -}}
+  {{- else if and .type (not .host) $.Values.tls.certManager.enabled (not $.Values.tls.certManager.ipAddresses) -}}
+    {{- fail "Without external.host, brokers advertise the addresses of the Kubernetes nodes. List those in tls.certManager.ipAddresses." -}}
+  {{- end -}}
+{{- end -}}
+{{- if .Values.external.type -}}
+  {{- $type := .Values.external.type -}}
+  {{- $taken := dict -}}
+  {{- range $brokers -}}
+    {{- if or (not (regexMatch "^[1-9][0-9]*$" .port)) (gt (int .port) 65535) -}}
+      {{- fail (printf "external.port gives %q for %s, which is not a port." .port .pod) -}}
+    {{- end -}}
+    {{- $address := get (dict "NodePort" .port "TLSRoute" .host "LoadBalancer" (print .host ":" .port)) $type -}}
+    {{- if hasKey $taken $address -}}
+      {{- $remedy := eq $type "NodePort" | ternary "external.port, such as \"{{ add 30100 .id }}\"" "external.host, such as \"kafka-{{ .id }}.example.com\"" -}}
+      {{- fail (printf "%s and %s would both be reached at %s. Use the id in %s." (get $taken $address) .pod $address $remedy) -}}
+    {{- end -}}
+    {{- $_ := set $taken $address .pod -}}
+  {{- end -}}
+{{- end -}}
+
+{{- if and .Values.monitoring.podMonitor.enabled .Values.networkPolicy.enabled (not .Values.networkPolicy.monitoringFrom) -}}
+  {{- fail "The NetworkPolicy would keep Prometheus out. Name its pods in networkPolicy.monitoringFrom, as examples/monitoring.yaml does." -}}
+{{- end -}}
