@@ -1,0 +1,160 @@
+//! Decides which replica of each partition is its preferred leader. That copies nothing.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use crate::placement::{Placement, weight};
+use crate::replicas::{narrows, tolerated};
+use crate::{BrokerState, Goal};
+
+/// The outbound traffic of a partition's leader, and the partition.
+type Led = (i128, usize);
+
+/// Evens out the numbers of leaders as far as the replicas allow, and then their outbound traffic.
+pub(crate) fn even_out(placement: &mut Placement<'_>, goal: Goal) {
+    let mut leaders = Leaders::new(placement, goal);
+    leaders.even_out_counts();
+    while leaders.even_out_traffic(goal) {}
+}
+
+struct Leaders<'a, 'b> {
+    placement: &'a mut Placement<'b>,
+    /// The brokers that give and take leaders.
+    brokers: Vec<usize>,
+    may_lead: Vec<bool>,
+    counts: Vec<usize>,
+    traffic: Vec<i128>,
+    /// For each broker, the partitions that it can hand over to each other broker. No set is empty.
+    offers: Vec<BTreeMap<usize, BTreeSet<Led>>>,
+}
+
+impl<'a, 'b> Leaders<'a, 'b> {
+    fn new(placement: &'a mut Placement<'b>, goal: Goal) -> Self {
+        let (brokers, count) =
+            (placement.brokers_in(&[BrokerState::Open, BrokerState::Cordoned]), placement.nodes.len());
+        let mut leaders = Self {
+            may_lead: (0..count).map(|broker| brokers.contains(&broker)).collect(),
+            counts: vec![0; count],
+            traffic: vec![0; count],
+            offers: vec![BTreeMap::new(); count],
+            brokers,
+            placement,
+        };
+        for partition in 0..leaders.placement.current.len() {
+            let Some(&leader) = leaders.placement.current[partition].first() else { continue };
+            let led = (weight(leaders.placement.cluster.partitions[partition].leader_bytes_out()), partition);
+            leaders.counts[leader] += 1;
+            leaders.traffic[leader] += led.0;
+            let is_concerned = goal != Goal::Drain || leaders.placement.has_changed(partition);
+            if is_concerned && leaders.may_lead[leader] && !leaders.placement.is_pinned[partition] {
+                leaders.offer(led);
+            }
+        }
+        leaders
+    }
+
+    fn offer(&mut self, led: Led) {
+        let holders = &self.placement.current[led.1];
+        for follower in holders[1..].iter().filter(|broker| self.may_lead[**broker]) {
+            self.offers[holders[0]].entry(*follower).or_default().insert(led);
+        }
+    }
+
+    fn hand_over(&mut self, led: Led, to: usize) {
+        let holders = &mut self.placement.current[led.1];
+        let from = holders[0];
+        for follower in &holders[1..] {
+            if self.offers[from].get_mut(follower).is_some_and(|offers| offers.remove(&led) && offers.is_empty()) {
+                self.offers[from].remove(follower);
+            }
+        }
+        let original = &self.placement.original[led.1];
+        // A partition that returns to its leader is as it was, and needs no move.
+        holders
+            .sort_by_key(|broker| (*broker != to, original.iter().position(|it| it == broker).unwrap_or(usize::MAX)));
+        self.counts[from] -= 1;
+        self.counts[to] += 1;
+        self.traffic[from] -= led.0;
+        self.traffic[to] += led.0;
+        self.offer(led);
+    }
+
+    fn even_out_counts(&mut self) {
+        // A broker from which no chain leads to one with fewer leaders never gets such a chain by the steps of others.
+        let mut givers = self.brokers.clone();
+        while let Some(at) = (0..givers.len()).max_by_key(|at| self.counts[givers[*at]]) {
+            let Some(chain) = self.chain_from(givers[at]) else {
+                givers.remove(at);
+                continue;
+            };
+            // From the end, so that no partition is handed over twice.
+            for (from, to) in chain {
+                let more = self.counts[from].saturating_sub(self.counts[to]).max(1);
+                let wanted = (self.traffic[from] - self.traffic[to]) / more as i128;
+                let offers = &self.offers[from][&to];
+                let nearest = around(offers, wanted).min_by_key(|led| (led.0 - wanted).abs());
+                self.hand_over(nearest.expect("no set of offers is empty"), to);
+            }
+        }
+    }
+
+    /// The shortest chain of hand-overs to a broker with at least two leaders fewer, last link first.
+    fn chain_from(&self, giver: usize) -> Option<Vec<(usize, usize)>> {
+        let mut reached_from = vec![None; self.counts.len()];
+        let mut queue = VecDeque::from([giver]);
+        while let Some(from) = queue.pop_front() {
+            let takers = self.offers[from].keys().copied();
+            let least = takers.clone().min_by_key(|to| self.counts[*to]);
+            if let Some(taker) = least.filter(|to| self.counts[*to] + 2 <= self.counts[giver]) {
+                let earlier = |&(link, _): &(usize, usize)| Some((reached_from[link]?, link));
+                return Some(std::iter::successors(Some((from, taker)), earlier).collect());
+            }
+            for to in takers {
+                if to != giver && reached_from[to].is_none() {
+                    reached_from[to] = Some(from);
+                    queue.push_back(to);
+                }
+            }
+        }
+        None
+    }
+
+    /// Lets each broker swap a busy partition for a quiet one. Returns whether any has.
+    fn even_out_traffic(&mut self, goal: Goal) -> bool {
+        let mut order = self.brokers.clone();
+        order.sort_by_key(|broker| self.traffic[*broker]);
+        let mut has_swapped = false;
+        for &from in order.iter().rev() {
+            let is_lighter = |to: &usize| {
+                let [heavy, light] = [self.traffic[from], self.traffic[*to]];
+                heavy - light > tolerated(goal, 1, heavy + light)
+            };
+            let swap = order.iter().copied().filter(is_lighter).find_map(|to| Some((to, self.best_swap(from, to)?)));
+            if let Some((to, (given, taken))) = swap {
+                self.hand_over(given, to);
+                if let Some(taken) = taken {
+                    self.hand_over(taken, from);
+                }
+                has_swapped = true;
+            }
+        }
+        has_swapped
+    }
+
+    fn best_swap(&self, from: usize, to: usize) -> Option<(Led, Option<Led>)> {
+        let (offers, gap) = (self.offers[from].get(&to)?, self.traffic[from] - self.traffic[to]);
+        let quietest = self.offers[to].get(&from).and_then(BTreeSet::first).map(|led| Some(*led));
+        let returns = (self.counts[from] > self.counts[to]).then_some(None).into_iter().chain(quietest);
+        let swaps = returns.flat_map(|taken: Option<Led>| {
+            let light = taken.map_or(0, |led| led.0);
+            around(offers, light + gap / 2).map(move |given| (given.0 - light, given, taken))
+        });
+        // Rates waver, so a small difference between two partitions means nothing.
+        let useful = swaps.filter(|(amount, given, _)| narrows(gap, *amount) && amount * 4 >= given.0);
+        useful.min_by_key(|(amount, ..)| (gap - 2 * amount).abs()).map(|(_, given, taken)| (given, taken))
+    }
+}
+
+/// The partitions with the next lower and the next higher traffic.
+fn around(offers: &BTreeSet<Led>, traffic: i128) -> impl Iterator<Item = Led> {
+    offers.range(..(traffic, 0)).next_back().into_iter().chain(offers.range((traffic, 0)..).next()).copied()
+}

@@ -1,0 +1,385 @@
+//! Decides which brokers hold each partition.
+//!
+//! The numbers of replicas come first, because the fewest moves that even them out are known. Those moves are chosen so that they
+//! even out bytes and inbound traffic, too. Only what remains beyond the tolerance costs further copies, in the form of swaps.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, HashMap};
+
+use crate::placement::{NO_RACK, Placement, weight};
+use crate::{BrokerState, Goal, Stuck, StuckCause};
+
+/// A size in bytes, and an inbound rate in bytes per second.
+type Weights = [i128; 2];
+
+/// Brokers that differ by less are even, whatever the tolerance: 16 MiB, and 256 KiB per second.
+const NEGLIGIBLE: Weights = [16 << 20, 256 << 10];
+
+/// How many replicas of a broker are compared for one step. More give hardly better plans.
+const SAMPLE: usize = 24;
+
+/// By how much two brokers may differ whose loads of one kind have this `sum`. It does not depend on other brokers, so that a new one
+/// causes no moves in other racks.
+pub(crate) fn tolerated(goal: Goal, kind: usize, sum: i128) -> i128 {
+    ((sum as f64 / 2.0 * goal.tolerance()) as i128).max(NEGLIGIBLE[kind])
+}
+
+/// Whether shifting `amount` across a `gap` narrows it clearly. One that merely turned the gap around could be undone after the next
+/// measurement.
+pub(crate) fn narrows(gap: i128, amount: i128) -> bool {
+    amount > 0 && amount * 5 <= gap * 4
+}
+
+fn weights(placement: &Placement<'_>, partition: usize) -> Weights {
+    let partition = &placement.cluster.partitions[partition];
+    [weight(partition.size_bytes), weight(partition.bytes_in)]
+}
+
+/// Takes all replicas off the draining brokers, and pins the partitions for which that is impossible.
+pub(crate) fn drain(placement: &mut Placement<'_>) -> Vec<Stuck> {
+    let open = placement.brokers_in(&[BrokerState::Open]);
+    let is_draining: Vec<bool> = placement.nodes.iter().map(|node| node.state == BrokerState::Draining).collect();
+    let mut loads = vec![(0_usize, 0_i128); placement.nodes.len()];
+    let mut affected = Vec::new();
+    for (partition, holders) in placement.current.iter().enumerate() {
+        for broker in holders {
+            loads[*broker] = (loads[*broker].0 + 1, loads[*broker].1 + weights(placement, partition)[0]);
+        }
+        if holders.iter().any(|broker| is_draining[*broker]) {
+            affected.push(partition);
+        }
+    }
+    // The small ones come last, and fill the gaps.
+    affected.sort_by_key(|partition| Reverse(weights(placement, *partition)));
+    let mut stuck = Vec::new();
+    for partition in affected {
+        let (leaving, staying): (Vec<usize>, Vec<usize>) =
+            placement.current[partition].iter().partition(|broker| is_draining[**broker]);
+        match successors(placement, partition, staying, &open, &loads) {
+            Ok(successors) => {
+                for (from, to) in leaving.into_iter().zip(successors) {
+                    placement.replace(partition, from, to);
+                    loads[to] = (loads[to].0 + 1, loads[to].1 + weights(placement, partition)[0]);
+                }
+            }
+            Err(cause) => {
+                placement.is_pinned[partition] = true;
+                stuck.extend(leaving.into_iter().map(|it| Stuck { partition, broker: placement.nodes[it].id, cause }));
+            }
+        }
+    }
+    stuck.sort_by_key(|it| (it.partition, it.broker));
+    stuck
+}
+
+/// The least loaded brokers that bring the `staying` replicas of a partition back to their number and their spread.
+fn successors(
+    placement: &Placement<'_>,
+    partition: usize,
+    mut staying: Vec<usize>,
+    open: &[usize],
+    loads: &[(usize, i128)],
+) -> Result<Vec<usize>, StuckCause> {
+    let (before, kept) = (&placement.current[partition], staying.len());
+    if open.iter().filter(|broker| !staying.contains(broker)).count() < before.len() - kept {
+        return Err(StuckCause::TooFewBrokers);
+    }
+    while staying.len() < before.len() {
+        let needs_rack = placement.spread(&staying) < placement.spread(before);
+        let fits = |broker: &usize| !staying.contains(broker) && (!needs_rack || placement.widens(&staying, *broker));
+        let best = open.iter().copied().filter(fits).min_by_key(|broker| loads[*broker]);
+        staying.push(best.ok_or(StuckCause::TooFewRacks)?);
+    }
+    if placement.is_pinned[partition] { Err(StuckCause::Pinned) } else { Ok(staying.split_off(kept)) }
+}
+
+/// Evens out the open brokers. Their numbers of replicas may differ by `slack`, which is at least 1.
+pub(crate) fn even_out(placement: &mut Placement<'_>, goal: Goal, slack: usize) {
+    let mut brokers = Brokers::new(placement, goal, slack);
+    loop {
+        let has_moved = brokers.even_out_counts();
+        let has_redirected = brokers.even_out_weights(Budget::NoCopies);
+        if !has_moved && !has_redirected && (goal == Goal::Drain || !brokers.even_out_weights(Budget::Copies)) {
+            return;
+        }
+    }
+}
+
+/// What a step may cost.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Budget {
+    /// It only changes which replicas the plan copies, or where to.
+    NoCopies,
+    /// It may add copies to the plan.
+    Copies,
+}
+
+/// What a broker holds.
+#[derive(Clone, Default)]
+struct Holdings {
+    count: usize,
+    load: Weights,
+    /// For each kind of weight, the partitions that are not pinned, ordered by that weight.
+    movable: [Vec<usize>; 2],
+    /// The partitions that the plan brings here.
+    arrivals: Vec<usize>,
+    /// The number of replicas of each topic.
+    topics: HashMap<u32, i32>,
+    /// For each rack, how many of the movable replicas must not go there. This spares the search between racks that can exchange
+    /// nothing, which is the rule with as many racks as replicas.
+    barred: Vec<isize>,
+}
+
+/// The open brokers, with the indexes that make a step cheap.
+struct Brokers<'a, 'b> {
+    placement: &'a mut Placement<'b>,
+    goal: Goal,
+    slack: usize,
+    open: Vec<usize>,
+    holdings: Vec<Holdings>,
+    weights: Vec<Weights>,
+    /// The mean load of a broker, which makes bytes and rates comparable. Negligible loads get a larger one, and so count less.
+    scale: [f64; 2],
+    mean_count: f64,
+}
+
+impl<'a, 'b> Brokers<'a, 'b> {
+    fn new(placement: &'a mut Placement<'b>, goal: Goal, slack: usize) -> Self {
+        let weights: Vec<Weights> = (0..placement.current.len()).map(|it| weights(placement, it)).collect();
+        let empty = Holdings { barred: vec![0; placement.rack_count], ..Holdings::default() };
+        let mut holdings = vec![empty; placement.nodes.len()];
+        for (partition, holders) in placement.current.iter().enumerate() {
+            for broker in holders {
+                let held = &mut holdings[*broker];
+                held.count += 1;
+                held.load = [0, 1].map(|kind| held.load[kind] + weights[partition][kind]);
+                *held.topics.entry(placement.cluster.partitions[partition].topic).or_default() += 1;
+                if !placement.is_pinned[partition] {
+                    held.movable.iter_mut().for_each(|list| list.push(partition));
+                }
+                if !placement.original[partition].contains(broker) {
+                    held.arrivals.push(partition);
+                }
+            }
+        }
+        for (kind, list) in holdings.iter_mut().flat_map(|held| held.movable.iter_mut().enumerate()) {
+            list.sort_by_cached_key(|partition| weights[*partition][kind]);
+        }
+        let open = placement.brokers_in(&[BrokerState::Open]);
+        let mean = |of: &dyn Fn(&Holdings) -> i128| {
+            open.iter().map(|broker| of(&holdings[*broker])).sum::<i128>() as f64 / open.len().max(1) as f64
+        };
+        let means = [0, 1].map(|kind| mean(&|held| held.load[kind]));
+        let mut brokers = Self {
+            scale: [0, 1].map(|kind| means[kind].max(NEGLIGIBLE[kind] as f64)),
+            mean_count: mean(&|held| held.count as i128),
+            placement,
+            goal,
+            slack,
+            open,
+            holdings,
+            weights,
+        };
+        for partition in 0..brokers.weights.len() {
+            if !brokers.placement.is_pinned[partition] {
+                brokers.count_barred(partition, 1);
+            }
+        }
+        brokers
+    }
+
+    /// Adds `change` to the counts of the racks that the replicas of a partition must not go to.
+    fn count_barred(&mut self, partition: usize, change: isize) {
+        let placement = &*self.placement;
+        let holders = &placement.current[partition];
+        for broker in holders.iter().filter(|broker| placement.is_alone_in_rack(partition, **broker)) {
+            let barred = &mut self.holdings[*broker].barred;
+            barred[NO_RACK] += change;
+            for (at, other) in holders.iter().enumerate() {
+                if other != broker && placement.widens(&holders[..at], *other) {
+                    barred[placement.nodes[*other].rack] += change;
+                }
+            }
+        }
+    }
+
+    /// Whether the racks let any replica go from one broker to another.
+    fn has_way(&self, from: usize, to: usize) -> bool {
+        let held = &self.holdings[from];
+        held.barred[self.placement.nodes[to].rack] < held.movable[0].len() as isize
+    }
+
+    fn shift(&mut self, partition: usize, from: usize, to: usize) {
+        self.count_barred(partition, -1);
+        self.placement.replace(partition, from, to);
+        self.count_barred(partition, 1);
+        for kind in 0..2 {
+            let key = |it: &usize| (self.weights[*it][kind], *it);
+            for (broker, sign) in [(from, -1), (to, 1)] {
+                let held = &mut self.holdings[broker];
+                held.load[kind] += sign * self.weights[partition][kind];
+                match held.movable[kind].binary_search_by_key(&key(&partition), key) {
+                    Ok(at) => drop(held.movable[kind].remove(at)),
+                    Err(at) => held.movable[kind].insert(at, partition),
+                }
+            }
+        }
+        let topic = self.placement.cluster.partitions[partition].topic;
+        let (original, giver) = (&self.placement.original[partition], &mut self.holdings[from]);
+        giver.count -= 1;
+        *giver.topics.entry(topic).or_default() -= 1;
+        if !original.contains(&from) {
+            giver.arrivals.retain(|it| *it != partition);
+        }
+        let taker = &mut self.holdings[to];
+        taker.count += 1;
+        *taker.topics.entry(topic).or_default() += 1;
+        if !original.contains(&to) {
+            taker.arrivals.push(partition);
+        }
+    }
+
+    fn sample(&self, list: &[usize], from: usize, to: usize) -> Vec<usize> {
+        self.sample_of(SAMPLE, list, from, to)
+    }
+
+    /// About `size` partitions from all over a list that can go from one broker to another. It is empty only if none can.
+    fn sample_of(&self, size: usize, list: &[usize], from: usize, to: usize) -> Vec<usize> {
+        let stride = list.len().div_ceil(size);
+        let mut found = Vec::new();
+        for offset in 0..stride {
+            let comb = list.iter().rev().skip(offset).step_by(stride).copied();
+            found.extend(comb.filter(|partition| self.placement.may_move(*partition, from, to)));
+            if found.len() >= size / 2 {
+                break;
+            }
+        }
+        found
+    }
+
+    /// Moves replicas from the brokers with the most to those with the fewest. Returns whether it has moved any.
+    fn even_out_counts(&mut self) -> bool {
+        let (mut order, mut fruitless, mut has_moved) = (self.open.clone(), BTreeSet::new(), false);
+        'step: loop {
+            order.sort_by_key(|broker| (self.holdings[*broker].count, self.holdings[*broker].load, *broker));
+            for &from in order.iter().rev() {
+                for &to in &order {
+                    if self.holdings[from].count <= self.holdings[to].count + self.slack {
+                        break;
+                    }
+                    if !self.has_way(from, to) || fruitless.contains(&(from, to)) {
+                        continue;
+                    }
+                    if let Some(partition) = self.most_fitting(from, to) {
+                        self.shift(partition, from, to);
+                        has_moved = true;
+                        continue 'step;
+                    }
+                    fruitless.insert((from, to));
+                }
+            }
+            return has_moved;
+        }
+    }
+
+    /// The replica whose move narrows the difference in bytes and traffic in step with that in replicas, and spreads its topic.
+    fn most_fitting(&self, from: usize, to: usize) -> Option<usize> {
+        let (giver, taker) = (&self.holdings[from], &self.holdings[to]);
+        // While many steps are to come, those make up for a poorer choice.
+        let size = if giver.count - taker.count > 20 * SAMPLE { SAMPLE / 4 } else { SAMPLE };
+        let mut candidates = self.sample_of(size, &giver.arrivals, from, to);
+        if candidates.is_empty() && self.goal != Goal::Drain {
+            candidates = self.sample_of(size, &giver.movable[0], from, to);
+        }
+        let misfit = |partition: usize| {
+            let in_mean_replicas = |kind: usize| {
+                let wanted = (giver.load[kind] - taker.load[kind]) as f64 / (giver.count - taker.count) as f64;
+                (self.weights[partition][kind] as f64 - wanted) * self.mean_count / self.scale[kind]
+            };
+            let topic = self.placement.cluster.partitions[partition].topic;
+            let [given, taken] = [giver, taker].map(|held| f64::from(held.topics.get(&topic).copied().unwrap_or(0)));
+            let crowding = (taken + 1.0) / given;
+            in_mean_replicas(0).powi(2) + in_mean_replicas(1).powi(2) + crowding
+        };
+        candidates.into_iter().map(|it| (misfit(it), it)).min_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, it)| it)
+    }
+
+    /// Lets the heaviest brokers swap replicas with the lightest, each once for each kind of weight. Returns whether any has.
+    fn even_out_weights(&mut self, budget: Budget) -> bool {
+        let mut has_swapped = false;
+        for kind in 0..2 {
+            // A plan aims well inside the tolerance as long as that is free.
+            let strictness = if budget == Budget::Copies { 1 } else { 4 };
+            let mut order = self.open.clone();
+            order.sort_by_key(|broker| self.holdings[*broker].load[kind]);
+            while let Some(from) = order.pop() {
+                let partner = order.iter().enumerate().find_map(|(at, &to)| {
+                    let [heavy, light] = [from, to].map(|broker| self.holdings[broker].load[kind]);
+                    let is_uneven = (heavy - light) * strictness > tolerated(self.goal, kind, heavy + light);
+                    let swap = is_uneven.then(|| self.best_swap(from, to, kind, budget));
+                    Some((at, swap.flatten()?))
+                });
+                if let Some((at, (given, taken))) = partner {
+                    let to = order.remove(at);
+                    self.shift(given, from, to);
+                    if let Some(taken) = taken {
+                        self.shift(taken, to, from);
+                    }
+                    has_swapped = true;
+                }
+            }
+        }
+        has_swapped
+    }
+
+    /// The replica that the heavier broker gives, and the one that it takes. It need take none if it has more replicas.
+    fn best_swap(&self, from: usize, to: usize, kind: usize, budget: Budget) -> Option<(usize, Option<usize>)> {
+        let (giver, taker) = (&self.holdings[from], &self.holdings[to]);
+        let is_hopeless = budget == Budget::NoCopies && giver.arrivals.is_empty() && taker.arrivals.is_empty();
+        if is_hopeless || !self.has_way(from, to) {
+            return None;
+        }
+        let gaps = [0, 1].map(|kind| giver.load[kind] - taker.load[kind]);
+        let list = &giver.movable[kind];
+        let up_to = |limit: i128| &list[..list.partition_point(|it| self.weights[*it][kind] <= limit)];
+        let mut offers = self.sample(up_to(gaps[kind] * 2), from, to);
+        // A few large replicas often make the whole difference, and a sample would miss them.
+        let fitting = up_to(gaps[kind] * 4 / 5);
+        offers.extend(self.sample(&fitting[fitting.len().saturating_sub(SAMPLE / 2)..], from, to));
+        let mut returns = Vec::new();
+        if self.has_way(to, from) {
+            let list = &taker.movable[kind];
+            returns = self.sample(list, to, from);
+            returns.extend(self.sample(&list[..list.len().min(SAMPLE / 4)], to, from));
+        }
+        if budget == Budget::NoCopies {
+            offers.extend(self.sample(&giver.arrivals, from, to));
+            returns.extend(self.sample(&taker.arrivals, to, from));
+        }
+        let with_cost = |it: usize| (Some(it), self.weights[it], self.placement.added_copies(it, to, from));
+        let mut returns: Vec<_> = returns.into_iter().map(with_cost).collect();
+        returns.extend((giver.count > taker.count).then_some((None, [0, 0], 0)));
+        let mut best = (0.0, None);
+        for given in offers {
+            let (heavy, copies_there) = (self.weights[given], self.placement.added_copies(given, from, to));
+            for &(taken, light, copies_back) in &returns {
+                let (copies, amount) = (copies_there + copies_back, heavy[kind] - light[kind]);
+                // Copying two replicas of nearly the same weight is not worth their difference.
+                let is_worth_it = copies <= 0 || (budget == Budget::Copies && amount * 4 >= heavy[kind] + light[kind]);
+                if !is_worth_it || !narrows(gaps[kind], amount) {
+                    continue;
+                }
+                let fall = |kind: usize| {
+                    let amount = heavy[kind] - light[kind];
+                    (amount * (gaps[kind] - amount)) as f64 / (self.scale[kind] * self.scale[kind])
+                };
+                // The other kind of weight may suffer, but by clearly less than this one gains.
+                let gain = (fall(kind) * 0.9 + fall(1 - kind)) / f64::from(copies.max(1));
+                if gain > best.0 {
+                    best = (gain, Some((given, taken)));
+                }
+            }
+        }
+        best.1
+    }
+}

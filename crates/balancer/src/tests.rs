@@ -1,0 +1,311 @@
+//! The promises of the planner, on random clusters.
+
+use std::collections::BTreeSet;
+
+use proptest::prelude::*;
+
+use super::*;
+
+const BALANCE: Goal = Goal::Balance { tolerance_percent: DEFAULT_TOLERANCE_PERCENT };
+const MIB: u64 = 1 << 20;
+
+/// SplitMix64, so that one number from proptest makes a whole cluster.
+struct Dice(u64);
+
+impl Dice {
+    fn below(&mut self, limit: usize) -> usize {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        (mixed ^ (mixed >> 31)) as usize % limit
+    }
+}
+
+fn broker(id: usize, racks: usize) -> Broker {
+    let rack = (racks > 0).then(|| format!("rack-{}", id % racks));
+    Broker { id: BrokerId(id as i32), rack, state: BrokerState::Open, disks: Vec::new() }
+}
+
+/// Topics of ten partitions on random brokers, in as many racks as possible. Their sizes and rates differ by a factor of 20.
+fn cluster(dice: &mut Dice, brokers: usize, racks: usize, partitions: usize, factor: usize) -> Cluster {
+    let mut cluster = Cluster { brokers: (0..brokers).map(|id| broker(id, racks)).collect(), partitions: Vec::new() };
+    let mut topic = [0; 3];
+    for index in 0..partitions {
+        if index % 10 == 0 {
+            topic = [0; 3].map(|_| 1 + dice.below(10) as u64);
+        }
+        let mut ids: Vec<usize> = Vec::new();
+        while ids.len() < factor.min(brokers) {
+            let id = dice.below(brokers);
+            let repeats_rack = ids.len() < racks.min(brokers) && ids.iter().any(|it| it % racks == id % racks);
+            if !ids.contains(&id) && !repeats_rack {
+                ids.push(id);
+            }
+        }
+        let [size, bytes_in, bytes_out] = topic.map(|base| base * (100 + dice.below(100) as u64));
+        cluster.partitions.push(Partition {
+            topic: index as u32 / 10,
+            replicas: ids.into_iter().map(|id| Replica { broker: BrokerId(id as i32), disk: None }).collect(),
+            size_bytes: size * MIB,
+            bytes_in: bytes_in << 10,
+            bytes_out: bytes_out << 10,
+            is_pinned: false,
+        });
+    }
+    cluster
+}
+
+/// A cluster with all that can stand in the way: any state, cordoned disks, pins, brokers without racks, and giants.
+fn awkward_cluster(seed: u64) -> Cluster {
+    let dice = &mut Dice(seed);
+    let shape = [1 + dice.below(8), dice.below(5), dice.below(50), 1 + dice.below(4)];
+    let mut cluster = cluster(dice, shape[0], shape[1], shape[2], shape[3]);
+    cluster.brokers.extend((0..dice.below(3)).map(|more| broker(shape[0] + more, shape[1])));
+    for broker in &mut cluster.brokers {
+        let states = [BrokerState::Cordoned, BrokerState::Down, BrokerState::Draining, BrokerState::Draining];
+        broker.state = states.get(dice.below(14)).copied().unwrap_or(BrokerState::Open);
+        broker.disks = (0..dice.below(4)).map(|_| Disk { is_cordoned: dice.below(6) == 0 }).collect();
+        if dice.below(5) == 0 {
+            broker.rack = self::broker(dice.below(5), dice.below(5)).rack;
+        }
+    }
+    for partition in &mut cluster.partitions {
+        partition.is_pinned = dice.below(12) == 0;
+        partition.size_bytes =
+            [0, u64::MAX, partition.size_bytes * 50].get(dice.below(40)).map_or(partition.size_bytes, |it| *it);
+        for replica in &mut partition.replicas {
+            let disks = cluster.brokers[replica.broker.0 as usize].disks.len();
+            replica.disk = (disks > 0).then(|| dice.below(disks));
+        }
+    }
+    cluster
+}
+
+/// A cluster with 20 to 40 replicas on each broker that the planner has balanced.
+fn balanced_cluster(seed: u64) -> (Cluster, usize) {
+    let dice = &mut Dice(seed);
+    let (brokers, racks, factor) = (4 + dice.below(6), [0, 0, 2, 3][dice.below(4)], 1 + dice.below(3));
+    let partitions = brokers * (20 + dice.below(20)) / factor;
+    (after(&cluster(dice, brokers, racks, partitions, factor), BALANCE), racks)
+}
+
+fn after(cluster: &Cluster, goal: Goal) -> Cluster {
+    let mut after = cluster.clone();
+    after.apply(&plan(cluster, goal).moves);
+    after
+}
+
+/// The number and the bytes of the replicas that moves copy between brokers.
+fn copied(cluster: &Cluster, moves: &[Move]) -> (usize, u64) {
+    moves.iter().fold((0, 0), |(count, bytes), planned| {
+        let before = &cluster.partitions[planned.partition];
+        let added = planned.added_brokers(before).count();
+        (count + added, bytes + added as u64 * before.size_bytes)
+    })
+}
+
+fn racks_of<'a>(cluster: &'a Cluster, replicas: &[Replica]) -> BTreeSet<&'a String> {
+    replicas.iter().filter_map(|replica| cluster.brokers[replica.broker.0 as usize].rack.as_ref()).collect()
+}
+
+fn is_open(broker: &Broker) -> bool {
+    broker.state == BrokerState::Open && (broker.disks.is_empty() || broker.disks.iter().any(|it| !it.is_cordoned))
+}
+
+/// The difference between the most and the least loaded broker, and the mean.
+fn range(cluster: &Cluster, of: fn(&Load) -> u64) -> (u64, u64) {
+    let values: Vec<u64> = cluster.loads().values().map(of).collect();
+    (values.iter().max().unwrap() - values.iter().min().unwrap(), values.iter().sum::<u64>() / values.len() as u64)
+}
+
+/// Whether any choice of open brokers can replace the draining ones of a partition. It tries them all.
+fn can_be_drained(cluster: &Cluster, partition: &Partition) -> bool {
+    (0..1_usize << cluster.brokers.len()).filter(|set| set.count_ones() as usize == partition.replicas.len()).any(
+        |set| {
+            let is_allowed =
+                |(at, broker): (usize, &Broker)| match (partition.replica_on(broker.id), set >> at & 1 == 1) {
+                    (Some(_), is_chosen) => is_chosen == (broker.state != BrokerState::Draining),
+                    (None, is_chosen) => !is_chosen || is_open(broker),
+                };
+            let chosen = cluster.brokers.iter().enumerate().filter(|(at, _)| set >> at & 1 == 1);
+            cluster.brokers.iter().enumerate().all(is_allowed)
+                && chosen.filter_map(|(_, it)| it.rack.as_ref()).collect::<BTreeSet<_>>().len()
+                    >= racks_of(cluster, &partition.replicas).len()
+        },
+    )
+}
+
+/// The same clusters each time, because sizes can be so unlucky that no plan meets a limit. `PROPTEST_CASES` asks for more.
+fn fixed_cases() -> ProptestConfig {
+    let rng_seed = proptest::test_runner::RngSeed::Fixed(1);
+    ProptestConfig { rng_seed, failure_persistence: None, max_shrink_iters: 0, ..ProptestConfig::default() }
+}
+
+proptest! {
+    #![proptest_config(fixed_cases())]
+
+    #[test]
+    fn moves_keep_replicas_racks_pins_and_cordons(seed: u64, drains_only: bool) {
+        let cluster = awkward_cluster(seed);
+        let moves = plan(&cluster, if drains_only { Goal::Drain } else { BALANCE }).moves;
+        prop_assert_eq!(moves.iter().map(|it| it.partition).collect::<BTreeSet<_>>().len(), moves.len());
+        let broker = |id: BrokerId| &cluster.brokers[id.0 as usize];
+        for planned in &moves {
+            let before = &cluster.partitions[planned.partition];
+            prop_assert!(!before.is_pinned && before.replicas != planned.replicas);
+            let brokers: BTreeSet<_> = planned.replicas.iter().map(|it| it.broker).collect();
+            prop_assert_eq!(brokers.len(), before.replicas.len());
+            prop_assert!(racks_of(&cluster, &planned.replicas).len() >= racks_of(&cluster, &before.replicas).len());
+            for new in planned.replicas.iter().filter(|it| !before.replicas.contains(it)) {
+                prop_assert!(is_open(broker(new.broker)));
+                prop_assert!(new.disk.is_none_or(|disk| !broker(new.broker).disks[disk].is_cordoned));
+            }
+            for old in before.replicas.iter().filter(|it| !planned.replicas.contains(it)).map(|it| broker(it.broker)) {
+                prop_assert!(old.state == BrokerState::Draining || (is_open(old) && !drains_only));
+            }
+        }
+    }
+
+    #[test]
+    fn replica_is_stuck_only_if_no_broker_can_take_it(seed: u64) {
+        let cluster = awkward_cluster(seed);
+        let stuck: Vec<_> = plan(&cluster, BALANCE).stuck.iter().map(|it| (it.partition, it.broker)).collect();
+        let mut left = Vec::new();
+        for (index, partition) in after(&cluster, BALANCE).partitions.iter().enumerate() {
+            for broker in cluster.brokers.iter().filter(|it| it.state == BrokerState::Draining) {
+                if partition.replica_on(broker.id).is_some() {
+                    prop_assert!(partition.is_pinned || !can_be_drained(&cluster, partition));
+                    left.push((index, broker.id));
+                }
+            }
+        }
+        prop_assert_eq!(stuck, left);
+    }
+
+    #[test]
+    fn plan_is_the_same_each_time_and_leaves_nothing_to_plan(seed: u64, drains_only: bool) {
+        let (cluster, goal) = (awkward_cluster(seed), if drains_only { Goal::Drain } else { BALANCE });
+        prop_assert_eq!(plan(&cluster, goal), plan(&cluster, goal));
+        prop_assert_eq!(plan(&after(&cluster, goal), goal).moves, []);
+    }
+
+    #[test]
+    fn brokers_end_up_even(seed: u64) {
+        let dice = &mut Dice(seed);
+        let (brokers, factor) = (4 + dice.below(4), 2 + dice.below(2));
+        let mut cluster = cluster(dice, brokers, 0, 200, factor);
+        cluster.brokers.push(broker(brokers, 0));
+        let cluster = after(&cluster, BALANCE);
+        prop_assert!(range(&cluster, |it| it.replicas as u64).0 <= 1 && range(&cluster, |it| it.leaders as u64).0 <= 1);
+        let weights: [fn(&Load) -> u64; 3] = [|it| it.size_bytes, |it| it.bytes_in, |it| it.bytes_out];
+        for (difference, mean) in weights.map(|of| range(&cluster, of)) {
+            prop_assert!(difference * 100 <= mean * 15, "{difference} of {mean}");
+        }
+    }
+
+    #[test]
+    fn drain_copies_exactly_the_replicas_of_the_broker(seed: u64) {
+        let (mut cluster, _) = balanced_cluster(seed);
+        cluster.brokers[0].state = BrokerState::Draining;
+        let (planned, held) = (plan(&cluster, Goal::Drain), cluster.loads()[&BrokerId(0)]);
+        prop_assert_eq!(planned.stuck, []);
+        prop_assert_eq!(copied(&cluster, &planned.moves), (held.replicas, held.size_bytes));
+    }
+
+    #[test]
+    fn new_broker_costs_at_most_a_fifth_more_than_its_share(seed: u64) {
+        let (mut cluster, racks) = balanced_cluster(seed);
+        let new = broker(cluster.brokers.len(), racks);
+        cluster.brokers.push(new.clone());
+        let (count, bytes) = copied(&cluster, &plan(&cluster, BALANCE).moves);
+        // No plan with this result can copy less than what the new broker holds in the end.
+        let loads = after(&cluster, BALANCE).loads();
+        let share = loads[&new.id];
+        prop_assert!(count * 5 <= share.replicas * 6, "{count} for {share:?}");
+        prop_assert!(bytes * 5 <= share.size_bytes * 6, "{bytes} for {share:?}");
+        // And no even result leaves it with less.
+        let peers: Vec<usize> =
+            cluster.brokers.iter().filter(|it| it.rack == new.rack).map(|it| loads[&it.id].replicas).collect();
+        prop_assert!(peers.iter().all(|count| count.abs_diff(share.replicas) <= 1), "{peers:?}");
+    }
+
+    #[test]
+    fn planning_again_after_every_few_moves_ends_and_adds_little(seed: u64) {
+        let (mut cluster, racks) = balanced_cluster(seed);
+        cluster.brokers.push(broker(cluster.brokers.len(), racks));
+        let at_once = copied(&cluster, &plan(&cluster, BALANCE).moves).0;
+        let (mut in_steps, mut seen) = (0, Vec::new());
+        loop {
+            let mut moves = plan(&cluster, BALANCE).moves;
+            moves.truncate(5);
+            if moves.is_empty() {
+                break;
+            }
+            in_steps += copied(&cluster, &moves).0;
+            seen.push(cluster.clone());
+            cluster.apply(&moves);
+            prop_assert!(!seen.contains(&cluster), "the cluster oscillates");
+        }
+        prop_assert!(in_steps * 5 <= at_once * 6, "{in_steps} instead of {at_once}");
+    }
+
+    #[test]
+    fn wavering_measurements_never_send_a_replica_back(seed: u64) {
+        let dice = &mut Dice(seed);
+        let before = cluster(dice, 5, 0, 60, 2);
+        let mut cluster = after(&before, BALANCE);
+        for partition in &mut cluster.partitions {
+            for weight in [&mut partition.size_bytes, &mut partition.bytes_in, &mut partition.bytes_out] {
+                *weight = *weight * (98 + dice.below(5) as u64) / 100;
+            }
+        }
+        for planned in plan(&cluster, Goal::Balance { tolerance_percent: 15 }).moves {
+            let mut added = planned.added_brokers(&cluster.partitions[planned.partition]);
+            prop_assert!(added.all(|broker| before.partitions[planned.partition].replica_on(broker).is_none()));
+        }
+    }
+}
+
+#[test]
+fn new_disk_gets_its_share_and_no_replica_leaves_the_broker() {
+    let mut cluster = cluster(&mut Dice(1), 1, 0, 60, 1);
+    cluster.brokers[0].disks = vec![Disk::default(); 2];
+    cluster.partitions.iter_mut().for_each(|partition| partition.replicas[0].disk = Some(0));
+    let mut sizes = [0, 0];
+    for partition in after(&cluster, BALANCE).partitions {
+        sizes[partition.replicas[0].disk.unwrap()] += partition.size_bytes;
+    }
+    assert!(sizes[0].abs_diff(sizes[1]) * 10 <= (sizes[0] + sizes[1]) / 2, "{sizes:?}");
+}
+
+#[test]
+fn new_broker_gets_a_part_of_each_topic() {
+    let mut cluster = cluster(&mut Dice(1), 4, 0, 100, 2);
+    cluster.partitions.iter_mut().for_each(|it| (it.size_bytes, it.bytes_in) = (0, 0));
+    cluster.brokers.push(broker(4, 0));
+    for topic in after(&cluster, BALANCE).partitions.chunks(10) {
+        let held = topic.iter().filter(|partition| partition.replica_on(BrokerId(4)).is_some()).count();
+        assert!((2..=6).contains(&held), "{held} of 20 replicas");
+    }
+}
+
+#[test]
+#[ignore = "a measurement, for an optimised build; docs/balancing.md has the command"]
+#[expect(clippy::disallowed_methods, reason = "it measures real time")]
+fn million_replicas() {
+    let mut cluster = cluster(&mut Dice(1), 99, 3, 333_334, 3);
+    let measure = |name: &str, cluster: &mut Cluster, goal| {
+        let began = std::time::Instant::now();
+        let moves = plan(cluster, goal).moves;
+        println!("{name}: {:.1?}, {} moves, {} copies", began.elapsed(), moves.len(), copied(cluster, &moves).0);
+        cluster.apply(&moves);
+        assert_eq!(plan(cluster, goal).moves.len(), 0);
+    };
+    measure("random placement", &mut cluster, BALANCE);
+    cluster.brokers.push(broker(99, 3));
+    measure("new broker", &mut cluster, BALANCE);
+    cluster.brokers[0].state = BrokerState::Draining;
+    measure("drained broker", &mut cluster, Goal::Drain);
+    cluster.brokers.extend((100..200).map(|id| broker(id, 3)));
+    measure("twice the brokers", &mut cluster, BALANCE);
+}
