@@ -108,6 +108,13 @@ pub const SUPPORTED: [(&str, FeatureRange); 7] = [
 /// ACLs, credentials, quotas and delegation tokens. Clients never see it.
 pub const READABLE_RECORDS: (&str, FeatureRange) = ("dohle.readable.records", FeatureRange { min: 0, max: 1 });
 
+/// Marks the registration of a controller that was adopted from Apache Kafka and can still return to it. Its other ranges are those
+/// of that Apache Kafka.
+pub const WAY_BACK: (&str, FeatureRange) = ("dohle.way.back", FeatureRange { min: 0, max: 1 });
+
+/// Marks the registration of a controller with [`WAY_BACK`] whose process is a broker, too. Such a broker cannot follow Apache Kafka.
+pub const COMBINED_NODE: (&str, FeatureRange) = ("dohle.combined.node", FeatureRange { min: 0, max: 1 });
+
 /// The levels at which a new cluster starts, unless it is formatted with others. Existing clusters keep theirs.
 pub const NEW_CLUSTER: [(&str, i16); 6] = new_cluster(METADATA_VERSION_LEVEL);
 

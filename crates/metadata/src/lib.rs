@@ -12,6 +12,7 @@ mod controller_image;
 mod delta;
 pub mod features;
 mod image;
+pub mod joining;
 pub mod metadata_versions;
 mod replay;
 mod replay_accounts;

@@ -135,7 +135,9 @@ impl Replay {
         // The same incarnation may register again to update its registration, and keeps its epoch.
         let amends = |broker: &&BrokerImage| broker.epoch.0 == epoch && broker.incarnation_id == record.incarnation_id;
         let amended = self.to.broker(id).filter(amends);
-        let next = self.to.next_broker_epoch;
+        // Apache Kafka's checkpoints forget the epochs of unregistered brokers. So voters that were converted from different
+        // checkpoints agree only on those of the registered ones.
+        let next = self.to.brokers().map(|broker| broker.epoch.0.saturating_add(1)).max().unwrap_or(0);
         if amended.is_none() && epoch < next {
             return Err(ReplayError::BrokerEpochUsed { broker: id, epoch, next });
         }
@@ -165,7 +167,7 @@ impl Replay {
             registered_at: self.to.metadata_offset,
         };
         self.to.brokers.insert_mut(id, image);
-        self.to.next_broker_epoch = next.max(epoch + 1);
+        self.to.next_broker_epoch = self.to.next_broker_epoch.max(epoch.saturating_add(1));
         self.touched.brokers.insert(id);
         Ok(())
     }
@@ -350,9 +352,9 @@ impl Replay {
         }
         if record.leader != LEADER_UNCHANGED {
             image.leader = leader(record.leader);
-            image.leader_epoch.0 += 1;
+            image.leader_epoch.0 = image.leader_epoch.0.wrapping_add(1);
         }
-        image.partition_epoch.0 += 1;
+        image.partition_epoch.0 = image.partition_epoch.0.wrapping_add(1);
         check(&image).map_err(impossible)?;
         partitions.insert_mut(partition, image);
         Ok(())

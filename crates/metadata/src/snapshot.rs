@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dohle_model::{BrokerId, DirectoryId, Uuid};
+use dohle_model::{BrokerId, DirectoryId, PartitionIndex, TopicId, Uuid};
 use dohle_protocol::records::metadata::client_quota_record::EntityData;
 use dohle_protocol::records::metadata::register_broker_record::{BrokerEndpoint, BrokerFeature};
 use dohle_protocol::records::metadata::register_controller_record::{ControllerEndpoint, ControllerFeature};
@@ -33,9 +33,7 @@ impl Image {
         for topic in self.topics() {
             let topic_id = topic.id.0;
             records.push(TopicRecord { name: topic.name.as_str().to_owned(), topic_id }.into());
-            records.extend(
-                topic.partitions().map(|(index, partition)| partition_record(topic_id, index.0, partition).into()),
-            );
+            records.extend(topic.partitions().map(|(index, partition)| partition.to_record(topic.id, index).into()));
         }
         for (resource, configs) in self.configs.iter() {
             let (resource_type, resource_name) = resource.type_and_name();
@@ -174,23 +172,27 @@ fn controller_record(controller: &ControllerImage) -> RegisterControllerRecord {
     }
 }
 
-fn partition_record(topic_id: Uuid, partition_id: i32, partition: &PartitionImage) -> PartitionRecord {
-    let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect::<Vec<_>>();
-    let unless_empty = |brokers: &[BrokerId]| (!brokers.is_empty()).then(|| ids(brokers));
-    PartitionRecord {
-        partition_id,
-        topic_id,
-        replicas: ids(&partition.replicas),
-        isr: ids(&partition.isr),
-        removing_replicas: ids(&partition.removing_replicas),
-        adding_replicas: ids(&partition.adding_replicas),
-        leader: partition.leader.map_or(-1, |leader| leader.0),
-        leader_recovery_state: partition.leader_recovery_state.code(),
-        leader_epoch: partition.leader_epoch.0,
-        partition_epoch: partition.partition_epoch.0,
-        directories: uuids(&partition.directories),
-        eligible_leader_replicas: unless_empty(&partition.eligible_leader_replicas),
-        last_known_elr: unless_empty(&partition.last_known_elr),
+impl PartitionImage {
+    /// The record that creates this partition, with its epochs.
+    #[must_use]
+    pub fn to_record(&self, topic: TopicId, index: PartitionIndex) -> PartitionRecord {
+        let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect::<Vec<_>>();
+        let unless_empty = |brokers: &[BrokerId]| (!brokers.is_empty()).then(|| ids(brokers));
+        PartitionRecord {
+            partition_id: index.0,
+            topic_id: topic.0,
+            replicas: ids(&self.replicas),
+            isr: ids(&self.isr),
+            removing_replicas: ids(&self.removing_replicas),
+            adding_replicas: ids(&self.adding_replicas),
+            leader: self.leader.map_or(-1, |leader| leader.0),
+            leader_recovery_state: self.leader_recovery_state.code(),
+            leader_epoch: self.leader_epoch.0,
+            partition_epoch: self.partition_epoch.0,
+            directories: uuids(&self.directories),
+            eligible_leader_replicas: unless_empty(&self.eligible_leader_replicas),
+            last_known_elr: unless_empty(&self.last_known_elr),
+        }
     }
 }
 

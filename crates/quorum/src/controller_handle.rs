@@ -14,10 +14,12 @@ use dohle_protocol::messages::{AllocateProducerIdsRequest, DescribeQuorumRequest
 use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, Request, VersionRange, Writer};
 use dohle_security::ClientIdentity;
 use futures_util::future::BoxFuture;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::error::QuorumError;
+use crate::observer::KafkaQuorumView;
+use crate::observer::messages::{self, Position, Reply};
 use crate::operation::{ControllerRequest, Decide, Operation, ResponseTimeout};
 use crate::quorum_state::{Metrics, QuorumState, ReplicaStatus};
 use crate::replica::Endpoints;
@@ -29,6 +31,9 @@ pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 
 /// The time until this process asks again while the active controller changes.
 const ELECTION_PAUSE: Duration = Duration::from_millis(5);
+
+/// The time until the high watermark is asked for again while Apache Kafka's leader changes.
+const KAFKA_ELECTION_PAUSE: Duration = Duration::from_millis(50);
 
 /// The request for the state of the metadata quorum.
 #[must_use]
@@ -90,6 +95,40 @@ pub struct ControllerResponse {
     pub metadata_offset: Option<i64>,
 }
 
+/// Which program a controller is. A controller whose response to ApiVersions lists Fetch is Apache Kafka's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ControllerKind {
+    /// One of Dohle's.
+    Dohle,
+    /// One of Apache Kafka's, which must never be sent one of Dohle's own APIs.
+    Kafka,
+}
+
+/// One question in the two forms that the two kinds of controller understand.
+#[derive(Clone, Debug)]
+pub struct EitherCall {
+    /// For Dohle's controllers. Its API also decides which connection is used.
+    pub dohle: ControllerCall,
+    /// For Apache Kafka's controllers: Fetch or FetchSnapshot.
+    pub kafka: ControllerCall,
+    /// With which of the controllers the search begins, unless the active one is known. Any number is valid.
+    pub turn: usize,
+}
+
+/// The response to an [`EitherCall`].
+#[derive(Clone, Debug)]
+pub enum EitherResponse {
+    /// That of Dohle's active controller.
+    Dohle(ControllerResponse),
+    /// That of a controller of Apache Kafka, which may not be the active one.
+    Kafka {
+        /// The controller's host and port.
+        address: (String, u16),
+        /// Its response.
+        response: ControllerResponse,
+    },
+}
+
 /// Sends requests to a controller in another process.
 pub trait ControllerLink: Send + Sync + Debug {
     /// Sends a request to the active controller, and returns its response.
@@ -97,6 +136,19 @@ pub trait ControllerLink: Send + Sync + Debug {
     /// # Errors
     /// [`QuorumError::TimedOut`] or [`QuorumError::Unreachable`]. The request may have been carried out in both cases.
     fn send(&self, call: ControllerCall, deadline: Instant) -> BoxFuture<'_, Result<ControllerResponse, QuorumError>>;
+
+    /// Like [`send`](Self::send), but returns the first response of a controller of Apache Kafka as it is. The caller then reports
+    /// what it says with [`on_kafka_response`](Self::on_kafka_response).
+    ///
+    /// # Errors
+    /// See [`send`](Self::send).
+    fn send_either(&self, call: EitherCall, deadline: Instant) -> BoxFuture<'_, Result<EitherResponse, QuorumError>> {
+        Box::pin(async move { self.send(call.dohle, deadline).await.map(EitherResponse::Dohle) })
+    }
+
+    /// Reports where Apache Kafka's leader is, according to the controller at `asked`. `leader` is `asked` if that one has answered
+    /// as the leader, and `None` if it does not lead and knows no other that does.
+    fn on_kafka_response(&self, _asked: &(String, u16), _leader: Option<(String, u16)>) {}
 
     /// Adds the hosts and ports of other voters to the places where the active controller is looked for. They replace those
     /// of the last call.
@@ -157,8 +209,18 @@ enum ControllerLocation {
 pub struct ControllerHandle {
     location: ControllerLocation,
     publications: Arc<Publications>,
+    /// `None` in a process with a replica of the quorum.
+    kafka: Option<KafkaSide>,
     request_timeout: Duration,
     heartbeat_timeout: Duration,
+}
+
+/// What a broker needs to ask Apache Kafka's controllers.
+#[derive(Clone, Debug)]
+pub(crate) struct KafkaSide {
+    pub(crate) cluster_id: Arc<str>,
+    /// `None` while the broker follows Dohle's controllers, or none yet.
+    pub(crate) quorum: watch::Receiver<Option<KafkaQuorumView>>,
 }
 
 fn milliseconds(value: i32) -> Duration {
@@ -184,15 +246,17 @@ impl ControllerHandle {
     pub(crate) fn remote(
         link: Arc<dyn ControllerLink>,
         publications: Arc<Publications>,
+        kafka: KafkaSide,
         config: &ServerConfig,
     ) -> Self {
-        Self::new(ControllerLocation::Remote(link), publications, config)
+        Self { kafka: Some(kafka), ..Self::new(ControllerLocation::Remote(link), publications, config) }
     }
 
     fn new(location: ControllerLocation, publications: Arc<Publications>, config: &ServerConfig) -> Self {
         Self {
             location,
             publications,
+            kafka: None,
             request_timeout: milliseconds(config.request_timeout_ms),
             // A short interval leaves no time for a distance. Half a session leaves time to ask another controller.
             heartbeat_timeout: milliseconds(
@@ -208,6 +272,18 @@ impl ControllerHandle {
     #[must_use]
     pub fn image(&self) -> Arc<Image> {
         self.publications.image()
+    }
+
+    /// The kind of the controllers whose metadata this process has followed last. Dohle's until one has answered.
+    #[must_use]
+    pub fn kind(&self) -> ControllerKind {
+        if self.kafka_quorum().is_some() { ControllerKind::Kafka } else { ControllerKind::Dohle }
+    }
+
+    /// Apache Kafka's quorum, if this broker follows one.
+    #[must_use]
+    pub fn kafka_quorum(&self) -> Option<KafkaQuorumView> {
+        *self.kafka.as_ref()?.quorum.borrow()
     }
 
     /// Sends a request of this node to the controller, and returns the response.
@@ -328,6 +404,9 @@ impl ControllerHandle {
             None => Ok(self.image().metadata_offset()),
             Some(link) => {
                 let deadline = Instant::now() + self.request_timeout;
+                if let Some(offset) = self.committed_by_kafka(&**link, deadline).await? {
+                    return Ok(offset);
+                }
                 let response: DescribeQuorumResponse = send(&**link, &describe_quorum_request(), deadline).await?;
                 let partition = response.topics.first().and_then(|topic| topic.partitions.first());
                 let partition = partition.filter(|partition| partition.error_code == ErrorCode::None.code());
@@ -335,6 +414,37 @@ impl ControllerHandle {
                 Ok(partition.high_watermark - 1)
             }
         }
+    }
+
+    /// The offset before the high watermark of Apache Kafka's leader, or `None` if Dohle's controllers lead. Unlike DescribeQuorum,
+    /// a Fetch needs no right that a broker may lack.
+    async fn committed_by_kafka(
+        &self,
+        link: &dyn ControllerLink,
+        deadline: Instant,
+    ) -> Result<Option<i64>, QuorumError> {
+        let mut turn = 0;
+        while let (Some(kafka), Some(quorum)) = (&self.kafka, self.kafka_quorum()) {
+            let (_, point) = self.image_with_point();
+            let end = Position { offset: point.offset + 1, epoch: i32::try_from(point.epoch).unwrap_or(0) };
+            let call = EitherCall {
+                dohle: ControllerCall::new(describe_quorum_request(), None),
+                kafka: messages::probe(&kafka.cluster_id, quorum.leader_epoch, end),
+                turn,
+            };
+            let EitherResponse::Kafka { response, .. } = link.send_either(call, deadline).await? else { break };
+            let reply = Reply::of_fetch(&response).map_err(QuorumError::Unreachable)?;
+            if reply.error == ErrorCode::None && reply.high_watermark > 0 {
+                return Ok(Some(reply.high_watermark - 1));
+            }
+            // The follower finds the next leader.
+            if Instant::now() + KAFKA_ELECTION_PAUSE >= deadline {
+                return Err(QuorumError::TimedOut);
+            }
+            sleep(KAFKA_ELECTION_PAUSE).await;
+            turn += 1;
+        }
+        Ok(None)
     }
 
     /// Forwards a client's question to the active controller. Returns `None` if the controller is in this process.
@@ -395,6 +505,14 @@ impl ControllerHandle {
             .await
             .ok()?;
         answer.await.ok()
+    }
+
+    /// Lets the controller make a decision of its own, and waits until that is committed. Returns false if this node is not the active
+    /// controller, or has ceased to be: the decision may have been committed nevertheless.
+    pub async fn act(&self, decide: impl FnOnce(&mut Controller) + Send + 'static) -> bool {
+        let ControllerLocation::Local { mailbox, .. } = &self.location else { return false };
+        let (reply, committed) = oneshot::channel();
+        mailbox.send(Operation::confirmed(decide, reply)).await.is_ok() && committed.await.is_ok()
     }
 
     /// Adds or removes a voter of the quorum, for a client or for the node itself.

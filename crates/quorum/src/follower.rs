@@ -1,20 +1,26 @@
-//! The broker's side of FollowMetadata, which receives committed metadata from a controller in another process.
+//! Receives committed metadata from controllers in other processes: by FollowMetadata from Dohle's, and as an observer from Apache
+//! Kafka's. Every request is ready in both forms, so the broker follows whichever kind leads, and changes over while it runs.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
 use dohle_metadata::{Delta, Image, Replay};
-use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{FollowMetadataRequest, FollowMetadataResponse};
+use dohle_protocol::{ErrorCode, Message, Reader};
 use dohle_seams::{Environment, RandomnessExt};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::codec;
-use crate::controller_handle::{ControllerHandle, ControllerLink, send};
-use crate::error::{QuorumError, QuorumFailure, failure};
+use crate::controller_handle::{
+    ControllerCall, ControllerHandle, ControllerKind, ControllerLink, ControllerResponse, EitherCall, EitherResponse,
+    KafkaSide,
+};
+use crate::error::{QuorumFailure, failure};
+use crate::observer::messages::Address;
+use crate::observer::{KafkaObserver, KafkaQuorumView, Observation};
 use crate::subscription::{DeltaSubscription, MetadataProvenance, Publications};
 
 /// How long the controller may hold a request while it has no new entries.
@@ -25,6 +31,12 @@ const ANSWER_MAX: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_millis(50);
 /// The limit of the random addition to [`RETRY`], which keeps brokers from all retrying at the same moment.
 const RETRY_JITTER_MS: u64 = 50;
+/// How often Kafka's controllers are asked again without a delay. Finding a leader and its epoch takes that many requests.
+const REDIRECTIONS_AT_ONCE: usize = 2;
+/// The number of different failures that are logged until the next success.
+const REPORTS_MAX: usize = 8;
+/// How long a leader of Kafka's may have an earlier epoch than the broker's metadata. One that was deposed resigns within seconds.
+const OUTDATED_MAX: Duration = Duration::from_secs(60);
 
 /// The controller lacks metadata that the broker has.
 pub(crate) const METADATA_LOST: ErrorCode = ErrorCode::OffsetOutOfRange;
@@ -56,21 +68,28 @@ impl MetadataFollower {
     ) -> Self {
         let publications = Arc::new(Publications::default());
         let (failed, failure) = watch::channel(None);
+        let (kafka_quorum, quorum) = watch::channel(None);
         let following = FollowerTask {
             link: Arc::clone(&link),
             environment: environment.clone(),
             cluster_id: cluster_id.to_owned(),
             broker_id: config.node_id.0,
             publications: Arc::clone(&publications),
-            is_connected: true,
-            last: MetadataProvenance { offset: -1, epoch: -1, decided_at_ms: -1 },
+            listener: config.controller_listener_names.first().cloned().unwrap_or_default(),
+            observer: KafkaObserver::new(cluster_id, publications.image(), -1),
+            kafka_quorum,
+            followed: None,
+            reported: Vec::new(),
+            failures: 0,
+            outdated: None,
         };
         let task = environment.control_runtime.spawn(async move {
             let error = following.run().await;
             tracing::error!(%error, "can no longer follow the metadata");
             failed.send_replace(Some(QuorumFailure(error)));
         });
-        let controller = ControllerHandle::remote(link, Arc::clone(&publications), config);
+        let kafka = KafkaSide { cluster_id: cluster_id.into(), quorum };
+        let controller = ControllerHandle::remote(link, Arc::clone(&publications), kafka, config);
         Self { publications, controller, failure, task }
     }
 
@@ -97,11 +116,20 @@ struct FollowerTask {
     environment: Environment,
     cluster_id: String,
     broker_id: i32,
+    /// The name of the listener on which this broker reaches controllers.
+    listener: String,
     publications: Arc<Publications>,
-    /// Whether the last request succeeded, so that a persistent failure is logged only once.
-    is_connected: bool,
-    /// The last point at which this broker knew that its metadata was the controller's.
-    last: MetadataProvenance,
+    /// Its metadata is always that of `publications`.
+    observer: KafkaObserver,
+    kafka_quorum: watch::Sender<Option<KafkaQuorumView>>,
+    /// The kind of the controller that has answered the last request. `None` if that has failed.
+    followed: Option<ControllerKind>,
+    /// The failures that were logged since the last success, so that a persistent one is logged only once.
+    reported: Vec<String>,
+    /// The number of failures since the last success.
+    failures: usize,
+    /// Since when the only leader has been one from before this broker's metadata, and when it was last seen.
+    outdated: Option<(Instant, Instant)>,
 }
 
 impl FollowerTask {
@@ -112,75 +140,147 @@ impl FollowerTask {
     /// the controller's metadata from the start.
     async fn run(mut self) -> String {
         loop {
-            let answer = self.ask().await;
-            match answer {
-                Ok(answer) if answer.error_code == METADATA_LOST.code() => {
-                    let reason = answer.error_message.unwrap_or_default();
-                    return format!("{reason}. Start this broker again to continue with the controller's metadata");
+            let call = EitherCall { dohle: self.question(), kafka: self.observer.question(), turn: self.failures };
+            let outcome = match self.link.send_either(call, Instant::now() + WAIT_MAX + ANSWER_MAX).await {
+                Ok(EitherResponse::Dohle(response)) => self.on_dohles_response(&response),
+                Ok(EitherResponse::Kafka { address, response }) => self.on_kafkas_response(&address, &response),
+                Err(error) => Ok(Outcome::NoController(error.to_string())),
+            };
+            match outcome {
+                Err(reason) => return reason,
+                Ok(Outcome::Followed(kind)) => {
+                    if self.followed.replace(kind) != Some(kind) {
+                        let offset = self.publications.image().metadata_offset();
+                        tracing::info!(controllers = ?kind, offset, "following the controller's metadata");
+                    }
+                    (self.failures, self.outdated) = (0, None);
+                    self.reported.clear();
+                    continue;
                 }
-                Ok(answer) => {
-                    if !self.is_connected {
-                        tracing::info!(committed = answer.committed_offset, "following the controller's metadata");
-                        self.is_connected = true;
-                    }
-                    if let Err(reason) = self.apply(answer) {
-                        return reason;
-                    }
+                Ok(Outcome::Redirected) if self.failures < REDIRECTIONS_AT_ONCE => {
+                    self.failures += 1;
+                    continue;
                 }
-                Err(error) => {
-                    if std::mem::take(&mut self.is_connected) {
-                        if self.publications.image().metadata_offset() < 0 {
-                            tracing::info!(%error, "waiting for the controller");
-                        } else {
-                            tracing::warn!(%error, "lost the controller; continuing with the last metadata");
-                        }
+                Ok(Outcome::Redirected) => self.report_absence("Apache Kafka's controllers have no leader"),
+                Ok(Outcome::NoController(error)) => self.report_absence(&error),
+                Ok(Outcome::Refused(error)) => {
+                    if self.is_news(&error) {
+                        tracing::warn!(%error, "cannot get the metadata from the controller; trying again");
                     }
-                    let jitter = self.environment.randomness.below(RETRY_JITTER_MS);
-                    sleep(RETRY + Duration::from_millis(jitter)).await;
                 }
             }
+            (self.failures, self.followed) = (self.failures + 1, None);
+            let jitter = self.environment.randomness.below(RETRY_JITTER_MS);
+            sleep(RETRY + Duration::from_millis(jitter)).await;
         }
     }
 
-    async fn ask(&self) -> Result<FollowMetadataResponse, QuorumError> {
-        let offset = self.publications.image().metadata_offset();
-        let is_known = self.last.offset == offset;
+    /// Whether `failure` is still to be logged.
+    fn is_news(&mut self, failure: &str) -> bool {
+        let is_news = self.reported.len() < REPORTS_MAX && !self.reported.iter().any(|it| it == failure);
+        self.reported.extend(is_news.then(|| failure.to_owned()));
+        is_news
+    }
+
+    fn report_absence(&mut self, error: &str) {
+        if !self.is_news("no controller") {
+            return;
+        }
+        if self.publications.image().metadata_offset() < 0 {
+            tracing::info!(%error, "waiting for the controller");
+        } else {
+            tracing::warn!(%error, "lost the controller; continuing with the last metadata");
+        }
+    }
+
+    fn question(&self) -> ControllerCall {
+        let (_, last) = self.publications.image_with_point();
         let request = FollowMetadataRequest {
             cluster_id: self.cluster_id.clone(),
             broker_id: self.broker_id,
-            offset,
+            offset: last.offset,
             max_wait_ms: i32::try_from(WAIT_MAX.as_millis()).unwrap_or(i32::MAX),
-            entry_epoch: if is_known { self.last.epoch } else { -1 },
-            decided_at_ms: if is_known { self.last.decided_at_ms } else { -1 },
+            entry_epoch: last.epoch,
+            decided_at_ms: last.decided_at_ms,
             controller_id: -1,
         };
-        let deadline = Instant::now() + WAIT_MAX + ANSWER_MAX;
-        let answer: FollowMetadataResponse = send(&*self.link, &request, deadline).await?;
-        match ErrorCode::from_code(answer.error_code) {
-            Some(ErrorCode::None | METADATA_LOST) => Ok(answer),
-            error => {
-                let reason = answer.error_message.unwrap_or_default();
-                Err(QuorumError::Unreachable(format!("{error:?}: {reason}")))
-            }
-        }
+        ControllerCall::new(request, None)
     }
 
-    fn apply(&mut self, answer: FollowMetadataResponse) -> Result<(), String> {
-        let end = |image: &Image| MetadataProvenance {
-            offset: image.metadata_offset(),
-            epoch: answer.entry_epoch,
-            decided_at_ms: answer.decided_at_ms,
+    fn on_dohles_response(&mut self, response: &ControllerResponse) -> Result<Outcome, String> {
+        let answer = match FollowMetadataResponse::decode(&mut Reader::new(&response.body), response.version) {
+            Ok(answer) => answer,
+            Err(error) => return Ok(Outcome::Refused(format!("malformed response from the controller: {error}"))),
         };
-        replay_response(self.publications.image(), &answer, |delta| {
-            let end = end(&delta.to);
-            self.publications.publish(delta, end, None);
-        })?;
-        let image = self.publications.image();
-        if image.metadata_offset() == answer.committed_offset {
-            self.last = end(&image);
+        let reason = answer.error_message.as_deref().unwrap_or_default();
+        match ErrorCode::from_code(answer.error_code) {
+            Some(ErrorCode::None) => {}
+            Some(METADATA_LOST) => {
+                return Err(format!("{reason}. Start this broker again to continue with the controller's metadata"));
+            }
+            error => return Ok(Outcome::NoController(format!("{error:?}: {reason}"))),
         }
-        Ok(())
+        self.kafka_quorum.send_replace(None);
+        let before = self.publications.image();
+        let after = replay_response(Arc::clone(&before), &answer, |delta| {
+            // The response describes only its last entry.
+            let offset = delta.to.metadata_offset();
+            let (epoch, decided_at_ms) =
+                if offset == answer.committed_offset { (answer.entry_epoch, answer.decided_at_ms) } else { (-1, -1) };
+            self.publications.publish(delta, MetadataProvenance { offset, epoch, decided_at_ms }, None);
+        })?;
+        if !Arc::ptr_eq(&before, &after) {
+            self.observer = KafkaObserver::new(&self.cluster_id, after, answer.entry_epoch);
+        }
+        Ok(Outcome::Followed(ControllerKind::Dohle))
     }
+
+    fn on_kafkas_response(&mut self, address: &Address, response: &ControllerResponse) -> Result<Outcome, String> {
+        let (leader, outcome) = match self.observer.on_response(response)? {
+            Observation::Followed(change) => {
+                // Before the change, so that its subscribers know whose it is.
+                self.kafka_quorum.send_replace(Some(self.observer.view()));
+                self.link.set_voters(self.observer.voters(&self.listener));
+                self.link.on_kafka_response(address, Some(address.clone()));
+                if let Some((delta, end)) = change {
+                    self.publications.publish(delta, end, None);
+                }
+                return Ok(Outcome::Followed(ControllerKind::Kafka));
+            }
+            Observation::Redirected { leader } => (leader, Outcome::Redirected),
+            Observation::Outdated => {
+                self.on_outdated_leader()?;
+                (None, Outcome::Redirected)
+            }
+            Observation::Failed(reason) => (None, Outcome::Refused(reason)),
+        };
+        self.link.on_kafka_response(address, leader);
+        Ok(outcome)
+    }
+
+    fn on_outdated_leader(&mut self) -> Result<(), String> {
+        let now = Instant::now();
+        let since = self.outdated.filter(|(_, seen)| now - *seen < OUTDATED_MAX / 2).map_or(now, |(since, _)| since);
+        self.outdated = Some((since, now));
+        if now - since < OUTDATED_MAX {
+            return Ok(());
+        }
+        Err("the leader of Apache Kafka's controllers has an earlier epoch than the metadata of this broker: they were probably \
+             restored from an older backup. Start this broker again to continue with their metadata"
+            .to_owned())
+    }
+}
+
+/// The result of one request, unless the broker must stop.
+enum Outcome {
+    /// The active controller has answered.
+    Followed(ControllerKind),
+    /// One of Kafka's controllers has answered that the leader or its epoch is another one.
+    Redirected,
+    /// No active controller was found.
+    NoController(String),
+    /// A controller has answered with an error that an operator may have to remedy.
+    Refused(String),
 }
 
 /// Replays a response to FollowMetadata on the image whose offset the request has named. Hands each change to `changed`, and returns

@@ -167,7 +167,13 @@ impl Publications {
         if follower.offset > history.end().offset {
             return true;
         }
-        follower.epoch >= 0 && history.point_at(follower.offset).is_some_and(|known| known != follower)
+        // A broker that comes from Apache Kafka's controllers knows only the epoch, and so does a voter that was adopted from them.
+        let differs = |known: MetadataProvenance| {
+            known.epoch != follower.epoch
+                || (follower.decided_at_ms.min(known.decided_at_ms) >= 0
+                    && known.decided_at_ms != follower.decided_at_ms)
+        };
+        follower.epoch >= 0 && history.point_at(follower.offset).is_some_and(differs)
     }
 
     /// The last committed point, and the changes that a follower at `offset` needs to reach it.

@@ -126,6 +126,12 @@ impl Acls {
         self.by_id.iter().map(|(id, acl)| (*id, &**acl))
     }
 
+    /// Whether an ACL has this id.
+    #[must_use]
+    pub fn has_id(&self, id: Uuid) -> bool {
+        self.by_id.contains_key(&id)
+    }
+
     /// The number of ACLs.
     #[must_use]
     pub fn len(&self) -> usize {
