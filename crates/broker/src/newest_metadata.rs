@@ -104,6 +104,8 @@ pub(crate) struct MetadataFetcher {
     pub(crate) environment: Environment,
     /// The term in which this node is the active controller.
     pub(crate) active_in: watch::Receiver<Option<u64>>,
+    /// Whether this voter was one of Apache Kafka. Its cluster is not new, although it may not know of any committed metadata yet.
+    pub(crate) is_adopted: bool,
 }
 
 impl MetadataFetcher {
@@ -166,7 +168,7 @@ impl MetadataFetcher {
             match self.fetch(&address, &mut connection).await {
                 Ok(()) => {
                     last_refusal = None;
-                    if !self.newest.is_loaded() {
+                    if !self.newest.is_loaded() && !self.is_adopted {
                         self.count_as_empty(&address, &empty);
                     }
                 }
@@ -206,6 +208,10 @@ impl MetadataFetcher {
                 self.dialer.dial(Destination::Controller, (host, *port), &client_id, runtime).await?
             }
         };
+        if client.is_kafkas_controller() {
+            *connection = Some(client);
+            return Err(FetchError::Unavailable("it runs Apache Kafka".to_owned()));
+        }
         let (known, point) = self.newest.image_with_point();
         let request = FollowMetadataRequest {
             cluster_id: self.cluster_id.clone(),

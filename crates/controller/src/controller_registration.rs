@@ -1,6 +1,6 @@
 //! ControllerRegistration and UnregisterController: the metadata says where the controllers are and what they support (KIP-919).
 
-use dohle_metadata::features;
+use dohle_metadata::features::{self, GROUP_VERSION, WAY_BACK};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{
     ControllerRegistrationRequest, ControllerRegistrationResponse, UnregisterControllerRequest,
@@ -9,7 +9,7 @@ use dohle_protocol::messages::{
 use dohle_protocol::records::metadata::register_controller_record::{ControllerEndpoint, ControllerFeature};
 use dohle_protocol::records::metadata::{RegisterControllerRecord, UnregisterControllerRecord};
 
-use crate::decision::{Context, Decision};
+use crate::decision::{ApiError, Context, Decision};
 
 /// Records the registration of a controller, which replaces that of its earlier process.
 pub(crate) fn register_controller(
@@ -39,6 +39,25 @@ pub(crate) fn register_controller(
         features: features.collect(),
     };
     Decision { records: vec![record.into()], response: ControllerRegistrationResponse::default() }
+}
+
+/// Checks that no voter can return to Kafka 3.9, which has no settings of groups, and would write them into its checkpoints as those
+/// of an unknown resource. It is the only release without `group.version`.
+///
+/// # Errors
+/// INVALID_CONFIG, with the name of such a voter.
+pub(crate) fn check_group_settings(context: &Context<'_>) -> Result<(), ApiError> {
+    let mut voters = context.voters.iter().filter_map(|id| context.image.controller(*id));
+    let returning = voters.find(|voter| {
+        voter.features.contains_key(WAY_BACK.0) && voter.features.get(GROUP_VERSION).is_none_or(|range| range.max == 0)
+    });
+    let Some(voter) = returning else { return Ok(()) };
+    let message = format!(
+        "Groups cannot have settings yet: controller {} can still return to Kafka 3.9. Run `dohle storage adopt --finalize` on each \
+         controller to end the way back.",
+        voter.id
+    );
+    Err(ApiError::new(ErrorCode::InvalidConfig, message))
 }
 
 /// Removes the registration of a controller, so that it no longer holds back feature levels. A voter keeps its vote.

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 
 use dohle_config::ServerConfig;
 use dohle_metadata::features::{
-    self, ELIGIBLE_LEADER_REPLICAS, KAFKA_4_3_LEVEL, KRAFT_VERSION, METADATA_VERSION, TRANSACTION_VERSION,
+    self, ELIGIBLE_LEADER_REPLICAS, KAFKA_4_3_LEVEL, KRAFT_VERSION, METADATA_VERSION, READABLE_RECORDS,
+    TRANSACTION_VERSION, WAY_BACK,
 };
-use dohle_metadata::{FeatureRange, metadata_versions};
+use dohle_metadata::{ControllerImage, FeatureRange, metadata_versions};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::update_features_request::FeatureUpdateKey;
 use dohle_protocol::messages::update_features_response::UpdatableFeatureResult;
@@ -57,7 +58,9 @@ pub(crate) fn update_features(
     };
     for update in updates.into_values() {
         let current = current_level(context, quorum, &update.feature);
-        let checked = check_update(update, current, &nodes(context, &update.feature, current)).and_then(|record| {
+        let checked = check_way_back(context, update, current)
+            .and_then(|()| check_update(update, current, &nodes(context, &update.feature, current)));
+        let checked = checked.and_then(|record| {
             check_voters_are_registered(context, update, current)?;
             if let (KRAFT_VERSION, Some(_)) = (update.feature.as_str(), &record) {
                 check_voters_are_identified(quorum)?;
@@ -128,6 +131,36 @@ fn check_voters_are_registered(context: &Context<'_>, update: &FeatureUpdateKey,
     Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message))
 }
 
+/// An adopted voter registers the ranges of the Apache Kafka to which it can return.
+fn check_way_back(context: &Context<'_>, update: &FeatureUpdateKey, current: i16) -> Result<(), ApiError> {
+    let (feature, level) = (update.feature.as_str(), update.max_version_level);
+    if level <= current || !features::is_supported(feature, level) {
+        return Ok(());
+    }
+    let holds_back = |voter: &&ControllerImage| {
+        voter.features.contains_key(WAY_BACK.0) && voter.features.get(feature).is_none_or(|range| range.max < level)
+    };
+    let Some(voter) = context.voters.iter().filter_map(|id| context.image.controller(*id)).find(holds_back) else {
+        return Ok(());
+    };
+    let message = format!(
+        "Invalid update version {level} for feature {feature}. Controller {} can still return to an Apache Kafka without this level. \
+         Run `dohle storage adopt --finalize` on each controller to end the way back.",
+        voter.id
+    );
+    Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message))
+}
+
+/// Whether a registration was left by a voter of Apache Kafka that has been removed. It cannot be unregistered at the levels that it
+/// would hold back.
+fn is_left_by_kafka(context: &Context<'_>, controller: &ControllerImage) -> bool {
+    let is_kafkas =
+        controller.features.contains_key(WAY_BACK.0) || !controller.features.contains_key(READABLE_RECORDS.0);
+    let is_dohles =
+        |id: &i32| context.image.controller(*id).is_some_and(|it| it.features.contains_key(READABLE_RECORDS.0));
+    is_kafkas && !context.voters.contains(&controller.id) && context.voters.iter().any(is_dohles)
+}
+
 fn check_voters_are_identified(quorum: QuorumKind) -> Result<(), ApiError> {
     let QuorumKind::Static { unidentified_voter: Some(voter) } = quorum else { return Ok(()) };
     let message = format!(
@@ -144,7 +177,10 @@ fn nodes(context: &Context<'_>, feature: &str, current: i16) -> Vec<(String, Fea
     let unlisted = if feature == KRAFT_VERSION { FeatureRange { min: 0, max: current } } else { OFF };
     let range_in = |supported: &BTreeMap<String, FeatureRange>| supported.get(feature).copied().unwrap_or(unlisted);
     let brokers = context.image.brokers().map(|broker| (format!("Broker {}", broker.id), range_in(&broker.features)));
-    let others = context.image.controllers().filter(|controller| controller.id != local);
+    let others = context
+        .image
+        .controllers()
+        .filter(|controller| controller.id != local && !is_left_by_kafka(context, controller));
     let controllers = others.map(|other| (format!("Controller {}", other.id), range_in(&other.features)));
     [(format!("Local controller {local}"), own)].into_iter().chain(brokers).chain(controllers).collect()
 }

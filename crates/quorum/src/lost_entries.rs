@@ -14,7 +14,7 @@ use crate::synced_end::{self, Position};
 use crate::types::{LogId, log_id};
 
 /// The name of the file, which has the format of Kafka's checkpoint files. It exists only while entries are missing.
-const FILE: &str = "lost-entries-checkpoint";
+pub(crate) const FILE: &str = "lost-entries-checkpoint";
 
 /// The position of the last lost entry.
 #[derive(Debug)]

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dohle_model::{DirectoryId, Uuid};
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::{ConsensusRequest, ConsensusResponse};
+use dohle_protocol::messages::{ConsensusRequest, ConsensusResponse, FetchRequest, FetchResponse};
 use dohle_seams::{Offload, OffloadExt};
 use futures_util::future::BoxFuture;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -72,6 +72,16 @@ pub trait ReplicaLink: Send + Sync + Debug {
 
     /// Returns the highest level that another controller supports of each feature, by name. `None` if it does not answer in time.
     fn supported_features(&self, of: Endpoint, deadline: Instant) -> BoxFuture<'_, Option<BTreeMap<String, i16>>>;
+
+    /// Sends a Fetch to a voter that runs Apache Kafka. `None` if it runs this broker, or does not answer in time.
+    fn fetch_from_kafka(
+        &self,
+        _of: Endpoint,
+        _request: FetchRequest,
+        _deadline: Instant,
+    ) -> BoxFuture<'_, Option<FetchResponse>> {
+        Box::pin(async { None })
+    }
 }
 
 /// The links of a node that is its whole cluster: there is nothing to reach.

@@ -23,6 +23,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
+use crate::adoption::{AdoptedVoter, KafkaWatch, WayBack, voter_key};
 use crate::controller_actor::ControllerActor;
 use crate::controller_handle::{ControllerHandle, ControllerLink};
 use crate::error::{QuorumError, QuorumFailure, failure};
@@ -227,8 +228,16 @@ impl Quorum {
     }
 
     /// Hands leadership over to another replica, so that a planned stop interrupts nothing. Does nothing if this replica does
-    /// not lead, or is the only voter.
+    /// not lead, or is the only voter. A voter that can return to Apache Kafka then waits briefly until its log is committed to the end,
+    /// and takes no more entries. The other replicas must still be able to reach it.
     pub async fn hand_over(&self) {
+        self.transfer_leadership().await;
+        if let Some(way_back) = &self.service.way_back {
+            way_back.settle(&self.raft, &self.metrics).await;
+        }
+    }
+
+    async fn transfer_leadership(&self) {
         let Some(successor) = self.metrics.successor() else { return };
         tracing::info!(to = %successor, "handing over the active controller");
         let mut metrics = self.raft.metrics();
@@ -283,6 +292,10 @@ impl Quorum {
 
     async fn close(&mut self) {
         std::mem::take(&mut self.tasks).end().await;
+        // If no other voter has taken over, the controller has made decisions until now.
+        if let Some(way_back) = self.service.way_back.as_ref().filter(|_| self.metrics.leads()) {
+            way_back.settle(&self.raft, &self.metrics).await;
+        }
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "the metadata quorum did not shut down cleanly");
         }
@@ -305,6 +318,8 @@ struct StoredState {
     lost_entries: Arc<LostEntries>,
     machine: StateMachine,
     new_cluster: NewCluster,
+    /// `None` unless this voter was one of Apache Kafka.
+    adopted: Option<AdoptedVoter>,
 }
 
 async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
@@ -312,9 +327,12 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let Startup { environment, config, folder, publications, .. } = &startup;
     let (unsnapshotted, unsnapshotted_bytes) = watch::channel(0);
     let opened = startup.open(options.metadata_directory, unsnapshotted, options.open_store).await?;
-    let StoredState { store, log, synced_end, lost_entries, machine, new_cluster, .. } = opened;
+    let StoredState { store, log, synced_end, lost_entries, machine, new_cluster, adopted, .. } = opened;
     let durable_end = DurableEnd { log: Arc::clone(&synced_end), snapshots: machine.snapshots() };
-    let (replica, progress) = (own_key(config.node_id.0, options.directory_id, &new_cluster), log.progress());
+    let id = config.node_id.0;
+    let replica = if adopted.is_some() { voter_key(id) } else { own_key(id, options.directory_id, &new_cluster) };
+    let way_back = adopted.filter(|adopted| !adopted.is_finalized).map(|adopted| Arc::new(WayBack::new(adopted)));
+    let progress = log.progress();
     let (reverted, reverted_replicas) = mpsc::channel(1);
     let peers = startup.peers(Arc::clone(&options.replicas), replica, reverted);
     let (raft, metrics) = match startup.start_raft(peers, log, machine).await {
@@ -332,7 +350,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let (active_sender, active_in) = watch::channel(None);
     let mut quorum = Quorum {
         raft: raft.clone(),
-        service: startup.replica_service(changes.clone(), durable_end, Arc::clone(&lost_entries)),
+        service: startup.replica_service(changes.clone(), durable_end, Arc::clone(&lost_entries), way_back.clone()),
         metrics: metrics.clone(),
         controller: ControllerHandle::local(mailbox, changes.clone(), link, Arc::clone(publications), config),
         publications: Arc::clone(publications),
@@ -354,6 +372,10 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         }
     };
 
+    if let Some(way_back) = way_back {
+        let watch = startup.kafka_watch(way_back, metrics.clone(), Arc::clone(&options.replicas));
+        quorum.tasks.0.push(tokio::spawn(watch.run()));
+    }
     let actor = startup.controller_actor(&quorum, options.replicas, new_cluster, operations, active_sender);
     let stalls = stalls::watch(progress, folder.clone(), quorum.stall_max, failure_sender.clone());
     let watched = watch_for_failure(raft.clone(), actor.run(), failure_sender);
@@ -500,6 +522,7 @@ impl Startup {
         changes: VoterChanges,
         durable_end: DurableEnd,
         lost_entries: Arc<LostEntries>,
+        way_back: Option<Arc<WayBack>>,
     ) -> ReplicaService {
         ReplicaService {
             raft: changes.raft.clone(),
@@ -512,6 +535,19 @@ impl Startup {
             durable_end,
             lost_entries,
             has_named_wrong_directory: Arc::default(),
+            way_back,
+        }
+    }
+
+    fn kafka_watch(&self, way_back: Arc<WayBack>, metrics: Metrics, link: Arc<dyn ReplicaLink>) -> KafkaWatch {
+        KafkaWatch {
+            way_back,
+            metrics,
+            link,
+            environment: self.environment.clone(),
+            cluster_id: Arc::clone(&self.cluster_id),
+            own_id: self.config.node_id.0,
+            folder: self.folder.clone(),
         }
     }
 
@@ -624,8 +660,9 @@ fn open(
             }
             other => other.map_err(QuorumError::storage(metadata_directory))?,
         };
+        let adopted = AdoptedVoter::read(&*environment.disk, folder).map_err(storage())?;
         let lost_entries = Arc::new(lost_entries);
-        Ok(StoredState { store: Arc::clone(&store), log, end, synced_end, lost_entries, machine, new_cluster })
+        Ok(StoredState { store: Arc::clone(&store), log, end, synced_end, lost_entries, machine, new_cluster, adopted })
     })();
     if opened.is_err() {
         store.close();

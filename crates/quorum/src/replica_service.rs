@@ -15,6 +15,7 @@ use openraft::raft::{AppendEntriesResponse, VoteRequest, VoteResponse};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use crate::adoption::{Intake, WayBack};
 use crate::log_store::position;
 use crate::lost_entries::LostEntries;
 use crate::peer_codec::{self, Kind, SnapshotPart};
@@ -25,6 +26,9 @@ use crate::snapshot_store::{SnapshotStore, received_path};
 use crate::synced_end::{Position, SyncedEnd};
 use crate::types::{Raft, SeededRuntime, Snapshot, Types, Vote};
 use crate::voter_changes::VoterChanges;
+
+/// Why a voter that prepares its release takes no more entries.
+const STOPPING: &str = "the controller is shutting down";
 
 /// Hands the messages of other replicas to this one.
 #[derive(Clone, Debug)]
@@ -42,6 +46,8 @@ pub struct ReplicaService {
     pub(crate) lost_entries: Arc<LostEntries>,
     /// Whether the log has said that the quorum knows this voter by another directory.
     pub(crate) has_named_wrong_directory: Arc<AtomicBool>,
+    /// `None` unless this voter can return to Apache Kafka.
+    pub(crate) way_back: Option<Arc<WayBack>>,
 }
 
 /// How far this replica is certain to have the log after a power failure: in the log itself, or in a snapshot.
@@ -70,6 +76,12 @@ impl ReplicaService {
     #[must_use]
     pub fn is_for_leader(message: &ConsensusRequest) -> bool {
         message.kind == Kind::Observe.code()
+    }
+
+    /// `Some` if this voter was adopted from Apache Kafka, and can still return to it.
+    #[must_use]
+    pub fn way_back(&self) -> Option<&WayBack> {
+        self.way_back.as_deref()
     }
 
     /// Answers a message. Messages of other clusters, and those for a replica that was on this node before its directory was
@@ -127,9 +139,26 @@ impl ReplicaService {
 
     async fn handle(&self, kind: Kind, confirmed: Option<Position>, body: &Bytes) -> io::Result<Bytes> {
         let (raft, timeouts) = (&self.raft, &self.changes.metrics.timeouts);
+        let held = match &self.way_back {
+            Some(way_back) => Some(way_back.intake().await),
+            None => None,
+        };
+        let intake = held.as_deref().copied().unwrap_or(Intake::Open);
+        if intake == Intake::Closed || intake == Intake::Closing && kind == Kind::Transfer {
+            return Err(failed(&STOPPING));
+        }
         match kind {
             Kind::Append => {
-                let request = peer_codec::decode_append(body)?;
+                let mut request = peer_codec::decode_append(body)?;
+                if intake == Intake::Closing
+                    && !request.entries.is_empty()
+                    && self.ends_in_term_of(&request.vote).await?
+                {
+                    // The rest of the message tells how far the log is committed.
+                    request.entries.clear();
+                    raft.append_entries(request).await.map_err(|error| failed(&error))?;
+                    return Err(failed(&STOPPING));
+                }
                 let mut append = timeouts.on_append(request.vote, Instant::now());
                 if let Some(confirmed) = confirmed {
                     self.compare_with_confirmed(&request.vote, confirmed).await?;
@@ -170,6 +199,12 @@ impl ReplicaService {
                 Ok(peer_codec::encode_snapshot_response(&vote))
             }
         }
+    }
+
+    /// Whether the leader with this vote can commit the whole log of this replica. It counts only entries of its own term.
+    async fn ends_in_term_of(&self, leader: &Vote) -> io::Result<bool> {
+        let last = self.raft.with_raft_state(|state| state.log_ids.last().map(position)).await;
+        Ok(last.map_err(|error| failed(&error))?.is_some_and(|(term, _)| term == leader.leader_id.term))
     }
 
     /// Answers a pre-vote as the library does, but refuses it while the leader may only be late.

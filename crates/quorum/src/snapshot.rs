@@ -18,10 +18,10 @@ use dohle_protocol::records::metadata::MetadataRecord;
 use dohle_protocol::{Message, Reader, Writer};
 use dohle_seams::{Disk, DiskFile, OpenMode};
 
-use crate::adoption::KafkaQuorum;
 use crate::codec;
 use crate::replica::{self, Endpoints, Member, ReplicaKey};
 use crate::room::SnapshotSpace;
+use crate::translation::KafkaQuorum;
 use crate::types::{LogId, SnapshotMeta, StoredMembership, log_id};
 
 const SUFFIX: &str = ".checkpoint";
@@ -159,23 +159,6 @@ pub(crate) fn write(
     contents: &SnapshotContents,
 ) -> io::Result<SnapshotFile> {
     prepare(disk, folder, last, contents)?.finish(disk, folder)
-}
-
-/// Copies a snapshot from another location, and deletes older ones. Blocks.
-pub(crate) fn copy(
-    disk: &Arc<dyn Disk>,
-    folder: &Path,
-    last: &LogId,
-    source: &SnapshotFile,
-) -> io::Result<SnapshotFile> {
-    let path = folder.join(file_name(Some(last)));
-    if source.path == path {
-        return Ok(source.clone());
-    }
-    let bytes = source.disk.read_to_end(&source.path)?;
-    write_file(&**disk, &path, |file| file.write_vectored_at(&[IoSlice::new(&bytes)], 0))?;
-    delete_older(&**disk, folder, &path)?;
-    Ok(SnapshotFile { disk: Arc::clone(disk), path })
 }
 
 /// Writes the first records of a new cluster in the format of Kafka's `bootstrap.checkpoint`, with the founding voters, if
@@ -400,7 +383,7 @@ pub(crate) fn voter(key: &ReplicaKey, Endpoints(endpoints): &Endpoints) -> Voter
     }
 }
 
-fn founder(voter: Voter) -> (ReplicaKey, Endpoints) {
+pub(crate) fn founder(voter: Voter) -> (ReplicaKey, Endpoints) {
     let endpoints = voter.endpoints.into_iter().map(|endpoint| replica::Endpoint {
         listener: endpoint.name,
         host: endpoint.host,

@@ -1,13 +1,16 @@
-//! `dohle storage adopt`: continues with the log directories of an Apache Kafka that consists of one node.
+//! `dohle storage adopt`: continues with the log directories of an Apache Kafka that consists of one node, or with those of one
+//! voter of a running cluster.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
-use dohle_config::ServerConfig;
+use dohle_config::{AdvertisedAddress, ServerConfig};
 use dohle_log::LogDirectory;
-use dohle_quorum::{Adoption, MetadataLogStore, QuorumError, ReplicaKey, has_metadata_log};
+use dohle_quorum::{
+    AdoptedMetadata, Adoption, Finalization, MetadataLogStore, QuorumError, ReplicaKey, has_metadata_log,
+};
 use dohle_seams::Disk;
 
 use crate::log_directories;
@@ -27,12 +30,18 @@ pub(crate) fn adopt(
     out: &mut dyn Write,
 ) -> anyhow::Result<()> {
     let directories = LockedDirectories::open(disk, config)?;
-    // Otherwise, the log may have an end that only Apache Kafka can repair.
-    if matches!(has_metadata_log(&**disk, &config.metadata_log_dir), Err(QuorumError::KafkasLog { .. })) {
-        directories.check_shutdown("Apache Kafka")?;
-    }
-    let adoption = Adoption::plan(disk, &config.metadata_log_dir, directories.replica)?;
+    let adoption = if config.roles.broker {
+        // Otherwise, the log may have an end that only Apache Kafka can repair.
+        if matches!(has_metadata_log(&**disk, &config.metadata_log_dir), Err(QuorumError::KafkasLog { .. })) {
+            directories.check_shutdown("Apache Kafka")?;
+        }
+        Adoption::plan(disk, &config.metadata_log_dir, directories.replica)?
+    } else {
+        check_own_address(config)?;
+        Adoption::plan_voter(disk, &config.metadata_log_dir, directories.replica, config)?
+    };
     match adoption.found() {
+        Some(found) if !config.roles.broker => describe_voter(&found, &adoption.kept_in(), out)?,
         None => writeln!(out, "An earlier adoption was interrupted. Its last steps will be repeated.")?,
         Some(found) => {
             writeln!(
@@ -65,6 +74,71 @@ pub(crate) fn adopt(
     Ok(())
 }
 
+/// Dohle would refuse to start, and the quorum would lack a voter until it is released again.
+fn check_own_address(config: &ServerConfig) -> anyhow::Result<()> {
+    let has_host = config
+        .controller_listeners
+        .first()
+        .is_some_and(|it| matches!(it.advertised, AdvertisedAddress::Address { .. }));
+    let is_listed = config.static_voters.iter().any(|(id, ..)| *id == config.node_id.0);
+    if !has_host && !is_listed && config.controller_addresses.len() > 1 {
+        bail!("the address of this controller is not known: name its host in listeners or advertised.listeners");
+    }
+    Ok(())
+}
+
+fn describe_voter(found: &AdoptedMetadata, kept_in: &Path, out: &mut dyn Write) -> std::io::Result<()> {
+    let AdoptedMetadata { end_offset, epoch, topics, partitions, .. } = found;
+    writeln!(
+        out,
+        "Found metadata up to offset {end_offset} in epoch {epoch} (topics: {topics}, partitions: {partitions})."
+    )?;
+    writeln!(out, "This voter will continue there with Dohle:")?;
+    writeln!(out, "  It keeps its log and its vote. Dohle's voters elect a leader once they are the majority.")?;
+    writeln!(
+        out,
+        "  Until all voters are converted, the quorum tolerates fewer failures. Convert them in one sitting."
+    )?;
+    for network in &found.ineffective_networks {
+        writeln!(out, "  The ACLs for {network} have no effect until you raise metadata.version to 4.4-IV1.")?;
+    }
+    writeln!(out, "  A copy of Apache Kafka's metadata stays in {}.", kept_in.display())?;
+    writeln!(
+        out,
+        "`dohle storage release` gives the voter back to Apache Kafka, until you run `dohle storage adopt --finalize`."
+    )
+}
+
+/// Ends the way back of an adopted voter, or only prints what would happen.
+///
+/// # Errors
+/// If it cannot be finalized, and then nothing has been changed. After an error of the disk, the command can be repeated.
+pub(crate) fn finalize(
+    disk: &Arc<dyn Disk>,
+    config: &ServerConfig,
+    is_dry_run: bool,
+    open_store: OpenStore<'_>,
+    out: &mut dyn Write,
+) -> anyhow::Result<()> {
+    let _locked = LockedDirectories::lock(disk, config)?;
+    let finalization = Finalization::plan(disk, &config.metadata_log_dir, open_store)?;
+    if finalization.is_done() {
+        writeln!(out, "This voter has been finalized before.")?;
+    } else {
+        writeln!(out, "This voter will no longer be able to return to Apache Kafka:")?;
+        writeln!(out, "  The copy of Apache Kafka's metadata is deleted.")?;
+        writeln!(out, "  Once all voters are finalized, features can be raised to every level that Dohle supports.")?;
+    }
+    if is_dry_run {
+        writeln!(out, "Nothing was changed.")?;
+        return Ok(());
+    }
+    out.flush()?;
+    finalization.carry_out()?;
+    writeln!(out, "Finalized. Start the node with `dohle server --config FILE`.")?;
+    Ok(())
+}
+
 /// The log directories of a node that is not running, locked until this is dropped.
 pub(crate) struct LockedDirectories {
     /// The node with the id of its metadata log directory.
@@ -75,22 +149,34 @@ pub(crate) struct LockedDirectories {
 }
 
 impl LockedDirectories {
-    /// Opens all log directories of a node with both roles.
+    /// Opens the log directories of a node that can change between Apache Kafka and Dohle.
     ///
     /// # Errors
-    /// If the node has only one role, or a directory is in use, not formatted, or belongs to another node or cluster.
+    /// If the node has both roles and is one of several voters, and as [`lock`](Self::lock).
     pub(crate) fn open(disk: &Arc<dyn Disk>, config: &ServerConfig) -> anyhow::Result<Self> {
-        if !config.roles.broker || !config.roles.controller {
+        if config.roles.broker && config.roles.controller && config.static_voters.len() > 1 {
             bail!(
-                "only a single node can change between Apache Kafka and Dohle: process.roles must be broker,controller"
+                "controller.quorum.voters lists several voters, and a node with both roles can change between Apache Kafka and \
+                 Dohle only if it is the whole cluster: separate its roles with `dohle storage split` first"
             );
         }
-        if config.static_voters.len() > 1 {
+        Self::lock(disk, config)
+    }
+
+    /// Opens the log directories that a node with the role of a controller uses.
+    ///
+    /// # Errors
+    /// If the node is only a broker, or a directory is in use, not formatted, or belongs to another node or cluster.
+    fn lock(disk: &Arc<dyn Disk>, config: &ServerConfig) -> anyhow::Result<Self> {
+        if !config.roles.controller {
             bail!(
-                "only a single node can change between Apache Kafka and Dohle: controller.quorum.voters lists several"
+                "process.roles is broker, and a broker needs no conversion: stop one program and start the other with the same \
+                 configuration"
             );
         }
-        let paths = log_directories::paths(config);
+        // The other directories of a mere controller may be those of a running broker.
+        let paths =
+            if config.roles.broker { log_directories::paths(config) } else { vec![config.metadata_log_dir.clone()] };
         let open = |path: &PathBuf| LogDirectory::open(Arc::clone(disk), path);
         let locked: Vec<LogDirectory> = paths.iter().map(open).collect::<Result<_, _>>()?;
         let metadata = locked.iter().find(|directory| directory.path() == config.metadata_log_dir);
@@ -155,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_stopped_single_node_is_adopted() {
+    fn node_with_both_roles_is_adopted_only_if_it_is_stopped_and_alone() {
         let shared = SimulatedDisk::new(1);
         let disk: Arc<dyn Disk> = Arc::clone(&shared) as Arc<dyn Disk>;
         let single = config("broker,controller", "bootstrap.servers=localhost:9093");

@@ -1,4 +1,4 @@
-//! `dohle storage release`: hands the log directories of a single node over to Apache Kafka.
+//! `dohle storage release`: hands the log directories of a single node, or of one adopted voter, over to Apache Kafka.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::ensure;
 use dohle_config::{Listener, ServerConfig};
 use dohle_metadata::ConfigResource;
-use dohle_quorum::{Endpoint, Endpoints, Release, ReleaseTarget, ReleasedMetadata};
+use dohle_quorum::{Endpoint, Endpoints, Release, ReleaseTarget, ReleasedLog, ReleasedMetadata};
 use dohle_seams::Disk;
 
 use crate::adopt::{LockedDirectories, OpenStore};
@@ -25,6 +25,10 @@ pub(crate) fn release(
     out: &mut dyn Write,
 ) -> anyhow::Result<()> {
     let directories = LockedDirectories::open(disk, config)?;
+    // A broker in a running cluster has replicas, and tombstones in one of them would make them diverge. Only a single node gets past this.
+    if !config.roles.broker {
+        return release_voter(disk, config, options, open_store, out);
+    }
     ensure!(
         !config.controller_listeners.is_empty() && !config.controller_addresses.is_empty(),
         "Apache Kafka could not start with these settings: add a controller listener to listeners, and its address to \
@@ -59,6 +63,50 @@ pub(crate) fn release(
     release.carry_out()?;
     writeln!(out, "Released. Apache Kafka can start with the same configuration as before.")?;
     Ok(())
+}
+
+fn release_voter(
+    disk: &Arc<dyn Disk>,
+    config: &ServerConfig,
+    options: &ReleaseOptions,
+    open_store: OpenStore<'_>,
+    out: &mut dyn Write,
+) -> anyhow::Result<()> {
+    ensure!(
+        options.kafka_version.is_none(),
+        "--kafka-version is only for a single node. A voter returns to the release from which it was adopted, or to a later one"
+    );
+    let release = Release::plan_voter(disk, &config.metadata_log_dir, config.node_id.0, open_store)?;
+    match release.found() {
+        None => writeln!(out, "An earlier release was interrupted. Its last steps will be repeated.")?,
+        Some(found) => describe_voter(found, out)?,
+    }
+    if options.handover.dry_run {
+        writeln!(out, "Nothing was changed.")?;
+        return Ok(());
+    }
+    out.flush()?;
+    release.carry_out()?;
+    writeln!(out, "Released. Apache Kafka can start with the same configuration as before.")?;
+    Ok(())
+}
+
+fn describe_voter(found: &ReleasedMetadata, out: &mut dyn Write) -> std::io::Result<()> {
+    let ReleasedMetadata { end_offset, epoch, topics, partitions, log, .. } = found;
+    writeln!(out, "Found metadata up to offset {end_offset} (topics: {topics}, partitions: {partitions}).")?;
+    writeln!(out, "This voter will continue there with Apache Kafka, in epoch {epoch}:")?;
+    let (files, dropped) = match log {
+        ReleasedLog::Restored { dropped } => ("the files that it had before the adoption", dropped),
+        ReleasedLog::Checkpoint { dropped } => ("a checkpoint with the committed metadata", dropped),
+    };
+    writeln!(out, "  It gets {files}.")?;
+    if *dropped > 0 {
+        writeln!(
+            out,
+            "  The last entries of its log ({dropped}) are dropped, because Apache Kafka's voters have gone on without it."
+        )?;
+    }
+    writeln!(out, "  Apache Kafka's voters elect a leader once they are the majority.")
 }
 
 /// The controller listeners. Apache Kafka replaces them by the advertised ones as soon as it leads.

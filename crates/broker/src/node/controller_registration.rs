@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dohle_metadata::features::{self, READABLE_RECORDS};
+use dohle_metadata::features::{self, COMBINED_NODE, READABLE_RECORDS, WAY_BACK};
 use dohle_metadata::{FeatureRange, Image};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::ControllerRegistrationRequest;
 use dohle_protocol::messages::broker_registration_request::Listener as BrokerListener;
 use dohle_protocol::messages::controller_registration_request::{Feature, Listener};
-use dohle_quorum::{ControllerHandle, DeltaSubscription};
+use dohle_quorum::{ControllerHandle, DeltaSubscription, WayBack};
 use dohle_seams::{Randomness, RandomnessExt};
 use tokio::time::sleep;
 
@@ -31,18 +31,29 @@ pub(crate) fn registration(
         port: endpoint.port,
         security_protocol: endpoint.security_protocol,
     };
-    let feature = |(name, range): &(&str, FeatureRange)| Feature {
-        name: (*name).to_owned(),
-        min_supported_version: range.min,
-        max_supported_version: range.max,
-    };
     ControllerRegistrationRequest {
         controller_id: node_id,
         incarnation_id: randomness.uuid(),
         listeners: endpoints.iter().map(listener).collect(),
-        features: features::SUPPORTED.iter().chain([&READABLE_RECORDS]).map(feature).collect(),
+        features: features::SUPPORTED.into_iter().chain([READABLE_RECORDS]).map(feature).collect(),
         ..Default::default()
     }
+}
+
+/// The registration of a voter that can return to Apache Kafka. It has the ranges of that release, so that no level rises beyond them.
+pub(crate) fn with_way_back(
+    registration: ControllerRegistrationRequest,
+    way_back: Option<&WayBack>,
+    is_broker: bool,
+) -> ControllerRegistrationRequest {
+    let Some(way_back) = way_back else { return registration };
+    let marks = [READABLE_RECORDS, WAY_BACK].into_iter().chain(is_broker.then_some(COMBINED_NODE));
+    let features = way_back.supported_features().into_iter().chain(marks).map(feature).collect();
+    ControllerRegistrationRequest { features, ..registration }
+}
+
+fn feature((name, range): (&str, FeatureRange)) -> Feature {
+    Feature { name: name.to_owned(), min_supported_version: range.min, max_supported_version: range.max }
 }
 
 /// Registers this controller, and again whenever it is unregistered while it runs, as in Kafka.

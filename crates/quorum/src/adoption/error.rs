@@ -7,6 +7,11 @@ use dohle_metadata::ReplayError;
 
 use crate::error::QuorumError;
 
+/// The remedy for a log that cannot be released as it is.
+const SETTLE: &str = "Start this controller with Dohle again, while a majority of the voters runs Dohle or a majority runs Apache \
+    Kafka. Wait until it has caught up, or logs that Apache Kafka leads. Then stop it with SIGTERM, and release it. \
+    If neither has a majority, adopt the released voters again first";
+
 /// Why the metadata of an Apache Kafka cannot be adopted. Unless the disk failed, nothing has been changed.
 #[derive(Debug, thiserror::Error)]
 pub enum AdoptionError {
@@ -22,17 +27,63 @@ pub enum AdoptionError {
     /// The metadata is incomplete or damaged, for example because Apache Kafka is still to recover it.
     #[error("{0}. If Apache Kafka can read its metadata, start it once, shut it down cleanly, and try again")]
     Damaged(String),
-    /// Other controllers have a vote.
+    /// Other controllers have a vote, and this node has both roles.
     #[error(
-        "the metadata quorum has the voters {0:?}, but only a single node can change between Apache Kafka and Dohle: remove the other controllers first"
+        "the metadata quorum has the voters {0:?}, and a node with both roles can change between Apache Kafka and Dohle only if it is \
+         the whole cluster: separate its roles with `dohle storage split` first"
     )]
     Voters(Vec<i32>),
-    /// Other brokers are registered.
+    /// Other brokers are registered, and this node has both roles.
     #[error(
-        "the cluster has other brokers ({0:?}), but only a single node can change between Apache Kafka and Dohle: \
-         unregister them with `kafka-cluster.sh unregister` first"
+        "the cluster has other brokers ({0:?}), and a node with both roles can change between Apache Kafka and Dohle only if it is \
+         the whole cluster: separate its roles with `dohle storage split`, or unregister them with `kafka-cluster.sh unregister`"
     )]
     OtherBrokers(Vec<i32>),
+    /// These brokers could not follow the controllers of this broker.
+    #[error(
+        "the brokers {0:?} still run Apache Kafka, and cannot follow Dohle's controllers. Start this controller with Apache Kafka \
+         again. Then replace them by Dohle, or unregister them with `kafka-cluster.sh unregister` if they are gone"
+    )]
+    KafkaBrokers(Vec<i32>),
+    /// The configuration would give this broker other voters than Apache Kafka has.
+    #[error(
+        "controller.quorum.voters lists {configured:?}, but Apache Kafka has last run with the voters {last_used:?}. With different \
+         voters, both could have a majority: use the same list as the other controllers"
+    )]
+    OtherVoters {
+        /// The voters in the configuration.
+        configured: Vec<i32>,
+        /// The voters in `quorum-state`.
+        last_used: Vec<i32>,
+    },
+    /// The controller is an observer.
+    #[error(
+        "controller {0} is not a voter, as far as its log tells. Start it with Apache Kafka and make it one, or leave it stopped \
+         until the voters run Dohle, and then format it anew"
+    )]
+    NotVoter(i32),
+    /// A feature has a level that this release does not support.
+    #[error("{0}. Lower the level with `kafka-features.sh downgrade`, or use a later release of Dohle")]
+    Level(ReplayError),
+    /// The level of `metadata.version` is below that of Kafka 3.9.
+    #[error(
+        "metadata.version is {0}, but voters can be converted only from 21 on: raise it with `kafka-features.sh upgrade --metadata 3.9`"
+    )]
+    EarlyMetadataVersion(i16),
+    /// ZooKeeper is still in use.
+    #[error("the migration from ZooKeeper is unfinished: start Apache Kafka again, and finalize it")]
+    Migrating,
+    /// Only an adopted voter has a way back to end.
+    #[error(
+        "{0} does not belong to an adopted voter, so there is nothing to finalize. Adopt and start all voters first"
+    )]
+    NothingToFinalize(PathBuf),
+    /// The way back must stay open while Apache Kafka has voters.
+    #[error(
+        "the voters {0:?} are not known to run Dohle. Convert them, let this controller run until they have registered, and finalize \
+         it then"
+    )]
+    UnconvertedVoters(Vec<i32>),
     /// A change of the metadata has not been completed.
     #[error(
         "a metadata transaction is open: start Apache Kafka once, which completes or aborts it, and shut it down cleanly"
@@ -104,6 +155,48 @@ pub enum ReleaseError {
         .0.join(", ")
     )]
     Networks(Vec<String>),
+    /// The controller has no Apache Kafka to return to.
+    #[error(
+        "{0} was not adopted from a voter of Apache Kafka. If it belongs to a single node that was split, run `dohle storage merge` \
+         first. If it was added to an adopted quorum, remove it with `kafka-metadata-quorum.sh remove-controller`"
+    )]
+    NotAdoptedVoter(PathBuf),
+    /// The way back has ended.
+    #[error("{0} was finalized with `dohle storage adopt --finalize`, and cannot return to Apache Kafka")]
+    Finalized(PathBuf),
+    /// The brokers of these nodes would lose their controller.
+    #[error(
+        "the nodes {0:?} have both roles, and such a broker cannot follow Apache Kafka's controllers. Run `dohle storage split` on \
+         each, start its two processes with Dohle, and release the controllers once all are running"
+    )]
+    CombinedNodes(Vec<i32>),
+    /// The log has an end that may be neither put into a checkpoint nor dropped.
+    #[error("the entries {from} to {to} of the metadata log are not known to be committed. {SETTLE}")]
+    Uncommitted {
+        /// The index of the first such entry.
+        from: u64,
+        /// The index of the last one.
+        to: u64,
+    },
+    /// The log ends between the two steps of a change of the voters.
+    #[error("a change of the voters is unfinished. {SETTLE}")]
+    ChangingVoters,
+    /// Apache Kafka would vote without knowing of the missing entries.
+    #[error("this controller lacks entries of the metadata log that it had confirmed. {SETTLE}")]
+    LostEntries,
+    /// Apache Kafka would hand out a broker epoch again.
+    #[error("a broker epoch lies beyond the end of the metadata log. {SETTLE}")]
+    BrokerEpochs,
+    /// The former Apache Kafka would not start.
+    #[error("{feature} is at level {level}, but the former Apache Kafka of this controller supports at most {highest}")]
+    RaisedLevel {
+        /// The name of the feature.
+        feature: String,
+        /// Its level.
+        level: i16,
+        /// The highest level of Apache Kafka.
+        highest: i16,
+    },
     /// The same conditions apply as to an adoption, and Apache Kafka's former metadata must be readable.
     #[error(transparent)]
     Condition(#[from] AdoptionError),

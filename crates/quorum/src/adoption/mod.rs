@@ -1,7 +1,8 @@
-//! Takes over the metadata of an Apache Kafka that consists of one node, in its own folder.
+//! Takes over the metadata of an Apache Kafka in its own folder: that of a single node, or that of one voter of a running quorum.
 //!
-//! The partitions need no change, because both write the same format. The metadata becomes a snapshot, from which the quorum
-//! continues at the offset and epoch at which Apache Kafka has stopped: all epochs that are derived from them keep growing.
+//! The partitions need no change, because both write the same format. The quorum continues at the offset and epoch at which Apache Kafka
+//! has stopped, so all epochs that are derived from them keep growing. The log of a single node is committed to its end, and becomes a
+//! snapshot. A voter keeps its log and its vote (`voter.rs`), for the reasons in `docs/decisions/joining-kafka.md`.
 //!
 //! Steps, each of which can be repeated:
 //!
@@ -10,10 +11,16 @@
 //! 2. `quorum-state` is replaced. This decides: Apache Kafka refuses the folder from now on.
 //! 3. Apache Kafka's files give way to those of this broker. The store moves last: with it, this broker can start.
 
+mod adopted_voter;
 mod error;
+mod finalization;
 mod kafkas_log;
+mod own_log;
 mod quorum_state;
 mod release;
+mod voter;
+mod voter_release;
+mod way_back;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
@@ -21,16 +28,23 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 
+use bytes::Bytes;
+use dohle_config::ServerConfig;
 use dohle_metadata::{Image, TopicImage, features};
 use dohle_model::BrokerId;
 use dohle_seams::{Disk, OpenMode};
 
+pub(crate) use self::adopted_voter::AdoptedVoter;
 pub use self::error::{AdoptionError, ReleaseError};
+pub use self::finalization::Finalization;
 use self::kafkas_log::KafkaMetadata;
-pub(crate) use self::kafkas_log::KafkaQuorum;
 #[cfg(test)]
 pub(crate) use self::kafkas_log::read as read_kafkas;
-pub use self::release::{Release, ReleaseTarget, ReleasedMetadata};
+use self::quorum_state::KafkaVote;
+pub use self::release::{Release, ReleaseTarget, ReleasedLog, ReleasedMetadata};
+pub(crate) use self::voter::voter_key;
+pub use self::way_back::WayBack;
+pub(crate) use self::way_back::{Intake, KafkaWatch};
 use crate::codec;
 use crate::error::QuorumError;
 use crate::folder::{
@@ -41,7 +55,7 @@ use crate::replica::{Member, ReplicaKey};
 use crate::snapshot::{self, SnapshotContents};
 use crate::store::{Change, MetadataLogStore, StoredValue};
 use crate::synced_end;
-use crate::types::{Membership, StoredMembership, Vote};
+use crate::types::{LogId, Membership, StoredMembership, Vote};
 
 /// The property of topics whose older segments are moved to remote storage.
 const REMOTE_STORAGE: &str = "remote.storage.enable";
@@ -53,7 +67,6 @@ const COPIED_BYTES: usize = 1024 * 1024;
 pub struct Adoption {
     disk: Arc<dyn Disk>,
     folder: PathBuf,
-    replica: ReplicaKey,
     /// `None` if an earlier attempt has already decided, and only has to be completed.
     found: Option<AdoptionSource>,
 }
@@ -63,6 +76,20 @@ struct AdoptionSource {
     metadata: KafkaMetadata,
     /// The last epoch of Apache Kafka's quorum.
     epoch: u64,
+    /// The key by which the quorum knows this replica.
+    key: ReplicaKey,
+    converted: ConvertedLog,
+    /// `None` for a single node.
+    adopted: Option<AdoptedVoter>,
+}
+
+/// The log of Apache Kafka in the form of this broker.
+#[derive(Debug, Default)]
+struct ConvertedLog {
+    /// What is known to be committed, and its last position.
+    snapshot: Option<(LogId, SnapshotContents)>,
+    /// The encoded entries after it, with their indexes.
+    entries: Vec<(u64, Bytes)>,
 }
 
 /// What an adoption finds.
@@ -83,15 +110,36 @@ pub struct AdoptedMetadata {
 }
 
 impl Adoption {
-    /// Reads the metadata of an Apache Kafka in a metadata log directory, which the caller has locked. `replica` is the node
+    /// Reads the metadata of a single node of Apache Kafka in a metadata log directory, which the caller has locked. `replica` is the node
     /// with the id of that directory. Changes nothing. Blocks.
     ///
     /// # Errors
     /// If it cannot be adopted; see [`AdoptionError`].
     pub fn plan(disk: &Arc<dyn Disk>, metadata_directory: &Path, replica: ReplicaKey) -> Result<Self, AdoptionError> {
+        Self::plan_with(disk, metadata_directory, &|folder| find(disk, folder, replica))
+    }
+
+    /// Like [`plan`](Self::plan), for one voter of a quorum whose other voters and brokers may be running.
+    ///
+    /// # Errors
+    /// If it cannot be adopted; see [`AdoptionError`].
+    pub fn plan_voter(
+        disk: &Arc<dyn Disk>,
+        metadata_directory: &Path,
+        replica: ReplicaKey,
+        config: &ServerConfig,
+    ) -> Result<Self, AdoptionError> {
+        Self::plan_with(disk, metadata_directory, &|folder| voter::find(disk, folder, replica, config))
+    }
+
+    fn plan_with(
+        disk: &Arc<dyn Disk>,
+        metadata_directory: &Path,
+        find: &dyn Fn(&Path) -> Result<AdoptionSource, AdoptionError>,
+    ) -> Result<Self, AdoptionError> {
         let folder = metadata_directory.join(METADATA_FOLDER);
         let found = match owner(&**disk, metadata_directory) {
-            Ok(Owner::Kafka) => Some(find(disk, &folder, replica)?),
+            Ok(Owner::Kafka) => Some(find(&folder)?),
             Ok(Owner::Adopting) => None,
             Ok(Owner::Dohle) => return Err(AdoptionError::Dohles(folder)),
             Ok(Owner::Releasing) => return Err(AdoptionError::Releasing(folder)),
@@ -99,13 +147,13 @@ impl Adoption {
             Err(QuorumError::Storage { path, source }) => return Err(AdoptionError::Storage { path, source }),
             Err(other) => return Err(AdoptionError::Damaged(other.to_string())),
         };
-        Ok(Self { disk: Arc::clone(disk), folder, replica, found })
+        Ok(Self { disk: Arc::clone(disk), folder, found })
     }
 
     /// What was found. `None` if an earlier attempt was interrupted after it had decided: only its last steps are left.
     #[must_use]
     pub fn found(&self) -> Option<AdoptedMetadata> {
-        let AdoptionSource { metadata, epoch } = self.found.as_ref()?;
+        let AdoptionSource { metadata, epoch, .. } = self.found.as_ref()?;
         let image = &metadata.image;
         let new_level = |name: &str| image.feature_level(name).unwrap_or(0);
         Some(AdoptedMetadata {
@@ -142,7 +190,7 @@ impl Adoption {
 
     fn prepare(
         &self,
-        AdoptionSource { metadata, epoch }: &AdoptionSource,
+        AdoptionSource { metadata, epoch, key, converted, adopted }: &AdoptionSource,
         open_store: &dyn Fn(&Path) -> io::Result<Arc<dyn MetadataLogStore>>,
     ) -> io::Result<()> {
         let (disk, folder) = (&self.disk, &self.folder);
@@ -153,26 +201,26 @@ impl Adoption {
             remove_folder(&**disk, path)?;
         }
         disk.create_directories(&kept)?;
-        for file in list(&**disk, folder)?.into_iter().filter(|entry| !entry.is_directory) {
-            copy(&**disk, &folder.join(&file.name), &kept.join(&file.name))?;
-        }
+        copy_files(&**disk, folder, &kept)?;
+        copy(&**disk, &folder.join(KAFKAS_VOTE), &kept.join(KAFKAS_VOTE))?;
         disk.sync_directory(&kept)?;
 
         disk.create_directories(&store_folder)?;
-        let last = metadata.last;
-        let members = BTreeMap::from([(self.replica, Member::default())]);
-        let membership = Membership::new(vec![BTreeSet::from([self.replica])], members).map_err(io::Error::other)?;
-        let contents = SnapshotContents {
-            image: Arc::clone(&metadata.image),
-            membership: StoredMembership::new(Some(last), membership),
-            last_decided_at_ms: metadata.last_written_at_ms,
-        };
-        snapshot::write(disk, &adoption, Some(&last), &contents)?;
-        let values = vec![
-            (StoredValue::Vote, codec::encode_vote(&Vote::new(*epoch, self.replica))),
-            (StoredValue::Purged, codec::encode_log_id(&last)),
-        ];
-        write_store(&*open_store(&store_folder)?, Change { values, ..Change::default() })?;
+        // The vote is spent, because Apache Kafka may have given it.
+        let mut values = vec![(StoredValue::Vote, codec::encode_vote(&Vote::new(*epoch, *key)))];
+        if let Some((last, contents)) = &converted.snapshot {
+            snapshot::write(disk, &adoption, Some(last), contents)?;
+            values.push((StoredValue::Purged, codec::encode_log_id(last)));
+        }
+        let end = synced_end::encode(Some(position(&metadata.last)));
+        disk.replace_file(&adoption.join(synced_end::FILE), end.as_bytes())?;
+        if let Some(adopted) = adopted {
+            adopted.write(&**disk, &adoption)?;
+        }
+        write_store(
+            &*open_store(&store_folder)?,
+            Change { removed: None, appended: converted.entries.clone(), values },
+        )?;
         for path in [&store_folder, &adoption, folder] {
             disk.sync_directory(path)?;
         }
@@ -183,22 +231,12 @@ impl Adoption {
     fn complete(&self) -> io::Result<()> {
         let (disk, folder) = (&self.disk, &self.folder);
         let adoption = folder.join(ADOPTION_FOLDER);
-        let Some((meta, prepared)) = snapshot::newest(disk, &adoption, true)? else {
+        // Without a snapshot, the store of a voter has the whole log.
+        if snapshot::newest(disk, &adoption, true)?.is_none() && AdoptedVoter::read(&**disk, &adoption)?.is_none() {
             let reason = format!("the snapshot in {} is missing", adoption.display());
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
-        };
-        let last = meta.last_log_id.ok_or_else(|| io::Error::other("the snapshot is empty"))?;
-        let snapshot = snapshot::copy(disk, folder, &last, &prepared)?;
-        let end = folder.join(synced_end::FILE);
-        disk.replace_file(&end, synced_end::encode(Some(position(&last))).as_bytes())?;
-        let vote = folder.join(KAFKAS_VOTE);
-        for file in list(&**disk, folder)?.into_iter().filter(|entry| !entry.is_directory) {
-            let path = folder.join(&file.name);
-            if ![&snapshot.path, &end, &vote].contains(&&path) {
-                disk.remove_file(&path)?;
-            }
         }
-        disk.sync_directory(folder)?;
+        replace_files(&**disk, &adoption, folder)?;
         disk.rename(&adoption.join(STORE_FOLDER), &folder.join(STORE_FOLDER))?;
         disk.sync_directory(folder)?;
         remove_folder(&**disk, &adoption)
@@ -211,9 +249,7 @@ fn networks(image: &Image) -> BTreeSet<String> {
 }
 
 fn find(disk: &Arc<dyn Disk>, folder: &Path, replica: ReplicaKey) -> Result<AdoptionSource, AdoptionError> {
-    let path = folder.join(KAFKAS_VOTE);
-    let vote = disk.read_to_end(&path).map_err(AdoptionError::storage(&path))?;
-    let vote = quorum_state::parse(&vote).ok_or_else(|| AdoptionError::damaged(&path, "the file is malformed"))?;
+    let vote = read_vote(&**disk, folder)?;
     let metadata = kafkas_log::read(disk, folder)?;
     let logged = metadata.quorum.voters.iter().flat_map(|record| &record.voters).map(|voter| voter.voter_id);
     let voters: BTreeSet<i32> = vote.voters.iter().copied().chain(logged).collect();
@@ -226,15 +262,32 @@ fn find(disk: &Arc<dyn Disk>, folder: &Path, replica: ReplicaKey) -> Result<Adop
     if !others.is_empty() {
         return Err(AdoptionError::OtherBrokers(others));
     }
-    // Some of their records are in another system, which this broker does not read.
-    let is_tiered = |topic: &&Arc<TopicImage>| {
-        metadata.image.topic_override(&topic.name, REMOTE_STORAGE).is_some_and(|value| value == "true")
+    check_no_topic_is_tiered(&metadata.image)?;
+    let members = BTreeMap::from([(replica, Member::default())]);
+    let membership = Membership::new(vec![BTreeSet::from([replica])], members).expect("the only voter is a member");
+    let contents = SnapshotContents {
+        image: Arc::clone(&metadata.image),
+        membership: StoredMembership::new(Some(metadata.last), membership),
+        last_decided_at_ms: metadata.last_written_at_ms,
     };
-    if let Some(topic) = metadata.image.topics().find(is_tiered) {
-        return Err(AdoptionError::Unserved { found: format!("tiered storage ({REMOTE_STORAGE} of {})", topic.name) });
-    }
+    let converted = ConvertedLog { snapshot: Some((metadata.last, contents)), entries: Vec::new() };
     let epoch = vote.epoch.max(metadata.last.leader_id.term);
-    Ok(AdoptionSource { metadata, epoch })
+    Ok(AdoptionSource { metadata, epoch, key: replica, converted, adopted: None })
+}
+
+fn read_vote(disk: &dyn Disk, folder: &Path) -> Result<KafkaVote, AdoptionError> {
+    let path = folder.join(KAFKAS_VOTE);
+    let vote = disk.read_to_end(&path).map_err(AdoptionError::storage(&path))?;
+    quorum_state::parse(&vote).ok_or_else(|| AdoptionError::damaged(&path, "the file is malformed"))
+}
+
+/// Some records of a tiered topic are in another system, which this broker does not read.
+fn check_no_topic_is_tiered(image: &Image) -> Result<(), AdoptionError> {
+    let is_tiered = |topic: &&Arc<TopicImage>| {
+        image.topic_override(&topic.name, REMOTE_STORAGE).is_some_and(|value| value == "true")
+    };
+    let Some(topic) = image.topics().find(is_tiered) else { return Ok(()) };
+    Err(AdoptionError::Unserved { found: format!("tiered storage ({REMOTE_STORAGE} of {})", topic.name) })
 }
 
 fn write_store(store: &dyn MetadataLogStore, change: Change) -> io::Result<()> {
@@ -249,6 +302,24 @@ fn write_store(store: &dyn MetadataLogStore, change: Change) -> io::Result<()> {
 /// Removes a folder if it exists. It may be back after a power failure, which does no harm.
 fn remove_folder(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     if disk.facts(path)?.is_some() { disk.remove_directory_all(path) } else { Ok(()) }
+}
+
+/// The names of the files in a folder, without `quorum-state`, which decides who owns them.
+fn files(disk: &dyn Disk, folder: &Path) -> io::Result<Vec<String>> {
+    let files = list(disk, folder)?.into_iter().filter(|entry| !entry.is_directory && entry.name != KAFKAS_VOTE);
+    Ok(files.map(|file| file.name).collect())
+}
+
+/// Copies and syncs the [`files`] of a folder. Their names are not synced.
+fn copy_files(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
+    files(disk, from)?.iter().try_for_each(|name| copy(disk, &from.join(name), &to.join(name)))
+}
+
+/// Durably replaces the [`files`] of `folder` by copies of the `prepared` ones. Neither broker may be able to start meanwhile.
+fn replace_files(disk: &dyn Disk, prepared: &Path, folder: &Path) -> io::Result<()> {
+    files(disk, folder)?.iter().try_for_each(|name| disk.remove_file(&folder.join(name)))?;
+    copy_files(disk, prepared, folder)?;
+    disk.sync_directory(folder)
 }
 
 /// Copies and syncs a file. Its name is not synced.

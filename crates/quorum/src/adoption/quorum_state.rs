@@ -3,7 +3,7 @@
 use dohle_model::Uuid;
 use serde_json::{Value, json};
 
-/// The content, as far as it matters for a quorum with one voter.
+/// The content, as far as it matters. The vote itself does not, because it always counts as spent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct KafkaVote {
     /// The latest epoch that the node knows. The log may end in an earlier one.
@@ -25,14 +25,24 @@ pub(crate) fn parse(bytes: &[u8]) -> Option<KafkaVote> {
 
 /// The content after `node` has led a quorum of its own up to `epoch`.
 pub(crate) fn of_former_leader(node: i32, epoch: u64, kraft_version: i16) -> String {
+    format(node, &[node], epoch, kraft_version)
+}
+
+/// The content at the beginning of `epoch`, with neither a leader nor a vote.
+pub(crate) fn without_vote(voters: &[i32], epoch: u64, kraft_version: i16) -> String {
+    format(-1, voters, epoch, kraft_version)
+}
+
+fn format(leader: i32, voters: &[i32], epoch: u64, kraft_version: i16) -> String {
     let state = if kraft_version == 0 {
+        let voters: Vec<Value> = voters.iter().map(|id| json!({ "voterId": id })).collect();
         json!({
-            "clusterId": "", "leaderId": node, "leaderEpoch": epoch, "votedId": -1, "appliedOffset": 0,
-            "currentVoters": [{ "voterId": node }], "data_version": 0
+            "clusterId": "", "leaderId": leader, "leaderEpoch": epoch, "votedId": -1, "appliedOffset": 0,
+            "currentVoters": voters, "data_version": 0
         })
     } else {
         json!({
-            "leaderId": node, "leaderEpoch": epoch, "votedId": -1, "votedDirectoryId": Uuid::default().to_string(),
+            "leaderId": leader, "leaderEpoch": epoch, "votedId": -1, "votedDirectoryId": Uuid::default().to_string(),
             "data_version": 1
         })
     };

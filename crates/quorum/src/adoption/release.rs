@@ -1,5 +1,6 @@
 //! Hands the metadata over to Apache Kafka: the current metadata as one of its checkpoints, at the offset and epoch at
 //! which this broker has stopped, and a `quorum-state`. There are no segments; Apache Kafka starts its log at the checkpoint.
+//! A voter of a running quorum may get its former files instead (`voter_release.rs`).
 //!
 //! Steps, each of which can be repeated:
 //!
@@ -22,21 +23,20 @@ use dohle_protocol::records::metadata::{FeatureLevelRecord, MetadataRecord};
 use dohle_protocol::{Message, Writer};
 use dohle_seams::Disk;
 
+use super::adopted_voter::AdoptedVoter;
 use super::error::{AdoptionError, ReleaseError};
-use super::kafkas_log::{self, KafkaMetadata, KafkaQuorum};
-use super::{networks, quorum_state, remove_folder};
+use super::kafkas_log::{self, KafkaMetadata};
+use super::own_log::{Opener, OwnLog, Prefix};
+use super::{copy_files, files, networks, quorum_state, remove_folder, replace_files, voter_release};
+use crate::error::QuorumError;
 use crate::folder::{
-    ADOPTION_FOLDER, KAFKAS_VOTE, KEPT_FOLDER, METADATA_FOLDER, OWNED, Owner, RELEASE_FOLDER, STORE_FOLDER, list, owner,
+    ADOPTION_FOLDER, KAFKAS_VOTE, KEPT_FOLDER, METADATA_FOLDER, OWNED, Owner, RELEASE_FOLDER, STORE_FOLDER, owner,
 };
 use crate::new_cluster::NewCluster;
 use crate::replica::{Endpoints, ReplicaKey};
-use crate::snapshot::{self, SnapshotContents, SnapshotFile, parse_position};
-use crate::store::{MetadataLogStore, StoredValue};
-use crate::types::{LogId, StoredMembership, log_id};
-use crate::{codec, error::QuorumError};
-
-/// How many bytes of entries are read at a time.
-const READ_BYTES: usize = 1024 * 1024;
+use crate::snapshot;
+use crate::translation::KafkaQuorum;
+use crate::types::{LogId, log_id};
 
 /// The Apache Kafka that continues with the metadata.
 #[derive(Clone, Debug, Default)]
@@ -59,13 +59,35 @@ pub struct Release {
 }
 
 #[derive(Debug)]
-struct ReleaseSource {
-    records: Vec<Bytes>,
-    last: LogId,
-    last_decided_at_ms: i64,
-    quorum: KafkaQuorum,
-    vote: String,
-    summary: ReleasedMetadata,
+pub(super) struct ReleaseSource {
+    /// `None` if Apache Kafka gets its former files.
+    pub(super) checkpoint: Option<Checkpoint>,
+    /// The content of `quorum-state`.
+    pub(super) vote: Vec<u8>,
+    pub(super) summary: ReleasedMetadata,
+}
+
+#[derive(Debug)]
+pub(super) struct Checkpoint {
+    pub(super) records: Vec<Bytes>,
+    pub(super) last: LogId,
+    pub(super) last_decided_at_ms: i64,
+    pub(super) quorum: KafkaQuorum,
+}
+
+/// What Apache Kafka gets of the log. `dropped` counts the entries at its end that a leader of Apache Kafka has made obsolete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReleasedLog {
+    /// The files that it had before the adoption.
+    Restored {
+        /// The number of entries that it does not get.
+        dropped: u64,
+    },
+    /// A checkpoint with the committed metadata.
+    Checkpoint {
+        /// The number of entries that it does not get.
+        dropped: u64,
+    },
 }
 
 /// What a release finds.
@@ -79,6 +101,8 @@ pub struct ReleasedMetadata {
     pub topics: usize,
     /// The number of partitions.
     pub partitions: usize,
+    /// What Apache Kafka gets of the log.
+    pub log: ReleasedLog,
     /// The features whose levels are restored, or lowered to those that Apache Kafka has: name, present level, new level.
     pub changed_levels: Vec<(String, i16, i16)>,
     /// Whether Apache Kafka is taken to be 4.4 or later.
@@ -88,7 +112,7 @@ pub struct ReleasedMetadata {
 }
 
 impl Release {
-    /// Reads the metadata of this broker in a metadata log directory, which the caller has locked. `replica` is the node with
+    /// Reads the metadata of a single node in a metadata log directory, which the caller has locked. `replica` is the node with
     /// the id of that directory. Opens the store as a start does, but changes no metadata. Blocks.
     ///
     /// # Errors
@@ -98,16 +122,33 @@ impl Release {
         metadata_directory: &Path,
         replica: ReplicaKey,
         target: &ReleaseTarget,
-        open_store: &dyn Fn(&Path) -> io::Result<Arc<dyn MetadataLogStore>>,
+        open_store: Opener<'_>,
+    ) -> Result<Self, ReleaseError> {
+        Self::plan_with(disk, metadata_directory, &|folder| find(disk, folder, replica, target, open_store))
+    }
+
+    /// Like [`plan`](Self::plan), for a voter that was adopted as one, while the other voters and the brokers may be running.
+    ///
+    /// # Errors
+    /// If it cannot be released; see [`ReleaseError`].
+    pub fn plan_voter(
+        disk: &Arc<dyn Disk>,
+        metadata_directory: &Path,
+        node_id: i32,
+        open_store: Opener<'_>,
+    ) -> Result<Self, ReleaseError> {
+        Self::plan_with(disk, metadata_directory, &|folder| voter_release::find(disk, folder, node_id, open_store))
+    }
+
+    fn plan_with(
+        disk: &Arc<dyn Disk>,
+        metadata_directory: &Path,
+        find: &dyn Fn(&Path) -> Result<ReleaseSource, ReleaseError>,
     ) -> Result<Self, ReleaseError> {
         let folder = metadata_directory.join(METADATA_FOLDER);
         let is_there = |name: &str| disk.facts(&folder.join(name)).map(|facts| facts.is_some());
         let found = match owner(&**disk, metadata_directory)? {
-            Owner::Dohle => {
-                let was_adopted = is_there(KEPT_FOLDER).map_err(QuorumError::storage(&folder))?;
-                let kafkas = was_adopted.then(|| kafkas_log::read(disk, &folder.join(KEPT_FOLDER))).transpose()?;
-                Some(find(disk, &folder, replica, kafkas, target, open_store)?)
-            }
+            Owner::Dohle => Some(find(&folder)?),
             Owner::Releasing => None,
             // Only the last clean-up is missing.
             Owner::Kafka if is_there(RELEASE_FOLDER).map_err(QuorumError::storage(&folder))? => None,
@@ -149,9 +190,13 @@ impl Release {
             remove_folder(&**disk, leftover)?;
         }
         disk.create_directories(&release)?;
-        let ReleaseSource { records, last, last_decided_at_ms, quorum, vote, .. } = found;
-        snapshot::write_for_kafka(&**disk, &release, last, *last_decided_at_ms, quorum, records)?;
-        disk.replace_file(&release.join(KAFKAS_VOTE), vote.as_bytes())?;
+        match &found.checkpoint {
+            Some(Checkpoint { records, last, last_decided_at_ms, quorum }) => {
+                snapshot::write_for_kafka(&**disk, &release, last, *last_decided_at_ms, quorum, records)?;
+            }
+            None => copy_files(&**disk, &self.folder.join(KEPT_FOLDER), &release)?,
+        }
+        disk.replace_file(&release.join(KAFKAS_VOTE), &found.vote)?;
         // Without this mark, which a cluster that was not adopted lacks, nothing would tell that the next step was interrupted.
         disk.replace_file(&self.folder.join(KAFKAS_VOTE), OWNED)?;
         disk.sync_directory(&self.folder)
@@ -164,21 +209,11 @@ impl Release {
         let vote = folder.join(KAFKAS_VOTE);
         let has_vote = quorum_state::parse(&disk.read_to_end(&vote)?).is_some();
         if !has_vote {
-            let names = list(&**disk, &release)?.into_iter().map(|entry| entry.name);
-            let newest = names.filter_map(|name| Some((parse_position(&name)?, name))).max();
-            let Some(((end, epoch), name)) = newest else {
+            if files(&**disk, &release)?.is_empty() {
                 let reason = format!("the checkpoint in {} is missing", release.display());
                 return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
-            };
-            let prepared = SnapshotFile { disk: Arc::clone(disk), path: release.join(name) };
-            let checkpoint = snapshot::copy(disk, folder, &log_id(epoch, end.saturating_sub(1)), &prepared)?;
-            for file in list(&**disk, folder)?.into_iter().filter(|entry| !entry.is_directory) {
-                let path = folder.join(&file.name);
-                if path != checkpoint.path && path != vote {
-                    disk.remove_file(&path)?;
-                }
             }
-            disk.sync_directory(folder)?;
+            replace_files(&**disk, &release, folder)?;
             // Apache Kafka 4.3 reads this file at every start and fails at the voters in it. It needs the file only for an empty log.
             if let (None, Some(metadata_directory)) = (disk.facts(&folder.join(KEPT_FOLDER))?, folder.parent()) {
                 NewCluster::remove(&**disk, metadata_directory)?;
@@ -193,20 +228,24 @@ impl Release {
     }
 }
 
-/// `kafkas` is the metadata as it was adopted, or `None` if this broker has founded the cluster.
 fn find(
     disk: &Arc<dyn Disk>,
     folder: &Path,
     replica: ReplicaKey,
-    kafkas: Option<KafkaMetadata>,
     target: &ReleaseTarget,
-    open_store: &dyn Fn(&Path) -> io::Result<Arc<dyn MetadataLogStore>>,
+    open_store: Opener<'_>,
 ) -> Result<ReleaseSource, ReleaseError> {
-    let store_folder = folder.join(STORE_FOLDER);
-    let store = open_store(&store_folder).map_err(QuorumError::storage(&store_folder))?;
-    let read = read_current(disk, folder, &*store);
-    store.close();
-    let (contents, last, epoch) = read.map_err(QuorumError::storage(folder))?;
+    match AdoptedVoter::read(&**disk, folder).map_err(QuorumError::storage(folder))? {
+        Some(adopted) if adopted.is_finalized => return Err(ReleaseError::Finalized(folder.to_owned())),
+        Some(_) => return Err(ReleaseError::CombinedNodes(vec![replica.id])),
+        None => {}
+    }
+    // The metadata as it was adopted, unless this broker has founded the cluster.
+    let kept = folder.join(KEPT_FOLDER);
+    let kafkas =
+        disk.facts(&kept).map_err(QuorumError::storage(folder))?.map(|_| kafkas_log::read(disk, &kept)).transpose()?;
+    // The log of the only voter is committed to its end.
+    let OwnLog { end: Prefix { last, contents }, term: epoch, .. } = OwnLog::read(disk, folder, open_store)?;
     let identify = |voter| contents.membership.get_node(&voter).map_or(voter, |member| member.identify(voter));
     let voters: BTreeSet<ReplicaKey> = contents.membership.voter_ids().map(identify).collect();
     if voters != BTreeSet::from([replica]) {
@@ -232,6 +271,7 @@ fn find(
         epoch,
         topics: image.topic_count(),
         partitions: image.partitions().count(),
+        log: ReleasedLog::Checkpoint { dropped: 0 },
         changed_levels: changed_levels(kafkas.as_ref(), image, is_at_least_4_4),
         is_at_least_4_4,
         removed_settings: if is_at_least_4_4 { Vec::new() } else { settings_of_4_4(image) },
@@ -241,54 +281,14 @@ fn find(
         _ if target.has_dynamic_quorum || features::has_upgraded_quorum(image) => dynamic_quorum(replica, target),
         _ => KafkaQuorum::default(),
     };
-    Ok(ReleaseSource {
+    let vote = quorum_state::of_former_leader(replica.id, epoch, quorum.kraft_version).into_bytes();
+    let checkpoint = Checkpoint {
         records: records(image, &summary),
         last: log_id(last.leader_id.term, end_offset - 1),
         last_decided_at_ms: contents.last_decided_at_ms,
-        vote: quorum_state::of_former_leader(replica.id, epoch, quorum.kraft_version),
         quorum,
-        summary,
-    })
-}
-
-/// Returns the metadata as of the end of the log, the position of its last entry, and the last term. The only voter's log is
-/// committed to its end.
-fn read_current(
-    disk: &Arc<dyn Disk>,
-    folder: &Path,
-    store: &dyn MetadataLogStore,
-) -> io::Result<(SnapshotContents, LogId, u64)> {
-    let mut contents =
-        SnapshotContents { image: Arc::default(), membership: StoredMembership::default(), last_decided_at_ms: 0 };
-    let mut last = None;
-    let purged = store.value(StoredValue::Purged)?.map(|bytes| codec::decode_log_id(&bytes)).transpose()?;
-    if let Some((meta, snapshot)) = snapshot::newest(disk, folder, purged.is_some())?
-        && let Some(end) = meta.last_log_id
-    {
-        contents = snapshot.read(&end)?;
-        last = Some(end);
-    }
-    let damaged = |reason: &str| io::Error::new(io::ErrorKind::InvalidData, reason.to_owned());
-    loop {
-        let next = last.map_or(0, |last| last.index + 1);
-        let entries = store.entries(next..u64::MAX, READ_BYTES)?;
-        if entries.is_empty() {
-            break;
-        }
-        for (entry, index) in entries.iter().zip(next..) {
-            let entry = codec::decode_entry(entry)?;
-            if entry.log_id.index != index {
-                return Err(damaged("the metadata log has a gap"));
-            }
-            contents.apply(entry.log_id, entry.payload)?;
-            last = Some(entry.log_id);
-        }
-    }
-    let last = last.filter(|last| purged.is_none_or(|purged| purged.index <= last.index));
-    let last = last.ok_or_else(|| damaged("the end of the metadata log is missing"))?;
-    let vote = store.value(StoredValue::Vote)?.map(|bytes| codec::decode_vote(&bytes)).transpose()?;
-    let term = vote.map_or(0, |vote| vote.leader_id.term).max(last.leader_id.term);
-    Ok((contents, last, term))
+    };
+    Ok(ReleaseSource { checkpoint: Some(checkpoint), vote, summary })
 }
 
 /// Whether Kafka 4.4 or later has written this metadata last, as its registration or its features tell.
@@ -335,7 +335,7 @@ fn settings_of_4_4(image: &Image) -> Vec<(ConfigResource, String, String)> {
 }
 
 /// The records of a checkpoint, in the versions that belong to the level of `metadata.version`.
-fn records(image: &Image, summary: &ReleasedMetadata) -> Vec<Bytes> {
+pub(super) fn records(image: &Image, summary: &ReleasedMetadata) -> Vec<Bytes> {
     let ReleasedMetadata { changed_levels, is_at_least_4_4, .. } = summary;
     let level =
         |(name, _, level): &(String, i16, i16)| FeatureLevelRecord { name: name.clone(), feature_level: *level };

@@ -20,9 +20,10 @@ use dohle_seams::simulated::SimulatedDisk;
 use dohle_seams::{Disk, Offload};
 
 use super::{DIRECTORY, Machine, contents, create_topic, simulate};
-use crate::adoption::{KafkaQuorum, read_kafkas};
+use crate::adoption::read_kafkas;
 use crate::folder::{INITIAL_SNAPSHOT, Owner, owner};
 use crate::snapshot;
+use crate::translation::KafkaQuorum;
 use crate::types::log_id;
 use crate::{
     Adoption, FileStore, MetadataLogStore, NewCluster, QuorumError, Release, ReleaseTarget, ReplicaKey,
@@ -48,7 +49,7 @@ impl Offload for AtOnce {
     fn pause(&self, _: Duration) {}
 }
 
-fn open_store(disk: &Arc<SimulatedDisk>) -> impl Fn(&Path) -> io::Result<Arc<dyn MetadataLogStore>> + use<> {
+pub(super) fn open_store(disk: &Arc<SimulatedDisk>) -> impl Fn(&Path) -> io::Result<Arc<dyn MetadataLogStore>> + use<> {
     let disk = Arc::clone(disk);
     move |folder| Ok(Arc::new(FileStore::open(&*disk, Arc::new(AtOnce), folder)?))
 }

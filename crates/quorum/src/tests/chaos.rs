@@ -449,7 +449,7 @@ impl World {
 }
 
 /// Reports what a watcher has found.
-async fn check_watcher(watching: JoinHandle<()>) {
+pub(super) async fn check_watcher(watching: JoinHandle<()>) {
     watching.abort();
     if let Err(error) = watching.await
         && error.is_panic()
@@ -628,17 +628,16 @@ fn quorum_survives_random_faults() {
     assert!(void_count <= QUICK_SEEDS / 5, "{void_count} of {QUICK_SEEDS} seeds say nothing");
 }
 
-/// Runs the seeds in the variables `SEED`, or `SEEDS` from `FROM` on.
+/// Runs the seeds in the variables `SEED`, or `SEEDS` from `FROM` on, and the same seeds of the conversion from Apache Kafka.
 #[test]
 #[ignore = "run it with `make simulate-quorum`"]
 fn simulate_quorum() {
     let number = |name| std::env::var(name).ok().filter(|value| !value.is_empty()).map(|value| value.parse().unwrap());
-    let void_count = match number("SEED") {
-        Some(seed) => run_all([seed], true),
-        None => {
-            let from = number("FROM").unwrap_or(0);
-            run_all(from..from + number("SEEDS").unwrap_or(1000), false)
-        }
+    let seeds = match (number("SEED"), number("FROM").unwrap_or(0)) {
+        (Some(seed), _) => seed..seed + 1,
+        (None, from) => from..from + number("SEEDS").unwrap_or(1000),
     };
+    super::conversion::run_all(seeds.clone(), number("SEED").is_some());
+    let void_count = run_all(seeds, number("SEED").is_some());
     println!("{void_count} seeds say nothing");
 }

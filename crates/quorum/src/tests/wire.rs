@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_metadata::features::{METADATA_VERSION, SHARE_VERSION, STREAMS_VERSION, SUPPORTED};
+use dohle_protocol::messages::fetch_response::{FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData};
 use dohle_protocol::messages::{
-    AddRaftVoterRequest, ConsensusRequest, ConsensusResponse, RemoveRaftVoterRequest, UpdateRaftVoterRequest,
+    AddRaftVoterRequest, ConsensusRequest, ConsensusResponse, FetchRequest, FetchResponse, RemoveRaftVoterRequest,
+    UpdateRaftVoterRequest,
 };
-use dohle_protocol::{ApiKey, Message, Reader, Writer};
+use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, Writer};
 use dohle_seams::simulated::SeededRandomness;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -34,6 +36,17 @@ pub(super) struct Wire {
     feeds: Mutex<BTreeMap<u16, MetadataFeed>>,
     /// The replicas that run a release without share groups, streams groups and the levels of Kafka 4.4.
     pub(super) earlier: Mutex<BTreeSet<u16>>,
+    /// The leader that each voter of Apache Kafka knows.
+    pub(super) kafka_leaders: Mutex<BTreeMap<u16, KafkaLeader>>,
+}
+
+/// A leader that runs Apache Kafka.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct KafkaLeader {
+    pub(super) id: u16,
+    pub(super) epoch: i32,
+    /// -1 until it has committed in its epoch.
+    pub(super) high_watermark: i64,
 }
 
 impl Wire {
@@ -133,6 +146,36 @@ impl ReplicaLink for Line {
         let highest = |name: &str, max: i16| if is_earlier && name == METADATA_VERSION { 30 } else { max };
         let levels = known.map(|(name, range)| (name.to_owned(), highest(name, range.max))).collect();
         Box::pin(std::future::ready(answers.then_some(levels)))
+    }
+
+    fn fetch_from_kafka(
+        &self,
+        of: Endpoint,
+        request: FetchRequest,
+        _: Instant,
+    ) -> BoxFuture<'_, Option<FetchResponse>> {
+        assert_eq!(
+            (request.replica_id, request.replica_state.replica_id),
+            (-1, -1),
+            "Apache Kafka would count it as a vote"
+        );
+        let leader =
+            self.wire.kafka_leaders.lock().get(&of.port).copied().filter(|_| !self.wire.is_cut(self.from, of.port));
+        let response = leader.map(|KafkaLeader { id, epoch, high_watermark }| {
+            let is_served = id == of.port && request.topics[0].partitions[0].current_leader_epoch == epoch;
+            let partition = PartitionData {
+                error_code: if is_served { ErrorCode::None } else { ErrorCode::FencedLeaderEpoch }.code(),
+                high_watermark: if is_served { high_watermark } else { -1 },
+                current_leader: LeaderIdAndEpoch { leader_id: id.into(), leader_epoch: epoch },
+                ..Default::default()
+            };
+            FetchResponse {
+                responses: vec![FetchableTopicResponse { partitions: vec![partition], ..Default::default() }],
+                node_endpoints: vec![NodeEndpoint { node_id: id.into(), host: of.host, port: id.into(), rack: None }],
+                ..Default::default()
+            }
+        });
+        Box::pin(std::future::ready(response))
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod brokers;
 pub(crate) mod describing;
+pub(crate) mod kafka_voters;
 mod node_requests;
 pub(crate) mod quorum;
 
