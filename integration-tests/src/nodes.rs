@@ -25,6 +25,9 @@ const OF_THE_BUILDER: [&str; 8] = [
     "monitoring.listener",
 ];
 
+/// The versions that stand for the releases before 4.4.
+const EARLIER_VERSIONS: [&str; 5] = ["3.9.1", "4.0.2", "4.1.2", "4.2.1", "4.3.1"];
+
 /// The binary under test.
 ///
 /// # Errors
@@ -47,6 +50,18 @@ pub fn kafka() -> Result<Program> {
 /// Its jars cannot be fetched.
 pub fn earlier_kafka(version: &str) -> Result<Program> {
     earlier_kafka_jars(version).map(kafka_of)
+}
+
+/// Apache Kafka of one of the releases that Dohle can join: `3.9`, `4.0`, `4.1`, `4.2`, `4.3` or `4.4`.
+///
+/// # Errors
+/// It is another release, or its jars cannot be fetched.
+pub fn kafka_release(release: &str) -> Result<Program> {
+    if release == "4.4" {
+        return kafka();
+    }
+    let version = EARLIER_VERSIONS.iter().find(|version| version.starts_with(release));
+    earlier_kafka(version.with_context(|| format!("the tests know no Kafka {release}"))?)
 }
 
 fn kafka_of(jars: PathBuf) -> Program {

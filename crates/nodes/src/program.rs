@@ -18,13 +18,24 @@ pub enum Program {
 }
 
 impl Program {
+    /// The same program, whose log shows the time of each line, as Dohle's always does.
+    #[must_use]
+    pub fn with_times_in_log(mut self) -> Self {
+        if let Self::Kafka { jvm_options, .. } = &mut self {
+            let options = ["showDateTime=true", "dateTimeFormat=HH:mm:ss.SSS"];
+            jvm_options.extend(options.map(|option| format!("-Dorg.slf4j.simpleLogger.{option}")));
+        }
+        self
+    }
+
     /// The words that start the storage tool.
     pub(crate) fn storage_tool(&self) -> Vec<OsString> {
         self.words("storage", "kafka.tools.StorageTool")
     }
 
     /// The words that start a node, with a file of settings or without one.
-    pub(crate) fn server(&self, settings: Option<&Path>) -> Vec<OsString> {
+    #[must_use]
+    pub fn server(&self, settings: Option<&Path>) -> Vec<OsString> {
         let mut words = self.words("server", "kafka.Kafka");
         words.extend(settings.map(Into::into));
         words

@@ -6,7 +6,7 @@
 //!
 //! Only one printed line is replaced: for `make run`, the Makefile's recipe runs with the binary under test, as in another terminal.
 
-mod page;
+pub(crate) mod page;
 mod terminal;
 
 use std::fs;

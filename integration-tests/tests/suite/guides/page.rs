@@ -12,19 +12,19 @@ const OMISSION: &str = "...";
 
 /// A block of commands.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Step {
+pub(crate) struct Step {
     /// The line of the page at which the block begins, from 1.
-    pub(super) line: usize,
-    pub(super) commands: String,
+    pub(crate) line: usize,
+    pub(crate) commands: String,
     /// What the page shows as their output.
-    pub(super) output: Option<String>,
+    pub(crate) output: Option<String>,
 }
 
 /// The steps of a page, or those between the heading `section` and the next one.
 ///
 /// # Errors
 /// There are none, or a block is neither commands nor their output.
-pub(super) fn steps(page: &str, section: Option<&str>) -> Result<Vec<Step>> {
+pub(crate) fn steps(page: &str, section: Option<&str>) -> Result<Vec<Step>> {
     let mut steps: Vec<Step> = Vec::new();
     let mut is_wanted = section.is_none();
     let mut lines = (1..).zip(page.lines());
@@ -50,7 +50,7 @@ pub(super) fn steps(page: &str, section: Option<&str>) -> Result<Vec<Step>> {
 }
 
 /// Whether a page that shows `shown` tells the truth about the output `printed`.
-pub(super) fn is_shown_as(printed: &str, shown: &str) -> bool {
+pub(crate) fn is_shown_as(printed: &str, shown: &str) -> bool {
     let lines = |text: &str| {
         let lines = text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "));
         lines.filter(|line| !line.is_empty()).collect::<Vec<_>>()

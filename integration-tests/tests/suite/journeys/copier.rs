@@ -1,0 +1,136 @@
+//! Copies partitions of `orders` to `copies` in transactions that include the offsets, and aborts some of them.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use dohle_integration_tests::waiting::{PATIENCE, wait_for};
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::error::{KafkaError, KafkaResult};
+use rdkafka::producer::{BaseRecord, Producer, ThreadedProducer};
+use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
+
+use super::ledger::{Entry, Ledger, PARTITIONS};
+use super::load::{Quiet, Shared, entry, poll};
+
+/// Each has a transactional id and a group of its own, and a share of the partitions.
+pub(super) const COPIERS: usize = 2;
+/// One of so many transactions is aborted on purpose.
+const ABORT_PERIOD: usize = 3;
+/// How long a copier collects records for a transaction.
+const COLLECTING: Duration = Duration::from_millis(200);
+
+struct Copier {
+    index: usize,
+    ledger: Shared,
+    producer: ThreadedProducer<Quiet>,
+    consumer: BaseConsumer<Quiet>,
+    /// Its partitions, with the offsets that its last committed transaction has stored.
+    committed: TopicPartitionList,
+}
+
+/// Runs one of the copiers until the load ends.
+pub(super) fn run(index: usize, settings: &mut ClientConfig, ledger: &Shared) -> Result<()> {
+    let name = format!("copier-{index}");
+    let consumer: BaseConsumer<Quiet> =
+        settings.clone().set("group.id", &name).set("enable.auto.commit", "false").create_with_context(Quiet)?;
+    settings.set("transactional.id", &name).set("transaction.timeout.ms", "240000");
+    let mut copier = Copier {
+        index,
+        ledger: ledger.clone(),
+        producer: settings.create_with_context(Quiet)?,
+        consumer,
+        committed: TopicPartitionList::new(),
+    };
+    for partition in (index..PARTITIONS).step_by(COPIERS) {
+        copier.committed.add_partition_offset("orders", i32::try_from(partition)?, Offset::Offset(0))?;
+    }
+    copier.consumer.assign(&copier.committed)?;
+    retried(|| copier.producer.init_transactions(PATIENCE)).context("initialize")?;
+    let mut transaction_count = 0;
+    while !Ledger::of(ledger).is_over {
+        let records = copier.collect()?;
+        while !records.is_empty() {
+            transaction_count += 1;
+            if copier.transact(&records, transaction_count % ABORT_PERIOD != 0)? {
+                break;
+            }
+            copier.check_offsets().context("after an abort")?;
+            Ledger::of(ledger).abort_count += 1;
+        }
+    }
+    copier.check_offsets().context("at the end")
+}
+
+impl Copier {
+    fn note(&self, activity: &'static str) {
+        Ledger::of(&self.ledger).activities.insert(self.index, activity);
+    }
+
+    /// The next records, with their partitions.
+    fn collect(&self) -> Result<Vec<(i32, Entry)>> {
+        self.note("reads");
+        let (begun, mut records) = (Instant::now(), Vec::new());
+        while begun.elapsed() < COLLECTING {
+            records.extend(poll(&self.consumer)?.map(|message| (message.partition(), entry(&message))));
+        }
+        Ok(records)
+    }
+
+    /// Copies records in one transaction, and returns whether that is committed.
+    fn transact(&mut self, records: &[(i32, Entry)], is_wanted: bool) -> Result<bool> {
+        let mut offsets = self.committed.clone();
+        for (partition, entry) in records {
+            offsets.set_partition_offset("orders", *partition, Offset::Offset(entry.offset + 1))?;
+        }
+        let group = self.consumer.group_metadata().context("the consumer has no group")?;
+        self.producer.begin_transaction().context("begin")?;
+        let attempt = || {
+            for (partition, entry) in records {
+                let record = BaseRecord::<(), str>::to("copies").partition(*partition).payload(&entry.value);
+                // This fails only in a transaction that has failed, which the next call reports.
+                let _ = self.producer.send(record);
+            }
+            self.note("sends offsets");
+            retried(|| self.producer.send_offsets_to_transaction(&offsets, &group, PATIENCE))?;
+            self.note(if is_wanted { "commits" } else { "flushes" });
+            if is_wanted {
+                retried(|| self.producer.commit_transaction(PATIENCE))
+            } else {
+                self.producer.flush(PATIENCE)
+            }
+        };
+        match attempt() {
+            Ok(()) if is_wanted => {
+                self.committed = offsets;
+                return Ok(true);
+            }
+            Ok(()) => {}
+            Err(KafkaError::Transaction(error)) if error.txn_requires_abort() => {}
+            Err(error) => bail!("a transaction has failed for good: {error}"),
+        }
+        self.note("aborts");
+        retried(|| self.producer.abort_transaction(PATIENCE)).context("abort")?;
+        Ok(false)
+    }
+
+    /// The group must have the offsets of the last committed transaction, whichever broker coordinates it now.
+    fn check_offsets(&self) -> Result<()> {
+        self.note("fetches its offsets");
+        let fetch = || self.consumer.committed_offsets(self.committed.clone(), PATIENCE).ok();
+        let is_complete = |list: &TopicPartitionList| list.elements().iter().all(|it| it.error().is_ok());
+        let found = wait_for("the offsets of the group", PATIENCE, || fetch().filter(is_complete))?;
+        ensure!(found == self.committed, "the group has {found:?} instead of {:?}", self.committed);
+        Ok(())
+    }
+}
+
+/// Repeats a call of the transactional producer if the library asks for that.
+fn retried(call: impl Fn() -> KafkaResult<()>) -> KafkaResult<()> {
+    let begun = Instant::now();
+    loop {
+        match call() {
+            Err(KafkaError::Transaction(error)) if error.is_retriable() && begun.elapsed() < 2 * PATIENCE => {}
+            result => return result,
+        }
+    }
+}

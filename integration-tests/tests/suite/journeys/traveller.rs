@@ -1,0 +1,260 @@
+//! The operator of a journey, who takes the steps of `docs/migration.md` when `dohle status` allows them, and checks the cluster after each.
+
+use std::fmt::Write;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use dohle_integration_tests::nodes::Node;
+use dohle_integration_tests::waiting::{PATIENCE, wait_for};
+
+use super::cluster::{BROKER, Block, CONTROLLER, Cluster, Ending, WHOLE};
+use super::companions::Companions;
+use super::evidence::compare_replicas;
+use super::load::Load;
+use super::security::ADMIN;
+use super::{Goal, NEW_BROKER, Plan};
+
+const CHECK: Block = ("1. Check each node", 0);
+const REPLACE_BROKER: Block = ("2. Replace the brokers", 0);
+const STATUS: Block = ("2. Replace the brokers", 1);
+const SPLIT: Block = ("A node that is broker and controller", 0);
+const ADD_BROKER: Block = ("A new broker", 0);
+const CONVERT: Block = ("3. Convert the controllers", 0);
+const MERGE: Block = ("4. Merge the split nodes", 0);
+const FINALIZE: Block = ("5. End the way back", 0);
+const SPLIT_AGAIN: Block = ("Going back node by node", 0);
+const RELEASE: Block = ("Going back node by node", 1);
+const RETURN_BROKER: Block = ("Going back node by node", 2);
+const RETURN_COMBINED: Block = ("Going back node by node", 3);
+
+/// The time between two calls of a tool that waits for a state. Each costs Kafka a new connection.
+const ASKING_INTERVAL: Duration = Duration::from_millis(300);
+
+pub(super) struct Traveller<'a> {
+    plan: &'a Plan,
+    cluster: &'a mut Cluster,
+    load: Load,
+    companions: Companions,
+    /// Each step creates a topic, which no later one may lose.
+    step_count: usize,
+    /// A line for each step, with its pauses.
+    report: &'a mut String,
+}
+
+/// Starts Kafka and the load, makes the journey, and checks what it leaves behind.
+pub(super) fn travel(plan: &Plan, cluster: &mut Cluster, report: &mut String) -> Result<()> {
+    plan.nodes.iter().filter(|(id, _)| *id != NEW_BROKER).try_for_each(|(id, _)| cluster.spawn(*id, WHOLE, true))?;
+    cluster.wait_until_listening()?;
+    // It comes before the topics, so that it gets replicas.
+    if plan.nodes.iter().any(|(id, _)| *id == NEW_BROKER) {
+        cluster.follow(NEW_BROKER, ADD_BROKER).context("add a new broker")?;
+    }
+    wait_for_brokers(cluster)?;
+    let load = Load::start(&cluster.entrance, if plan.release == "3.9" { "classic" } else { "consumer" })?;
+    let companions = Companions::start(plan, &cluster.entrance)?;
+    let mut traveller = Traveller { plan, cluster, load, companions, step_count: 0, report };
+    traveller.step("start", |_| Ok(()))?;
+    match plan.goal {
+        Goal::RestartKafka => traveller.restart_all()?,
+        Goal::Brokers => traveller.replace_brokers().and_then(|()| traveller.return_brokers())?,
+        Goal::ThereAndBack => {
+            traveller.replace_all()?;
+            traveller.return_controllers()?;
+            traveller.return_brokers()?;
+        }
+        Goal::Finalize => traveller.replace_all().and_then(|()| traveller.finalize())?,
+    }
+    traveller.finish()
+}
+
+impl Traveller<'_> {
+    fn restart_all(&mut self) -> Result<()> {
+        for id in self.ids(|_| true) {
+            self.step(&format!("restart node {id}"), |this| this.cluster.restart(id, WHOLE, this.plan.ending))?;
+        }
+        Ok(())
+    }
+
+    fn replace_brokers(&mut self) -> Result<()> {
+        for id in self.ids(|node| node.id != NEW_BROKER) {
+            self.cluster.follow(id, CHECK)?;
+        }
+        for _ in self.ids(|node| node.is_broker() && node.id != NEW_BROKER) {
+            let (title, id) = self.proposed("next step", "by Dohle")?;
+            let is_combined = self.cluster.nodes[id].is_controller();
+            let (block, file) = if is_combined { (SPLIT, BROKER) } else { (REPLACE_BROKER, WHOLE) };
+            self.step(&title, |this| this.change(id, &[WHOLE], block, Some(file)))?;
+        }
+        Ok(())
+    }
+
+    fn replace_all(&mut self) -> Result<()> {
+        self.replace_brokers()?;
+        for _ in self.ids(Node::is_controller) {
+            let (title, id) = self.proposed("next step", "convert controller")?;
+            let file = self.cluster.controller_file(id);
+            self.step(&title, |this| this.change(id, &[file], CONVERT, Some(file)))?;
+        }
+        for _ in self.ids(is_combined) {
+            let (title, id) = self.proposed("next step", "merge node")?;
+            self.step(&title, |this| this.change(id, &[BROKER, CONTROLLER], MERGE, Some(WHOLE)))?;
+        }
+        Ok(())
+    }
+
+    fn finalize(&mut self) -> Result<()> {
+        let upgrade = "kafka-features upgrade --metadata 4.0";
+        let refused = self.cluster.entrance.run_as(ADMIN, upgrade)?;
+        ensure!(!refused.status.success(), "a level beyond the former Kafka is accepted: {}", refused.text());
+        for _ in self.ids(Node::is_controller) {
+            let (title, id) = self.proposed("next step", "finalize controller")?;
+            self.step(&title, |this| this.change(id, &[WHOLE], FINALIZE, Some(WHOLE)))?;
+        }
+        self.step("raise metadata.version", |this| this.cluster.entrance.call(upgrade).map(drop))
+    }
+
+    fn return_controllers(&mut self) -> Result<()> {
+        for _ in self.ids(is_combined) {
+            let (title, id) = self.proposed("way back", "split node")?;
+            self.step(&title, |this| this.change(id, &[WHOLE], SPLIT_AGAIN, None))?;
+        }
+        for left in (0..self.ids(Node::is_controller).len()).rev() {
+            let (title, id) = self.proposed("way back", "return controller")?;
+            self.step(&title, |this| this.return_controller(id, left == 0))?;
+        }
+        Ok(())
+    }
+
+    /// After `kill -9`, a release may be refused. This then applies the remedy that the page gives.
+    fn return_controller(&mut self, id: i32, is_last: bool) -> Result<()> {
+        const KAFKA_LEADS: &str = "Apache Kafka leads the metadata quorum";
+        let file = self.cluster.controller_file(id);
+        if is_last && self.ids(Node::is_controller).len() > 1 {
+            self.wait_for_log(id, file, &[KAFKA_LEADS])?;
+        }
+        match self.change(id, &[file], RELEASE, None) {
+            Err(error) if self.plan.ending == Ending::Kill && format!("{error:#}").contains("with Dohle again") => {
+                writeln!(self.report, "  the release of controller {id} needed another start")?;
+                self.cluster.spawn(id, file, false)?;
+                self.wait_for_log(id, file, &[" ready ", KAFKA_LEADS])?;
+                self.cluster.end(id, file, Ending::Stop)?;
+                self.cluster.follow(id, RELEASE)
+            }
+            result => result,
+        }
+    }
+
+    fn return_brokers(&mut self) -> Result<()> {
+        for _ in self.ids(Node::is_broker) {
+            let (title, id) = self.proposed("way back", "to Kafka")?;
+            let is_combined = self.cluster.nodes[id].is_controller();
+            let (files, block) =
+                if is_combined { (&[BROKER, CONTROLLER][..], RETURN_COMBINED) } else { (&[WHOLE][..], RETURN_BROKER) };
+            self.step(&title, |this| this.change(id, files, block, None))?;
+        }
+        Ok(())
+    }
+
+    /// Ends the processes of a node, and follows a block of the page. A journey with kills then also kills the new Dohle, which runs
+    /// with the file `of_dohle`, as soon as it listens.
+    fn change(&mut self, id: i32, to_end: &[&str], block: Block, of_dohle: Option<&str>) -> Result<()> {
+        to_end.iter().try_for_each(|file| self.cluster.end(id, file, self.plan.ending))?;
+        self.cluster.follow(id, block)?;
+        let to_kill = of_dohle.filter(|_| self.plan.ending == Ending::Kill);
+        to_kill.map_or(Ok(()), |file| self.cluster.restart(id, file, Ending::Kill))
+    }
+
+    /// Waits until `dohle status` calls a step safe whose title has these words. Returns the title, and the node that it names.
+    fn proposed(&self, direction: &str, words: &str) -> Result<(String, i32)> {
+        ask(&format!("a safe {direction} with {words:?}"), || {
+            let status = self.cluster.attempt(self.plan.nodes[0].0, STATUS)?;
+            let mut lines = status.output.iter().skip_while(|line| !line.starts_with(direction));
+            let title = lines.next().and_then(|line| line.split_once(": ")).map_or("", |(_, title)| title);
+            let is_safe = lines.next().is_some_and(|line| line.trim() == "safe");
+            ensure!(title.contains(words) && is_safe && status.status.success(), "{}", status.text());
+            let id = title.split([' ', ',']).find_map(|word| word.parse().ok()).context("no node is named")?;
+            Ok((title.to_owned(), id))
+        })
+    }
+
+    /// Takes a step, and waits until everything works again with each broker leading its share.
+    fn step(&mut self, title: &str, take: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+        let begun = Instant::now();
+        take(self).and_then(|()| self.settle()).with_context(|| format!("in the step: {title}"))?;
+        let pauses = self.load.take_pauses();
+        let [whole, records, metadata] = [begun.elapsed(), pauses.records, pauses.metadata].map(|it| it.as_secs_f32());
+        Ok(writeln!(self.report, "  {title:<50} {whole:5.1} s, records {records:5.2} s, metadata {metadata:5.2} s")?)
+    }
+
+    fn settle(&mut self) -> Result<()> {
+        wait_for_brokers(self.cluster)?;
+        let entrance = &self.cluster.entrance;
+        self.step_count += 1;
+        let create = format!("kafka-topics --create --if-not-exists --topic step-{} --partitions 1", self.step_count);
+        ask("a new topic", || entrance.call(&create))?;
+        ask("full ISRs and preferred leaders", || {
+            let described = entrance.call("kafka-topics --describe")?;
+            let unsettled: Vec<_> = described.iter().filter(|line| !is_settled(line)).collect();
+            if !unsettled.is_empty() {
+                entrance.run_as(ADMIN, "kafka-leader-election --election-type preferred --all-topic-partitions")?;
+                bail!("{unsettled:#?}");
+            }
+            let topics = described.iter().filter(|line| line.starts_with("Topic: step-")).count();
+            ensure!(topics == self.step_count, "{topics} topics of {} steps", self.step_count);
+            Ok(())
+        })?;
+        self.load.advance()?;
+        self.companions.advance()
+    }
+
+    fn finish(mut self) -> Result<()> {
+        self.companions.finish()?;
+        let summary = self.load.finish()?;
+        let directories: Vec<_> = self.cluster.nodes.iter().filter(|node| node.is_broker()).map(Node::data).collect();
+        let partitions = ask("equal replicas", || compare_replicas(&directories))?;
+        Ok(writeln!(self.report, "  {summary}, {partitions} partitions with equal replicas")?)
+    }
+
+    fn wait_for_log(&self, id: i32, file: &str, texts: &[&str]) -> Result<()> {
+        wait_for(&format!("one of {texts:?} in the log of node {id}"), PATIENCE, || {
+            let log = self.cluster.log(id, file).ok()?;
+            log.iter().any(|line| texts.iter().any(|text| line.contains(text))).then_some(())
+        })
+    }
+
+    fn ids(&self, is_wanted: fn(&Node) -> bool) -> Vec<i32> {
+        self.cluster.nodes.iter().filter(|node| is_wanted(node)).map(|node| node.id).collect()
+    }
+}
+
+fn is_combined(node: &Node) -> bool {
+    node.is_broker() && node.is_controller()
+}
+
+/// Whether a line of `kafka-topics --describe` is that of a topic, or that of a partition with all replicas in sync and its first one leading.
+fn is_settled(line: &str) -> bool {
+    let field = |name| line.split_once(name).map(|(_, rest): (_, &str)| rest.split('\t').next().unwrap_or_default());
+    let (Some(leader), Some(replicas), Some(isr)) = (field("Leader: "), field("Replicas: "), field("Isr: ")) else {
+        return line.starts_with("Topic: ");
+    };
+    replicas.split(',').next() == Some(leader) && replicas.split(',').all(|id| isr.split(',').any(|it| it == id))
+}
+
+fn wait_for_brokers(cluster: &Cluster) -> Result<()> {
+    ask("all brokers", || {
+        let listed = cluster.entrance.call("kafka-cluster list-endpoints")?;
+        ensure!(listed.len() == 1 + cluster.nodes.iter().filter(|node| node.is_broker()).count(), "{listed:#?}");
+        Ok(())
+    })
+}
+
+/// Repeats an attempt until it succeeds. If it does not in time, this returns its last error.
+fn ask<T>(what: &str, attempt: impl Fn() -> Result<T>) -> Result<T> {
+    let begun = Instant::now();
+    loop {
+        match attempt() {
+            Err(_) if begun.elapsed() < PATIENCE => std::thread::sleep(ASKING_INTERVAL),
+            result => return result.with_context(|| format!("timed out, waiting for {what}")),
+        }
+    }
+}
