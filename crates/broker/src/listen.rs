@@ -28,6 +28,11 @@ pub trait Listen: Connect + Debug {
     /// Returns the network's error, or an error if the host has no address.
     fn resolve<'a>(&'a self, host: &'a str) -> BoxFuture<'a, io::Result<Vec<IpAddr>>>;
 
+    /// The name of this machine, with its domain if that is known. `None` if it has none.
+    fn host_name(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async { None })
+    }
+
     /// Tries the key and trust stores that `config` names, and changes nothing.
     ///
     /// # Errors

@@ -2,17 +2,17 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::Path;
 use std::sync::Arc;
 
 use dohle_broker::Listen;
 use dohle_config::{ConfigSource, Listener, ServerConfig};
 use dohle_network::tcp::{TcpAcceptor, TcpByteStream, TcpOptions};
 use dohle_network::{Acceptor, ByteStream, Connect};
-use dohle_seams::Environment;
+use dohle_seams::{Environment, OffloadExt};
 use dohle_tls::TlsAcceptor;
 use futures_util::future::BoxFuture;
 use tokio::net::TcpStream;
-use tokio::runtime::Handle;
 
 use crate::tls_stores::TlsStores;
 
@@ -21,8 +21,7 @@ use crate::tls_stores::TlsStores;
 pub(crate) struct TcpNetwork {
     options: TcpOptions,
     connections_max: Option<usize>,
-    /// The runtime that serves connections.
-    runtime: Handle,
+    environment: Environment,
     stores: Arc<TlsStores>,
 }
 
@@ -42,17 +41,12 @@ impl TcpNetwork {
             send_buffer_bytes: chosen("socket.send.buffer.bytes", config.socket_send_buffer_bytes),
         };
         let connections_max = open_files_max.map(|files| usize::try_from(connections_max(files)).unwrap_or(usize::MAX));
-        Self {
-            options,
-            connections_max,
-            runtime: environment.data_runtime.clone(),
-            stores: TlsStores::new(config, environment),
-        }
+        Self { options, connections_max, environment: environment.clone(), stores: TlsStores::new(config, environment) }
     }
 
     /// Binds all addresses to the same port. Skips addresses that this system does not have, unless there is no other.
     fn bind(&self, addresses: Vec<IpAddr>, port: u16) -> io::Result<Vec<Box<dyn Acceptor>>> {
-        let _on_the_runtime_of_the_connections = self.runtime.enter();
+        let _on_the_runtime_of_the_connections = self.environment.data_runtime.enter();
         let mut acceptors: Vec<Box<dyn Acceptor>> = Vec::new();
         let mut missing = None;
         for address in addresses {
@@ -91,6 +85,13 @@ async fn addresses_of(host: &str) -> io::Result<Vec<IpAddr>> {
         }
     }
     Ok(addresses)
+}
+
+/// The first name in the line of `/etc/hosts` that has `name`, if it adds a domain. Otherwise `name`.
+fn with_domain<'a>(name: &'a str, hosts: &'a str) -> &'a str {
+    let names = |line: &'a str| line.split('#').next().unwrap_or_default().split_whitespace().skip(1);
+    let canonical = hosts.lines().find(|line| names(line).any(|it| it == name)).and_then(|line| names(line).next());
+    canonical.filter(|it| it.strip_prefix(name).is_some_and(|domain| domain.starts_with('.'))).unwrap_or(name)
 }
 
 /// Connects to the first address of a host that accepts the connection.
@@ -160,6 +161,15 @@ impl Listen for TcpNetwork {
         Box::pin(addresses_of(host))
     }
 
+    fn host_name(&self) -> BoxFuture<'_, Option<String>> {
+        let disk = Arc::clone(&self.environment.disk);
+        Box::pin(self.environment.offload.run(move || {
+            let name = rustix::system::uname().nodename().to_str().ok().filter(|name| !name.is_empty())?.to_owned();
+            let hosts = disk.read_to_end(Path::new("/etc/hosts")).unwrap_or_default();
+            Some(with_domain(&name, &String::from_utf8_lossy(&hosts)).to_owned())
+        }))
+    }
+
     fn check_stores(&self, config: ServerConfig) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move { self.stores.check(config).await.map_err(|error| format!("{error:#}")) })
     }
@@ -184,6 +194,7 @@ pub(crate) fn connections_max(open_files_max: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use dohle_config::AdvertisedAddress;
+    use tokio::runtime::Handle;
 
     use super::*;
 
@@ -195,6 +206,12 @@ mod tests {
             port: 0,
             advertised: AdvertisedAddress::LocalAddress { port: 0 },
         }
+    }
+
+    #[test]
+    fn host_name_gets_its_domain() {
+        let hosts = "# 10.0.0.9 b1.old b1\n127.0.0.1 localhost b2\n10.0.0.1\tb1.kafka.example b1 # pod\n";
+        assert_eq!(["b1", "b2", "b3"].map(|name| with_domain(name, hosts)), ["b1.kafka.example", "b2", "b3"]);
     }
 
     #[test]

@@ -90,7 +90,8 @@ pub enum CallError {
 pub struct ClientOptions {
     /// The name in the peer's logs and quotas.
     pub client_id: String,
-    /// Whether requests are marked as those of a node, which may act on behalf of its clients.
+    /// Whether requests are marked as those of a node, which may act on behalf of its clients. A controller of Apache Kafka gets the
+    /// mark only with ApiVersions, before it is known as one.
     pub is_node: bool,
     /// The account, if the listener requires SASL.
     pub credentials: Option<Arc<dyn Credentials>>,
@@ -175,6 +176,8 @@ impl PendingClientResponse {
 #[derive(Clone, Debug)]
 pub struct Client {
     queue: Queue,
+    /// Whether requests are marked as those of a node.
+    is_node: bool,
     peer_address: SocketAddr,
     versions: Arc<ApiVersionsResponse>,
     session: Option<Arc<Session>>,
@@ -194,6 +197,7 @@ impl Client {
         let ClientOptions { client_id, is_node, credentials, expected_node } = options;
         let mut client = Self::start(stream, client_id, is_node, runtime);
         client.versions = Arc::new(versions::negotiate(&client, expected_node, deadline).await?);
+        client.is_node &= !client.is_kafkas_controller();
         if let Some(credentials) = credentials {
             client.session = Session::begin(&client, credentials, runtime, deadline).await?;
         }
@@ -208,8 +212,8 @@ impl Client {
 
     fn start(stream: Box<dyn ByteStream>, client_id: String, is_node: bool, runtime: &Handle) -> Self {
         let peer_address = stream.peer_address();
-        let queue = task::spawn(stream, client_id, is_node, runtime);
-        Self { queue, peer_address, versions: Arc::default(), session: None }
+        let queue = task::spawn(stream, client_id, runtime);
+        Self { queue, is_node, peer_address, versions: Arc::default(), session: None }
     }
 
     /// The address of the peer.
@@ -222,6 +226,12 @@ impl Client {
     #[must_use]
     pub fn versions(&self) -> &ApiVersionsResponse {
         &self.versions
+    }
+
+    /// Whether the peer is a controller of Apache Kafka, and not one of Dohle or a broker.
+    #[must_use]
+    pub fn is_kafkas_controller(&self) -> bool {
+        versions::is_kafkas_controller(&self.versions)
     }
 
     /// The highest of the `own` versions of an API that the peer supports.
@@ -299,7 +309,7 @@ impl Client {
                 Some(session) => session.admit(self, call.api_key).await?,
                 None => None,
             };
-            self.queue.push(QueuedRequest { call, reply }).await;
+            self.queue.push(QueuedRequest { call, is_node: self.is_node, reply }).await;
             Ok::<_, CallError>(())
         };
         timeout_at(deadline, queuing).await.map_err(|_| CallError::TimedOut)??;

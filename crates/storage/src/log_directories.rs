@@ -44,6 +44,7 @@ pub(crate) fn owner(disk: &dyn Disk, path: &Path) -> Result<Option<MetaPropertie
 /// # Errors
 /// If the metadata belongs to an Apache Kafka, is not in the configured log directory, or is incomplete.
 pub(crate) fn has_metadata(disk: &dyn Disk, config: &ServerConfig) -> anyhow::Result<bool> {
+    crate::split::check_not_split(disk, config)?;
     for path in paths(config).into_iter().filter(|path| *path != config.metadata_log_dir) {
         let is_there = has_metadata_log(disk, &path);
         if !matches!(is_there, Ok(false) | Err(QuorumError::Storage { .. })) {
@@ -85,7 +86,15 @@ pub fn settle(
     may_format: bool,
 ) -> anyhow::Result<String> {
     let disk = &*shared_disk;
-    let has_metadata = has_metadata(disk, config)?;
+    let has_metadata = match has_metadata(disk, config) {
+        // A broker takes the metadata from the controllers, and leaves the copy of Kafka's broker as it is.
+        Err(error)
+            if !config.roles.controller && matches!(error.downcast_ref(), Some(QuorumError::KafkasLog { .. })) =>
+        {
+            true
+        }
+        other => other?,
+    };
     let mut cluster_id: Option<(String, PathBuf)> = None;
     let mut new = Vec::new();
     let paths = paths(config);
@@ -306,6 +315,21 @@ mod tests {
         // Kafka's partitions without its metadata.
         let error = settle(disk.clone(), &SeededRandomness::new(2), &combined, true).unwrap_err();
         assert!(error.to_string().contains("/d1 holds partitions (orders-0)"), "{error}");
+    }
+
+    #[test]
+    fn broker_starts_beside_kafkas_copy_of_the_metadata_and_leaves_it_unchanged() {
+        let disk = SimulatedDisk::new(1);
+        let config = config("process.roles=broker\nlisteners=PLAINTEXT://:9092\ncontroller.quorum.voters=7@c:9093\n");
+        for path in paths(&config) {
+            let meta = MetaProperties { cluster_id: "a".to_owned(), node_id: 1, directory_id: DirectoryId(Uuid::ONE) };
+            LogDirectory::format(&*disk, &path, &meta).unwrap();
+        }
+        disk.create_directories(Path::new("/d1/__cluster_metadata-0")).unwrap();
+        disk.replace_file(Path::new("/d1/__cluster_metadata-0/quorum-state"), b"{}").unwrap();
+        let before = files(&disk, Path::new("/"));
+        assert_eq!(settle(disk.clone(), &SeededRandomness::new(2), &config, false).unwrap(), "a");
+        assert_eq!(files(&disk, Path::new("/")), before);
     }
 
     #[test]

@@ -41,7 +41,7 @@ impl Apis for BrokerApis {
         });
         // Quotas must not hold up replication or transactions. Nodes never produce.
         let is_from_node = || {
-            matches!(sender, Sender::Node(_))
+            (matches!(sender, Sender::Node(_)) || is_between_brokers(key, header.api_version))
                 && key != ApiKey::Produce
                 && access.as_ref().is_none_or(|access| access.permits_on_cluster(Operation::ClusterAction))
         };
@@ -61,6 +61,20 @@ impl Apis for BrokerApis {
 
     fn overlaps(&self, api_key: i16) -> bool {
         api_key == ApiKey::Produce.code()
+    }
+}
+
+/// Whether only brokers send such a request. Those of Apache Kafka do not mark their headers. Fetch finds its followers by itself.
+fn is_between_brokers(key: ApiKey, version: i16) -> bool {
+    match key {
+        ApiKey::AddPartitionsToTxn => version >= 4,
+        ApiKey::WriteTxnMarkers
+        | ApiKey::InitializeShareGroupState
+        | ApiKey::ReadShareGroupState
+        | ApiKey::WriteShareGroupState
+        | ApiKey::DeleteShareGroupState
+        | ApiKey::ReadShareGroupStateSummary => true,
+        _ => false,
     }
 }
 

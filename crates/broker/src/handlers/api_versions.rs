@@ -38,7 +38,14 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: ApiVersionsReq
     let apis = advertised_apis().filter(|(key, _)| is_own_client || !key.is_own());
     let apis = apis.filter(|(key, _)| context.broker.telemetry.advertises(*key));
     let apis = apis.map(|(key, range)| (key, with_unstable(key, range, config)));
-    Answer::Now(describe(apis, &context.image, config, version))
+    let mut response = describe(apis, &context.image, config, version);
+    // The settings of a broker do not tell whether Apache Kafka's quorum is dynamic.
+    if let Some(quorum) = context.broker.controller.kafka_quorum() {
+        response.finalized_features.retain(|feature| feature.name != features::KRAFT_VERSION);
+        let level = (quorum.kraft_version > 0).then_some((features::KRAFT_VERSION, quorum.kraft_version));
+        response.finalized_features.extend(finalized_features(level.into_iter()));
+    }
+    Answer::Now(response)
 }
 
 /// Checks the names of the client's software, and that the client means this broker of this cluster, if it says whom it means.

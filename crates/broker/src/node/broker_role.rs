@@ -10,13 +10,14 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dohle_config::{ServerConfig, TopicConfig};
+use dohle_controller::BalanceSettings;
 use dohle_log::LogDirectory;
 use dohle_metadata::{FeatureRange, Image, features};
 use dohle_model::{BrokerEpoch, BrokerId, DirectoryId};
 use dohle_network::{Server, ServerMonitor};
 use dohle_protocol::messages::BrokerRegistrationRequest;
 use dohle_protocol::messages::broker_registration_request::Feature;
-use dohle_quorum::{ControllerHandle, DeltaSubscription};
+use dohle_quorum::{ControllerHandle, ControllerKind, DeltaSubscription};
 use dohle_quotas::QuotaWindow;
 use dohle_replication::{
     CompactionSettings, FetcherSettings, MaintenanceIntervals, Peers, ReplicaManager, ReplicaManagerOptions,
@@ -46,8 +47,10 @@ use crate::node::connection_settings::FollowedLimits;
 use crate::node::context::NodeContext;
 use crate::node::dynamic_settings::DynamicSettings;
 use crate::node::failure::{Failures, NodeFailure, with_panics};
+use crate::node::joining::{self, JoinRefused};
 use crate::node::lifecycle::{Lifecycle, RegistrationError, register, watch_directories};
 use crate::node::listeners::{ListenError, Listeners};
+use crate::node::load_reports::report_load;
 use crate::node::publisher::MetadataPublisher;
 use crate::node::removed_directories::{self, RemovedDirectory};
 use crate::outbound::peers::{BrokerConnections, Routes};
@@ -60,8 +63,8 @@ use crate::topic_creation::TopicCreation;
 /// What a broker needs beside the [`NodeContext`].
 pub(crate) struct BrokerOptions {
     pub(crate) controller: ControllerHandle,
-    /// The host at which other nodes reach this one, where `advertised.listeners` names none. Empty for a broker alone: the
-    /// controller fills in the address from which it was reached.
+    /// The host at which other nodes reach this one, where `advertised.listeners` names none. Empty for a broker alone:
+    /// [`joining::own_host`] decides then.
     pub(crate) own_host: String,
     /// The committed metadata, starting at any offset.
     pub(crate) metadata: DeltaSubscription,
@@ -79,6 +82,9 @@ pub enum BrokerError {
     /// The broker could not register with the controller.
     #[error(transparent)]
     Registration(#[from] RegistrationError),
+    /// The cluster of Apache Kafka has something that this broker cannot serve.
+    #[error(transparent)]
+    Join(#[from] JoinRefused),
     /// A log directory with partitions is no longer configured.
     #[error(transparent)]
     RemovedDirectory(#[from] RemovedDirectory),
@@ -120,20 +126,11 @@ pub(crate) struct BrokerRole {
 
 impl BrokerRole {
     /// Starts the broker. It serves clients when this function returns.
-    pub(crate) async fn start(context: &NodeContext, options: BrokerOptions) -> Result<Self, BrokerError> {
+    pub(crate) async fn start(context: &NodeContext, mut options: BrokerOptions) -> Result<Self, BrokerError> {
         let NodeContext { environment, config, network, .. } = context;
         let telemetry = Telemetry::start(config, &context.cluster_id, context.dialer.oauth())?;
-        let registration = registration(context, &options);
-        let BrokerOptions { controller, mut metadata, mut logs, unopened, listeners, failures, .. } = options;
-        let deadline = Instant::now() + milliseconds(config.initial_broker_registration_timeout_ms);
-        if unopened.is_empty() {
-            // Before the registration replaces the list of log directories.
-            let (image, node_id) = (first_image(&mut metadata, deadline).await, config.node_id);
-            let check = move || removed_directories::check(&image, node_id, &logs).map(|()| logs);
-            logs = environment.offload.run(check).await?;
-        }
-        let broker_epoch = register(&controller, &registration, deadline, &*environment.randomness).await?;
-        let image = registered_image(&mut metadata, config.node_id, broker_epoch).await;
+        let (broker_epoch, image) = enter_cluster(context, &mut options).await?;
+        let BrokerOptions { controller, metadata, logs, unopened, listeners, failures, .. } = options;
         telemetry.load_subscriptions(&image);
         let settings = DynamicSettings::start(Arc::clone(config), &image, Arc::clone(network)).await;
         let effective = Arc::clone(settings.effective());
@@ -185,6 +182,7 @@ impl BrokerRole {
         let quotas = address_quotas::follow(image, published, Arc::clone(network), server.live_limits(), window);
         tasks.spawn_on(quotas, runtime);
         tasks.spawn_on(lag_sampling::run(Arc::downgrade(&state)), runtime);
+        tasks.spawn_on(report_load(Arc::downgrade(&state), BalanceSettings::of(config)), runtime);
         Ok(Self {
             config: Arc::clone(config),
             replicas,
@@ -361,6 +359,52 @@ fn spawn_metadata_tasks(
 
 fn milliseconds(value: i32) -> Duration {
     Duration::from_millis(u64::try_from(value).unwrap_or(0))
+}
+
+/// Checks the log directories against the metadata, and registers. Returns the epoch, and an image with the registration.
+async fn enter_cluster(
+    context: &NodeContext,
+    options: &mut BrokerOptions,
+) -> Result<(BrokerEpoch, Arc<Image>), BrokerError> {
+    let NodeContext { environment, config, network, .. } = context;
+    let deadline = Instant::now() + milliseconds(config.initial_broker_registration_timeout_ms);
+    let (image, node_id) = (first_image(&mut options.metadata, deadline).await, config.node_id);
+    let is_under_kafka = options.controller.kind() == ControllerKind::Kafka;
+    if !config.roles.controller {
+        let listeners = options.listeners.without_host();
+        options.own_host = joining::own_host(&image, node_id, &listeners, is_under_kafka, &**network).await;
+    }
+    let (logs, has_all) = (std::mem::take(&mut options.logs), options.unopened.is_empty());
+    let disk = Arc::clone(&environment.disk);
+    let check = move || {
+        if is_under_kafka {
+            joining::check(&image, node_id, &*disk, &logs)?;
+        }
+        // Before the registration replaces the list of log directories.
+        if has_all {
+            removed_directories::check(&image, node_id, &logs)?;
+        }
+        Ok::<_, BrokerError>(logs)
+    };
+    options.logs = environment.offload.run(check).await?;
+    let registration = registration(context, options);
+    let broker_epoch = register(&options.controller, &registration, deadline, &*environment.randomness).await?;
+    let image = registered_image(&mut options.metadata, node_id, broker_epoch).await;
+    if options.controller.kind() == ControllerKind::Kafka {
+        tracing::info!(%broker_epoch, "joined a cluster under Apache Kafka's controllers");
+        let (logs, image, disk) =
+            (std::mem::take(&mut options.logs), Arc::clone(&image), Arc::clone(&environment.disk));
+        let prepare = move || {
+            // The metadata may have arrived only after the registration.
+            if !is_under_kafka {
+                joining::check(&image, node_id, &*disk, &logs)?;
+            }
+            joining::claim_deleted_topics(&image, &logs);
+            Ok::<_, JoinRefused>(logs)
+        };
+        options.logs = environment.offload.run(prepare).await?;
+    }
+    Ok((broker_epoch, image))
 }
 
 /// Waits for the metadata before the registration. It is empty if the controller cannot be reached in time.

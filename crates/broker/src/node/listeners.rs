@@ -58,6 +58,13 @@ impl Listeners {
             .collect()
     }
 
+    /// Returns the names of the advertised listeners that have no host of their own.
+    pub(crate) fn without_host(&self) -> Vec<&str> {
+        let listeners = self.0.iter().map(|opened| &opened.listener);
+        let hostless = listeners.filter(|it| matches!(it.advertised, AdvertisedAddress::LocalAddress { .. }));
+        hostless.map(|listener| listener.name.as_str()).collect()
+    }
+
     /// Returns the advertised listeners for the registration. `host` is where other nodes reach this one if a listener has
     /// no host of its own.
     pub(crate) fn registered(&self, host: &str) -> Vec<broker_registration_request::Listener> {

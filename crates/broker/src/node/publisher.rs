@@ -78,6 +78,9 @@ impl MetadataPublisher {
             self.lifecycle.directories_cordoned(self.replicas.cordoned_directories());
         }
         self.replica_directories.check(delta.touched.topics());
+        // Tiering withdraws the replicas of a topic.
+        let configured = delta.touched.topic_configs().filter_map(|name| Some(delta.to.topic(&name)?.id));
+        self.replica_directories.check(configured);
         self.share_partitions.metadata_applied(delta);
         self.coordinators.follow_leadership(self.node_id, delta);
         if let Some(change) = change_for_groups(delta) {

@@ -6,14 +6,19 @@
 //! If the connection ends before the response arrives, a request of [`Purpose::Requests`] is sent again until its deadline, as in
 //! Kafka. The controller may have carried it out already, and then answers accordingly, for example that a topic exists. Whatever
 //! changes a state that others may have changed in the meantime contains the epoch that it is based on.
+//!
+//! The controllers may be Apache Kafka's, and may change their kind at any time. Each connection tells its kind when it is opened.
+//! Kafka's leader is reported by the follower of the metadata, and gets its requests from [`kafka_controllers`].
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use dohle_network::{Call, CallError, Client, ClientResponse};
 use dohle_protocol::messages::DescribeQuorumResponse;
 use dohle_protocol::{ApiKey, ErrorCode};
-use dohle_quorum::{ControllerCall, ControllerLink, ControllerResponse, QuorumError, describe_quorum_request};
+use dohle_quorum::{
+    ControllerCall, ControllerLink, ControllerResponse, EitherCall, EitherResponse, QuorumError,
+    describe_quorum_request,
+};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -24,6 +29,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::outbound::connection_pool::{Address, ConnectionPool};
 use crate::outbound::dialer::Dialer;
+use crate::outbound::kafka_controllers;
 
 /// After this time without a connection, the next address is tried as well. A process that hangs still accepts connections.
 const UNTIL_NEXT_ADDRESS: Duration = Duration::from_millis(200);
@@ -45,6 +51,9 @@ enum Purpose {
     Metadata,
     /// Everything else.
     Requests,
+    /// The requests of clients to a controller of Apache Kafka. It works on one request of a connection at a time, so a slow one would
+    /// hold up changes of the ISR.
+    Envelopes,
 }
 
 impl Purpose {
@@ -63,6 +72,8 @@ fn is_safe_to_repeat(api_key: ApiKey) -> bool {
         || matches!(
             api_key,
             ApiKey::AlterPartition
+                | ApiKey::Fetch
+                | ApiKey::FetchSnapshot
                 | ApiKey::AssignReplicasToDirs
                 | ApiKey::AllocateProducerIds
                 | ApiKey::DescribeQuorum
@@ -93,6 +104,8 @@ struct Location {
     /// How often heartbeats have lost their connection. A request that only waits for its response would not notice for half a
     /// minute that the controller's machine is gone.
     losses: u64,
+    /// Whether the last controller that has answered as the active one is Apache Kafka's.
+    is_kafkas: bool,
 }
 
 impl Location {
@@ -103,6 +116,16 @@ impl Location {
             (self.active, self.is_confirmed, self.changes) = (active, false, self.changes + 1);
         }
         is_change
+    }
+
+    /// Records that the controller at `address` has answered as the active one.
+    fn confirm(&mut self, address: &Address, is_kafkas: bool) {
+        self.set_active(Some(address.clone()));
+        (self.is_confirmed, self.avoided, self.signs, self.is_kafkas) = (true, None, self.signs + 1, is_kafkas);
+    }
+
+    fn has_confirmed(&self, address: &Address) -> bool {
+        self.is_confirmed && self.active.as_ref() == Some(address)
     }
 }
 
@@ -120,6 +143,7 @@ impl Route {
     /// repeated may stop answering, and then it is too late to ask.
     fn question_before(&self, call: &ControllerCall) -> Option<ControllerCall> {
         let is_needed = self.controller_id.is_none()
+            && !self.client.is_kafkas_controller()
             && !is_safe_to_repeat(call.api_key)
             && self.client.common_version(call.api_key, call.versions).is_ok();
         is_needed.then(|| ControllerCall::new(describe_quorum_request(), None))
@@ -135,13 +159,16 @@ pub(crate) struct ControllerConnections {
     voters: Mutex<Vec<Address>>,
     pool: ConnectionPool<Purpose>,
     location: watch::Sender<Location>,
+    /// A controller that has been converted takes no part in what remains of Kafka's quorum.
+    may_ask_kafka: bool,
 }
 
 impl ControllerConnections {
     /// Connections are opened by the first request that needs them, and served on `runtime`.
     pub(crate) fn new(dialer: Dialer, addresses: Vec<Address>, client_id: String, runtime: Handle) -> Self {
+        let may_ask_kafka = !dialer.is_controller();
         let pool = ConnectionPool::new(dialer, client_id, runtime);
-        Self { addresses, voters: Mutex::default(), pool, location: watch::Sender::default() }
+        Self { addresses, voters: Mutex::default(), pool, location: watch::Sender::default(), may_ask_kafka }
     }
 
     /// The addresses in the order in which they are tried. Each `turn` begins with another one, unless the active one is known.
@@ -189,8 +216,7 @@ impl ControllerConnections {
                 return false;
             }
             self.pool.retain(|address| *address == route.address);
-            location.set_active(Some(route.address.clone()));
-            (location.is_confirmed, location.avoided, location.signs) = (true, None, location.signs + 1);
+            location.confirm(&route.address, route.client.is_kafkas_controller());
             true
         });
     }
@@ -221,7 +247,8 @@ impl ControllerConnections {
     /// Sends a request over a route. Returns `None` if it has to be sent elsewhere.
     ///
     /// A controller that seems replaced or lost may only have paused. So a request that must not be carried out twice goes on waiting
-    /// until another controller has answered as the active one.
+    /// until another controller has answered as the active one. At a controller of Apache Kafka it waits to the end, as with Kafka's
+    /// brokers.
     async fn call(
         &self,
         route: &Route,
@@ -230,6 +257,9 @@ impl ControllerConnections {
     ) -> Option<Result<ClientResponse, CallError>> {
         let Route { address, client, known, .. } = route;
         let answer = async {
+            if client.is_kafkas_controller() {
+                return kafka_controllers::call(client, call, deadline).await;
+            }
             let (api_key, version) = (call.api_key, client.common_version(call.api_key, call.versions)?);
             let asker = call.client.as_ref().map(Into::into);
             let encoded = Call { api_key, version, body: call.body(version), client: asker, expects_response: true };
@@ -244,8 +274,10 @@ impl ControllerConnections {
             };
             // The sender lives as long as this link.
             let _ = self.location.subscribe().wait_for(is_outdated).await.map(drop);
-            if !is_safe_to_repeat(call.api_key) {
-                self.replaced(route).await;
+            match is_safe_to_repeat(call.api_key) {
+                true => {}
+                false if client.is_kafkas_controller() => std::future::pending().await,
+                false => self.replaced(route).await,
             }
         };
         tokio::select! {
@@ -266,11 +298,13 @@ impl ControllerConnections {
     fn replaced<'a>(&'a self, former: &'a Route) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let question = ControllerCall::new(describe_quorum_request(), None);
-            let is_another = |(answer, address): (ClientResponse, SocketAddr)| {
-                address != former.client.peer_address() && Some(leader_id(&answer)) != former.controller_id
+            let is_another = |(answer, route): (ClientResponse, Route)| {
+                route.client.peer_address() != former.client.peer_address()
+                    && Some(leader_id(&answer)) != former.controller_id
             };
-            loop {
-                let answered = self.send_to_active(&question, Instant::now() + QUESTION_MAX).await;
+            let has_kafka_taken_over = || self.location.borrow().is_kafkas;
+            while !has_kafka_taken_over() {
+                let answered = self.send_to_active(&question, None, 0, Instant::now() + QUESTION_MAX).await;
                 if answered.is_ok_and(is_another) {
                     return;
                 }
@@ -279,12 +313,21 @@ impl ControllerConnections {
         })
     }
 
-    /// Sends a request to one controller after the other until one is active. Returns its answer and its address.
+    /// Whether a request may go to the controller of Apache Kafka on a route. Registration and heartbeats may look for the active one
+    /// by themselves. Others wait until it is known: for some of them, a controller that is not active logs an exception.
+    fn may_send_to_kafka(&self, route: &Route, purpose: Purpose) -> bool {
+        self.may_ask_kafka && (purpose == Purpose::Lifecycle || self.location.borrow().has_confirmed(&route.address))
+    }
+
+    /// Sends a request to one controller after the other, beginning with that of `turn`, until one is active. Returns its answer and
+    /// its route. If there is a request `for_kafka`, the first controller of Apache Kafka gets that instead, active or not.
     async fn send_to_active(
         &self,
         call: &ControllerCall,
+        for_kafka: Option<&ControllerCall>,
+        turn: usize,
         deadline: Instant,
-    ) -> Result<(ClientResponse, SocketAddr), QuorumError> {
+    ) -> Result<(ClientResponse, Route), QuorumError> {
         let purpose = Purpose::of(call.api_key);
         let mut redirections = 0;
         let mut pause = UNTIL_ELECTED;
@@ -298,7 +341,9 @@ impl ControllerConnections {
             Ok(())
         };
         loop {
-            let route = timeout_at(deadline, self.route(purpose, redirections)).await;
+            let is_for_envelope = call.client.is_some() && self.location.borrow().is_kafkas;
+            let connection = if is_for_envelope { Purpose::Envelopes } else { purpose };
+            let route = timeout_at(deadline, self.route(connection, turn.wrapping_add(redirections))).await;
             let route = match route.map_err(|_| QuorumError::TimedOut)? {
                 Ok(route) => route,
                 Err(error) if purpose == Purpose::Requests => {
@@ -307,15 +352,25 @@ impl ControllerConnections {
                 }
                 Err(error) => return Err(error),
             };
+            let is_kafkas = route.client.is_kafkas_controller();
+            let substitute = for_kafka.filter(|_| is_kafkas && self.may_ask_kafka);
+            if is_kafkas && substitute.is_none() && !self.may_send_to_kafka(&route, purpose) {
+                redirections += 1;
+                wait_or(QuorumError::NotController { leader: None }).await?;
+                continue;
+            }
             let sent = Instant::now();
             let question = route.question_before(call);
-            let Some(outcome) = self.call(&route, question.as_ref().unwrap_or(call), deadline).await else { continue };
+            let next = substitute.or(question.as_ref()).unwrap_or(call);
+            let Some(outcome) = self.call(&route, next, deadline).await else { continue };
             match outcome {
                 Ok(answer) => {
                     self.pool.on_response(&route.client);
-                    self.on_answer(&route);
+                    if substitute.is_none() {
+                        self.on_answer(&route);
+                    }
                     if question.is_none() {
-                        return Ok((answer, route.client.peer_address()));
+                        return Ok((answer, route));
                     }
                     self.pool.set_node_id(&route.client, leader_id(&answer));
                 }
@@ -345,7 +400,7 @@ impl ControllerConnections {
                     self.pool.close(&route.client);
                     let error = QuorumError::Unreachable(error.to_string());
                     match purpose {
-                        Purpose::Requests => wait_or(error).await?,
+                        Purpose::Requests | Purpose::Envelopes => wait_or(error).await?,
                         Purpose::Metadata => return Err(error),
                         Purpose::Lifecycle => {
                             self.on_silence(&route, true);
@@ -361,9 +416,35 @@ impl ControllerConnections {
 impl ControllerLink for ControllerConnections {
     fn send(&self, call: ControllerCall, deadline: Instant) -> BoxFuture<'_, Result<ControllerResponse, QuorumError>> {
         Box::pin(async move {
-            let (ClientResponse { body, version, metadata_offset }, _) = self.send_to_active(&call, deadline).await?;
+            let (ClientResponse { body, version, metadata_offset }, _) =
+                self.send_to_active(&call, None, 0, deadline).await?;
             Ok(ControllerResponse { body, version, metadata_offset })
         })
+    }
+
+    fn send_either(&self, call: EitherCall, deadline: Instant) -> BoxFuture<'_, Result<EitherResponse, QuorumError>> {
+        Box::pin(async move {
+            let (ClientResponse { body, version, metadata_offset }, route) =
+                self.send_to_active(&call.dohle, Some(&call.kafka), call.turn, deadline).await?;
+            let response = ControllerResponse { body, version, metadata_offset };
+            Ok(match route.client.is_kafkas_controller() {
+                true => EitherResponse::Kafka { address: route.address, response },
+                false => EitherResponse::Dohle(response),
+            })
+        })
+    }
+
+    fn on_kafka_response(&self, asked: &Address, leader: Option<Address>) {
+        self.location.send_if_modified(|location| {
+            if leader.as_ref() == Some(asked) {
+                self.pool.retain(|address| address == asked);
+                location.confirm(asked, true);
+                return true;
+            }
+            // A voter that has lost its majority may go on naming its last leader.
+            let is_news = location.active.as_ref() == Some(asked) || (leader.is_some() && !location.is_confirmed);
+            is_news && location.set_active(leader)
+        });
     }
 
     fn set_voters(&self, addresses: Vec<Address>) {

@@ -26,6 +26,8 @@ const UNTIL_NEXT_ATTEMPT: Duration = Duration::from_secs(1);
 pub(crate) enum Destination {
     /// The listener that brokers have for each other, on the broker with this id.
     Broker(BrokerId),
+    /// The same on a broker of Apache Kafka.
+    KafkaBroker(BrokerId),
     /// A listener of controllers.
     Controller,
 }
@@ -33,7 +35,7 @@ pub(crate) enum Destination {
 impl fmt::Display for Destination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Broker(_) => "broker",
+            Self::Broker(_) | Self::KafkaBroker(_) => "broker",
             Self::Controller => "controller",
         })
     }
@@ -49,6 +51,7 @@ pub(crate) struct Dialer {
     to_brokers: Option<Arc<ListenerSecurity>>,
     to_controllers: Arc<ListenerSecurity>,
     setup_timeouts: Arc<SetupTimeouts>,
+    is_controller: bool,
 }
 
 /// How connections to one kind of listener are secured.
@@ -91,7 +94,13 @@ impl Dialer {
             to_brokers,
             to_controllers,
             setup_timeouts: Arc::new(SetupTimeouts::new(config)),
+            is_controller: config.roles.controller,
         })
+    }
+
+    /// Whether this node has the role of a controller.
+    pub(crate) fn is_controller(&self) -> bool {
+        self.is_controller
     }
 
     /// The way to services that are not nodes.
@@ -114,7 +123,7 @@ impl Dialer {
         let limit = self.setup_timeouts.of(&address);
         let deadline = Instant::now() + limit;
         let (security, expected_node) = match destination {
-            Destination::Broker(BrokerId(node_id)) => {
+            Destination::Broker(BrokerId(node_id)) | Destination::KafkaBroker(BrokerId(node_id)) => {
                 let security = self.to_brokers.as_ref().ok_or_else(|| io::Error::other("this node is no broker"))?;
                 (security, Some(ExpectedNode { cluster_id: self.cluster_id.to_string(), node_id }))
             }
@@ -126,7 +135,8 @@ impl Dialer {
                 stream = self.network.encrypt(&security.listener, host, stream).await?;
             }
             let credentials = security.login.as_ref().map(|login| login.at(host));
-            let options = ClientOptions { client_id: client_id.to_owned(), is_node: true, credentials, expected_node };
+            let is_node = !matches!(destination, Destination::KafkaBroker(_));
+            let options = ClientOptions { client_id: client_id.to_owned(), is_node, credentials, expected_node };
             Client::open(stream, options, runtime, deadline).await.map_err(|error| match error {
                 CallError::TimedOut => io::ErrorKind::TimedOut.into(),
                 CallError::Login(error) => io::Error::new(io::ErrorKind::PermissionDenied, error),

@@ -3,7 +3,10 @@
 mod connection_pool;
 pub(crate) mod controller_connections;
 pub(crate) mod dialer;
+mod envelope;
 pub(crate) mod gathered_calls;
+mod kafka_controllers;
+pub(crate) mod kafka_lag;
 pub(crate) mod login;
 pub(crate) mod lost_brokers;
 pub(crate) mod peers;

@@ -7,15 +7,16 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dohle_metadata::Image;
+use dohle_metadata::joining::is_dohle_broker;
 use dohle_model::{BrokerEpoch, BrokerId};
 use dohle_network::{CallError, Client};
-use dohle_protocol::Request;
 use dohle_protocol::messages::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AlterPartitionRequest, AlterPartitionResponse,
     DescribeLagRequest, DescribeLagResponse, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
     ProduceRequest, ProduceResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-use dohle_quorum::ControllerHandle;
+use dohle_protocol::{ApiKey, Request};
+use dohle_quorum::{ControllerHandle, ControllerKind};
 use dohle_replication::{PeerError, Peers};
 use dohle_seams::workers::rescuable;
 use futures_util::future::BoxFuture;
@@ -25,6 +26,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use crate::outbound::dialer::{Destination, Dialer};
+use crate::outbound::kafka_lag::LagByOffsets;
 use crate::outbound::suspected_brokers::SuspectedBrokers;
 
 /// How long a broker may take to accept a connection that only tests it.
@@ -82,6 +84,12 @@ pub(crate) struct BrokerConnections {
 }
 
 impl BrokerConnections {
+    /// Whether a broker runs Apache Kafka. Dohle's first release registers like one, but only with Dohle's controllers.
+    fn runs_kafka(&self, broker: BrokerId) -> bool {
+        self.controller.kind() == ControllerKind::Kafka
+            && !self.routes.image.load().broker(broker).is_some_and(is_dohle_broker)
+    }
+
     fn suspect(&self, broker: BrokerId) {
         let image = self.routes.image.load();
         if let Some(registered) = image.broker(broker).filter(|registered| self.suspected.suspect(registered)) {
@@ -120,9 +128,11 @@ impl BrokerConnections {
     async fn dial(&self, broker: BrokerId, lane: usize) -> io::Result<Client> {
         let (host, port) = self.routes.address_of(broker)?;
         let (dialer, client_id, runtime) = (self.routes.dialer.clone(), self.client_id.clone(), self.runtime.clone());
+        let destination =
+            if self.runs_kafka(broker) { Destination::KafkaBroker(broker) } else { Destination::Broker(broker) };
         let (open, (done, outcome)) = (Arc::downgrade(&self.open), oneshot::channel());
         self.runtime.spawn(rescuable(async move {
-            let client = dialer.dial(Destination::Broker(broker), (&host, port), &client_id, &runtime).await;
+            let client = dialer.dial(destination, (&host, port), &client_id, &runtime).await;
             if let (Err(Ok(client)), Some(open)) = (done.send(client), open.upgrade()) {
                 let mut open = open.lock();
                 let idle = open.entry((broker, lane)).or_default();
@@ -143,6 +153,10 @@ impl BrokerConnections {
     ) -> Result<Q::Response, PeerError> {
         let client = timeout_at(deadline, self.client(broker, lane)).await;
         let client = client.map_err(|_| PeerError(format!("no connection to broker {broker} in time")))??;
+        // The metadata may lag behind a broker that has gone back to Apache Kafka, which would log an error and close the connection.
+        if Q::KEY.is_own() && self.controller.kind() == ControllerKind::Kafka && !lists(&client, Q::KEY) {
+            return Err(PeerError(format!("broker {broker} does not support {}", Q::KEY.name())));
+        }
         // If the call fails or is given up, the connection is not used again: the leader may still be processing the request,
         // which would delay the response to the next one.
         match client.request(request, deadline).await {
@@ -166,7 +180,15 @@ impl BrokerConnections {
         request: &DescribeLagRequest,
         deadline: Instant,
     ) -> Result<DescribeLagResponse, PeerError> {
-        self.call(leader, LAG_LANE, request, deadline).await
+        if !self.runs_kafka(leader) {
+            return self.call(leader, LAG_LANE, request, deadline).await;
+        }
+        let mut lag = LagByOffsets::new(request, &self.routes.image.load());
+        for bound in LagByOffsets::BOUNDS {
+            let response = self.call(leader, LAG_LANE, &lag.request(bound), deadline).await?;
+            lag.note(bound, &response);
+        }
+        Ok(lag.into_response())
     }
 
     /// Ends transactions in partitions of their leader.
@@ -208,6 +230,10 @@ impl BrokerConnections {
     ) -> Result<AddPartitionsToTxnResponse, PeerError> {
         self.call(coordinator, VERIFICATION_LANE, request, deadline).await
     }
+}
+
+fn lists(client: &Client, api_key: ApiKey) -> bool {
+    client.versions().api_keys.iter().any(|api| api.api_key == api_key.code())
 }
 
 impl Peers for BrokerConnections {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use dohle_network::{Call, CallError};
 use dohle_protocol::Message;
-use dohle_protocol::messages::{ConsensusRequest, ConsensusResponse};
+use dohle_protocol::messages::{ConsensusRequest, ConsensusResponse, FetchRequest, FetchResponse};
 use dohle_quorum::{Endpoint, Lane, QuorumError, ReplicaLink};
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
@@ -61,6 +61,9 @@ impl ReplicaLink for ReplicaConnections {
             let unreachable = |error: &dyn Display| QuorumError::Unreachable(error.to_string());
             let client = timeout_at(deadline, self.pool.client(&address, lane)).await;
             let client = client.map_err(|_| QuorumError::TimedOut)?.map_err(|error| unreachable(&error))?;
+            if client.is_kafkas_controller() {
+                return Err(unreachable(&format!("the voter at {}:{} still runs Apache Kafka", address.0, address.1)));
+            }
             let call = Call::new(&message, ConsensusRequest::MAX_VERSION);
             let count = |counter: &AtomicU64, amount| counter.fetch_add(amount, Ordering::Relaxed);
             count(&self.traffic.requests, 1);
@@ -76,6 +79,30 @@ impl ReplicaLink for ReplicaConnections {
             count(&self.traffic.responses, 1);
             count(&self.traffic.received_bytes, answer.body.len() as u64);
             answer.decode().map_err(|error| unreachable(&error))
+        })
+    }
+
+    fn fetch_from_kafka(
+        &self,
+        of: Endpoint,
+        request: FetchRequest,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Option<FetchResponse>> {
+        Box::pin(async move {
+            let address = (of.host, of.port);
+            let client = timeout_at(deadline, self.pool.client(&address, Lane::Votes)).await.ok()?.ok()?;
+            if !client.is_kafkas_controller() {
+                return None;
+            }
+            let sent = Instant::now();
+            let response = client.request(&request, deadline).await;
+            match response {
+                Err(CallError::TimedOut) => {
+                    self.pool.on_timeout(&client, sent);
+                }
+                _ => self.pool.on_response(&client),
+            }
+            response.ok()
         })
     }
 

@@ -13,12 +13,16 @@ use dohle_network::{
     Acceptor, ByteStream, Connect, Connection, ConnectionLimits, ListenerOptions, Outcome, Response, Server, Service,
 };
 use dohle_oauth::OAuthContext;
-use dohle_protocol::header::{RequestHeader, ResponderRole, encode_response_header_of};
+use dohle_protocol::header::{RequestHeader, ResponderRole, Sender, encode_response_header, encode_response_header_of};
 use dohle_protocol::messages::api_versions_response::ApiVersion;
+use dohle_protocol::messages::broker_registration_request::Listener;
 use dohle_protocol::messages::describe_quorum_response::{PartitionData, TopicData};
-use dohle_protocol::messages::{ApiVersionsResponse, CreateTopicsRequest, DescribeQuorumResponse};
-use dohle_protocol::{ApiKey, Message, Reader};
-use dohle_quorum::{ControllerCall, ControllerLink};
+use dohle_protocol::messages::{
+    ApiVersionsResponse, BrokerRegistrationRequest, BrokerRegistrationResponse, CreateTopicsRequest,
+    DescribeQuorumResponse, FollowMetadataRequest,
+};
+use dohle_protocol::{ApiKey, ErrorCode, Message, Reader};
+use dohle_quorum::{ControllerCall, ControllerLink, QuorumError};
 use dohle_seams::simulated::{SimulatedDisk, world};
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
@@ -85,6 +89,39 @@ impl Service for SlowController {
     }
 }
 
+/// A controller of Apache Kafka that counts registrations, and knows no other request.
+struct KafkaController {
+    error: ErrorCode,
+    registrations: Arc<AtomicUsize>,
+}
+
+impl Service for KafkaController {
+    type Turn = ();
+
+    async fn call(&self, _: &Connection, frame: Bytes, (): &mut ()) -> Outcome {
+        let (header, sender) = RequestHeader::decode_with_sender(&mut Reader::new(&frame)).unwrap();
+        let (key, mut writer) = (ApiKey::from_code(header.api_key).unwrap(), Response::writer());
+        encode_response_header(&mut writer, key, header.api_version, header.correlation_id);
+        if key == ApiKey::ApiVersions {
+            let api = |key: ApiKey| ApiVersion { api_key: key.code(), min_version: 0, max_version: i16::MAX };
+            let api_keys = [ApiKey::Fetch, ApiKey::FetchSnapshot, ApiKey::BrokerRegistration].map(api).to_vec();
+            ApiVersionsResponse { api_keys, ..Default::default() }.encode(&mut writer, header.api_version);
+        } else {
+            assert_eq!((key, sender), (ApiKey::BrokerRegistration, Sender::Client));
+            self.registrations.fetch_add(1, Ordering::Relaxed);
+            let response = BrokerRegistrationResponse { error_code: self.error.code(), ..Default::default() };
+            response.encode(&mut writer, header.api_version);
+        }
+        Outcome::Now(Response::from_writer(writer))
+    }
+
+    fn end_turn(&self, (): ()) {}
+
+    fn overlaps(&self, _: i16) -> bool {
+        false
+    }
+}
+
 /// Accepts connections, and reads nothing from them.
 fn listen(network: &Arc<SimulatedNetwork>, host: &str) -> SimulatedAcceptor {
     let mut acceptor = network.listen(host, SocketAddr::new(host.parse().unwrap(), PORT)).unwrap();
@@ -92,7 +129,7 @@ fn listen(network: &Arc<SimulatedNetwork>, host: &str) -> SimulatedAcceptor {
     acceptor
 }
 
-fn serve(acceptor: SimulatedAcceptor, controller: SlowController) -> Server {
+fn serve(acceptor: SimulatedAcceptor, controller: impl Service) -> Server {
     let listeners = vec![ListenerOptions { name: "CONTROLLER".to_owned(), acceptor: Box::new(acceptor) }];
     Server::start(listeners, Arc::new(controller), ConnectionLimits::default(), &Handle::current())
 }
@@ -130,6 +167,30 @@ async fn waiting_request_goes_to_another_controller_but_not_to_another_address_o
         answer.unwrap_err();
         assert_eq!(requests.load(Ordering::Relaxed), expected, "controller {second_id} is at the second address");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn active_controller_of_kafka_is_found_and_gets_nothing_that_harms_it() {
+    let (network, registrations) = (SimulatedNetwork::new(1), Arc::<AtomicUsize>::default());
+    let _servers = [(FIRST, ErrorCode::NotController), (SECOND, ErrorCode::None)].map(|(host, error)| {
+        serve(listen(&network, host), KafkaController { error, registrations: Arc::clone(&registrations) })
+    });
+    let addresses = [FIRST, SECOND].map(|host| (host.to_owned(), PORT)).to_vec();
+    let link = ControllerConnections::new(dialer(&network, ""), addresses, "broker".to_owned(), Handle::current());
+    let send = |call| link.send(call, Instant::now() + Duration::from_secs(5));
+    let registration = |host: &str| {
+        let listeners = vec![Listener { host: host.to_owned(), ..Default::default() }];
+        ControllerCall::new(BrokerRegistrationRequest { listeners, ..Default::default() }, None)
+    };
+    let answer = send(registration("b9")).await.unwrap();
+    assert_eq!(
+        BrokerRegistrationResponse::decode(&mut Reader::new(&answer.body), answer.version).unwrap().error_code,
+        0
+    );
+    for harmful in [registration(""), ControllerCall::new(FollowMetadataRequest::default(), None)] {
+        assert!(matches!(send(harmful).await, Err(QuorumError::EarlierRelease(_))));
+    }
+    assert_eq!(registrations.load(Ordering::Relaxed), 2);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,6 @@
 //! The context of a request: the broker, the connection, the header, and a snapshot of the metadata.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use dohle_config::{AdvertisedAddress, Listener};
@@ -29,12 +29,13 @@ pub(crate) struct ClientListener {
 impl ClientListener {
     /// Returns the address of `broker` for clients of this listener, or `None` if it has no such listener. `own` is the
     /// state of this broker: if its own listener has neither an advertised nor a bound host, the address is the one that
-    /// the client is already connected to.
+    /// the client is already connected to, unless this broker has taken over the name that Apache Kafka advertised.
     pub(crate) fn endpoint_of(&self, own: &BrokerState, broker: &BrokerImage) -> Option<(String, u16)> {
         let endpoint = broker.endpoints.iter().find(|endpoint| *endpoint.name == *self.name)?;
         let has_no_host = |listener: &Listener| matches!(listener.advertised, AdvertisedAddress::LocalAddress { .. });
         let mut own_listeners = own.config.listeners.iter();
         if broker.id == own.node_id
+            && (own.config.roles.controller || endpoint.host.is_empty() || endpoint.host.parse::<IpAddr>().is_ok())
             && own_listeners.any(|listener| *listener.name == *self.name && has_no_host(listener))
         {
             return Some((self.local_address.ip().to_string(), endpoint.port));

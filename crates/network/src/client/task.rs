@@ -34,6 +34,8 @@ type Reply = oneshot::Sender<Result<ClientResponse, CallError>>;
 /// A request in the queue to the task.
 pub(super) struct QueuedRequest {
     pub(super) call: Call,
+    /// Whether the header marks it as the request of a node.
+    pub(super) is_node: bool,
     pub(super) reply: Reply,
 }
 
@@ -82,14 +84,13 @@ impl Queue {
 }
 
 /// Starts the task of a connection.
-pub(super) fn spawn(stream: Box<dyn ByteStream>, client_id: String, is_node: bool, runtime: &Handle) -> Queue {
+pub(super) fn spawn(stream: Box<dyn ByteStream>, client_id: String, runtime: &Handle) -> Queue {
     let (requests, queue) = mpsc::channel(QUEUED_REQUESTS_MAX);
     let (end, ended) = watch::channel(None);
     let exchange = ClientTask {
         stream,
         is_established: false,
         client_id,
-        is_node,
         queue,
         next_correlation_id: 0,
         unsent: BytesMut::new(),
@@ -109,7 +110,6 @@ struct ClientTask {
     /// Whether the stream can carry requests. Until then, they wait here, each up to its own deadline.
     is_established: bool,
     client_id: String,
-    is_node: bool,
     queue: mpsc::Receiver<QueuedRequest>,
     next_correlation_id: i32,
     /// Encoded requests that the socket has not accepted yet.
@@ -172,7 +172,7 @@ impl ClientTask {
     }
 
     fn encode(&mut self, request: QueuedRequest) {
-        let QueuedRequest { call: Call { api_key, version, body, client, expects_response }, reply } = request;
+        let QueuedRequest { call: Call { api_key, version, body, client, expects_response }, is_node, reply } = request;
         // The caller has stopped waiting.
         if reply.is_closed() {
             return;
@@ -182,7 +182,7 @@ impl ClientTask {
         let mut writer = Writer::new();
         let client_id = Some(self.client_id.clone());
         let header = RequestHeader { api_key: api_key.code(), api_version: version, correlation_id, client_id };
-        match self.is_node {
+        match is_node {
             true => header.encode_as_node(client.as_ref(), &mut writer),
             false => header.encode(&mut writer),
         }

@@ -55,13 +55,20 @@ pub(super) async fn negotiate(
     }
 }
 
+/// Only Kafka's controllers hand out snapshots of the metadata in this way.
+pub(super) fn is_kafkas_controller(peer: &ApiVersionsResponse) -> bool {
+    peer.api_keys.binary_search_by_key(&ApiKey::FetchSnapshot.code(), |api| api.api_key).is_ok()
+}
+
 /// The highest of the `own` versions of an API that the `peer` supports.
 pub(super) fn highest_common(peer: &ApiVersionsResponse, api_key: ApiKey, own: VersionRange) -> Result<i16, CallError> {
     let name = api_key.name();
     let Ok(index) = peer.api_keys.binary_search_by_key(&api_key.code(), |api| api.api_key) else {
         return match api_key {
             // Controllers and earlier releases serve these APIs of Dohle without advertising them. They grow by tagged fields.
-            ApiKey::FollowMetadata | ApiKey::Consensus | ApiKey::DescribeLag => Ok(own.max),
+            ApiKey::FollowMetadata | ApiKey::Consensus | ApiKey::DescribeLag if !is_kafkas_controller(peer) => {
+                Ok(own.max)
+            }
             // The controllers of earlier releases serve these without advertising them.
             ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => Ok(own.max),
             _ => Err(CallError::Unsupported(format!("The node does not support {name}"))),
@@ -98,6 +105,16 @@ mod tests {
         );
         assert!(common(ApiKey::Fetch, 0, 3).is_err());
         assert_eq!(common(ApiKey::Produce, 3, 13).unwrap_err(), "The node does not support Produce");
+    }
+
+    #[test]
+    fn own_apis_of_nodes_are_not_sent_to_a_controller_of_kafka() {
+        let api_keys = vec![ApiVersion { api_key: ApiKey::FetchSnapshot.code(), min_version: 0, max_version: 1 }];
+        let (kafka, dohle) = (ApiVersionsResponse { api_keys, ..Default::default() }, ApiVersionsResponse::default());
+        for key in [ApiKey::FollowMetadata, ApiKey::Consensus] {
+            let is_sent = |peer| highest_common(peer, key, VersionRange::new(0, 0)).is_ok();
+            assert!(is_sent(&dohle) && !is_sent(&kafka), "{key:?}");
+        }
     }
 
     /// Apache Kafka would close the connection, and log an error.

@@ -69,7 +69,13 @@ impl ReplicaManager {
         if self.follow_at_once(partition, image) {
             return;
         }
-        match image.leader {
+        // This log knows nothing of remote segments. Its start would make Apache Kafka's replicas delete them.
+        let is_tiered = placement.config.remote_storage_enable;
+        if is_tiered {
+            let topic_partition = &placement.topic_partition;
+            tracing::warn!(%topic_partition, "the replica of a tiered topic stays offline; move it to a broker of Apache Kafka");
+        }
+        match image.leader.filter(|_| !is_tiered) {
             Some(leader) if leader != self.node_id() => {
                 partition.follow(FollowedLeader { leader, leader_epoch: image.leader_epoch });
                 self.replicate(partition, Some(leader));
@@ -96,7 +102,7 @@ impl ReplicaManager {
     /// Applies a change that leaves the leader and its epoch as they are. It needs neither the disk nor the log, and a follower
     /// keeps its fetch in flight. Returns false for any other change.
     pub(super) fn follow_at_once(&self, partition: &Partition, image: &PartitionImage) -> bool {
-        match image.leader {
+        match image.leader.filter(|_| !partition.config().remote_storage_enable) {
             Some(leader) if leader != self.node_id() => {
                 let following = FollowedLeader { leader, leader_epoch: image.leader_epoch };
                 matches!(&*partition.role.read(), Role::Follower(current) if *current == following)

@@ -230,6 +230,30 @@ async fn partitions_placed_here_are_served() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn replica_is_offline_while_its_topic_is_tiered() {
+    let (_, environment) = new_world(&["/a"]);
+    let mut metadata = Metadata(Arc::default());
+    let manager = start(&environment, &["/a"], &metadata.0).await;
+    let directory = manager.directories()[0].id();
+    let shared = PartitionChangeRecord {
+        topic_id: id(1).0,
+        replicas: Some(vec![1, 2]),
+        isr: Some(vec![1, 2]),
+        directories: Some(vec![directory.0, Uuid::ZERO]),
+        ..Default::default()
+    };
+    manager.apply(&metadata.change(&topic("orders", 1, 1)), || ()).await;
+    manager.apply(&metadata.change(&[MetadataRecord::PartitionChange(shared)]), || ()).await;
+    let partition = Arc::clone(manager.topic("orders").unwrap().partition(PartitionIndex(0)).unwrap());
+    for is_tiered in [true, false] {
+        manager.apply(&metadata.change(&[set("orders", "remote.storage.enable", &is_tiered.to_string())]), || ()).await;
+        assert_eq!(partition.check_leadership(None).is_err(), is_tiered);
+        let withdrawn = manager.misplaced(&[id(1)].into(), &metadata.0);
+        assert_eq!(withdrawn.iter().any(|(reported, ..)| *reported != directory), is_tiered);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn recreated_topic_starts_empty() {
     let (disk, environment) = new_world(&["/a"]);
     let mut metadata = Metadata(Arc::default());

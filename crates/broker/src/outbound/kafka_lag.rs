@@ -1,0 +1,137 @@
+//! Answers DescribeLag for a leader that runs Apache Kafka, with ListOffsets. That tells no ages, so the lag in time stays unknown.
+
+use std::collections::BTreeMap;
+
+use dohle_metadata::Image;
+use dohle_model::{TopicId, TopicName};
+use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::describe_lag_request::{LagPartition, LagTopic};
+use dohle_protocol::messages::describe_lag_response::{LagPartitionResult, LagTopicResult};
+use dohle_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use dohle_protocol::messages::{DescribeLagRequest, DescribeLagResponse, ListOffsetsRequest, ListOffsetsResponse};
+
+const LATEST_TIMESTAMP: i64 = -1;
+const EARLIEST_TIMESTAMP: i64 = -2;
+const READ_UNCOMMITTED: i8 = 0;
+const READ_COMMITTED: i8 = 1;
+/// Asks as a consumer, which gets the high watermark and not the end of the log.
+const CONSUMER: i32 = -1;
+
+/// An offset of a partition that one request finds out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Bound {
+    LogStartOffset,
+    LastStableOffset,
+    HighWatermark,
+}
+
+/// The response so far.
+#[derive(Debug)]
+pub(super) struct LagByOffsets {
+    /// In the order of the request. A topic that has been deleted has no name.
+    topics: Vec<(Option<TopicName>, LagTopicResult)>,
+}
+
+impl LagByOffsets {
+    /// In this order, none is past the next one.
+    pub(super) const BOUNDS: [Bound; 3] = [Bound::LogStartOffset, Bound::LastStableOffset, Bound::HighWatermark];
+
+    pub(super) fn new(request: &DescribeLagRequest, image: &Image) -> Self {
+        let partition = |asked: &LagPartition| LagPartitionResult {
+            partition_index: asked.partition_index,
+            ages_ms: vec![-1; asked.offsets.len()],
+            ..LagPartitionResult::default()
+        };
+        let topic = |asked: &LagTopic| {
+            let name = image.topic_by_id(TopicId(asked.topic_id)).map(|topic| topic.name.clone());
+            let partitions = asked.partitions.iter().map(partition).collect();
+            (name, LagTopicResult { topic_id: asked.topic_id, partitions })
+        };
+        Self { topics: request.topics.iter().map(topic).collect() }
+    }
+
+    pub(super) fn request(&self, bound: Bound) -> ListOffsetsRequest {
+        let (timestamp, isolation_level) = match bound {
+            Bound::LogStartOffset => (EARLIEST_TIMESTAMP, READ_UNCOMMITTED),
+            Bound::LastStableOffset => (LATEST_TIMESTAMP, READ_COMMITTED),
+            Bound::HighWatermark => (LATEST_TIMESTAMP, READ_UNCOMMITTED),
+        };
+        let partition = |result: &LagPartitionResult| ListOffsetsPartition {
+            partition_index: result.partition_index,
+            timestamp,
+            ..ListOffsetsPartition::default()
+        };
+        let topics = self.topics.iter().filter_map(|(name, topic)| {
+            let partitions = topic.partitions.iter().map(partition).collect();
+            Some(ListOffsetsTopic { name: name.as_ref()?.as_str().to_owned(), partitions })
+        });
+        ListOffsetsRequest { replica_id: CONSUMER, isolation_level, topics: topics.collect(), ..Default::default() }
+    }
+
+    /// Takes note of the response to [`request`](Self::request). A partition keeps its first error.
+    pub(super) fn note(&mut self, bound: Bound, response: &ListOffsetsResponse) {
+        let mut answers = BTreeMap::new();
+        for topic in &response.topics {
+            answers.extend(topic.partitions.iter().map(|it| ((topic.name.as_str(), it.partition_index), it)));
+        }
+        for (name, topic) in &mut self.topics {
+            for result in topic.partitions.iter_mut().filter(|result| result.error_code == ErrorCode::None.code()) {
+                let answer = name.as_ref().and_then(|name| answers.get(&(name.as_str(), result.partition_index)));
+                let Some(answer) = answer else {
+                    result.error_code = ErrorCode::UnknownTopicOrPartition.code();
+                    continue;
+                };
+                result.error_code = answer.error_code;
+                match bound {
+                    Bound::LogStartOffset => result.log_start_offset = answer.offset,
+                    Bound::LastStableOffset => result.last_stable_offset = answer.offset,
+                    Bound::HighWatermark => result.end_offset = answer.offset,
+                }
+            }
+        }
+    }
+
+    pub(super) fn into_response(self) -> DescribeLagResponse {
+        DescribeLagResponse { topics: self.topics.into_iter().map(|(_, topic)| topic).collect() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dohle_model::Uuid;
+    use dohle_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+    use dohle_protocol::records::metadata::{MetadataRecord, TopicRecord};
+
+    use super::*;
+
+    #[test]
+    fn offsets_are_gathered_and_a_partition_without_all_of_them_has_an_error() {
+        let (orders, deleted) = (Uuid([1; 16]), Uuid([2; 16]));
+        let record = MetadataRecord::Topic(TopicRecord { name: "orders".to_owned(), topic_id: orders });
+        let topic = |topic_id| LagTopic {
+            topic_id,
+            partitions: (0..2).map(|partition_index| LagPartition { partition_index, offsets: vec![5] }).collect(),
+        };
+        let request = DescribeLagRequest { topics: vec![topic(orders), topic(deleted)] };
+        let mut lag = LagByOffsets::new(&request, &Image::from_records(1, &[record]).unwrap());
+        let not_leader = ErrorCode::NotLeaderOrFollower.code();
+        for (bound, offset) in LagByOffsets::BOUNDS.into_iter().zip([3, 7, 9]) {
+            assert_eq!(lag.request(bound).topics.len(), 1);
+            let answer = |partition_index, error_code| ListOffsetsPartitionResponse {
+                partition_index,
+                error_code,
+                offset,
+                ..Default::default()
+            };
+            let second = if bound == Bound::LastStableOffset { not_leader } else { 0 };
+            let partitions = vec![answer(1, second), answer(0, 0)];
+            let topics = vec![ListOffsetsTopicResponse { name: "orders".to_owned(), partitions }];
+            lag.note(bound, &ListOffsetsResponse { topics, ..Default::default() });
+        }
+        let results: Vec<_> = lag.into_response().topics.into_iter().flat_map(|topic| topic.partitions).collect();
+        let unknown = ErrorCode::UnknownTopicOrPartition.code();
+        assert_eq!(results.iter().map(|it| it.error_code).collect::<Vec<_>>(), [0, not_leader, unknown, unknown]);
+        let LagPartitionResult { log_start_offset, last_stable_offset, end_offset, ages_ms, .. } = &results[0];
+        assert_eq!((*log_start_offset, *last_stable_offset, *end_offset, &ages_ms[..]), (3, 7, 9, &[-1][..]));
+    }
+}
