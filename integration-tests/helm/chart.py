@@ -11,8 +11,11 @@ from programs import CHART, CHECKOUT, Failure, check, confine, refused, require,
 EXAMPLES = sorted((CHART / "examples").glob("*.yaml"))
 ID = "--set=clusterId=c2l4dGVlbiBieXRlcyBpZA"
 LEAST = [ID, "--set=tls.existingSecret=dohle-tls,clients.admin.existingSecret=dohle-admin"]
-ADD_ONS = {"cert-manager.io": ["Certificate", "Issuer"], "monitoring.coreos.com": ["PodMonitor", "PrometheusRule"],
-           "gateway.networking.k8s.io": ["TLSRoute"]}
+ADD_ONS = {
+    "cert-manager.io": ["Certificate", "Issuer"],
+    "monitoring.coreos.com": ["PodMonitor", "PrometheusRule"],
+    "gateway.networking.k8s.io": ["TLSRoute"],
+}
 FALLBACK_ID = re.findall(r"DEFAULT_ID=(.*)", (CHECKOUT / "packaging/container/format").read_text())[0]
 MISTAKES = {
     "clusterId=": "Set clusterId",
@@ -57,10 +60,22 @@ def define_add_ons(api: ControlPlane) -> None:
     for group, kinds in ADD_ONS.items():
         for kind in kinds:
             plural = kind.lower() + "s"
-            api.call("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", {
-                "metadata": {"name": f"{plural}.{group}", "annotations": {"api-approved.kubernetes.io": "unapproved"}},
-                "spec": {"group": group, "scope": "Namespaced", "names": {"kind": kind, "plural": plural},
-                         "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}]}})
+            api.call(
+                "POST",
+                "/apis/apiextensions.k8s.io/v1/customresourcedefinitions",
+                {
+                    "metadata": {
+                        "name": f"{plural}.{group}",
+                        "annotations": {"api-approved.kubernetes.io": "unapproved"},
+                    },
+                    "spec": {
+                        "group": group,
+                        "scope": "Namespaced",
+                        "names": {"kind": kind, "plural": plural},
+                        "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}],
+                    },
+                },
+            )
     run("kubectl", "wait", "--for=condition=Established", "--all", "customresourcedefinitions")
 
 
@@ -68,7 +83,9 @@ def check_installation(api: ControlPlane) -> None:
     define_add_ons(api)
     # This also covers the hooks. Pod Security only warns of a StatefulSet or Job whose pods it would refuse.
     admit = ["kubectl", "create", "--dry-run=server", "--validate=strict", "--warnings-as-errors", "--filename=-"]
-    refused("restricted", *admit, stdin=render(*LEAST, "--set=podSecurityContext.runAsUser=0", "-s", "templates/nodes.yaml"))
+    refused(
+        "restricted", *admit, stdin=render(*LEAST, "--set=podSecurityContext.runAsUser=0", "-s", "templates/nodes.yaml")
+    )
     for example in EXAMPLES:
         run(*admit, stdin=render(ID, "-f", example))
     for example in EXAMPLES:

@@ -26,7 +26,15 @@ from programs import CHART, CHECKOUT, PATIENCE_SECONDS, attempt, check, confine,
 
 WAITING = "waiting until the cluster can do without this node"
 UNSAFE = "stopping although it is not safe"
-UPGRADE = ["helm", "upgrade", "dohle", str(CHART), "--values=my-values.yaml", "--wait", f"--timeout={PATIENCE_SECONDS}s"]
+UPGRADE = [
+    "helm",
+    "upgrade",
+    "dohle",
+    str(CHART),
+    "--values=my-values.yaml",
+    "--wait",
+    f"--timeout={PATIENCE_SECONDS}s",
+]
 # Leaves room for a busy machine, and is still below the 9 s of a broker's default session.
 FAILOVER_SECONDS_MAX = 7
 
@@ -46,19 +54,29 @@ class Cluster:
         self.await_health(3)
         printed("Topics and users")
         password = base64.b64decode(api.call("GET", f"{CORE}/secrets/alice")["data"]["password"]).decode()
-        self.client = {"bootstrap.servers": f"dohle.{SUFFIX}:9092", "security.protocol": "SASL_SSL",
-                       "ssl.ca.location": "certificates/trust/ca.pem", "sasl.mechanism": "SCRAM-SHA-512",
-                       "sasl.username": "alice", "sasl.password": password}
+        self.client = {
+            "bootstrap.servers": f"dohle.{SUFFIX}:9092",
+            "security.protocol": "SASL_SSL",
+            "ssl.ca.location": "certificates/trust/ca.pem",
+            "sasl.mechanism": "SCRAM-SHA-512",
+            "sasl.username": "alice",
+            "sasl.password": password,
+        }
         racks = re.findall(r"zone-.", self.admin("kafka-cluster", "list-endpoints"))
         check(sorted(racks) == ["zone-a", "zone-b", "zone-c"], f"the racks are {racks}")
         self.load = Load(self.client)
         self.load.await_progress()
 
     def tool(self, name: str, *words: str) -> list[str]:
-        connection = [f"--bootstrap-server=dohle.{SUFFIX}:9094", "--command-config=/etc/dohle/settings/admin.properties"]
+        connection = [
+            f"--bootstrap-server=dohle.{SUFFIX}:9094",
+            "--command-config=/etc/dohle/settings/admin.properties",
+        ]
         pod = next(it for it in reversed(self.kubelet.history) if it.is_ready and it.grace is None and it.is_running())
         # Only this tool wants the options before its subcommand.
-        return pod.command(["dohle", name, *([*connection, *words] if name.endswith("quorum") else [*words, *connection])])
+        return pod.command(
+            ["dohle", name, *([*connection, *words] if name.endswith("quorum") else [*words, *connection])]
+        )
 
     def admin(self, name: str, *words: str) -> str:
         return run(*self.tool(name, *words))
@@ -141,8 +159,10 @@ class Cluster:
             check(self.leaderships() < partitions, f"{pod.name} led nothing")
             wait_for("new leaders", partial(self.lead, partitions))
             elected, pause = time.monotonic() - since, self.load.longest_pause(since)
-            print(f"  a leader{' and the active controller' if is_active else ''} went silent: "
-                  f"new leaders after {elected:.1f} s, acknowledgements after {pause:.1f} s")
+            print(
+                f"  a leader{' and the active controller' if is_active else ''} went silent: "
+                f"new leaders after {elected:.1f} s, acknowledgements after {pause:.1f} s"
+            )
             check(elected < FAILOVER_SECONDS_MAX, "the failover is too slow")
             run("kubectl", "delete", "pod", pod.name, "--force")
             self.await_health(3)
@@ -177,7 +197,9 @@ class Cluster:
     def refuse_harmful_upgrades(self) -> None:
         before = self.running()
         factors = ("default", "offsets.topic", "transaction.state.log", "share.coordinator.state.topic")
-        Path("two.yaml").write_text(json.dumps({"nodes": {"config": {f"{it}.replication.factor": 2 for it in factors}}}))
+        Path("two.yaml").write_text(
+            json.dumps({"nodes": {"config": {f"{it}.replication.factor": 2 for it in factors}}})
+        )
         for reason, options in {
             "clusterId cannot change": ["--set=clusterId=c2l4dGVlbiBieXRlcyBpZA"],
             "idOffset of a pool cannot change": ["--set=pools.combined.idOffset=10"],
@@ -201,9 +223,13 @@ class Cluster:
     def renew_certificates(self) -> None:
         def all_present_the_new_one() -> bool:
             context = ssl.create_default_context(cafile="certificates/trust/ca.pem")
-            wanted = re.findall(r"(?s)-----BEGIN.*?END CERTIFICATE-----", Path("certificates/dohle/node.pem").read_text())[0]
+            wanted = re.findall(
+                r"(?s)-----BEGIN.*?END CERTIFICATE-----", Path("certificates/dohle/node.pem").read_text()
+            )[0]
             for host in (f"dohle-combined-{number}.dohle-nodes.{SUFFIX}" for number in range(3)):
-                with context.wrap_socket(socket.create_connection((host, 9092), 10), server_hostname=host) as connection:
+                with context.wrap_socket(
+                    socket.create_connection((host, 9092), 10), server_hostname=host
+                ) as connection:
                     if connection.getpeercert(binary_form=True) != ssl.PEM_cert_to_DER_cert(wanted):
                         return False
             return True
@@ -218,11 +244,20 @@ class Cluster:
         names = f"dohle,dohle.{SUFFIX},*.dohle-nodes.{SUFFIX},{HOST}"
         run("dohle", "certificates", "--out=certificates", "--renew", f"--node={names}")
         files = {"tls.crt": "node.pem", "tls.key": "node.key", "ca.crt": "ca.pem"}
-        run("kubectl", "create", "secret", "generic", "outside",
-            *(f"--from-file={key}=certificates/dohle/{name}" for key, name in files.items()))
+        run(
+            "kubectl",
+            "create",
+            "secret",
+            "generic",
+            "outside",
+            *(f"--from-file={key}=certificates/dohle/{name}" for key, name in files.items()),
+        )
         run(*UPGRADE, f"--values={CHART}/examples/node-ports.yaml", "--set=tls.existingSecret=outside")
         self.await_health(3)
-        check(self.load.brokers_from(f"{HOST}:30092") == {it: f"{HOST}:{30100 + it}" for it in range(3)}, "wrong addresses")
+        check(
+            self.load.brokers_from(f"{HOST}:30092") == {it: f"{HOST}:{30100 + it}" for it in range(3)},
+            "wrong addresses",
+        )
 
 
 def try_example(name: str) -> None:
@@ -236,9 +271,18 @@ def try_example(name: str) -> None:
 
 
 STEPS: list[Callable[[Cluster], None]] = [
-    Cluster.roll, Cluster.roll_with_a_lagging_replica, Cluster.evict, Cluster.delete_all_pods, Cluster.kill, Cluster.grow,
-    Cluster.grow_the_quorum, Cluster.refuse_harmful_upgrades, Cluster.lose_the_first_volume, Cluster.renew_certificates,
-    Cluster.open_node_ports]
+    Cluster.roll,
+    Cluster.roll_with_a_lagging_replica,
+    Cluster.evict,
+    Cluster.delete_all_pods,
+    Cluster.kill,
+    Cluster.grow,
+    Cluster.grow_the_quorum,
+    Cluster.refuse_harmful_upgrades,
+    Cluster.lose_the_first_volume,
+    Cluster.renew_certificates,
+    Cluster.open_node_ports,
+]
 EXAMPLES = ["separate-roles", "pool-per-zone", "one-node"]
 
 
@@ -258,10 +302,15 @@ def test(folder: Path, image: Path, chosen: list[str]) -> None:
         since = time.monotonic()
         step(cluster)
         cluster.await_health(3)
-        print(f"  took {time.monotonic() - since:.0f} s; the longest pause was {cluster.load.longest_pause(since):.1f} s")
+        print(
+            f"  took {time.monotonic() - since:.0f} s; the longest pause was {cluster.load.longest_pause(since):.1f} s"
+        )
     print(f"all {cluster.load.verify()} acknowledged records are there")
     for pod in kubelet.history:
-        check(pod.restarts == 0 and UNSAFE not in pod.log.read_text(), f"{pod.folder.name} has crashed or stopped unsafely")
+        check(
+            pod.restarts == 0 and UNSAFE not in pod.log.read_text(),
+            f"{pod.folder.name} has crashed or stopped unsafely",
+        )
     for name in (it for it in EXAMPLES if it in chosen):
         print(name)
         try_example(name)
@@ -277,7 +326,17 @@ def main() -> None:
         parser.error(f"unknown steps: {', '.join(unknown)}")
     if os.getuid() != 0:
         parser.error("containers with a user of their own need root")
-    require("helm", "kubectl", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "etcd", "openssl", "ip", "unshare")
+    require(
+        "helm",
+        "kubectl",
+        "kube-apiserver",
+        "kube-controller-manager",
+        "kube-scheduler",
+        "etcd",
+        "openssl",
+        "ip",
+        "unshare",
+    )
     confine()
     folder = Path(tempfile.mkdtemp(prefix="dohle-kubernetes-"))
     try:

@@ -16,7 +16,9 @@ Object = dict[str, Any]
 
 NAMESPACE = "kafka"
 CORE = f"/api/v1/namespaces/{NAMESPACE}"
-CONTROLLERS = "statefulset,job,endpointslice,disruption,serviceaccount,garbagecollector,persistentvolume-binder,pvc-protection"
+CONTROLLERS = (
+    "statefulset,job,endpointslice,disruption,serviceaccount,garbagecollector,persistentvolume-binder,pvc-protection"
+)
 
 
 class ControlPlane:
@@ -27,22 +29,45 @@ class ControlPlane:
         self.certificate, self.key = folder / "api.crt", folder / "api.key"
         self._token = secrets.token_hex()
         self._connections = threading.local()
-        run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=api",
-            "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", self.key, "-out", self.certificate)
+        run(
+            "openssl",
+            "req",
+            "-x509",
+            "-newkey",
+            "rsa:2048",
+            "-nodes",
+            "-subj",
+            "/CN=api",
+            "-addext",
+            "subjectAltName=IP:127.0.0.1",
+            "-keyout",
+            self.key,
+            "-out",
+            self.certificate,
+        )
         (folder / "tokens.csv").write_text(f"{self._token},admin,admin,system:masters\n")
         self._write_configuration()
         start(folder / "etcd.log", "etcd", "--data-dir", folder / "etcd")
-        # Pods learn their zone without this gate from 1.35 on. Without the translation, `kubectl exec` reaches the kubelet
+        # From 1.35 on, pods learn their zone without a gate. Untranslated, `kubectl exec` reaches the kubelet
         # as a WebSocket.
         gates = "PodTopologyLabelsAdmission=true,TranslateStreamCloseWebsocketRequests=false"
         self._server = start(
-            folder / "kube-apiserver.log", "kube-apiserver", "--etcd-servers=http://127.0.0.1:2379",
-            "--bind-address=127.0.0.1", "--advertise-address=198.18.0.1", "--endpoint-reconciler-type=none",
-            f"--tls-cert-file={self.certificate}", f"--tls-private-key-file={self.key}",
-            f"--token-auth-file={folder}/tokens.csv", "--service-account-issuer=https://kubernetes.default.svc",
-            f"--service-account-key-file={self.key}", f"--service-account-signing-key-file={self.key}",
-            "--service-cluster-ip-range=198.19.0.0/24", "--disable-admission-plugins=TaintNodesByCondition",
-            f"--feature-gates={gates}")
+            folder / "kube-apiserver.log",
+            "kube-apiserver",
+            "--etcd-servers=http://127.0.0.1:2379",
+            "--bind-address=127.0.0.1",
+            "--advertise-address=198.18.0.1",
+            "--endpoint-reconciler-type=none",
+            f"--tls-cert-file={self.certificate}",
+            f"--tls-private-key-file={self.key}",
+            f"--token-auth-file={folder}/tokens.csv",
+            "--service-account-issuer=https://kubernetes.default.svc",
+            f"--service-account-key-file={self.key}",
+            f"--service-account-signing-key-file={self.key}",
+            "--service-cluster-ip-range=198.19.0.0/24",
+            "--disable-admission-plugins=TaintNodesByCondition",
+            f"--feature-gates={gates}",
+        )
         wait_for("the API server", self._is_ready)
         labels = {f"pod-security.kubernetes.io/{mode}": "restricted" for mode in ("enforce", "warn")}
         self.call("POST", "/api/v1/namespaces", {"metadata": {"name": NAMESPACE, "labels": labels}})
@@ -50,8 +75,13 @@ class ControlPlane:
 
     def start_controllers(self) -> None:
         common = [f"--kubeconfig={os.environ['KUBECONFIG']}", "--leader-elect=false", "--secure-port=0"]
-        start(self.folder / "kube-controller-manager.log", "kube-controller-manager", *common,
-              f"--controllers={CONTROLLERS}", "--pvclaimbinder-sync-period=1s")
+        start(
+            self.folder / "kube-controller-manager.log",
+            "kube-controller-manager",
+            *common,
+            f"--controllers={CONTROLLERS}",
+            "--pvclaimbinder-sync-period=1s",
+        )
         start(self.folder / "kube-scheduler.log", "kube-scheduler", *common)
 
     def request(self, method: str, path: str, body: Object | None = None) -> tuple[int, Object]:
@@ -89,12 +119,20 @@ class ControlPlane:
         cluster = {"server": "https://127.0.0.1:6443", "certificate-authority": str(self.certificate)}
         file = self.folder / "kubeconfig"
         file.touch(0o600)
-        file.write_text(json.dumps({
-            "apiVersion": "v1", "kind": "Config", "current-context": "test",
-            "clusters": [{"name": "test", "cluster": cluster}],
-            "users": [{"name": "test", "user": {"token": self._token}}],
-            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test", "namespace": NAMESPACE}}],
-        }))
+        file.write_text(
+            json.dumps(
+                {
+                    "apiVersion": "v1",
+                    "kind": "Config",
+                    "current-context": "test",
+                    "clusters": [{"name": "test", "cluster": cluster}],
+                    "users": [{"name": "test", "user": {"token": self._token}}],
+                    "contexts": [
+                        {"name": "test", "context": {"cluster": "test", "user": "test", "namespace": NAMESPACE}}
+                    ],
+                }
+            )
+        )
         os.environ["KUBECONFIG"] = str(file)
         for name in ("KUBECACHEDIR", "HELM_CACHE_HOME", "HELM_CONFIG_HOME", "HELM_DATA_HOME"):
             os.environ[name] = str(self.folder / name.lower())

@@ -21,11 +21,15 @@ class Kubelet:
         self._disks: set[str] = set()
         for zone in "abc":
             labels = {"kubernetes.io/hostname": f"machine-{zone}", "topology.kubernetes.io/zone": f"zone-{zone}"}
-            status = {"allocatable": {"cpu": "64", "memory": "256Gi", "pods": "110"},
-                      "conditions": [{"type": "Ready", "status": "True"}],
-                      "addresses": [{"type": "InternalIP", "address": HOST}],
-                      "daemonEndpoints": {"kubeletEndpoint": {"Port": PORT}}}
-            api.call("POST", "/api/v1/nodes", {"metadata": {"name": f"machine-{zone}", "labels": labels}, "status": status})
+            status = {
+                "allocatable": {"cpu": "64", "memory": "256Gi", "pods": "110"},
+                "conditions": [{"type": "Ready", "status": "True"}],
+                "addresses": [{"type": "InternalIP", "address": HOST}],
+                "daemonEndpoints": {"kubeletEndpoint": {"Port": PORT}},
+            }
+            api.call(
+                "POST", "/api/v1/nodes", {"metadata": {"name": f"machine-{zone}", "labels": labels}, "status": status}
+            )
         serve_streams(api, self.pod)
         threading.Thread(target=self._follow, daemon=True).start()
 
@@ -59,6 +63,10 @@ class Kubelet:
                 self._disks.add(uid)
                 # A new file system has this folder, which only root may read.
                 (folder / "lost+found").mkdir(0o700, parents=True)
-                spec = {"accessModes": claim["spec"]["accessModes"], "capacity": claim["spec"]["resources"]["requests"],
-                        "hostPath": {"path": str(folder)}, "claimRef": {"namespace": NAMESPACE, "name": name, "uid": uid}}
+                spec = {
+                    "accessModes": claim["spec"]["accessModes"],
+                    "capacity": claim["spec"]["resources"]["requests"],
+                    "hostPath": {"path": str(folder)},
+                    "claimRef": {"namespace": NAMESPACE, "name": name, "uid": uid},
+                }
                 self._api.call("POST", "/api/v1/persistentvolumes", {"metadata": {"name": folder.name}, "spec": spec})

@@ -52,14 +52,17 @@ class Load:
         return {number: f"{it.host}:{it.port}" for number, it in brokers.items()}
 
     def verify(self) -> int:
-        """Stops, and checks that each acknowledged record is at its offset, and none is there twice. Returns their number."""
+        """Stops, and checks that each acknowledged record is at its offset, and only there. Returns their number."""
         self._is_stopped = True
         self._thread.join()
         check(self._producer.flush(60) == 0 and not self._errors, f"records were not acknowledged: {self._errors[:3]}")
         consumer = Consumer(self._settings | {"group.id": "billing", "enable.auto.commit": False})
         partitions = [TopicPartition(TOPIC, number, OFFSET_BEGINNING) for number in range(PARTITIONS)]
         stored = sum(consumer.get_watermark_offsets(partition, 60)[1] for partition in partitions)
-        check(stored == len(self._acknowledged), f"{len(self._acknowledged)} records were acknowledged, {stored} are stored")
+        check(
+            stored == len(self._acknowledged),
+            f"{len(self._acknowledged)} records were acknowledged, {stored} are stored",
+        )
         consumer.assign(partitions)
         missing = dict(self._acknowledged)
         while missing:

@@ -16,12 +16,13 @@ SUFFIX = f"{NAMESPACE}.svc.cluster.local"
 
 
 class Network:
-    """Routes between pods. No address is used twice, and packets to an address without a pod vanish without an answer."""
+    """Routes between pods. No address is used twice, and packets to an address without a pod vanish."""
 
     def __init__(self, folder: Path) -> None:
         self.resolver_settings = folder / "resolv.conf"
         self.resolver_settings.write_text(
-            f"nameserver {HOST}\nsearch {SUFFIX} svc.cluster.local cluster.local\noptions ndots:5\n")
+            f"nameserver {HOST}\nsearch {SUFFIX} svc.cluster.local cluster.local\noptions ndots:5\n"
+        )
         shell(f"""
             mount --bind {self.resolver_settings} /etc/resolv.conf
             mkdir -p /run/netns && mount -t tmpfs none /run/netns
@@ -53,14 +54,17 @@ class Network:
         shell(f"ip link delete dev {address} && ip netns delete {address}")
 
     def publish(self, services: list[Object], slices: list[Object]) -> None:
-        """Follows the endpoints that Kubernetes has chosen. Without kube-proxy, a Service's name leads straight to its pods."""
+        """Follows the endpoints that Kubernetes has chosen. The name of a Service leads straight to its pods."""
         names: dict[str, list[str]] = {}
         for service in services:
             name = service["metadata"]["name"]
             endpoints = [
                 endpoint
-                for part in slices if part["metadata"]["labels"]["kubernetes.io/service-name"] == name
-                for endpoint in part.get("endpoints") or [] if endpoint["conditions"]["ready"]]
+                for part in slices
+                if part["metadata"]["labels"]["kubernetes.io/service-name"] == name
+                for endpoint in part.get("endpoints") or []
+                if endpoint["conditions"]["ready"]
+            ]
             addresses = names[f"{name}.{SUFFIX}"] = [endpoint["addresses"][0] for endpoint in endpoints]
             names |= {f"{it['hostname']}.{name}.{SUFFIX}": it["addresses"] for it in endpoints if "hostname" in it}
             for port in service["spec"]["ports"]:
@@ -76,15 +80,17 @@ class Network:
             query, client = server.recvfrom(512)
             labels, at = [], 12
             while length := query[at]:
-                labels.append(query[at + 1:at + 1 + length].decode())
+                labels.append(query[at + 1 : at + 1 + length].decode())
                 at += 1 + length
             addresses = self._names.get(".".join(labels), [])
-            wants_ipv4 = query[at + 1:at + 3] == b"\0\1"
-            records = [struct.pack(">HHHIH", 0xC00C, 1, 1, 0, 4) + socket.inet_aton(it) for it in addresses if wants_ipv4]
+            wants_ipv4 = query[at + 1 : at + 3] == b"\0\1"
+            records = [
+                struct.pack(">HHHIH", 0xC00C, 1, 1, 0, 4) + socket.inet_aton(it) for it in addresses if wants_ipv4
+            ]
             found, no_such_name = 0x8580, 0x8583
             header = query[:2] + struct.pack(">5H", found if addresses else no_such_name, 1, len(records), 0, 0)
             with contextlib.suppress(OSError):
-                server.sendto(header + query[12:at + 5] + b"".join(records), client)
+                server.sendto(header + query[12 : at + 5] + b"".join(records), client)
 
     def _forward(self, listener: socket.socket, number: int) -> None:
         while True:

@@ -1,4 +1,4 @@
-"""One pod: its variables, volumes, container and probes. The container runs in the root of the image, in namespaces of its own."""
+"""One pod: its variables, volumes and probes, and its container, which runs in the root of the image."""
 
 import base64
 import contextlib
@@ -62,7 +62,15 @@ class Pod:
 
     def command(self, words: list[str]) -> list[str]:
         """The command line that runs `words` in the container."""
-        return ["nsenter", "--net", "--mount", "--uts", "--pid", f"--target={self._first_process()}", *self._inside(words)]
+        return [
+            "nsenter",
+            "--net",
+            "--mount",
+            "--uts",
+            "--pid",
+            f"--target={self._first_process()}",
+            *self._inside(words),
+        ]
 
     def live(self) -> None:
         while self.grace is None and not self._provide_volumes():
@@ -77,10 +85,14 @@ class Pod:
             time.sleep(RESTART_SECONDS)
         if not self.is_silent:
             self._network.detach(self.address)
-            self._report("Succeeded" if self.exit_code == 0 else "Failed", {"terminated": {"exitCode": self.exit_code or 0}})
+            self._report(
+                "Succeeded" if self.exit_code == 0 else "Failed", {"terminated": {"exitCode": self.exit_code or 0}}
+            )
         while self.grace is None:
             time.sleep(0.1)
-        self._api.request("DELETE", f"{CORE}/pods/{self.name}", {"gracePeriodSeconds": 0, "preconditions": {"uid": self.uid}})
+        self._api.request(
+            "DELETE", f"{CORE}/pods/{self.name}", {"gracePeriodSeconds": 0, "preconditions": {"uid": self.uid}}
+        )
 
     def _run_container(self) -> int:
         process = self._process = start(self.log, *self._start_command())
@@ -113,7 +125,9 @@ class Pod:
 
     def _passes(self, probe: Object) -> bool:
         port = next(it["containerPort"] for it in self._container["ports"] if it["name"] == probe["httpGet"]["port"])
-        with contextlib.closing(http.client.HTTPConnection(self.address, port, timeout=probe["timeoutSeconds"])) as connection:
+        with contextlib.closing(
+            http.client.HTTPConnection(self.address, port, timeout=probe["timeoutSeconds"])
+        ) as connection:
             try:
                 connection.request("GET", probe["httpGet"]["path"])
                 return 200 <= connection.getresponse().status < 400
@@ -124,14 +138,25 @@ class Pod:
         if self.is_silent:
             return
         now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
-        container = {"name": self._container["name"], "image": self._container["image"], "imageID": "",
-                     "ready": self.is_ready, "restartCount": self.restarts,
-                     "state": {"running": None, "waiting": None, "terminated": None} | state}
-        status = {"phase": phase, "hostIP": HOST, "podIP": self.address, "podIPs": [{"ip": self.address}],
-                  "conditions": [{"type": "Ready", "status": str(self.is_ready), "lastTransitionTime": now}],
-                  "containerStatuses": [container]}
+        container = {
+            "name": self._container["name"],
+            "image": self._container["image"],
+            "imageID": "",
+            "ready": self.is_ready,
+            "restartCount": self.restarts,
+            "state": {"running": None, "waiting": None, "terminated": None} | state,
+        }
+        status = {
+            "phase": phase,
+            "hostIP": HOST,
+            "podIP": self.address,
+            "podIPs": [{"ip": self.address}],
+            "conditions": [{"type": "Ready", "status": str(self.is_ready), "lastTransitionTime": now}],
+            "containerStatuses": [container],
+        }
         code, answer = self._api.request(
-            "PATCH", f"{CORE}/pods/{self.name}/status", {"metadata": {"uid": self.uid}, "status": status})
+            "PATCH", f"{CORE}/pods/{self.name}/status", {"metadata": {"uid": self.uid}, "status": status}
+        )
         check(code < 300 or self.grace is not None, f"the status of {self.name} is refused: {answer}")
 
     def _first_process(self) -> int | None:
@@ -153,16 +178,27 @@ class Pod:
         variables: dict[str, str] = {}
         for entry in self._container["env"]:
             source = entry.get("valueFrom")
-            value = fields.get(source["fieldRef"]["fieldPath"], "") if source else expand(entry.get("value", ""), variables)
+            value = (
+                fields.get(source["fieldRef"]["fieldPath"], "") if source else expand(entry.get("value", ""), variables)
+            )
             variables[entry["name"]] = value
         return variables
 
     def _inside(self, words: list[str]) -> list[str]:
         context = self._spec["securityContext"]
         variables = image_variables() | {"HOSTNAME": self.name} | self._variables()
-        return ["setpriv", "--no-new-privs", "env", "-i", *(f"{name}={value}" for name, value in variables.items()),
-                "chroot", f"--userspec={context['runAsUser']}:{context['runAsGroup']}", f"--groups={context['fsGroup']}",
-                str(self.folder / "layers/root"), *words]
+        return [
+            "setpriv",
+            "--no-new-privs",
+            "env",
+            "-i",
+            *(f"{name}={value}" for name, value in variables.items()),
+            "chroot",
+            f"--userspec={context['runAsUser']}:{context['runAsGroup']}",
+            f"--groups={context['fsGroup']}",
+            str(self.folder / "layers/root"),
+            *words,
+        ]
 
     def _start_command(self) -> list[str]:
         (self.folder / "layers").mkdir(exist_ok=True)
@@ -182,8 +218,20 @@ class Pod:
         variables = self._variables()
         words = [expand(word, variables) for word in self._container["command"] + self._container.get("args", [])]
         lines.append("exec " + shlex.join(self._inside(words)))
-        return ["nsenter", f"--net=/run/netns/{self.address}", "unshare", "--mount", "--uts", "--pid", "--fork",
-                "--kill-child", "bash", "-e", "-c", "\n".join(lines)]
+        return [
+            "nsenter",
+            f"--net=/run/netns/{self.address}",
+            "unshare",
+            "--mount",
+            "--uts",
+            "--pid",
+            "--fork",
+            "--kill-child",
+            "bash",
+            "-e",
+            "-c",
+            "\n".join(lines),
+        ]
 
     def _provide_volumes(self) -> bool:
         """Creates or updates the volumes. Returns whether all exist."""
@@ -193,7 +241,9 @@ class Pod:
             folder.parent.mkdir(exist_ok=True)
             if "persistentVolumeClaim" in volume:
                 if not folder.exists():
-                    claim = self._api.call("GET", f"{CORE}/persistentvolumeclaims/{volume['persistentVolumeClaim']['claimName']}")
+                    claim = self._api.call(
+                        "GET", f"{CORE}/persistentvolumeclaims/{volume['persistentVolumeClaim']['claimName']}"
+                    )
                     folder.symlink_to(self._api.folder / "disks" / claim["spec"]["volumeName"])
                     run("chown", f":{group}", f"{folder}/")
                     folder.chmod(0o2775)
@@ -205,14 +255,16 @@ class Pod:
         return True
 
     def _project(self, volume: Object, folder: Path, group: int) -> bool:
-        """Writes a Secret or ConfigMap as the kubelet does: the files are links through `..data`, which changes in one step."""
+        """Writes a Secret or ConfigMap as the kubelet does: as links through `..data`, which changes in one step."""
         is_secret = "secret" in volume
         source = volume["secret" if is_secret else "configMap"]
         path = f"secrets/{source['secretName']}" if is_secret else f"configmaps/{source['name']}"
         code, found = self._api.request("GET", f"{CORE}/{path}")
         if code == 404 and not source.get("optional"):
             return False
-        files = {key: base64.b64decode(text) if is_secret else text.encode() for key, text in found.get("data", {}).items()}
+        files = {
+            key: base64.b64decode(text) if is_secret else text.encode() for key, text in found.get("data", {}).items()
+        }
         if "items" in source:
             files = {item["path"]: files[item["key"]] for item in source["items"]}
         if files == self._files.get(volume["name"]):
