@@ -1,7 +1,11 @@
 //! What the tests of several commands begin with.
 
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
 use clap::{Args, Command, FromArgMatches};
 use dohle_config::{ServerConfig, Settings};
+use dohle_seams::Disk;
 use dohle_seams::simulated::{SeededRandomness, SimulatedDisk};
 
 use crate::format::format;
@@ -25,4 +29,24 @@ pub(crate) fn run_format(disk: &SimulatedDisk, config: &ServerConfig, options: &
     let mut out = Vec::new();
     format(disk, &SeededRandomness::new(1), config, &options, &mut out).map_err(|error| format!("{error:#}"))?;
     Ok(String::from_utf8(out).unwrap())
+}
+
+/// Writes a file durably, with the folders above it.
+pub(crate) fn put(disk: &SimulatedDisk, path: &str, bytes: &[u8]) {
+    disk.create_directories(Path::new(path).parent().unwrap()).unwrap();
+    disk.replace_file(Path::new(path), bytes).unwrap();
+}
+
+/// Returns all files below a folder, with their content.
+pub(crate) fn all_files(disk: &SimulatedDisk, folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut found = BTreeMap::new();
+    for entry in disk.list(folder).unwrap_or_default() {
+        let path = folder.join(&entry.name);
+        if entry.is_directory {
+            found.extend(all_files(disk, &path));
+        } else {
+            found.insert(path.clone(), disk.read_to_end(&path).unwrap());
+        }
+    }
+    found
 }

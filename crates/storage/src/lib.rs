@@ -10,6 +10,7 @@ mod fixtures;
 mod format;
 mod info;
 mod internal_logs;
+mod joining;
 mod leftovers;
 pub mod log_directories;
 mod options;
@@ -17,6 +18,7 @@ mod release;
 mod scram_option;
 mod share_state;
 mod sizes;
+mod split;
 mod verify;
 
 use std::io::Write;
@@ -29,12 +31,16 @@ use dohle_seams::live::{LiveDisk, LiveRandomness};
 use dohle_seams::{Disk, RandomnessExt};
 
 pub use crate::adopt::OpenStore;
+pub use crate::joining::{JoinReport, Obstacle};
+pub use crate::options::{AdoptOptions, MergeOptions, SplitOptions};
 pub use crate::options::{
     DependencyOptions, FormatOptions, HandoverOptions, InfoOptions, KafkaVersion, MappingOptions, ReleaseOptions,
     StorageCommand,
 };
 pub use crate::sizes::size;
 pub use crate::verify::VerifyOptions;
+
+const LIVE_FILES: split::Files<'static> = split::Files { disk: &LiveDisk, inherit_access: &split::inherit_access };
 
 /// Runs a command. `load` reads the configuration file of a node.
 ///
@@ -70,13 +76,27 @@ pub fn run(
             Ok(ExitCode::SUCCESS)
         }
         StorageCommand::Verify(options) => verify::run(&live_disk(), options, out),
-        StorageCommand::Adopt(options) => {
+        StorageCommand::Split(options) => {
+            split::split(&LIVE_FILES, &load(&options.config)?, options, out)?;
+            Ok(ExitCode::SUCCESS)
+        }
+        StorageCommand::Merge(options) => {
+            split::merge(&LIVE_FILES, &load(&options.config)?, &options.config, out)?;
+            Ok(ExitCode::SUCCESS)
+        }
+        StorageCommand::Adopt(AdoptOptions { handover: options, finalize: true }) => {
+            adopt::finalize(&live_disk(), &load(&options.config)?, options.dry_run, open_store, out)?;
+            Ok(ExitCode::SUCCESS)
+        }
+        StorageCommand::Adopt(AdoptOptions { handover: options, finalize: false }) => {
             let config = load(&options.config)?;
+            split::check_not_split(&LiveDisk, &config)?;
             adopt::adopt(&live_disk(), &config, options.dry_run, open_store, out)?;
             Ok(ExitCode::SUCCESS)
         }
         StorageCommand::Release(options) => {
             let config = load(&options.handover.config)?;
+            split::check_not_split(&LiveDisk, &config)?;
             release::release(&live_disk(), &config, options, open_store, out)?;
             Ok(ExitCode::SUCCESS)
         }

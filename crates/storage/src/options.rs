@@ -21,10 +21,42 @@ pub enum StorageCommand {
     FeatureDependencies(DependencyOptions),
     #[expect(missing_docs, reason = "a comment would replace the help text, which is that of the options")]
     Verify(VerifyOptions),
-    /// Continue with the log directories of an Apache Kafka that consists of one node
-    Adopt(HandoverOptions),
-    /// Hand the log directories of a single node over to Apache Kafka
+    /// Continue with the log directories of a stopped Apache Kafka: a single node, or one controller of a running cluster
+    Adopt(AdoptOptions),
+    /// Hand the log directories of a stopped single node, or of one adopted controller, over to Apache Kafka
     Release(ReleaseOptions),
+    /// Turn a stopped node with both roles into a broker and a controller, and write their configuration files
+    Split(SplitOptions),
+    /// Turn the stopped broker and controller of a split node into one node again
+    Merge(MergeOptions),
+}
+
+/// The options of `split`.
+#[derive(Debug, Args)]
+pub struct SplitOptions {
+    /// Configuration file of the node, which stays as it is
+    #[arg(long, short, value_name = "FILE")]
+    pub config: PathBuf,
+
+    /// New or empty folder for the controller, outside of log.dirs; not needed if metadata.log.dir is such a folder
+    #[arg(long, value_name = "FOLDER")]
+    pub metadata_dir: Option<PathBuf>,
+
+    /// File to write for the broker [default: server-broker.properties beside server.properties]
+    #[arg(long, value_name = "FILE")]
+    pub broker_config: Option<PathBuf>,
+
+    /// File to write for the controller [default: server-controller.properties beside server.properties]
+    #[arg(long, value_name = "FILE")]
+    pub controller_config: Option<PathBuf>,
+}
+
+/// The options of `merge`.
+#[derive(Debug, Args)]
+pub struct MergeOptions {
+    /// Configuration file that the node had before the split
+    #[arg(long, short, value_name = "FILE")]
+    pub config: PathBuf,
 }
 
 /// The options of `adopt` and `release`.
@@ -37,6 +69,18 @@ pub struct HandoverOptions {
     /// Print what would be done, without doing it
     #[arg(long)]
     pub dry_run: bool,
+}
+
+/// The options of `adopt`.
+#[derive(Debug, Args)]
+pub struct AdoptOptions {
+    #[command(flatten)]
+    #[expect(missing_docs, reason = "a comment would replace the help text of the command")]
+    pub handover: HandoverOptions,
+
+    /// End the way back of a controller that was adopted earlier, so that features can rise beyond the levels of its Kafka
+    #[arg(long)]
+    pub finalize: bool,
 }
 
 /// The options of `release`.
