@@ -4,6 +4,7 @@
 //! protocol. Only `authenticator` touches the connection and the clock. A new mechanism is a new variant in `mechanisms`.
 
 mod authenticator;
+mod checking;
 mod empty_passwords;
 mod frames;
 mod login;
@@ -13,6 +14,7 @@ mod settings;
 mod token_logins;
 
 pub(crate) use authenticator::Authenticators;
+pub use checking::check_logins;
 pub(crate) use mechanisms::nonce;
 pub(crate) use scram_users::ScramUsers;
 pub use settings::SaslConfigError;
