@@ -2,7 +2,9 @@
 //! has happened.
 
 mod explanations;
+mod migration;
 mod report;
+mod steps;
 mod text;
 
 use std::io::Write;
@@ -16,6 +18,7 @@ use tokio::runtime::Builder;
 
 use crate::command_line::StatusOptions;
 use report::report;
+pub(crate) use text::printable;
 
 /// How long a broker may take to connect, and to answer each request, unless the properties say otherwise.
 const ANSWER_MAX_MS: &str = "5000";
@@ -59,7 +62,7 @@ pub(crate) fn run(options: &StatusOptions, out: &mut dyn Write) -> anyhow::Resul
 /// Returns the text to print, and whether the command succeeds.
 async fn ask(admin: &Admin, subject: Option<&Subject>) -> Result<(String, bool), ClientError> {
     match subject {
-        None => Ok(report(&admin.describe_health().await?)),
+        None => overview(admin).await,
         Some(Subject::Rebalances { group }) => explanations::rebalances(admin, group.as_deref()).await,
         Some(Subject::Transactions { transactional_id }) => {
             explanations::transactions(admin, transactional_id.as_deref()).await
@@ -67,6 +70,17 @@ async fn ask(admin: &Admin, subject: Option<&Subject>) -> Result<(String, bool),
         Some(Subject::Replicas { topic }) => explanations::replicas(admin, topic.as_deref()).await,
         Some(Subject::Clients) => explanations::clients(admin).await,
     }
+}
+
+/// The state of the cluster, and that of its migration from Apache Kafka if there is one.
+async fn overview(admin: &Admin) -> Result<(String, bool), ClientError> {
+    let health = admin.describe_health().await?;
+    let Some(migration) = migration::observe(&health, &admin.describe_programs(&health).await) else {
+        return Ok(report(&health, &[]));
+    };
+    let (text, is_healthy) = report(&health, &migration::waiting(&migration));
+    let (section, may_go_on) = migration::section(&migration, &health);
+    Ok((text + &section, is_healthy && may_go_on))
 }
 
 /// Replaces the broker's message where that would not name the cause.

@@ -8,6 +8,7 @@
 //! ([`ClientError::Unsupported`]), or because it refuses the login or the request ([`ClientError::Refused`]).
 
 mod acls;
+pub mod balance;
 mod clients;
 mod cluster;
 mod configs;
@@ -30,6 +31,7 @@ mod own_apis;
 mod partition_sizes;
 mod phrases;
 mod producers;
+mod programs;
 mod quorum;
 mod quotas;
 mod reassignments;
@@ -74,6 +76,7 @@ pub use self::own_apis::UnansweredBrokers;
 pub use self::partition_sizes::{PartitionSize, PartitionSizes};
 pub use self::phrases::{counted, rounded_time};
 pub use self::producers::ProducerState;
+pub use self::programs::{ClusterPrograms, ControllerProgram, Program};
 pub use self::quorum::{QuorumInfo, RaftVoterEndpoint, ReplicaState};
 pub use self::quotas::{QuotaEntity, QuotaEntityType, QuotaMatch};
 pub use self::reassignments::{PartitionReassignment, Reassignments, ReplicationFactorChange};

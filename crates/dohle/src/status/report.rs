@@ -14,14 +14,15 @@ const SHARE_GROUPS_MAX: usize = 10;
 /// The number of waiting streams groups that are named.
 const STREAMS_GROUPS_MAX: usize = 10;
 
-/// Returns the report, and whether all is well.
-pub(super) fn report(cluster: &ClusterHealth) -> (String, bool) {
-    let findings = cluster.findings();
+/// Returns the report, and whether all is well. The `waiting` voters are silent as a migration intends.
+pub(super) fn report(cluster: &ClusterHealth, waiting: &[i32]) -> (String, bool) {
+    let mut findings = cluster.findings();
+    findings.retain(|finding| !matches!(finding, Finding::ControllerSilent(voter) if waiting.contains(&voter.id)));
     let mut text = format!("cluster {}\n\n", cluster.id);
     text.push_str(&table(&brokers(cluster)));
     if let Some(Ok(quorum)) = &cluster.quorum {
         text.push('\n');
-        text.push_str(&table(&controllers_table(&quorum.controllers())));
+        text.push_str(&table(&controllers_table(&quorum.controllers(), waiting)));
     }
     let _ = write!(text, "\n{}", counted(cluster.partitions.len(), "partition"));
     let _ = writeln!(text, " in {}", counted(cluster.topics, "topic"));
@@ -84,11 +85,12 @@ fn directory(directory: &LogDirDescription) -> String {
     }
 }
 
-fn controllers_table(controllers: &[ControllerState]) -> Vec<Vec<String>> {
+fn controllers_table(controllers: &[ControllerState], waiting: &[i32]) -> Vec<Vec<String>> {
     let mut rows = vec![["CONTROLLER", "STATE", "BEHIND"].map(str::to_owned).to_vec()];
     for controller in controllers {
         let (state, behind) = match controller.entries_behind {
             _ if controller.is_active => ("active", String::new()),
+            _ if waiting.contains(&controller.id) => ("waits", String::new()),
             _ if controller.is_silent() => ("silent", String::new()),
             1 => ("follows", "1 entry".to_owned()),
             entries => ("follows", format!("{entries} entries")),
@@ -168,7 +170,7 @@ fn problems(findings: &[Finding]) -> String {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::collections::BTreeSet;
     use std::time::Duration;
 
@@ -205,7 +207,7 @@ mod tests {
         LogDirDescription { path: path.to_owned(), error: None, total_bytes, usable_bytes, replicas }
     }
 
-    fn healthy() -> ClusterHealth {
+    pub(in crate::status) fn healthy() -> ClusterHealth {
         let groups = BTreeMap::from([("Stable".to_owned(), 2)]);
         let state = BrokerState { log_dirs: vec![log_dir("/data", 53_000_000_000)], groups };
         let property = "transaction.state.log.replication.factor";
@@ -241,7 +243,7 @@ CONTROLLER  STATE   BEHIND
 
 no problems
 ";
-        assert_eq!(report(&healthy()), (expected.to_owned(), true));
+        assert_eq!(report(&healthy(), &[]), (expected.to_owned(), true));
     }
 
     #[test]
@@ -256,7 +258,7 @@ no problems
         quorum.voters.extend([voter(3, NOW_MS - 61_000), voter(4, -1)]);
         cluster.partitions =
             vec![partition(0, Some(1), &[1]), partition(1, None, &[2]), partition(2, Some(1), &[1, 3])];
-        let (text, is_healthy) = report(&cluster);
+        let (text, is_healthy) = report(&cluster, &[]);
         assert!(!is_healthy);
         let problems: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("- ")).collect();
         assert_eq!(
@@ -289,7 +291,8 @@ no problems
         };
         let groups = [group("new", -1), group("mail", 900), blocked];
         let share_groups = groups.map(|group| (group.group_id.clone(), group)).into();
-        let (text, is_healthy) = report(&ClusterHealth { share_groups, silent_on_share_groups: vec![3], ..healthy() });
+        let (text, is_healthy) =
+            report(&ClusterHealth { share_groups, silent_on_share_groups: vec![3], ..healthy() }, &[]);
         let expected = "
 SHARE GROUP  BACKLOG  OLDEST  IN FLIGHT  REDELIVERED  DEAD LETTERS
 workers      5        61 s    1          3            4, 2 given up
@@ -308,7 +311,7 @@ no problems
         let mut cluster = healthy();
         cluster.quorum = None;
         cluster.hidden = BTreeSet::from([HiddenPart::LogDirs, HiddenPart::Controllers]);
-        let (text, is_healthy) = report(&cluster);
+        let (text, is_healthy) = report(&cluster, &[]);
         assert!(is_healthy && !text.contains("CONTROLLER"), "{text}");
         let expected = "
 no visible problems
@@ -329,7 +332,7 @@ not visible to this user
             entries_behind,
             silence: Some(Duration::from_millis(1900)),
         };
-        let rows = controllers_table(&[behind(1), behind(2)]);
+        let rows = controllers_table(&[behind(1), behind(2)], &[]);
         assert_eq!(rows[1][1..], ["follows", "1 entry"]);
         assert_eq!(rows[2][1..], ["follows", "2 entries"]);
     }

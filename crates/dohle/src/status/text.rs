@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 /// Escapes the characters that a terminal would act on, or that change the direction of the text. Clients choose their own names.
-pub(super) fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         if character.is_control() || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {

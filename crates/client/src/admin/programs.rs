@@ -1,0 +1,120 @@
+//! Finds out which nodes of a cluster run Apache Kafka, and which run Dohle. Only Dohle's brokers get a request that Kafka lacks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dohle_protocol::ApiKey;
+pub use dohle_protocol::messages::describe_programs_response::ControllerProgram;
+use dohle_protocol::messages::{ApiVersionsResponse, DescribeProgramsRequest};
+use futures_util::future::join_all;
+
+use super::{Admin, ClusterHealth};
+use crate::cluster::{Endpoint, Route};
+use crate::errors::ClientError;
+
+/// What a node runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Program {
+    /// Apache Kafka in KRaft mode.
+    Kafka,
+    /// Any release of Dohle.
+    Dohle,
+}
+
+/// The programs of a cluster's nodes.
+#[derive(Clone, Debug, Default)]
+pub struct ClusterPrograms {
+    /// The brokers whose program is known, by id. A broker of Dohle also tells of those that are down.
+    pub brokers: BTreeMap<i32, Program>,
+    /// The brokers of Dohle whose process is a controller, too.
+    pub combined: BTreeSet<i32>,
+    /// The registered voters as a broker of Dohle finds them, or all registered controllers if the voters are not known. One that
+    /// is unreachable is described by its registration. `None` if no broker has told.
+    pub controllers: Option<Vec<ControllerProgram>>,
+}
+
+impl Admin {
+    /// Asks the brokers that are up in `health`, once each. It needs no active controller, and leaves out what it cannot find out.
+    pub async fn describe_programs(&self, health: &ClusterHealth) -> ClusterPrograms {
+        let mut programs = ClusterPrograms::default();
+        if self.cluster.endpoint() == Endpoint::Controller {
+            return programs;
+        }
+        let cluster = &self.cluster.without_retries().operation("describePrograms");
+        let up = health.brokers.iter().filter(|broker| broker.state.is_ok()).map(|broker| broker.node.id);
+        let opened = join_all(up.map(|id| async move { (id, cluster.open(Route::Node(id)).await) })).await;
+        let mut able = Vec::new();
+        for (id, connection) in opened {
+            let Ok(connection) = connection else { continue };
+            programs.brokers.extend(program_of_broker(connection.versions()).map(|program| (id, program)));
+            if connection.version_of::<DescribeProgramsRequest>().is_ok() {
+                able.push((id, connection));
+            }
+        }
+        let quorum = health.quorum.iter().flatten();
+        let voter_ids = quorum.flat_map(|quorum| &quorum.voters).map(|voter| voter.replica_id).collect();
+        let request = &DescribeProgramsRequest { voter_ids };
+        let mut controller_ids = BTreeSet::new();
+        // After the first answer, only a broker with the id of a controller has more to say.
+        while programs.controllers.is_none() && !able.is_empty() {
+            let (id, mut connection) = able.remove(0);
+            let Ok(response) = connection.call(request).await else { continue };
+            if ClientError::check(response.error_code, None).is_err() {
+                return programs;
+            }
+            for broker in &health.brokers {
+                let is_dohle = response.dohle_broker_ids.contains(&broker.node.id);
+                // The earliest brokers of Dohle registered no mark, but they never ran under Kafka's controllers.
+                let is_kafka = response.controllers.iter().any(|it| it.is_kafka && it.unreachable.is_none());
+                let registered = if is_dohle { Some(Program::Dohle) } else { is_kafka.then_some(Program::Kafka) };
+                if let Some(program) = registered {
+                    programs.brokers.entry(broker.node.id).or_insert(program);
+                }
+            }
+            programs.combined.extend(response.is_combined.then_some(id));
+            if response.controllers.iter().any(|it| it.is_kafka || it.can_go_back) {
+                controller_ids.extend(response.controllers.iter().map(|it| it.controller_id));
+            }
+            programs.controllers = Some(response.controllers);
+        }
+        // No controller has this id, so none is asked again.
+        let request = &DescribeProgramsRequest { voter_ids: vec![-1] };
+        let others = able.into_iter().filter(|(id, _)| controller_ids.contains(id));
+        let answers = others.map(|(id, mut connection)| async move {
+            connection.call(request).await.is_ok_and(|response| response.is_combined).then_some(id)
+        });
+        programs.combined.extend(join_all(answers).await.into_iter().flatten());
+        programs
+    }
+}
+
+/// `None` for a Kafka with ZooKeeper, and for other products.
+fn program_of_broker(versions: &ApiVersionsResponse) -> Option<Program> {
+    let has = |key: ApiKey| versions.api_keys.iter().any(|api| api.api_key == key.code());
+    let is_kraft = versions.finalized_features.iter().any(|feature| feature.name == "metadata.version");
+    // The releases of Dohle that do not advertise their own APIs have no delegation tokens either.
+    let is_kafka = !has(ApiKey::DescribeLag) && has(ApiKey::CreateDelegationToken);
+    is_kraft.then_some(if is_kafka { Program::Kafka } else { Program::Dohle })
+}
+
+#[cfg(test)]
+mod tests {
+    use dohle_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey};
+
+    use super::*;
+
+    #[test]
+    fn earlier_release_of_dohle_is_not_taken_for_kafka() {
+        let program = |keys: &[ApiKey], feature: &str| {
+            program_of_broker(&ApiVersionsResponse {
+                api_keys: keys.iter().map(|key| ApiVersion { api_key: key.code(), ..Default::default() }).collect(),
+                finalized_features: vec![FinalizedFeatureKey { name: feature.to_owned(), ..Default::default() }],
+                ..Default::default()
+            })
+        };
+        let tokens = ApiKey::CreateDelegationToken;
+        assert_eq!(program(&[tokens], "metadata.version"), Some(Program::Kafka));
+        assert_eq!(program(&[tokens, ApiKey::DescribeLag], "metadata.version"), Some(Program::Dohle));
+        assert_eq!(program(&[ApiKey::Fetch], "metadata.version"), Some(Program::Dohle));
+        assert_eq!(program(&[tokens], "other"), None);
+    }
+}
