@@ -37,9 +37,9 @@ impl Finalization {
         let Some(adopted) = adopted else { return Err(AdoptionError::NothingToFinalize(folder).into()) };
         if !adopted.is_finalized {
             let OwnLog { end, committed, .. } = OwnLog::read(disk, &folder, open_store)?;
-            // If Apache Kafka has led since, the registrations are out of date.
+            // Registrations from before the adoption, or from before Apache Kafka has led again, are out of date.
             let committed = committed.filter(|committed| !adopted.is_superseded(&committed.last));
-            let committed = committed.filter(|committed| committed.last.leader_id.term > adopted.epoch);
+            let committed = committed.filter(|committed| committed.last > adopted.last);
             let runs_dohle = |id: &i32| {
                 let registration = committed.as_ref().and_then(|committed| committed.contents.image.controller(*id));
                 registration.is_some_and(|it| it.features.contains_key(READABLE_RECORDS.0))

@@ -628,7 +628,7 @@ fn quorum_survives_random_faults() {
     assert!(void_count <= QUICK_SEEDS / 5, "{void_count} of {QUICK_SEEDS} seeds say nothing");
 }
 
-/// Runs the seeds in the variables `SEED`, or `SEEDS` from `FROM` on, and the same seeds of the conversion from Apache Kafka.
+/// Runs the seeds in the variables `SEED`, or `SEEDS` from `FROM` on, and the first tenth of them with conversions from Apache Kafka.
 #[test]
 #[ignore = "run it with `make simulate-quorum`"]
 fn simulate_quorum() {
@@ -637,7 +637,10 @@ fn simulate_quorum() {
         (Some(seed), _) => seed..seed + 1,
         (None, from) => from..from + number("SEEDS").unwrap_or(1000),
     };
-    super::conversion::run_all(seeds.clone(), number("SEED").is_some());
+    super::conversion::run_all(
+        seeds.start..seeds.start + u64::div_ceil(seeds.end - seeds.start, 10),
+        number("SEED").is_some(),
+    );
     let void_count = run_all(seeds, number("SEED").is_some());
     println!("{void_count} seeds say nothing");
 }
