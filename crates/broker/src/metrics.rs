@@ -4,6 +4,7 @@
 //! dashboards and alerts work. Where two widespread files differ, a metric has both names. Metrics without a counterpart in
 //! Kafka begin with `dohle_`. A metric of a feature that does not exist here is left out instead of shown as zero.
 
+mod caught_up;
 mod collection;
 mod controller;
 mod groups;
@@ -100,6 +101,12 @@ metrics! {
         "Elections of a leader that may lack committed records. Each may have lost data.";
     ELIGIBLE_ELECTIONS = Counter "kafka_controller_controllerstats_electionfromeligibleleaderreplicas_total" [],
         "Elections of an eligible leader replica: it had left the in-sync replicas, but has every committed record.";
+    WAITING_STOPS = Gauge "dohle_nodes_waiting_to_stop" [],
+        "The nodes that have been told to stop, and that the cluster cannot do without yet. Only on the active controller.";
+    BALANCING = Gauge "dohle_auto_balance_running" ["reason"],
+        "1 while the controller balances for this reason: `new-broker`, `absent-broker` or `imbalance`.";
+    BALANCING_MOVES = Gauge "dohle_auto_balance_moves" ["state"],
+        "The moves of automatic balancing that are `copying` a partition, or are `planned` and have not started.";
 
     RAFT_STATE = Gauge "kafka_server_raftmetrics_current_state" ["current_state"],
         "Always 1. The label is `leader`, `follower`, `candidate` or `observer`.";

@@ -293,6 +293,9 @@ fn check(
         }
         if value.is_some() {
             readable_records::check_setting(context, name)?;
+            if matches!(resource, ConfigResource::Group(_)) {
+                crate::controller_registration::check_group_settings(context)?;
+            }
         }
         match value {
             Some(value) if value.encode_utf16().count() > VALUE_LENGTH_MAX => {

@@ -7,9 +7,10 @@ use dohle_config::{DynamicConfig, ServerConfig};
 use dohle_metadata::{Image, Replay};
 use dohle_model::BrokerId;
 use dohle_protocol::messages::{
-    AllocateProducerIdsRequest, AllocateProducerIdsResponse, AlterClientQuotasRequest, AlterClientQuotasResponse,
-    AlterConfigsRequest, AlterConfigsResponse, AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
-    AlterPartitionRequest, AlterPartitionResponse, AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+    AdmitStopRequest, AdmitStopResponse, AllocateProducerIdsRequest, AllocateProducerIdsResponse,
+    AlterClientQuotasRequest, AlterClientQuotasResponse, AlterConfigsRequest, AlterConfigsResponse,
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, AlterPartitionRequest,
+    AlterPartitionResponse, AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
     BrokerRegistrationRequest, BrokerRegistrationResponse, ControllerRegistrationRequest,
     ControllerRegistrationResponse, CreateAclsRequest, CreateAclsResponse, CreateDelegationTokenRequest,
@@ -17,17 +18,20 @@ use dohle_protocol::messages::{
     CreateTopicsResponse, DeleteAclsRequest, DeleteAclsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
     ElectLeadersRequest, ElectLeadersResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, RenewDelegationTokenRequest,
-    RenewDelegationTokenResponse, UnregisterBrokerRequest, UnregisterBrokerResponse, UnregisterControllerRequest,
-    UnregisterControllerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
+    RenewDelegationTokenResponse, ReportLoadRequest, ReportLoadResponse, UnregisterBrokerRequest,
+    UnregisterBrokerResponse, UnregisterControllerRequest, UnregisterControllerResponse, UpdateFeaturesRequest,
+    UpdateFeaturesResponse,
 };
 use dohle_protocol::records::metadata::{MetadataRecord, UserScramCredentialRecord};
 use dohle_quotas::{Ledger, QuotaKind, QuotaWindow, Usage};
 use dohle_seams::{Randomness, WallClock};
 
+use crate::balancing::LoadReports;
 use crate::decision::Requester;
 use crate::decision::{Context, Decision};
 use crate::delegation_tokens::{DelegationTokens, expired_tokens};
 use crate::mutation_quota::MutationQuota;
+use crate::safe_stop::{SafeStops, VoterContact};
 use crate::sessions::Sessions;
 use crate::update_features::QuorumKind;
 use crate::{
@@ -80,6 +84,8 @@ pub struct Controller {
     voters: Vec<i32>,
     quorum_kind: QuorumKind,
     tokens: DelegationTokens,
+    stops: SafeStops,
+    loads: LoadReports,
 }
 
 impl Controller {
@@ -107,6 +113,8 @@ impl Controller {
             voters: Vec::new(),
             quorum_kind: QuorumKind::Dynamic,
             tokens,
+            stops: SafeStops::default(),
+            loads: LoadReports::default(),
         };
         controller.follow_dynamic_settings();
         controller
@@ -254,6 +262,11 @@ impl Controller {
         self.voters = voters;
     }
 
+    /// Sets which voters answer this leader, including itself.
+    pub fn follow_voter_contacts(&mut self, contacts: Vec<VoterContact>) {
+        self.stops.voters = contacts;
+    }
+
     /// Sets whether the voters can change. **If a decision raises `kraft.version` of a static quorum, the caller must make the quorum
     /// dynamic as it commits that record.**
     pub fn follow_quorum_kind(&mut self, kind: QuorumKind) {
@@ -384,6 +397,30 @@ impl Controller {
         self.adopt(Decision { records, response })
     }
 
+    /// Handles AdmitStop, version 0.
+    pub fn admit_stop(&mut self, request: &AdmitStopRequest, now: Duration) -> AdmitStopResponse {
+        let context = context(&self.settings, &self.config, &self.decided, &self.voters);
+        let decision = self.stops.admit(&context, &self.sessions, self.committed.metadata_offset(), request, now);
+        self.adopt(decision)
+    }
+
+    /// The number of nodes that wait for the admission of their stop.
+    #[must_use]
+    pub fn waiting_stops(&self, now: Duration) -> usize {
+        self.stops.waiting_count(now)
+    }
+
+    /// Handles ReportLoad, version 0.
+    pub fn report_load(&mut self, request: &ReportLoadRequest, now: Duration) -> ReportLoadResponse {
+        self.loads.add(self.decided.image(), request, now)
+    }
+
+    /// The recent reports of the brokers.
+    #[must_use]
+    pub fn load_reports(&self, now: Duration) -> LoadReports {
+        self.loads.recent(now)
+    }
+
     /// Handles UnregisterBroker, version 0.
     pub fn unregister_broker(&mut self, request: &UnregisterBrokerRequest) -> UnregisterBrokerResponse {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
@@ -459,6 +496,12 @@ impl Controller {
         // An inconsistent configuration changes nothing. The broker in this process reports it, as well as
         // overrides without any effect.
         let _ = self.config.update(image.broker_overrides(None), image.broker_overrides(Some(id)));
+    }
+
+    /// Adds a change that the controller makes of its own accord to the batch.
+    pub(crate) fn change(&mut self, decide: impl FnOnce(&Context<'_>) -> Vec<MetadataRecord>) {
+        let records = decide(&context(&self.settings, &self.config, &self.decided, &self.voters));
+        self.adopt(Decision { records, response: () });
     }
 
     /// Adds a decision to the batch.

@@ -9,6 +9,7 @@
 mod access_changes;
 mod alter_partition;
 mod assign_replicas;
+mod balancing;
 mod bootstrap;
 mod config_changes;
 mod controller;
@@ -24,6 +25,7 @@ mod heartbeat;
 mod leadership;
 mod mutation_quota;
 mod new_partition;
+mod own_settings;
 mod partition_change;
 mod partition_reassignments;
 mod producer_ids;
@@ -31,13 +33,17 @@ mod quota_changes;
 mod readable_records;
 mod registration;
 pub mod replica_placement;
+mod safe_stop;
 mod sessions;
 mod update_features;
 
 #[cfg(test)]
 mod tests;
 
+pub use balancing::{BalanceRun, BalanceStep, Balancer, LoadReports, Trigger};
 pub use controller::{Controller, ControllerSettings};
 pub use decision::Requester;
 pub use delegation_tokens::named_owner;
+pub use own_settings::{BalanceSettings, safe_shutdown_timeout};
+pub use safe_stop::{VoterContact, partitions_in_need};
 pub use update_features::QuorumKind;

@@ -79,11 +79,11 @@ fn find<'a>(
     Ok((topic, partition))
 }
 
-fn is_in_progress(partition: &PartitionImage) -> bool {
+pub(crate) fn is_in_progress(partition: &PartitionImage) -> bool {
     !partition.adding_replicas.is_empty() || !partition.removing_replicas.is_empty()
 }
 
-fn reassign(
+pub(crate) fn reassign(
     context: &Context<'_>,
     topic: &TopicImage,
     index: PartitionIndex,
@@ -121,7 +121,7 @@ fn replication_factor(partition: &PartitionImage) -> usize {
 }
 
 /// Restores the replicas from before the reassignment.
-fn cancel(
+pub(crate) fn cancel(
     context: &Context<'_>,
     topic: &TopicImage,
     index: PartitionIndex,

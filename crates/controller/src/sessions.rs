@@ -53,6 +53,11 @@ impl Sessions {
         }
     }
 
+    /// Whether a heartbeat of the broker has arrived at this leader at `since` or later.
+    pub(crate) fn has_heard(&self, broker: BrokerId, since: Duration) -> bool {
+        self.brokers.get(&broker).is_some_and(|session| session.metadata_offset >= 0 && session.contact >= since)
+    }
+
     /// Ends a broker's session, because it is known to be gone or was told to shut down.
     pub(crate) fn end(&mut self, broker: BrokerId) {
         self.brokers.remove(&broker);

@@ -38,9 +38,10 @@ const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 const INDEX: &str = "\
-/metrics        metrics for Prometheus
-/health/live    200 while the process works
-/health/ready   200 while the node does its work, otherwise 503 and the reason
+/metrics            metrics for Prometheus
+/health/live        200 while the process works
+/health/ready       200 while the node does its work, otherwise 503 and the reason
+/health/caught-up   200 once the node has caught up after its start, until then 503 and the reason
 ";
 
 type Page = (StatusCode, &'static str, Bytes);
@@ -128,6 +129,15 @@ impl Monitoring {
                 Ok(()) => (StatusCode::OK, TEXT, "ready\n".into()),
                 Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("not ready: {reason}\n").into()),
             },
+            "/health/caught-up" => {
+                let node = self.node.get().cloned();
+                // Examines all partitions.
+                let check = move || node.ok_or("the node is starting")?.check_caught_up();
+                match self.offload.run(check).await {
+                    Ok(()) => (StatusCode::OK, TEXT, "caught up\n".into()),
+                    Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("not caught up: {reason}\n").into()),
+                }
+            }
             "/metrics" => {
                 let accepted = request.headers().get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
                 let is_open = accepted.contains("application/openmetrics-text");
@@ -254,6 +264,8 @@ mod tests {
         let ask = async |path| get(&monitoring, Method::GET, path, "*/*").await;
         assert_eq!(ask("/health/live").await.0, 200);
         assert_eq!(ask("/health/ready").await, (503, TEXT.to_owned(), "not ready: the node is starting\n".to_owned()));
+        let starting = (503, TEXT.to_owned(), "not caught up: the node is starting\n".to_owned());
+        assert_eq!(ask("/health/caught-up").await, starting);
         let (status, content_type, metrics) = ask("/metrics").await;
         assert_eq!((status, &*content_type), (200, PROMETHEUS));
         assert!(metrics.contains("\nprocess_cpu_seconds_total "), "{metrics}");

@@ -172,11 +172,17 @@ impl ControllerActor {
         let now = self.epoch.elapsed();
         controller.begin_batch(self.publications.image());
         controller.follow_voters(self.metrics.voter_ids());
+        controller.follow_voter_contacts(self.metrics.voter_contacts());
         controller.follow_quorum_kind(self.metrics.quorum_kind());
         let mut answers: Vec<ResponseCallback> =
             first.map(|operation| operation.decide(controller, now)).into_iter().collect();
         let mut drained = false;
-        while !drained && controller.batch_size() < BATCH_RECORDS_MAX && answers.len() < BATCH_RECORDS_MAX {
+        // A broker epoch must not exceed the index of its entry: Apache Kafka, to which a voter may return, takes them from offsets.
+        let has_room = |controller: &Controller| {
+            let image = controller.image();
+            controller.batch_size() < BATCH_RECORDS_MAX && image.next_broker_epoch() <= image.metadata_offset()
+        };
+        while !drained && (has_room(controller) || controller.batch_size() == 0) && answers.len() < BATCH_RECORDS_MAX {
             match self.mailbox.try_recv() {
                 Ok(operation) => answers.push(operation.decide(controller, now)),
                 Err(_) => drained = true,

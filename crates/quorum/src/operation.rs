@@ -9,12 +9,13 @@ use std::time::Duration;
 use dohle_controller::{Controller, Requester};
 use dohle_protocol::Request;
 use dohle_protocol::messages::{
-    AllocateProducerIdsRequest, AlterClientQuotasRequest, AlterConfigsRequest, AlterPartitionReassignmentsRequest,
-    AlterPartitionRequest, AlterUserScramCredentialsRequest, AssignReplicasToDirsRequest, BrokerHeartbeatRequest,
-    BrokerRegistrationRequest, ControllerRegistrationRequest, CreateAclsRequest, CreateDelegationTokenRequest,
-    CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest, DeleteTopicsRequest, ElectLeadersRequest,
-    ExpireDelegationTokenRequest, IncrementalAlterConfigsRequest, RenewDelegationTokenRequest, UnregisterBrokerRequest,
-    UnregisterControllerRequest, UpdateFeaturesRequest,
+    AdmitStopRequest, AllocateProducerIdsRequest, AlterClientQuotasRequest, AlterConfigsRequest,
+    AlterPartitionReassignmentsRequest, AlterPartitionRequest, AlterUserScramCredentialsRequest,
+    AssignReplicasToDirsRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest, ControllerRegistrationRequest,
+    CreateAclsRequest, CreateDelegationTokenRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest,
+    DeleteTopicsRequest, ElectLeadersRequest, ExpireDelegationTokenRequest, IncrementalAlterConfigsRequest,
+    RenewDelegationTokenRequest, ReportLoadRequest, UnregisterBrokerRequest, UnregisterControllerRequest,
+    UpdateFeaturesRequest,
 };
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -157,6 +158,23 @@ impl ControllerRequest for BrokerHeartbeatRequest {
     }
 }
 
+impl ControllerRequest for AdmitStopRequest {
+    /// The node has little time, and asks again.
+    fn response_timeout(&self) -> ResponseTimeout {
+        ResponseTimeout::Heartbeat
+    }
+
+    fn decide(&self, controller: &mut Controller, _: &Requester, now: Duration) -> Self::Response {
+        controller.admit_stop(self, now)
+    }
+}
+
+impl ControllerRequest for ReportLoadRequest {
+    fn decide(&self, controller: &mut Controller, _: &Requester, now: Duration) -> Self::Response {
+        controller.report_load(self, now)
+    }
+}
+
 /// Why an operation was not carried out, or may not have been.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum OperationError {
@@ -193,6 +211,11 @@ impl Operation {
     /// An operation without a response.
     pub(crate) fn unanswered(decide: impl FnOnce(&mut Controller, Duration) + Send + 'static) -> Self {
         Self(Box::new(InternalOperation(decide)))
+    }
+
+    /// An operation whose only response is that it has been committed. Otherwise `reply` is dropped.
+    pub(crate) fn confirmed(decide: impl FnOnce(&mut Controller) + Send + 'static, reply: oneshot::Sender<()>) -> Self {
+        Self(Box::new(ConfirmedOperation { decide, reply }))
     }
 
     /// Decides the operation as part of the controller's batch.
@@ -233,6 +256,25 @@ impl<Q: ControllerRequest, D: Decide<Q>> PendingOperation for RequestOperation<Q
     fn refuse(self: Box<Self>, failure: OperationError) {
         drop(self.reply.send(Err(failure.into())));
     }
+}
+
+struct ConfirmedOperation<F> {
+    decide: F,
+    reply: oneshot::Sender<()>,
+}
+
+impl<F: FnOnce(&mut Controller) + Send> PendingOperation for ConfirmedOperation<F> {
+    fn decide(self: Box<Self>, controller: &mut Controller, _: Duration) -> ResponseCallback {
+        let Self { decide, reply } = *self;
+        decide(controller);
+        Box::new(move |committed| {
+            if committed.is_ok() {
+                let _ = reply.send(());
+            }
+        })
+    }
+
+    fn refuse(self: Box<Self>, _: OperationError) {}
 }
 
 struct InternalOperation<F>(F);

@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dohle_controller::QuorumKind;
+use dohle_controller::{QuorumKind, VoterContact};
 use dohle_metadata::{Image, features};
 use dohle_model::{DirectoryId, Uuid};
 use openraft::Instant as _;
@@ -188,6 +188,22 @@ impl Metrics {
         self.latest.borrow_watched().membership_config.membership().voter_ids().map(|voter| voter.id).collect()
     }
 
+    /// The voters that have answered this leader within its lease, and the leader itself.
+    pub(crate) fn voter_contacts(&self) -> Vec<VoterContact> {
+        let lease = self.timeouts.lease(Instant::now());
+        let metrics = self.latest.borrow_watched();
+        let contact = |voter: ReplicaKey| {
+            if voter == metrics.id {
+                return Some(VoterContact { id: voter.id, silence: Duration::ZERO, offset: i64::MAX });
+            }
+            let silence = (*metrics.heartbeat.as_ref()?.get(&voter)?)?.elapsed();
+            let matched = metrics.replication.as_ref()?.get(&voter)?.map(|matched| matched.index);
+            let offset = matched.map_or(-1, |index| i64::try_from(index).unwrap_or(i64::MAX));
+            (silence < lease).then_some(VoterContact { id: voter.id, silence, offset })
+        };
+        metrics.membership_config.membership().voter_ids().filter_map(contact).collect()
+    }
+
     /// The number of members, with and without a vote.
     pub(crate) fn member_count(&self) -> usize {
         self.latest.borrow_watched().membership_config.membership().nodes().count()
@@ -308,7 +324,10 @@ impl Metrics {
         let may_choose = is_leader(&metrics) && self.is_within_lease(&metrics);
         let replication = metrics.replication.as_ref().filter(|_| may_choose)?;
         let voters = metrics.membership_config.membership().voter_ids().filter(|voter| *voter != metrics.id);
-        voters.max_by_key(|voter| replication.get(voter).copied().flatten())
+        // In a quiet quorum, a voter that has stopped or returned to Apache Kafka has the whole log, too.
+        let last_answer =
+            |voter: &ReplicaKey| metrics.heartbeat.as_ref().and_then(|it| Some(**it.get(voter)?.as_ref()?));
+        voters.max_by_key(|voter| (replication.get(voter).copied().flatten(), last_answer(voter)))
     }
 }
 

@@ -4,27 +4,27 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
 use dohle_controller::Requester;
-use dohle_network::{Connection, Outcome};
+use dohle_network::{CLIENT_SOFTWARE_NAME, Connection, Outcome};
 use dohle_protocol::header::{RequestHeader, Sender};
 use dohle_protocol::messages::{
-    AddRaftVoterRequest, AllocateProducerIdsRequest, AlterClientQuotasRequest, AlterConfigsRequest,
+    AddRaftVoterRequest, AdmitStopRequest, AllocateProducerIdsRequest, AlterClientQuotasRequest, AlterConfigsRequest,
     AlterPartitionReassignmentsRequest, AlterPartitionRequest, AlterUserScramCredentialsRequest, ApiVersionsRequest,
     AssignReplicasToDirsRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest, ConsensusRequest,
     ControllerRegistrationRequest, CreateAclsRequest, CreateDelegationTokenRequest, CreatePartitionsRequest,
     CreateTopicsRequest, DeleteAclsRequest, DeleteTopicsRequest, DescribeAclsRequest, DescribeClusterRequest,
     DescribeConfigsRequest, DescribeDelegationTokenRequest, DescribeQuorumRequest, ElectLeadersRequest,
     ExpireDelegationTokenRequest, FollowMetadataRequest, IncrementalAlterConfigsRequest,
-    ListPartitionReassignmentsRequest, RemoveRaftVoterRequest, RenewDelegationTokenRequest, SaslAuthenticateRequest,
-    SaslHandshakeRequest, UnregisterBrokerRequest, UnregisterControllerRequest, UpdateFeaturesRequest,
-    UpdateRaftVoterRequest,
+    ListPartitionReassignmentsRequest, RemoveRaftVoterRequest, RenewDelegationTokenRequest, ReportLoadRequest,
+    SaslAuthenticateRequest, SaslHandshakeRequest, UnregisterBrokerRequest, UnregisterControllerRequest,
+    UpdateFeaturesRequest, UpdateRaftVoterRequest,
 };
-use dohle_protocol::{ApiKey, DecodeError, Request as _, VersionRange};
+use dohle_protocol::{ApiKey, DecodeError, Message, Reader, Request as _, VersionRange};
 use dohle_security::{InvalidIdentity, Operation};
 
 use crate::authorization::access::Access;
 use crate::controller_state::ControllerState;
 use crate::dispatch::dispatcher::{Apis, Request};
-use crate::handlers::controller::{brokers, decide, describing, quorum};
+use crate::handlers::controller::{brokers, decide, describing, kafka_voters, quorum};
 use crate::handlers::{api_versions, delegation_tokens, describe_delegation_token};
 use crate::request::api::Api;
 use crate::request::context::client_identity;
@@ -51,7 +51,7 @@ macro_rules! served {
             match context.key {
                 $($request::KEY => decide::<$request>(context).await,)*
                 $($other::KEY => $handle(context).await,)*
-                _ => unreachable!("checked against the table of what is served"),
+                _ => Ok(kafka_voters::refuse(context)),
             }
         }
     };
@@ -77,6 +77,8 @@ served! {
         AlterUserScramCredentialsRequest,
         AlterClientQuotasRequest,
         ControllerRegistrationRequest,
+        AdmitStopRequest,
+        ReportLoadRequest,
     }
     answered {
         ApiVersionsRequest => describe_apis,
@@ -103,7 +105,8 @@ impl Apis for ControllerApis {
     type Turn = ();
 
     fn versions(&self, key: ApiKey) -> Option<VersionRange> {
-        SERVED.get(&key).copied()
+        let for_kafka = || self.0.replica.way_back().and(kafka_voters::APIS.into_iter().find(|(api, _)| *api == key));
+        SERVED.get(&key).copied().or_else(|| for_kafka().map(|(_, versions)| versions))
     }
 
     async fn serve(&self, request: Request<'_>, (): &mut ()) -> Result<Outcome, DecodeError> {
@@ -178,10 +181,18 @@ fn requester(
 
 async fn describe_apis(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
     let image = context.state.controller.image();
-    // Messages of our own are between our own nodes.
-    let is_ours = |key: ApiKey| matches!(key, ApiKey::FollowMetadata | ApiKey::Consensus);
+    // Messages of our own are between our own nodes, which take the two oldest for granted.
+    let request = ApiVersionsRequest::decode(&mut Reader::new(&context.body), context.version);
+    let is_own_client = request.is_ok_and(|request| request.client_software_name == CLIENT_SOFTWARE_NAME);
+    let is_hidden =
+        |key: ApiKey| matches!(key, ApiKey::FollowMetadata | ApiKey::Consensus) || (key.is_own() && !is_own_client);
     let mut apis = SERVED.clone();
-    apis.retain(|key, _| !is_ours(*key));
+    apis.retain(|key, _| !is_hidden(*key));
+    // Our own nodes and tools recognize a controller of Apache Kafka by its Fetch.
+    let has_way_back = context.state.replica.way_back().is_some();
+    if has_way_back && !is_own_client {
+        apis.extend(kafka_voters::APIS);
+    }
     // The authenticator serves these.
     if context.state.config.protocol_of(context.connection.listener_name()).has_sasl() {
         apis.insert(ApiKey::SaslHandshake, SaslHandshakeRequest::VERSIONS);

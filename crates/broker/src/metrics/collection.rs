@@ -2,9 +2,11 @@
 //! as the number of requests.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use dohle_controller::Controller;
 use dohle_network::{NetworkCounters, RequestKind, RequestStatistics, ServerMonitor};
 use dohle_quorum::{ControllerHandle, ReplicaStatus};
 use dohle_seams::{Environment, OffloadExt};
@@ -46,6 +48,7 @@ struct Counters {
 pub struct NodeMonitor {
     sources: Sources,
     recent: Arc<Mutex<Recent<Counters>>>,
+    has_caught_up: Arc<AtomicBool>,
 }
 
 impl NodeMonitor {
@@ -55,7 +58,7 @@ impl NodeMonitor {
             sources.servers.iter().for_each(ServerMonitor::measure_requests);
         }
         let recent = Arc::new(Mutex::new(Recent::new(Instant::now(), sources.counters())));
-        Self { sources, recent }
+        Self { sources, recent, has_caught_up: Arc::default() }
     }
 
     /// Checks whether the node does its work: a broker serves clients, a controller knows the active one.
@@ -74,6 +77,28 @@ impl NodeMonitor {
         Ok(())
     }
 
+    /// Checks whether the node has caught up since its start: its controller with the metadata, and its replicas with their leaders.
+    /// Once it has, the check always passes, because one slow partition must not take a working node out of service.
+    ///
+    /// # Errors
+    /// Returns what is missing.
+    pub fn check_caught_up(&self) -> Result<(), String> {
+        if self.has_caught_up.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        self.check_ready()?;
+        let controller = &self.sources.controller;
+        if controller.replica_status().is_some() && !controller.is_active() && !controller.has_caught_up() {
+            return Err("the controller lacks committed metadata, or has no contact with the active one".to_owned());
+        }
+        let broker = self.sources.broker.as_ref().and_then(Weak::upgrade);
+        if let Some(lagging) = broker.and_then(|it| caught_up::lagging_replicas(&it.image.load(), it.node_id)) {
+            return Err(lagging);
+        }
+        self.has_caught_up.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
     /// Reads the current values.
     pub async fn scrape(&self) -> Vec<Family> {
         let mut values = Values::default();
@@ -82,6 +107,9 @@ impl NodeMonitor {
             groups::groups(&mut values, state).await;
         }
         let mut used = mutation_usage(&self.sources.controller).await;
+        if let Some(waiting) = waiting_stops(&self.sources.controller).await {
+            values.set(&WAITING_STOPS, waiting);
+        }
         let monitor = self.clone();
         // Reads the state of thousands of partitions.
         let read = move || {
@@ -139,6 +167,15 @@ impl Sources {
         let busy = self.environment.workers.average_busy(&self.environment.data_runtime);
         Counters { requests, busy, replica: self.controller.replica_status() }
     }
+}
+
+/// `None` unless this node is the active controller. A scrape does not wait for one that is stalled.
+async fn waiting_stops(controller: &ControllerHandle) -> Option<usize> {
+    const WAIT_MAX: Duration = Duration::from_millis(500);
+    if !controller.is_active() {
+        return None;
+    }
+    tokio::time::timeout(WAIT_MAX, controller.inspect(Controller::waiting_stops)).await.ok()?
 }
 
 fn connections(values: &mut Values, servers: &[ServerMonitor]) {

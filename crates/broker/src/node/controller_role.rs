@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
+use dohle_controller::BalanceSettings;
 use dohle_metadata::{BrokerImage, Image, PartitionImage};
-use dohle_model::DirectoryId;
+use dohle_model::{DirectoryId, Uuid};
 use dohle_network::{Server, ServerMonitor};
 use dohle_protocol::messages::ElectLeadersRequest;
 use dohle_protocol::messages::elect_leaders_request::TopicPartitions;
@@ -21,9 +22,10 @@ use crate::controller_state::ControllerState;
 use crate::dispatch::controller_apis::ControllerApis;
 use crate::dispatch::dispatcher::Dispatcher;
 use crate::newest_metadata::{MetadataFetcher, NewestMetadata};
+use crate::node::auto_balance::balance;
 use crate::node::connection_settings::between_controllers;
 use crate::node::context::NodeContext;
-use crate::node::controller_registration::{register, registration};
+use crate::node::controller_registration::{register, registration, with_way_back};
 use crate::node::dynamic_settings::use_stored_stores;
 use crate::node::listeners::{ListenError, Listeners};
 use crate::node::token_expiry::remove_expired_tokens;
@@ -69,6 +71,8 @@ pub(crate) struct ControllerRole {
     pub(crate) quorum: Quorum,
     /// The host at which other nodes reach this one. Empty for a single node without a name.
     pub(crate) own_host: String,
+    /// Identifies this process in the registration of the controller.
+    pub(crate) incarnation_id: Uuid,
     /// `None` without a listener, which the controller of a single node does not need.
     server: Option<Server>,
     pub(crate) addresses: Vec<(String, SocketAddr)>,
@@ -126,14 +130,18 @@ impl ControllerRole {
         let server = (!addresses.is_empty()).then(|| serve(context, &quorum, listeners, &mut tasks)).transpose()?;
         quorum.wait_for_leader().await?;
         let runtime = &environment.control_runtime;
+        let registration = with_way_back(registration, quorum.service().way_back(), config.roles.broker);
+        let incarnation_id = registration.incarnation_id;
         tasks.spawn_on(register(quorum.controller(), quorum.subscribe(), registration), runtime);
         if restores_leaders {
             tasks.spawn_on(restore_preferred_leaders(quorum.controller(), balance_interval), runtime);
         }
         tasks.spawn_on(elect_unclean_leaders(quorum.controller(), unclean_interval), runtime);
+        let (settings, offload) = (BalanceSettings::of(config), Arc::clone(&environment.offload));
+        tasks.spawn_on(balance(quorum.controller(), quorum.active_in(), settings, offload), runtime);
         let expiry_interval_ms = config.delegation_token_expiry_check_interval_ms;
         tasks.spawn_on(remove_expired_tokens(quorum.controller(), expiry_interval_ms), runtime);
-        Ok(Self { quorum, own_host, server, addresses, replica_traffic, _tasks: tasks })
+        Ok(Self { quorum, own_host, incarnation_id, server, addresses, replica_traffic, _tasks: tasks })
     }
 
     /// An observer of the listeners, if there are any.
@@ -174,6 +182,7 @@ fn serve(
             dialer: dialer.clone(),
             environment: environment.clone(),
             active_in: quorum.active_in(),
+            is_adopted: quorum.service().way_back().is_some(),
         };
         tasks.spawn_on(fetcher.run(), runtime);
     }

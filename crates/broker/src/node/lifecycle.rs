@@ -45,7 +45,9 @@ pub enum RegistrationError {
 fn why(error: ErrorCode) -> String {
     let reason = match error {
         ErrorCode::InconsistentClusterId => "its log directories were formatted for another cluster",
-        ErrorCode::DuplicateBrokerRegistration => "another running broker has the same node.id",
+        ErrorCode::DuplicateBrokerRegistration => {
+            "another running broker has the same node.id, or has stopped less than broker.session.timeout.ms ago"
+        }
         ErrorCode::UnsupportedVersion => "it does not support a feature level of the cluster",
         _ => return error.name().to_owned(),
     };

@@ -3,6 +3,7 @@
 mod access_changes;
 mod alter_partition;
 mod assign_replicas;
+mod balancing;
 mod cluster;
 mod config_changes;
 mod create_partitions;
@@ -18,4 +19,5 @@ mod placement;
 mod properties;
 mod quota_changes;
 mod registration;
+mod safe_stop;
 mod update_features;

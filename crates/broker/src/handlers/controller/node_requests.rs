@@ -2,11 +2,12 @@
 
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{
-    AllocateProducerIdsRequest, AllocateProducerIdsResponse, AlterPartitionRequest, AlterPartitionResponse,
-    AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
-    BrokerRegistrationRequest, BrokerRegistrationResponse, ConsensusRequest, ConsensusResponse,
-    ControllerRegistrationRequest, ControllerRegistrationResponse, FollowMetadataRequest, FollowMetadataResponse,
-    UpdateRaftVoterRequest, UpdateRaftVoterResponse,
+    AdmitStopRequest, AdmitStopResponse, AllocateProducerIdsRequest, AllocateProducerIdsResponse,
+    AlterPartitionRequest, AlterPartitionResponse, AssignReplicasToDirsRequest, AssignReplicasToDirsResponse,
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
+    ConsensusRequest, ConsensusResponse, ControllerRegistrationRequest, ControllerRegistrationResponse,
+    FollowMetadataRequest, FollowMetadataResponse, ReportLoadRequest, ReportLoadResponse, UpdateRaftVoterRequest,
+    UpdateRaftVoterResponse,
 };
 use dohle_security::Operation;
 
@@ -18,9 +19,10 @@ macro_rules! between_nodes {
     ($($request:ident -> $response:ident;)*) => {$(
         impl Api for $request {
             fn authorize(&mut self, access: &Access, _: i16) -> Authorization<$response> {
-                Authorization::all_or_nothing(access.cluster(Operation::ClusterAction), || $response {
-                    error_code: ErrorCode::ClusterAuthorizationFailed.code(),
-                    ..Default::default()
+                Authorization::all_or_nothing(access.cluster(Operation::ClusterAction), || {
+                    let mut response = $response::default();
+                    response.error_code = ErrorCode::ClusterAuthorizationFailed.code();
+                    response
                 })
             }
         }
@@ -28,6 +30,7 @@ macro_rules! between_nodes {
 }
 
 between_nodes! {
+    AdmitStopRequest -> AdmitStopResponse;
     AllocateProducerIdsRequest -> AllocateProducerIdsResponse;
     AlterPartitionRequest -> AlterPartitionResponse;
     AssignReplicasToDirsRequest -> AssignReplicasToDirsResponse;
@@ -36,6 +39,7 @@ between_nodes! {
     ConsensusRequest -> ConsensusResponse;
     ControllerRegistrationRequest -> ControllerRegistrationResponse;
     FollowMetadataRequest -> FollowMetadataResponse;
+    ReportLoadRequest -> ReportLoadResponse;
     UpdateRaftVoterRequest -> UpdateRaftVoterResponse;
 }
 
@@ -51,6 +55,18 @@ impl Forwarded for ControllerRegistrationRequest {
             let (error_code, error_message) = error_fields(error);
             ControllerRegistrationResponse { error_code, error_message, ..Default::default() }
         })
+    }
+}
+
+impl Forwarded for AdmitStopRequest {
+    fn error_response(&self) -> ErrorResponse<AdmitStopResponse> {
+        Box::new(|error| AdmitStopResponse { error_code: error_fields(error).0, ..Default::default() })
+    }
+}
+
+impl Forwarded for ReportLoadRequest {
+    fn error_response(&self) -> ErrorResponse<ReportLoadResponse> {
+        Box::new(|error| ReportLoadResponse { error_code: error_fields(error).0 })
     }
 }
 

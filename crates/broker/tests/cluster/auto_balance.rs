@@ -1,0 +1,82 @@
+//! The controller balances by itself, while nodes fail and a producer writes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dohle_seams::RandomnessExt;
+use dohle_seams::simulated::SeededRandomness;
+
+use crate::replication::{TOPIC, produce};
+use crate::safe_stops::Load;
+use crate::world::{Cluster, connect};
+
+const NODES: &[u8] = &[1, 2, 3, 4];
+const PARTITIONS: i32 = 8;
+const SETTINGS: &str = "auto.balance.enable=true\nauto.balance.delay.ms=1000\nauto.balance.broker.absence.ms=5000\n\
+                        auto.balance.max.concurrent.moves=2\nauto.balance.throttle.bytes.per.second=40000\n\
+                        replication.quota.window.num=2\nbroker.heartbeat.interval.ms=300\n";
+
+/// The number of replicas on each broker, and of the partitions that are being moved or lack a replica.
+fn placement(cluster: &mut Cluster, node: u8) -> (Vec<(i32, usize)>, usize) {
+    let network = Arc::clone(&cluster.network);
+    let metadata = cluster.run(async move { connect(&network, node).await.unwrap().metadata().await.unwrap() });
+    let (mut counts, mut unsettled) = (BTreeMap::new(), 0);
+    for partition in metadata.topics.iter().flat_map(|topic| &topic.partitions) {
+        partition.replica_nodes.iter().for_each(|id| *counts.entry(*id).or_default() += 1);
+        unsettled += usize::from(partition.replica_nodes.len() != 3 || partition.isr_nodes.len() != 3);
+    }
+    (counts.into_iter().collect(), unsettled)
+}
+
+fn wait_for_placement(cluster: &mut Cluster, node: u8, holds: impl Fn(&[(i32, usize)], usize) -> bool) {
+    let end = cluster.time() + Duration::from_secs(60);
+    loop {
+        let (counts, unsettled) = placement(cluster, node);
+        if holds(&counts, unsettled) {
+            return;
+        }
+        assert!(cluster.time() < end, "replicas {counts:?}, with {unsettled} unsettled partitions");
+        cluster.run_for(Duration::from_millis(100));
+    }
+}
+
+fn fill_and_drain(seed: u64) {
+    let randomness = SeededRandomness::new(seed);
+    let mut cluster = Cluster::with_controllers(seed, 4, 3, SETTINGS);
+    cluster.start(&[1, 2, 3]);
+    let network = Arc::clone(&cluster.network);
+    cluster.run(async move {
+        connect(&network, 1).await.unwrap().create_replicated_topic(TOPIC, PARTITIONS, 3, &[]).await.unwrap();
+        for number in 0..3 * PARTITIONS {
+            produce(&network, NODES, number % PARTITIONS, &"x".repeat(10_000)).await;
+        }
+    });
+    let load = Load::start(&cluster, NODES, PARTITIONS);
+    cluster.start(&[4]);
+    wait_for_placement(&mut cluster, 4, |counts, _| counts.len() == 4);
+    // One of them is the active controller.
+    for id in [1, 2, 3] {
+        cluster.run_for(Duration::from_millis(randomness.below(1500)));
+        cluster.kill(id);
+        cluster.run_for(Duration::from_millis(700));
+        cluster.start(&[id]);
+    }
+    wait_for_placement(&mut cluster, 4, |counts, unsettled| {
+        unsettled == 0 && counts == [(1, 6), (2, 6), (3, 6), (4, 6)]
+    });
+
+    cluster.kill(2);
+    wait_for_placement(&mut cluster, 4, |counts, unsettled| unsettled == 0 && counts == [(1, 8), (3, 8), (4, 8)]);
+    // Leaders change once more after the last move.
+    cluster.run_for(Duration::from_secs(1));
+    load.finish(&mut cluster, NODES);
+}
+
+/// `BALANCE_SEEDS` sets the number of runs.
+#[test]
+fn auto_balance_fills_a_new_broker_and_drains_a_dead_one_while_nodes_fail() {
+    for seed in 1..=std::env::var("BALANCE_SEEDS").map_or(1, |seeds| seeds.parse().unwrap()) {
+        fill_and_drain(seed);
+    }
+}

@@ -1,0 +1,105 @@
+//! What has happened to brokers and partitions, found by comparing images. Controllers that are not active keep it, too, so that a
+//! successor knows how long a broker has been away, and what has been moved. After a restart, all times begin anew.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use dohle_metadata::{Image, PartitionImage};
+use dohle_model::{BrokerEpoch, BrokerId};
+
+use super::run::BalanceRun;
+use super::{PartitionKey, heads_for, is_open, target_of};
+use crate::partition_reassignments::is_in_progress;
+
+/// Who has moved a partition. Only the active controller can tell; the others assume [`Mover::Balancer`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mover {
+    Balancer,
+    User,
+}
+
+/// What has changed between two images.
+#[derive(Debug, Default)]
+pub(super) struct News {
+    /// A broker has joined, left, restarted, or has been cordoned or uncordoned.
+    pub(super) of_brokers: bool,
+    /// The partitions that a user has reassigned.
+    pub(super) reassigned: Vec<PartitionKey>,
+}
+
+/// The history up to the latest image.
+#[derive(Debug, Default)]
+pub(super) struct History {
+    image: Option<Arc<Image>>,
+    /// The active brokers, and whether each takes replicas.
+    active: BTreeMap<BrokerId, (BrokerEpoch, bool)>,
+    /// The empty brokers that have been new already, or that a user has emptied.
+    known_empty: BTreeSet<BrokerId>,
+    /// The brokers that have replicas.
+    hosts: BTreeSet<BrokerId>,
+    /// The brokers that were empty, and for which nothing has been planned yet.
+    pub(super) new_brokers: BTreeSet<BrokerId>,
+    /// Since when brokers with replicas are not active.
+    pub(super) away_since: BTreeMap<BrokerId, Duration>,
+    /// The last move of each partition, within the cooldown.
+    pub(super) moved: BTreeMap<PartitionKey, (Mover, Duration)>,
+    /// Whether a user's reassignment is in progress.
+    pub(super) has_foreign_moves: bool,
+}
+
+impl History {
+    /// Advances to an image. `mover` tells who has given a partition its new replicas.
+    pub(super) fn observe(
+        &mut self,
+        image: &Arc<Image>,
+        run: &BalanceRun,
+        mover: &dyn Fn(PartitionKey, &PartitionImage) -> Mover,
+        now: Duration,
+    ) -> News {
+        let before = self.image.replace(Arc::clone(image));
+        if before.as_ref().is_some_and(|before| before.metadata_offset() == image.metadata_offset()) {
+            return News::default();
+        }
+        let mut news = News::default();
+        let mut hosts = BTreeSet::new();
+        self.has_foreign_moves = false;
+        for topic in image.topics() {
+            let earlier = before.as_ref().and_then(|before| before.topic_by_id(topic.id));
+            let earlier = earlier.filter(|earlier| !Arc::ptr_eq(earlier, topic));
+            for (index, partition) in topic.partitions() {
+                let key = (topic.id, index);
+                hosts.extend(&partition.replicas);
+                self.has_foreign_moves |=
+                    is_in_progress(partition) && !run.moves.get(&key).is_some_and(|own| heads_for(partition, &own.to));
+                let earlier = earlier.and_then(|earlier| earlier.partition(index));
+                if earlier.is_some_and(|earlier| !target_of(earlier).eq(target_of(partition))) {
+                    let mover = mover(key, partition);
+                    self.moved.insert(key, (mover, now));
+                    news.reassigned.extend((mover == Mover::User).then_some(key));
+                }
+            }
+        }
+        news.of_brokers = self.observe_brokers(image, hosts, now);
+        news
+    }
+
+    fn observe_brokers(&mut self, image: &Image, hosts: BTreeSet<BrokerId>, now: Duration) -> bool {
+        let away = hosts.iter().filter(|id| !image.is_active(**id));
+        self.away_since = away.map(|id| (*id, self.away_since.get(id).copied().unwrap_or(now))).collect();
+        // A broker that loses its last replica while it could take more is meant to be empty.
+        self.known_empty.extend(self.hosts.difference(&hosts));
+        self.known_empty.retain(|id| is_open(image, *id) && !hosts.contains(id));
+        self.new_brokers.retain(|id| is_open(image, *id));
+        for broker in image.brokers().filter(|broker| is_open(image, broker.id) && !hosts.contains(&broker.id)) {
+            // The first brokers of a cluster get their replicas as topics are created.
+            if self.known_empty.insert(broker.id) && !hosts.is_empty() {
+                self.new_brokers.insert(broker.id);
+            }
+        }
+        self.hosts = hosts;
+        let active = image.brokers().filter(|broker| broker.is_active());
+        let active = active.map(|broker| (broker.id, (broker.epoch, !broker.is_cordoned()))).collect();
+        std::mem::replace(&mut self.active, active) != self.active
+    }
+}

@@ -1,0 +1,60 @@
+//! Automatic balancing (`auto.balance.*`).
+//!
+//! The [`Balancer`] examines all partitions and plans, so it runs beside the controller's task, on committed metadata. The controller
+//! only carries out its small [`BalanceStep`]s, and checks each against the current metadata. What a successor must know is in the
+//! metadata, as the [`BalanceRun`].
+
+mod balancer;
+mod history;
+mod loads;
+mod run;
+mod step;
+mod survey;
+
+use dohle_metadata::{Image, PartitionImage, TopicImage};
+use dohle_model::{BrokerId, PartitionIndex, TopicId};
+
+pub use balancer::Balancer;
+pub use loads::LoadReports;
+pub use run::{BalanceRun, Trigger};
+pub use step::BalanceStep;
+
+/// Identifies a partition.
+type PartitionKey = (TopicId, PartitionIndex);
+
+/// A change of the replicas of a partition, or only of their order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Move {
+    from: Vec<BrokerId>,
+    to: Vec<BrokerId>,
+}
+
+impl Move {
+    /// The brokers that have to copy the partition.
+    fn added(&self) -> impl Iterator<Item = BrokerId> {
+        self.to.iter().copied().filter(|id| !self.from.contains(id))
+    }
+
+    fn copies(&self) -> bool {
+        self.added().next().is_some()
+    }
+}
+
+fn find(image: &Image, (topic, index): PartitionKey) -> Option<(&TopicImage, &PartitionImage)> {
+    let topic = image.topic_by_id(topic)?;
+    Some((topic, topic.partition(index)?))
+}
+
+/// The replicas of a partition once its reassignment, if it has one, is complete.
+fn target_of(partition: &PartitionImage) -> impl Iterator<Item = BrokerId> {
+    partition.replicas.iter().copied().filter(|id| !partition.removing_replicas.contains(id))
+}
+
+fn heads_for(partition: &PartitionImage, replicas: &[BrokerId]) -> bool {
+    target_of(partition).eq(replicas.iter().copied())
+}
+
+/// Whether a broker may get replicas.
+fn is_open(image: &Image, id: BrokerId) -> bool {
+    image.broker(id).is_some_and(|broker| broker.is_active() && !broker.is_cordoned())
+}

@@ -1,0 +1,153 @@
+//! The part of automatic balancing that the controller's task does: it starts, cancels and concludes a few moves, with their throttles.
+//! Its cost does not depend on the size of the cluster.
+
+use dohle_metadata::config_resource_type::TOPIC;
+use dohle_metadata::{Image, TopicImage};
+use dohle_model::{BrokerId, PartitionIndex};
+use dohle_protocol::records::metadata::{ConfigRecord, MetadataRecord};
+
+use super::run::{BalanceRun, Trigger, broker_setting};
+use super::{Move, PartitionKey, find, heads_for, is_open};
+use crate::Controller;
+use crate::decision::Context;
+use crate::partition_change::{Assignment, Election, PartitionChange};
+use crate::partition_reassignments::{cancel, is_in_progress, reassign};
+
+const LEADER_RATE: &str = "leader.replication.throttled.rate";
+const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
+const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
+const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
+
+/// What the [`Balancer`](super::Balancer) asks of the controller. Whatever no longer fits the metadata is left out.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BalanceStep {
+    pub(super) trigger: Option<Trigger>,
+    pub(super) planned: usize,
+    pub(super) cancelled: Vec<PartitionKey>,
+    pub(super) started: Vec<(PartitionKey, Move)>,
+    pub(super) removes_rates: bool,
+    pub(super) moves_max: usize,
+    /// In bytes per second.
+    pub(super) throttled_rate: u64,
+}
+
+impl Controller {
+    /// Carries out a step of automatic balancing.
+    pub fn balance(&mut self, step: &BalanceStep) {
+        let mut run = BalanceRun::of(self.image());
+        for (key, own) in run.moves.clone() {
+            if step.cancelled.contains(&key) {
+                self.change(|context| cancellation(context, key, &own).into_iter().collect());
+            }
+            if find(self.image(), key).is_none_or(|(_, partition)| !is_in_progress(partition)) {
+                self.change(|context| conclusion(context, key, &own));
+                run.moves.remove(&key);
+            }
+        }
+        for (key, planned) in &step.started {
+            self.change(|context| start(context, step, *key, planned, &mut run).unwrap_or_default());
+        }
+        if step.removes_rates && run.moves.is_empty() {
+            for ((broker, property), rate) in std::mem::take(&mut run.rates) {
+                // Another value is a user's.
+                if self.image().broker_overrides(Some(broker)).get(&property) == Some(&rate) {
+                    self.change(|_| vec![broker_setting(broker, &property, None)]);
+                }
+            }
+        }
+        (run.trigger, run.planned) = (step.trigger, step.planned);
+        self.change(|context| run.records(context.image));
+    }
+}
+
+/// Starts a move, unless its partition or its brokers have changed since it was planned.
+fn start(
+    context: &Context<'_>,
+    step: &BalanceStep,
+    key: PartitionKey,
+    planned: &Move,
+    run: &mut BalanceRun,
+) -> Option<Vec<MetadataRecord>> {
+    let (image, index) = (context.image, key.1);
+    let (topic, partition) = find(image, key)?;
+    if partition.replicas != planned.from || is_in_progress(partition) || partition.leader.is_none() {
+        return None;
+    }
+    if !planned.copies() {
+        let assignment = Assignment { replicas: planned.to.clone(), adding: Vec::new(), removing: Vec::new() };
+        let change = PartitionChange::new(context, topic, partition).assign(assignment).elect(Election::Preferred);
+        return Some(vec![change.record(topic.id, index)?.into()]);
+    }
+    if run.moves.len() >= step.moves_max || !planned.added().all(|id| is_open(image, id)) {
+        return None;
+    }
+    let change = reassign(context, topic, index, partition, planned.to.clone(), false).ok()??;
+    let mut records = throttled_replicas(image, topic, index, planned, Listing::Add);
+    let leaders = planned.from.iter().map(|id| (*id, LEADER_RATE));
+    for (broker, property) in leaders.chain(planned.added().map(|id| (id, FOLLOWER_RATE))) {
+        let has_rate = [Some(broker), None].into_iter().any(|it| image.broker_overrides(it).contains_key(property));
+        if !has_rate {
+            records.push(broker_setting(broker, property, Some(step.throttled_rate.to_string())));
+            run.rates.insert((broker, property.to_owned()), step.throttled_rate.to_string());
+        }
+    }
+    records.push(change.into());
+    run.moves.insert(key, planned.clone());
+    let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect::<Vec<_>>();
+    let (from, to) = (ids(&planned.from), ids(&planned.to));
+    tracing::info!(topic = %topic.name, partition = %index, ?from, ?to, "automatic balancing moves a partition");
+    Some(records)
+}
+
+fn cancellation(context: &Context<'_>, key: PartitionKey, own: &Move) -> Option<MetadataRecord> {
+    let (topic, partition) = find(context.image, key).filter(|(_, partition)| heads_for(partition, &own.to))?;
+    let change = cancel(context, topic, key.1, partition).ok()??;
+    tracing::info!(
+        topic = %topic.name,
+        partition = %key.1,
+        "automatic balancing cancels a move: its new broker is away or cordoned"
+    );
+    Some(change.into())
+}
+
+/// Ends the throttling of a partition, and lets its new preferred replica lead.
+fn conclusion(context: &Context<'_>, key: PartitionKey, own: &Move) -> Vec<MetadataRecord> {
+    let Some((topic, partition)) = find(context.image, key) else { return Vec::new() };
+    let mut records = throttled_replicas(context.image, topic, key.1, own, Listing::Remove);
+    if partition.replicas == own.to {
+        let change = PartitionChange::new(context, topic, partition).elect(Election::Preferred);
+        records.extend(change.record(topic.id, key.1).map(MetadataRecord::from));
+    }
+    records
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Listing {
+    Add,
+    Remove,
+}
+
+/// Changes the entries of a move in the topic's lists of throttled replicas, and leaves all others.
+fn throttled_replicas(
+    image: &Image,
+    topic: &TopicImage,
+    index: PartitionIndex,
+    own: &Move,
+    listing: Listing,
+) -> Vec<MetadataRecord> {
+    let change = |(name, brokers): (&str, Vec<BrokerId>)| {
+        let before = image.topic_override(&topic.name, name);
+        let own: Vec<String> = brokers.iter().map(|broker| format!("{index}:{broker}")).collect();
+        let listed = before.unwrap_or_default().split(',').map(str::trim).filter(|entry| !entry.is_empty());
+        let mut entries: Vec<&str> = listed.filter(|entry| !own.iter().any(|own| own == entry)).collect();
+        if listing == Listing::Add && !entries.contains(&"*") {
+            entries.extend(own.iter().map(String::as_str));
+        }
+        let value = (!entries.is_empty()).then(|| entries.join(","));
+        let resource_name = topic.name.to_string();
+        (value.as_deref() != before)
+            .then(|| ConfigRecord { resource_type: TOPIC, resource_name, name: name.to_owned(), value }.into())
+    };
+    let lists = [(LEADER_REPLICAS, own.from.clone()), (FOLLOWER_REPLICAS, own.added().collect())];
+    lists.into_iter().filter_map(change).collect()
+}

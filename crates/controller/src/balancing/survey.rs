@@ -1,0 +1,103 @@
+//! The cluster as the planner sees it.
+
+use std::collections::BTreeSet;
+
+use dohle_balancer::{Broker, BrokerState, Cluster, Goal, Load, Partition, Replica};
+use dohle_metadata::Image;
+use dohle_model::BrokerId;
+
+use super::loads::LoadReports;
+use super::{Move, PartitionKey};
+use crate::partition_reassignments::is_in_progress;
+
+/// One aspect of a broker's load.
+struct Measure {
+    name: &'static str,
+    of: fn(&Load) -> u64,
+    /// A difference from the average that is not worth a move.
+    negligible: u64,
+}
+
+const MEASURES: [Measure; 5] = [
+    Measure { name: "replicas", of: |load| load.replicas as u64, negligible: 1 },
+    Measure { name: "leaders", of: |load| load.leaders as u64, negligible: 1 },
+    Measure { name: "bytes", of: |load| load.size_bytes, negligible: 1 << 20 },
+    Measure { name: "bytes in per second", of: |load| load.bytes_in, negligible: 32 << 10 },
+    Measure { name: "bytes out per second", of: |load| load.bytes_out, negligible: 32 << 10 },
+];
+
+/// The input of the planner, and the identity of its partitions.
+pub(super) struct Survey {
+    cluster: Cluster,
+    keys: Vec<PartitionKey>,
+}
+
+impl Survey {
+    /// Brokers in `absent` lose their replicas. Partitions for which `stays` is true do not move.
+    pub(super) fn new(
+        image: &Image,
+        reports: &LoadReports,
+        absent: &BTreeSet<BrokerId>,
+        stays: &dyn Fn(PartitionKey) -> bool,
+    ) -> Self {
+        let loads = reports.by_partition(image);
+        let mut ids: BTreeSet<BrokerId> = image.brokers().map(|broker| broker.id).collect();
+        let (mut partitions, mut keys) = (Vec::new(), Vec::new());
+        for (number, topic) in (0..).zip(image.topics()) {
+            for (index, partition) in topic.partitions() {
+                let key = (topic.id, index);
+                let values = loads.get(&key).map_or([0; 3], |it| [it.size_bytes, it.bytes_in, it.bytes_out]);
+                let [size_bytes, bytes_in, bytes_out] = values.map(|value| u64::try_from(value).unwrap_or(0));
+                ids.extend(&partition.replicas);
+                keys.push(key);
+                let is_down = |id: &BrokerId| !image.is_active(*id) && !absent.contains(id);
+                let is_unsettled =
+                    partition.leader.is_none() || is_in_progress(partition) || partition.replicas.iter().any(is_down);
+                partitions.push(Partition {
+                    topic: number,
+                    replicas: partition.replicas.iter().map(|id| Replica { broker: *id, disk: None }).collect(),
+                    size_bytes,
+                    bytes_in,
+                    bytes_out,
+                    is_pinned: is_unsettled || stays(key),
+                });
+            }
+        }
+        let broker = |id: BrokerId| {
+            let state = match image.broker(id).filter(|broker| broker.is_active()) {
+                Some(broker) if broker.is_cordoned() => BrokerState::Cordoned,
+                Some(_) => BrokerState::Open,
+                None if absent.contains(&id) => BrokerState::Draining,
+                None => BrokerState::Down,
+            };
+            Broker { id, rack: image.broker(id).and_then(|broker| broker.rack.clone()), state, disks: Vec::new() }
+        };
+        Self { cluster: Cluster { brokers: ids.into_iter().map(broker).collect(), partitions }, keys }
+    }
+
+    /// Describes a load that differs from the average of the brokers that take replicas by more than `percentage`.
+    pub(super) fn imbalance(&self, percentage: u64) -> Option<String> {
+        let loads = self.cluster.loads();
+        let open = self.cluster.brokers.iter().filter(|broker| broker.state == BrokerState::Open);
+        let open: Vec<(BrokerId, &Load)> = open.filter_map(|it| Some((it.id, loads.get(&it.id)?))).collect();
+        MEASURES.iter().find_map(|Measure { name, of, negligible }| {
+            let sum = open.iter().fold(0_u64, |sum, (_, load)| sum.saturating_add(of(load)));
+            let average = sum.checked_div(open.len() as u64)?;
+            let values = open.iter().map(|(id, load)| (id, of(load)));
+            let (id, value) = values.max_by_key(|(_, value)| value.abs_diff(average))?;
+            let allowed = (average.saturating_mul(percentage) / 100).max(*negligible);
+            (value.abs_diff(average) > allowed).then(|| format!("{name} of broker {id}: {value}, on average {average}"))
+        })
+    }
+
+    /// Returns the moves, and the number of replicas that cannot leave an absent broker.
+    pub(super) fn plan(&self, goal: Goal) -> (Vec<(PartitionKey, Move)>, usize) {
+        let plan = dohle_balancer::plan(&self.cluster, goal);
+        let ids = |replicas: &[Replica]| replicas.iter().map(|replica| replica.broker).collect();
+        let moves = plan.moves.iter().map(|planned| {
+            let from = ids(&self.cluster.partitions[planned.partition].replicas);
+            (self.keys[planned.partition], Move { from, to: ids(&planned.replicas) })
+        });
+        (moves.collect(), plan.stuck.len())
+    }
+}

@@ -1,0 +1,74 @@
+//! The properties of safe stops and of automatic balancing, which Apache Kafka does not have.
+
+use std::time::Duration;
+
+use dohle_config::property::{Scope, properties};
+use dohle_config::{ServerConfig, Value};
+
+/// `safe.shutdown.timeout.ms`. `None` if a node stops without asking.
+#[must_use]
+pub fn safe_shutdown_timeout(config: &ServerConfig) -> Option<Duration> {
+    duration(config, "safe.shutdown.timeout.ms").filter(|timeout| !timeout.is_zero())
+}
+
+/// The properties `auto.balance.*`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BalanceSettings {
+    /// Whether the controller starts moves.
+    pub is_enabled: bool,
+    /// How long nothing starts after a broker has joined or left, or a user has reassigned a partition.
+    pub delay: Duration,
+    /// How long a broker may stay away and keep its replicas. `None` for ever.
+    pub absence_max: Option<Duration>,
+    /// By how much the load of a broker may differ from the average.
+    pub imbalance_percentage: u64,
+    /// How long an imbalance must last.
+    pub imbalance_duration: Duration,
+    /// How long an imbalance does not move a partition that has been moved.
+    pub cooldown: Duration,
+    /// The number of partitions that are copied at a time.
+    pub moves_max: usize,
+    /// The throttled rate of each broker, in bytes per second.
+    pub throttled_rate: u64,
+}
+
+impl BalanceSettings {
+    /// Reads the settings of a node.
+    #[must_use]
+    pub fn of(config: &ServerConfig) -> Self {
+        let time = |name| duration(config, name).unwrap_or_default();
+        let count = |name| number(config, name).unwrap_or(1);
+        Self {
+            is_enabled: value(config, "auto.balance.enable") == Value::Boolean(true),
+            delay: time("auto.balance.delay.ms"),
+            absence_max: duration(config, "auto.balance.broker.absence.ms"),
+            imbalance_percentage: count("auto.balance.imbalance.percentage"),
+            imbalance_duration: time("auto.balance.imbalance.duration.ms"),
+            cooldown: time("auto.balance.partition.cooldown.ms"),
+            moves_max: usize::try_from(count("auto.balance.max.concurrent.moves")).unwrap_or(usize::MAX),
+            throttled_rate: count("auto.balance.throttle.bytes.per.second"),
+        }
+    }
+
+    /// How often brokers report their load, and the controller looks for an imbalance: several times within both waits.
+    #[must_use]
+    pub fn report_interval(&self) -> Duration {
+        (self.delay / 2).min(self.imbalance_duration / 10).clamp(Duration::from_secs(1), Duration::from_secs(30))
+    }
+}
+
+/// A node does not start with a value that is invalid.
+fn value(config: &ServerConfig, name: &str) -> Value {
+    let property = properties().find(Scope::Dohle, name).expect("the table has the property");
+    let set = config.static_values().get(name).and_then(|text| property.parse(text).ok());
+    set.unwrap_or_else(|| property.default_value())
+}
+
+/// `None` for a negative number.
+fn number(config: &ServerConfig, name: &str) -> Option<u64> {
+    u64::try_from(value(config, name).as_i64()?).ok()
+}
+
+fn duration(config: &ServerConfig, name: &str) -> Option<Duration> {
+    number(config, name).map(Duration::from_millis)
+}

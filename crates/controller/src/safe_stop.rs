@@ -1,0 +1,242 @@
+//! AdmitStop: whether the cluster can do without a node that has been told to stop.
+//!
+//! An admission is a change of the metadata, so that it binds every later decision, also those of another controller. The broker
+//! begins its controlled shutdown, which takes it out of all in-sync replicas, and the registration of the controller gets the feature
+//! [`STOPPING`]. Both last until the node's next process registers. Nodes of earlier releases can replay both records.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dohle_metadata::{BrokerImage, ControllerImage, Image, PartitionImage, TopicImage};
+use dohle_model::{BrokerId, PartitionIndex, TopicId, Uuid};
+use dohle_protocol::messages::{AdmitStopRequest, AdmitStopResponse};
+use dohle_protocol::records::metadata::register_controller_record::{ControllerEndpoint, ControllerFeature};
+use dohle_protocol::records::metadata::{BrokerRegistrationChangeRecord, MetadataRecord, RegisterControllerRecord};
+
+use crate::decision::{Context, Decision, MIN_INSYNC_REPLICAS};
+use crate::leadership::broker_leaves;
+use crate::sessions::Sessions;
+
+/// The feature in the registration of a controller whose stop has been admitted. Clients never see it.
+const STOPPING: &str = "dohle.stopping";
+
+/// The number of partitions that a response names.
+const NAMED_MAX: usize = 10;
+
+/// A node that has not asked for this long has stopped without an admission.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+/// What the leader of the quorum knows about a voter that answers it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VoterContact {
+    /// Its `node.id`.
+    pub id: i32,
+    /// The time since its last answer.
+    pub silence: Duration,
+    /// The offset of the last entry that it has.
+    pub offset: i64,
+}
+
+/// A node that has asked and has not been admitted.
+#[derive(Debug)]
+struct WaitingNode {
+    /// The broker epoch and the controller's incarnation, which identify the process.
+    process: (i64, Uuid),
+    /// When it first asked. Only nodes that have shown since then that they are alive can stand in for it: one that has just been
+    /// killed stays in the in-sync replicas until its session expires.
+    since: Duration,
+    /// When it last asked.
+    asked: Duration,
+    /// The committed offset at that time, which a voter must have to count.
+    offset: i64,
+    /// Some of the partitions that it waits for. While one of them remains, a request does not examine all partitions.
+    partitions: Vec<(TopicId, PartitionIndex)>,
+}
+
+/// The nodes that wait for their stop. A new leader does without this state, because they ask again.
+#[derive(Debug, Default)]
+pub(crate) struct SafeStops {
+    waiting: BTreeMap<i32, WaitingNode>,
+    pub(crate) voters: Vec<VoterContact>,
+}
+
+impl SafeStops {
+    /// Admits a stop, or names what prevents it. A request that is repeated after an admission is admitted again.
+    pub(crate) fn admit(
+        &mut self,
+        context: &Context<'_>,
+        sessions: &Sessions,
+        committed_offset: i64,
+        request: &AdmitStopRequest,
+        now: Duration,
+    ) -> Decision<AdmitStopResponse> {
+        let (image, id) = (context.image, request.node_id);
+        let process = (request.broker_epoch, request.controller_incarnation_id);
+        let known = self.waiting.remove(&id).filter(|node| node.process == process);
+        let new = WaitingNode { process, since: now, asked: now, offset: committed_offset, partitions: Vec::new() };
+        let mut node = known.map_or(new, |known| WaitingNode { asked: now, ..known });
+
+        let broker = image.broker(BrokerId(id)).filter(|broker| broker.epoch.0 == request.broker_epoch);
+        let mut obstacles = Vec::new();
+        if let Some(broker) = broker.filter(|broker| broker.is_active()) {
+            let since = node.since;
+            let rule = InSyncRule {
+                image,
+                broker: broker.id,
+                default_min: request.min_insync_replicas,
+                is_alive: &|other| sessions.has_heard(other, since),
+            };
+            obstacles = rule.obstacles(&mut node.partitions);
+        }
+        let registration = image.controller(id).filter(|it| it.incarnation_id == request.controller_incarnation_id);
+        let unmarked = registration.filter(|registration| !is_stopping(registration));
+        // Fewer than three voters could never do without one.
+        let is_needed = context.voters.len() >= 3 && context.voters.contains(&id);
+        if is_needed && unmarked.is_some() {
+            obstacles.extend(self.quorum_obstacle(context, id, &node, now));
+        } else if is_needed && registration.is_none() && request.controller_incarnation_id != Uuid::ZERO {
+            obstacles.push(format!("controller {id} has not registered yet"));
+        }
+        if !obstacles.is_empty() {
+            self.waiting.insert(id, node);
+            return Decision::unchanged(AdmitStopResponse { obstacles, ..Default::default() });
+        }
+
+        let mut records: Vec<MetadataRecord> = unmarked.map(stopping_record).into_iter().collect();
+        if let Some(broker) = broker.filter(|broker| !broker.in_controlled_shutdown) {
+            records.extend(shutdown_records(context, broker));
+        }
+        if !records.is_empty() {
+            tracing::info!(node = id, "admitting the stop of a node: the cluster can do without it");
+        }
+        Decision { records, response: AdmitStopResponse { is_admitted: true, ..Default::default() } }
+    }
+
+    /// The number of nodes that wait.
+    pub(crate) fn waiting_count(&self, now: Duration) -> usize {
+        self.waiting.values().filter(|node| now < node.asked + SILENCE_MAX).count()
+    }
+
+    fn quorum_obstacle(&self, context: &Context<'_>, id: i32, node: &WaitingNode, now: Duration) -> Option<String> {
+        let absence = |voter: i32| {
+            let hands_over = |broker: &BrokerImage| broker.in_controlled_shutdown && !broker.fenced;
+            if context.image.controller(voter).is_some_and(is_stopping)
+                || context.image.broker(BrokerId(voter)).is_some_and(hands_over)
+            {
+                return Some("is stopping or has not returned");
+            }
+            match self.voters.iter().find(|contact| contact.id == voter) {
+                None => Some("does not answer"),
+                Some(contact) if contact.offset < node.offset => Some("is catching up"),
+                Some(contact) if contact.silence > now.saturating_sub(node.since) => Some("has yet to answer"),
+                Some(_) => None,
+            }
+        };
+        let others = context.voters.iter().copied().filter(|voter| *voter != id);
+        let absent: Vec<String> =
+            others.filter_map(|voter| Some(format!("controller {voter} {}", absence(voter)?))).collect();
+        let (voters, majority) = (context.voters.len(), context.voters.len() / 2 + 1);
+        (voters - 1 - absent.len() < majority)
+            .then(|| format!("the quorum needs {majority} of its {voters} voters, and {}", absent.join(", and ")))
+    }
+}
+
+/// Names some of the partitions that would fall below `min.insync.replicas` without a broker, according to the metadata alone.
+/// `default_min` is the broker's value for topics without their own.
+#[must_use]
+pub fn partitions_in_need(image: &Image, broker: BrokerId, default_min: i32) -> Vec<String> {
+    InSyncRule { image, broker, default_min, is_alive: &|_| true }.obstacles(&mut Vec::new())
+}
+
+/// The condition that partitions keep `min.insync.replicas` without a broker.
+struct InSyncRule<'a> {
+    image: &'a Image,
+    broker: BrokerId,
+    default_min: i32,
+    is_alive: &'a dyn Fn(BrokerId) -> bool,
+}
+
+impl InSyncRule<'_> {
+    /// Describes some partitions that need the broker. `found` has those of the last call, and receives those of this one.
+    fn obstacles(&self, found: &mut Vec<(TopicId, PartitionIndex)>) -> Vec<String> {
+        let earlier = found.iter().filter_map(|(id, index)| {
+            let topic = self.image.topic_by_id(*id)?;
+            Some(((*id, *index), self.obstacle(topic, *index, topic.partition(*index)?)?))
+        });
+        let mut current: Vec<_> = earlier.collect();
+        if current.is_empty() {
+            let all = self.image.partitions().filter_map(|(topic, index, partition)| {
+                Some(((topic.id, index), self.obstacle(topic, index, partition)?))
+            });
+            current = all.take(NAMED_MAX + 1).collect();
+        }
+        let (partitions, mut texts): (Vec<_>, Vec<_>) = current.into_iter().unzip();
+        *found = partitions;
+        if let Some(last) = texts.get_mut(NAMED_MAX) {
+            "further partitions".clone_into(last);
+        }
+        texts
+    }
+
+    fn obstacle(&self, topic: &TopicImage, index: PartitionIndex, partition: &PartitionImage) -> Option<String> {
+        if !partition.isr.contains(&self.broker) {
+            return None;
+        }
+        let own = self.image.topic_override(&topic.name, MIN_INSYNC_REPLICAS).and_then(|text| text.trim().parse().ok());
+        let min = usize::try_from(own.unwrap_or(self.default_min)).unwrap_or(1).max(1);
+        // A reassignment gives a partition more replicas only for a while.
+        let passing = partition.adding_replicas.len().min(partition.removing_replicas.len());
+        if partition.replicas.len() - passing <= min {
+            return None;
+        }
+        let others = || partition.replicas.iter().copied().filter(|id| *id != self.broker);
+        let absence = |id: BrokerId| match partition.isr.contains(&id) && self.image.is_active(id) {
+            true => (!(self.is_alive)(id)).then_some("has yet to send a heartbeat"),
+            false => Some("is out of sync"),
+        };
+        if others().filter(|id| absence(*id).is_none()).count() >= min {
+            return None;
+        }
+        let absent: Vec<String> = others().filter_map(|id| Some(format!("broker {id} {}", absence(id)?))).collect();
+        Some(format!("partition {}-{index} has min.insync.replicas={min}, and {}", topic.name, absent.join(", and ")))
+    }
+}
+
+fn is_stopping(controller: &ControllerImage) -> bool {
+    controller.features.contains_key(STOPPING)
+}
+
+/// Repeats the registration of a controller, with [`STOPPING`].
+fn stopping_record(controller: &ControllerImage) -> MetadataRecord {
+    let end_points = controller.endpoints.iter().map(|endpoint| ControllerEndpoint {
+        name: endpoint.name.clone(),
+        host: endpoint.host.clone(),
+        port: endpoint.port,
+        security_protocol: endpoint.security_protocol,
+    });
+    let features = controller.features.iter().map(|(name, range)| (name.as_str(), range.min, range.max));
+    let features = features.chain([(STOPPING, 0, 1)]).map(|(name, min, max)| ControllerFeature {
+        name: name.to_owned(),
+        min_supported_version: min,
+        max_supported_version: max,
+    });
+    let record = RegisterControllerRecord {
+        controller_id: controller.id,
+        incarnation_id: controller.incarnation_id,
+        zk_migration_ready: false,
+        end_points: end_points.collect(),
+        features: features.collect(),
+    };
+    record.into()
+}
+
+/// Begins the controlled shutdown of a broker. That also keeps a fenced one from returning to the in-sync replicas.
+fn shutdown_records(context: &Context<'_>, broker: &BrokerImage) -> Vec<MetadataRecord> {
+    let change = BrokerRegistrationChangeRecord {
+        broker_id: broker.id.0,
+        broker_epoch: broker.epoch.0,
+        in_controlled_shutdown: 1,
+        ..Default::default()
+    };
+    std::iter::once(change.into()).chain(broker_leaves(context, broker.id)).collect()
+}

@@ -1,0 +1,283 @@
+//! Automatic balancing, with followers that copy a partition in one tick.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dohle_model::BrokerId;
+use dohle_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+use dohle_protocol::messages::report_load_request::PartitionLoad;
+use dohle_protocol::messages::{AlterPartitionReassignmentsRequest, ReportLoadRequest};
+use dohle_protocol::records::metadata::{ConfigRecord, MetadataRecord};
+use proptest::prelude::*;
+
+use super::cluster::{Cluster, new_topic};
+use crate::partition_change::PartitionChange;
+use crate::{BalanceRun, BalanceSettings, Balancer, Trigger};
+
+const TICK: Duration = Duration::from_secs(10);
+const RATE: &str = "follower.replication.throttled.rate";
+
+fn settings() -> BalanceSettings {
+    BalanceSettings {
+        is_enabled: true,
+        delay: 2 * TICK,
+        absence_max: Some(10 * TICK),
+        imbalance_percentage: 20,
+        imbalance_duration: 20 * TICK,
+        cooldown: 1000 * TICK,
+        moves_max: 2,
+        throttled_rate: 1000,
+    }
+}
+
+struct Balanced {
+    cluster: Cluster,
+    balancer: Balancer,
+    /// The bytes per second that producers write to each partition of `t`.
+    traffic: Vec<i64>,
+}
+
+impl Balanced {
+    /// Three brokers with twelve partitions of two replicas.
+    fn new() -> Self {
+        let mut cluster = Cluster::of(&[1, 2, 3]);
+        cluster.create(vec![new_topic("t", 12, 2)]);
+        let mut balanced = Self { cluster, balancer: Balancer::new(settings()), traffic: vec![0; 12] };
+        balanced.run(3);
+        balanced
+    }
+
+    /// Lets time pass, without any progress of the followers.
+    fn check(&mut self) {
+        let Self { cluster, balancer, traffic } = self;
+        cluster.now += TICK;
+        let topic_id = cluster.committed.topic("t").unwrap().id.0;
+        let load = |(partition_index, bytes_in): (i32, &i64)| PartitionLoad {
+            topic_id,
+            partition_index,
+            bytes_in: *bytes_in,
+            ..Default::default()
+        };
+        for broker in cluster.committed.brokers() {
+            let partitions = (0..).zip(&*traffic).map(load).collect();
+            let report = ReportLoadRequest { broker_id: broker.id.0, broker_epoch: broker.epoch.0, partitions };
+            assert_eq!(cluster.controller.report_load(&report, cluster.now).error_code, 0);
+        }
+        let reports = cluster.controller.load_reports(cluster.now);
+        if let Some(step) = balancer.check(&cluster.committed, &reports, cluster.now) {
+            cluster.controller.balance(&step);
+            cluster.commit();
+        }
+        assert!(BalanceRun::of(&cluster.committed).move_count() <= 2);
+    }
+
+    /// Lets all replicas on active brokers catch up.
+    fn copy(&mut self) {
+        self.cluster.controller.change(|context| {
+            let changes = context.image.partitions().filter_map(|(topic, index, partition)| {
+                let isr = partition.replicas.iter().copied().filter(|id| context.image.is_active(*id)).collect();
+                let is_moving = !partition.adding_replicas.is_empty();
+                PartitionChange::new(context, topic, partition)
+                    .in_sync(isr)
+                    .record(topic.id, index)
+                    .filter(|_| is_moving)
+            });
+            changes.map(MetadataRecord::from).collect()
+        });
+        self.cluster.commit();
+    }
+
+    fn run(&mut self, ticks: usize) {
+        for _ in 0..ticks {
+            self.check();
+            self.copy();
+        }
+    }
+
+    /// Adds broker 4, and waits for the first moves.
+    fn begin_to_fill(&mut self) {
+        self.cluster.join(4);
+        for _ in 0..10 {
+            self.check();
+        }
+        assert_eq!((self.stored().trigger, self.stored().move_count()), (Some(Trigger::NewBroker), 2));
+    }
+
+    fn stored(&self) -> BalanceRun {
+        BalanceRun::of(&self.cluster.committed)
+    }
+
+    fn assignment(&self) -> Vec<Vec<BrokerId>> {
+        self.cluster.committed.partitions().map(|(.., partition)| partition.replicas.clone()).collect()
+    }
+
+    fn replica_counts(&self) -> Vec<(i32, usize)> {
+        let mut counts = BTreeMap::new();
+        self.assignment().into_iter().flatten().for_each(|id| *counts.entry(id.0).or_default() += 1);
+        counts.into_iter().collect()
+    }
+
+    fn reassign(&mut self, partition_index: i32, replicas: Option<Vec<i32>>) {
+        let partitions = vec![ReassignablePartition { partition_index, replicas }];
+        let topics = vec![ReassignableTopic { name: "t".to_owned(), partitions }];
+        let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
+        let response = self.cluster.controller.alter_partition_reassignments(&request);
+        assert_eq!(response.responses[0].partitions[0].error_message, None);
+        self.cluster.commit();
+    }
+
+    fn moving(&self) -> Vec<i32> {
+        let moving = self.cluster.committed.partitions().filter(|(.., it)| !it.adding_replicas.is_empty());
+        moving.map(|(_, index, _)| index.0).collect()
+    }
+
+    fn assert_nothing_is_left(&self) {
+        assert_eq!(
+            self.cluster.committed.configured().collect::<Vec<_>>(),
+            Vec::<&_>::new(),
+            "throttles or state remain"
+        );
+    }
+}
+
+const EVEN: [(i32, usize); 4] = [(1, 6), (2, 6), (3, 6), (4, 6)];
+
+#[test]
+fn new_broker_is_filled_with_throttles_that_are_removed_afterwards() {
+    let mut it = Balanced::new();
+    it.begin_to_fill();
+    assert_eq!(it.cluster.committed.broker_overrides(Some(BrokerId(4)))[RATE], "1000");
+    let listed = it.cluster.committed.topic_override(&"t".into(), "follower.replication.throttled.replicas").unwrap();
+    assert!(it.moving().iter().all(|index| listed.split(',').any(|entry| entry == format!("{index}:4"))), "{listed}");
+    it.run(10);
+    assert_eq!(it.replica_counts(), EVEN);
+    let led = it.cluster.committed.partitions().filter(|(.., partition)| partition.leader == Some(BrokerId(4)));
+    assert_eq!(led.count(), 3);
+    it.assert_nothing_is_left();
+    let before = it.assignment();
+    it.run(50);
+    assert_eq!(it.assignment(), before);
+}
+
+#[test]
+fn rate_of_a_user_is_neither_replaced_nor_removed() {
+    let mut it = Balanced::new();
+    let value = Some("7".to_owned());
+    let own = ConfigRecord { resource_type: 4, resource_name: "4".to_owned(), name: RATE.to_owned(), value };
+    it.cluster.controller.change(|_| vec![own.into()]);
+    it.begin_to_fill();
+    it.run(10);
+    assert_eq!(it.cluster.committed.broker_overrides(Some(BrokerId(4)))[RATE], "7");
+}
+
+#[test]
+fn successor_without_any_history_finishes_the_work() {
+    let mut it = Balanced::new();
+    it.begin_to_fill();
+    it.cluster.fail_over();
+    it.balancer = Balancer::new(settings());
+    it.run(12);
+    assert_eq!(it.replica_counts(), EVEN);
+    it.assert_nothing_is_left();
+}
+
+#[test]
+fn successor_without_the_setting_only_cleans_up() {
+    let mut it = Balanced::new();
+    it.begin_to_fill();
+    it.balancer = Balancer::new(BalanceSettings { is_enabled: false, ..settings() });
+    it.run(30);
+    assert_eq!(it.replica_counts()[3], (4, 2));
+    it.assert_nothing_is_left();
+}
+
+#[test]
+fn broker_keeps_its_replicas_until_the_limit_of_its_absence() {
+    let mut it = Balanced::new();
+    let before = it.assignment();
+    it.cluster.controller.fence_lost_broker(BrokerId(3));
+    it.cluster.commit();
+    it.run(10);
+    assert_eq!(it.assignment(), before);
+    it.run(10);
+    assert_eq!(it.replica_counts(), [(1, 12), (2, 12)]);
+    it.assert_nothing_is_left();
+}
+
+#[test]
+fn move_to_a_broker_that_has_gone_is_cancelled() {
+    let mut it = Balanced::new();
+    it.begin_to_fill();
+    it.cluster.controller.fence_lost_broker(BrokerId(4));
+    it.cluster.commit();
+    it.run(6);
+    assert_eq!(it.replica_counts(), [(1, 8), (2, 8), (3, 8)]);
+    it.assert_nothing_is_left();
+}
+
+#[test]
+fn nothing_starts_during_the_reassignment_of_a_user_and_it_is_not_undone() {
+    let mut it = Balanced::new();
+    let chosen = it.assignment().iter().position(|replicas| !replicas.contains(&BrokerId(1))).unwrap();
+    let index = i32::try_from(chosen).unwrap();
+    it.reassign(index, Some(vec![1, 2]));
+    it.cluster.join(4);
+    (0..30).for_each(|_| it.check());
+    assert_eq!(it.moving(), [index]);
+    it.run(40);
+    assert_eq!(it.assignment()[chosen], [BrokerId(1), BrokerId(2)]);
+    assert_eq!(it.replica_counts(), EVEN);
+}
+
+#[test]
+fn move_that_a_user_cancels_is_not_started_again() {
+    let mut it = Balanced::new();
+    it.begin_to_fill();
+    let cancelled = it.moving();
+    cancelled.iter().for_each(|index| it.reassign(*index, None));
+    it.run(19);
+    assert_eq!(it.replica_counts().len(), 3, "everything pauses");
+    it.run(30);
+    assert_eq!(it.replica_counts().len(), 4);
+    assert!(cancelled.iter().all(|index| !it.cluster.partition("t", *index).replicas.contains(&BrokerId(4))));
+}
+
+#[test]
+fn imbalance_of_traffic_counts_only_if_it_lasts() {
+    let mut it = Balanced::new();
+    let before = it.assignment();
+    let hot: Vec<i64> = before.iter().map(|replicas| if replicas[0] == BrokerId(1) { 1 << 20 } else { 0 }).collect();
+    for _ in 0..3 {
+        it.traffic.clone_from(&hot);
+        it.run(15);
+        it.traffic.fill(0);
+        it.run(1);
+    }
+    assert_eq!(it.assignment(), before);
+    it.traffic = hot;
+    it.run(25);
+    assert_ne!(it.assignment(), before);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(6))]
+
+    #[test]
+    fn shifting_traffic_moves_no_partition_twice_within_the_cooldown(
+        phases in prop::collection::vec(prop::collection::vec(prop_oneof![3 => Just(0_i64), 1 => Just(1 << 20)], 12), 4),
+    ) {
+        let mut it = Balanced::new();
+        let mut moves = [0; 12];
+        for traffic in phases {
+            it.traffic = traffic;
+            for _ in 0..30 {
+                let before = it.assignment();
+                it.run(1);
+                for (count, (before, after)) in moves.iter_mut().zip(before.iter().zip(it.assignment())) {
+                    *count += usize::from(*before != after);
+                }
+            }
+        }
+        prop_assert!(moves.iter().all(|count| *count <= 1), "{moves:?}");
+    }
+}
