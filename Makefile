@@ -48,7 +48,7 @@ MINUTES ?= 10
 
 .DEFAULT_GOAL := help
 .PHONY: help setup setup-clients build quick run cluster compile-tests test test-checked simulate simulate-quorum lint verify fix conformance conformance-slice ledger \
-	differential failover upgrade endurance bench bench-quick bench-report figures console-figures package
+	differential failover upgrade chart kubernetes endurance bench bench-quick bench-report figures console-figures package
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -93,6 +93,10 @@ simulate-quorum: setup ## Simulate controllers under random faults, 80 ms a seed
 	SEED=$(SEED) SEEDS=$(SEEDS) FROM=$(FROM) cargo test $(FOR_TESTS) --package dohle-quorum --lib -- \
 		--ignored --exact tests::chaos::simulate_quorum --nocapture
 
+.PHONY: equal-meaning
+equal-meaning: setup ## Administer Kafka 3.9, 4.3 and 4.4 at random, and compare our metadata with their checkpoints (SEED)
+	SEED=$(or $(SEED),0) cargo test $(FOR_TESTS) --package dohle-fuzzing --test equal_meaning -- --ignored
+
 lint: setup-clients ## Check formatting, lints, types and documentation
 	cargo fmt --all --check
 	cargo clippy --release --locked --workspace --all-targets -- --deny warnings
@@ -131,6 +135,17 @@ upgrade: setup-clients quick ## Upgrade a cluster node by node from another buil
 	cargo build $(FOR_TESTS) --bin failover
 	DOHLE_BIN=$${DOHLE_BIN:-$(DOHLE)} CARGO_MANIFEST_DIR=$(CURDIR)/integration-tests \
 		$(CARGO_TARGET_DIR)/release/failover upgrade $(if $(FROM),--from '$(FROM)') --out $(CARGO_TARGET_DIR)/upgrade $(ARGS)
+
+.PHONY: journeys
+journeys: setup-clients quick ## Replace running Kafkas of 3.9 to 4.4 node by node under load, and go back (FILTER=kafka_3_9 selects by the start of the name)
+	DOHLE_BIN=$${DOHLE_BIN:-$(DOHLE)} scripts/test journeys::$(FILTER) --include-ignored --test-threads 1
+
+chart: ## Lint the Helm chart, and install its examples into a Kubernetes API server (`scripts/kubernetes setup` gets the programs)
+	scripts/kubernetes chart
+
+kubernetes: quick ## Install, roll, grow and shrink the Helm chart's cluster under load, as root (ARGS="kill grow", see --help)
+	scripts/package $${DOHLE_BIN:-$(DOHLE)} $(CARGO_TARGET_DIR)/kubernetes >/dev/null
+	scripts/kubernetes cluster $(CARGO_TARGET_DIR)/kubernetes/container/root $(ARGS)
 
 endurance: quick ## Commit 100 million offsets and compact 10 million keys; continues an interrupted run (ARGS="--keys ...")
 	cargo build --release --locked --bin dohle-bench

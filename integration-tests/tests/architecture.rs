@@ -9,16 +9,17 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 use dohle_integration_tests::checkout::package_folder;
 
 /// The workspace crates that each crate may depend on. The list is kept minimal: adding an edge is a design decision.
-const ALLOWED: [(&str, &[&str]); 36] = [
+const ALLOWED: [(&str, &[&str]); 37] = [
     ("model", &[]),
     ("seams", &["model"]),
     ("config", &["model"]),
     ("protocol", &["model"]),
     ("security", &["model", "protocol"]),
     ("quotas", &[]),
+    ("balancer", &["model"]),
     ("metadata", &["model", "protocol", "security", "quotas"]),
     // The controller is pure. The only seam it uses is randomness, which is passed to each decision.
-    ("controller", &["model", "protocol", "config", "metadata", "security", "quotas", "seams"]),
+    ("controller", &["model", "protocol", "config", "metadata", "security", "quotas", "seams", "balancer"]),
     ("quorum", &["model", "protocol", "config", "metadata", "security", "controller", "seams"]),
     ("quorum-rocksdb", &["quorum"]),
     ("log", &["model", "protocol", "config", "seams"]),
@@ -39,16 +40,42 @@ const ALLOWED: [(&str, &[&str]); 36] = [
     ("telemetry", &["config", "model", "oauth", "protocol", "record-formats", "seams"]),
     ("broker", &BELOW_BROKER),
     // Kafka's tools reach brokers as any client does, with its ways to encrypt and to log in.
-    ("client", &["oauth", "kerberos", "config", "model", "protocol", "network", "security", "seams", "tls"]),
+    (
+        "client",
+        &["balancer", "oauth", "kerberos", "config", "model", "protocol", "network", "security", "seams", "tls"],
+    ),
     // An ordinary client, also within a node: it can reach nothing of a broker except through requests.
     (
         "console",
-        &["client", "record-formats", "config", "model", "network", "oauth", "protocol", "seams", "security", "tls"],
+        &[
+            "balancer",
+            "client",
+            "record-formats",
+            "config",
+            "model",
+            "network",
+            "oauth",
+            "protocol",
+            "seams",
+            "security",
+            "tls",
+        ],
     ),
     // They also replay snapshots of the metadata, and propose replicas as the controller places them.
     (
         "tools",
-        &["client", "config", "model", "protocol", "security", "seams", "metadata", "controller", "record-formats"],
+        &[
+            "balancer",
+            "client",
+            "config",
+            "model",
+            "protocol",
+            "security",
+            "seams",
+            "metadata",
+            "controller",
+            "record-formats",
+        ],
     ),
     // Reads and writes the files of a node. The binary passes in the quorum's store.
     (
@@ -86,6 +113,10 @@ const ALLOWED: [(&str, &[&str]); 36] = [
             "security",
             "telemetry",
             "tls",
+            "metadata",
+            "quorum",
+            // Starts the Kafkas whose metadata is compared with ours.
+            "integration-tests",
         ],
     ),
     // These replace external crates, and are just as independent of ours.
@@ -109,6 +140,7 @@ const BELOW_BROKER: [&str; 20] = [
     "protocol",
     "metadata",
     "quotas",
+    "balancer",
     "security",
     "controller",
     "quorum",

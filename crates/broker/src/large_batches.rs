@@ -5,10 +5,11 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dohle_config::{CompressionType, TimestampType, TopicConfig};
+use dohle_config::{CompressionType, MemoryBudget, TimestampType, TopicConfig};
 use dohle_model::TopicPartition;
 use dohle_protocol::compression::Compression;
-use dohle_protocol::validation::{ValidatedBatch, ValidationError, ValidationRules, validate};
+use dohle_protocol::record_batch::{BatchError, DECOMPRESSED_BYTES_MAX};
+use dohle_protocol::validation::{ValidatedBatch, ValidationError, ValidationRules, validate_small};
 use dohle_seams::{Offload, OffloadExt};
 use tokio::sync::Semaphore;
 
@@ -19,25 +20,34 @@ use crate::request::metering::Meter;
 pub(crate) struct LargeBatchValidator {
     offload: Arc<dyn Offload>,
     permits: Semaphore,
+    cores: u32,
 }
 
 impl LargeBatchValidator {
     /// Creates a limit of one validation per core, since each may use the memory of a codec's largest window.
     pub(crate) fn new(offload: Arc<dyn Offload>) -> Self {
         let permits = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        Self { offload, permits: Semaphore::new(permits) }
+        Self { offload, permits: Semaphore::new(permits), cores: u32::try_from(permits).unwrap_or(1) }
     }
 
-    /// Runs [`validate`] as soon as the limit permits. The work counts as request time.
+    /// Validates a batch as soon as the limit permits. The work counts as request time. With a budget, batches whose records exceed
+    /// it are refused, because compaction would hold them in memory.
     pub(crate) async fn run(
         &self,
         records: Bytes,
         rules: ValidationRules,
         now_ms: i64,
         meter: Meter,
+        budget: Option<MemoryBudget>,
     ) -> Result<ValidatedBatch, ValidationError> {
-        let _permit = self.permits.acquire().await.expect("never closed");
-        self.offload.run(move || meter.time_work(|| validate(records, &rules, now_ms))).await
+        let room = budget.map_or(usize::MAX, |budget| budget.decompressed_bytes);
+        let at_once = u32::try_from(room / DECOMPRESSED_BYTES_MAX).unwrap_or(u32::MAX).max(1);
+        let _permits = self.permits.acquire_many(self.cores.div_ceil(at_once)).await.expect("never closed");
+        let limit = room.min(DECOMPRESSED_BYTES_MAX);
+        let validate = move || {
+            validate_small(&records, &rules, now_ms, limit).unwrap_or_else(|| Err(BatchError::Expands(limit).into()))
+        };
+        self.offload.run(move || meter.time_work(validate)).await
     }
 }
 

@@ -15,6 +15,7 @@ mod coordination;
 mod deleting_records;
 mod dispatch;
 mod fetching;
+mod founding;
 mod handlers;
 mod large_batches;
 mod listen;
@@ -29,7 +30,8 @@ mod state;
 mod telemetry;
 mod topic_creation;
 
-pub use authentication::SaslConfigError;
+pub use authentication::{SaslConfigError, check_logins};
+pub use dohle_controller::safe_shutdown_timeout;
 pub use listen::Listen;
 pub use loggers::{LogLevel, Loggers, ROOT, RememberedLevels};
 pub use node::broker_role::BrokerError;

@@ -20,6 +20,7 @@ use crate::dynamic_layers::DynamicLayers;
 use crate::dynamic_rules::{is_secret_of_store, listener_property};
 use crate::group_config::{built_in_assignor, has_duplicates};
 use crate::listener_security::names_foreign_handler;
+use crate::memory_budget::{self, LIMIT_MIN_BYTES};
 use crate::property::{DefaultValue, Property, Scope, Support, properties};
 use crate::references::is_detail;
 use crate::server_config::{DerivedFields, REPLICA_SELECTORS, SHARE_PERSISTERS, ServerConfig, Sources};
@@ -31,6 +32,7 @@ use crate::value::Value;
 
 use listeners::Listeners;
 pub use roles::Roles;
+pub(crate) use roles::parse_voter;
 
 /// The properties that are supported for single listeners.
 const SERVED_OF_LISTENERS: [&str; 2] = ["max.connections", "max.connection.creation.rate"];
@@ -225,6 +227,7 @@ impl<'a> Resolution<'a> {
 
     fn check_rules(&mut self) {
         self.check_roles();
+        self.check_founders();
         self.check_quorum();
         self.check_logs();
         self.check_internal_topics();
@@ -324,6 +327,10 @@ impl<'a> Resolution<'a> {
                 "broker.heartbeat.interval.ms ({heartbeat}) should be at most half of broker.session.timeout.ms ({session})"
             ));
         }
+        let memory = self.settings.get(memory_budget::LIMIT).and_then(|limit| limit.value.trim().parse::<i64>().ok());
+        self.require(memory_budget::LIMIT, memory.is_none_or(|bytes| bytes == -1 || bytes >= LIMIT_MIN_BYTES), || {
+            format!("{} must be at least {LIMIT_MIN_BYTES}, or -1 for no limit", memory_budget::LIMIT)
+        });
         let queued = self.number("queued.max.request.bytes");
         self.require(
             "queued.max.request.bytes",
@@ -523,6 +530,6 @@ impl<'a> Resolution<'a> {
             values: self.values,
             sources,
         });
-        Ok((config, self.warnings))
+        Ok((config.within_memory(), self.warnings))
     }
 }

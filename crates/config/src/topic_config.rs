@@ -115,6 +115,8 @@ pub struct TopicConfig {
     pub min_insync_replicas: i32,
     /// `preallocate`
     pub preallocate: bool,
+    /// `remote.storage.enable`. Only Apache Kafka's controllers accept it, and such a topic is not served.
+    pub remote_storage_enable: bool,
     /// `retention.bytes` (-1: no limit)
     pub retention_bytes: i64,
     /// `retention.ms` (-1: no limit)
@@ -157,6 +159,7 @@ impl Default for TopicConfig {
             min_compaction_lag_ms: 0,
             min_insync_replicas: 1,
             preallocate: false,
+            remote_storage_enable: false,
             retention_bytes: -1,
             retention_ms: 604_800_000,
             segment_bytes: 1_073_741_824,
@@ -269,6 +272,7 @@ impl TopicConfig {
             "min.compaction.lag.ms" => long(&mut self.min_compaction_lag_ms),
             "min.insync.replicas" => int(&mut self.min_insync_replicas),
             "preallocate" => boolean(&mut self.preallocate),
+            "remote.storage.enable" => boolean(&mut self.remote_storage_enable),
             "retention.bytes" => long(&mut self.retention_bytes),
             "retention.ms" => long(&mut self.retention_ms),
             "segment.bytes" => int(&mut self.segment_bytes),

@@ -25,6 +25,11 @@ pub(crate) enum Command {
     Server(ServerOptions),
     /// Show the state of a cluster; fails if something is wrong with it
     Status(StatusOptions),
+    CheckJoin(crate::check_join::CheckJoinOptions),
+    /// Even out replicas, leaders, bytes and traffic over the brokers and their disks
+    Rebalance(dohle_tools::RebalanceOptions),
+    /// Move all replicas off brokers that are to leave
+    Drain(dohle_tools::DrainOptions),
     /// Serve the web console for a cluster of Dohle or Apache Kafka
     #[command(long_about = None, after_help = CONSOLE_HELP)]
     Console(ConsoleOptions),

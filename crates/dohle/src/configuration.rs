@@ -9,7 +9,7 @@ use dohle_seams::Disk;
 use dohle_security::jaas::JavaOptions;
 
 use crate::command_line::ServerOptions;
-use crate::jaas_file;
+use crate::{cgroup, jaas_file};
 
 const JAVA_OPTIONS: &str = "KAFKA_OPTS";
 
@@ -45,7 +45,7 @@ pub(crate) fn variables() -> impl Iterator<Item = (String, String)> {
 }
 
 /// Applies `KAFKA_*` variables, and returns a line for the log that lists the ones used.
-fn read_environment(settings: &mut Settings) -> Option<String> {
+pub(crate) fn read_environment(settings: &mut Settings) -> Option<String> {
     let mut report = settings.set_environment(variables());
     // This variable names no property, but `complete` reads its JAAS file.
     if JavaOptions(&java_options()).jaas_file().is_some() {
@@ -77,13 +77,17 @@ pub(crate) fn load(disk: &dyn Disk, options: &ServerOptions) -> anyhow::Result<(
     for text in &options.overrides {
         settings.set_override(text)?;
     }
+    if let Some(limit_bytes) = cgroup::memory_limit() {
+        settings.set_memory_limit(limit_bytes);
+    }
     complete(&mut settings, disk)?;
     Ok(ServerConfig::resolve(&settings)?)
 }
 
 /// Adds what the settings refer to.
-fn complete(settings: &mut Settings, disk: &dyn Disk) -> anyhow::Result<()> {
+pub(crate) fn complete(settings: &mut Settings, disk: &dyn Disk) -> anyhow::Result<()> {
     settings.resolve_references(&HostSource(disk));
+    settings.derive_node_id(&rustix::system::uname().nodename().to_string_lossy());
     jaas_file::apply(settings, disk, &java_options())
 }
 

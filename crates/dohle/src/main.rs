@@ -5,9 +5,12 @@
 //! needs. `dohle_broker::Node` implements starting, serving and shutting down. This crate makes no decisions about the
 //! cluster.
 
+mod cgroup;
+mod check_join;
 mod command_line;
 mod configuration;
 mod console;
+mod empty_directories;
 mod former_loggers;
 mod jaas_file;
 mod log_levels;
@@ -68,6 +71,9 @@ fn main() -> ExitCode {
     let result = match &command_line.command {
         Command::Server(options) => server::run(options, started),
         Command::Status(options) => status::run(options, &mut std::io::stdout().lock()),
+        Command::CheckJoin(options) => check_join::run(options, &mut std::io::stdout().lock()),
+        Command::Rebalance(options) => Ok(dohle_tools::rebalance(options)),
+        Command::Drain(options) => Ok(dohle_tools::drain(options)),
         Command::Console(options) => console::run(options),
         Command::Certificates(options) => {
             dohle_certificates::run(options, LiveClock.now_ms(), &mut std::io::stdout().lock())

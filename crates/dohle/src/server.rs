@@ -26,10 +26,13 @@ use crate::console::in_node::PendingConsole;
 use crate::monitoring::Monitoring;
 use crate::signals::Signals;
 use crate::tcp_network::TcpNetwork;
-use crate::{configuration, log_queue, logging, tcp_network};
+use crate::{configuration, empty_directories, log_queue, logging, tcp_network};
 
 /// How long the process waits for blocked threads after the node has shut down.
 const THREADS_END: Duration = Duration::from_secs(1);
+
+/// How long a shutdown may take after a safe stop has been admitted: five minutes to hand over, and one to close the logs.
+const SHUTDOWN_MAX: Duration = Duration::from_secs(6 * 60);
 
 /// The pause between attempts to open the metadata store on a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
@@ -56,6 +59,7 @@ pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<E
         tracing::warn!("{warning}");
     }
     let open_files_max = raise_open_files_limit();
+    announce_memory_budget(&config);
     let data = DataRuntime::start("dohle-data", data_workers(&config)).context("cannot start the data runtime")?;
     let control = control_runtime().context("cannot start the control runtime")?;
     // Before anything takes time: the first process of a container does not receive signals that it has no handler for.
@@ -64,13 +68,31 @@ pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<E
     let environment = Environment { workers: Arc::clone(data.workers()), ..environment };
     let has_file = options.config.is_some();
     let console = PendingConsole::new(&config, has_file, &environment)?;
+    empty_directories::format(&LiveDisk, &config, options.config.as_ref())?;
     let cluster_id = log_directories::settle(Arc::new(LiveDisk), &LiveRandomness, &config, !has_file)?;
+    empty_directories::check_cluster(&config, &cluster_id)?;
     let start = StartParameters { config, cluster_id, environment, loggers, open_files_max };
     let code = control.block_on(serve(start, console, signals, started));
     // If this takes too long, a second signal ends the process.
     data.shutdown(THREADS_END);
     control.shutdown_timeout(THREADS_END);
     code
+}
+
+/// Logs the limits that follow from that of the memory.
+fn announce_memory_budget(config: &ServerConfig) {
+    let Some(budget) = config.memory_budget() else { return };
+    tracing::info!(
+        memory.limit.bytes = budget.limit_bytes,
+        requests_bytes = budget.requests_bytes,
+        responses_bytes = budget.responses_bytes,
+        decompressed_batch_bytes = budget.decompressed_bytes,
+        socket.request.max.bytes = config.socket_request_max_bytes,
+        max.connections = config.max_connections,
+        replica.fetch.response.max.bytes = config.replica_fetch_response_max_bytes,
+        log.cleaner.dedupe.buffer.size = config.log_cleaner_dedupe_buffer_size,
+        "memory is limited"
+    );
 }
 
 /// Returns the number of workers: one per core, but at most `num.io.threads`.
@@ -137,6 +159,11 @@ async fn serve(
     };
     tracing::info!(signal, "stopping");
     tell_service_manager(NotifyState::Stopping);
+    if let Some(wait) = dohle_broker::safe_shutdown_timeout(&config) {
+        // Otherwise systemd would kill a node that waits for longer than the unit's `TimeoutStopSec`.
+        let extension = format!("EXTEND_TIMEOUT_USEC={}", (wait + SHUTDOWN_MAX).as_micros());
+        tell_service_manager(NotifyState::Custom(&extension));
+    }
     let shutdown = async {
         // First, so that the node does not wait for the console's fetches.
         if let Some(console) = console {

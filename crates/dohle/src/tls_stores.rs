@@ -23,7 +23,7 @@ const READING_MAX: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug, PartialEq)]
 struct StoreVersion {
     options: TlsOptions,
-    written: [Option<SystemTime>; 2],
+    written: Vec<Option<SystemTime>>,
 }
 
 /// The users of one listener's stores.
@@ -163,10 +163,14 @@ impl TlsStores {
 
     fn version(&self, config: &ServerConfig, listener: &str) -> Result<StoreVersion> {
         let options = options(config, listener, &HostSource(&*self.environment.disk))?;
-        let written = [&options.keys, &options.trust].map(|store| match store {
-            Some(Store::File { path, .. }) => std::fs::metadata(path).and_then(|facts| facts.modified()).ok(),
-            _ => None,
+        let files = [&options.keys, &options.trust].into_iter().flat_map(|store| match store {
+            Some(Store::File { path, .. }) if path.is_dir() => {
+                Store::FILES_IN_FOLDER.map(|name| path.join(name)).to_vec()
+            }
+            Some(Store::File { path, .. }) => vec![path.clone()],
+            _ => Vec::new(),
         });
+        let written = files.map(|file| std::fs::metadata(file).and_then(|facts| facts.modified()).ok()).collect();
         Ok(StoreVersion { options, written })
     }
 

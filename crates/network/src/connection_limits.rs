@@ -29,6 +29,9 @@ pub struct ConnectionLimits {
     /// Memory for requests that are being read or processed, across all connections (`queued.max.request.bytes`).
     /// `None` for no limit. A request is read while any of it is left, so one request can exceed the limit.
     pub queued_request_bytes_max: Option<usize>,
+    /// Memory for requests until their records are dropped, across all connections, on a node whose memory is limited. Above it,
+    /// producers wait in turns, and a peer that pauses within a request is disconnected. `None` for no limit.
+    pub request_memory_bytes_max: Option<usize>,
     /// Memory for responses that peers have not read, across all connections. Above this limit, connections with large
     /// responses are closed if the peer has read nothing for ten seconds; above twice the limit, immediately.
     pub unsent_response_bytes_max: usize,
@@ -57,6 +60,7 @@ impl Default for ConnectionLimits {
             idle_max: Some(Duration::from_secs(600)),
             request_size_max_bytes: 104_857_600,
             queued_request_bytes_max: None,
+            request_memory_bytes_max: None,
             unsent_response_bytes_max: UNSENT_RESPONSE_BYTES_MAX,
             unfinished_request_bytes_max: UNFINISHED_REQUEST_BYTES_MAX,
         }

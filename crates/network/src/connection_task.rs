@@ -16,6 +16,7 @@ use crate::connection_control::ConnectionControl;
 use crate::frame_buffer::{FrameBuffer, FrameHead, InvalidFrameSize, TURN_BYTES};
 use crate::held_memory::{HeldShare, MemoryPressure};
 use crate::output::{Output, SendError};
+use crate::request_memory::RequestShare;
 use crate::request_times::RequestKind;
 use crate::response::{CloseReason, Outcome, Response};
 use crate::service::Service;
@@ -41,6 +42,8 @@ const HELD_SMALL_BYTES: usize = 64 * 1024;
 const HELD_LOOK: Duration = Duration::from_secs(1);
 /// How long a peer may read nothing, or send slowly, while that memory is running low.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a peer may pause within a request whose memory others wait for.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// A peer that sends this many bytes per second is not considered slow.
 const BRISK_BYTES: u128 = 256 * 1024;
 
@@ -351,12 +354,15 @@ impl<S: Service> ConnectionTask<S> {
     async fn flush(&mut self) -> Result<(), CloseReason> {
         while !self.output.is_empty() {
             self.held.unsent.set(self.output.memory_bytes());
+            self.output.is_short_of_memory = self.held.unsent.shortage() != MemoryPressure::None;
             let sent = poll_fn(|context| match self.output.poll_send(self.stream.as_mut(), context) {
                 Poll::Ready(Ok(sent)) => Poll::Ready(Ok(sent)),
                 Poll::Ready(Err(SendError::Stream(error))) => Poll::Ready(Err(failed(&error))),
                 Poll::Ready(Err(SendError::Region(error))) => Poll::Ready(Err(CloseReason::RegionFailed(error))),
                 Poll::Pending => {
                     self.spent = 0;
+                    // Parts of files may have been read meanwhile.
+                    self.held.unsent.set(self.output.memory_bytes());
                     let unsent_bytes = self.output.size_bytes();
                     if self.poll_not_reading(context).is_ready() {
                         return Poll::Ready(Err(CloseReason::NotReading { unsent_bytes }));
@@ -402,7 +408,9 @@ impl<S: Service> ConnectionTask<S> {
     fn poll_sluggish(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let held_bytes = self.large_unfinished_bytes();
         self.held.unfinished.set(held_bytes);
-        if held_bytes == 0 {
+        let is_reserved =
+            self.input.held_bytes() > 0 && self.input.memory().is_some_and(RequestShare::may_delay_others);
+        if held_bytes == 0 && !is_reserved || self.input.memory().is_some_and(RequestShare::is_waiting) {
             self.unfinished_since = None;
             self.held_timer.take_if(|timer| timer.is_elapsed());
             return Poll::Pending;
@@ -411,7 +419,11 @@ impl<S: Service> ConnectionTask<S> {
         while self.poll_held_look(since, context).is_ready() {
             let took = since.elapsed();
             let is_brisk = held_bytes as u128 * 1000 >= BRISK_BYTES * took.as_millis();
+            let is_stalled =
+                took >= SILENCE_MAX && self.last_active.elapsed() >= SILENCE_MAX || took >= PATIENCE && !is_brisk;
             let is_given_up = match self.held.unfinished.shortage() {
+                _ if is_stalled && self.input.memory().is_some_and(RequestShare::delays_others) => true,
+                _ if held_bytes == 0 => false,
                 MemoryPressure::None => false,
                 MemoryPressure::Some => took >= PATIENCE && !is_brisk,
                 MemoryPressure::Severe => !is_brisk,

@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, Bytes, BytesMut};
 
 use crate::byte_stream::ByteStream;
-use crate::request_memory::RequestMemory;
+use crate::request_memory::{RequestMemory, RequestShare, Room};
 
 /// The number of bytes read, or taken as frames, after which the connection yields to others.
 pub(crate) const TURN_BYTES: usize = 256 * 1024;
@@ -48,7 +48,6 @@ pub(crate) struct InvalidFrameSize(pub(crate) i32);
 
 #[derive(Debug)]
 pub(crate) struct FrameBuffer {
-    connection_id: u64,
     filled: BytesMut,
     /// The largest capacity that `filled` is known to have had.
     allocated: usize,
@@ -59,22 +58,19 @@ pub(crate) struct FrameBuffer {
     frame_max_bytes: usize,
     /// Applies until the client is known.
     restricted_max_bytes: usize,
-    memory: Option<Arc<RequestMemory>>,
-    reserved: usize,
+    memory: Option<RequestShare>,
 }
 
 impl FrameBuffer {
     pub(crate) fn new(connection_id: u64, frame_max_bytes: usize, memory: Option<Arc<RequestMemory>>) -> Self {
         Self {
-            connection_id,
             filled: BytesMut::new(),
             allocated: 0,
             block_bytes: BUFFER_BYTES,
             last_frame_bytes: 0,
             frame_max_bytes,
             restricted_max_bytes: usize::MAX,
-            memory,
-            reserved: 0,
+            memory: memory.map(|memory| RequestShare::new(memory, connection_id)),
         }
     }
 
@@ -115,7 +111,16 @@ impl FrameBuffer {
             self.block_bytes = self.turn_bytes();
         }
         self.filled.advance(PREFIX_BYTES);
-        self.filled.split_to(head.size_bytes).freeze()
+        let frame = self.filled.split_to(head.size_bytes).freeze();
+        match &self.memory {
+            Some(memory) => memory.attach(frame, head.api_key),
+            None => frame,
+        }
+    }
+
+    /// The connection's part in the memory for requests, if that is limited.
+    pub(crate) fn memory(&self) -> Option<&RequestShare> {
+        self.memory.as_ref()
     }
 
     /// The number of bytes after which a turn takes no further frame.
@@ -189,18 +194,21 @@ impl FrameBuffer {
         } else {
             self.block_bytes.max(held + BUFFER_BYTES)
         };
-        if let Some(memory) = &self.memory {
-            // Reserve the whole frame at once, so that no connection waits for more memory while holding some.
-            let wanted = target.max(first);
-            if self.reserved < wanted {
-                memory.release(std::mem::take(&mut self.reserved));
-                ready!(memory.poll_reserve(self.connection_id, wanted, context));
-                self.reserved = wanted;
+        // A buffer that has to grow for a large frame would copy its first block.
+        let expected = if self.last_frame_bytes > TURN_BYTES { FRAME_AT_ONCE_BYTES } else { 0 };
+        if let Some(memory) = &mut self.memory
+            && let Room::Exactly(size_bytes) =
+                ready!(memory.poll_room(&self.filled, first, target.max(expected), context))
+        {
+            if self.filled.capacity() < size_bytes || self.allocated > PAUSED_BYTES {
+                let beginning = std::mem::replace(&mut self.filled, BytesMut::with_capacity(size_bytes));
+                self.filled.extend_from_slice(&beginning);
+                // Like the small buffer of a peer that pauses, it is not kept for others.
+                self.allocated = PAUSED_BYTES;
             }
+            return Poll::Ready(size_bytes - held);
         }
         if self.filled.capacity() == 0 || self.allocated <= PAUSED_BYTES {
-            // A buffer that has to grow for a large frame would copy its first block.
-            let expected = if self.last_frame_bytes > TURN_BYTES { FRAME_AT_ONCE_BYTES } else { 0 };
             let beginning = std::mem::replace(&mut self.filled, borrow(target.max(expected)));
             self.filled.extend_from_slice(&beginning);
         } else {
@@ -220,7 +228,9 @@ impl FrameBuffer {
         if allocated > PAUSED_BYTES {
             give_back(buffer, allocated);
         }
-        self.release_reservation();
+        if let Some(memory) = &mut self.memory {
+            memory.release();
+        }
     }
 
     /// Returns the buffer if it holds only a little, which is copied into a small one.
@@ -235,14 +245,6 @@ impl FrameBuffer {
         give_back(buffer, std::mem::replace(&mut self.allocated, PAUSED_BYTES));
     }
 
-    fn release_reservation(&mut self) {
-        if let Some(memory) = &self.memory
-            && self.reserved > 0
-        {
-            memory.release(std::mem::take(&mut self.reserved));
-        }
-    }
-
     #[cfg(test)]
     pub(crate) fn owns_buffer(&self) -> bool {
         self.filled.capacity() > 0
@@ -251,15 +253,6 @@ impl FrameBuffer {
     #[cfg(test)]
     pub(crate) fn capacity_bytes(&self) -> usize {
         self.filled.capacity()
-    }
-}
-
-impl Drop for FrameBuffer {
-    fn drop(&mut self) {
-        self.release_reservation();
-        if let Some(memory) = &self.memory {
-            memory.forget(self.connection_id);
-        }
     }
 }
 

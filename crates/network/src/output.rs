@@ -22,6 +22,8 @@ const REGION_READ_BYTES: usize = 128 * 1024;
 const LEAD_BYTES: usize = 512;
 /// The target size of one gathered write.
 const GATHER_BYTES: usize = 256 * 1024;
+/// The size of a read from a file, and the target size of a write, while memory is short.
+const SPARING_BYTES: usize = 8 * 1024;
 /// Several parts of at most this total size are copied into one: cheaper than passing each to the kernel.
 const COPIED_BYTES: usize = 1024;
 /// The maximum number of parts in one gathered write.
@@ -61,6 +63,8 @@ pub(crate) struct Output {
     memory_bytes: usize,
     /// Whether the stream could not send the last large region from its file, as with TLS.
     reads_regions: bool,
+    /// Whether files are read in small pieces, because the responses of all connections take too much memory.
+    pub(crate) is_short_of_memory: bool,
 }
 
 impl Output {
@@ -139,7 +143,8 @@ impl Output {
     /// Replaces the start of the part at `index` with its bytes, if it is a region.
     fn read_part(&mut self, index: usize) -> Result<(), SendError> {
         let ResponsePart::Region { file, position, size_bytes } = &mut self.parts[index] else { return Ok(()) };
-        let bytes = read_region(file.as_ref(), *position, (*size_bytes).min(REGION_READ_BYTES))?;
+        let read_max = if self.is_short_of_memory { SPARING_BYTES } else { REGION_READ_BYTES };
+        let bytes = read_region(file.as_ref(), *position, (*size_bytes).min(read_max))?;
         *position += bytes.len() as u64;
         *size_bytes -= bytes.len();
         self.memory_bytes += bytes.len();
@@ -165,7 +170,7 @@ impl Output {
             }
             gathered += self.parts[count].size_bytes();
             count += 1;
-            if gathered >= GATHER_BYTES {
+            if gathered >= if self.is_short_of_memory { SPARING_BYTES } else { GATHER_BYTES } {
                 break;
             }
         }

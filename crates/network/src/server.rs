@@ -158,7 +158,8 @@ impl Server {
         limits: ConnectionLimits,
         runtime: &Handle,
     ) -> Self {
-        let memory = limits.queued_request_bytes_max.map(|limit| Arc::new(RequestMemory::new(limit)));
+        let memory = limits.queued_request_bytes_max.into_iter().chain(limits.request_memory_bytes_max).min();
+        let memory = memory.map(|limit| Arc::new(RequestMemory::new(limit, limits.request_memory_bytes_max.is_some())));
         let unsent = Arc::new(HeldMemory::new(limits.unsent_response_bytes_max));
         let unfinished = Arc::new(HeldMemory::new(limits.unfinished_request_bytes_max));
         let shared = Arc::new(Shared {

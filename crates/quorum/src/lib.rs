@@ -19,11 +19,13 @@ mod feed;
 mod file_store;
 mod folder;
 mod follower;
+mod founding;
 mod log_store;
 mod lost_entries;
 mod membership;
 mod network;
 mod new_cluster;
+mod observer;
 mod observers;
 mod operation;
 mod peer_codec;
@@ -42,6 +44,7 @@ mod store;
 mod subscription;
 mod synced_end;
 mod timeouts;
+mod translation;
 mod types;
 
 mod voter_changes;
@@ -49,10 +52,13 @@ mod voter_changes;
 #[cfg(test)]
 mod tests;
 
-pub use adoption::{AdoptedMetadata, Adoption, AdoptionError, Release, ReleaseError, ReleaseTarget, ReleasedMetadata};
+pub use adoption::{
+    AdoptedMetadata, Adoption, AdoptionError, Finalization, Release, ReleaseError, ReleaseTarget, ReleasedLog,
+    ReleasedMetadata, WayBack,
+};
 pub use controller_handle::{
-    CLUSTER_METADATA, CommittedResponse, ControllerCall, ControllerHandle, ControllerLink, ControllerResponse,
-    describe_quorum_request,
+    CLUSTER_METADATA, CommittedResponse, ControllerCall, ControllerHandle, ControllerKind, ControllerLink,
+    ControllerResponse, EitherCall, EitherResponse, describe_quorum_request,
 };
 pub use decisions::DecisionStatistics;
 pub use error::{QuorumError, QuorumFailure};
@@ -62,6 +68,8 @@ pub use folder::{METADATA_FOLDER, has_metadata_log};
 pub use follower::{MetadataFollower, replay_response};
 pub use network::{Lane, ReplicaLink, StandaloneLink};
 pub use new_cluster::NewCluster;
+pub use observer::KafkaQuorumView;
+pub use observer::{KafkaObserver, Observation};
 pub use operation::{ControllerRequest, Decide, ResponseTimeout};
 pub use quorum::{Quorum, QuorumOptions};
 pub use quorum_state::{Progress, QuorumState, ReplicaState, ReplicaStatus};
@@ -69,4 +77,5 @@ pub use replica::{Endpoint, Endpoints, ReplicaKey};
 pub use replica_service::ReplicaService;
 pub use store::{Change, MetadataLogStore, OpenStore, StoredValue, SyncCallback};
 pub use subscription::{DeltaSubscription, MetadataProvenance};
+pub use translation::{KafkaQuorum, TranslatedBatch, TranslationError, Translator};
 pub use voter_changes::{VoterChangeError, VoterChanges, VoterRequest};

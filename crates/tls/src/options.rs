@@ -6,7 +6,8 @@ use std::path::PathBuf;
 /// Where keys or certificates come from.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Store {
-    /// A file in PEM, PKCS12 or JKS format, recognised by its content, whatever `ssl.keystore.type` says.
+    /// A file in PEM, PKCS12 or JKS format, recognised by its content, whatever `ssl.keystore.type` says. A key store may also be
+    /// a folder with the [two PEM files](Self::FILES_IN_FOLDER) of a TLS Secret of Kubernetes.
     File {
         /// The file.
         path: PathBuf,
@@ -20,6 +21,11 @@ pub enum Store {
         /// The private key. None in a trust store.
         key: Option<String>,
     },
+}
+
+impl Store {
+    /// The files with the private key and with its certificates in a key store that is a folder.
+    pub const FILES_IN_FOLDER: [&str; 2] = ["tls.key", "tls.crt"];
 }
 
 /// Leaves out passwords and keys, because settings are logged.

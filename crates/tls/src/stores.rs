@@ -80,6 +80,11 @@ fn non_empty<T>(store: &Store, content: Result<Vec<T>, StoreError>, missing: Sto
 /// The private keys of a store, at least one.
 pub(crate) fn keys(store: &Store, key_password: Option<&str>) -> Result<Vec<KeyEntry>, TlsError> {
     let keys = match store {
+        Store::File { path, password } if path.is_dir() => {
+            let text = |name| read(&path.join(name)).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+            let [key, certificates] = Store::FILES_IN_FOLDER.map(text);
+            pem::keys(&key?, &certificates?, key_password.or(password.as_deref())).map_err(StoreError::Pem)
+        }
         Store::File { path, password } => {
             let bytes = read(path)?;
             let password = password.as_deref();

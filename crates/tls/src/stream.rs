@@ -23,6 +23,8 @@ const RECEIVED_BYTES_MIN: usize = 4 * 1024;
 const RECEIVED_BYTES_MAX: usize = 128 * 1024;
 /// The limit of one write to the other stream. A slice of a file and the bytes around it fit, and so take one system call.
 const ENCRYPTED_BYTES_MAX: usize = 192 * 1024;
+/// A read of at most this size only looks at the beginning of a frame.
+const GLANCE_BYTES: usize = 8;
 /// Room for the additions of encryption to a small read.
 const OVERHEAD_BYTES: usize = 512;
 /// The first byte of a handshake and of a refusal. Nothing else can be the first byte from a peer that speaks TLS.
@@ -353,6 +355,10 @@ impl ByteStream for TlsStream {
                 }
                 break;
             }
+        }
+        // Such a caller is short of memory, and may not read again for a while.
+        if limit <= GLANCE_BYTES {
+            self.received = BytesMut::from(&self.received[..]);
         }
         Poll::Ready(Ok(count))
     }

@@ -41,6 +41,7 @@ mod describe_log_dirs;
 mod describe_open_transactions;
 mod describe_out_of_sync_replicas;
 mod describe_producers;
+mod describe_programs;
 mod describe_quorum;
 mod describe_rebalances;
 mod describe_share_group_health;
@@ -109,20 +110,20 @@ use dohle_protocol::messages::{
     DeleteTopicsRequest, DescribeAclsRequest, DescribeClientQuotasRequest, DescribeClientsRequest,
     DescribeClusterRequest, DescribeConfigsRequest, DescribeDelegationTokenRequest, DescribeGroupLagRequest,
     DescribeGroupsRequest, DescribeLagHistoryRequest, DescribeLagRequest, DescribeLogDirsRequest,
-    DescribeOpenTransactionsRequest, DescribeOutOfSyncReplicasRequest, DescribeProducersRequest, DescribeQuorumRequest,
-    DescribeRebalancesRequest, DescribeShareGroupHealthRequest, DescribeShareGroupOffsetsRequest,
-    DescribeTopicPartitionsRequest, DescribeTrafficRequest, DescribeTransactionsRequest,
-    DescribeUserScramCredentialsRequest, ElectLeadersRequest, EndTxnRequest, ExpireDelegationTokenRequest,
-    FindCoordinatorRequest, GetTelemetrySubscriptionsRequest, HeartbeatRequest, IncrementalAlterConfigsRequest,
-    InitProducerIdRequest, InitializeShareGroupStateRequest, JoinGroupRequest, LeaveGroupRequest,
-    ListConfigResourcesRequest, ListGroupsRequest, ListOffsetsRequest, ListPartitionReassignmentsRequest,
-    ListTransactionsRequest, MetadataRequest, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest,
-    OffsetForLeaderEpochRequest, PushTelemetryRequest, ReadShareGroupStateRequest, ReadShareGroupStateSummaryRequest,
-    RemoveRaftVoterRequest, RenewDelegationTokenRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
-    ShareAcknowledgeRequest, ShareGroupDescribeRequest, ShareGroupHeartbeatRequest, StreamsGroupDescribeRequest,
-    StreamsGroupHeartbeatRequest, StreamsGroupTopologyDescriptionUpdateRequest, SyncGroupRequest,
-    TxnOffsetCommitRequest, UnregisterBrokerRequest, UnregisterControllerRequest, UpdateFeaturesRequest,
-    WriteShareGroupStateRequest, WriteTxnMarkersRequest,
+    DescribeOpenTransactionsRequest, DescribeOutOfSyncReplicasRequest, DescribeProducersRequest,
+    DescribeProgramsRequest, DescribeQuorumRequest, DescribeRebalancesRequest, DescribeShareGroupHealthRequest,
+    DescribeShareGroupOffsetsRequest, DescribeTopicPartitionsRequest, DescribeTrafficRequest,
+    DescribeTransactionsRequest, DescribeUserScramCredentialsRequest, ElectLeadersRequest, EndTxnRequest,
+    ExpireDelegationTokenRequest, FindCoordinatorRequest, GetTelemetrySubscriptionsRequest, HeartbeatRequest,
+    IncrementalAlterConfigsRequest, InitProducerIdRequest, InitializeShareGroupStateRequest, JoinGroupRequest,
+    LeaveGroupRequest, ListConfigResourcesRequest, ListGroupsRequest, ListOffsetsRequest,
+    ListPartitionReassignmentsRequest, ListTransactionsRequest, MetadataRequest, OffsetCommitRequest,
+    OffsetDeleteRequest, OffsetFetchRequest, OffsetForLeaderEpochRequest, PushTelemetryRequest,
+    ReadShareGroupStateRequest, ReadShareGroupStateSummaryRequest, RemoveRaftVoterRequest, RenewDelegationTokenRequest,
+    SaslAuthenticateRequest, SaslHandshakeRequest, ShareAcknowledgeRequest, ShareGroupDescribeRequest,
+    ShareGroupHeartbeatRequest, StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest,
+    StreamsGroupTopologyDescriptionUpdateRequest, SyncGroupRequest, TxnOffsetCommitRequest, UnregisterBrokerRequest,
+    UnregisterControllerRequest, UpdateFeaturesRequest, WriteShareGroupStateRequest, WriteTxnMarkersRequest,
 };
 use dohle_protocol::{ApiKey, DecodeError, Message, Reader, Request as _, VersionRange};
 
@@ -220,6 +221,7 @@ handlers! {
     describe_open_transactions: DescribeOpenTransactionsRequest,
     describe_out_of_sync_replicas: DescribeOutOfSyncReplicasRequest,
     describe_producers: DescribeProducersRequest,
+    describe_programs: DescribeProgramsRequest,
     describe_quorum: DescribeQuorumRequest,
     describe_rebalances: DescribeRebalancesRequest,
     describe_share_group_health: DescribeShareGroupHealthRequest,

@@ -122,7 +122,8 @@ pub(crate) fn handle<'a>(
                     Err(refused) => Err(refused),
                     Ok((partition, Batch::Validated(batch))) => Ok((partition, batch)),
                     Ok((partition, Batch::Large(records, rules))) => {
-                        match context.broker.large_batches.run(records, rules, now_ms, context.meter.clone()).await {
+                        let (meter, budget) = (context.meter.clone(), context.broker.config.memory_budget());
+                        match context.broker.large_batches.run(records, rules, now_ms, meter, budget).await {
                             Ok(batch) => Ok((partition, batch)),
                             Err(error) => Err(invalid(error, &partition)),
                         }

@@ -47,7 +47,12 @@ pub(crate) async fn connection_limits(
         };
         listeners.insert(name.clone(), own);
     }
+    let (budget, defaults) = (config.memory_budget(), ConnectionLimits::default());
     Ok(ConnectionLimits {
+        request_memory_bytes_max: budget.map(|budget| budget.requests_bytes),
+        unsent_response_bytes_max: defaults
+            .unsent_response_bytes_max
+            .min(budget.map_or(usize::MAX, |it| it.responses_bytes)),
         connections_max: limit(config.max_connections).min(room),
         inter_broker_listener: has_listener_of_its_own.then(|| config.inter_broker_listener_name.clone()),
         connection_creation_rate_max: u32::try_from(config.max_connection_creation_rate)
@@ -59,7 +64,7 @@ pub(crate) async fn connection_limits(
         idle_max: u64::try_from(config.connections_max_idle_ms).ok().map(Duration::from_millis),
         request_size_max_bytes: limit(config.socket_request_max_bytes),
         queued_request_bytes_max: usize::try_from(config.queued_max_request_bytes).ok().filter(|bytes| *bytes > 0),
-        ..ConnectionLimits::default()
+        ..defaults
     })
 }
 
@@ -69,7 +74,14 @@ pub(crate) async fn connection_limits(
 pub(crate) fn between_controllers(limits: ConnectionLimits) -> ConnectionLimits {
     // The first bytes of TLS (0x16...) and of HTTP are larger numbers, and are refused at once.
     let request_size_max_bytes = limits.request_size_max_bytes.max(0x1600_0000 - 1);
-    ConnectionLimits { request_size_max_bytes, queued_request_bytes_max: None, ..limits }
+    ConnectionLimits {
+        request_size_max_bytes,
+        queued_request_bytes_max: None,
+        request_memory_bytes_max: None,
+        // A snapshot for a broker is one response.
+        unsent_response_bytes_max: ConnectionLimits::default().unsent_response_bytes_max,
+        ..limits
+    }
 }
 
 /// `host1:100,127.0.0.1:200`

@@ -4,6 +4,7 @@
 //! before the broker, because it processes the broker's registration.
 
 mod address_quotas;
+mod auto_balance;
 pub(crate) mod broker_role;
 pub(crate) mod connection_settings;
 mod context;
@@ -12,11 +13,14 @@ pub(crate) mod controller_role;
 pub(crate) mod directories;
 pub(crate) mod dynamic_settings;
 pub(crate) mod failure;
+mod joining;
 pub(crate) mod lifecycle;
 pub(crate) mod listeners;
+mod load_reports;
 pub(crate) mod publisher;
 pub(crate) mod removed_directories;
 pub(crate) mod replica_directories;
+mod safe_stop;
 mod token_expiry;
 
 use std::net::SocketAddr;
@@ -36,6 +40,7 @@ use tokio::task::JoinSet;
 use crate::authentication::SaslConfigError;
 use crate::authorization::access::AuditedAuthorizer;
 use crate::authorization::ineffective_acls::warn_of_ineffective_acls;
+use crate::founding::found_quorum;
 use crate::listen::Listen;
 use crate::loggers::Loggers;
 use crate::metrics::{NodeMonitor, Sources};
@@ -47,6 +52,7 @@ use crate::node::directories::{Directories, DirectoriesError, open_directories};
 use crate::node::dynamic_settings::DynamicSettings;
 use crate::node::failure::{Failures, NodeFailure};
 use crate::node::listeners::{ListenError, Listeners};
+use crate::node::safe_stop::SafeStop;
 use crate::outbound::controller_connections::ControllerConnections;
 use crate::outbound::dialer::Dialer;
 use crate::outbound::replica_connections::ReplicaConnections;
@@ -164,6 +170,7 @@ pub struct Node {
     failures: Failures,
     addresses: Vec<(String, SocketAddr)>,
     monitor: NodeMonitor,
+    safe_stop: SafeStop,
     /// Aborted when the node is dropped.
     _tasks: JoinSet<()>,
     /// Held for its lock, unless the broker holds it.
@@ -210,6 +217,11 @@ impl Node {
 
         let metadata = MetadataSource::start(&context, metadata_id, controller_listeners, open_store).await?;
         tasks.spawn_on(failures.clone().watch(metadata.failed()), &environment.data_runtime);
+        if let Some(role) = metadata.controller_role().filter(|_| !config.founders().is_empty()) {
+            let founding =
+                found_quorum(role.quorum.service(), context.dialer.clone(), environment.clone(), Arc::clone(config));
+            tasks.spawn_on(founding, &environment.control_runtime);
+        }
         let (controller, subscription) = (metadata.controller(), metadata.subscribe());
         if context.authorizer.is_some() {
             tasks.spawn_on(warn_of_ineffective_acls(metadata.subscribe()), &environment.control_runtime);
@@ -240,6 +252,7 @@ impl Node {
         };
         let of_controller = metadata.controller_role().into_iter().flat_map(|role| &role.addresses);
         let addresses = broker.iter().flat_map(|role| &role.addresses).chain(of_controller).cloned().collect();
+        let safe_stop = SafeStop::new(config, metadata.controller(), broker.as_ref(), metadata.controller_role());
         let monitor = monitor(context, &metadata, broker.as_ref());
         Ok(Self {
             broker,
@@ -247,6 +260,7 @@ impl Node {
             failures,
             addresses,
             monitor,
+            safe_stop,
             _tasks: tasks,
             _metadata_directory: metadata_directory,
         })
@@ -270,7 +284,12 @@ impl Node {
     }
 
     /// Shuts down cleanly: the broker hands over its partitions and closes its logs, then the controller stops.
+    /// With `safe.shutdown.timeout.ms`, the node first goes on serving until the cluster can do without it.
     pub async fn shutdown(self) {
+        tokio::select! {
+            () = self.safe_stop.wait() => {}
+            failure = self.failures.next() => tracing::error!(%failure, "the node failed while it waited for a safe stop"),
+        }
         if let Some(broker) = self.broker {
             broker.shutdown(STOP_GRACE).await;
         }

@@ -1,6 +1,7 @@
 //! Runs the production code of a whole cluster on a simulated network and simulated disks, driven by one seed.
 #![expect(clippy::unwrap_used, reason = "errors fail the test")]
 
+mod auto_balance;
 mod bad_days;
 mod blocking;
 mod catching_up;
@@ -18,6 +19,7 @@ mod distance;
 mod earlier_releases;
 mod faults;
 mod finding;
+mod founding;
 mod generator;
 mod history;
 mod invariants;
@@ -33,6 +35,7 @@ mod queue;
 mod readers;
 mod replication;
 mod runs;
+mod safe_stops;
 mod scenario;
 #[path = "../node/simulation/share_consumer.rs"]
 #[allow(dead_code, unreachable_pub, reason = "shared with the tests of a single node, which use other parts of it")]

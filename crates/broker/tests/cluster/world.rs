@@ -182,7 +182,11 @@ fn formatted_disk(seed: u64, config: &ServerConfig, cluster_id: &str, directory_
     new_cluster.found_with_static_voters(config);
     if config.static_voters.is_empty() {
         let founder = (ReplicaKey { id: config.node_id.0, directory: directory_id }, Endpoints::default());
-        new_cluster.set_founders(if config.node_id.0 == 1 { vec![founder] } else { Vec::new() });
+        new_cluster.set_founders(if config.node_id.0 == 1 && config.founders().is_empty() {
+            vec![founder]
+        } else {
+            Vec::new()
+        });
     }
     new_cluster.write(&*disk, Path::new("/data")).unwrap();
     LogDirectory::format(&*disk, Path::new("/data"), &meta).unwrap();
@@ -289,6 +293,22 @@ impl Cluster {
                 servers.join(",")
             );
             cluster.machines.push(Machine::of(seed, id, properties, CLUSTER_ID));
+        }
+        cluster
+    }
+
+    /// Formats the disks of three nodes without voters, as `controller.quorum.founders` does with empty ones.
+    pub(crate) fn with_empty_founders(seed: u64) -> Self {
+        let mut cluster = Self::with_one_founder(seed, true);
+        let founders: Vec<_> = (1..=3).map(|id| format!("{id}@{}:9093", address_of(id))).collect();
+        for id in 1..=3 {
+            cluster.reconfigure(
+                id,
+                &format!("cluster.id={CLUSTER_ID}\ncontroller.quorum.founders={}\n", founders.join(",")),
+            );
+            let machine = cluster.machine(id);
+            machine.disk =
+                formatted_disk(seed + u64::from(id), &machine.config, CLUSTER_ID, DirectoryId(Uuid([id; 16])));
         }
         cluster
     }

@@ -1,7 +1,9 @@
 //! The roles of a node (broker, controller or both) and the addresses of its cluster's controllers.
 
 use super::Resolution;
+use crate::founders::{self, CLUSTER_ID, FOUNDERS};
 use crate::listener::Endpoint;
+use crate::value::Value;
 
 /// The roles of a node (`process.roles`); at least one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,6 +18,46 @@ impl Resolution<'_> {
     pub(super) fn roles(&self) -> Roles {
         let has = |role: &str| self.values.list("process.roles").iter().any(|entry| entry == role);
         Roles { broker: has("broker"), controller: has("controller") }
+    }
+
+    /// Checks `controller.quorum.founders`, and sets the defaults that follow from it.
+    pub(super) fn check_founders(&mut self) {
+        let settings = self.settings;
+        let text = |name: &str| settings.get(name).map_or("", |setting| setting.value.trim());
+        let (mut ids, mut addresses) = (Vec::new(), Vec::new());
+        for entry in founders::entries(text(FOUNDERS)) {
+            match parse_voter(entry) {
+                Ok((id, ..)) if ids.contains(&id) => self.error(FOUNDERS, format!("{FOUNDERS} lists node {id} twice")),
+                Ok((id, ..)) if id >= 0 => {
+                    ids.push(id);
+                    addresses.extend(entry.split_once('@').map(|(_, address)| address.to_owned()));
+                }
+                _ => self.error(FOUNDERS, format!("{FOUNDERS}: '{entry}' does not have the form ID@HOST:PORT")),
+            }
+        }
+        if ids.is_empty() {
+            if self.warns_of_file && !text(CLUSTER_ID).is_empty() {
+                self.warnings.push(format!("{CLUSTER_ID} has no effect without {FOUNDERS}"));
+            }
+            return;
+        }
+        self.require(FOUNDERS, !text(CLUSTER_ID).is_empty(), || {
+            format!("{FOUNDERS} needs {CLUSTER_ID}: make one with `dohle storage random-uuid`, and set it on all nodes")
+        });
+        self.require(FOUNDERS, self.values.list("controller.quorum.voters").is_empty(), || {
+            format!("{FOUNDERS} founds a dynamic quorum: remove controller.quorum.voters")
+        });
+        let (node_id, is_controller) = (self.number("node.id"), self.roles().controller);
+        self.require(FOUNDERS, is_controller || !ids.contains(&node_id), || {
+            format!("{FOUNDERS} lists this node.id ({node_id}), but process.roles lacks the controller role")
+        });
+        if self.values.list("controller.quorum.bootstrap.servers").is_empty() {
+            self.values.set("controller.quorum.bootstrap.servers", Value::List(addresses));
+        }
+        // A controller with a new disk would otherwise never get its vote back.
+        if !self.is_set("controller.quorum.auto.join.enable") {
+            self.values.set("controller.quorum.auto.join.enable", Value::Boolean(is_controller));
+        }
     }
 
     pub(super) fn check_quorum(&mut self) {
@@ -124,7 +166,7 @@ fn host_and_port(text: &str) -> Option<(String, u16)> {
 }
 
 /// Parses `ID@HOST:PORT`.
-fn parse_voter(voter: &str) -> Result<(i64, String, u16), String> {
+pub(crate) fn parse_voter(voter: &str) -> Result<(i64, String, u16), String> {
     let malformed = || {
         format!(
             "Failed to parse entry {voter} for the configuration controller.quorum.voters. Each entry should be in the form \

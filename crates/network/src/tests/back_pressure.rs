@@ -92,6 +92,23 @@ async fn closing_a_connection_releases_its_reservation() {
     assert_eq!(text(&mut second).await.unwrap(), "b");
 }
 
+#[tokio::test(start_paused = true)]
+async fn producer_that_stalls_within_limited_memory_delays_only_producers_and_not_for_long() {
+    let limits = ConnectionLimits { request_memory_bytes_max: Some(100_000), ..ConnectionLimits::default() };
+    let simulation = Simulation::with_limits(6, limits);
+    let [mut stalled, mut producer, mut other] = [(); 3].map(|()| simulation.network.connect(CLIENTS).unwrap());
+    let large = |name: &str| request(GATHERED, &format!("now {name} {}", "x".repeat(200_000)));
+    stalled.write_all(&large("a")[..150_000]).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert_eq!(simulation.server.counters().connections, 3, "nobody waits for its memory");
+    other.write_all(&request(SINGLE, "now b")).await.unwrap();
+    assert_eq!(text(&mut other).await.unwrap(), "b");
+    assert_eq!(simulation.server.counters().connections, 3, "a small request needs none");
+    producer.write_all(&large("c")).await.unwrap();
+    assert_eq!(timeout(Duration::from_secs(5), text(&mut producer)).await.unwrap().unwrap(), "c");
+    assert_eq!(simulation.server.counters().connections, 2);
+}
+
 /// A peer may take its time reading its responses, until the responses of all peers exceed the memory limit.
 #[tokio::test(start_paused = true)]
 async fn peers_that_do_not_read_cannot_exhaust_memory() {

@@ -3,14 +3,18 @@
 mod adoption;
 mod bytes;
 mod chaos;
+mod conversion;
 mod failures;
 mod following;
+mod kraft_leader;
 mod kraft_version;
 mod life;
+mod observing;
 mod quorum_state;
 mod restored;
 mod snapshots;
 mod stores;
+mod translation;
 mod voters;
 mod wire;
 

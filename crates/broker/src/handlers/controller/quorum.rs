@@ -8,6 +8,7 @@ use dohle_protocol::{DecodeError, ErrorCode};
 use dohle_quorum::{ReplicaService, VoterRequest};
 
 use crate::controller_change;
+use crate::founding::has_partitions;
 use crate::request::api::Api;
 use crate::request::controller_context::{ControllerContext, NO_REDIRECTION};
 
@@ -43,6 +44,14 @@ pub(crate) async fn exchange(context: ControllerContext<'_>) -> Result<Outcome, 
         return Ok(context.answer_as_controller(ConsensusResponse::default()));
     }
     let replica = context.state.replica.clone();
+    if ReplicaService::is_from_founder(&request) {
+        let state = std::sync::Arc::clone(context.state);
+        let answering = async move {
+            let has_partitions = has_partitions(&state.environment, &state.config).await;
+            (replica.answer_founder(&request, &state.config, has_partitions).await, NO_REDIRECTION)
+        };
+        return Ok(context.answer(Box::pin(answering)).await);
+    }
     let peer = context.connection.peer_address().ip();
     Ok(context.answer(Box::pin(async move { (replica.answer(request, peer).await, NO_REDIRECTION) })).await)
 }

@@ -1,0 +1,107 @@
+//! The settings with which an empty node finds its place by itself: the founders of its cluster, and an id from its host name.
+
+use crate::resolution::parse_voter;
+use crate::server_config::ServerConfig;
+use crate::settings::{ConfigError, Settings};
+
+pub(crate) const FOUNDERS: &str = "controller.quorum.founders";
+pub(crate) const CLUSTER_ID: &str = "cluster.id";
+const OFFSET: &str = "node.id.offset";
+
+/// The entries of `controller.quorum.founders`.
+pub(crate) fn entries(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',').map(str::trim).filter(|entry| !entry.is_empty())
+}
+
+impl ServerConfig {
+    /// The ids, hosts and ports in `controller.quorum.founders`, sorted by id. Empty if the storage tool formats this node.
+    #[must_use]
+    pub fn founders(&self) -> Vec<(i32, String, u16)> {
+        let text = self.static_values().get(FOUNDERS).map_or("", String::as_str);
+        let founders = entries(text).filter_map(|entry| parse_voter(entry).ok());
+        let mut founders: Vec<_> =
+            founders.filter_map(|(id, host, port)| Some((i32::try_from(id).ok()?, host, port))).collect();
+        founders.sort();
+        founders
+    }
+
+    /// The id with which this node formats empty log directories (`cluster.id`). `None` without founders.
+    #[must_use]
+    pub fn id_of_founded_cluster(&self) -> Option<&str> {
+        self.static_values().get(CLUSTER_ID).map(|id| id.trim()).filter(|_| !self.founders().is_empty())
+    }
+}
+
+impl Settings {
+    /// Sets `node.id` to `node.id.offset` plus the number that ends the first label of the host name. Does nothing without an offset.
+    /// An error is reported when the settings are resolved.
+    pub fn derive_node_id(&mut self, host_name: &str) {
+        let Some(setting) = self.get(OFFSET).cloned() else { return };
+        let is_written = |name: &str| self.get(name).is_some_and(|id| id.origin != crate::Origin::BuiltIn);
+        let id = if is_written("node.id") || is_written("broker.id") {
+            Err(format!("{OFFSET} takes the place of node.id: remove one of them"))
+        } else {
+            node_id(&setting.value, host_name)
+        };
+        match id {
+            Ok(id) => self.set("node.id", &id.to_string(), setting.origin),
+            Err(message) => self.errors.push(("node.id".to_owned(), ConfigError { origin: setting.origin, message })),
+        }
+    }
+}
+
+fn node_id(offset: &str, host_name: &str) -> Result<i32, String> {
+    let offset = offset.trim().parse::<i32>().ok().filter(|offset| *offset >= 0);
+    let offset = offset.ok_or_else(|| format!("{OFFSET} must be a number of at least 0"))?;
+    let label = host_name.split('.').next().unwrap_or_default();
+    let digits = &label[label.trim_end_matches(|character: char| character.is_ascii_digit()).len()..];
+    if digits.is_empty() {
+        return Err(format!("{OFFSET} needs a host name that ends with a number, but this host is named {label}"));
+    }
+    let id = digits.parse::<i32>().ok().and_then(|ordinal| ordinal.checked_add(offset));
+    id.ok_or_else(|| format!("{OFFSET} plus the number in the host name {label} is too large for a node.id"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NODE: &str = "process.roles=broker,controller\nlisteners=PLAINTEXT://:9092,CONTROLLER://:9093\n\
+                        controller.listener.names=CONTROLLER\n";
+
+    fn resolve(lines: &str, host_name: &str) -> Result<(ServerConfig, Vec<String>), String> {
+        let mut settings = Settings::from_properties("s", format!("{NODE}{lines}").as_bytes()).unwrap();
+        settings.derive_node_id(host_name);
+        ServerConfig::resolve(&settings).map_err(|errors| errors.to_string())
+    }
+
+    #[test]
+    fn founders_imply_the_bootstrap_servers_and_automatic_joining() {
+        let lines = "node.id.offset=100\ncluster.id=abc\ncontroller.quorum.founders=101@b:2, 100@a:1\n";
+        let (config, warnings) = resolve(lines, "dohle3-12.dohle.svc2").unwrap();
+        assert_eq!((config.node_id.0, config.id_of_founded_cluster(), warnings), (112, Some("abc"), Vec::new()));
+        assert_eq!(config.founders(), [(100, "a".to_owned(), 1), (101, "b".to_owned(), 2)]);
+        assert_eq!(config.controller_addresses, [("b".to_owned(), 2), ("a".to_owned(), 1)]);
+        assert!(config.controller_quorum_auto_join_enable);
+    }
+
+    #[test]
+    fn wrong_settings_are_named() {
+        let founders = "cluster.id=abc\ncontroller.quorum.founders=0@a:1\n";
+        for (lines, host_name, words) in [
+            (format!("{founders}node.id.offset=0"), "dohle", "this host is named dohle"),
+            (format!("{founders}node.id.offset=1"), "n2147483647", "too large"),
+            (format!("{founders}node.id.offset=-1"), "n1", "at least 0"),
+            (format!("{founders}node.id.offset=0\nnode.id=1"), "n1", "remove one of them"),
+            (format!("{founders}node.id=0\ncontroller.quorum.voters=0@a:1"), "", "remove controller.quorum.voters"),
+            ("node.id=0\ncontroller.quorum.founders=0@a:1".to_owned(), "", "needs cluster.id"),
+            ("node.id=0\ncluster.id=a\ncontroller.quorum.founders=a:1".to_owned(), "", "ID@HOST:PORT"),
+            ("node.id=0\ncluster.id=a\ncontroller.quorum.founders=0@a:1,0@b:1".to_owned(), "", "node 0 twice"),
+        ] {
+            let errors = resolve(&lines, host_name).unwrap_err();
+            assert!(errors.contains(words), "{lines}: {errors}");
+        }
+        let (config, warnings) = resolve("node.id=0\ncluster.id=a\ncontroller.quorum.voters=0@a:1", "").unwrap();
+        assert_eq!((config.id_of_founded_cluster(), warnings.len()), (None, 1));
+    }
+}

@@ -1,0 +1,91 @@
+//! How a node divides the memory that it may use (`memory.limit.bytes`). A budget only ever lowers a setting.
+
+use crate::server_config::ServerConfig;
+use crate::settings::{Origin, Settings};
+
+pub(crate) const LIMIT: &str = "memory.limit.bytes";
+/// An idle node needs about half of this. Smaller limits get the budgets of this one.
+pub(crate) const LIMIT_MIN_BYTES: i64 = 64 << 20;
+
+/// Limits in bytes that follow from the memory of a node. They are rarely all reached at once, and the rest is for the metadata, the
+/// state of groups and producers, and the page cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryBudget {
+    /// All memory of the node.
+    pub limit_bytes: usize,
+    /// Requests that are arriving, and records that wait for their log.
+    pub requests_bytes: usize,
+    /// Responses that clients have not read.
+    pub responses_bytes: usize,
+    /// The records of one compressed batch.
+    pub decompressed_bytes: usize,
+}
+
+impl Settings {
+    /// Sets `memory.limit.bytes` to the limit that the system imposes, unless it is set.
+    pub fn set_memory_limit(&mut self, limit_bytes: u64) {
+        if self.get(LIMIT).is_none() {
+            let limit_bytes = i64::try_from(limit_bytes).unwrap_or(i64::MAX).max(LIMIT_MIN_BYTES);
+            self.set(LIMIT, &limit_bytes.to_string(), Origin::BuiltIn);
+        }
+    }
+}
+
+impl ServerConfig {
+    /// The budgets of this node. `None` if its memory has no limit.
+    #[must_use]
+    pub fn memory_budget(&self) -> Option<MemoryBudget> {
+        let limit_bytes: usize = self.static_values().get(LIMIT)?.trim().parse().ok()?;
+        Some(MemoryBudget {
+            limit_bytes,
+            requests_bytes: limit_bytes / 8,
+            responses_bytes: limit_bytes / 16,
+            decompressed_bytes: limit_bytes / 8,
+        })
+    }
+
+    /// Lowers the settings that would not fit into the memory.
+    pub(crate) fn within_memory(mut self) -> Self {
+        let Some(MemoryBudget { limit_bytes, .. }) = self.memory_budget() else { return self };
+        let lower = |setting: &mut i32, divisor: usize| {
+            *setting = (*setting).min(i32::try_from(limit_bytes / divisor).unwrap_or(i32::MAX));
+        };
+        lower(&mut self.socket_request_max_bytes, 4);
+        lower(&mut self.replica_fetch_response_max_bytes, 64);
+        // A connection with TLS takes up to 50 KiB while it waits for memory.
+        lower(&mut self.max_connections, 128 << 10);
+        let for_compaction = i64::try_from(limit_bytes / 16).unwrap_or(i64::MAX);
+        self.log_cleaner_dedupe_buffer_size = self.log_cleaner_dedupe_buffer_size.min(for_compaction);
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn resolve(overrides: &[&str], limit_bytes: u64) -> Result<ServerConfig, String> {
+        let mut settings = Settings::built_in();
+        overrides.iter().for_each(|text| settings.set_override(text).unwrap());
+        settings.set_memory_limit(limit_bytes);
+        ServerConfig::resolve(&settings).map(|(config, _)| config).map_err(|errors| errors.to_string())
+    }
+
+    #[test]
+    fn budgets_lower_settings_and_never_raise_them() {
+        let sizes = |config: ServerConfig| {
+            (config.socket_request_max_bytes, config.log_cleaner_dedupe_buffer_size, config.max_connections)
+        };
+        assert_eq!(sizes(resolve(&[], 256 << 20).unwrap()), (64 << 20, 16 << 20, 2048));
+        assert_eq!(sizes(resolve(&["max.connections=7"], 16 << 30).unwrap()), (100 << 20, 128 << 20, 7));
+        assert_eq!(sizes(resolve(&[], 1).unwrap()), (16 << 20, 4 << 20, 512));
+    }
+
+    #[test]
+    fn setting_takes_precedence_over_the_limit_of_the_system() {
+        let limit = |text| resolve(&[text], 256 << 20).map(|config| config.memory_budget().map(|it| it.limit_bytes));
+        assert_eq!(limit("memory.limit.bytes=-1"), Ok(None));
+        assert_eq!(limit("memory.limit.bytes=1073741824"), Ok(Some(1 << 30)));
+        assert!(limit("memory.limit.bytes=256").unwrap_err().contains("at least 67108864"));
+    }
+}

@@ -1,0 +1,65 @@
+//! The memory limit that control groups of version 1 or 2 impose on this process.
+
+use std::path::{Path, PathBuf};
+
+use procfs::process::{MountInfo, Process};
+use procfs::{Current, Meminfo, ProcessCGroup};
+
+/// The lowest limit in bytes of the process's group and those above it. `None` if there is none below the memory of the machine.
+pub(crate) fn memory_limit() -> Option<u64> {
+    let process = Process::myself().ok()?;
+    let files = limit_files(&process.cgroups().ok()?.0, &process.mountinfo().ok()?.0);
+    // The word `max` stands for no limit.
+    let limits = files.iter().filter_map(|file| std::fs::read_to_string(file).ok()?.trim().parse::<u64>().ok());
+    let installed = Meminfo::current().ok()?.mem_total;
+    limits.min().filter(|limit| *limit < installed)
+}
+
+/// The files that may contain a limit.
+fn limit_files(groups: &[ProcessCGroup], mounts: &[MountInfo]) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for mount in mounts {
+        let (names, group): (&[&str], _) = match mount.fs_type.as_str() {
+            // Above `memory.high`, the kernel all but stops the process.
+            "cgroup2" => (&["memory.max", "memory.high"], groups.iter().find(|group| group.hierarchy == 0)),
+            "cgroup" if mount.super_options.contains_key("memory") => (
+                &["memory.limit_in_bytes"],
+                groups.iter().find(|group| group.controllers.iter().any(|name| name == "memory")),
+            ),
+            _ => continue,
+        };
+        // A container without a namespace for its groups sees only its own part of the tree.
+        let Some(below) = group.and_then(|group| Path::new(&group.pathname).strip_prefix(&mount.root).ok()) else {
+            continue;
+        };
+        files.extend(
+            below.ancestors().flat_map(|path| names.iter().map(move |name| mount.mount_point.join(path).join(name))),
+        );
+    }
+    files
+}
+
+#[cfg(test)]
+mod tests {
+    use procfs::{FromBufRead, ProcessCGroups};
+
+    use super::*;
+
+    fn files(groups: &str, mount: &str) -> Vec<String> {
+        let groups = ProcessCGroups::from_buf_read(groups.as_bytes()).unwrap().0;
+        let files = limit_files(&groups, &[MountInfo::from_line(mount).unwrap()]);
+        files.iter().map(|file| file.display().to_string()).filter(|file| !file.ends_with("high")).collect()
+    }
+
+    #[test]
+    fn limits_are_sought_in_the_own_group_and_above_it() {
+        let unified = "30 23 0:26 / /cg rw - cgroup2 cgroup2 rw";
+        assert_eq!(files("0::/\n", unified), ["/cg/memory.max"]);
+        assert_eq!(files("0::/a/b\n", unified), ["/cg/a/b/memory.max", "/cg/a/memory.max", "/cg/memory.max"]);
+        let groups = "5:cpu:/other\n4:memory:/docker/1\n0::/\n";
+        let own_part = "40 36 0:36 /docker/1 /cg/memory ro - cgroup cgroup rw,memory";
+        assert_eq!(files(groups, own_part), ["/cg/memory/memory.limit_in_bytes"]);
+        assert_eq!(files(groups, &own_part.replace("/docker/1", "/docker")).len(), 2);
+        assert!(files(groups, &own_part.replace("rw,memory", "rw,cpu")).is_empty());
+    }
+}
