@@ -105,6 +105,11 @@ impl<'a> Placement<'a> {
                 || !self.is_alone_in_rack(partition, from))
     }
 
+    /// The disk that holds a partition on a broker before the plan.
+    pub(crate) fn disk_of(&self, partition: usize, broker: usize) -> Option<usize> {
+        self.cluster.partitions[partition].replica_on(self.nodes[broker].id)?.disk
+    }
+
     /// The copies that a step adds to the plan: none if it redirects an earlier step, and -1 if it takes one back.
     pub(crate) fn added_copies(&self, partition: usize, from: usize, to: usize) -> i32 {
         let original = &self.original[partition];

@@ -125,6 +125,8 @@ struct Holdings {
     arrivals: Vec<usize>,
     /// The number of replicas of each topic.
     topics: HashMap<u32, i32>,
+    /// The number of replicas on each disk, without the arrivals.
+    disks: Vec<i32>,
     /// For each rack, how many of the movable replicas must not go there. This spares the search between racks that can exchange
     /// nothing, which is the rule with as many racks as replicas.
     barred: Vec<isize>,
@@ -156,6 +158,10 @@ impl<'a, 'b> Brokers<'a, 'b> {
                 *held.topics.entry(placement.cluster.partitions[partition].topic).or_default() += 1;
                 if !placement.is_pinned[partition] {
                     held.movable.iter_mut().for_each(|list| list.push(partition));
+                }
+                if let Some(disk) = placement.disk_of(partition, *broker) {
+                    held.disks.resize(held.disks.len().max(disk + 1), 0);
+                    held.disks[disk] += 1;
                 }
                 if !placement.original[partition].contains(broker) {
                     held.arrivals.push(partition);
@@ -222,6 +228,12 @@ impl<'a, 'b> Brokers<'a, 'b> {
                     Ok(at) => drop(held.movable[kind].remove(at)),
                     Err(at) => held.movable[kind].insert(at, partition),
                 }
+            }
+        }
+        for (broker, change) in [(from, -1), (to, 1)] {
+            let disks = &mut self.holdings[broker].disks;
+            if let Some(count) = self.placement.disk_of(partition, broker).and_then(|disk| disks.get_mut(disk)) {
+                *count += change;
             }
         }
         let topic = self.placement.cluster.partitions[partition].topic;
@@ -299,7 +311,10 @@ impl<'a, 'b> Brokers<'a, 'b> {
             let topic = self.placement.cluster.partitions[partition].topic;
             let [given, taken] = [giver, taker].map(|held| f64::from(held.topics.get(&topic).copied().unwrap_or(0)));
             let crowding = (taken + 1.0) / given;
-            in_mean_replicas(0).powi(2) + in_mean_replicas(1).powi(2) + crowding
+            // Taking from the fullest disk spares moves between the disks.
+            let on_its_disk = self.placement.disk_of(partition, from).and_then(|disk| giver.disks.get(disk));
+            let shortfall = giver.disks.iter().max().zip(on_its_disk).map_or(0, |(most, count)| (most - count).min(2));
+            in_mean_replicas(0).powi(2) + in_mean_replicas(1).powi(2) + crowding + f64::from(shortfall)
         };
         candidates.into_iter().map(|it| (misfit(it), it)).min_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, it)| it)
     }

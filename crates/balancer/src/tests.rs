@@ -279,6 +279,18 @@ fn new_disk_gets_its_share_and_no_replica_leaves_the_broker() {
 }
 
 #[test]
+fn new_broker_takes_evenly_from_the_disks_of_the_others() {
+    let mut cluster = cluster(&mut Dice(1), 1, 0, 12, 1);
+    cluster.brokers[0].disks = vec![Disk::default(); 2];
+    for (index, partition) in cluster.partitions.iter_mut().enumerate() {
+        (partition.size_bytes, partition.bytes_in, partition.replicas[0].disk) = (100 * MIB, 0, Some(index / 6));
+    }
+    cluster.brokers.push(broker(1, 0));
+    let moves = plan(&cluster, BALANCE).moves;
+    assert_eq!((moves.len(), copied(&cluster, &moves).0), (6, 6));
+}
+
+#[test]
 fn new_broker_gets_a_part_of_each_topic() {
     let mut cluster = cluster(&mut Dice(1), 4, 0, 100, 2);
     cluster.partitions.iter_mut().for_each(|it| (it.size_bytes, it.bytes_in) = (0, 0));
