@@ -4,6 +4,7 @@
 //! `dohle_client::Admin`. Output
 //! that scripts read is the same to the blank; only help, which people read, has its own words.
 
+mod balance;
 mod commands;
 mod completion;
 mod console;
@@ -71,6 +72,7 @@ use std::process::ExitCode;
 use clap::CommandFactory;
 use tool::{Ended, Output, end};
 
+pub use balance::{DrainOptions, RebalanceOptions, drain, rebalance};
 pub use clap_complete::Shell;
 pub use completion::completion_script;
 pub use kafka_run_class::command_of_class;

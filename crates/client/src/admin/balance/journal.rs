@@ -1,0 +1,177 @@
+//! What a run of `dohle rebalance` or `dohle drain` has changed and must undo, and how far it has come.
+//!
+//! The journal lives in the cluster, so that a later run finds it from any machine, and the console can show it. It is the list of
+//! metrics of a subscription that matches no client (KIP-714): that is the only free text which Apache Kafka stores and returns with
+//! the permissions that throttling needs anyway, and without a topic whose replicas would have to move, too.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::str::FromStr;
+
+use dohle_protocol::ErrorCode;
+
+use crate::admin::{Admin, ConfigResourceType, DescribeConfigsOptions, Execution, only};
+use crate::errors::ClientError;
+use crate::fetcher::PartitionName;
+
+const SUBSCRIPTION: &str = "dohle-rebalance";
+const ENTRIES: &str = "metrics";
+/// A port has no letters.
+const NO_CLIENT: (&str, &str) = ("match", "client_source_port=none");
+
+/// A part of a whole.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Share {
+    /// What is finished.
+    pub done: u64,
+    /// What is planned.
+    pub total: u64,
+}
+
+/// The state of a run. A change is entered before it is made.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Journal {
+    /// When the run began, in milliseconds since 1970. A run that takes over from another has a higher number.
+    pub began_ms: i64,
+    /// The brokers that it drains. Empty for `dohle rebalance`.
+    pub draining: BTreeSet<i32>,
+    /// The number of its moves.
+    pub moves: Share,
+    /// The bytes that they copy.
+    pub bytes: Share,
+    /// The limits in bytes per second that it and the runs before it have set, its own last.
+    pub throttles: Vec<u64>,
+    /// What the rates for leaders, followers and disks were on each broker before they were set.
+    pub former_rates: BTreeMap<i32, [Option<u64>; 3]>,
+    /// The moves that may be under way.
+    pub running: BTreeMap<PartitionName, JournalMove>,
+}
+
+/// A move that may be under way.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct JournalMove {
+    /// The brokers that the partition is to have.
+    pub to: Vec<i32>,
+    /// The brokers that the run has added to the topic's throttled leaders, and to its throttled followers.
+    pub throttled: [Vec<i32>; 2],
+    /// The brokers on which it changes its disk.
+    pub changing_disks: Vec<i32>,
+    /// The size of all copies.
+    pub bytes: u64,
+}
+
+impl Journal {
+    /// Entries with commas between them, whose fields are separated by slashes. No topic has either in its name.
+    fn to_text(&self) -> String {
+        let Self { began_ms, moves, bytes, .. } = self;
+        let (draining, throttles) = (joined(&self.draining), joined(&self.throttles));
+        let mut entries = vec![
+            format!("run/{began_ms}/{draining}/{throttles}"),
+            format!("progress/{}/{}/{}/{}", moves.done, moves.total, bytes.done, bytes.total),
+        ];
+        for (broker, rates) in &self.former_rates {
+            entries.push(format!("rates/{broker}/{}", rates.map(joined).join("/")));
+        }
+        for ((topic, index), it) in &self.running {
+            let brokers = [&it.to, &it.throttled[0], &it.throttled[1], &it.changing_disks].map(joined).join("/");
+            entries.push(format!("move/{topic}/{index}/{}/{brokers}", it.bytes));
+        }
+        entries.join(",")
+    }
+
+    fn from_text(text: &str) -> Option<Self> {
+        let mut journal = Self::default();
+        for entry in text.split(',') {
+            match entry.trim().split('/').collect::<Vec<_>>()[..] {
+                ["run", began_ms, draining, throttles] => {
+                    journal.began_ms = began_ms.parse().ok()?;
+                    journal.draining = numbers(draining)?.into_iter().collect();
+                    journal.throttles = numbers(throttles)?;
+                }
+                ["progress", moves_done, moves, bytes_done, bytes] => {
+                    journal.moves = Share { done: moves_done.parse().ok()?, total: moves.parse().ok()? };
+                    journal.bytes = Share { done: bytes_done.parse().ok()?, total: bytes.parse().ok()? };
+                }
+                ["rates", broker, leader, follower, disks] => {
+                    let rates = [numbers(leader)?.pop(), numbers(follower)?.pop(), numbers(disks)?.pop()];
+                    journal.former_rates.insert(broker.parse().ok()?, rates);
+                }
+                ["move", topic, index, bytes, to, leaders, followers, disks] => {
+                    let running = JournalMove {
+                        to: numbers(to)?,
+                        throttled: [numbers(leaders)?, numbers(followers)?],
+                        changing_disks: numbers(disks)?,
+                        bytes: bytes.parse().ok()?,
+                    };
+                    journal.running.insert((topic.to_owned(), index.parse().ok()?), running);
+                }
+                _ => return None,
+            }
+        }
+        Some(journal)
+    }
+}
+
+fn joined(numbers: impl IntoIterator<Item: Display>) -> String {
+    numbers.into_iter().map(|number| number.to_string()).collect::<Vec<_>>().join("+")
+}
+
+fn numbers<T: FromStr>(field: &str) -> Option<Vec<T>> {
+    field.split_terminator('+').map(|number| number.parse().ok()).collect()
+}
+
+impl Admin {
+    /// The journal of the run that is under way, or that has ended without cleaning up. Needs DescribeConfigs on the cluster. Fails
+    /// with [`ClientError::Unsupported`] if the cluster cannot keep one, as before Kafka 3.7.
+    pub async fn read_journal(&self) -> Result<Option<Journal>, ClientError> {
+        let resource = ConfigResourceType::ClientMetrics.named(SUBSCRIPTION);
+        let entries = match only(self.describe_configs(&[resource], &DescribeConfigsOptions::default()).await) {
+            Err(error) if matches!(error.code(), Some(ErrorCode::InvalidRequest | ErrorCode::UnsupportedVersion)) => {
+                return Err(ClientError::Unsupported(error.message()));
+            }
+            described => described?,
+        };
+        let text = entries.into_iter().find(|entry| entry.name == ENTRIES).and_then(|entry| entry.value);
+        let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(None) };
+        let unreadable = format!(
+            "The subscription {SUBSCRIPTION} is no journal that this release can read. Use the release that has written it, or \
+             delete it with kafka-client-metrics."
+        );
+        let journal = Journal::from_text(&text);
+        journal.map(Some).ok_or_else(|| ClientError::refused(ErrorCode::InvalidConfig.code(), Some(&unreadable)))
+    }
+
+    /// Replaces the journal, or deletes it. Needs AlterConfigs on the cluster.
+    pub async fn write_journal(&self, journal: Option<&Journal>) -> Result<(), ClientError> {
+        let changes = vec![
+            (ENTRIES.to_owned(), journal.map(Journal::to_text)),
+            (NO_CLIENT.0.to_owned(), journal.map(|_| NO_CLIENT.1.to_owned())),
+        ];
+        let changes = BTreeMap::from([(ConfigResourceType::ClientMetrics.named(SUBSCRIPTION), changes)]);
+        only(self.incremental_alter_configs(&changes, Execution::Apply).await)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn journal_is_read_as_it_was_written_and_other_text_is_refused() {
+        let running =
+            JournalMove { to: vec![2, 1], throttled: [vec![1, 3], vec![]], changing_disks: vec![1], bytes: 7 };
+        let journal = Journal {
+            began_ms: 5,
+            draining: [3].into(),
+            moves: Share { done: 1, total: 2 },
+            bytes: Share { done: 3, total: 4 },
+            throttles: vec![10, 20],
+            former_rates: [(1, [None, Some(9), None])].into(),
+            running: [(("a.b-c".to_owned(), 0), running)].into(),
+        };
+        let text = "run/5/3/10+20,progress/1/2/3/4,rates/1//9/,move/a.b-c/0/7/2+1/1+3//1";
+        assert_eq!(journal.to_text(), text);
+        assert_eq!(Journal::from_text(text), Some(journal));
+        assert_eq!(Journal::from_text("org.apache.kafka.producer."), None);
+    }
+}

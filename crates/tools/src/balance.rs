@@ -1,0 +1,240 @@
+//! `dohle rebalance` and `dohle drain`: show a plan, and carry it out. They are Dohle's own, and work on Apache Kafka, too.
+
+mod cordons;
+mod options;
+mod removal;
+mod report;
+mod run;
+mod throttles;
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::io::Write;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use dohle_balancer::Goal;
+use dohle_client::admin::balance::{BalancePlan, Pin};
+use dohle_client::admin::counted;
+use dohle_client::{Admin, ClientError};
+use tokio::time::{Instant, sleep};
+
+use self::options::Common;
+pub use self::options::{DrainOptions, RebalanceOptions};
+use self::run::{Halt, Run};
+use crate::signals::interrupted;
+use crate::tool::{Ended, Failure, Output, block_on, end, optional_properties, prepare};
+
+/// How often the tool looks at what it waits for.
+const POLL: Duration = Duration::from_millis(250);
+/// How long a broker may take to show a change that the controller has confirmed.
+const PROPAGATION_MAX: Duration = Duration::from_secs(15);
+
+/// Runs `dohle rebalance`, and returns its exit status.
+#[must_use]
+pub fn rebalance(options: &RebalanceOptions) -> ExitCode {
+    let task = Task { goal: Goal::Balance { tolerance_percent: options.tolerance }, draining: BTreeSet::new() };
+    finish(block_on(async {
+        let admin = &connect(&options.common)?;
+        if options.common.cancel { cancel(admin, &task).await } else { task.perform(admin, &options.common).await }
+    }))
+}
+
+/// Runs `dohle drain`, and returns its exit status.
+#[must_use]
+pub fn drain(options: &DrainOptions) -> ExitCode {
+    let task = Task { goal: Goal::Drain, draining: options.ids.iter().copied().collect() };
+    let patience = Duration::from_secs(options.timeout.into());
+    finish(block_on(async {
+        let admin = &connect(&options.common)?;
+        if options.unregister {
+            removal::remove(admin, &task.draining, patience).await?;
+        } else if options.common.cancel {
+            cancel(admin, &task).await?;
+            cordons::lift(admin, &task.draining, patience).await?;
+        } else {
+            return task.perform(admin, &options.common).await;
+        }
+        Ok(ExitCode::SUCCESS)
+    }))
+}
+
+fn connect(options: &Common) -> Result<Admin, Failure> {
+    let mut properties = optional_properties(options.command_config.as_deref())?;
+    match &options.bootstrap_server {
+        Some(servers) => properties.set("bootstrap.servers", servers),
+        None => properties.set_default("bootstrap.servers", "localhost:9092"),
+    }
+    prepare(&properties, "dohle-rebalance").map(Admin::new)
+}
+
+fn finish(ended: Ended) -> ExitCode {
+    let ended = ended.map_err(|failure| match failure {
+        Failure::Client(error) if error.is_authorization_failure() => Failure::text(format!(
+            "{} A plan needs Describe on the cluster and on all topics. Changes also need Alter on the cluster, and \
+             AlterConfigs on the cluster and on all topics.",
+            error.message()
+        )),
+        Failure::Client(error) => Failure::text(error.message()),
+        other => other,
+    });
+    end(ended, &mut Output { out: &mut std::io::stdout(), err: &mut std::io::stderr() })
+}
+
+/// Prints a line. A closed pipe must not end a run halfway, with throttles in place.
+fn say(line: impl Display) {
+    let _ = writeln!(std::io::stdout(), "{line}");
+}
+
+/// Such as "3 4".
+fn listed<'a>(ids: impl IntoIterator<Item = &'a i32>, separator: &str) -> String {
+    ids.into_iter().map(i32::to_string).collect::<Vec<_>>().join(separator)
+}
+
+/// Stops the run that is under way, or cleans up after one that was killed. A drain stops only a drain of its brokers.
+async fn cancel(admin: &Admin, task: &Task) -> Ended {
+    let journal = match admin.read_journal().await {
+        Err(ClientError::Unsupported(_)) => None,
+        journal => journal?,
+    };
+    if journal.is_some_and(|it| task.draining.is_empty() || !it.draining.is_disjoint(&task.draining)) {
+        Run::take_over(admin, &task.draining).await?.cancel().await?;
+    } else {
+        say("There is no run to cancel.");
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// What the user asks for.
+struct Task {
+    goal: Goal,
+    draining: BTreeSet<i32>,
+}
+
+impl Task {
+    async fn plan(&self, admin: &Admin) -> Result<BalancePlan, ClientError> {
+        Ok(BalancePlan::new(admin.survey(&self.draining).await?, self.goal))
+    }
+
+    async fn perform(&self, admin: &Admin, options: &Common) -> Ended {
+        let plan = self.plan(admin).await?;
+        if !plan.refusals.is_empty() {
+            let reasons = [plan.refusals, plan.remarks].concat().join("\n");
+            return Err(Failure::text(format!("{reasons}\nNothing was changed.")));
+        }
+        report::show_plan(&plan, options)?;
+        if !options.execute {
+            report::show_next_step(admin, &plan, self.goal).await?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        let mut run = Run::take_over(admin, &self.draining).await?;
+        let halt = tokio::select! {
+            result = self.carry_out(admin, &mut run, plan, options) => result.err(),
+            code = interrupted() => Some(Halt::Interrupted(code)),
+        };
+        // A second signal ends the process at once, and leaves the rest to a later run.
+        tokio::select! {
+            ended = self.wind_up(run, halt) => ended,
+            code = interrupted() => Ok(code),
+        }
+    }
+
+    async fn carry_out(
+        &self,
+        admin: &Admin,
+        run: &mut Run<'_>,
+        mut plan: BalancePlan,
+        options: &Common,
+    ) -> Result<(), Halt> {
+        cordons::set(admin, &self.draining, &plan.survey).await?;
+        let (mut idle_since, mut has_said_why) = (Instant::now(), false);
+        loop {
+            let was_idle = plan.moves.is_empty() && run.is_idle();
+            let is_outdated = run.carry_out(&plan.moves, options).await?;
+            if self.goal != Goal::Drain && !is_outdated {
+                let moved: BTreeSet<_> = plan.moves.iter().map(|it| &it.partition).collect();
+                let misled = plan.survey.misled.iter().filter(|it| !moved.contains(it)).cloned().collect();
+                return Ok(run::elect(admin, &misled).await?);
+            }
+            // Topics may have been created or moved meanwhile, so only a new look says whether a drain is complete.
+            plan = self.plan(admin).await?;
+            let left: usize = self.draining.iter().filter_map(|id| plan.survey.held.get(id)).sum();
+            if self.goal == Goal::Drain && left == 0 && plan.survey.unlisted_topics.is_empty() {
+                return Ok(());
+            }
+            if !plan.refusals.is_empty() {
+                return Err(Halt::Failed(Failure::text(plan.refusals.join("\n"))));
+            }
+            if !was_idle {
+                idle_since = Instant::now();
+            } else if plan.moves.is_empty() && self.goal == Goal::Drain {
+                if self.may_be_emptied_by_others(&plan) {
+                    idle_since = Instant::now();
+                    if !std::mem::replace(&mut has_said_why, true) {
+                        say("Waiting for moves that others have started.");
+                    }
+                } else if idle_since.elapsed() > PROPAGATION_MAX {
+                    return Err(Halt::Failed(incomplete(&plan, left)));
+                }
+                sleep(POLL * 4).await;
+            }
+        }
+    }
+
+    /// Whether a draining broker has replicas of partitions that others are moving.
+    fn may_be_emptied_by_others(&self, plan: &BalancePlan) -> bool {
+        let survey = &plan.survey;
+        let moving = survey.pins.iter().filter(|(_, pin)| **pin == Pin::Moving);
+        let mut targets = moving.flat_map(|(at, _)| &survey.cluster.partitions[*at].replicas);
+        let is_leaving = plan.loads.iter().any(|(id, [load, _])| {
+            self.draining.contains(&id.0) && survey.held.get(&id.0).is_some_and(|held| *held > load.replicas)
+        });
+        is_leaving || targets.any(|replica| self.draining.contains(&replica.broker.0))
+    }
+
+    async fn wind_up(&self, run: Run<'_>, halt: Option<Halt>) -> Ended {
+        let ids = listed(&self.draining, " ");
+        let ended = match halt {
+            None => {
+                run.close().await?;
+                match self.goal {
+                    Goal::Drain => self.draining.iter().for_each(|id| say(format!("Broker {id} holds no replicas."))),
+                    Goal::Balance { .. } => say("The plan is carried out."),
+                }
+                return Ok(ExitCode::SUCCESS);
+            }
+            Some(Halt::Superseded) => {
+                return Err(Failure::text("Another run has taken over, or has cancelled this one."));
+            }
+            Some(Halt::Failed(Failure::Client(error))) if error.is_temporary() => {
+                return Err(Failure::text(format!(
+                    "{}\nThe moves under way go on, throttled. Run the command again to resume, or with --cancel.",
+                    error.message()
+                )));
+            }
+            Some(Halt::Failed(failure)) => Err(failure),
+            Some(Halt::Interrupted(code)) => Ok(code),
+        };
+        let cancelled = run.cancel().await;
+        if self.goal == Goal::Drain {
+            say(format!("The same command resumes the drain. `dohle drain {ids} --cancel` lifts its cordons."));
+        }
+        match (ended, cancelled) {
+            (Err(failure), Err(also)) => {
+                say(format!("Cleaning up has failed, too: {}", also.message()));
+                Err(failure)
+            }
+            (ended, cancelled) => cancelled.and(ended),
+        }
+    }
+}
+
+/// Says why a drain has left replicas behind.
+fn incomplete(plan: &BalancePlan, left: usize) -> Failure {
+    let mut lines = plan.remarks.clone();
+    lines.extend(plan.survey.unlisted_topics.first().map(|topic| {
+        format!("The disks also hold topics that this client may not describe, such as {topic}. Allow it Describe on all topics.")
+    }));
+    lines.push(format!("The drain is not complete, with {} left that the client can see.", counted(left, "replica")));
+    Failure::text(lines.join("\n"))
+}
