@@ -50,6 +50,7 @@ pub(crate) fn trials() -> Vec<Trial> {
     vec![
         trial_with_brokers("console::open", || run("open", open)),
         trial_with_brokers("console::secured", || run("secured", secured)),
+        trial_with_brokers("console::balance", || run("balance", two_brokers)),
         trial_with_brokers("console::apache_kafka", || match java::check_toolchain(NEEDED_BY) {
             Ok(()) => run("apache-kafka", apache_kafka),
             Err(missing) => skip(&missing),
@@ -69,9 +70,14 @@ fn describe(program: &Program, nodes: &[(i32, Roles)]) -> Result<Builder> {
 
 /// Node 1, and broker 2, which is down, so that the console has something to explain.
 fn open() -> Result<Cluster> {
-    let mut nodes = describe(&dohle()?, &[(1, Roles::Combined), (2, Roles::Broker)])?.settings(OF_DOHLE).start()?;
+    let mut cluster = two_brokers()?;
+    cluster.nodes[2].stop()?;
+    Ok(cluster)
+}
+
+fn two_brokers() -> Result<Cluster> {
+    let nodes = describe(&dohle()?, &[(1, Roles::Combined), (2, Roles::Broker)])?.settings(OF_DOHLE).start()?;
     console_of(&nodes, 2)?;
-    nodes[2].stop()?;
     Ok(Cluster { nodes, _jvm: None })
 }
 

@@ -1,5 +1,7 @@
-//! The brokers and controllers. `broker` shows a single one, and `replicas` says why replicas are out of sync.
+//! The brokers and controllers. `broker` shows a single one, `replicas` says why replicas are out of sync, and `balance`
+//! shows where they should move and how far they have come.
 
+mod balance;
 mod broker;
 mod replicas;
 
@@ -19,11 +21,17 @@ async fn list(request: Request) -> PageResult {
     let body = match view {
         None => nodes(&request, &request.admin().describe_health_briefly().await?),
         Some("replicas") => replicas::out_of_sync(&request).await?,
+        Some("balance") => balance::plan(&request).await?,
+        Some("moves") => balance::progress(&request).await?,
         Some(other) => return Err(PageError::not_found(format!("Brokers have no view called “{other}”."))),
     };
-    let page = Page::new(Section::Brokers, "Brokers", ui::refreshing("brokers", body))
+    // A plan reads the size of every replica, which is too much to repeat unasked.
+    let body = if view == Some("balance") { body } else { ui::refreshing("brokers", body) };
+    let page = Page::new(Section::Brokers, "Brokers", body)
         .tab("Nodes", request.path(), view.is_none())
-        .tab("Replicas out of sync", request.path().with("view", "replicas"), view.is_some());
+        .tab("Replicas out of sync", request.path().with("view", "replicas"), view == Some("replicas"))
+        .tab("Balance", request.path().with("view", "balance"), view == Some("balance"))
+        .tab("Moves", request.path().with("view", "moves"), view == Some("moves"));
     Ok(page.into())
 }
 

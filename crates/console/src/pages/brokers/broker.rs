@@ -171,7 +171,7 @@ fn replicas_table(request: &Request, directories: &[LogDirDescription]) -> Marku
         Column::number("Size").sortable("size"),
     ];
     let table = Table::new("Replicas", columns).rows(rows).listing(&listing, replicas.len()).searchable();
-    html! { (table.empty("This broker has no replicas", "New topics get replicas here, and kafka-reassign-partitions moves existing ones.")) }
+    html! { (table.empty("This broker has no replicas", "New topics get replicas here, and dohle rebalance moves existing ones.")) }
 }
 
 async fn settings(request: &Request, id: i32) -> Result<Markup, PageError> {

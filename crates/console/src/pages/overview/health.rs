@@ -180,8 +180,10 @@ pub(super) fn moves(request: &Request, cluster: &ClusterHealth, moves: &Result<R
         Column::short("To brokers"),
         Column::short("Still copying"),
     ];
-    let total =
-        html! { @if moves.len() > MOVES_MAX { "The first " (MOVES_MAX) " of " } (ui::count(moves.len(), "partition")) };
+    let total = html! {
+        @if moves.len() > MOVES_MAX { "The first " (MOVES_MAX) " of " } (ui::count(moves.len(), "partition")) ". "
+        a href=(request.url(&["brokers"]).with("view", "moves")) { "Show their progress" }
+    };
     ui::panel_with("Moves", total, Table::new("Moves", columns).rows(rows))
 }
 
