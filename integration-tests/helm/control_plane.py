@@ -94,7 +94,7 @@ class ControlPlane:
         try:
             connection.request(method, path, None if body is None else json.dumps(body), headers)
             response = connection.getresponse()
-        except ConnectionError:
+        except (ConnectionError, ssl.SSLEOFError):
             # The server closes idle connections.
             connection.close()
             connection.request(method, path, None if body is None else json.dumps(body), headers)
