@@ -190,6 +190,15 @@ async fn send_for<Q: Request>(
     Ok(CommittedResponse { response, metadata_offset })
 }
 
+/// The offset of the last committed entry, according to a response to DescribeQuorum.
+fn last_committed(response: &ControllerResponse) -> Result<i64, QuorumError> {
+    let response = DescribeQuorumResponse::decode(&mut Reader::new(&response.body), response.version)
+        .map_err(|error| QuorumError::Unreachable(format!("malformed response from the controller: {error}")))?;
+    let partition = response.topics.first().and_then(|topic| topic.partitions.first());
+    let partition = partition.filter(|partition| partition.error_code == ErrorCode::None.code());
+    Ok(partition.ok_or(QuorumError::NotController { leader: None })?.high_watermark - 1)
+}
+
 /// Where the controller is.
 #[derive(Clone, Debug)]
 enum ControllerLocation {
@@ -399,52 +408,36 @@ impl ControllerHandle {
     /// # Errors
     /// See [`ControllerLink::send`], if the controller is in another process.
     pub async fn committed_offset(&self) -> Result<i64, QuorumError> {
-        match self.link() {
-            // Changes are applied to the image before they are answered.
-            None => Ok(self.image().metadata_offset()),
-            Some(link) => {
-                let deadline = Instant::now() + self.request_timeout;
-                if let Some(offset) = self.committed_by_kafka(&**link, deadline).await? {
-                    return Ok(offset);
-                }
-                let response: DescribeQuorumResponse = send(&**link, &describe_quorum_request(), deadline).await?;
-                let partition = response.topics.first().and_then(|topic| topic.partitions.first());
-                let partition = partition.filter(|partition| partition.error_code == ErrorCode::None.code());
-                let partition = partition.ok_or(QuorumError::NotController { leader: None })?;
-                Ok(partition.high_watermark - 1)
-            }
-        }
-    }
-
-    /// The offset before the high watermark of Apache Kafka's leader, or `None` if Dohle's controllers lead. Unlike DescribeQuorum,
-    /// a Fetch needs no right that a broker may lack.
-    async fn committed_by_kafka(
-        &self,
-        link: &dyn ControllerLink,
-        deadline: Instant,
-    ) -> Result<Option<i64>, QuorumError> {
+        // Changes are applied to the image before they are answered.
+        let Some(link) = self.link() else { return Ok(self.image().metadata_offset()) };
+        let deadline = Instant::now() + self.request_timeout;
+        let question = ControllerCall::new(describe_quorum_request(), None);
+        let Some(kafka) = &self.kafka else { return last_committed(&link.send(question, deadline).await?) };
         let mut turn = 0;
-        while let (Some(kafka), Some(quorum)) = (&self.kafka, self.kafka_quorum()) {
+        loop {
+            // Kafka's leader may have answered a change before the follower has noticed that it leads. Unlike DescribeQuorum, a Fetch
+            // needs no right that a broker may lack.
             let (_, point) = self.image_with_point();
-            let end = Position { offset: point.offset + 1, epoch: i32::try_from(point.epoch).unwrap_or(0) };
-            let call = EitherCall {
-                dohle: ControllerCall::new(describe_quorum_request(), None),
-                kafka: messages::probe(&kafka.cluster_id, quorum.leader_epoch, end),
-                turn,
+            let end = Position { offset: point.offset + 1, epoch: i32::try_from(point.epoch.max(0)).unwrap_or(0) };
+            let leader_epoch = self.kafka_quorum().map_or(end.epoch, |quorum| quorum.leader_epoch);
+            let probe = messages::probe(&kafka.cluster_id, leader_epoch, end);
+            let call = EitherCall { dohle: question.clone(), kafka: probe, turn };
+            let reply = match link.send_either(call, deadline).await? {
+                EitherResponse::Dohle(response) => return last_committed(&response),
+                EitherResponse::Kafka { response, .. } => {
+                    Reply::of_fetch(&response).map_err(QuorumError::Unreachable)?
+                }
             };
-            let EitherResponse::Kafka { response, .. } = link.send_either(call, deadline).await? else { break };
-            let reply = Reply::of_fetch(&response).map_err(QuorumError::Unreachable)?;
             if reply.error == ErrorCode::None && reply.high_watermark > 0 {
-                return Ok(Some(reply.high_watermark - 1));
+                return Ok(reply.high_watermark - 1);
             }
-            // The follower finds the next leader.
+            // The follower finds the leader and its epoch.
             if Instant::now() + KAFKA_ELECTION_PAUSE >= deadline {
                 return Err(QuorumError::TimedOut);
             }
             sleep(KAFKA_ELECTION_PAUSE).await;
             turn += 1;
         }
-        Ok(None)
     }
 
     /// Forwards a client's question to the active controller. Returns `None` if the controller is in this process.

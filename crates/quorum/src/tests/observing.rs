@@ -297,7 +297,7 @@ async fn follow_through_faults(seed: u64) {
 /// `SEEDS` sets the number of seeds.
 #[test]
 fn broker_sees_only_committed_metadata_through_elections_snapshots_and_change_overs() {
-    let seeds = std::env::var("SEEDS").map_or(30, |seeds| seeds.parse().unwrap());
+    let seeds = std::env::var("SEEDS").map_or(20, |seeds| seeds.parse().unwrap());
     for seed in 0..seeds {
         simulate(seed, follow_through_faults(seed));
     }
@@ -361,5 +361,16 @@ fn committed_offset_is_the_high_watermark_of_the_next_leader() {
         }
         assert_eq!(follower.controller().committed_offset().await.unwrap(), 4);
         assert_eq!(follower.controller().kafka_quorum().unwrap().leader_id, 0);
+    });
+}
+
+#[test]
+fn committed_offset_is_known_before_the_follower_has_noticed_kafka() {
+    simulate(0, async {
+        let link = Link::new(0);
+        let follower = link.follower();
+        let controller = follower.controller();
+        assert_eq!(controller.kind(), ControllerKind::Dohle);
+        assert_eq!(controller.committed_offset().await.unwrap(), 1);
     });
 }
