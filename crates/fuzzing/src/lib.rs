@@ -10,6 +10,7 @@ pub mod certificates;
 pub mod client_metrics;
 pub mod frames;
 pub mod group_metadata;
+pub mod kraft_responses;
 pub mod log_opening;
 pub mod logins;
 pub mod mutation;
@@ -36,7 +37,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 15] = [
+pub const TARGETS: [Target; 16] = [
     Target { name: "frames", run: frames::run, seeds: frames::seeds, cost: 8 },
     Target { name: "requests", run: requests::run, seeds: requests::seeds, cost: 1 },
     Target { name: "produce_view", run: produce_view::run, seeds: produce_view::seeds, cost: 1 },
@@ -52,4 +53,5 @@ pub const TARGETS: [Target; 15] = [
     Target { name: "registry_schemas", run: registry_schemas::run, seeds: registry_schemas::seeds, cost: 30 },
     Target { name: "client_metrics", run: client_metrics::run, seeds: client_metrics::seeds, cost: 4 },
     Target { name: "streams_heartbeat", run: streams_heartbeat::run, seeds: streams_heartbeat::seeds, cost: 15 },
+    Target { name: "kraft_responses", run: kraft_responses::run, seeds: kraft_responses::seeds, cost: 30 },
 ];

@@ -98,6 +98,7 @@ tests! {
     record_batches
     group_metadata
     share_state
+    kraft_responses
     log_opening
     logins
     bearer_tokens
