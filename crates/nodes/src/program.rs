@@ -29,7 +29,8 @@ impl Program {
     }
 
     /// The words that start the storage tool.
-    pub(crate) fn storage_tool(&self) -> Vec<OsString> {
+    #[must_use]
+    pub fn storage_tool(&self) -> Vec<OsString> {
         self.words("storage", "kafka.tools.StorageTool")
     }
 

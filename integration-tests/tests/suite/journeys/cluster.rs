@@ -3,6 +3,7 @@
 //! A block of the page runs in the folder of one node. Only the examples for an address, a cluster's id and a folder are replaced.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use dohle_integration_tests::broker::binary;
 use dohle_integration_tests::checkout::package_folder;
 use dohle_integration_tests::nodes::{CLUSTER_ID, Nodes, Program};
-use dohle_integration_tests::process::{Finished, Running, said};
+use dohle_integration_tests::process::{Finished, Running, run_to_end, said};
 use dohle_integration_tests::waiting::PATIENCE;
 
 use super::evidence::{errors_of_dohle, harm_to_kafka};
@@ -69,9 +70,7 @@ impl Cluster {
     /// Starts Kafka or Dohle with one of the files of a node, and does not wait for it.
     pub(super) fn spawn(&mut self, id: i32, file: &str, is_kafka: bool) -> Result<()> {
         let program = if is_kafka { self.kafka.clone() } else { Program::Dohle(binary()?) };
-        let words = program.server(Some(Path::new(file)));
-        let mut command = Command::new(&words[0]);
-        command.args(&words[1..]).current_dir(&self.nodes[id].folder);
+        let command = self.command(id, &program.server(Some(Path::new(file))));
         let running = Running::start(format!("node {id} with {file}"), command)?;
         let former = self.processes.insert((id, file.to_owned()), Process { running, is_kafka });
         ensure!(former.is_none(), "node {id} was running with {file}");
@@ -125,6 +124,11 @@ impl Cluster {
             let line = self.filled_in(id, line);
             match line.split_whitespace().collect::<Vec<_>>()[..] {
                 ["kafka-server-start.sh", file] => self.spawn(id, file, true)?,
+                ["kafka-storage.sh", ref arguments @ ..] => {
+                    let mut command = self.command(id, &self.kafka.storage_tool());
+                    command.args(arguments);
+                    run_to_end(command)?;
+                }
                 ["dohle", "server", "--config", file] => self.spawn(id, file, false)?,
                 _ => {
                     let finished = self.run(id, &line)?;
@@ -171,6 +175,12 @@ impl Cluster {
         self.logs.iter().try_for_each(|log| fs::write(folder.join(&log.name), log.lines.join("\n") + "\n"))?;
         said("cp", &["-r", &self.nodes.folder().display().to_string(), &folder.join("nodes").display().to_string()])?;
         Ok(folder)
+    }
+
+    fn command(&self, id: i32, words: &[OsString]) -> Command {
+        let mut command = Command::new(&words[0]);
+        command.args(&words[1..]).current_dir(&self.nodes[id].folder);
+        command
     }
 
     fn process(&self, id: i32, file: &str) -> Result<&Process> {

@@ -33,6 +33,9 @@ pub(super) fn run(index: usize, settings: &mut ClientConfig, ledger: &Shared) ->
     let name = format!("copier-{index}");
     let consumer: BaseConsumer<Quiet> =
         settings.clone().set("group.id", &name).set("enable.auto.commit", "false").create_with_context(Quiet)?;
+    // If the cached coordinator of the group leaves the cluster, librdkafka 2.12 looks for another only when a connection changes its
+    // state. With fresh metadata and connections to all brokers, the return of the old one causes that.
+    settings.set("enable.sparse.connections", "false").set("topic.metadata.refresh.interval.ms", "1000");
     settings.set("transactional.id", &name).set("transaction.timeout.ms", "240000");
     let mut copier = Copier {
         index,

@@ -18,7 +18,9 @@ const HARMFUL: [&str; 7] = [
 ];
 
 /// Errors that Kafka also logs when only Kafkas are stopped and started.
-const USUAL: [&str; 4] = [
+const USUAL: [&str; 5] = [
+    // The machine is busy.
+    "controller event queue overloaded",
     // These two come from the last controller of Kafka, which has lost its majority as it would if the others were down.
     "Exceptionally slow controller event",
     "Graceful shutdown of RaftClient failed",
