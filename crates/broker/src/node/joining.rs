@@ -118,8 +118,15 @@ mod tests {
     /// A tiered topic with its replica on broker 1.
     fn image() -> Image {
         let (replicas, directories) = (vec![1], vec![Uuid::ZERO]);
-        let partition =
-            PartitionRecord { topic_id: ORDERS, isr: vec![1], leader: 1, replicas, directories, ..Default::default() };
+        let partition = PartitionRecord {
+            partition_id: 0,
+            topic_id: ORDERS,
+            isr: vec![1],
+            leader: 1,
+            replicas,
+            directories,
+            ..Default::default()
+        };
         let records = [
             MetadataRecord::Topic(TopicRecord { name: "orders".to_owned(), topic_id: ORDERS }),
             MetadataRecord::Partition(partition),

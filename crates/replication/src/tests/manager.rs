@@ -236,6 +236,7 @@ async fn replica_is_offline_while_its_topic_is_tiered() {
     let manager = start(&environment, &["/a"], &metadata.0).await;
     let directory = manager.directories()[0].id();
     let shared = PartitionChangeRecord {
+        partition_id: 0,
         topic_id: id(1).0,
         replicas: Some(vec![1, 2]),
         isr: Some(vec![1, 2]),
