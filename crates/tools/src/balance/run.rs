@@ -218,7 +218,7 @@ impl<'a> Run<'a> {
         ended.retain(|partition, ours| {
             match current.get(partition) {
                 Some(replicas) if *replicas == ours.to && !moves.contains_key(partition) => {
-                    drop(arrived.insert(partition.clone()))
+                    arrived.insert(partition.clone());
                 }
                 // The topic is deleted, or a user's reassignment has replaced ours, or the earlier run did not get to start it.
                 None => {}
