@@ -72,6 +72,9 @@ pub(super) struct Step {
     pub(super) verdict: Verdict,
 }
 
+/// Whether a member still needs an action.
+type IsDue<'a> = &'a dyn Fn(&Member) -> bool;
+
 impl Migration {
     /// The next step towards Dohle: brokers first, because a broker of Kafka cannot follow Dohle's controllers. `None` at the end.
     pub(super) fn forward(&self) -> Option<Step> {
@@ -86,7 +89,7 @@ impl Migration {
         }
         let is_split = |voter: &Member| self.broker(voter.id).is_some() && !self.combined.contains(&voter.id);
         let can_return = |voter: &Member| !self.finalized.contains(&voter.id);
-        let choices: [(Action, &dyn Fn(&Member) -> bool); 3] =
+        let choices: [(Action, IsDue<'_>); 3] =
             [(Action::AdoptController, &is_left), (Action::Merge, &is_split), (Action::Finalize, &can_return)];
         // An operator who has begun to finalize has chosen not to merge.
         let mut choices =
@@ -125,7 +128,7 @@ impl Migration {
     }
 
     /// Chooses a member that is down or waits before those that serve, and the node of the active controller last.
-    fn first(&self, members: &[Member], is_due: &dyn Fn(&Member) -> bool) -> Option<i32> {
+    fn first(&self, members: &[Member], is_due: IsDue<'_>) -> Option<i32> {
         let is_active = |id| self.voter(id).is_some_and(|voter| voter.state == State::Active);
         let rank = |it: &&Member| (it.state != State::Down, it.state != State::Waits, is_active(it.id), it.id);
         members.iter().filter(|member| is_due(member)).min_by_key(rank).map(|member| member.id)
