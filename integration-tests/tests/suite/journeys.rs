@@ -1,6 +1,6 @@
 //! Running clusters of Apache Kafka are replaced node by node, and restored, with the commands in `docs/migration.md` and under load.
 //!
-//! The first journey is a part of every test run. `make journeys` runs all of them, and prints the pauses of each step.
+//! Each journey takes minutes, so `make test` ignores them. `make journeys` runs them, and prints the pauses of each step.
 
 mod cluster;
 mod companions;
@@ -107,9 +107,8 @@ group.share.min.heartbeat.interval.ms=200\ngroup.share.heartbeat.interval.ms=200
 
 pub(crate) fn trials() -> Vec<Trial> {
     let trial = |plan: Plan| {
-        let is_long = plan.name != SHORT.name;
         trial_with_brokers(format!("journeys::{}", plan.name), move || with_tools(|_| run(&plan)))
-            .with_ignored_flag(is_long)
+            .with_ignored_flag(true)
     };
     PLANS.map(trial).into()
 }

@@ -17,8 +17,12 @@ const HARMFUL: [&str; 7] = [
     "fatal fault",
 ];
 
-/// Errors that Kafka also logs when only Kafkas are stopped and started.
-const USUAL: [&str; 5] = [
+/// Errors that come from stopping and starting nodes, whichever program they run.
+const USUAL: [&str; 7] = [
+    // A forwarded request reaches a controller that has not loaded its ACLs yet.
+    "AuthorizerNotReadyException",
+    // A broker becomes the leader between two requests of a producer, which then repeats both.
+    "OutOfOrderSequenceException",
     // The machine is busy.
     "controller event queue overloaded",
     // These two come from the last controller of Kafka, which has lost its majority as it would if the others were down.
