@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 
 /// Warnings of Kafka that only a faulty peer causes.
-const HARMFUL: [&str; 7] = [
+const HARMFUL: [&str; 8] = [
+    // An active controller is stopped.
+    "because the event queue is now closed",
     "InvalidRequestException",
     "SchemaException",
     "Unexpected api key",
@@ -18,7 +20,9 @@ const HARMFUL: [&str; 7] = [
 ];
 
 /// Errors that come from stopping and starting nodes, whichever program they run.
-const USUAL: [&str; 7] = [
+const USUAL: [&str; 8] = [
+    // An active controller is stopped.
+    "because the event queue is now closed",
     // A forwarded request reaches a controller that has not loaded its ACLs yet.
     "AuthorizerNotReadyException",
     // A broker becomes the leader between two requests of a producer, which then repeats both.
