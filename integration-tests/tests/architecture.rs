@@ -115,8 +115,6 @@ const ALLOWED: [(&str, &[&str]); 37] = [
             "tls",
             "metadata",
             "quorum",
-            // Starts the Kafkas whose metadata is compared with ours.
-            "integration-tests",
         ],
     ),
     // These replace external crates, and are just as independent of ours.
@@ -140,7 +138,6 @@ const BELOW_BROKER: [&str; 20] = [
     "protocol",
     "metadata",
     "quotas",
-    "balancer",
     "security",
     "controller",
     "quorum",

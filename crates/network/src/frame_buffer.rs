@@ -153,7 +153,10 @@ impl FrameBuffer {
                     if count < room || received >= TURN_BYTES {
                         return Poll::Ready(Ok(received));
                     }
-                    self.block_bytes = self.turn_bytes();
+                    // A small read that is full says nothing about the peer: memory was short, or a frame was nearly complete.
+                    if room >= BUFFER_BYTES - PAUSED_BYTES {
+                        self.block_bytes = self.turn_bytes();
+                    }
                 }
                 // Bytes that arrived before an error or the end are served first. The next read
                 // will report either again.

@@ -192,7 +192,12 @@ impl RequestShare {
         let Some(&[.., high, low]) = held.first_chunk::<HEAD_BYTES>() else {
             return Poll::Ready(Room::Exactly(if frame_bytes == 0 { HEAD_BYTES } else { frame_bytes.min(HEAD_BYTES) }));
         };
-        let is_exempt = i16::from_be_bytes([high, low]) != ApiKey::Produce.code() && frame_bytes <= EXEMPT_BYTES_MAX;
+        let is_exempt = match ApiKey::from_code(i16::from_be_bytes([high, low])) {
+            Some(ApiKey::Produce) => false,
+            // The first request of a follower names all its partitions.
+            Some(ApiKey::Fetch) => frame_bytes <= OVERDRAFT_BYTES_MAX,
+            _ => frame_bytes <= EXEMPT_BYTES_MAX,
+        };
         if is_exempt {
             self.reservation = None;
         } else if reserved >= frame_bytes {

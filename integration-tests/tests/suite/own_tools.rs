@@ -318,7 +318,7 @@ fn every_option_is_called() -> Result<()> {
 }
 
 /// Commands that Kafka's tools do not have.
-const OWN_COMMANDS: [&str; 4] = ["adopt", "help", "release", "verify"];
+const OWN_COMMANDS: [&str; 6] = ["adopt", "help", "merge", "release", "split", "verify"];
 /// Options that Kafka's tools do not have. The tests of the image use them.
 const OWN_OPTIONS: [&str; 1] = ["--add-scram-file"];
 

@@ -51,6 +51,12 @@ impl Resolution<'_> {
         self.require(FOUNDERS, is_controller || !ids.contains(&node_id), || {
             format!("{FOUNDERS} lists this node.id ({node_id}), but process.roles lacks the controller role")
         });
+        if self.warns_of_file && ids.len() == 1 && ids.contains(&node_id) && !self.roles().broker {
+            self.warnings.push(format!(
+                "this controller is the only one in {FOUNDERS}: if it loses its disk, it founds a new cluster, whose brokers set \
+                 their partitions aside. List three"
+            ));
+        }
         if self.values.list("controller.quorum.bootstrap.servers").is_empty() {
             self.values.set("controller.quorum.bootstrap.servers", Value::List(addresses));
         }

@@ -77,7 +77,7 @@ impl<'a> Translation<'a> {
                 }
                 self.emit(acl.into())
             }
-            // Kafka passes over the removal of what is gone. One request whose filters overlap removes an ACL twice.
+            // Kafka passes over the removal of what is gone.
             MetadataRecord::RemoveAccessControlEntry(acl) if !image.acls().has_id(acl.id) => Ok(()),
             MetadataRecord::RemoveUserScramCredential(user)
                 if image.accounts().credential(&user.name, user.mechanism).is_none() =>
