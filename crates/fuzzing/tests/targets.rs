@@ -98,7 +98,6 @@ tests! {
     record_batches
     group_metadata
     share_state
-    kraft_responses
     log_opening
     logins
     bearer_tokens
@@ -107,4 +106,5 @@ tests! {
     registry_schemas
     client_metrics
     streams_heartbeat
+    kraft_responses
 }

@@ -171,7 +171,7 @@ impl LockedDirectories {
         if !config.roles.controller {
             bail!(
                 "process.roles is broker, and a broker needs no conversion: stop one program and start the other with the same \
-                 configuration"
+                 configuration. On a split node, run `dohle storage merge` first: Kafka must never start with the broker's file"
             );
         }
         // The other directories of a mere controller may be those of a running broker.

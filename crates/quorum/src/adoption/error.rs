@@ -170,6 +170,12 @@ pub enum ReleaseError {
          each, start its two processes with Dohle, and release the controllers once all are running"
     )]
     CombinedNodes(Vec<i32>),
+    /// These voters would be left behind.
+    #[error(
+        "the voters {0:?} cannot return to Apache Kafka, because they were finalized or added after the conversion. Start this \
+         controller with Dohle again, and remove them from the quorum first"
+    )]
+    FinalVoters(Vec<i32>),
     /// The log has an end that may be neither put into a checkpoint nor dropped.
     #[error("the entries {from} to {to} of the metadata log are not known to be committed. {SETTLE}")]
     Uncommitted {

@@ -283,9 +283,7 @@ fn read_vote(disk: &dyn Disk, folder: &Path) -> Result<KafkaVote, AdoptionError>
 
 /// Some records of a tiered topic are in another system, which this broker does not read.
 fn check_no_topic_is_tiered(image: &Image) -> Result<(), AdoptionError> {
-    let is_tiered = |topic: &&Arc<TopicImage>| {
-        image.topic_override(&topic.name, REMOTE_STORAGE).is_some_and(|value| value == "true")
-    };
+    let is_tiered = |topic: &&Arc<TopicImage>| dohle_metadata::joining::is_tiered(image, &topic.name);
     let Some(topic) = image.topics().find(is_tiered) else { return Ok(()) };
     Err(AdoptionError::Unserved { found: format!("tiered storage ({REMOTE_STORAGE} of {})", topic.name) })
 }

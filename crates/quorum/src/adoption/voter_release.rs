@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use dohle_metadata::Image;
-use dohle_metadata::features::{self, COMBINED_NODE, KRAFT_VERSION};
+use dohle_metadata::features::{self, COMBINED_NODE, KRAFT_VERSION, READABLE_RECORDS, WAY_BACK};
 use dohle_protocol::records::control::VotersRecord;
 use dohle_seams::Disk;
 
@@ -64,6 +64,7 @@ pub(super) fn find(
         return Err(ReleaseError::ChangingVoters);
     }
     check_no_node_is_combined(&end.contents)?;
+    check_others_can_follow(&end.contents, id)?;
     checkpoint(&end, &adopted, term, 0)
 }
 
@@ -78,6 +79,16 @@ fn check_no_node_is_combined(contents: &snapshot::SnapshotContents) -> Result<()
         |id: &i32| contents.image.controller(*id).is_some_and(|it| it.features.contains_key(COMBINED_NODE.0));
     let combined: Vec<i32> = contents.membership.voter_ids().map(|voter| voter.id).filter(is_combined).collect();
     if combined.is_empty() { Ok(()) } else { Err(ReleaseError::CombinedNodes(combined)) }
+}
+
+/// A voter without a way back could neither follow Apache Kafka's leader nor be released.
+fn check_others_can_follow(contents: &snapshot::SnapshotContents, own_id: i32) -> Result<(), ReleaseError> {
+    let is_final = |id: &i32| {
+        let has = |name: &str| contents.image.controller(*id).is_some_and(|it| it.features.contains_key(name));
+        *id != own_id && has(READABLE_RECORDS.0) && !has(WAY_BACK.0)
+    };
+    let voters: Vec<i32> = contents.membership.voter_ids().map(|voter| voter.id).filter(is_final).collect();
+    if voters.is_empty() { Ok(()) } else { Err(ReleaseError::FinalVoters(voters)) }
 }
 
 /// Apache Kafka gets its own files again, and also its own vote unless the term has risen.

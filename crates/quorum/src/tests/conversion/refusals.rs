@@ -49,14 +49,18 @@ impl Cluster {
 
     /// Registers the running voters as their nodes do, with `more` features.
     pub(super) async fn register_all(&mut self, more: &[(&'static str, FeatureRange)]) {
+        self.register_all_as(&[&[WAY_BACK], more].concat()).await;
+    }
+
+    /// The same without the mark of a voter that can go back, unless `more` has it.
+    pub(super) async fn register_all_as(&mut self, more: &[(&'static str, FeatureRange)]) {
         for (node, (quorum, _)) in &self.dohle {
             let ranges = quorum.service().way_back().unwrap().supported_features().into_iter();
-            let features =
-                ranges.chain([READABLE_RECORDS, WAY_BACK]).chain(more.iter().copied()).map(|(name, range)| Feature {
-                    name: name.to_owned(),
-                    min_supported_version: range.min,
-                    max_supported_version: range.max,
-                });
+            let features = ranges.chain([READABLE_RECORDS]).chain(more.iter().copied()).map(|(name, range)| Feature {
+                name: name.to_owned(),
+                min_supported_version: range.min,
+                max_supported_version: range.max,
+            });
             let incarnation_id = Uuid(u128::from(self.randomness.next()).to_be_bytes());
             let (controller_id, features) = (i32::from(*node), features.collect());
             let request =
@@ -243,6 +247,16 @@ fn no_voter_is_released_while_one_has_both_roles() {
         cluster.register_all(&[COMBINED_NODE]).await;
         cluster.stop(1).await;
         cluster.check_refusal(1, Cluster::release, "the nodes [1, 2, 3] have both roles");
+    });
+}
+
+#[test]
+fn voter_is_not_released_once_another_is_finalized() {
+    simulate(7, async {
+        let mut cluster = Cluster::converted(7).await;
+        cluster.register_all_as(&[]).await;
+        cluster.stop(1).await;
+        cluster.check_refusal(1, Cluster::release, "the voters [2, 3] cannot return");
     });
 }
 
