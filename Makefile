@@ -47,7 +47,7 @@ TURN ?= $(shell git rev-list --count HEAD)
 MINUTES ?= 10
 
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-clients build quick run cluster compile-tests test test-checked simulate simulate-quorum lint verify fix conformance conformance-slice ledger \
+.PHONY: help setup setup-clients build quick run cluster compile-release compile-tests test test-checked simulate simulate-quorum lint verify fix conformance conformance-slice ledger \
 	differential failover upgrade chart kubernetes endurance bench bench-quick bench-report figures console-figures package
 
 help: ## Show this list
@@ -74,6 +74,10 @@ package: build ## Build a Debian package, a tarball and the context of a contain
 
 cluster: quick ## Start three brokers on localhost:9092, 9192 and 9292, with their data in ./data/cluster
 	@exec scripts/cluster $(DOHLE) $(ARGS)
+
+# The last crates of the broker leave a core idle, which compiles the benchmark.
+compile-release: setup
+	cargo build --release --locked --bin dohle --bin dohle-bench
 
 compile-tests: setup-clients
 	scripts/test --no-run
