@@ -7,9 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 
 /// Warnings of Kafka that only a faulty peer causes.
-const HARMFUL: [&str; 8] = [
-    // An active controller is stopped.
-    "because the event queue is now closed",
+const HARMFUL: [&str; 7] = [
     "InvalidRequestException",
     "SchemaException",
     "Unexpected api key",
@@ -25,7 +23,8 @@ const USUAL: [&str; 8] = [
     "because the event queue is now closed",
     // A forwarded request reaches a controller that has not loaded its ACLs yet.
     "AuthorizerNotReadyException",
-    // A broker becomes the leader between two requests of a producer, which then repeats both.
+    // A broker becomes the leader between two requests of a producer, which then repeats both. If a broker had really lost a
+    // producer's sequence, librdkafka would raise a fatal error, and that fails the journey.
     "OutOfOrderSequenceException",
     // The machine is busy.
     "controller event queue overloaded",
