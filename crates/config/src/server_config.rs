@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use dohle_model::BrokerId;
 
@@ -422,6 +423,14 @@ impl ServerConfig {
     pub fn holds_heartbeats(&self) -> bool {
         let text = self.static_values().get("group.consumer.heartbeat.hold.enable");
         text.is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
+    }
+
+    /// How long a disk may finish no write, or no read, before it counts as failed (`log.dir.stall.timeout.ms`). The default is
+    /// `broker.session.timeout.ms`, because a broker that hangs altogether is replaced after the same time.
+    #[must_use]
+    pub fn stall_timeout(&self) -> Duration {
+        let set = self.static_values().get("log.dir.stall.timeout.ms").and_then(|text| text.trim().parse().ok());
+        Duration::from_millis(u64::try_from(set.unwrap_or(self.broker_session_timeout_ms)).unwrap_or(0))
     }
 
     /// The `HOST:PORT` that serves metrics and health (`monitoring.listener`). `None` if it is empty.

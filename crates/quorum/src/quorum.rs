@@ -360,7 +360,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         active_in,
         failure,
         first_accounts: new_cluster.accounts().to_vec(),
-        stall_max: Duration::from_millis(u64::try_from(config.broker_session_timeout_ms).unwrap_or(0)),
+        stall_max: config.stall_timeout(),
         tasks: Tasks::default(),
     };
     disable_elections_if_entries_are_lost(&raft, &lost_entries);

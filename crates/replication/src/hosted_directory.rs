@@ -188,7 +188,7 @@ impl HostedDirectory {
                 tracing::warn!(
                     directory = %self.path().display(),
                     reason,
-                    "the disk does not answer; the log directory goes offline if that lasts for broker.session.timeout.ms"
+                    "the disk does not answer; the log directory goes offline if that lasts for log.dir.stall.timeout.ms"
                 );
             }
         }

@@ -36,8 +36,7 @@ pub struct MaintenanceIntervals {
     pub retention_check: Duration,
     /// `producer.id.expiration.check.interval.ms`
     pub producer_id_expiration_check: Duration,
-    /// The time after which a disk that finishes no write, or no read, counts as failed: `broker.session.timeout.ms`, because a broker
-    /// that hangs altogether is replaced after the same time.
+    /// The time after which a disk that finishes no write, or no read, counts as failed (`log.dir.stall.timeout.ms`).
     pub stall_max: Duration,
 }
 
@@ -55,7 +54,7 @@ impl MaintenanceIntervals {
             high_watermark_checkpoint: long(config.replica_high_watermark_checkpoint_interval_ms),
             retention_check: long(config.log_retention_check_interval_ms),
             producer_id_expiration_check: int(config.producer_id_expiration_check_interval_ms),
-            stall_max: int(config.broker_session_timeout_ms),
+            stall_max: config.stall_timeout(),
         }
     }
 }

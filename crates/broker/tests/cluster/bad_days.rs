@@ -175,6 +175,29 @@ fn broker_with_a_stalled_disk_answers_until_it_gives_up_and_others_lead() {
 }
 
 #[test]
+fn disk_may_stall_for_longer_than_a_session_until_its_own_limit() {
+    let settings = "broker.session.timeout.ms=2000\nbroker.heartbeat.interval.ms=400\nlog.dir.stall.timeout.ms=6000\n";
+    let mut cluster = Cluster::with_settings(32, 3, settings);
+    cluster.start(&NODES);
+    let network = Arc::clone(&cluster.network);
+    cluster.run(async move { create_topic(&network).await });
+    append(&mut cluster, &NODES, 1);
+    cluster.may_fail(3, true);
+    cluster.set_pace(3, Pace { is_stalled: true, ..Pace::default() });
+    let network = Arc::clone(&cluster.network);
+    // The records wait for the log directory, and the fencing of a broker for the metadata log.
+    cluster.spawn(async move {
+        produce(&network, &NODES, 0, "a").await;
+    });
+    cluster.kill(1);
+    cluster.begin(1);
+    let lasted = cluster.wait_until("the broker gives up", |cluster| cluster.failure(3).is_some());
+    assert!((6..10).contains(&lasted.as_secs()), "{lasted:?}");
+    cluster.kill(3);
+    cluster.set_pace(3, Pace::default());
+}
+
+#[test]
 fn node_stops_while_its_only_disk_is_stalled() {
     let mut cluster = Cluster::new(30, 1);
     cluster.start(&[1]);
