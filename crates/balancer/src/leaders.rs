@@ -35,10 +35,12 @@ impl<'a, 'b> Leaders<'a, 'b> {
             may_lead: (0..count).map(|broker| brokers.contains(&broker)).collect(),
             counts: vec![0; count],
             traffic: vec![0; count],
-            offers: vec![BTreeMap::new(); count],
+            offers: Vec::new(),
             brokers,
             placement,
         };
+        // Sets are built much faster at once than entry by entry.
+        let mut offers: Vec<BTreeMap<usize, Vec<Led>>> = vec![BTreeMap::new(); count];
         for partition in 0..leaders.placement.current.len() {
             let Some(&leader) = leaders.placement.current[partition].first() else { continue };
             let led = (weight(leaders.placement.cluster.partitions[partition].leader_bytes_out()), partition);
@@ -46,9 +48,13 @@ impl<'a, 'b> Leaders<'a, 'b> {
             leaders.traffic[leader] += led.0;
             let is_concerned = goal != Goal::Drain || leaders.placement.has_changed(partition);
             if is_concerned && leaders.may_lead[leader] && !leaders.placement.is_pinned[partition] {
-                leaders.offer(led);
+                for follower in leaders.placement.current[partition][1..].iter().filter(|it| leaders.may_lead[**it]) {
+                    offers[leader].entry(*follower).or_default().push(led);
+                }
             }
         }
+        let as_set = |(follower, led): (usize, Vec<Led>)| (follower, BTreeSet::from_iter(led));
+        leaders.offers = offers.into_iter().map(|offers| offers.into_iter().map(as_set).collect()).collect();
         leaders
     }
 

@@ -18,6 +18,9 @@ const NEGLIGIBLE: Weights = [16 << 20, 256 << 10];
 /// How many replicas of a broker are compared for one step. More give hardly better plans.
 const SAMPLE: usize = 24;
 
+/// The fewest replicas that move in one step without being compared. Below that, each is chosen for its weights.
+const BULK_MIN: usize = 32;
+
 /// By how much two brokers may differ whose loads of one kind have this `sum`. It does not depend on other brokers, so that a new one
 /// causes no moves in other racks.
 pub(crate) fn tolerated(goal: Goal, kind: usize, sum: i128) -> i128 {
@@ -84,10 +87,13 @@ fn successors(
     if open.iter().filter(|broker| !staying.contains(broker)).count() < before.len() - kept {
         return Err(StuckCause::TooFewBrokers);
     }
+    // A broker that is no longer registered has no rack, but may have had one of its own.
+    let has_lost_rack = before.iter().any(|it| !staying.contains(it) && placement.nodes[*it].rack == NO_RACK);
     while staying.len() < before.len() {
         let needs_rack = placement.spread(&staying) < placement.spread(before);
         let fits = |broker: &usize| !staying.contains(broker) && (!needs_rack || placement.widens(&staying, *broker));
-        let best = open.iter().copied().filter(fits).min_by_key(|broker| loads[*broker]);
+        let repeats_rack = |broker: usize| has_lost_rack && !placement.widens(&staying, broker);
+        let best = open.iter().copied().filter(fits).min_by_key(|broker| (repeats_rack(*broker), loads[*broker]));
         staying.push(best.ok_or(StuckCause::TooFewRacks)?);
     }
     if placement.is_pinned[partition] { Err(StuckCause::Pinned) } else { Ok(staying.split_off(kept)) }
@@ -216,21 +222,68 @@ impl<'a, 'b> Brokers<'a, 'b> {
     }
 
     fn shift(&mut self, partition: usize, from: usize, to: usize) {
-        self.count_barred(partition, -1);
-        self.placement.replace(partition, from, to);
-        self.count_barred(partition, 1);
+        self.book(partition, from, to);
         for kind in 0..2 {
             let key = |it: &usize| (self.weights[*it][kind], *it);
-            for (broker, sign) in [(from, -1), (to, 1)] {
-                let held = &mut self.holdings[broker];
-                held.load[kind] += sign * self.weights[partition][kind];
-                match held.movable[kind].binary_search_by_key(&key(&partition), key) {
-                    Ok(at) => drop(held.movable[kind].remove(at)),
-                    Err(at) => held.movable[kind].insert(at, partition),
+            for broker in [from, to] {
+                let list = &mut self.holdings[broker].movable[kind];
+                match list.binary_search_by_key(&key(&partition), key) {
+                    Ok(at) => drop(list.remove(at)),
+                    Err(at) => list.insert(at, partition),
                 }
             }
         }
+    }
+
+    /// Moves a part of many surplus replicas in one step, with an equal share of every size. Returns whether it has moved any.
+    fn shift_in_bulk(&mut self, from: usize, to: usize) -> bool {
+        let (given, taken) = (self.holdings[from].count, self.holdings[to].count);
+        if self.goal == Goal::Drain || given - taken < 8 * BULK_MIN {
+            return false;
+        }
+        // The counts are likely to meet at the mean of the peers. A quarter of the way is safe, and leaves the rest to other takers.
+        let peers: Vec<usize> = self.open.iter().copied().filter(|it| *it == from || self.has_way(from, *it)).collect();
+        let level = peers.iter().map(|it| self.holdings[*it].count).sum::<usize>() / peers.len();
+        let size = given.saturating_sub(level).min(level.saturating_sub(taken)) / 4;
+        // To redirect a replica that arrives saves a copy, so those go first, one by one.
+        if size < BULK_MIN || !self.holdings[from].arrivals.is_empty() {
+            return false;
+        }
+        let (list, mut bulk) = (std::mem::take(&mut self.holdings[from].movable[0]), Vec::new());
+        for similar in list.chunks_exact(list.len().div_ceil(size).max(1)) {
+            let fits = |partition: &&usize| {
+                let topic = self.placement.cluster.partitions[**partition].topic;
+                let [given, taken] = [from, to].map(|it| self.holdings[it].topics.get(&topic).copied().unwrap_or(0));
+                taken < given && self.placement.may_move(**partition, from, to)
+            };
+            let (lower, upper) = similar.split_at(similar.len() / 2);
+            if let Some(&partition) = upper.iter().chain(lower).find(fits) {
+                self.book(partition, from, to);
+                bulk.push(partition);
+            }
+        }
+        self.holdings[from].movable[0] = list;
+        for kind in 0..2 {
+            let key = |it: &usize| (self.weights[*it][kind], *it);
+            bulk.sort_by_cached_key(key);
+            let mut leaving = bulk.iter().peekable();
+            self.holdings[from].movable[kind].retain(|it| leaving.next_if_eq(&it).is_none());
+            // The sort merges the two ordered runs.
+            self.holdings[to].movable[kind].extend(&bulk);
+            self.holdings[to].movable[kind].sort_by_key(key);
+        }
+        !bulk.is_empty()
+    }
+
+    /// Moves a replica in all but the ordered lists.
+    fn book(&mut self, partition: usize, from: usize, to: usize) {
+        self.count_barred(partition, -1);
+        self.placement.replace(partition, from, to);
+        self.count_barred(partition, 1);
         for (broker, change) in [(from, -1), (to, 1)] {
+            for (load, weight) in self.holdings[broker].load.iter_mut().zip(self.weights[partition]) {
+                *load += i128::from(change) * weight;
+            }
             let disks = &mut self.holdings[broker].disks;
             if let Some(count) = self.placement.disk_of(partition, broker).and_then(|disk| disks.get_mut(disk)) {
                 *count += change;
@@ -272,6 +325,7 @@ impl<'a, 'b> Brokers<'a, 'b> {
     /// Moves replicas from the brokers with the most to those with the fewest. Returns whether it has moved any.
     fn even_out_counts(&mut self) -> bool {
         let (mut order, mut fruitless, mut has_moved) = (self.open.clone(), BTreeSet::new(), false);
+        let mut without_bulk = BTreeSet::new();
         'step: loop {
             order.sort_by_key(|broker| (self.holdings[*broker].count, self.holdings[*broker].load, *broker));
             for &from in order.iter().rev() {
@@ -281,6 +335,13 @@ impl<'a, 'b> Brokers<'a, 'b> {
                     }
                     if !self.has_way(from, to) || fruitless.contains(&(from, to)) {
                         continue;
+                    }
+                    if !without_bulk.contains(&(from, to)) {
+                        if self.shift_in_bulk(from, to) {
+                            has_moved = true;
+                            continue 'step;
+                        }
+                        without_bulk.insert((from, to));
                     }
                     if let Some(partition) = self.most_fitting(from, to) {
                         self.shift(partition, from, to);

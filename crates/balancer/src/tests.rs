@@ -302,10 +302,32 @@ fn new_broker_gets_a_part_of_each_topic() {
 }
 
 #[test]
+fn many_new_brokers_get_their_share_of_everything_without_a_needless_copy() {
+    for racks in [0, 3] {
+        let mut before = after(&cluster(&mut Dice(1), 3, racks, 1200, 2), BALANCE);
+        before.brokers.extend((3..9).map(|id| broker(id, racks)));
+        let (copies, cluster) = (copied(&before, &plan(&before, BALANCE).moves).0, after(&before, BALANCE));
+        assert_eq!(copies, cluster.loads().values().skip(3).map(|it| it.replicas).sum());
+        assert!(range(&cluster, |it| it.replicas as u64).0 <= 1 && range(&cluster, |it| it.leaders as u64).0 <= 1);
+        for (difference, mean) in [range(&cluster, |it| it.size_bytes), range(&cluster, |it| it.bytes_in)] {
+            assert!(difference * 10 <= mean, "{difference} of {mean}");
+        }
+        assert_eq!(plan(&cluster, BALANCE).moves, []);
+    }
+}
+
+#[test]
+fn replica_of_a_broker_whose_rack_is_unknown_goes_to_a_rack_that_its_partition_lacks() {
+    let mut cluster = cluster(&mut Dice(1), 6, 3, 60, 3);
+    (cluster.brokers[0].rack, cluster.brokers[0].state) = (None, BrokerState::Draining);
+    let cluster = after(&cluster, Goal::Drain);
+    assert!(cluster.partitions.iter().all(|it| racks_of(&cluster, &it.replicas).len() == 3));
+}
+
+#[test]
 #[ignore = "a measurement, for an optimised build; docs/balancing.md has the command"]
 #[expect(clippy::disallowed_methods, reason = "it measures real time")]
 fn million_replicas() {
-    let mut cluster = cluster(&mut Dice(1), 99, 3, 333_334, 3);
     let measure = |name: &str, cluster: &mut Cluster, goal| {
         let began = std::time::Instant::now();
         let moves = plan(cluster, goal).moves;
@@ -313,11 +335,20 @@ fn million_replicas() {
         cluster.apply(&moves);
         assert_eq!(plan(cluster, goal).moves.len(), 0);
     };
-    measure("random placement", &mut cluster, BALANCE);
-    cluster.brokers.push(broker(99, 3));
-    measure("new broker", &mut cluster, BALANCE);
-    cluster.brokers[0].state = BrokerState::Draining;
-    measure("drained broker", &mut cluster, Goal::Drain);
-    cluster.brokers.extend((100..200).map(|id| broker(id, 3)));
-    measure("twice the brokers", &mut cluster, BALANCE);
+    for (racks, disks) in [(3, 0), (0, 4)] {
+        println!("{racks} racks, {disks} disks on each broker");
+        let broker = |id| Broker { disks: vec![Disk::default(); disks], ..broker(id, racks) };
+        let mut cluster = cluster(&mut Dice(1), 99, racks, 333_334, 3);
+        cluster.brokers = (0..99).map(broker).collect();
+        for (index, partition) in cluster.partitions.iter_mut().enumerate() {
+            partition.replicas.iter_mut().for_each(|replica| replica.disk = index.checked_rem(disks));
+        }
+        measure("random placement", &mut cluster, BALANCE);
+        cluster.brokers.push(broker(99));
+        measure("new broker", &mut cluster, BALANCE);
+        cluster.brokers[0].state = BrokerState::Draining;
+        measure("drained broker", &mut cluster, Goal::Drain);
+        cluster.brokers.extend((100..200).map(broker));
+        measure("twice the brokers", &mut cluster, BALANCE);
+    }
 }
