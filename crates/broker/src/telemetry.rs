@@ -68,7 +68,8 @@ impl Telemetry {
             .filter_map(|resource| if let ConfigResource::ClientMetrics(name) = resource { Some(name) } else { None });
         match &self.0 {
             Some(shared) => shared.service.set_subscriptions(names.map(|it| (it.as_str(), image.client_metrics(it)))),
-            None if names.next().is_some() => {
+            // `dohle rebalance` keeps its journal in a subscription that is meant to have no effect.
+            None if names.any(|name| name != "dohle-rebalance") => {
                 tracing::warn!("subscriptions to client metrics have no effect without telemetry.otlp.endpoint");
             }
             None => {}

@@ -1,6 +1,8 @@
 //! `dohle rebalance` and `dohle drain`: show a plan, and carry it out. They are Dohle's own, and work on Apache Kafka, too.
 
+mod absences;
 mod cordons;
+mod meter;
 mod options;
 mod removal;
 mod report;
@@ -33,7 +35,8 @@ const PROPAGATION_MAX: Duration = Duration::from_secs(15);
 /// Runs `dohle rebalance`, and returns its exit status.
 #[must_use]
 pub fn rebalance(options: &RebalanceOptions) -> ExitCode {
-    let task = Task { goal: Goal::Balance { tolerance_percent: options.tolerance }, draining: BTreeSet::new() };
+    let goal = Goal::Balance { tolerance_percent: options.tolerance };
+    let task = Task { goal, draining: BTreeSet::new(), patience: Duration::from_secs(options.timeout.into()) };
     finish(block_on(async {
         let admin = &connect(&options.common)?;
         if options.common.cancel { cancel(admin, &task).await } else { task.perform(admin, &options.common).await }
@@ -43,8 +46,8 @@ pub fn rebalance(options: &RebalanceOptions) -> ExitCode {
 /// Runs `dohle drain`, and returns its exit status.
 #[must_use]
 pub fn drain(options: &DrainOptions) -> ExitCode {
-    let task = Task { goal: Goal::Drain, draining: options.ids.iter().copied().collect() };
     let patience = Duration::from_secs(options.timeout.into());
+    let task = Task { goal: Goal::Drain, draining: options.ids.iter().copied().collect(), patience };
     finish(block_on(async {
         let admin = &connect(&options.common)?;
         if options.unregister {
@@ -66,6 +69,11 @@ fn connect(options: &Common) -> Result<Admin, Failure> {
         None => properties.set_default("bootstrap.servers", "localhost:9092"),
     }
     prepare(&properties, "dohle-rebalance").map(Admin::new)
+}
+
+/// The client for questions to single brokers. With retries, one that has just died would hold up the run.
+fn without_retries(admin: &Admin) -> Admin {
+    Admin::new(admin.cluster().without_retries())
 }
 
 fn finish(ended: Ended) -> ExitCode {
@@ -98,7 +106,7 @@ async fn cancel(admin: &Admin, task: &Task) -> Ended {
         journal => journal?,
     };
     if journal.is_some_and(|it| task.draining.is_empty() || !it.draining.is_disjoint(&task.draining)) {
-        Run::take_over(admin, &task.draining).await?.cancel().await?;
+        Run::take_over(admin, &task.draining, task.patience).await?.cancel().await?;
     } else {
         say("There is no run to cancel.");
     }
@@ -109,15 +117,13 @@ async fn cancel(admin: &Admin, task: &Task) -> Ended {
 struct Task {
     goal: Goal,
     draining: BTreeSet<i32>,
+    /// How long moves wait for a broker that is down.
+    patience: Duration,
 }
 
 impl Task {
-    async fn plan(&self, admin: &Admin) -> Result<BalancePlan, ClientError> {
-        Ok(BalancePlan::new(admin.survey(&self.draining).await?, self.goal))
-    }
-
     async fn perform(&self, admin: &Admin, options: &Common) -> Ended {
-        let plan = self.plan(admin).await?;
+        let plan = BalancePlan::new(admin.survey(&self.draining).await?, self.goal);
         if !plan.refusals.is_empty() {
             let reasons = [plan.refusals, plan.remarks].concat().join("\n");
             return Err(Failure::text(format!("{reasons}\nNothing was changed.")));
@@ -127,10 +133,15 @@ impl Task {
             report::show_next_step(admin, &plan, self.goal).await?;
             return Ok(ExitCode::SUCCESS);
         }
-        let mut run = Run::take_over(admin, &self.draining).await?;
+        // From the first change on, a signal has to lead to the cleanup.
+        let signal = tokio::spawn(interrupted());
+        let mut run = Run::take_over(admin, &self.draining, self.patience).await?;
         let halt = tokio::select! {
             result = self.carry_out(admin, &mut run, plan, options) => result.err(),
-            code = interrupted() => Some(Halt::Interrupted(code)),
+            Ok(code) = signal => {
+                say("Cancelling the moves under way. Another signal leaves that to a later run.");
+                Some(Halt::Interrupted(code))
+            }
         };
         // A second signal ends the process at once, and leaves the rest to a later run.
         tokio::select! {
@@ -147,17 +158,29 @@ impl Task {
         options: &Common,
     ) -> Result<(), Halt> {
         cordons::set(admin, &self.draining, &plan.survey).await?;
+        let needed = &plan.survey.paths.keys().copied().collect() - &self.draining;
         let (mut idle_since, mut has_said_why) = (Instant::now(), false);
         loop {
             let was_idle = plan.moves.is_empty() && run.is_idle();
             let is_outdated = run.carry_out(&plan.moves, options).await?;
+            if self.goal != Goal::Drain && !run.lost_brokers().is_empty() {
+                let lost = listed(run.lost_brokers(), ", ");
+                let text = format!(
+                    "The plan is not complete, because brokers are down: {lost}. The same command plans the rest."
+                );
+                return Err(Halt::Failed(Failure::text(text)));
+            }
             if self.goal != Goal::Drain && !is_outdated {
                 let moved: BTreeSet<_> = plan.moves.iter().map(|it| &it.partition).collect();
                 let misled = plan.survey.misled.iter().filter(|it| !moved.contains(it)).cloned().collect();
                 return Ok(run::elect(admin, &misled).await?);
             }
             // Topics may have been created or moved meanwhile, so only a new look says whether a drain is complete.
-            plan = self.plan(admin).await?;
+            let earlier = std::mem::replace(&mut plan, self.plan_again(admin, run, &needed).await?);
+            plan.remarks.iter().filter(|remark| !earlier.remarks.contains(remark)).for_each(say);
+            if !plan.moves.is_empty() {
+                say(format!("A new plan for the rest changes {}.", counted(plan.moves.len(), "partition")));
+            }
             let left: usize = self.draining.iter().filter_map(|id| plan.survey.held.get(id)).sum();
             if self.goal == Goal::Drain && left == 0 && plan.survey.unlisted_topics.is_empty() {
                 return Ok(());
@@ -181,6 +204,19 @@ impl Task {
         }
     }
 
+    /// Plans the rest. A plan that is made while one of the `needed` brokers restarts would leave out its partitions.
+    async fn plan_again(&self, admin: &Admin, run: &mut Run<'_>, needed: &BTreeSet<i32>) -> Result<BalancePlan, Halt> {
+        loop {
+            run.check_ownership().await?;
+            let survey = admin.survey(&self.draining).await?;
+            let is_drained = self.goal == Goal::Drain && self.draining.iter().all(|id| !survey.held.contains_key(id));
+            if is_drained || !run.waits_for(needed, survey.paths.keys().copied().collect()) {
+                return Ok(BalancePlan::new(survey, self.goal));
+            }
+            sleep(POLL * 4).await;
+        }
+    }
+
     /// Whether a draining broker has replicas of partitions that others are moving.
     fn may_be_emptied_by_others(&self, plan: &BalancePlan) -> bool {
         let survey = &plan.survey;
@@ -194,6 +230,11 @@ impl Task {
 
     async fn wind_up(&self, run: Run<'_>, halt: Option<Halt>) -> Ended {
         let ids = listed(&self.draining, " ");
+        // A run that was suspended may not have noticed yet. It must not undo what its successor has set up.
+        let halt = match halt {
+            None | Some(Halt::Interrupted(_)) => run.check_ownership().await.err().or(halt),
+            halt => halt,
+        };
         let ended = match halt {
             None => {
                 run.close().await?;
@@ -221,7 +262,9 @@ impl Task {
         }
         match (ended, cancelled) {
             (Err(failure), Err(also)) => {
-                say(format!("Cleaning up has failed, too: {}", also.message()));
+                if also.message() != failure.message() {
+                    say(format!("Cleaning up has failed, too: {}", also.message()));
+                }
                 Err(failure)
             }
             (ended, cancelled) => cancelled.and(ended),
@@ -232,9 +275,10 @@ impl Task {
 /// Says why a drain has left replicas behind.
 fn incomplete(plan: &BalancePlan, left: usize) -> Failure {
     let mut lines = plan.remarks.clone();
-    lines.extend(plan.survey.unlisted_topics.first().map(|topic| {
-        format!("The disks also hold topics that this client may not describe, such as {topic}. Allow it Describe on all topics.")
-    }));
-    lines.push(format!("The drain is not complete, with {} left that the client can see.", counted(left, "replica")));
+    let unlisted = plan.survey.unlisted_topics.first();
+    lines.extend(
+        unlisted.map(|topic| format!("The disks still hold topics that the metadata does not list, such as {topic}.")),
+    );
+    lines.push(format!("The drain is not complete, with {} left.", counted(left, "replica")));
     Failure::text(lines.join("\n"))
 }

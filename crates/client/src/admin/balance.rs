@@ -1,11 +1,13 @@
 //! What `dohle rebalance`, `dohle drain` and the console share: the state of a cluster for the planner, a plan with its cost, and the
-//! progress of moves. Only the traffic comes from an API that Apache Kafka lacks.
+//! progress of moves. Apache Kafka tells all of it, except the traffic and the run of automatic balancing.
 
+mod automatic;
 mod journal;
 mod plan;
 mod progress;
 mod survey;
 
+pub use self::automatic::AutomaticRun;
 pub use self::journal::{Journal, JournalMove, Share};
 pub use self::plan::{BalancePlan, DEFAULT_MOVES_MAX, DEFAULT_THROTTLE, PlannedMove};
 pub use self::progress::{RunningMove, RunningMoves};

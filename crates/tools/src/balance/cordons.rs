@@ -31,6 +31,9 @@ async fn write(admin: &Admin, id: i32, value: Option<&str>) -> Result<(), Client
 /// Cordons all log directories of these brokers, and names those for which that is impossible.
 pub(super) async fn set(admin: &Admin, ids: &BTreeSet<i32>, survey: &Survey) -> Result<(), ClientError> {
     for &id in ids {
+        if survey.unregistered.contains(&id) {
+            continue;
+        }
         if !survey.paths.contains_key(&id) {
             say(format!("Broker {id} is not running, and is not cordoned."));
             continue;

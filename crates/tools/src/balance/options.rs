@@ -6,6 +6,8 @@ use dohle_client::admin::balance::{DEFAULT_MOVES_MAX, DEFAULT_THROTTLE};
 
 /// The journal has to hold this many moves with the longest names of topics.
 const MOVES_MAX: i64 = 50;
+/// Long enough for a restart.
+const TIMEOUT_SECONDS: u32 = 300;
 
 const REBALANCE_HELP: &str = "\
 Without --execute, the command only shows the plan. Ctrl-C cancels the moves under way and restores the throttles. The same
@@ -34,6 +36,10 @@ pub struct RebalanceOptions {
     /// By how much of their mean two brokers may differ in bytes or traffic
     #[arg(long, value_name = "PERCENT", default_value_t = DEFAULT_TOLERANCE_PERCENT, conflicts_with = "cancel")]
     pub(super) tolerance: u32,
+
+    /// How long moves wait for a broker that goes down
+    #[arg(long, value_name = "SECONDS", default_value_t = TIMEOUT_SECONDS, requires = "execute", conflicts_with = "cancel")]
+    pub(super) timeout: u32,
 }
 
 /// The options of `dohle drain`.
@@ -51,8 +57,8 @@ pub struct DrainOptions {
     #[arg(long, conflicts_with_all = ["execute", "cancel", "throttle", "max_moves", "all"], group = "waiting")]
     pub(super) unregister: bool,
 
-    /// How long --unregister waits for the nodes to go down, and --cancel for them to be up
-    #[arg(long, value_name = "SECONDS", default_value_t = 300, requires = "waiting")]
+    /// How long --execute waits for a broker that goes down, --unregister for the nodes to go down, and --cancel for them to be up
+    #[arg(long, value_name = "SECONDS", default_value_t = TIMEOUT_SECONDS, requires = "waiting")]
     pub(super) timeout: u32,
 }
 
@@ -68,7 +74,7 @@ pub(super) struct Common {
     pub(super) command_config: Option<String>,
 
     /// Carry the plan out
-    #[arg(long)]
+    #[arg(long, group = "waiting")]
     pub(super) execute: bool,
 
     /// Stop a run, also one that was killed or runs elsewhere, and restore the throttles; for a drain, lift the cordons, too

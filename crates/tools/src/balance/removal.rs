@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dohle_client::admin::counted;
+use dohle_client::admin::balance::Journal;
+use dohle_client::admin::{QuorumInfo, counted};
 use dohle_client::{Admin, ClientError};
+use dohle_model::Uuid;
 use dohle_protocol::ErrorCode;
 use tokio::time::{Instant, sleep};
 
@@ -15,6 +17,7 @@ use crate::tool::Failure;
 /// Does whatever is left of the removal, so that it can be repeated.
 pub(super) async fn remove(admin: &Admin, ids: &BTreeSet<i32>, patience: Duration) -> Result<(), Failure> {
     let began = Instant::now();
+    refuse_needed_voters(&admin.describe_metadata_quorum().await?, ids)?;
     refuse_holders(admin, ids).await?;
     wait_until_down(admin, ids, patience).await?;
     refuse_holders(admin, ids).await?;
@@ -49,6 +52,18 @@ pub(super) async fn remove(admin: &Admin, ids: &BTreeSet<i32>, patience: Duratio
             _ => say(format!("Node {id} is not registered.")),
         }
     }
+    forget_rates(admin, ids).await
+}
+
+/// Deletes a journal that has been kept only for the rates of these brokers, which went down during its run.
+async fn forget_rates(admin: &Admin, ids: &BTreeSet<i32>) -> Result<(), Failure> {
+    // The removal itself needs neither a journal nor the permission to read one.
+    let Ok(Some(Journal { former_rates, running, .. })) = admin.read_journal().await else { return Ok(()) };
+    if running.is_empty() && !former_rates.is_empty() && former_rates.keys().all(|id| ids.contains(id)) {
+        admin.write_journal(None).await?;
+        let ids = listed(former_rates.keys(), ", ");
+        say(format!("A node that returns with one of these ids has the throttled rates of the last run: {ids}."));
+    }
     Ok(())
 }
 
@@ -57,9 +72,13 @@ fn may_pass(error: &ClientError) -> bool {
 }
 
 async fn refuse_holders(admin: &Admin, ids: &BTreeSet<i32>) -> Result<(), Failure> {
-    let topics = admin.list_topics().await?;
-    let replicas = topics.values().flat_map(|topic| &topic.partitions).flat_map(|partition| &partition.replicas);
-    let held = replicas.filter(|id| ids.contains(id)).count();
+    let survey = admin.survey(ids).await?;
+    if let Some(topic) = survey.hidden_topic_to_drain() {
+        return Err(Failure::text(format!(
+            "This client may not describe {topic}, which the brokers may hold. Allow it Describe on all topics. Nothing was changed."
+        )));
+    }
+    let held: usize = ids.iter().filter_map(|id| survey.held.get(id)).sum();
     if held > 0 {
         let (held, ids) = (counted(held, "replica"), listed(ids, " "));
         return Err(Failure::text(format!(
@@ -67,6 +86,28 @@ async fn refuse_holders(admin: &Admin, ids: &BTreeSet<i32>) -> Result<(), Failur
         )));
     }
     Ok(())
+}
+
+/// Says before the nodes are shut down if their votes cannot be removed afterwards.
+fn refuse_needed_voters(quorum: &QuorumInfo, ids: &BTreeSet<i32>) -> Result<(), Failure> {
+    let (leaving, staying): (Vec<_>, Vec<_>) = quorum.voters.iter().partition(|it| ids.contains(&it.replica_id));
+    let reason = if let Some(voter) = leaving.iter().find(|it| it.replica_directory_id == Uuid::default()) {
+        format!(
+            "Node {0} votes in a static quorum, whose voters cannot change. Make the quorum dynamic first, or remove only the \
+             broker with `dohle kafka-cluster unregister --id {0}`.",
+            voter.replica_id
+        )
+    } else if !leaving.is_empty() && staying.len() <= leaving.len() {
+        format!(
+            "Only {} of {} voters would remain, which is no majority. Remove fewer at a time, or take their votes while they run, \
+             with `dohle kafka-metadata-quorum remove-controller`.",
+            staying.len(),
+            quorum.voters.len()
+        )
+    } else {
+        return Ok(());
+    };
+    Err(Failure::text(format!("{reason} Nothing was changed.")))
 }
 
 /// A node that runs would register again, and a controller that joins automatically would get its vote back.
@@ -87,5 +128,28 @@ async fn wait_until_down(admin: &Admin, ids: &BTreeSet<i32>, patience: Duration)
             say(format!("Waiting for nodes to go down: {running}."));
         }
         sleep(POLL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dohle_client::admin::ReplicaState;
+
+    use super::*;
+
+    #[test]
+    fn voters_leave_only_a_dynamic_quorum_that_keeps_its_majority() {
+        let refusal = |directory: u8, count: i32, ids: &[i32]| {
+            let voter = |replica_id| ReplicaState {
+                replica_id,
+                replica_directory_id: Uuid([directory; 16]),
+                ..ReplicaState::default()
+            };
+            let quorum = QuorumInfo { voters: (1..=count).map(voter).collect(), ..QuorumInfo::default() };
+            refuse_needed_voters(&quorum, &ids.iter().copied().collect()).err().map(|failure| failure.message())
+        };
+        assert_eq!([refusal(1, 5, &[4, 5]), refusal(0, 3, &[4])], [None, None]);
+        assert!(refusal(1, 4, &[3, 4]).unwrap().starts_with("Only 2 of 4 voters"));
+        assert!(refusal(0, 3, &[3]).unwrap().contains("static quorum"));
     }
 }

@@ -56,10 +56,14 @@ pub(super) async fn show_next_step(admin: &Admin, plan: &BalancePlan, goal: Goal
     // A plan needs fewer permissions than the journal does.
     let journal = admin.read_journal().await.ok().flatten();
     let misled = plan.survey.misled.len();
+    if let Some(journal) = journal {
+        let command = journal.command();
+        let line = format!(
+            "`{command}` runs, or has not cleaned up. --execute takes it over, and `dohle rebalance --cancel` ends it."
+        );
+        return writeln!(io::stdout(), "{line}");
+    }
     let line = match goal {
-        _ if journal.is_some() => {
-            "A run is under way or was killed. --execute takes it over, and --cancel ends it.".to_owned()
-        }
         _ if !plan.moves.is_empty() => "Nothing was changed. Add --execute to carry the plan out.".to_owned(),
         Goal::Drain => "The plan moves nothing. --execute cordons the brokers.".to_owned(),
         Goal::Balance { .. } if misled > 0 => {
@@ -84,6 +88,7 @@ fn brokers(plan: &BalancePlan) -> Vec<Vec<String>> {
             Some(BrokerState::Open) => "up",
             Some(BrokerState::Cordoned) => "cordoned",
             Some(BrokerState::Draining) if plan.survey.paths.contains_key(&id.0) => "to drain",
+            Some(BrokerState::Draining) if plan.survey.unregistered.contains(&id.0) => "not registered",
             Some(BrokerState::Draining) => "to drain, not running",
             Some(BrokerState::Down) | None => "down",
         };

@@ -6,28 +6,27 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use dohle_client::admin::balance::{Journal, JournalMove, PlannedMove, RunningMove, RunningMoves};
-use dohle_client::admin::{
-    ElectionType, LogDirMoves, Replicas, ReplicationFactorChange, Results, all, counted, rounded_time,
-};
+use dohle_client::admin::balance::{Journal, JournalMove, PlannedMove, RunningMove, RunningMoves, Share};
+use dohle_client::admin::{ElectionType, LogDirMoves, Replicas, ReplicationFactorChange, Results, all, counted};
 use dohle_client::{Admin, ClientError, PartitionName};
 use dohle_protocol::ErrorCode;
+use dohle_seams::RandomnessExt;
+use dohle_seams::live::LiveRandomness;
 use tokio::time::{Instant, sleep};
 
+use super::absences::{Absences, Prospect};
+use super::meter::Meter;
 use super::options::Common;
-use super::report::size;
 use super::throttles::{self, Moves};
-use super::{POLL, PROPAGATION_MAX, listed, say};
+use super::{POLL, PROPAGATION_MAX, listed, say, without_retries};
 use crate::tool::{Failure, now_ms};
 
 /// How many partitions change only their preferred leader at a time.
 const REORDERED_MAX: usize = 100;
 /// How long a run that may still be alive gets to finish the step that it has begun.
 const HAND_OVER: Duration = Duration::from_secs(1);
-/// How often the progress is printed.
-const REPORT_EVERY: Duration = Duration::from_secs(5);
-/// After this long without a copied byte, the progress names the usual causes.
-const STALLED_AFTER: Duration = Duration::from_secs(30);
+/// How often a run makes sure that the brokers still have rates.
+const RATES_CHECK_EVERY: Duration = Duration::from_secs(5);
 
 /// Why a run ends early.
 pub(super) enum Halt {
@@ -51,16 +50,24 @@ pub(super) struct Run<'a> {
     is_kept: bool,
     /// The brokers that have the rates of this run.
     limited: BTreeSet<i32>,
+    rates_checked_at: Instant,
+    /// Whether requests that start moves may be on their way.
+    is_starting: bool,
+    absences: Absences,
     /// Since when moves have been neither under way nor at their targets.
     missing_since: BTreeMap<PartitionName, Instant>,
-    /// The moves that an earlier run has entered, and perhaps never started.
-    inherited: BTreeSet<PartitionName>,
+    /// The moves that are in the journal and have perhaps never started, such as those of an earlier run.
+    doubtful: BTreeSet<PartitionName>,
     meter: Meter,
 }
 
 impl<'a> Run<'a> {
-    /// Begins a run, which inherits the moves and the throttles of an unfinished one.
-    pub(super) async fn take_over(admin: &'a Admin, draining: &BTreeSet<i32>) -> Result<Self, Failure> {
+    /// Begins a run, which inherits the moves and the throttles of an unfinished one. Its moves wait for a broker for `patience`.
+    pub(super) async fn take_over(
+        admin: &'a Admin,
+        draining: &BTreeSet<i32>,
+        patience: Duration,
+    ) -> Result<Self, Failure> {
         let (journal, is_kept) = match claim_journal(admin, draining).await {
             Err(ClientError::Unsupported(_)) => {
                 say("This cluster cannot keep a journal. If the command is killed, its throttles stay in place.");
@@ -68,17 +75,37 @@ impl<'a> Run<'a> {
             }
             claimed => (claimed?, true),
         };
-        let inherited = journal.running.keys().cloned().collect();
-        let (limited, missing_since) = (BTreeSet::new(), BTreeMap::new());
-        Ok(Self { admin, journal, is_kept, limited, missing_since, inherited, meter: Meter::new() })
+        Ok(Self {
+            admin,
+            doubtful: journal.running.keys().cloned().collect(),
+            journal,
+            is_kept,
+            limited: BTreeSet::new(),
+            rates_checked_at: Instant::now(),
+            is_starting: false,
+            absences: Absences::new(patience),
+            missing_since: BTreeMap::new(),
+            meter: Meter::new(),
+        })
     }
 
     pub(super) fn is_idle(&self) -> bool {
         self.journal.running.is_empty()
     }
 
-    async fn check_ownership(&self) -> Result<(), Halt> {
-        if self.is_kept && self.admin.read_journal().await?.is_none_or(|it| it.began_ms != self.journal.began_ms) {
+    /// The brokers that were down for so long that the run has given up moves.
+    pub(super) fn lost_brokers(&self) -> &BTreeSet<i32> {
+        &self.absences.lost
+    }
+
+    /// Whether one of the `needed` brokers is not `up`, and may still return.
+    pub(super) fn waits_for(&mut self, needed: &BTreeSet<i32>, up: BTreeSet<i32>) -> bool {
+        self.absences.observe(up);
+        needed.iter().filter(|id| self.absences.judge(&[], [**id]) == Prospect::Waiting).count() > 0
+    }
+
+    pub(super) async fn check_ownership(&self) -> Result<(), Halt> {
+        if self.is_kept && self.admin.read_journal().await?.is_none_or(|it| it.id != self.journal.id) {
             return Err(Halt::Superseded);
         }
         Ok(())
@@ -93,45 +120,113 @@ impl<'a> Run<'a> {
     }
 
     /// Finishes the inherited moves and these. Returns whether the plan has proved outdated, because a partition was not where it
-    /// was planned from.
+    /// was planned from, or a broker has failed.
     pub(super) async fn carry_out(&mut self, moves: &[PlannedMove], options: &Common) -> Result<bool, Halt> {
-        let (mut copying, reordering): (VecDeque<&PlannedMove>, VecDeque<_>) =
+        let (mut copying, mut reordering): (VecDeque<&PlannedMove>, VecDeque<_>) =
             moves.iter().partition(|it| it.copies() > 0);
         let Journal { moves: count, bytes, running, .. } = &mut self.journal;
         count.total = count.done + (running.len() + moves.len()) as u64;
         bytes.total = bytes.done
             + running.values().map(|it| it.bytes).chain(moves.iter().map(PlannedMove::copied_bytes)).sum::<u64>();
+        let Share { done, total } = *count;
         // The plan had to leave the inherited moves as they are.
-        let mut is_outdated = !self.is_idle();
+        let has_inherited = !self.is_idle();
         self.check_ownership().await?;
-        if !self.is_idle() {
+        if has_inherited {
             say(format!("Resuming {} of an earlier run.", counted(self.journal.running.len(), "move")));
-            self.limit_brokers(options.throttle).await?;
         }
-        while !copying.is_empty() || !self.is_idle() {
-            let room = usize::from(options.max_moves).saturating_sub(self.journal.running.len()).min(copying.len());
-            if room > 0 {
-                let next = self.still_valid(copying.drain(..room).collect()).await?;
-                is_outdated |= next.len() < room;
+        while !copying.is_empty() || !reordering.is_empty() || !self.is_idle() {
+            self.absences.observe(self.admin.list_node_ids().await?);
+            if copying.is_empty() && self.is_idle() {
+                let next = self.next_moves(&mut reordering, REORDERED_MAX).await?;
+                if !next.is_empty() {
+                    self.save().await?;
+                    self.reassign(&next).await?;
+                    elect(self.admin, &next.iter().map(|it| it.partition.clone()).collect()).await?;
+                    self.journal.moves.done += next.len() as u64;
+                    continue;
+                }
+            } else {
+                self.give_up_hopeless().await?;
+                let room = usize::from(options.max_moves).saturating_sub(self.journal.running.len());
+                let next = self.next_moves(&mut copying, room).await?;
                 self.limit_brokers(options.throttle).await?;
-                self.start(&next).await?;
+                if !next.is_empty() {
+                    self.start(&next).await?;
+                }
             }
             sleep(POLL).await;
             self.check_ownership().await?;
             self.follow().await?;
         }
-        for together in Vec::from(reordering).chunks(REORDERED_MAX) {
-            self.save().await?;
-            let next = self.still_valid(together.to_vec()).await?;
-            is_outdated |= next.len() < together.len();
-            self.reassign(&next).await?;
-            elect(self.admin, &next.iter().map(|it| it.partition.clone()).collect()).await?;
-            self.journal.moves.done += next.len() as u64;
+        if self.journal.moves.done > done {
+            self.meter.report(&self.journal, self.journal.bytes.done, "");
         }
-        if !moves.is_empty() {
-            self.meter.report(&self.journal, self.journal.bytes.done);
+        Ok(has_inherited || self.journal.moves.total < total)
+    }
+
+    /// Takes up to `room` moves from the queue that can start. It passes over those that wait for a broker, and drops those that
+    /// will not happen.
+    async fn next_moves<'m>(
+        &mut self,
+        queue: &mut VecDeque<&'m PlannedMove>,
+        room: usize,
+    ) -> Result<Vec<&'m PlannedMove>, ClientError> {
+        let (mut next, mut waiting) = (Vec::new(), Vec::new());
+        while next.len() < room
+            && let Some(planned) = queue.pop_front()
+        {
+            match self.absences.judge(&planned.from, planned.to.iter().copied()) {
+                Prospect::Clear => next.push(planned),
+                Prospect::Waiting => waiting.push(planned),
+                Prospect::Hopeless => self.strike(1, planned.copied_bytes()),
+            }
         }
-        Ok(is_outdated)
+        waiting.into_iter().rev().for_each(|planned| queue.push_front(planned));
+        if next.is_empty() {
+            return Ok(next);
+        }
+        let bytes = |moves: &[&PlannedMove]| moves.iter().map(|it| it.copied_bytes()).sum::<u64>();
+        let valid = self.still_valid(next.clone()).await?;
+        self.strike(next.len() - valid.len(), bytes(&next) - bytes(&valid));
+        Ok(valid)
+    }
+
+    /// Takes moves out of the totals that will not happen.
+    fn strike(&mut self, count: usize, bytes: u64) {
+        self.journal.moves.total -= count as u64;
+        self.journal.bytes.total -= bytes;
+    }
+
+    /// Cancels the moves that have waited too long for a broker.
+    async fn give_up_hopeless(&mut self) -> Result<(), Halt> {
+        let mut hopeless = self.journal.running.clone();
+        hopeless.retain(|_, it| {
+            let added = it.to.iter().filter(|id| !it.from.contains(id));
+            self.absences.judge(&it.from, added.chain(&it.changing_disks).copied()) == Prospect::Hopeless
+        });
+        if !hopeless.is_empty() {
+            self.take_back(&hopeless).await.map_err(Halt::Failed)?;
+            self.conclude(&hopeless, &BTreeSet::new()).await?;
+        }
+        Ok(())
+    }
+
+    /// Takes moves that have `ended` out of the throttles and the journal. Those count as done that have `arrived`.
+    async fn conclude(&mut self, ended: &Moves, arrived: &BTreeSet<PartitionName>) -> Result<(), Halt> {
+        throttles::remove_replicas(self.admin, ended).await?;
+        for (partition, ours) in ended {
+            self.journal.running.remove(partition);
+            self.missing_since.remove(partition);
+            self.doubtful.remove(partition);
+            if arrived.contains(partition) {
+                self.journal.moves.done += 1;
+                self.journal.bytes.done += ours.bytes;
+            } else {
+                self.strike(1, ours.bytes);
+            }
+        }
+        self.save().await
     }
 
     /// The moves of those partitions that nobody else has moved or is moving.
@@ -151,15 +246,22 @@ impl<'a> Run<'a> {
 
     /// Sets the rates of the brokers that are alive and lack them. Any may come to lead a partition that is being copied.
     async fn limit_brokers(&mut self, rate: u64) -> Result<(), Halt> {
-        let ids = &self.admin.list_node_ids().await? - &self.limited;
+        // `kafka-reassign-partitions --verify` removes the rates of all brokers, whoever has set them.
+        if self.rates_checked_at.elapsed() >= RATES_CHECK_EVERY {
+            let unlimited = throttles::without_rates(self.admin, &(&self.limited & self.absences.alive())).await?;
+            (self.limited, self.rates_checked_at) = (&self.limited - &unlimited, Instant::now());
+        }
+        let ids = self.absences.alive() - &self.limited;
         if ids.is_empty() {
             return Ok(());
         }
-        throttles::note_rates(self.admin, &mut self.journal, &ids).await?;
+        let ids = throttles::note_rates(self.admin, &mut self.journal, &ids).await?;
         self.journal.throttles.retain(|earlier| *earlier != rate);
         self.journal.throttles.push(rate);
         self.save().await?;
+        self.is_starting = true;
         throttles::set_rates(self.admin, &ids, rate).await?;
+        self.is_starting = false;
         self.limited.extend(ids);
         Ok(())
     }
@@ -167,6 +269,7 @@ impl<'a> Run<'a> {
     async fn start(&mut self, moves: &[&PlannedMove]) -> Result<(), Halt> {
         let entries = throttles::entries_for(self.admin, moves).await?;
         self.journal.running.extend(entries.clone());
+        self.is_starting = true;
         self.save().await?;
         throttles::add_replicas(self.admin, &entries).await?;
         let mut paths = LogDirMoves::new();
@@ -174,10 +277,27 @@ impl<'a> Run<'a> {
             let of_move = it.new_paths.iter().chain(&it.changed_paths);
             paths.extend(of_move.map(|(id, path)| ((*id, it.partition.clone()), path.clone())));
         }
-        // A broker that lacks a replica remembers the directory for it.
-        let placed = self.admin.alter_replica_log_dirs(&paths, Duration::ZERO).await;
-        all_except(placed, &[ErrorCode::ReplicaNotAvailable, ErrorCode::UnknownTopicOrPartition])?;
-        self.reassign(moves).await
+        for ((id, partition), placed) in
+            without_retries(self.admin).alter_replica_log_dirs(&paths, Duration::ZERO).await
+        {
+            match placed {
+                // A broker that lacks a replica remembers the directory for it.
+                Err(error) if error.code() == Some(ErrorCode::ReplicaNotAvailable) => {}
+                // The broker or the disk has just failed, or the topic is deleted. The next plan knows.
+                Err(error) if error.is_temporary() => drop(self.doubtful.insert(partition)),
+                Err(error) if error.is_authorization_failure() => return Err(error.into()),
+                Err(error) => {
+                    let (topic, index) = partition;
+                    let text = format!("Broker {id} refuses the directory for {topic}-{index}: {}", error.message());
+                    return Err(Halt::Failed(Failure::text(text)));
+                }
+                Ok(()) => {}
+            }
+        }
+        let placed: Vec<_> = moves.iter().copied().filter(|it| !self.doubtful.contains(&it.partition)).collect();
+        self.reassign(&placed).await?;
+        self.is_starting = false;
+        Ok(())
     }
 
     async fn reassign(&self, moves: &[&PlannedMove]) -> Result<(), Halt> {
@@ -217,13 +337,15 @@ impl<'a> Run<'a> {
         let (mut arrived, mut overruled) = (BTreeSet::new(), None);
         ended.retain(|partition, ours| {
             match current.get(partition) {
+                // Whether it has changed its disk is for the next plan to find.
+                Some(_) if self.doubtful.contains(partition) && ours.from == ours.to => {}
                 Some(replicas) if *replicas == ours.to && !moves.contains_key(partition) => {
                     arrived.insert(partition.clone());
                 }
-                // The topic is deleted, or a user's reassignment has replaced ours, or the earlier run did not get to start it.
+                // The topic is deleted, or a user's reassignment has replaced ours, or it has never started.
                 None => {}
                 Some(_) if moves.contains_key(partition) => {}
-                Some(replicas) if self.inherited.contains(partition) && replicas.len() == ours.to.len() => {}
+                Some(replicas) if self.doubtful.contains(partition) && replicas.len() == ours.to.len() => {}
                 // The metadata of the broker may be behind.
                 Some(_)
                     if self.missing_since.entry(partition.clone()).or_insert_with(Instant::now).elapsed()
@@ -237,15 +359,7 @@ impl<'a> Run<'a> {
         });
         if !ended.is_empty() {
             elect(self.admin, &arrived).await?;
-            throttles::remove_replicas(self.admin, &ended).await?;
-            for (partition, ours) in &ended {
-                self.journal.running.remove(partition);
-                self.missing_since.remove(partition);
-                self.inherited.remove(partition);
-                self.journal.moves.done += 1;
-                self.journal.bytes.done += ours.bytes;
-            }
-            self.save().await?;
+            self.conclude(&ended, &arrived).await?;
         }
         if let Some((topic, index)) = overruled {
             let text =
@@ -255,31 +369,78 @@ impl<'a> Run<'a> {
         let copied =
             self.journal.running.iter().filter_map(|(name, ours)| Some(moves.get(name)?.copied_bytes.min(ours.bytes)));
         let arriving = self.journal.running.keys().filter_map(|name| moves.get(name)).map(|it| it.copied_bytes).sum();
-        self.meter.observe(&self.journal, self.journal.bytes.done + copied.sum::<u64>(), arriving);
+        let copied = self.journal.bytes.done + copied.sum::<u64>();
+        self.meter.observe(&self.journal, copied, arriving, &listed(self.absences.awaited(), ", "));
         Ok(())
     }
 
     /// Cancels the moves of this run that are under way, and closes it.
     pub(super) async fn cancel(self) -> Result<(), Failure> {
-        let running = self.admin.describe_moves(&self.journal.running.keys().cloned().collect()).await?.moves;
-        let both = || self.journal.running.iter().filter_map(|(name, ours)| Some((name, running.get(name)?, ours)));
+        // A request that was on its way at an interruption would otherwise take effect after it has been undone.
+        if self.is_starting {
+            sleep(HAND_OVER).await;
+        }
+        let count = self.take_back(&self.journal.running).await?;
+        self.close().await?;
+        say(match count {
+            0 => "No move was under way.".to_owned(),
+            _ => format!("Cancelled {}. The finished ones stay.", counted(count, "move")),
+        });
+        Ok(())
+    }
+
+    /// Cancels those of these moves that are under way, and returns their number.
+    async fn take_back(&self, moves: &Moves) -> Result<usize, Failure> {
+        let running = self.admin.describe_moves(&moves.keys().cloned().collect()).await?.moves;
+        let both = || moves.iter().filter_map(|(name, ours)| Some((name, running.get(name)?, ours)));
         let reassigned: BTreeSet<_> =
             both().filter(|(_, it, ours)| is_reassignment_of(it, ours)).map(|it| it.0.clone()).collect();
+        let (mut orders, mut refusal) = (Replicas::new(), None);
         if !reassigned.is_empty() {
-            let cancelled = self.admin.cancel_partition_reassignments(&reassigned).await?;
-            all_except(cancelled, &[ErrorCode::NoReassignmentInProgress, ErrorCode::UnknownTopicOrPartition])?;
+            for (partition, result) in self.admin.cancel_partition_reassignments(&reassigned).await? {
+                let (left, before) = (&running[&partition].from, &moves[&partition].from);
+                match result {
+                    Ok(()) if left != before && BTreeSet::from_iter(left) == BTreeSet::from_iter(before) => {
+                        orders.insert(partition, before.clone());
+                    }
+                    Err(error) if error.code() == Some(ErrorCode::InvalidReplicaAssignment) => {
+                        refusal = Some(format!(
+                            "The controller cannot cancel the move of {}-{}: {} The throttles stay. Once its brokers are up, run the \
+                             command again, or with --cancel.",
+                            partition.0,
+                            partition.1,
+                            error.message()
+                        ));
+                    }
+                    Err(error)
+                        if !matches!(
+                            error.code(),
+                            Some(ErrorCode::NoReassignmentInProgress | ErrorCode::UnknownTopicOrPartition)
+                        ) =>
+                    {
+                        return Err(error.into());
+                    }
+                    _ => {}
+                }
+            }
         }
-        let disks = both()
-            .flat_map(|(name, _, ours)| ours.changing_disks.iter().map(|id| ((*id, name.clone()), String::new())));
+        // A cancellation puts the replicas that were to leave last, which changes the preferred leader. The controller refuses to
+        // restore an order that names a cordoned broker.
+        if !orders.is_empty() {
+            let restored = self.admin.alter_partition_reassignments(&orders, ReplicationFactorChange::Allowed).await?;
+            all_except(restored, &[ErrorCode::InvalidReplicaAssignment, ErrorCode::UnknownTopicOrPartition])?;
+        }
+        let disks = both().flat_map(|(name, it, ours)| {
+            let own = ours.changing_disks.iter().filter(|id| it.changing_disks.contains(id));
+            own.map(|id| ((*id, name.clone()), String::new()))
+        });
         let disks: LogDirMoves = disks.collect();
         if !disks.is_empty() {
             let locations = self.admin.describe_replica_log_dirs(&disks.keys().map(|(id, _)| *id).collect()).await?;
             all(self.admin.alter_replica_log_dirs(&locations.cancellations(&disks), Duration::ZERO).await)?;
         }
         let count = both().filter(|(_, it, ours)| is_reassignment_of(it, ours) || changes_disk_of(it, ours)).count();
-        self.close().await?;
-        say(format!("Cancelled {}. The finished ones stay.", counted(count, "move")));
-        Ok(())
+        refusal.map_or(Ok(count), |text| Err(Failure::text(text)))
     }
 
     /// Restores the throttles, and deletes the journal.
@@ -305,13 +466,14 @@ async fn claim_journal(admin: &Admin, draining: &BTreeSet<i32>) -> Result<Journa
     loop {
         let earlier = admin.read_journal().await?;
         let mut journal = earlier.clone().unwrap_or_default();
-        journal.began_ms = now_ms().max(journal.began_ms + 1);
+        (journal.began_ms, journal.id) = (now_ms().max(journal.began_ms + 1), LiveRandomness.below(u64::MAX));
         if journal.draining != *draining {
             (journal.moves, journal.bytes, journal.draining) =
                 (Default::default(), Default::default(), draining.clone());
         }
         admin.write_journal(Some(&journal)).await?;
-        if earlier.is_some() {
+        if let Some(earlier) = &earlier {
+            say(format!("Taking over from `{}`.", earlier.command()));
             sleep(HAND_OVER).await;
         }
         let (began, mut shown) = (Instant::now(), admin.read_journal().await?);
@@ -356,61 +518,4 @@ pub(super) async fn elect(admin: &Admin, partitions: &BTreeSet<PartitionName>) -
         all_except(results, &harmless)?;
     }
     Ok(())
-}
-
-/// Prints the progress now and then.
-struct Meter {
-    /// When the bytes were first observed, and how many they were.
-    first: Option<(Instant, u64)>,
-    reported_at: Instant,
-    /// When the finished moves or the sizes of the copies last changed, and what they are.
-    advanced: (Instant, (u64, u64)),
-}
-
-impl Meter {
-    fn new() -> Self {
-        Self { first: None, reported_at: Instant::now(), advanced: (Instant::now(), (0, 0)) }
-    }
-
-    /// `copied` counts towards the bytes of the plan. `arriving` is the size of the unfinished copies, which may outgrow it.
-    fn observe(&mut self, journal: &Journal, copied: u64, arriving: u64) {
-        self.first.get_or_insert((Instant::now(), copied));
-        if self.advanced.1 != (journal.moves.done, arriving) {
-            self.advanced = (Instant::now(), (journal.moves.done, arriving));
-        }
-        if self.reported_at.elapsed() >= REPORT_EVERY {
-            self.report(journal, copied);
-        }
-    }
-
-    fn report(&mut self, journal: &Journal, copied: u64) {
-        self.reported_at = Instant::now();
-        let (moves, total) = (journal.moves, journal.bytes.total);
-        let mut line = format!(
-            "{} of {} done, {} of {} copied",
-            moves.done,
-            counted(moves.total, "move"),
-            size(copied),
-            size(total)
-        );
-        let waiting = journal.running.keys().next();
-        match (waiting, self.first) {
-            (Some((topic, index)), _) if self.advanced.0.elapsed() >= STALLED_AFTER => {
-                let time = rounded_time(self.advanced.0.elapsed());
-                line += &format!(
-                    ". {topic}-{index} has not advanced for {time}: a broker is down, or producers use up --throttle"
-                );
-            }
-            (Some((topic, index)), _) if copied >= total => {
-                line += &format!(". {topic}-{index} is catching up with its producers, which count towards --throttle");
-            }
-            (Some(_), Some((at, first))) if copied > first => {
-                let seconds = at.elapsed().as_secs_f64() * (total - copied) as f64 / (copied - first) as f64;
-                let left = Duration::try_from_secs_f64(seconds.max(2.0)).unwrap_or(Duration::MAX);
-                line += &format!(", about {} left", rounded_time(left));
-            }
-            _ => {}
-        }
-        say(format!("{line}."));
-    }
 }

@@ -10,7 +10,7 @@ use dohle_client::{Admin, ClientError, PartitionName};
 use dohle_protocol::ErrorCode;
 use tokio::time::{Instant, sleep};
 
-use super::{POLL, PROPAGATION_MAX};
+use super::{POLL, PROPAGATION_MAX, without_retries};
 
 const RATES: [&str; 3] = [
     "leader.replication.throttled.rate",
@@ -58,13 +58,30 @@ fn users_rates(journal: &Journal, id: i32, current: &Values) -> [Option<u64>; 3]
     })
 }
 
-/// Enters in the journal what the rates of these brokers are.
-pub(super) async fn note_rates(admin: &Admin, journal: &mut Journal, ids: &BTreeSet<i32>) -> Result<(), ClientError> {
-    let current = all(read(admin, &ids.iter().map(broker).collect::<Vec<_>>(), &RATES).await)?;
-    for id in ids {
-        journal.former_rates.insert(*id, users_rates(journal, *id, &current[&broker(id)]));
+/// The rates of those of these brokers that answer. One that has just died is still listed as alive for a while.
+async fn read_rates(admin: &Admin, ids: &BTreeSet<i32>) -> Result<BTreeMap<i32, Values>, ClientError> {
+    let mut rates = read(&without_retries(admin), &ids.iter().map(broker).collect::<Vec<_>>(), &RATES).await;
+    rates.retain(|_, result| !result.as_ref().is_err_and(ClientError::is_temporary));
+    let mut rates = all(rates)?;
+    Ok(ids.iter().filter_map(|id| Some((*id, rates.remove(&broker(id))?))).collect())
+}
+
+/// Those of these brokers that lack one of the rates.
+pub(super) async fn without_rates(admin: &Admin, ids: &BTreeSet<i32>) -> Result<BTreeSet<i32>, ClientError> {
+    Ok(read_rates(admin, ids).await?.into_iter().filter(|(_, rates)| rates.contains(&None)).map(|(id, _)| id).collect())
+}
+
+/// Enters in the journal what the rates of these brokers are, and returns those that have told them.
+pub(super) async fn note_rates(
+    admin: &Admin,
+    journal: &mut Journal,
+    ids: &BTreeSet<i32>,
+) -> Result<BTreeSet<i32>, ClientError> {
+    let current = read_rates(admin, ids).await?;
+    for (id, rates) in &current {
+        journal.former_rates.insert(*id, users_rates(journal, *id, rates));
     }
-    Ok(())
+    Ok(current.into_keys().collect())
 }
 
 /// Limits these brokers to `rate` bytes per second.
@@ -73,13 +90,19 @@ pub(super) async fn set_rates(admin: &Admin, ids: &BTreeSet<i32>, rate: u64) -> 
     write(admin, ids.iter().map(|id| (broker(id), values.clone())).collect(), &RATES).await
 }
 
-/// Gives the brokers their former rates, and strikes them from the journal. Those that are down cannot be changed, and stay in it.
+/// Gives the brokers their former rates, and strikes them from the journal. Those that are down cannot be changed, and stay in it
+/// for as long as they are registered.
 pub(super) async fn restore_rates(admin: &Admin, journal: &mut Journal) -> Result<(), ClientError> {
     let ids = &admin.list_node_ids().await? & &journal.former_rates.keys().copied().collect();
-    let current = all(read(admin, &ids.iter().map(broker).collect::<Vec<_>>(), &RATES).await)?;
-    let former = |id: &i32| users_rates(journal, *id, &current[&broker(id)]).map(|it| Some(it?.to_string())).to_vec();
-    write(admin, ids.iter().map(|id| (broker(id), former(id))).collect(), &RATES).await?;
-    journal.former_rates.retain(|id, _| !ids.contains(id));
+    let current = read_rates(admin, &ids).await?;
+    let former = |id: i32, rates| users_rates(journal, id, rates).map(|it| Some(it?.to_string())).to_vec();
+    write(admin, current.iter().map(|(id, rates)| (broker(id), former(*id, rates))).collect(), &RATES).await?;
+    journal.former_rates.retain(|id, _| !current.contains_key(id));
+    if !journal.former_rates.is_empty()
+        && let Ok(cluster) = admin.describe_cluster_with_fenced_brokers().await
+    {
+        journal.former_rates.retain(|id, _| cluster.nodes.iter().any(|node| node.id == *id));
+    }
     Ok(())
 }
 
@@ -124,7 +147,13 @@ pub(super) async fn entries_for(admin: &Admin, moves: &[&PlannedMove]) -> Result
         let changing_disks = planned.changed_paths.keys().copied().collect();
         (
             planned.partition.clone(),
-            JournalMove { to: planned.to.clone(), throttled, changing_disks, bytes: planned.copied_bytes() },
+            JournalMove {
+                from: planned.from.clone(),
+                to: planned.to.clone(),
+                throttled,
+                changing_disks,
+                bytes: planned.copied_bytes(),
+            },
         )
     };
     Ok(moves.iter().map(entry).collect())

@@ -33,6 +33,8 @@ pub struct Share {
 pub struct Journal {
     /// When the run began, in milliseconds since 1970. A run that takes over from another has a higher number.
     pub began_ms: i64,
+    /// A random number, which tells runs apart that begin in the same millisecond.
+    pub id: u64,
     /// The brokers that it drains. Empty for `dohle rebalance`.
     pub draining: BTreeSet<i32>,
     /// The number of its moves.
@@ -50,7 +52,9 @@ pub struct Journal {
 /// A move that may be under way.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JournalMove {
-    /// The brokers that the partition is to have.
+    /// The brokers that the partition had, the preferred leader first.
+    pub from: Vec<i32>,
+    /// The brokers that it is to have.
     pub to: Vec<i32>,
     /// The brokers that the run has added to the topic's throttled leaders, and to its throttled followers.
     pub throttled: [Vec<i32>; 2],
@@ -61,19 +65,29 @@ pub struct JournalMove {
 }
 
 impl Journal {
+    /// The command of the run, such as `dohle drain 4 5`.
+    #[must_use]
+    pub fn command(&self) -> String {
+        match self.draining.is_empty() {
+            true => "dohle rebalance".to_owned(),
+            false => format!("dohle drain {}", joined(&self.draining).replace('+', " ")),
+        }
+    }
+
     /// Entries with commas between them, whose fields are separated by slashes. No topic has either in its name.
     fn to_text(&self) -> String {
-        let Self { began_ms, moves, bytes, .. } = self;
+        let Self { began_ms, id, moves, bytes, .. } = self;
         let (draining, throttles) = (joined(&self.draining), joined(&self.throttles));
         let mut entries = vec![
-            format!("run/{began_ms}/{draining}/{throttles}"),
+            format!("run/{began_ms}/{id}/{draining}/{throttles}"),
             format!("progress/{}/{}/{}/{}", moves.done, moves.total, bytes.done, bytes.total),
         ];
         for (broker, rates) in &self.former_rates {
             entries.push(format!("rates/{broker}/{}", rates.map(joined).join("/")));
         }
         for ((topic, index), it) in &self.running {
-            let brokers = [&it.to, &it.throttled[0], &it.throttled[1], &it.changing_disks].map(joined).join("/");
+            let brokers = [&it.from, &it.to, &it.throttled[0], &it.throttled[1], &it.changing_disks];
+            let brokers = brokers.map(joined).join("/");
             entries.push(format!("move/{topic}/{index}/{}/{brokers}", it.bytes));
         }
         entries.join(",")
@@ -83,8 +97,8 @@ impl Journal {
         let mut journal = Self::default();
         for entry in text.split(',') {
             match entry.trim().split('/').collect::<Vec<_>>()[..] {
-                ["run", began_ms, draining, throttles] => {
-                    journal.began_ms = began_ms.parse().ok()?;
+                ["run", began_ms, id, draining, throttles] => {
+                    (journal.began_ms, journal.id) = (began_ms.parse().ok()?, id.parse().ok()?);
                     journal.draining = numbers(draining)?.into_iter().collect();
                     journal.throttles = numbers(throttles)?;
                 }
@@ -96,8 +110,9 @@ impl Journal {
                     let rates = [numbers(leader)?.pop(), numbers(follower)?.pop(), numbers(disks)?.pop()];
                     journal.former_rates.insert(broker.parse().ok()?, rates);
                 }
-                ["move", topic, index, bytes, to, leaders, followers, disks] => {
+                ["move", topic, index, bytes, from, to, leaders, followers, disks] => {
                     let running = JournalMove {
+                        from: numbers(from)?,
                         to: numbers(to)?,
                         throttled: [numbers(leaders)?, numbers(followers)?],
                         changing_disks: numbers(disks)?,
@@ -158,10 +173,16 @@ mod tests {
 
     #[test]
     fn journal_is_read_as_it_was_written_and_other_text_is_refused() {
-        let running =
-            JournalMove { to: vec![2, 1], throttled: [vec![1, 3], vec![]], changing_disks: vec![1], bytes: 7 };
+        let running = JournalMove {
+            from: vec![1, 3],
+            to: vec![2, 1],
+            throttled: [vec![1, 3], vec![]],
+            changing_disks: vec![1],
+            bytes: 7,
+        };
         let journal = Journal {
             began_ms: 5,
+            id: 6,
             draining: [3].into(),
             moves: Share { done: 1, total: 2 },
             bytes: Share { done: 3, total: 4 },
@@ -169,7 +190,7 @@ mod tests {
             former_rates: [(1, [None, Some(9), None])].into(),
             running: [(("a.b-c".to_owned(), 0), running)].into(),
         };
-        let text = "run/5/3/10+20,progress/1/2/3/4,rates/1//9/,move/a.b-c/0/7/2+1/1+3//1";
+        let text = "run/5/6/3/10+20,progress/1/2/3/4,rates/1//9/,move/a.b-c/0/7/1+3/2+1/1+3//1";
         assert_eq!(journal.to_text(), text);
         assert_eq!(Journal::from_text(text), Some(journal));
         assert_eq!(Journal::from_text("org.apache.kafka.producer."), None);

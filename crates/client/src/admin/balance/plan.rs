@@ -19,7 +19,7 @@ pub const DEFAULT_MOVES_MAX: u8 = 5;
 const MOVE_OVERHEAD_SECONDS: f64 = 1.0;
 
 /// The change of one partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PlannedMove {
     /// The partition.
     pub partition: PartitionName,
@@ -86,6 +86,7 @@ impl BalancePlan {
             survey,
         };
         plan.find_refusals(&planned.stuck);
+        plan.refusals.extend(lack_of_room(&plan.survey, &planned.moves));
         plan.find_remarks(goal, &planned.stuck);
         plan
     }
@@ -133,18 +134,22 @@ impl BalancePlan {
                 "Too few racks remain: {partitions} would span fewer. Add a broker in the same rack or in a new one."
             )
         }));
-        for (id, [before, after]) in &self.loads {
-            let gain = after.size_bytes.saturating_sub(before.size_bytes);
-            if let Some(free) = self.survey.usable_bytes.get(&id.0).filter(|free| gain > **free) {
-                refusals
-                    .push(format!("Broker {id} would gain {gain} bytes, and has only {free} free. Enlarge its disks."));
-            }
-        }
+        refusals.extend(self.survey.hidden_topic_to_drain().map(|topic| {
+            format!(
+                "This client may not describe {topic}, so it cannot move that topic. Allow it Describe on all topics."
+            )
+        }));
         self.refusals = refusals;
     }
 
     fn find_remarks(&mut self, goal: Goal, stuck: &[Stuck]) {
-        let mut remarks = Vec::new();
+        let unknown = |id| format!("No broker {id} is registered. Check the id, unless it has been removed already.");
+        let mut remarks: Vec<String> = self.survey.unregistered.iter().map(unknown).collect();
+        let hidden = &self.survey.hidden_topics;
+        remarks.extend(hidden.first().map(|topic| {
+            let topics = counted(hidden.len(), "topic");
+            format!("The plan does not count {topics} that this client may not describe, such as {topic}.")
+        }));
         for broker in &self.survey.cluster.brokers {
             let id = broker.id;
             remarks.extend(match broker.state {
@@ -185,6 +190,30 @@ impl BalancePlan {
     }
 }
 
+/// A sentence for each disk that the moves would fill.
+fn lack_of_room(survey: &Survey, moves: &[Move]) -> Vec<String> {
+    let mut gains: BTreeMap<(i32, usize), i128> = BTreeMap::new();
+    for planned in moves {
+        let before = &survey.cluster.partitions[planned.partition];
+        for (replicas, others, sign) in
+            [(&planned.replicas, &before.replicas, 1), (&before.replicas, &planned.replicas, -1)]
+        {
+            // The planner names no disk of a broker that has only one.
+            for it in replicas.iter().filter(|it| !others.contains(it)) {
+                *gains.entry((it.broker.0, it.disk.unwrap_or(0))).or_default() += sign * i128::from(before.size_bytes);
+            }
+        }
+    }
+    let refusal = |((id, disk), gain): ((i32, usize), i128)| {
+        let room = survey.room_bytes.get(&(id, disk)).filter(|room| gain > i128::from(**room))?;
+        let path = &survey.paths[&id][disk];
+        Some(format!(
+            "{path} on broker {id} would gain {gain} bytes, and has room for {room}. Enlarge it, or cordon it."
+        ))
+    };
+    gains.into_iter().filter_map(refusal).collect()
+}
+
 fn named(survey: &Survey, planned: &Move) -> PlannedMove {
     let before = &survey.cluster.partitions[planned.partition];
     let ids = |replicas: &[Replica]| replicas.iter().map(|replica| replica.broker.0).collect();
@@ -197,5 +226,29 @@ fn named(survey: &Survey, planned: &Move) -> PlannedMove {
         new_paths: new.filter_map(path).collect(),
         changed_paths: planned.changed_disks(before).filter_map(path).collect(),
         size_bytes: before.size_bytes,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dohle_balancer::{Broker, Disk, Partition};
+
+    use super::*;
+
+    #[test]
+    fn plan_that_would_fill_one_disk_is_refused_although_the_broker_has_room() {
+        let broker = |id, state| Broker { id: BrokerId(id), rack: None, state, disks: vec![Disk::default(); 2] };
+        let replicas = vec![Replica { broker: BrokerId(1), disk: Some(0) }];
+        let mut survey = Survey::default();
+        survey.cluster.brokers = vec![broker(1, BrokerState::Draining), broker(2, BrokerState::Open)];
+        survey.cluster.partitions = vec![Partition { replicas, size_bytes: 100, ..Partition::default() }; 2];
+        survey.names = vec![("a".to_owned(), 0), ("a".to_owned(), 1)];
+        survey.paths = [1, 2].map(|id| (id, vec!["/large".to_owned(), "/small".to_owned()])).into();
+        let refusals = |room| {
+            let room_bytes = [((2, 0), 1000), ((2, 1), room)].into();
+            BalancePlan::new(Survey { room_bytes, ..survey.clone() }, Goal::Drain).refusals.concat()
+        };
+        assert_eq!(refusals(100), "");
+        assert!(refusals(99).starts_with("/small on broker 2 would gain 100 bytes"));
     }
 }

@@ -8,6 +8,7 @@ use dohle_model::BrokerId;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::DescribeLogDirsRequest;
 use dohle_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
+use dohle_seams::reserve_bytes;
 use futures_util::future::join_all;
 
 use crate::admin::{Admin, PartitionInfo, Rates};
@@ -42,8 +43,10 @@ pub struct Survey {
     pub pins: BTreeMap<usize, Pin>,
     /// The paths of the disks of each broker that has answered.
     pub paths: BTreeMap<i32, Vec<String>>,
-    /// The free space on the disks that take replicas, for the brokers that tell.
-    pub usable_bytes: BTreeMap<i32, u64>,
+    /// How many bytes fit on each disk before it is almost full, by broker and index in `paths`, for the brokers that tell.
+    pub room_bytes: BTreeMap<(i32, usize), u64>,
+    /// The draining brokers that the cluster does not know.
+    pub unregistered: BTreeSet<i32>,
     /// The number of replicas that each broker has at this moment.
     pub held: BTreeMap<i32, usize>,
     /// The partitions whose preferred leader is in sync and does not lead.
@@ -51,6 +54,8 @@ pub struct Survey {
     /// The topics on the disks of draining brokers that the metadata does not list: the client may not describe them, or they are
     /// being deleted.
     pub unlisted_topics: BTreeSet<String>,
+    /// The topics on any disk that the client may not describe.
+    pub hidden_topics: BTreeSet<String>,
 }
 
 /// What the disks say about a partition.
@@ -80,11 +85,11 @@ impl Admin {
             _ => BTreeMap::new(),
         };
 
-        let mut survey = Survey::default();
+        let unregistered = draining - &nodes.iter().map(|node| node.id).collect();
+        let mut survey = Survey { unregistered: unregistered.clone(), ..Survey::default() };
         let mut stored: BTreeMap<String, BTreeMap<i32, Stored>> = BTreeMap::new();
-        let unregistered = draining.iter().filter(|id| nodes.iter().all(|node| node.id != **id));
         for (id, rack) in
-            nodes.iter().map(|node| (node.id, node.rack.clone())).chain(unregistered.map(|id| (*id, None)))
+            nodes.iter().map(|node| (node.id, node.rack.clone())).chain(unregistered.iter().map(|id| (*id, None)))
         {
             let online = directories.remove(&id).unwrap_or_default();
             let state = match () {
@@ -118,6 +123,12 @@ impl Admin {
                 survey.add_partition(name, topic, &info, &stored, pin);
             }
             share_out(rates.get(&name).copied().unwrap_or_default(), &mut survey.cluster.partitions[first..]);
+        }
+        stored.retain(|_, partitions| !partitions.is_empty());
+        if !stored.is_empty() {
+            let mut described = self.describe_topics(&Vec::from_iter(stored.into_keys())).await;
+            described.retain(|_, result| result.as_ref().is_err_and(ClientError::is_authorization_failure));
+            survey.hidden_topics = described.into_keys().collect();
         }
         Ok(survey)
     }
@@ -153,16 +164,25 @@ impl Admin {
 }
 
 impl Survey {
+    /// A topic that the client may not describe, and that a draining broker holds or, if it is down, may hold.
+    #[must_use]
+    pub fn hidden_topic_to_drain(&self) -> Option<&String> {
+        let mut draining = self.cluster.brokers.iter().filter(|broker| broker.state == BrokerState::Draining);
+        let is_unknown = draining.any(|broker| !self.paths.contains_key(&broker.id.0));
+        self.hidden_topics.iter().find(|topic| is_unknown || self.unlisted_topics.contains(*topic))
+    }
+
     fn add_disks(
         &mut self,
         broker: i32,
         online: Vec<DescribeLogDirsResult>,
         stored: &mut BTreeMap<String, BTreeMap<i32, Stored>>,
     ) {
-        let open = online.iter().filter(|directory| !directory.is_cordoned);
-        let usable: Option<u64> = open.map(|directory| u64::try_from(directory.usable_bytes).ok()).sum();
-        self.usable_bytes.extend(usable.map(|bytes| (broker, bytes)));
         for (disk, directory) in online.into_iter().enumerate() {
+            if let (Ok(free), Ok(total)) = (u64::try_from(directory.usable_bytes), u64::try_from(directory.total_bytes))
+            {
+                self.room_bytes.insert((broker, disk), free.saturating_sub(reserve_bytes(total)));
+            }
             self.paths.entry(broker).or_default().push(directory.log_dir);
             for topic in directory.topics {
                 let partitions = stored.entry(topic.name).or_default();

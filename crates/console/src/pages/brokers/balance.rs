@@ -1,26 +1,42 @@
 //! The plan that would even out the brokers or drain one, and the progress of the moves that are under way.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_balancer::{BrokerState, DEFAULT_TOLERANCE_PERCENT, Goal, Load};
-use dohle_client::admin::balance::{BalancePlan, DEFAULT_MOVES_MAX, DEFAULT_THROTTLE, Journal, PlannedMove};
+use dohle_client::PartitionName;
+use dohle_client::admin::balance::{
+    AutomaticRun, BalancePlan, DEFAULT_MOVES_MAX, DEFAULT_THROTTLE, Journal, PlannedMove, RunningMove,
+};
 use maud::{Markup, html};
 
 use super::broker_link;
 use crate::http::{PageError, Request};
 use crate::ui::{self, Column, Listing, Table, Tone};
 
-/// The moves that are under way, whether a command, the controller or a user has started them.
+/// The moves that are under way, whether a command, the controller or a user has started them, and those that the controller plans.
 pub(super) async fn progress(request: &Request) -> Result<Markup, PageError> {
-    // The moves are worth showing to a viewer who may not read the journal.
+    // The moves are worth showing to a viewer who may not read the journal or the controller's plan.
     let journal = request.admin().read_journal().await.ok().flatten();
+    let automatic = request.admin().describe_automatic_run().await;
+    let (automatic, problem) = automatic.map_or_else(|error| (None, Some(error)), |run| (run, None));
     let watched = journal.iter().flat_map(|it| it.running.keys().cloned()).collect();
     let running = request.admin().describe_moves(&watched).await?.moves;
     let copied_now = watched.iter().filter_map(|name| running.get(name)).map(|it| it.copied_bytes).sum();
+    // The moves that have started, and then those that have not.
+    let waiting = automatic.iter().flat_map(|run| &run.next).filter(|it| !running.contains_key(&it.partition));
+    let waiting: Vec<_> = waiting.map(|it| (&it.partition, not_started(it))).collect();
+    let moves =
+        running.iter().map(|(name, it)| (name, it, true)).chain(waiting.iter().map(|(name, it)| (*name, it, false)));
     let listing = Listing::new(&request.current_url(), "partition");
-    let moves: Vec<_> = running.iter().filter(|((topic, _), _)| listing.matches(topic)).collect();
-    let rows = listing.visible(&moves).iter().map(|&(name, it)| {
+    let moves: Vec<_> = moves.filter(|((topic, _), ..)| listing.matches(topic)).collect();
+    let rows = listing.visible(&moves).iter().map(|&(name, it, has_started)| {
         let (topic, index) = name;
+        let starter = match &automatic {
+            Some(run) if !has_started || run.running.contains(name) => "The controller",
+            _ if watched.contains(name) => "The command",
+            _ if problem.is_some() => "Not known",
+            _ => "A user",
+        };
         [
             ui::link(request.url(&["topics", topic]), topic),
             html! { (index) },
@@ -29,9 +45,17 @@ pub(super) async fn progress(request: &Request) -> Result<Markup, PageError> {
                 (ui::list(&it.to))
                 @for id in &it.changing_disks { (ui::remark(html! { "to another disk of broker " (id) })) }
             },
-            html! { @if watched.contains(name) { "The command" } @else { "The controller or a user" } },
+            html! { (starter) },
             ui::bytes(it.total_bytes),
-            ui::meter(&format!("Copied part of {topic}-{index}"), it.copied_bytes, it.total_bytes.max(1), Tone::Info),
+            match has_started {
+                true => ui::meter(
+                    &format!("Copied part of {topic}-{index}"),
+                    it.copied_bytes,
+                    it.total_bytes.max(1),
+                    Tone::Info,
+                ),
+                false => ui::muted("Waiting"),
+            },
         ]
     });
     let columns = [
@@ -39,7 +63,7 @@ pub(super) async fn progress(request: &Request) -> Result<Markup, PageError> {
         Column::short("Partition"),
         Column::short("From brokers"),
         Column::short("To brokers"),
-        Column::text("Started by"),
+        Column::text("Planned by"),
         Column::number("To copy"),
         Column::number("Copied"),
     ];
@@ -47,18 +71,51 @@ pub(super) async fn progress(request: &Request) -> Result<Markup, PageError> {
     let table = Table::new("Moves", columns).rows(rows).listing(&listing, moves.len()).searchable();
     Ok(html! {
         @if let Some(journal) = &journal { (run(request, journal, copied_now, running.is_empty())) }
+        @if let Some(run) = &automatic { (automatic_run(run, &running)) }
+        @if let Some(error) = &problem { (ui::notice(Tone::Neutral, "The plans of commands and of the controller are not known", error.message())) }
         (table.empty("No replica is moving", next_step))
     })
 }
 
+fn not_started(planned: &PlannedMove) -> RunningMove {
+    let (from, to) = (planned.from.clone(), planned.to.clone());
+    RunningMove { from, to, total_bytes: planned.copied_bytes(), ..RunningMove::default() }
+}
+
+/// How far the controller has come with its plan.
+fn automatic_run(run: &AutomaticRun, running: &BTreeMap<PartitionName, RunningMove>) -> Markup {
+    let reason = match run.reason.as_str() {
+        "new-broker" => "New broker",
+        "absent-broker" => "Absent broker",
+        "imbalance" => "Imbalance",
+        other => other,
+    };
+    let started = run.running.iter().filter_map(|name| running.get(name)).map(|it| it.total_bytes - it.copied_bytes);
+    let left: u64 = started.chain(run.next.iter().map(PlannedMove::copied_bytes)).sum();
+    let done = run.total.saturating_sub(run.waiting + run.running.len());
+    let unlisted = run.waiting.saturating_sub(run.next.len());
+    html! {
+        (ui::figures(html! {
+            (ui::figure("Automatic balancing", reason, "is why the controller moves replicas"))
+            @if run.total > 0 {
+                (ui::figure("Moves done", ui::number(done), html! { "of " (ui::count(run.total, "move")) }))
+            }
+            (ui::figure("Left to copy", ui::bytes(left), html! {
+                "in the moves below" @if unlisted > 0 { ", which " (ui::number(unlisted)) " more follow" }
+            }))
+        }))
+        @if run.total == 0 {
+            (ui::notice(Tone::Neutral, "The controller pauses", "It plans the rest once the brokers and the reassignments have settled."))
+        }
+    }
+}
+
 /// How far the run of a command has come. `copied_now` is the size of its unfinished copies.
 fn run(request: &Request, journal: &Journal, copied_now: u64, is_still: bool) -> Markup {
-    let ids: Vec<String> = journal.draining.iter().map(i32::to_string).collect();
-    let title = if ids.is_empty() { "dohle rebalance".to_owned() } else { format!("dohle drain {}", ids.join(" ")) };
     let (total, copied) = (journal.bytes.total, (journal.bytes.done + copied_now).min(journal.bytes.total));
     html! {
         (ui::figures(html! {
-            (ui::figure("Command", &title, html! { "started " (ui::ago(journal.began_ms, request.now_ms())) }))
+            (ui::figure("Command", journal.command(), html! { "started " (ui::ago(journal.began_ms, request.now_ms())) }))
             (ui::figure("Moves done", ui::number(journal.moves.done), html! { "of " (ui::count(journal.moves.total, "move")) }))
             (ui::figure("Copied", ui::bytes(copied), html! { "of " (ui::bytes(total)) }))
             (ui::figure("Throttle", ui::or_absent(journal.throttles.last().map(|it| ui::byte_rate(*it as f64))), "for each broker"))
