@@ -186,15 +186,14 @@ impl InSyncRule<'_> {
         let min = usize::try_from(own.unwrap_or(self.default_min)).unwrap_or(1).max(1);
         // A reassignment gives a partition more replicas only for a while.
         let passing = partition.adding_replicas.len().min(partition.removing_replicas.len());
-        if partition.replicas.len() - passing <= min {
-            return None;
-        }
+        // A partition that could never keep its minimum still loses only one replica at a time, so that it keeps a leader.
+        let needed = min.min((partition.replicas.len() - passing).saturating_sub(1));
         let others = || partition.replicas.iter().copied().filter(|id| *id != self.broker);
         let absence = |id: BrokerId| match partition.isr.contains(&id) && self.image.is_active(id) {
             true => (!(self.is_alive)(id)).then_some("has yet to send a heartbeat"),
             false => Some("is out of sync"),
         };
-        if others().filter(|id| absence(*id).is_none()).count() >= min {
+        if others().filter(|id| absence(*id).is_none()).count() >= needed {
             return None;
         }
         let absent: Vec<String> = others().filter_map(|id| Some(format!("broker {id} {}", absence(id)?))).collect();

@@ -11,8 +11,10 @@ use dohle_model::{BrokerEpoch, BrokerId};
 #[derive(Clone, Copy, Debug)]
 struct Session {
     epoch: BrokerEpoch,
-    /// The time of its last heartbeat.
+    /// The time of its last heartbeat, plus the pauses of this node since.
     contact: Duration,
+    /// The time of its last heartbeat.
+    heard: Duration,
     /// The metadata offset that it last reported; -1 if it has not reported any.
     metadata_offset: i64,
     /// The offset that all other brokers must reach before this one may shut down.
@@ -43,10 +45,10 @@ impl Sessions {
 
     /// Records a heartbeat.
     pub(crate) fn touch(&mut self, broker: BrokerId, epoch: BrokerEpoch, metadata_offset: i64, now: Duration) {
-        let new = Session { epoch, contact: now, metadata_offset, shutdown_offset: None };
+        let new = Session { epoch, contact: now, heard: now, metadata_offset, shutdown_offset: None };
         let session = self.brokers.entry(broker).or_insert(new);
         if session.epoch == epoch {
-            session.contact = now;
+            (session.contact, session.heard) = (now, now);
             session.metadata_offset = metadata_offset;
         } else {
             *session = new;
@@ -55,7 +57,7 @@ impl Sessions {
 
     /// Whether a heartbeat of the broker has arrived at this leader at `since` or later.
     pub(crate) fn has_heard(&self, broker: BrokerId, since: Duration) -> bool {
-        self.brokers.get(&broker).is_some_and(|session| session.metadata_offset >= 0 && session.contact >= since)
+        self.brokers.get(&broker).is_some_and(|session| session.metadata_offset >= 0 && session.heard >= since)
     }
 
     /// Ends a broker's session, because it is known to be gone or was told to shut down.

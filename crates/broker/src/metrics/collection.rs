@@ -32,6 +32,8 @@ pub(crate) struct Sources {
     pub(crate) servers: Vec<ServerMonitor>,
     pub(crate) errors: Arc<RequestErrors>,
     pub(crate) quota_manager: Arc<ClientQuotaManager>,
+    /// Whether the controller becomes a voter by itself.
+    pub(crate) joins_voters: bool,
 }
 
 /// The counters of which metrics show recent changes.
@@ -90,6 +92,10 @@ impl NodeMonitor {
         let controller = &self.sources.controller;
         if controller.replica_status().is_some() && !controller.is_active() && !controller.has_caught_up() {
             return Err("the controller lacks committed metadata, or has no contact with the active one".to_owned());
+        }
+        // With a new disk, it holds a vote that nobody can cast until it has taken the place of its former self.
+        if self.sources.joins_voters && controller.replica_status().is_some_and(|status| status.state == "observer") {
+            return Err("the controller has not joined the voters yet".to_owned());
         }
         let broker = self.sources.broker.as_ref().and_then(Weak::upgrade);
         if let Some(lagging) = broker.and_then(|it| caught_up::lagging_replicas(&it.image.load(), it.node_id)) {

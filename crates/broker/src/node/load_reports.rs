@@ -1,4 +1,5 @@
-//! Tells the active controller the sizes and rates of the partitions that this broker leads, for automatic balancing.
+//! Tells the active controller the sizes and rates of the partitions that this broker leads, and the room on its disks, for
+//! automatic balancing.
 //!
 //! Traffic is counted by topic, so that producers and consumers pay nothing for this. A partition gets the share of its topic's traffic
 //! that it has in the new records.
@@ -11,14 +12,15 @@ use dohle_controller::BalanceSettings;
 use dohle_model::{PartitionIndex, TopicId};
 use dohle_protocol::messages::ReportLoadRequest;
 use dohle_protocol::messages::report_load_request::PartitionLoad;
-use dohle_seams::OffloadExt;
+use dohle_quorum::ControllerKind;
+use dohle_seams::{DiskSpace, OffloadExt, reserve_bytes};
 use tokio::time::sleep;
 
 use crate::node::safe_stop::lacks_api;
 use crate::state::BrokerState;
 
-/// The pause after a controller that takes no reports.
-const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(300);
+/// The pause after a controller that takes no reports. Each attempt logs a warning.
+const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(60);
 
 /// The log end offsets at the time of a report.
 type LogEnds = BTreeMap<(TopicId, PartitionIndex), i64>;
@@ -28,24 +30,31 @@ pub(crate) async fn report_load(broker: Weak<BrokerState>, settings: BalanceSett
     if !settings.is_enabled {
         return;
     }
-    let mut ends = LogEnds::new();
+    let (mut ends, mut has_warned) = (LogEnds::new(), false);
     loop {
         let Some(state) = broker.upgrade() else { return };
         let (controller, offload) = (state.controller.clone(), state.environment.offload.clone());
         let request;
         (request, ends) = offload.run(move || measure(&state, &ends)).await;
-        match controller.ask(request).await {
-            Ok(_) => {}
-            Err(error) if lacks_api(&error) => {
-                tracing::warn!(
-                    "auto.balance.enable has no effect yet: the active controller is Apache Kafka's or of an earlier release"
-                );
-                sleep(UNSUPPORTED_PAUSE).await;
-            }
-            Err(error) => tracing::debug!(%error, "cannot report the load to the controller"),
+        let is_unsupported = controller.kind() == ControllerKind::Kafka
+            || controller.ask(request).await.is_err_and(|error| {
+                tracing::debug!(%error, "cannot report the load to the controller");
+                lacks_api(&error)
+            });
+        if is_unsupported && !std::mem::replace(&mut has_warned, true) {
+            tracing::warn!(
+                "auto.balance.enable has no effect yet: the active controller is Apache Kafka's or of an earlier release"
+            );
         }
-        sleep(settings.report_interval()).await;
+        sleep(if is_unsupported { UNSUPPORTED_PAUSE } else { settings.report_interval() }).await;
     }
+}
+
+/// How many bytes moves may add to a disk. They leave a tenth of a small disk and a twentieth of a large one, which is at least
+/// twice the reserve at which producers are stopped. `None` if its size is not known.
+fn room_bytes(DiskSpace { total_bytes, usable_bytes }: DiskSpace) -> Option<u64> {
+    let kept = (2 * reserve_bytes(total_bytes)).max(total_bytes / 20);
+    (total_bytes > 0).then(|| usable_bytes.saturating_sub(kept))
 }
 
 fn measure(state: &BrokerState, before: &LogEnds) -> (ReportLoadRequest, LogEnds) {
@@ -79,5 +88,15 @@ fn measure(state: &BrokerState, before: &LogEnds) -> (ReportLoadRequest, LogEnds
             }
         }));
     }
-    (ReportLoadRequest { broker_id: state.node_id.0, broker_epoch: state.peers.broker_epoch.0, partitions }, ends)
+    // A new replica may land on any of them.
+    let open =
+        state.replicas.directories().iter().filter(|it| it.failure().is_none() && !state.replicas.is_cordoned(it));
+    let room_bytes = open.filter_map(|directory| room_bytes(directory.recent_space())).min();
+    let request = ReportLoadRequest {
+        broker_id: state.node_id.0,
+        broker_epoch: state.peers.broker_epoch.0,
+        partitions,
+        room_bytes: room_bytes.map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX)),
+    };
+    (request, ends)
 }

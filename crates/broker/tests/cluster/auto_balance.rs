@@ -4,9 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_protocol::ApiKey;
+use dohle_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use dohle_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use dohle_seams::RandomnessExt;
 use dohle_seams::simulated::SeededRandomness;
 
+use crate::client::Client;
 use crate::replication::{TOPIC, produce};
 use crate::safe_stops::Load;
 use crate::world::{Cluster, connect};
@@ -16,6 +20,49 @@ const PARTITIONS: i32 = 8;
 const SETTINGS: &str = "auto.balance.enable=true\nauto.balance.delay.ms=1000\nauto.balance.broker.absence.ms=5000\n\
                         auto.balance.max.concurrent.moves=2\nauto.balance.throttle.bytes.per.second=40000\n\
                         replication.quota.window.num=2\nbroker.heartbeat.interval.ms=300\n";
+
+/// Longer than any wait of the balancer in a scenario.
+const REST: Duration = Duration::from_secs(5);
+/// The time for dozens of moves, one after the other.
+const BALANCING_MAX: Duration = Duration::from_secs(120);
+
+/// The replicas of all partitions, and the throttles that a broker has or knows of.
+async fn assignment_and_throttles(client: &mut Client, node: u8) -> (Vec<Vec<i32>>, Vec<String>) {
+    let topics = client.metadata().await.unwrap().topics;
+    let resource = |resource_type, resource_name| DescribeConfigsResource {
+        resource_type,
+        resource_name,
+        configuration_keys: None,
+    };
+    let of_topics = topics.iter().filter_map(|topic| Some(resource(2, topic.name.clone()?)));
+    let request = DescribeConfigsRequest {
+        resources: of_topics.chain([resource(4, node.to_string())]).collect(),
+        ..DescribeConfigsRequest::default()
+    };
+    let response: DescribeConfigsResponse = client.call(ApiKey::DescribeConfigs, 4, &request).await.unwrap();
+    let settings = response.results.into_iter().flat_map(|result| result.configs);
+    // These sources are the dynamic settings of a topic and of a broker.
+    let throttles = settings.filter(|it| it.name.contains(".throttled.") && [1, 2].contains(&it.config_source));
+    let partitions = topics.into_iter().flat_map(|topic| topic.partitions);
+    (partitions.map(|partition| partition.replica_nodes).collect(), throttles.map(|it| it.name).collect())
+}
+
+/// Checks that the balancer of a healthy cluster comes to rest, and removes its throttles.
+pub(crate) fn wait_for_rest(cluster: &mut Cluster, nodes: u8) {
+    let (end, mut last, mut since) = (cluster.time() + BALANCING_MAX, Vec::new(), cluster.time());
+    for node in (1..=nodes).cycle() {
+        let network = Arc::clone(&cluster.network);
+        let (assignment, throttles) = cluster
+            .run(async move { assignment_and_throttles(&mut connect(&network, node).await.unwrap(), node).await });
+        if assignment != last || !throttles.is_empty() {
+            (last, since) = (assignment, cluster.time());
+        } else if cluster.time() >= since + REST {
+            return;
+        }
+        assert!(cluster.time() < end, "automatic balancing does not end: {throttles:?} at node {node}, and {last:?}");
+        cluster.run_for(Duration::from_secs(1));
+    }
+}
 
 /// The number of replicas on each broker, and of the partitions that are being moved or lack a replica.
 fn placement(cluster: &mut Cluster, node: u8) -> (Vec<(i32, usize)>, usize) {

@@ -24,6 +24,8 @@ pub(crate) enum Fault {
     Kill(u8),
     /// The node is stopped cleanly, and started again at the end. A node that is still stopping then is killed.
     Stop(u8),
+    /// All nodes are told to stop, and each is started again once it has. Those that are still stopping at the end are killed.
+    RestartAll,
     /// The process is not scheduled.
     Pause(u8),
     /// The process runs in short time slices, with pauses of up to so many milliseconds.
@@ -82,6 +84,7 @@ impl Fault {
             | Self::Restore(node) => {
                 vec![Target::Process(node)]
             }
+            Self::RestartAll => (1..CLIENTS).map(Target::Process).collect(),
             Self::Cut(from, to) => vec![Target::Link(from, to)],
             Self::Split(one, other) => vec![Target::Link(one, other), Target::Link(other, one)],
             Self::Late { node, .. } => {
@@ -109,6 +112,7 @@ impl Ongoing<'_> {
         match *self.fault {
             Fault::Stop(node) if cluster.is_running(node) => cluster.begin_stop(node),
             Fault::Kill(node) | Fault::Stop(node) => cluster.kill(node),
+            Fault::RestartAll => cluster.begin_restart_of_all(),
             Fault::Pause(node) => cluster.pause(node),
             Fault::Starve { node, pause_ms } => cluster.starve(node, Some(Duration::from_millis(pause_ms))),
             Fault::Cut(from, to) => cluster.cut(from, to),
@@ -153,6 +157,7 @@ impl Ongoing<'_> {
                 }
                 cluster.begin(node);
             }
+            Fault::RestartAll => cluster.continue_restart_of_all(true),
             Fault::Pause(node) => cluster.resume(node),
             Fault::Starve { node, .. } => cluster.starve(node, None),
             Fault::Cut(from, to) => cluster.restore(from, to),
@@ -189,6 +194,7 @@ impl fmt::Display for Fault {
         match *self {
             Self::Kill(node) => write!(f, "kill {node}"),
             Self::Stop(node) => write!(f, "stop {node}"),
+            Self::RestartAll => write!(f, "restart-all"),
             Self::Pause(node) => write!(f, "pause {node}"),
             Self::Starve { node, pause_ms } => write!(f, "starve {node} {pause_ms}"),
             Self::Cut(from, to) => write!(f, "cut {} {}", Address(from), Address(to)),
@@ -220,6 +226,7 @@ impl FromStr for Fault {
         Ok(match words.first().copied().unwrap_or_default() {
             "kill" => Self::Kill(node(1)?),
             "stop" => Self::Stop(node(1)?),
+            "restart-all" => Self::RestartAll,
             "pause" => Self::Pause(node(1)?),
             "starve" => Self::Starve { node: node(1)?, pause_ms: number(words.get(2))? },
             "cut" => Self::Cut(node(1)?, node(2)?),

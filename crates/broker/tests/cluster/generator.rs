@@ -89,6 +89,20 @@ const COMPACTED: [(&str, &[&str]); 4] = [
     ("min.cleanable.dirty.ratio", &["0.01", "0.3"]),
 ];
 
+/// Automatic balancing with waits that the faults outlast.
+const BALANCING: [(&str, &[&str]); 7] = [
+    ("auto.balance.broker.absence.ms", &["0", "1000", "4000"]),
+    ("auto.balance.delay.ms", &["0", "500"]),
+    ("auto.balance.enable", &["true"]),
+    ("auto.balance.imbalance.duration.ms", &["0", "1000"]),
+    ("auto.balance.imbalance.percentage", &["1", "20"]),
+    ("auto.balance.max.concurrent.moves", &["1", "5", "50"]),
+    ("auto.balance.throttle.bytes.per.second", &["200000", "50000000"]),
+];
+const SAFE_STOPS: [(&str, &[&str]); 1] = [("safe.shutdown.timeout.ms", &["2000", "60000", "60000"])];
+/// The time for all nodes to restart in turn.
+const RESTART_OF_ALL: Duration = Duration::from_secs(12);
+
 /// How long a fault lasts that must not interrupt the service for longer than [`GAP_MAX`].
 const LONE_FAULT: Duration = Duration::from_secs(15);
 const GAP_MAX: Duration = Duration::from_secs(10);
@@ -195,21 +209,41 @@ impl Generator {
     /// Some faults, of the kinds that `is_wanted` accepts.
     fn faults(&self, is_wanted: fn(&Fault) -> bool) -> Vec<Planned> {
         let mut planned = Vec::<Planned>::new();
-        let settled = |fault: &Fault| if matches!(fault, Fault::Restore(_)) { RESTORED } else { Duration::ZERO };
         for _ in 0..FAULTS_MIN + self.below(FAULTS_MAX - FAULTS_MIN + 1) {
             let fault = std::iter::repeat_with(|| self.fault()).find(is_wanted).unwrap();
             let begins = self.duration(PERIOD);
             let ends = begins + Duration::from_millis(1) + self.duration(self.one_of(&DURATIONS_MAX)) + settled(&fault);
-            let overlaps = |other: &&Planned| {
-                begins <= other.ends + settled(&other.fault) && other.begins <= ends + settled(&fault)
-            };
-            if !planned.iter().filter(overlaps).any(|other| fault.excludes(&other.fault)) {
-                planned.push(Planned { begins, ends, fault });
+            let next = Planned { begins, ends, fault };
+            if fits(&next, &planned) {
+                planned.push(next);
             }
         }
         planned.sort_by_key(|planned| planned.begins);
         planned
     }
+
+    /// Adds a restart of all nodes, as soon after a random time as the other faults allow.
+    fn add_restart_of_all(&self, planned: &mut Vec<Planned>, earliest: Duration) {
+        let first = earliest.max(self.duration(PERIOD));
+        let times = (0..).map(|step| first + step * Duration::from_millis(100));
+        let mut restarts =
+            times.map(|begins| Planned { begins, ends: begins + RESTART_OF_ALL, fault: Fault::RestartAll });
+        let restart = restarts.find(|restart| fits(restart, planned));
+        planned.extend(restart);
+        planned.sort_by_key(|planned| planned.begins);
+    }
+}
+
+fn settled(fault: &Fault) -> Duration {
+    if matches!(fault, Fault::Restore(_)) { RESTORED } else { Duration::ZERO }
+}
+
+/// Whether a fault can happen beside the others.
+fn fits(next: &Planned, others: &[Planned]) -> bool {
+    let overlaps = |other: &&Planned| {
+        next.begins <= other.ends + settled(&other.fault) && other.begins <= next.ends + settled(&next.fault)
+    };
+    !others.iter().filter(overlaps).any(|other| next.fault.excludes(&other.fault))
 }
 
 /// A scenario with the default settings, in which only processes and links fail.
@@ -252,7 +286,7 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
         // Followers that lag leave the ISR before the service counts as interrupted.
         properties.insert("replica.lag.time.max.ms".to_owned(), "3000".to_owned());
     }
-    let faults = if is_alone { vec![generator.lone_fault()] } else { generator.faults(|_| true) };
+    let mut faults = if is_alone { vec![generator.lone_fault()] } else { generator.faults(|_| true) };
     // A stuck disk still takes writes into memory, and does not count as failed. Acknowledgements that need a flush wait for it.
     let flushes = |name: &String| ["flush.", "log.flush.interval."].iter().any(|start| name.starts_with(start));
     let may_wait = properties.keys().chain(topics.get(TOPIC).into_iter().flat_map(BTreeMap::keys)).any(flushes)
@@ -269,6 +303,16 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
     }
     clients.insert(Clients::Queue);
     properties.extend(generator.settings(SHARE_PROPERTIES, 3));
+    // Drawn last, so that the settings and faults above do not depend on them.
+    if generator.below(3) == 0 {
+        properties.extend(generator.settings(&BALANCING, 1));
+    }
+    if generator.below(4) == 0 {
+        properties.extend(generator.settings(&SAFE_STOPS, 1));
+        // A lone fault has to stay alone.
+        let earliest = if is_alone { faults[0].ends } else { Duration::ZERO };
+        generator.add_restart_of_all(&mut faults, earliest);
+    }
     Scenario {
         nodes: generator.nodes,
         controllers: generator.controllers,

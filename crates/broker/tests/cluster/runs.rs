@@ -8,6 +8,7 @@ use std::time::Duration;
 use dohle_protocol::messages::MetadataResponse;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::auto_balance::wait_for_rest;
 use crate::faults::carry_out;
 use crate::invariants::check_replicas_are_equal;
 use crate::ledger::{self, LEDGER, Ledger};
@@ -269,6 +270,9 @@ pub(crate) fn run(scenario: &Scenario) -> Report {
     let healing = cluster.time() - healing;
     // From now on, a node that fails is a violation again.
     (1..=nodes).for_each(|node| cluster.may_fail(node, false));
+    if scenario.properties.contains_key("auto.balance.enable") {
+        wait_for_rest(&mut cluster, nodes);
+    }
     crowd.check_readers(&mut cluster);
     crowd.finish(&mut cluster, scenario.round_trip);
     let history = &crowd.workload.history;

@@ -145,6 +145,8 @@ struct Machine {
     may_fail: bool,
     /// Whether the process is started again when it has failed, as by systemd.
     is_supervised: bool,
+    /// Whether it is stopping, and is started again afterwards.
+    is_restarting: bool,
     starvation: Option<Starvation>,
     lives: u64,
     life: Option<Life>,
@@ -168,6 +170,7 @@ impl Machine {
             clock_error_ms: Arc::default(),
             may_fail: false,
             is_supervised: false,
+            is_restarting: false,
             starvation: None,
             lives: 0,
             life: None,
@@ -506,6 +509,28 @@ impl Cluster {
         });
     }
 
+    /// Tells all running nodes to stop. Each is started again within a second of its end.
+    pub(crate) fn begin_restart_of_all(&mut self) {
+        for id in self.machines.iter().map(|machine| machine.id).collect::<Vec<_>>() {
+            if self.is_running(id) {
+                self.begin_stop(id);
+                self.machine(id).is_restarting = true;
+            }
+        }
+    }
+
+    /// Starts the restarting nodes that have stopped. With `kills`, those that have not are killed first.
+    pub(crate) fn continue_restart_of_all(&mut self, kills: bool) {
+        let due = self.machines.iter().filter(|machine| machine.is_restarting && (kills || machine.life.is_none()));
+        for id in due.map(|machine| machine.id).collect::<Vec<_>>() {
+            if self.is_alive(id) {
+                self.kill(id);
+            }
+            self.machine(id).is_restarting = false;
+            self.begin(id);
+        }
+    }
+
     /// Stops a node cleanly.
     pub(crate) fn stop(&mut self, id: u8) {
         self.begin_stop(id);
@@ -603,6 +628,9 @@ impl Cluster {
                 self.kill(id);
                 self.begin(id);
             }
+        }
+        if may_restart {
+            self.continue_restart_of_all(false);
         }
         for machine in self.machines.iter().filter(|machine| !machine.may_fail) {
             let failure = self.failure(machine.id);

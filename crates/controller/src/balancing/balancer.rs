@@ -9,19 +9,21 @@ use std::time::Duration;
 
 use dohle_balancer::Goal;
 use dohle_metadata::{Image, PartitionImage};
-use dohle_model::BrokerId;
+use dohle_model::{BrokerId, DirectoryId};
 
 use super::history::{History, Mover};
 use super::loads::LoadReports;
-use super::run::{BalanceRun, Trigger};
+use super::run::{BalanceRun, Outlook, Trigger};
 use super::step::BalanceStep;
-use super::survey::Survey;
-use super::{Move, PartitionKey, find, heads_for, is_open};
+use super::survey::{Planned, Survey};
+use super::{Move, PartitionKey, find, heads_for, is_being_copied, is_open};
 use crate::own_settings::BalanceSettings;
 use crate::partition_reassignments::is_in_progress;
 
 /// The number of moves in a step, most of which only change a leader.
 const STEP_MAX: usize = 100;
+/// How many waiting moves are stored for the console. Each costs two records, and a step reads them all.
+const SHOWN_MAX: usize = 1000;
 /// The time before a plan is tried again that has left something undone.
 const RETRY: Duration = Duration::from_secs(60);
 /// How often the log reports the progress.
@@ -32,7 +34,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 pub struct Balancer {
     settings: BalanceSettings,
     history: History,
-    /// Whether the plan for a new broker has been interrupted, and has to follow that for an absent one.
+    /// Whether the plan for a new broker has been interrupted by that for an absent one, or has left moves for later.
     has_unfilled_broker: bool,
     /// `None` while another controller is active.
     lead: Option<Lead>,
@@ -43,16 +45,41 @@ pub struct Balancer {
 struct Lead {
     /// The moves that have not started. `None` without a plan, or if the cluster has changed since.
     queue: Option<VecDeque<(PartitionKey, Move)>>,
+    /// The number of moves that the queue began with.
+    total: usize,
     /// The replicas that the last step has asked for.
     requested: BTreeMap<PartitionKey, Vec<BrokerId>>,
     /// The moves that were in progress at the last check.
     moving: BTreeSet<PartitionKey>,
     /// No move starts before this time.
     paused_until: Duration,
+    /// The throttled rates stay until this time. `dohle rebalance` replaces them, and restores them after its last move.
+    rates_kept_until: Duration,
+    /// What the log has last named as the reason why nothing starts.
+    obstacle: Option<Obstacle>,
     next_drain: Duration,
     next_measurement: Duration,
     next_progress: Duration,
     imbalanced_since: Option<Duration>,
+}
+
+/// Why no move starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Obstacle {
+    Reassignment,
+    /// This broker may only be restarting.
+    Absence(BrokerId),
+    Pause,
+}
+
+impl Obstacle {
+    fn describe(self) -> String {
+        match self {
+            Self::Reassignment => "a user's reassignment is in progress".to_owned(),
+            Self::Absence(id) => format!("broker {id} is away, for less than auto.balance.broker.absence.ms"),
+            Self::Pause => "the brokers, the active controller or an assignment have changed recently".to_owned(),
+        }
+    }
 }
 
 impl Balancer {
@@ -66,11 +93,16 @@ impl Balancer {
     pub fn stand_by(&mut self, image: &Arc<Image>, now: Duration) {
         self.lead = None;
         let run = BalanceRun::of(image);
-        self.history.observe(image, &run, &|_, _| Mover::Balancer, now);
+        let has_run = self.history.had_run || run.is_under_way();
+        let mover = |key: PartitionKey, partition: &PartitionImage| {
+            let is_own = run.moves.get(&key).is_some_and(|own| heads_for(partition, &own.to));
+            if is_own || (has_run && !is_in_progress(partition)) { Mover::Balancer } else { Mover::User }
+        };
+        self.history.observe(image, &run, &mover, now);
         self.history.moved.retain(|_, (_, at)| now < *at + self.settings.cooldown);
         // The active controller takes care of them. If it does not finish, the run is in the metadata.
         if run.trigger == Some(Trigger::NewBroker) {
-            self.history.new_brokers.clear();
+            self.history.forget_new_brokers();
         }
     }
 
@@ -80,17 +112,20 @@ impl Balancer {
         let run = BalanceRun::of(image);
         let mut lead = self.follow(image, &run, now);
         let is_over = |key: &PartitionKey| find(image, *key).is_none_or(|(_, partition)| !is_in_progress(partition));
-        let in_progress = run.moves.keys().filter(|key| !is_over(key)).count();
+        let remaining = run.moves.keys().filter(|key| !is_over(key)).count();
+        let copying = || run.moves.iter().filter(|(key, _)| is_being_copied(image, **key));
+        let in_progress = copying().count();
+        let hopeless = copying().filter(|(key, own)| self.is_hopeless(image, reports, **key, own, now));
         let mut step = BalanceStep {
             trigger: run.trigger.filter(|_| self.settings.is_enabled),
-            cancelled: run.moves.iter().filter(|(_, own)| self.is_hopeless(image, own, now)).map(|it| *it.0).collect(),
+            cancelled: hopeless.map(|(key, _)| *key).collect(),
             moves_max: self.settings.moves_max,
             throttled_rate: self.settings.throttled_rate,
             ..BalanceStep::default()
         };
-        if self.settings.is_enabled && self.may_start(&lead, now) {
+        if self.settings.is_enabled && self.may_start(&mut lead, &run, now) {
             if lead.queue.is_none() {
-                step.trigger = self.plan(&mut lead, image, reports, run.trigger, now);
+                step.trigger = self.plan(&mut lead, image, reports, &run, now);
             }
             if let Some(queue) = &mut lead.queue {
                 step.started = next_moves(queue, self.settings.moves_max.saturating_sub(in_progress));
@@ -99,10 +134,18 @@ impl Balancer {
         step.planned = lead.queue.as_ref().map_or(0, VecDeque::len);
         let is_idle = in_progress == 0 && step.started.is_empty();
         if is_idle && lead.queue.take_if(|queue| queue.is_empty()).is_some() {
-            tracing::info!(reason = step.trigger.take().map(Trigger::name), "automatic balancing has finished");
+            // Not in the arguments of the log, which are only evaluated if its level is on.
+            let reason = step.trigger.take().map(Trigger::name);
+            tracing::info!(reason, "automatic balancing has finished");
+        }
+        if let Some(queue) = &lead.queue {
+            let numbered = queue.iter().take(SHOWN_MAX).zip(lead.total - queue.len()..);
+            let next = numbered.map(|((key, planned), position)| (*key, (position, planned.clone()))).collect();
+            step.outlook = Outlook { total: lead.total, next };
         }
         // A user's reassignment may rely on the same rates.
-        step.removes_rates = is_idle && !self.history.has_foreign_moves && !run.rates.is_empty();
+        let are_rates_free = remaining == 0 && !self.history.has_foreign_moves && now >= lead.rates_kept_until;
+        step.removes_rates = is_idle && are_rates_free && !run.rates.is_empty();
         if in_progress > 0 && now >= lead.next_progress {
             lead.next_progress = now + PROGRESS_INTERVAL;
             tracing::info!(in_progress, planned = step.planned, "automatic balancing is copying partitions");
@@ -111,12 +154,13 @@ impl Balancer {
         lead.requested = step.started.iter().map(|(key, own)| (*key, own.to.clone())).chain(undone).collect();
         lead.moving = run.moves.keys().chain(step.started.iter().map(|(key, _)| key)).copied().collect();
         if !step.cancelled.is_empty() {
-            lead.queue = None;
+            // The next plan needs reports that show the effect.
+            (lead.queue, lead.paused_until) = (None, lead.paused_until.max(now + self.settings.delay));
         }
         self.lead = Some(lead);
         let has_work = !step.started.is_empty() || !step.cancelled.is_empty() || step.removes_rates;
-        let has_news = in_progress < run.moves.len() || (step.trigger, step.planned) != (run.trigger, run.planned);
-        (has_work || has_news).then_some(step)
+        let has_news = remaining < run.moves.len() || (step.trigger, step.planned) != (run.trigger, run.planned);
+        (has_work || has_news || step.outlook != run.outlook).then_some(step)
     }
 
     /// Notes what has changed since the last check. Any change by others ends the plan and begins a pause.
@@ -137,8 +181,8 @@ impl Balancer {
         let BalanceSettings { delay, cooldown, imbalance_duration, .. } = self.settings;
         self.history.moved.retain(|_, (_, at)| now < *at + cooldown);
         let has_user = self.history.has_foreign_moves || !news.reassigned.is_empty();
-        if has_user && lead.queue.is_some() {
-            tracing::info!("automatic balancing pauses, because a user reassigns partitions");
+        if has_user {
+            lead.rates_kept_until = now + delay;
         }
         if has_user || news.of_brokers {
             // A user who cancels or redirects a move wants to be left alone for longer.
@@ -150,47 +194,60 @@ impl Balancer {
         lead
     }
 
-    /// Whether a move waits for a broker that will not take the replica.
-    fn is_hopeless(&self, image: &Image, own: &Move, now: Duration) -> bool {
+    /// Whether a move waits for a broker that will not take the replica, or should not.
+    fn is_hopeless(&self, image: &Image, reports: &LoadReports, key: PartitionKey, own: &Move, now: Duration) -> bool {
+        let has_lost_disk = |id: BrokerId| {
+            let directory = find(image, key).and_then(|(_, partition)| partition.directory_of(id));
+            match directory {
+                None | Some(DirectoryId::UNASSIGNED | DirectoryId::MIGRATING) => false,
+                Some(directory) => image.broker(id).is_some_and(|broker| !broker.log_directories.contains(&directory)),
+            }
+        };
         own.added().any(|id| match self.history.away_since.get(&id) {
             Some(since) => now >= *since + self.settings.delay,
-            None => !is_open(image, id),
+            None => !is_open(image, id) || reports.room_bytes(id) == Some(0) || has_lost_disk(id),
         })
     }
 
-    /// Nothing starts while a user reassigns partitions, or a broker is away that may only be restarting.
-    fn may_start(&self, lead: &Lead, now: Duration) -> bool {
-        let is_expected = |since: &Duration| self.settings.absence_max.is_some_and(|limit| now < *since + limit);
-        now >= lead.paused_until
-            && !self.history.has_foreign_moves
-            && !self.history.away_since.values().any(is_expected)
+    /// Nothing starts while a user reassigns partitions, or a broker is away that may only be restarting. The log says so if there
+    /// is work.
+    fn may_start(&self, lead: &mut Lead, run: &BalanceRun, now: Duration) -> bool {
+        let is_expected = |since: Duration| self.settings.absence_max.is_some_and(|limit| now < since + limit);
+        let expected = self.history.away_since.iter().find(|(_, since)| is_expected(**since));
+        let obstacle = (self.history.has_foreign_moves.then_some(Obstacle::Reassignment))
+            .or(expected.map(|(id, _)| Obstacle::Absence(*id)))
+            .or((now < lead.paused_until).then_some(Obstacle::Pause));
+        let has_work = run.trigger.is_some() || self.history.has_new_broker() || !self.history.away_since.is_empty();
+        let named = obstacle.filter(|_| has_work);
+        if let Some(named) = named.filter(|_| named != lead.obstacle) {
+            tracing::info!(obstacle = named.describe(), "automatic balancing waits");
+        }
+        lead.obstacle = named;
+        obstacle.is_none()
     }
 
-    /// Fills the queue if there is a reason, and returns the reason. `unfinished` is that of a plan which has been interrupted.
+    /// Fills the queue if there is a reason, and returns the reason. That of `run` belongs to a plan which has been interrupted.
     fn plan(
         &mut self,
         lead: &mut Lead,
         image: &Image,
         reports: &LoadReports,
-        unfinished: Option<Trigger>,
+        run: &BalanceRun,
         now: Duration,
     ) -> Option<Trigger> {
-        // A plan cannot account for a partition that is between two assignments.
-        if !BalanceRun::of(image).moves.is_empty() {
-            return unfinished;
-        }
+        // A plan cannot account for a partition that is between two assignments. Only lost replicas are too urgent to wait for that.
+        let is_copying = run.moves.keys().any(|key| is_being_copied(image, *key));
         let absent = self.absent_brokers(image);
-        if unfinished == Some(Trigger::NewBroker) {
-            self.has_unfilled_broker = true;
-        }
+        self.has_unfilled_broker |= run.trigger == Some(Trigger::NewBroker);
         let trigger = if !absent.is_empty() && now >= lead.next_drain {
             lead.next_drain = now + RETRY;
             Trigger::AbsentBroker
-        } else if self.has_unfilled_broker || !self.history.new_brokers.is_empty() {
-            self.has_unfilled_broker = false;
-            self.history.new_brokers.clear();
+        } else if is_copying {
+            return run.trigger;
+        } else if self.has_unfilled_broker || self.history.has_new_broker() {
+            self.history.forget_new_brokers();
             Trigger::NewBroker
-        } else if unfinished == Some(Trigger::Imbalance) || self.has_lasting_imbalance(lead, image, reports, now) {
+        } else if run.trigger == Some(Trigger::Imbalance) || self.has_lasting_imbalance(lead, image, reports, now) {
             Trigger::Imbalance
         } else {
             return None;
@@ -206,28 +263,37 @@ impl Balancer {
                 tolerance_percent: u32::try_from(self.settings.imbalance_percentage / 2).unwrap_or(u32::MAX),
             },
         };
-        let (moves, stuck) = Survey::new(image, reports, &absent, &stays).plan(goal);
-        if stuck > 0 && trigger == Trigger::AbsentBroker {
+        let Planned { moves, stuck, full } = Survey::new(image, reports, &absent, &stays).plan(goal, reports);
+        let ids = |brokers: &BTreeSet<BrokerId>| brokers.iter().map(|id| id.0).collect::<Vec<_>>();
+        if stuck > 0 && trigger == Trigger::AbsentBroker && !is_copying {
             tracing::warn!(
-                brokers = ?absent.iter().map(|id| id.0).collect::<Vec<_>>(),
+                brokers = ?ids(&absent),
                 replicas = stuck,
                 "cannot move some replicas of absent brokers: their partitions have no leader, or too few brokers or racks remain"
             );
         }
+        if !full.is_empty() {
+            tracing::warn!(brokers = ?ids(&full), "automatic balancing leaves out moves: the disks of these brokers are too full");
+        }
+        let copies = moves.iter().filter(|(_, planned)| planned.copies()).count();
+        if trigger == Trigger::NewBroker {
+            // A broker reports the room on its fullest disk, and may have several.
+            self.has_unfilled_broker = !full.is_empty() && copies > 0;
+        }
         if moves.is_empty() {
-            return None;
+            return run.trigger.filter(|_| is_copying);
         }
         let silent = reports.missing(image);
         if !silent.is_empty() {
             tracing::warn!(brokers = ?silent, "balancing by counts alone: these brokers report no load. Set auto.balance.enable on them");
         }
-        let copies = moves.iter().filter(|(_, planned)| planned.copies()).count();
         tracing::info!(
             reason = trigger.name(),
             copies,
             leader_changes = moves.len() - copies,
             "automatic balancing begins"
         );
+        lead.total = moves.len();
         (lead.queue, lead.imbalanced_since) = (Some(moves.into()), None);
         lead.next_progress = now + PROGRESS_INTERVAL;
         Some(trigger)

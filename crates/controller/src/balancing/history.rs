@@ -12,7 +12,7 @@ use super::run::BalanceRun;
 use super::{PartitionKey, heads_for, is_open, target_of};
 use crate::partition_reassignments::is_in_progress;
 
-/// Who has moved a partition. Only the active controller can tell; the others assume [`Mover::Balancer`].
+/// Who has moved a partition. Only the active controller knows. The others assume the balancer while that has a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mover {
     Balancer,
@@ -38,17 +38,29 @@ pub(super) struct History {
     known_empty: BTreeSet<BrokerId>,
     /// The brokers that have replicas.
     hosts: BTreeSet<BrokerId>,
-    /// The brokers that were empty, and for which nothing has been planned yet.
-    pub(super) new_brokers: BTreeSet<BrokerId>,
+    /// The brokers that were empty, and for which nothing has been planned yet. Some may not be active.
+    new_brokers: BTreeSet<BrokerId>,
     /// Since when brokers with replicas are not active.
     pub(super) away_since: BTreeMap<BrokerId, Duration>,
     /// The last move of each partition, within the cooldown.
     pub(super) moved: BTreeMap<PartitionKey, (Mover, Duration)>,
     /// Whether a user's reassignment is in progress.
     pub(super) has_foreign_moves: bool,
+    /// Whether the balancer had a run.
+    pub(super) had_run: bool,
 }
 
 impl History {
+    /// Whether a new broker waits for its plan.
+    pub(super) fn has_new_broker(&self) -> bool {
+        self.new_brokers.iter().any(|id| self.active.contains_key(id))
+    }
+
+    /// Notes that a plan has included all brokers that are active.
+    pub(super) fn forget_new_brokers(&mut self) {
+        self.new_brokers.retain(|id| !self.active.contains_key(id));
+    }
+
     /// Advances to an image. `mover` tells who has given a partition its new replicas.
     pub(super) fn observe(
         &mut self,
@@ -80,6 +92,12 @@ impl History {
                 }
             }
         }
+        self.had_run = run.is_under_way();
+        // A topic may be created on a new broker before it has been seen empty.
+        if let Some(before) = before.filter(|_| !self.hosts.is_empty()) {
+            let ids = image.brokers().map(|broker| broker.id);
+            self.new_brokers.extend(ids.filter(|id| before.broker(*id).is_none() && !self.hosts.contains(id)));
+        }
         news.of_brokers = self.observe_brokers(image, hosts, now);
         news
     }
@@ -90,7 +108,7 @@ impl History {
         // A broker that loses its last replica while it could take more is meant to be empty.
         self.known_empty.extend(self.hosts.difference(&hosts));
         self.known_empty.retain(|id| is_open(image, *id) && !hosts.contains(id));
-        self.new_brokers.retain(|id| is_open(image, *id));
+        self.new_brokers.retain(|id| image.broker(*id).is_some_and(|broker| !broker.is_cordoned()));
         for broker in image.brokers().filter(|broker| is_open(image, broker.id) && !hosts.contains(&broker.id)) {
             // The first brokers of a cluster get their replicas as topics are created.
             if self.known_empty.insert(broker.id) && !hosts.is_empty() {

@@ -15,15 +15,26 @@ use crate::registration::check_epoch;
 /// An older report says nothing about the present.
 const AGE_MAX: Duration = Duration::from_secs(180);
 
-/// The last report of each broker, with its time. Cheap to clone.
+/// The last report of each broker. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct LoadReports(BTreeMap<BrokerId, (Duration, Arc<[PartitionLoad]>)>);
+pub struct LoadReports(BTreeMap<BrokerId, Report>);
+
+#[derive(Clone, Debug)]
+struct Report {
+    at: Duration,
+    partitions: Arc<[PartitionLoad]>,
+    room_bytes: Option<u64>,
+}
 
 impl LoadReports {
     pub(crate) fn add(&mut self, image: &Image, request: &ReportLoadRequest, now: Duration) -> ReportLoadResponse {
         match check_epoch(image, BrokerId(request.broker_id), request.broker_epoch) {
             Ok(broker) => {
-                self.0.insert(broker.id, (now, request.partitions.as_slice().into()));
+                let room_bytes = u64::try_from(request.room_bytes).ok();
+                self.0.insert(
+                    broker.id,
+                    Report { at: now, partitions: request.partitions.as_slice().into(), room_bytes },
+                );
                 ReportLoadResponse::default()
             }
             Err(error) => ReportLoadResponse { error_code: error.code() },
@@ -32,8 +43,13 @@ impl LoadReports {
 
     /// Those that are recent.
     pub(crate) fn recent(&self, now: Duration) -> Self {
-        let recent = self.0.iter().filter(|(_, (at, _))| now < *at + AGE_MAX);
+        let recent = self.0.iter().filter(|(_, report)| now < report.at + AGE_MAX);
         Self(recent.map(|(broker, report)| (*broker, report.clone())).collect())
+    }
+
+    /// How many bytes of further replicas a broker may take, if it has told.
+    pub(super) fn room_bytes(&self, broker: BrokerId) -> Option<u64> {
+        self.0.get(&broker)?.room_bytes
     }
 
     /// The active brokers without a report.
@@ -44,9 +60,12 @@ impl LoadReports {
 
     /// The newest values of each partition. Empty unless all active brokers have reported, or the others would seem to have no load.
     pub(super) fn by_partition(&self, image: &Image) -> BTreeMap<PartitionKey, &PartitionLoad> {
-        let mut reports: Vec<_> = self.0.values().filter(|_| self.missing(image).is_empty()).collect();
-        reports.sort_by_key(|(at, _)| *at);
-        let loads = reports.into_iter().flat_map(|(_, loads)| loads.iter());
+        if !self.missing(image).is_empty() {
+            return BTreeMap::new();
+        }
+        let mut reports: Vec<_> = self.0.values().collect();
+        reports.sort_by_key(|report| report.at);
+        let loads = reports.into_iter().flat_map(|report| report.partitions.iter());
         loads.map(|load| ((TopicId(load.topic_id), PartitionIndex(load.partition_index)), load)).collect()
     }
 }

@@ -19,6 +19,8 @@ pub use loads::LoadReports;
 pub use run::{BalanceRun, Trigger};
 pub use step::BalanceStep;
 
+use crate::partition_reassignments::is_in_progress;
+
 /// Identifies a partition.
 type PartitionKey = (TopicId, PartitionIndex);
 
@@ -43,6 +45,11 @@ impl Move {
 fn find(image: &Image, (topic, index): PartitionKey) -> Option<(&TopicImage, &PartitionImage)> {
     let topic = image.topic_by_id(topic)?;
     Some((topic, topic.partition(index)?))
+}
+
+/// Whether a partition is being moved, and has a leader to copy from. A move without one may wait for ever, and holds up no other.
+fn is_being_copied(image: &Image, key: PartitionKey) -> bool {
+    find(image, key).is_some_and(|(_, partition)| is_in_progress(partition) && partition.leader.is_some())
 }
 
 /// The replicas of a partition once its reassignment, if it has one, is complete.

@@ -6,12 +6,12 @@ use dohle_metadata::{Image, TopicImage};
 use dohle_model::{BrokerId, PartitionIndex};
 use dohle_protocol::records::metadata::{ConfigRecord, MetadataRecord};
 
-use super::run::{BalanceRun, Trigger, broker_setting};
-use super::{Move, PartitionKey, find, heads_for, is_open};
+use super::run::{BalanceRun, Outlook, Trigger, broker_setting};
+use super::{Move, PartitionKey, find, heads_for, is_being_copied, is_open};
 use crate::Controller;
 use crate::decision::Context;
 use crate::partition_change::{Assignment, Election, PartitionChange};
-use crate::partition_reassignments::{cancel, is_in_progress, reassign};
+use crate::partition_reassignments::{cancel, is_in_progress};
 
 const LEADER_RATE: &str = "leader.replication.throttled.rate";
 const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
@@ -23,6 +23,7 @@ const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 pub struct BalanceStep {
     pub(super) trigger: Option<Trigger>,
     pub(super) planned: usize,
+    pub(super) outlook: Outlook,
     pub(super) cancelled: Vec<PartitionKey>,
     pub(super) started: Vec<(PartitionKey, Move)>,
     pub(super) removes_rates: bool,
@@ -56,6 +57,7 @@ impl Controller {
             }
         }
         (run.trigger, run.planned) = (step.trigger, step.planned);
+        run.outlook.clone_from(&step.outlook);
         self.change(|context| run.records(context.image));
     }
 }
@@ -78,10 +80,15 @@ fn start(
         let change = PartitionChange::new(context, topic, partition).assign(assignment).elect(Election::Preferred);
         return Some(vec![change.record(topic.id, index)?.into()]);
     }
-    if run.moves.len() >= step.moves_max || !planned.added().all(|id| is_open(image, id)) {
+    let copying = run.moves.keys().filter(|key| is_being_copied(image, **key)).count();
+    if copying >= step.moves_max || !planned.added().all(|id| is_open(image, id)) {
         return None;
     }
-    let change = reassign(context, topic, index, partition, planned.to.clone(), false).ok()??;
+    // Unlike in a request, the replicas that stay may be on brokers that are cordoned or no longer registered.
+    let removing: Vec<BrokerId> = planned.from.iter().copied().filter(|id| !planned.to.contains(id)).collect();
+    let assignment =
+        Assignment { replicas: [&planned.to[..], &removing].concat(), adding: planned.added().collect(), removing };
+    let change = PartitionChange::new(context, topic, partition).assign(assignment).record(topic.id, index)?;
     let mut records = throttled_replicas(image, topic, index, planned, Listing::Add);
     let leaders = planned.from.iter().map(|id| (*id, LEADER_RATE));
     for (broker, property) in leaders.chain(planned.added().map(|id| (id, FOLLOWER_RATE))) {
@@ -105,7 +112,7 @@ fn cancellation(context: &Context<'_>, key: PartitionKey, own: &Move) -> Option<
     tracing::info!(
         topic = %topic.name,
         partition = %key.1,
-        "automatic balancing cancels a move: its new broker is away or cordoned"
+        "automatic balancing cancels a move: its new broker is away, cordoned or full, or has lost the disk"
     );
     Some(change.into())
 }

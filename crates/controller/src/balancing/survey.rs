@@ -1,6 +1,6 @@
 //! The cluster as the planner sees it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_balancer::{Broker, BrokerState, Cluster, Goal, Load, Partition, Replica};
 use dohle_metadata::Image;
@@ -14,17 +14,27 @@ use crate::partition_reassignments::is_in_progress;
 struct Measure {
     name: &'static str,
     of: fn(&Load) -> u64,
-    /// A difference from the average that is not worth a move.
+    /// A difference from the average that is not worth a move. The planner has the same limits.
     negligible: u64,
 }
 
 const MEASURES: [Measure; 5] = [
     Measure { name: "replicas", of: |load| load.replicas as u64, negligible: 1 },
     Measure { name: "leaders", of: |load| load.leaders as u64, negligible: 1 },
-    Measure { name: "bytes", of: |load| load.size_bytes, negligible: 1 << 20 },
-    Measure { name: "bytes in per second", of: |load| load.bytes_in, negligible: 32 << 10 },
-    Measure { name: "bytes out per second", of: |load| load.bytes_out, negligible: 32 << 10 },
+    Measure { name: "bytes", of: |load| load.size_bytes, negligible: 16 << 20 },
+    Measure { name: "bytes in per second", of: |load| load.bytes_in, negligible: 256 << 10 },
+    Measure { name: "bytes out per second", of: |load| load.bytes_out, negligible: 256 << 10 },
 ];
+
+/// What a survey has planned.
+#[derive(Default)]
+pub(super) struct Planned {
+    pub(super) moves: Vec<(PartitionKey, Move)>,
+    /// The number of replicas that cannot leave an absent broker.
+    pub(super) stuck: usize,
+    /// The brokers that get less than their share, because their disks are too full.
+    pub(super) full: BTreeSet<BrokerId>,
+}
 
 /// The input of the planner, and the identity of its partitions.
 pub(super) struct Survey {
@@ -90,14 +100,43 @@ impl Survey {
         })
     }
 
-    /// Returns the moves, and the number of replicas that cannot leave an absent broker.
-    pub(super) fn plan(&self, goal: Goal) -> (Vec<(PartitionKey, Move)>, usize) {
+    /// Plans the moves that fit on the disks. If no copy does, other brokers take the place of the full ones.
+    pub(super) fn plan(mut self, goal: Goal, reports: &LoadReports) -> Planned {
+        let mut closed = BTreeSet::new();
+        loop {
+            let mut planned = self.plan_once(goal, reports);
+            if planned.full.is_subset(&closed) || planned.moves.iter().any(|(_, it)| it.copies()) {
+                planned.full.append(&mut closed);
+                return planned;
+            }
+            closed.append(&mut planned.full);
+            for broker in self.cluster.brokers.iter_mut().filter(|broker| closed.contains(&broker.id)) {
+                broker.state = BrokerState::Cordoned;
+            }
+        }
+    }
+
+    /// The replicas that leave a broker make no room, because they may leave last.
+    fn plan_once(&self, goal: Goal, reports: &LoadReports) -> Planned {
         let plan = dohle_balancer::plan(&self.cluster, goal);
         let ids = |replicas: &[Replica]| replicas.iter().map(|replica| replica.broker).collect();
-        let moves = plan.moves.iter().map(|planned| {
-            let from = ids(&self.cluster.partitions[planned.partition].replicas);
-            (self.keys[planned.partition], Move { from, to: ids(&planned.replicas) })
-        });
-        (moves.collect(), plan.stuck.len())
+        let mut planned = Planned { stuck: plan.stuck.len(), ..Planned::default() };
+        let mut gains = BTreeMap::<BrokerId, u64>::new();
+        for next in &plan.moves {
+            let partition = &self.cluster.partitions[next.partition];
+            let change = Move { from: ids(&partition.replicas), to: ids(&next.replicas) };
+            let gain = |id: BrokerId| gains.get(&id).unwrap_or(&0).saturating_add(partition.size_bytes);
+            let gained: Vec<(BrokerId, u64)> = change.added().map(|id| (id, gain(id))).collect();
+            match gained.iter().find(|(id, gain)| reports.room_bytes(*id).is_some_and(|room| *gain >= room)) {
+                Some((id, _)) => {
+                    planned.full.insert(*id);
+                }
+                None => {
+                    gains.extend(gained);
+                    planned.moves.push((self.keys[next.partition], change));
+                }
+            }
+        }
+        planned
     }
 }

@@ -3,18 +3,21 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dohle_metadata::PartitionImage;
 use dohle_model::BrokerId;
 use dohle_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use dohle_protocol::messages::report_load_request::PartitionLoad;
 use dohle_protocol::messages::{AlterPartitionReassignmentsRequest, ReportLoadRequest};
-use dohle_protocol::records::metadata::{ConfigRecord, MetadataRecord};
+use dohle_protocol::records::metadata::{BrokerRegistrationChangeRecord, ConfigRecord, MetadataRecord};
 use proptest::prelude::*;
 
-use super::cluster::{Cluster, new_topic};
+use super::cluster::{Cluster, directory, new_topic};
 use crate::partition_change::PartitionChange;
+use crate::partition_reassignments::is_in_progress;
 use crate::{BalanceRun, BalanceSettings, Balancer, Trigger};
 
 const TICK: Duration = Duration::from_secs(10);
+const PARTITION_BYTES: i64 = 1000;
 const RATE: &str = "follower.replication.throttled.rate";
 
 fn settings() -> BalanceSettings {
@@ -35,6 +38,8 @@ struct Balanced {
     balancer: Balancer,
     /// The bytes per second that producers write to each partition of `t`.
     traffic: Vec<i64>,
+    /// The brokers that report their room, and for how many partitions they have it.
+    capacities: BTreeMap<i32, usize>,
 }
 
 impl Balanced {
@@ -42,25 +47,33 @@ impl Balanced {
     fn new() -> Self {
         let mut cluster = Cluster::of(&[1, 2, 3]);
         cluster.create(vec![new_topic("t", 12, 2)]);
-        let mut balanced = Self { cluster, balancer: Balancer::new(settings()), traffic: vec![0; 12] };
+        let mut balanced =
+            Self { cluster, balancer: Balancer::new(settings()), traffic: vec![0; 12], capacities: BTreeMap::new() };
         balanced.run(3);
         balanced
     }
 
     /// Lets time pass, without any progress of the followers.
     fn check(&mut self) {
-        let Self { cluster, balancer, traffic } = self;
+        let Self { cluster, balancer, traffic, capacities } = self;
         cluster.now += TICK;
         let topic_id = cluster.committed.topic("t").unwrap().id.0;
         let load = |(partition_index, bytes_in): (i32, &i64)| PartitionLoad {
             topic_id,
             partition_index,
+            size_bytes: PARTITION_BYTES,
             bytes_in: *bytes_in,
             ..Default::default()
         };
         for broker in cluster.committed.brokers() {
             let partitions = (0..).zip(&*traffic).map(load).collect();
-            let report = ReportLoadRequest { broker_id: broker.id.0, broker_epoch: broker.epoch.0, partitions };
+            let held = cluster.committed.partitions().filter(|(.., it)| it.isr.contains(&broker.id)).count();
+            let room_bytes = capacities.get(&broker.id.0).map_or(-1, |capacity| match capacity.checked_sub(held) {
+                Some(free) => i64::try_from(free).unwrap() * PARTITION_BYTES + 1,
+                None => 0,
+            });
+            let report =
+                ReportLoadRequest { broker_id: broker.id.0, broker_epoch: broker.epoch.0, partitions, room_bytes };
             assert_eq!(cluster.controller.report_load(&report, cluster.now).error_code, 0);
         }
         let reports = cluster.controller.load_reports(cluster.now);
@@ -68,7 +81,8 @@ impl Balanced {
             cluster.controller.balance(&step);
             cluster.commit();
         }
-        assert!(BalanceRun::of(&cluster.committed).move_count() <= 2);
+        let copying = cluster.committed.partitions().filter(|(.., it)| it.leader.is_some() && is_in_progress(it));
+        assert!(copying.count() <= 2);
     }
 
     /// Lets all replicas on active brokers catch up.
@@ -76,7 +90,7 @@ impl Balanced {
         self.cluster.controller.change(|context| {
             let changes = context.image.partitions().filter_map(|(topic, index, partition)| {
                 let isr = partition.replicas.iter().copied().filter(|id| context.image.is_active(*id)).collect();
-                let is_moving = !partition.adding_replicas.is_empty();
+                let is_moving = !partition.adding_replicas.is_empty() && partition.leader.is_some();
                 PartitionChange::new(context, topic, partition)
                     .in_sync(isr)
                     .record(topic.id, index)
@@ -101,6 +115,11 @@ impl Balanced {
             self.check();
         }
         assert_eq!((self.stored().trigger, self.stored().move_count()), (Some(Trigger::NewBroker), 2));
+    }
+
+    fn lose(&mut self, id: i32) {
+        self.cluster.controller.fence_lost_broker(BrokerId(id));
+        self.cluster.commit();
     }
 
     fn stored(&self) -> BalanceRun {
@@ -195,8 +214,7 @@ fn successor_without_the_setting_only_cleans_up() {
 fn broker_keeps_its_replicas_until_the_limit_of_its_absence() {
     let mut it = Balanced::new();
     let before = it.assignment();
-    it.cluster.controller.fence_lost_broker(BrokerId(3));
-    it.cluster.commit();
+    it.lose(3);
     it.run(10);
     assert_eq!(it.assignment(), before);
     it.run(10);
@@ -208,8 +226,7 @@ fn broker_keeps_its_replicas_until_the_limit_of_its_absence() {
 fn move_to_a_broker_that_has_gone_is_cancelled() {
     let mut it = Balanced::new();
     it.begin_to_fill();
-    it.cluster.controller.fence_lost_broker(BrokerId(4));
-    it.cluster.commit();
+    it.lose(4);
     it.run(6);
     assert_eq!(it.replica_counts(), [(1, 8), (2, 8), (3, 8)]);
     it.assert_nothing_is_left();
@@ -240,6 +257,113 @@ fn move_that_a_user_cancels_is_not_started_again() {
     it.run(30);
     assert_eq!(it.replica_counts().len(), 4);
     assert!(cancelled.iter().all(|index| !it.cluster.partition("t", *index).replicas.contains(&BrokerId(4))));
+}
+
+#[test]
+fn replicas_of_an_absent_broker_move_although_their_partners_are_cordoned() {
+    let mut it = Balanced::new();
+    it.cluster.join(4);
+    it.run(15);
+    let broker_epoch = it.cluster.committed.broker(BrokerId(1)).unwrap().epoch.0;
+    let cordoned_log_dirs = Some(vec![directory(1, 0)]);
+    let cordon = BrokerRegistrationChangeRecord { broker_id: 1, broker_epoch, cordoned_log_dirs, ..Default::default() };
+    it.cluster.controller.change(|_| vec![cordon.into()]);
+    assert!(it.assignment().iter().any(|ids| ids.contains(&BrokerId(1)) && ids.contains(&BrokerId(3))));
+    it.lose(3);
+    it.run(20);
+    assert_eq!(it.replica_counts(), [(1, 6), (2, 9), (4, 9)]);
+}
+
+#[test]
+fn moves_that_have_lost_their_only_source_hold_up_no_others() {
+    let mut it = Balanced::new();
+    it.cluster.create_assigned("single", &[&[3][..]; 12]);
+    it.begin_to_fill();
+    let is_stranded = |it: &PartitionImage| is_in_progress(it) && it.isr == [BrokerId(3)];
+    for _ in 0..20 {
+        if !it.cluster.committed.partitions().any(|(.., partition)| is_stranded(partition)) {
+            it.copy();
+            it.check();
+        }
+    }
+    it.lose(3);
+    it.run(30);
+    assert!(it.stored().move_count() > 0, "no move is stranded");
+    assert!((0..12).all(|index| !it.cluster.partition("t", index).replicas.contains(&BrokerId(3))));
+}
+
+#[test]
+fn replicas_of_an_absent_broker_go_to_those_that_have_room() {
+    let mut it = Balanced::new();
+    it.cluster.join(4);
+    it.run(15);
+    it.capacities.insert(1, 7);
+    it.lose(3);
+    it.run(30);
+    let counts = it.replica_counts();
+    assert!(counts.len() == 3 && counts[0] == (1, 7), "{counts:?}");
+}
+
+#[test]
+fn moves_to_a_broker_whose_disk_fills_up_are_cancelled() {
+    let mut it = Balanced::new();
+    it.begin_to_fill();
+    it.copy();
+    it.check();
+    assert_eq!(it.replica_counts()[3], (4, 4));
+    it.capacities.insert(4, 1);
+    it.run(60);
+    assert_eq!(it.replica_counts()[3], (4, 2));
+    it.assert_nothing_is_left();
+}
+
+#[test]
+fn move_to_a_disk_that_fails_is_cancelled() {
+    let mut it = Balanced::new();
+    it.begin_to_fill();
+    let broker_epoch = it.cluster.committed.broker(BrokerId(4)).unwrap().epoch.0;
+    let log_dirs = vec![directory(4, 1)];
+    let failure = BrokerRegistrationChangeRecord { broker_id: 4, broker_epoch, log_dirs, ..Default::default() };
+    it.cluster.controller.change(|_| vec![failure.into()]);
+    it.cluster.commit();
+    it.check();
+    assert_eq!(it.moving(), []);
+    it.run(15);
+    assert_eq!(it.replica_counts(), EVEN);
+}
+
+#[test]
+fn broker_is_new_although_it_gets_a_new_topic_at_once() {
+    let mut it = Balanced::new();
+    it.cluster.join(4);
+    it.cluster.create_assigned("u", &[&[1], &[2], &[3], &[4]]);
+    it.run(12);
+    assert_eq!(it.replica_counts(), [(1, 7), (2, 7), (3, 7), (4, 7)]);
+}
+
+#[test]
+fn successor_does_not_undo_what_a_user_has_reassigned_before() {
+    let mut it = Balanced::new();
+    for index in 0..12 {
+        let reversed = it.cluster.partition("t", index).replicas.iter().rev().map(|id| id.0).collect();
+        it.reassign(index, Some(reversed));
+    }
+    let chosen = it.assignment();
+    it.balancer.stand_by(&it.cluster.committed, it.cluster.now);
+    it.cluster.join(4);
+    it.run(30);
+    assert_eq!(it.assignment(), chosen);
+}
+
+#[test]
+fn rates_stay_between_the_reassignments_of_a_user() {
+    let mut it = Balanced::new();
+    it.begin_to_fill();
+    it.moving().into_iter().for_each(|index| it.reassign(index, None));
+    it.run(2);
+    assert_eq!(it.cluster.committed.broker_overrides(Some(BrokerId(4)))[RATE], "1000");
+    it.run(1);
+    assert!(it.cluster.committed.broker_overrides(Some(BrokerId(4))).is_empty());
 }
 
 #[test]

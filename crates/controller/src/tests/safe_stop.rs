@@ -87,6 +87,9 @@ fn broker_that_may_have_just_died_stands_in_for_nobody() {
     cluster.create_assigned("t", &[&[1, 2, 3]]);
     cluster.now += Duration::from_secs(1);
     ask(&mut cluster, 1);
+    // A pause of the controller is no sign of life.
+    cluster.now += Duration::from_secs(2);
+    cluster.controller.extend_sessions(Duration::from_secs(2));
     let epoch = cluster.committed.broker(BrokerId(2)).unwrap().epoch.0;
     cluster.heartbeat(2, epoch, |_| {});
     let obstacle = "partition t-0 has min.insync.replicas=2, and broker 3 has yet to send a heartbeat";
@@ -96,12 +99,12 @@ fn broker_that_may_have_just_died_stands_in_for_nobody() {
 }
 
 #[test]
-fn partitions_that_could_never_do_without_a_broker_are_exempt() {
+fn partitions_that_could_never_keep_their_minimum_lose_one_replica_at_a_time() {
     let mut cluster = Cluster::of(&[1, 2]);
     cluster.create_assigned("single", &[&[1]]);
     cluster.create_assigned("pair", &[&[1, 2]]);
     assert_eq!(ask(&mut cluster, 1), NOTHING);
-    assert_eq!(ask(&mut cluster, 2), NOTHING);
+    assert_eq!(ask(&mut cluster, 2), ["partition pair-0 has min.insync.replicas=2, and broker 1 is out of sync"]);
 }
 
 #[test]
