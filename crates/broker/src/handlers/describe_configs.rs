@@ -5,6 +5,7 @@ use dohle_config::{
     ConfigSource, ConfigSynonym, ConfigType, DescribedConfig, ServerConfig, describe_broker, describe_broker_default,
     describe_client_metrics, describe_group, describe_topic,
 };
+use dohle_controller::BalanceRun;
 use dohle_metadata::Image;
 use dohle_metadata::config_resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use dohle_model::{BrokerId, TopicName};
@@ -18,7 +19,7 @@ use dohle_security::Operation;
 
 use super::{Answer, INVALID_REQUEST, RequestContext};
 use crate::authorization::access::{Access, message};
-use crate::loggers::{LogLevel, Loggers};
+use crate::loggers::Loggers;
 use crate::request::api::{Api, Authorization};
 
 impl Api for DescribeConfigsRequest {
@@ -121,6 +122,15 @@ fn describe(
         }
         BROKER if name.is_empty() => Ok(describe_broker_default(config, keys, synonyms, documentation)),
         BROKER => {
+            // The console reads the run of automatic balancing from any broker.
+            if let Some(stored) = BalanceRun::settings_of(image, BrokerId(broker_id(name)?)) {
+                let wanted = stored.into_iter().filter(|(name, _)| keys.is_none_or(|keys| keys.contains(name)));
+                let fixed = |(name, value)| DescribedConfig {
+                    read_only: true,
+                    ..bare(name, value, ConfigSource::DynamicBroker)
+                };
+                return Ok(wanted.map(fixed).collect());
+            }
             if broker_id(name)? != own.0 {
                 return Err(invalid(format!(
                     "Unexpected broker id, expected {own} or empty string, but received {name}"
@@ -153,18 +163,22 @@ fn broker_id(name: &str) -> Result<i32, DescribeConfigError> {
 fn describe_loggers(loggers: &dyn Loggers, keys: Option<&[String]>) -> Vec<DescribedConfig> {
     let levels = loggers.levels().into_iter();
     let wanted = levels.filter(|(name, _)| keys.is_none_or(|keys| keys.contains(name)));
-    let describe = |(name, level): (String, LogLevel)| DescribedConfig {
+    wanted.map(|(name, level)| bare(name, level.name().to_owned(), ConfigSource::BrokerLogger)).collect()
+}
+
+/// A setting that is no property, and so has neither a type nor documentation.
+fn bare(name: String, value: String, source: ConfigSource) -> DescribedConfig {
+    DescribedConfig {
         name,
-        value: Some(level.name().to_owned()),
+        value: Some(value),
         read_only: false,
         is_default: false,
-        source: ConfigSource::BrokerLogger,
+        source,
         is_sensitive: false,
         synonyms: Vec::new(),
         config_type: ConfigType::Unknown,
         documentation: Some(""),
-    };
-    wanted.map(describe).collect()
+    }
 }
 
 /// Returns the requested settings, or `None` for all. An empty list also means all.
