@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_config::{
     ClientMetricsError, ConfigOperation, change_list, list_property, property, validate_client_metrics,
-    validate_group_configs, validate_topic_configs,
+    validate_group_configs, validate_topic_config, validate_topic_configs,
 };
 use dohle_metadata::ConfigResource;
 use dohle_metadata::config_resource_type::{BROKER, TOPIC};
@@ -278,6 +278,10 @@ fn check(
     requester: &Requester,
 ) -> Result<(), ApiError> {
     let mut all = current;
+    // Kafka 3.9 has stored settings that later releases refuse. They have no effect, and must not block other changes.
+    if matches!(resource, ConfigResource::Topic(_)) {
+        all.retain(|name, value| validate_topic_config(name, Some(value)).is_ok());
+    }
     for (name, value) in changed {
         if name == MIN_INSYNC_REPLICAS && context.keeps_eligible_replicas() {
             check_min_isr(resource, value.as_deref())?;

@@ -2,6 +2,7 @@
 
 use std::net::Ipv4Addr;
 
+use dohle_metadata::Replay;
 use dohle_model::{BrokerId, TopicName};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::alter_configs_request::{
@@ -9,6 +10,7 @@ use dohle_protocol::messages::alter_configs_request::{
 };
 use dohle_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use dohle_protocol::messages::{AlterConfigsRequest, CreateTopicsRequest, IncrementalAlterConfigsRequest};
+use dohle_protocol::records::metadata::ConfigRecord;
 use dohle_security::{ClientIdentity, Principal};
 
 use super::cluster::{Cluster, new_topic, registration, registration_of_earlier_release, with_configs};
@@ -363,4 +365,23 @@ fn settings_of_kafka_4_4_wait_until_every_node_knows_them() {
     sets(&mut cluster, TOPIC, "t", &[("retention.ms", SET, "1"), (LIMIT, DELETE, "")]);
     cluster.register(&registration(2, 2)).unwrap();
     sets(&mut cluster, TOPIC, "t", &[(LIMIT, SET, "1000")]);
+}
+
+#[test]
+fn settings_that_kafka_3_9_has_stored_do_not_block_other_changes() {
+    let mut cluster = cluster();
+    let mut replay = Replay::new(cluster.committed.clone(), cluster.committed.metadata_offset() + 1);
+    for (name, value) in [("message.format.version", "3.0"), ("segment.bytes", "1024")] {
+        let (resource_name, name, value) = ("t".to_owned(), name.to_owned(), Some(value.to_owned()));
+        replay.apply(&ConfigRecord { resource_type: TOPIC, resource_name, name, value }.into()).unwrap();
+    }
+    cluster.committed = replay.finish().to;
+    cluster.fail_over();
+    sets(&mut cluster, TOPIC, "t", &[("retention.ms", SET, "5")]);
+    for refused in [("segment.bytes", SET, "2048"), ("message.format.version", SET, "2.8")] {
+        assert_eq!(alter_one(&mut cluster, TOPIC, "t", &[refused]).0, ErrorCode::InvalidConfig.code());
+    }
+    sets(&mut cluster, TOPIC, "t", &[("message.format.version", DELETE, "")]);
+    let stored = cluster.committed.topic_overrides(&TopicName::from("t"));
+    assert_eq!(stored.keys().collect::<Vec<_>>(), ["retention.ms", "segment.bytes"]);
 }
