@@ -61,13 +61,13 @@ impl Admin {
             if ClientError::check(response.error_code, None).is_err() {
                 return programs;
             }
-            for broker in &health.brokers {
-                let is_dohle = response.dohle_broker_ids.contains(&broker.node.id);
-                // The earliest brokers of Dohle registered no mark, but they never ran under Kafka's controllers.
-                let is_kafka = response.controllers.iter().any(|it| it.is_kafka && it.unreachable.is_none());
-                let registered = if is_dohle { Some(Program::Dohle) } else { is_kafka.then_some(Program::Kafka) };
-                if let Some(program) = registered {
-                    programs.brokers.entry(broker.node.id).or_insert(program);
+            for id in &response.dohle_broker_ids {
+                programs.brokers.entry(*id).or_insert(Program::Dohle);
+            }
+            // The earliest brokers of Dohle registered no mark, but they never ran under Kafka's controllers.
+            if response.controllers.iter().any(|it| it.is_kafka && it.unreachable.is_none()) {
+                for broker in &health.brokers {
+                    programs.brokers.entry(broker.node.id).or_insert(Program::Kafka);
                 }
             }
             programs.combined.extend(response.is_combined.then_some(id));

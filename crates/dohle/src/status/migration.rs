@@ -30,10 +30,14 @@ pub(super) fn observe(health: &ClusterHealth, programs: &ClusterPrograms) -> Opt
     if !has_kafka && !reported.iter().any(|it| it.can_go_back || is_kafka(it)) {
         return None;
     }
-    let brokers = health.brokers.iter().map(|broker| Member {
-        id: broker.node.id,
-        program: programs.brokers.get(&broker.node.id).copied(),
-        state: if broker.state.is_ok() { State::Up } else { State::Down },
+    // Kafka 3.9 does not list the brokers that are down.
+    let replicas = health.partitions.iter().flat_map(|partition| &partition.replicas);
+    let ids: BTreeSet<i32> = health.brokers.iter().map(|broker| &broker.node.id).chain(replicas).copied().collect();
+    let is_up = |id: i32| health.brokers.iter().any(|broker| broker.node.id == id && broker.state.is_ok());
+    let brokers = ids.into_iter().map(|id| Member {
+        id,
+        program: programs.brokers.get(&id).copied(),
+        state: if is_up(id) { State::Up } else { State::Down },
     });
     let voters = voters(health, programs, has_kafka);
     let is_out_of_sync = |it: &Finding| {
@@ -143,6 +147,9 @@ fn described(migration: &Migration, health: &ClusterHealth, step: &Step) -> Stri
             reasons.iter().for_each(|it| text.push_str(&format!("  not safe: {}\n", printable(it))))
         }
     }
+    if matches!(step.action, Action::ReplaceBroker | Action::SplitAndReplaceBroker | Action::AdoptNode) {
+        let _ = writeln!(text, "  check node {node} first: {CHECK}");
+    }
     let _ = writeln!(text, "  stop {stopped} on node {node} with SIGTERM, then run there:");
     commands.iter().for_each(|command| text.push_str(&format!("    {command}\n")));
     text
@@ -156,11 +163,15 @@ fn pauses(migration: &Migration, health: &ClusterHealth, step: &Step) -> Vec<Str
     if migration.voter(step.node).is_some() && others * 2 <= migration.voters.len() {
         pauses.push("metadata cannot change until this controller runs again".to_owned());
     }
-    let needing =
-        health.partitions.iter().filter(|it| it.replicas.contains(&step.node) && it.replicas.len() <= it.min_isr);
-    let count = needing.count();
-    if migration.stops_broker(step.action, step.node) && count > 0 {
-        pauses.push(format!("too few other replicas for acks=all meanwhile in {}", counted(count, "partition")));
+    let stops_broker = migration.stops_broker(step.action, step.node);
+    let hosted = health.partitions.iter().filter(|it| stops_broker && it.replicas.contains(&step.node));
+    let (alone, shared): (Vec<_>, Vec<_>) = hosted.partition(|it| it.replicas.len() == 1);
+    let needing = shared.iter().filter(|it| it.replicas.len() <= it.min_isr).count();
+    if !alone.is_empty() {
+        pauses.push(format!("offline meanwhile: {} without another replica", counted(alone.len(), "partition")));
+    }
+    if needing > 0 {
+        pauses.push(format!("too few other replicas for acks=all meanwhile in {}", counted(needing, "partition")));
     }
     pauses
 }
@@ -175,16 +186,16 @@ fn instructions(migration: &Migration, &Step { action, node, .. }: &Step) -> (St
     let storage = |command: &str| format!("dohle storage {command} --config {file}");
     let (start_dohle, start_kafka) = (format!("dohle server --config {file}"), format!("kafka-server-start.sh {file}"));
     let (title, stopped, commands): (String, _, &[&str]) = match action {
-        Action::ReplaceBroker => (format!("replace broker {node} by Dohle"), "Kafka", &[CHECK, START_DOHLE]),
+        Action::ReplaceBroker => (format!("replace broker {node} by Dohle"), "Kafka", &[START_DOHLE]),
         Action::SplitAndReplaceBroker => (
             format!("split node {node}, and replace its broker by Dohle"),
             "Kafka",
-            &[CHECK, SPLIT, &start_kafka, START_BROKER],
+            &[SPLIT, &start_kafka, START_BROKER],
         ),
         Action::AdoptNode => (
             format!("convert node {node} to Dohle"),
             "Kafka",
-            &[CHECK, "dohle storage adopt --config server.properties", START_DOHLE],
+            &["dohle storage adopt --config server.properties", START_DOHLE],
         ),
         Action::AdoptController => {
             (format!("convert controller {node} to Dohle"), "Kafka's controller", &[&storage("adopt"), &start_dohle])
@@ -248,6 +259,22 @@ mod tests {
     fn voters_that_follow_are_kafkas_while_a_broker_is() {
         let migration = observe(&with_silent_voter(), &programs(Program::Kafka, None)).unwrap();
         assert_eq!(migration.voters, cluster("1K", "1K* 2?- 3K").voters);
+    }
+
+    #[test]
+    fn broker_that_kafka_3_9_does_not_list_is_down() {
+        let mut health = healthy();
+        health.partitions[0].replicas.push(7);
+        let (text, may_go_on) = section(&observe(&health, &programs(Program::Kafka, None)).unwrap(), &health);
+        assert!(!may_go_on && text.contains("replace broker 7 by Dohle\n  under way"), "{text}");
+    }
+
+    #[test]
+    fn partitions_that_go_offline_are_counted() {
+        let mut health = healthy();
+        health.partitions[0].replicas = vec![2];
+        let (text, _) = section(&observe(&health, &programs(Program::Kafka, None)).unwrap(), &health);
+        assert!(text.contains("offline meanwhile: 1 partition without another replica"), "{text}");
     }
 
     #[test]

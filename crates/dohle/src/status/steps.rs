@@ -143,7 +143,10 @@ impl Migration {
         let stops_broker = self.stops_broker(action, node);
         let stopped = [self.broker(node).filter(|_| stops_broker), self.voter(node)];
         let stopped: Vec<&Member> = stopped.into_iter().flatten().collect();
-        if stopped.iter().all(|member| member.state == State::Down) {
+        // The two processes of a split node stop and start one after the other. Its controller counts only if the quorum needs it.
+        let is_quorum_whole = self.voters.iter().all(|voter| matches!(voter.state, State::Up | State::Active));
+        let is_begun = stops_broker && is_quorum_whole && self.broker(node).is_some_and(|it| it.state == State::Down);
+        if is_begun || stopped.iter().all(|member| member.state == State::Down) {
             return Step { action, node, verdict: Verdict::UnderWay };
         }
         let down = self.brokers.iter().filter(|broker| broker.state == State::Down);
@@ -228,6 +231,8 @@ pub(super) mod tests {
             ("1K 2K 3K", "1K* 2K 3K", "SplitAndReplaceBroker 2", ""),
             ("1K 2D 3K", "1K* 2K 3K", "SplitAndReplaceBroker 3", "MergeAndReturnBroker 2"),
             ("1K 2K- 3K", "1K* 2K- 3K", "SplitAndReplaceBroker 2: under way", ""),
+            ("1K 2K- 3K", "1K* 2K 3K", "SplitAndReplaceBroker 2: under way", ""),
+            ("1K 2K- 3K", "1K* 2K 3K-", "SplitAndReplaceBroker 2: broker 2 is down, controller 3 is down", ""),
             ("1D 2D 3D", "1D* 2D 3D", "Merge 2", "ReleaseController 2"),
             ("1D 2D 3D", "1D* 2Dc 3D", "Merge 3", "Split 2"),
             ("1D 2D 3D", "1D*c 2Dc 3Dc", "Finalize 2", "Split 2"),
