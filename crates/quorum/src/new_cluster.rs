@@ -18,6 +18,9 @@ use crate::replica::{Endpoints, ReplicaKey, StaticVoters};
 use crate::snapshot::{self, InitialVoters, SnapshotFile};
 
 const FILE: &str = "bootstrap.checkpoint";
+/// Takes its place on a mere broker, which Apache Kafka may replace. That reads the other file at every start, and fails at a list of
+/// voters, and at a level that it does not know.
+const BROKER_FILE: &str = "broker-bootstrap.checkpoint";
 
 /// The feature levels of a new cluster, by default those of this release, and the voters of its metadata quorum, by default
 /// only the node itself.
@@ -130,13 +133,26 @@ impl NewCluster {
     /// # Errors
     /// The disk's error.
     pub fn write(&self, disk: &dyn Disk, metadata_directory: &Path) -> io::Result<()> {
+        self.write_as(FILE, disk, metadata_directory)
+    }
+
+    /// Like [`write`](Self::write), for a node that reads the contents only if it gets the role of a controller later.
+    ///
+    /// # Errors
+    /// The disk's error.
+    pub fn write_for_broker(&self, disk: &dyn Disk, metadata_directory: &Path) -> io::Result<()> {
+        self.write_as(BROKER_FILE, disk, metadata_directory)?;
+        Self::remove(disk, metadata_directory)
+    }
+
+    fn write_as(&self, name: &str, disk: &dyn Disk, metadata_directory: &Path) -> io::Result<()> {
         disk.create_directories(metadata_directory)?;
         let enabled = self.levels.iter().filter(|(_, level)| *level > 0);
         let records = enabled.map(|(name, feature_level)| {
             MetadataRecord::from(FeatureLevelRecord { name: name.clone(), feature_level: *feature_level })
         });
         let records = records.chain(self.accounts.iter().cloned().map(MetadataRecord::from));
-        snapshot::write_bootstrap(disk, &metadata_directory.join(FILE), records, self.founders())?;
+        snapshot::write_bootstrap(disk, &metadata_directory.join(name), records, self.founders())?;
         let folder = metadata_directory.join(METADATA_FOLDER);
         if disk.facts(&folder.join(INITIAL_SNAPSHOT))?.is_some() {
             disk.remove_file(&folder.join(INITIAL_SNAPSHOT))?;
@@ -180,12 +196,13 @@ impl NewCluster {
 
     /// Reads the contents from a metadata log directory. Returns the default if it was formatted without any. Blocks.
     pub(crate) fn read(disk: &Arc<dyn Disk>, metadata_directory: &Path) -> io::Result<Self> {
-        let path = metadata_directory.join(FILE);
-        if disk.facts(&path)?.is_none() {
-            return Ok(Self::default());
+        for path in [FILE, BROKER_FILE].map(|name| metadata_directory.join(name)) {
+            if disk.facts(&path)?.is_some() {
+                let (records, founders) = SnapshotFile { disk: Arc::clone(disk), path }.read_bootstrap()?;
+                return Ok(Self { founders, ..Self::of_records(records) });
+            }
         }
-        let (records, founders) = SnapshotFile { disk: Arc::clone(disk), path }.read_bootstrap()?;
-        Ok(Self { founders, ..Self::of_records(records) })
+        Ok(Self::default())
     }
 
     /// Ignores levels that this release does not support: those of the tool of a later Apache Kafka.

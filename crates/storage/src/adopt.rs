@@ -75,7 +75,7 @@ pub(crate) fn adopt(
 }
 
 /// Dohle would refuse to start, and the quorum would lack a voter until it is released again.
-fn check_own_address(config: &ServerConfig) -> anyhow::Result<()> {
+pub(crate) fn check_own_address(config: &ServerConfig) -> anyhow::Result<()> {
     let has_host = config
         .controller_listeners
         .first()

@@ -82,7 +82,8 @@ pub(crate) fn format(
         writeln!(out, "Formatting {kind} {} with {METADATA_VERSION} {release}.", path.display())?;
         // First, so that an interrupted run can be repeated.
         if is_metadata {
-            new_cluster.write(disk, &path).with_context(|| format!("cannot format {}", path.display()))?;
+            let write = if config.roles.controller { NewCluster::write } else { NewCluster::write_for_broker };
+            write(&new_cluster, disk, &path).with_context(|| format!("cannot format {}", path.display()))?;
         }
         let directory_id = if is_metadata { metadata_directory_id } else { DirectoryId(randomness.uuid()) };
         let meta = MetaProperties { cluster_id: options.cluster_id.clone(), node_id: config.node_id.0, directory_id };
@@ -293,6 +294,8 @@ mod tests {
             "Formatting metadata directory /d1 with metadata.version 4.4-IV2.\n\
              Formatting data directory /d2 with metadata.version 4.4-IV2.\n"
         );
+        let read_by_kafka = disk.facts(Path::new("/d1/bootstrap.checkpoint")).unwrap();
+        assert_eq!(read_by_kafka, None, "Apache Kafka would fail at its voters and levels");
         disk.create_directories(Path::new("/d2/orders-0")).unwrap();
         disk.replace_file(Path::new("/d2/orders-0/partition.metadata"), b"version: 0\n").unwrap();
         let settled = log_directories::settle(disk.clone(), &SeededRandomness::new(2), &config, false);

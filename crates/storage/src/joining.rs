@@ -3,6 +3,7 @@
 //! Every node of a Kafka in KRaft mode has a copy of the cluster's metadata. The check reads that instead of asking the cluster, so
 //! it needs no account, and works on a controller as on a broker.
 
+mod earlier_settings;
 mod running_log;
 #[cfg(test)]
 mod tests;
@@ -18,9 +19,9 @@ use dohle_quorum::{METADATA_FOLDER, QuorumError, Translator, has_metadata_log};
 use dohle_seams::Disk;
 
 use self::running_log::ReadError;
-use crate::{log_directories, split};
+use crate::{adopt, log_directories, split};
 
-/// The number of partitions that an obstacle names.
+/// The number of topics or partitions that an obstacle names.
 const NAMED_MAX: usize = 10;
 /// A running Kafka writes a record twice a second, so a copy of this age no longer follows the cluster.
 const STALE_MS: i64 = 60_000;
@@ -94,10 +95,7 @@ impl JoinReport {
             Err(error) => self.refuse(format!("{shown} cannot be read: {error}."), "Run this command as Kafka's user."),
         }
         if !old.is_empty() {
-            let more =
-                old.len().checked_sub(NAMED_MAX).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
-            old.truncate(NAMED_MAX);
-            let named = old.join(", ") + &more.unwrap_or_default();
+            let named = named(&old);
             self.refuse(format!("{shown} has records in the message formats 0 or 1: {named}."), OLD_MESSAGES_REMEDY);
         }
     }
@@ -146,6 +144,11 @@ impl JoinReport {
             let ids = kafkas.join(", ");
             self.notes.push(format!("Controllers are converted once all brokers are Dohle. These are not yet: {ids}."));
         }
+        if config.roles.controller && adopt::check_own_address(config).is_err() {
+            let remedy = "Name its host in listeners or advertised.listeners.";
+            self.refuse("The settings do not tell at which address the other controllers reach this one.", remedy);
+        }
+        earlier_settings::check_topics(image, self);
         let (layers, left_out) =
             DynamicLayers::of_stored(image.broker_overrides(None), image.broker_overrides(Some(config.node_id)));
         let remedy = "Change or delete it with `kafka-configs.sh --alter --entity-type brokers`.";
@@ -155,6 +158,7 @@ impl JoinReport {
         match config.with_layers(&layers) {
             Ok((effective, warnings)) => {
                 self.notes.extend(warnings);
+                earlier_settings::check_node(image, &effective, self);
                 Some(effective)
             }
             Err(errors) => {
@@ -204,4 +208,10 @@ impl JoinReport {
         let problem = |error: &ReadError| format!("The metadata in {} cannot be read: {error}.", folder.display());
         read.inspect_err(|error| self.refuse(problem(error), remedy(error))).ok()
     }
+}
+
+/// Lists the first names, and counts the others.
+fn named(names: &[String]) -> String {
+    let (first, others) = names.split_at(names.len().min(NAMED_MAX));
+    if others.is_empty() { first.join(", ") } else { format!("{} and {} more", first.join(", "), others.len()) }
 }

@@ -14,6 +14,7 @@ mod joining;
 mod leftovers;
 pub mod log_directories;
 mod options;
+mod ownership;
 mod release;
 mod scram_option;
 mod share_state;
@@ -27,6 +28,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use dohle_config::ServerConfig;
+use dohle_quorum::Adoption;
 use dohle_seams::live::{LiveDisk, LiveRandomness};
 use dohle_seams::{Disk, RandomnessExt};
 
@@ -81,23 +83,31 @@ pub fn run(
             Ok(ExitCode::SUCCESS)
         }
         StorageCommand::Merge(options) => {
-            split::merge(&LIVE_FILES, &load(&options.config)?, &options.config, out)?;
+            let may_merge = |holder: &Path| {
+                ownership::keep(holder, || Ok(Adoption::check_taken_over(&live_disk(), holder, open_store)?))
+            };
+            split::merge(&LIVE_FILES, &load(&options.config)?, &options.config, &may_merge, out)?;
             Ok(ExitCode::SUCCESS)
         }
         StorageCommand::Adopt(AdoptOptions { handover: options, finalize: true }) => {
-            adopt::finalize(&live_disk(), &load(&options.config)?, options.dry_run, open_store, out)?;
+            let config = load(&options.config)?;
+            split::check_not_split(&LiveDisk, &config)?;
+            let finalize = || adopt::finalize(&live_disk(), &config, options.dry_run, open_store, out);
+            ownership::keep(&config.metadata_log_dir, finalize)?;
             Ok(ExitCode::SUCCESS)
         }
         StorageCommand::Adopt(AdoptOptions { handover: options, finalize: false }) => {
             let config = load(&options.config)?;
             split::check_not_split(&LiveDisk, &config)?;
-            adopt::adopt(&live_disk(), &config, options.dry_run, open_store, out)?;
+            let adopt = || adopt::adopt(&live_disk(), &config, options.dry_run, open_store, out);
+            ownership::keep(&config.metadata_log_dir, adopt)?;
             Ok(ExitCode::SUCCESS)
         }
         StorageCommand::Release(options) => {
             let config = load(&options.handover.config)?;
             split::check_not_split(&LiveDisk, &config)?;
-            release::release(&live_disk(), &config, options, open_store, out)?;
+            let release = || release::release(&live_disk(), &config, options, open_store, out);
+            ownership::keep(&config.metadata_log_dir, release)?;
             Ok(ExitCode::SUCCESS)
         }
     }

@@ -42,8 +42,20 @@ pub(crate) fn owner(disk: &dyn Disk, path: &Path) -> Result<Option<MetaPropertie
 /// Returns whether the node has metadata. Changes nothing.
 ///
 /// # Errors
-/// If the metadata belongs to an Apache Kafka, is not in the configured log directory, or is incomplete.
+/// If the metadata of a controller belongs to an Apache Kafka, or if it is not in the configured log directory, or is incomplete.
 pub(crate) fn has_metadata(disk: &dyn Disk, config: &ServerConfig) -> anyhow::Result<bool> {
+    match find_metadata(disk, config) {
+        // A broker takes the metadata from the controllers, and leaves the copy of Kafka's broker as it is.
+        Err(error)
+            if !config.roles.controller && matches!(error.downcast_ref(), Some(QuorumError::KafkasLog { .. })) =>
+        {
+            Ok(true)
+        }
+        other => other,
+    }
+}
+
+fn find_metadata(disk: &dyn Disk, config: &ServerConfig) -> anyhow::Result<bool> {
     crate::split::check_not_split(disk, config)?;
     for path in paths(config).into_iter().filter(|path| *path != config.metadata_log_dir) {
         let is_there = has_metadata_log(disk, &path);
@@ -86,15 +98,7 @@ pub fn settle(
     may_format: bool,
 ) -> anyhow::Result<String> {
     let disk = &*shared_disk;
-    let has_metadata = match has_metadata(disk, config) {
-        // A broker takes the metadata from the controllers, and leaves the copy of Kafka's broker as it is.
-        Err(error)
-            if !config.roles.controller && matches!(error.downcast_ref(), Some(QuorumError::KafkasLog { .. })) =>
-        {
-            true
-        }
-        other => other?,
-    };
+    let has_metadata = has_metadata(disk, config)?;
     let mut cluster_id: Option<(String, PathBuf)> = None;
     let mut new = Vec::new();
     let paths = paths(config);
@@ -330,6 +334,9 @@ mod tests {
         let before = files(&disk, Path::new("/"));
         assert_eq!(settle(disk.clone(), &SeededRandomness::new(2), &config, false).unwrap(), "a");
         assert_eq!(files(&disk, Path::new("/")), before);
+        disk.remove_directory_all(Path::new("/d2")).unwrap();
+        let added = run_format(&disk, &config, "-t a --ignore-formatted").unwrap();
+        assert!(added.starts_with("Formatting data directory /d2"), "it can get a new disk: {added}");
     }
 
     #[test]

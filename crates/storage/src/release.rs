@@ -76,7 +76,7 @@ fn release_voter(
         options.kafka_version.is_none(),
         "--kafka-version is only for a single node. A voter returns to the release from which it was adopted, or to a later one"
     );
-    let release = Release::plan_voter(disk, &config.metadata_log_dir, config.node_id.0, open_store)?;
+    let release = Release::plan_voter(disk, &config.metadata_log_dir, config, open_store)?;
     match release.found() {
         None => writeln!(out, "An earlier release was interrupted. Its last steps will be repeated.")?,
         Some(found) => describe_voter(found, out)?,
@@ -156,4 +156,38 @@ fn describe(found: &ReleasedMetadata, out: &mut dyn Write) -> anyhow::Result<()>
         writeln!(out, "    {name}={value} of {owner}")?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use dohle_seams::simulated::SimulatedDisk;
+
+    use super::*;
+    use crate::fixtures::{CLUSTER, all_files, config, run_format};
+    use crate::options::HandoverOptions;
+
+    #[test]
+    fn release_that_cannot_be_meant_is_refused() {
+        let quorum = "controller.quorum.bootstrap.servers=localhost:9093\n";
+        for (settings, kafka_version, words) in [
+            ("process.roles=broker\nlisteners=PLAINTEXT://:9092", None, "a broker needs no conversion"),
+            (
+                "process.roles=controller\nlisteners=CONTROLLER://:9093",
+                Some(KafkaVersion::V4_4),
+                "only for a single node",
+            ),
+            ("process.roles=controller\nlisteners=CONTROLLER://:9093", None, "nothing to release"),
+        ] {
+            let (disk, config) = (SimulatedDisk::new(1), config(&format!("{quorum}{settings}\n")));
+            run_format(&disk, &config, &format!("-t {CLUSTER} --no-initial-controllers")).unwrap();
+            let before = all_files(&disk, "/".as_ref());
+            let options =
+                ReleaseOptions { handover: HandoverOptions { config: "s".into(), dry_run: false }, kafka_version };
+            let open_store = |_: &std::path::Path| Err(std::io::Error::other("not reached"));
+            let released = release(&(disk.clone() as Arc<dyn Disk>), &config, &options, &open_store, &mut Vec::new());
+            let refusal = released.unwrap_err().to_string();
+            assert!(refusal.contains(words), "{refusal}");
+            assert_eq!(all_files(&disk, "/".as_ref()), before);
+        }
+    }
 }

@@ -9,6 +9,9 @@
 //!
 //! Both commands close one place before they open the other, and delete a copy only while the other one is complete. So a voter never
 //! exists twice and never starts empty, and either command can follow an interrupted one.
+//!
+//! Metadata that has a directory of its own stays there. The first log directory gets the same sentence then, because a broker of
+//! Apache Kafka would begin a second copy in it, whose fetches the leader counts as the acknowledgements of the voter with that id.
 
 mod configurations;
 mod files;
@@ -47,13 +50,23 @@ const MOVED_PREFIX: &[u8] = b"\"This node is split";
 /// # Errors
 /// If the settings have the controller role and name that directory, or the disk fails.
 pub(crate) fn check_not_split(disk: &dyn Disk, config: &ServerConfig) -> anyhow::Result<()> {
-    let home = &config.metadata_log_dir;
-    ensure!(
-        !config.roles.controller || !has_moved(disk, home)?,
-        "this node is split, so its metadata is not in {} any more. Use the files of its broker and its controller, or run \
-         `dohle storage merge --config FILE` first",
-        home.display()
-    );
+    if !config.roles.controller {
+        return Ok(());
+    }
+    for path in if config.roles.broker { log_directories::paths(config) } else { vec![config.metadata_log_dir.clone()] }
+    {
+        // A node starts without a failed disk, unless that has the metadata.
+        let is_split = match has_moved(disk, &path) {
+            Err(_) if path != config.metadata_log_dir => false,
+            other => other?,
+        };
+        ensure!(
+            !is_split,
+            "this node is split into a broker and a controller, as {} says. Use their two files, or run \
+             `dohle storage merge --config FILE` first",
+            path.join(METADATA_FOLDER).join(VOTE).display()
+        );
+    }
     Ok(())
 }
 
@@ -99,18 +112,19 @@ pub(crate) fn split(
     if is_shared && !is_decided {
         check_target(disk, config, &target, earlier.is_some())?;
     }
-    let configurations = Configurations::plan(disk, config, options, &target, is_decided)?;
+    let is_marked = !is_shared && has_moved(disk, &config.log_dirs[0])?;
+    if !is_shared {
+        marks(disk, config)?;
+    }
+    let configurations = Configurations::plan(disk, config, options, &target, is_decided || is_marked)?;
     let _lock = if is_shared && disk.facts(&target)?.is_some() { Some(lock(files, home, &target)?) } else { None };
     if is_shared && disk.facts(&target)?.is_none() {
         files.create_folder(home, &target)?;
     }
-    if is_shared && !is_decided {
-        files.write(&home.join(IDENTITY), &home.join(LOCATION), format!("{}\n", target.display()).as_bytes())?;
-    }
     configurations.write(files, &options.config)?;
-    if is_shared {
-        move_out(files, home, &target, is_decided).context("the split is not complete: repeat the command")?;
-    }
+    let done =
+        if is_shared { move_out(files, home, &target, is_decided) } else { mark(files, &config.log_dirs[0], &target) };
+    done.context("the split is not complete: repeat the command")?;
     let [broker, controller] = configurations.paths().map(Path::display);
     writeln!(out, "Split. The metadata is in {}. Start the controller and the broker:", target.display())?;
     let program = if is_kafkas { "kafka-server-start.sh" } else { "dohle server --config" };
@@ -123,6 +137,7 @@ fn move_out(files: &Files<'_>, home: &Path, target: &Path, is_decided: bool) -> 
     let (from, to) = (home.join(METADATA_FOLDER), target.join(METADATA_FOLDER));
     let identity = home.join(IDENTITY);
     if !is_decided {
+        write_location(files, home, target)?;
         // The node may have run since an earlier attempt.
         files.remove(&to)?;
         files.create_folder(&from, &to)?;
@@ -140,13 +155,67 @@ fn move_out(files: &Files<'_>, home: &Path, target: &Path, is_decided: bool) -> 
     files.sync(target)
 }
 
-/// Merges a split node whose processes are not running. `config` is the configuration from before the split.
+fn write_location(files: &Files<'_>, directory: &Path, target: &Path) -> anyhow::Result<()> {
+    files.write(&directory.join(IDENTITY), &directory.join(LOCATION), format!("{}\n", target.display()).as_bytes())
+}
+
+/// Keeps Apache Kafka's broker out of a log directory that has never had the metadata.
+fn mark(files: &Files<'_>, directory: &Path, target: &Path) -> anyhow::Result<()> {
+    let folder = directory.join(METADATA_FOLDER);
+    write_location(files, directory, target)?;
+    files.create_folder(directory, &folder)?;
+    files.write(&directory.join(IDENTITY), &folder.join(VOTE), MOVED)?;
+    files.sync(directory)
+}
+
+/// The log directories that have all or a part of a [`mark`], if the metadata has a directory of its own.
+fn marks<'a>(disk: &dyn Disk, config: &'a ServerConfig) -> anyhow::Result<Vec<&'a PathBuf>> {
+    let (home, mut marked) = (&config.metadata_log_dir, Vec::new());
+    for path in &config.log_dirs {
+        let (shown, is_marked) = (path.display(), has_moved(disk, path)?);
+        ensure!(
+            is_marked || matches!(has_metadata_log(disk, path), Ok(false)),
+            "{shown} has metadata, too, so a node has run with another metadata.log.dir than {}. Correct that property, or move \
+             the {METADATA_FOLDER} away that the controller has not used",
+            home.display()
+        );
+        ensure!(
+            LogDirectory::read_meta(disk, path)? != LogDirectory::read_meta(disk, home)?,
+            "{} was split from {shown}: use the configuration file from before the split",
+            home.display()
+        );
+        if is_marked || disk.facts(&path.join(LOCATION))?.is_some() {
+            marked.push(path);
+        }
+    }
+    Ok(marked)
+}
+
+fn remove_mark(files: &Files<'_>, directory: &Path) -> anyhow::Result<()> {
+    let folder = directory.join(METADATA_FOLDER);
+    // Apache Kafka creates a segment before it reads the sentence. Without that sentence, the segment would pass for metadata.
+    if files.disk.facts(&folder)?.is_some() {
+        files.clear(&folder, VOTE)?;
+    }
+    files.remove(&folder)?;
+    files.remove(&directory.join(LOCATION))
+}
+
+/// Merges a split node whose processes are not running. `config` is the configuration from before the split, and `may_merge` checks
+/// the metadata of a controller of this broker in a directory.
 ///
 /// # Errors
 /// If it cannot be merged, and then nothing has been changed. After an error of the disk, the command can be repeated.
-pub(crate) fn merge(files: &Files<'_>, config: &ServerConfig, file: &Path, out: &mut dyn Write) -> anyhow::Result<()> {
+pub(crate) fn merge(
+    files: &Files<'_>,
+    config: &ServerConfig,
+    file: &Path,
+    may_merge: &dyn Fn(&Path) -> anyhow::Result<()>,
+    out: &mut dyn Write,
+) -> anyhow::Result<()> {
     let (disk, home) = (files.disk, &config.metadata_log_dir);
     let _locks = lock_node(files, config)?;
+    let marked = if config.log_dirs.contains(home) { Vec::new() } else { marks(disk, config)? };
     let (source, is_away) = (location(disk, home)?, has_moved(disk, home)?);
     ensure!(source.is_some() || !is_away, "{}", lost_location(home));
     let holder = source.as_deref().filter(|_| is_away).unwrap_or(home);
@@ -156,16 +225,36 @@ pub(crate) fn merge(files: &Files<'_>, config: &ServerConfig, file: &Path, out: 
         None => {}
     }
     let is_kafkas = is_kafkas(disk, holder)?;
-    match &source {
-        Some(source) => {
-            let _lock = disk.facts(source)?.map(|_| lock(files, home, source)).transpose()?;
-            move_back(files, home, source, is_away).context("the merge is not complete: repeat the command")?;
-            write!(out, "Merged. The metadata is in {} again.", home.display())?;
+    let _lock = match &source {
+        Some(source) if disk.facts(source)?.is_some() => Some(lock(files, home, source)?),
+        _ => None,
+    };
+    if !is_kafkas && (is_away || !marked.is_empty()) {
+        may_merge(holder)?;
+    }
+    if source.is_none() && marked.is_empty() {
+        writeln!(out, "The node is not split, and its metadata is in {}.", home.display())?;
+    } else {
+        let retired = configurations::retire(files, file);
+        let done = match &source {
+            Some(source) => move_back(files, home, source, is_away),
+            None => marked.iter().try_for_each(|directory| remove_mark(files, directory)),
+        };
+        done.context("the merge is not complete: repeat the command")?;
+        writeln!(out, "Merged. The metadata is in {}.", home.display())?;
+        for (path, result) in &retired {
+            match result {
+                Ok(renamed) => writeln!(out, "{} is now {}.", path.display(), renamed.display())?,
+                Err(error) => writeln!(out, "{} cannot be renamed: {error:#}.", path.display())?,
+            }
         }
-        None => write!(out, "The metadata is in {} already, so nothing has to move.", home.display())?,
+        writeln!(
+            out,
+            "Do not use the files of the split again. If you have edited them, repeat that in the original file."
+        )?;
     }
     let program = if is_kafkas { "kafka-server-start.sh" } else { "dohle server --config" };
-    writeln!(out, " Start the node as one process:\n  {program} {}", file.display())?;
+    writeln!(out, "Start the node as one process:\n  {program} {}", file.display())?;
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! `dohle storage split` and `merge`, and `dohle check-join`, on real files. The journeys use them beside an Apache Kafka.
 
 use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
@@ -70,7 +70,19 @@ fn node_is_split_and_merged() -> Result<()> {
     }
 
     expect(&merge, true, "Merged.")?;
-    expect(&["server", &files[0].to_string_lossy()], false, "meta.properties")?;
+    ensure!(!files[1].exists(), "a service could start with the broker's file");
+    expect(&["server", &format!("{}.merged", files[0].display())], false, "meta.properties")?;
     nodes.start(1)?;
-    topics(&["--list"], r#"["before", "between"]"#)
+    topics(&["--list"], r#"["before", "between"]"#)?;
+
+    // If the tests run as root, the files belong to another user from here on.
+    nodes[1].stop()?;
+    let (identity, nobody) = (nodes[1].data().join("meta.properties"), 65534);
+    if std::fs::metadata(&identity)?.uid() == 0 {
+        chown(&identity, Some(nobody), None)?;
+    }
+    expect(&["storage", "release", "--config", &file], true, "Released.")?;
+    let vote = nodes[1].data().join("__cluster_metadata-0/quorum-state");
+    ensure!(std::fs::metadata(vote)?.uid() == std::fs::metadata(identity)?.uid(), "Kafka could not write its vote");
+    Ok(())
 }

@@ -84,6 +84,13 @@ pub enum AdoptionError {
          it then"
     )]
     UnconvertedVoters(Vec<i32>),
+    /// The broker in the process of this voter would get no metadata.
+    #[error(
+        "as far as this controller knows, Dohle does not lead the metadata quorum, and a node with both roles cannot follow Apache \
+         Kafka's controllers. Start its two processes again, and merge them once all controllers are converted. To go back to Apache \
+         Kafka, run `dohle storage release` first"
+    )]
+    NotTakenOver,
     /// A change of the metadata has not been completed.
     #[error(
         "a metadata transaction is open: start Apache Kafka once, which completes or aborts it, and shut it down cleanly"
@@ -176,6 +183,17 @@ pub enum ReleaseError {
          controller with Dohle again, and remove them from the quorum first"
     )]
     FinalVoters(Vec<i32>),
+    /// The configuration would give Apache Kafka other voters than the quorum has.
+    #[error(
+        "controller.quorum.voters lists {configured:?}, but the quorum has the fixed voters {voters:?}. Apache Kafka would count only \
+         those in the list, so both programs could have a majority: list all voters, as before the adoption"
+    )]
+    OtherVoters {
+        /// The voters in the configuration.
+        configured: Vec<i32>,
+        /// The voters of the quorum.
+        voters: Vec<i32>,
+    },
     /// The log has an end that may be neither put into a checkpoint nor dropped.
     #[error("the entries {from} to {to} of the metadata log are not known to be committed. {SETTLE}")]
     Uncommitted {
@@ -194,7 +212,10 @@ pub enum ReleaseError {
     #[error("a broker epoch lies beyond the end of the metadata log. {SETTLE}")]
     BrokerEpochs,
     /// The former Apache Kafka would not start.
-    #[error("{feature} is at level {level}, but the former Apache Kafka of this controller supports at most {highest}")]
+    #[error(
+        "{feature} is at level {level}, but the former Apache Kafka of this controller supports at most {highest}. Start \
+         this controller with Dohle again, and lower the level with `kafka-features.sh downgrade`"
+    )]
     RaisedLevel {
         /// The name of the feature.
         feature: String,

@@ -40,6 +40,7 @@ pub use self::finalization::Finalization;
 use self::kafkas_log::KafkaMetadata;
 #[cfg(test)]
 pub(crate) use self::kafkas_log::read as read_kafkas;
+use self::own_log::{Opener, OwnLog};
 use self::quorum_state::KafkaVote;
 pub use self::release::{Release, ReleaseTarget, ReleasedLog, ReleasedMetadata};
 pub(crate) use self::voter::voter_key;
@@ -130,6 +131,25 @@ impl Adoption {
         config: &ServerConfig,
     ) -> Result<Self, AdoptionError> {
         Self::plan_with(disk, metadata_directory, &|folder| voter::find(disk, folder, replica, config))
+    }
+
+    /// Checks that the controller in a metadata log directory, which the caller has locked, can serve a broker in its own process. An
+    /// adopted voter cannot before a leader of this broker has reached it, or after Apache Kafka has led again. Changes no metadata. Blocks.
+    ///
+    /// # Errors
+    /// [`AdoptionError::NotTakenOver`], or the disk's error.
+    pub fn check_taken_over(
+        disk: &Arc<dyn Disk>,
+        metadata_directory: &Path,
+        open_store: Opener<'_>,
+    ) -> Result<(), ReleaseError> {
+        let folder = metadata_directory.join(METADATA_FOLDER);
+        let adopted = AdoptedVoter::read(&**disk, &folder).map_err(QuorumError::storage(&folder))?;
+        let Some(adopted) = adopted.filter(|adopted| !adopted.is_finalized) else { return Ok(()) };
+        let OwnLog { end, .. } = OwnLog::read(disk, &folder, open_store)?;
+        let is_alone = end.contents.membership.voter_ids().count() == 1;
+        let has_followed = end.last.leader_id.term > adopted.epoch && !adopted.is_superseded(&end.last);
+        if is_alone || has_followed { Ok(()) } else { Err(AdoptionError::NotTakenOver.into()) }
     }
 
     fn plan_with(

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dohle_config::is_unknown_to_kafka_4_3;
+use dohle_config::{ServerConfig, is_unknown_to_kafka_4_3};
 use dohle_metadata::features::{KAFKA_4_3_LEVEL, KRAFT_VERSION, METADATA_VERSION, SHARE_VERSION, STREAMS_VERSION};
 use dohle_metadata::{ConfigResource, Image, features};
 use dohle_model::BrokerId;
@@ -134,10 +134,10 @@ impl Release {
     pub fn plan_voter(
         disk: &Arc<dyn Disk>,
         metadata_directory: &Path,
-        node_id: i32,
+        config: &ServerConfig,
         open_store: Opener<'_>,
     ) -> Result<Self, ReleaseError> {
-        Self::plan_with(disk, metadata_directory, &|folder| voter_release::find(disk, folder, node_id, open_store))
+        Self::plan_with(disk, metadata_directory, &|folder| voter_release::find(disk, folder, config, open_store))
     }
 
     fn plan_with(

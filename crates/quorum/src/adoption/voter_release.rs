@@ -3,9 +3,11 @@
 //! The entries of this broker have no offsets for their records, so Apache Kafka can get them only as a checkpoint. It takes a checkpoint
 //! for committed, and never truncates it. A voter must not drop entries either, because a leader may have counted them.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use dohle_config::ServerConfig;
 use dohle_metadata::Image;
 use dohle_metadata::features::{self, COMBINED_NODE, KRAFT_VERSION, READABLE_RECORDS, WAY_BACK};
 use dohle_protocol::records::control::VotersRecord;
@@ -23,13 +25,14 @@ use crate::translation::KafkaQuorum;
 use crate::types::{LogId, StoredMembership, log_id};
 use crate::{lost_entries, snapshot, synced_end};
 
-/// Reads and checks the metadata of the voter `id` in `folder`. Blocks.
+/// Reads and checks the metadata of a voter in `folder`. Blocks.
 pub(super) fn find(
     disk: &Arc<dyn Disk>,
     folder: &Path,
-    id: i32,
+    config: &ServerConfig,
     open_store: Opener<'_>,
 ) -> Result<ReleaseSource, ReleaseError> {
+    let id = config.node_id.0;
     let adopted = AdoptedVoter::read(&**disk, folder).map_err(QuorumError::storage(folder))?;
     let adopted = adopted.ok_or_else(|| ReleaseError::NotAdoptedVoter(folder.to_owned()))?;
     if adopted.is_finalized {
@@ -42,7 +45,7 @@ pub(super) fn find(
         return Err(ReleaseError::LostEntries);
     }
     if end.last == adopted.last {
-        return restore(disk, folder, &adopted, term, 0);
+        return restore(disk, folder, config, &adopted, term, 0);
     }
     let voters = end.contents.membership.membership().get_joint_config();
     let is_alone = voters.iter().flatten().all(|voter| *voter == voter_key(id));
@@ -51,8 +54,8 @@ pub(super) fn find(
         let kept_end = kept.as_ref().map_or(adopted.checkpoint_end, |kept| kept.last.index + 1);
         let dropped = (end.last.index + 1).saturating_sub(kept_end);
         return match kept {
-            Some(kept) => checkpoint(&kept, &adopted, term, dropped),
-            None => restore(disk, folder, &adopted, term, dropped),
+            Some(kept) => checkpoint(&kept, config, &adopted, term, dropped),
+            None => restore(disk, folder, config, &adopted, term, dropped),
         };
     }
     let committed_end = committed.map_or(0, |committed| committed.last.index + 1);
@@ -65,7 +68,7 @@ pub(super) fn find(
     }
     check_no_node_is_combined(&end.contents)?;
     check_others_can_follow(&end.contents, id)?;
-    checkpoint(&end, &adopted, term, 0)
+    checkpoint(&end, config, &adopted, term, 0)
 }
 
 /// The last entry that the replica is known to have had. Its log ends earlier if it was restored from a backup.
@@ -91,10 +94,21 @@ fn check_others_can_follow(contents: &snapshot::SnapshotContents, own_id: i32) -
     if voters.is_empty() { Ok(()) } else { Err(ReleaseError::FinalVoters(voters)) }
 }
 
+/// Apache Kafka takes fixed voters from the configuration alone, whereas this broker has them in its log.
+fn check_fixed_voters(config: &ServerConfig, voters: &[i32]) -> Result<(), ReleaseError> {
+    let configured: BTreeSet<i32> = config.static_voters.iter().map(|(id, ..)| *id).collect();
+    let voters: BTreeSet<i32> = voters.iter().copied().collect();
+    if configured == voters {
+        return Ok(());
+    }
+    Err(ReleaseError::OtherVoters { configured: Vec::from_iter(configured), voters: Vec::from_iter(voters) })
+}
+
 /// Apache Kafka gets its own files again, and also its own vote unless the term has risen.
 fn restore(
     disk: &Arc<dyn Disk>,
     folder: &Path,
+    config: &ServerConfig,
     adopted: &AdoptedVoter,
     term: u64,
     dropped: u64,
@@ -104,10 +118,13 @@ fn restore(
     if kafkas.last != adopted.last {
         return Err(AdoptionError::damaged(&kept, "the log is not the one that was adopted").into());
     }
+    let voters = super::read_vote(&**disk, &kept)?.voters;
+    if kafkas.quorum.voters.is_none() && !voters.is_empty() {
+        check_fixed_voters(config, &voters)?;
+    }
     let (epoch, vote) = if term == adopted.epoch {
         (term, disk.read_to_end(&kept.join(KAFKAS_VOTE)).map_err(QuorumError::storage(&kept))?)
     } else {
-        let voters = super::read_vote(&**disk, &kept)?.voters;
         (term + 1, quorum_state::without_vote(&voters, term + 1, kafkas.quorum.kraft_version).into_bytes())
     };
     let summary = summary(&kafkas.image, &kafkas.last, epoch, ReleasedLog::Restored { dropped });
@@ -115,7 +132,13 @@ fn restore(
 }
 
 /// Apache Kafka gets exactly the committed metadata: the other voters and the running brokers have the same.
-fn checkpoint(prefix: &Prefix, adopted: &AdoptedVoter, term: u64, dropped: u64) -> Result<ReleaseSource, ReleaseError> {
+fn checkpoint(
+    prefix: &Prefix,
+    config: &ServerConfig,
+    adopted: &AdoptedVoter,
+    term: u64,
+    dropped: u64,
+) -> Result<ReleaseSource, ReleaseError> {
     let Prefix { last, contents } = prefix;
     let image = &*contents.image;
     let highest = |name: &str| adopted.highest_levels.get(name).copied().unwrap_or(0);
@@ -133,6 +156,9 @@ fn checkpoint(prefix: &Prefix, adopted: &AdoptedVoter, term: u64, dropped: u64) 
         KafkaQuorum::default()
     };
     let voters: Vec<i32> = contents.membership.voter_ids().map(|voter| voter.id).collect();
+    if quorum.voters.is_none() {
+        check_fixed_voters(config, &voters)?;
+    }
     // Its vote in `term` may be spent, and Apache Kafka must not take any voter for the leader of that epoch.
     let vote = quorum_state::without_vote(&voters, term + 1, quorum.kraft_version).into_bytes();
     let summary = summary(image, last, term + 1, ReleasedLog::Checkpoint { dropped });

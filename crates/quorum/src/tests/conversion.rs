@@ -191,8 +191,8 @@ impl Cluster {
 
     /// Returns what Apache Kafka has got, unless only the last steps were left.
     fn release(&self, node: u16) -> Result<Option<ReleasedLog>, String> {
-        let disk = self.disk(node) as Arc<dyn Disk>;
-        let release = Release::plan_voter(&disk, Path::new("/data"), node.into(), &open_store(&self.disk(node)));
+        let (disk, config) = (self.disk(node) as Arc<dyn Disk>, &self.machines[&node].config);
+        let release = Release::plan_voter(&disk, Path::new("/data"), config, &open_store(&self.disk(node)));
         let released = release.and_then(|release| release.carry_out().map(|()| release.found().map(|found| found.log)));
         released.map_err(|error| error.to_string())
     }
@@ -201,6 +201,13 @@ impl Cluster {
         let disk = self.disk(node) as Arc<dyn Disk>;
         let finalization = Finalization::plan(&disk, Path::new("/data"), &open_store(&self.disk(node)));
         finalization.and_then(|finalization| finalization.carry_out()).map_err(|error| error.to_string())
+    }
+
+    /// What `dohle storage merge` checks.
+    fn may_merge(&self, node: u16) -> Result<(), String> {
+        let disk = self.disk(node) as Arc<dyn Disk>;
+        let checked = Adoption::check_taken_over(&disk, Path::new("/data"), &open_store(&self.disk(node)));
+        checked.map_err(|error| error.to_string())
     }
 
     /// Stops, adopts and starts a voter.

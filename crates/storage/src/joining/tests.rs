@@ -6,6 +6,7 @@ use dohle_metadata::config_resource_type::{BROKER, TOPIC};
 use dohle_model::{DirectoryId, Uuid};
 use dohle_protocol::Writer;
 use dohle_protocol::record_batch::BatchBuilder;
+use dohle_protocol::records::metadata::register_broker_record::BrokerFeature;
 use dohle_protocol::records::metadata::{
     BeginTransactionRecord, ConfigRecord, EndTransactionRecord, FeatureLevelRecord, MetadataRecord,
     RegisterBrokerRecord, TopicRecord, ZkMigrationStateRecord,
@@ -135,6 +136,70 @@ fn old_message_format_is_an_obstacle() {
     put(&disk, "/d2/gone-0.0123-delete/00000000000000000000.log", OLD_MESSAGE);
     put(&disk, "/d2/preallocated-0/00000000000000000000.log", &[0; 100]);
     check(&disk, &["formats 0 or 1: orders-0."]);
+}
+
+#[test]
+fn old_message_after_newer_batches_is_found_unless_leader_epochs_rule_it_out() {
+    for count in [1, 5] {
+        let disk = node(&[]);
+        put(&disk, "/d2/orders-0/00000000000000000007.log", &[log(&[]), log(&[]), OLD_MESSAGE.repeat(count)].concat());
+        check(&disk, &["formats 0 or 1: orders-0."]);
+        for (epochs, expected) in [("0\n0\n", &["orders-0"][..]), ("0\n1\n4 12\n", &["orders-0"]), ("0\n1\n4 7\n", &[])]
+        {
+            disk.fail_after(None);
+            put(&disk, "/d2/orders-0/leader-epoch-checkpoint", epochs.as_bytes());
+            check(&disk, expected);
+        }
+    }
+}
+
+/// The registration of this node's broker, whose release supports this level of `metadata.version`.
+fn kafka(max_supported_version: i16) -> MetadataRecord {
+    let feature =
+        BrokerFeature { name: "metadata.version".to_owned(), min_supported_version: 1, max_supported_version };
+    RegisterBrokerRecord { broker_id: 1, broker_epoch: 1, features: vec![feature], ..Default::default() }.into()
+}
+
+fn report(records: &[MetadataRecord], settings: &str) -> String {
+    let config = config(&format!("controller.quorum.bootstrap.servers=localhost:9093\n{settings}"));
+    let mut report = JoinReport::default();
+    report.check_cluster(&*node(records), &config, 0, &|| {});
+    format!("{:?} notes: {:?}", report.obstacles, report.notes)
+}
+
+#[test]
+fn topic_setting_that_would_lose_its_effect_is_an_obstacle() {
+    let records = |level| {
+        [
+            kafka(level),
+            TopicRecord { name: "t".to_owned(), topic_id: Uuid([3; 16]) }.into(),
+            setting(TOPIC, "t", "segment.bytes", "1024"),
+            setting(TOPIC, "t", "message.timestamp.difference.max.ms", "5"),
+            setting(TOPIC, "t", "message.format.version", "3.0"),
+            setting(TOPIC, "t", "retention.ms", "5"),
+        ]
+    };
+    let small = "topics t. Invalid value 1024 for configuration segment.bytes";
+    check(&node(&records(21)), &[small, "message.timestamp.difference.max.ms of the topics t"]);
+    check(&node(&records(30)), &[small]);
+    assert!(report(&records(30), "").contains("Dohle ignores message.format.version of the topics t"));
+}
+
+#[test]
+fn what_changes_after_kafka_3_9_is_named() {
+    let (former, after) = ("delegation.token.master.key=k\n", "log.message.timestamp.after.max.ms");
+    let text = report(&[kafka(21)], former);
+    assert!(text.contains("Give its value to delegation.token.secret.key") && text.contains(after), "{text}");
+    let replaced = report(&[kafka(21)], &format!("{former}delegation.token.secret.key=k\n{after}=5\n"));
+    for text in [replaced, report(&[kafka(30)], former)] {
+        assert!(text.starts_with("[]") && !text.contains(after), "{text}");
+    }
+}
+
+#[test]
+fn controller_without_an_address_is_an_obstacle() {
+    let text = report(&[], "controller.quorum.bootstrap.servers=a:9093,b:9093\n");
+    assert!(text.contains("Name its host"), "{text}");
 }
 
 #[test]

@@ -55,13 +55,11 @@ impl Configurations {
             );
         }
         let plan = |role: &str, chosen: &Option<PathBuf>, properties: &Properties, advice: &str| {
-            let stem = origin.file_stem().unwrap_or_default().to_string_lossy();
-            let path = chosen.clone().unwrap_or_else(|| origin.with_file_name(format!("{stem}-{role}.properties")));
+            let path = chosen.clone().unwrap_or_else(|| default_path(origin, role));
             let is_yaml =
                 path.extension().is_some_and(|it| it.eq_ignore_ascii_case("yaml") || it.eq_ignore_ascii_case("yml"));
             ensure!(!is_yaml, "{} would be read as YAML: let its name end in .properties", path.display());
-            let text =
-                format!("# The {role} of a node, written by `dohle storage split`.\n# {advice}\n{}", lines(properties));
+            let text = format!("{}\n# {advice}\n{}", first_line(role), lines(properties));
             let present = files::read(disk, &path)?;
             ensure!(
                 is_decided || present.as_ref().is_none_or(|present| present == text.as_bytes()),
@@ -90,6 +88,9 @@ impl Configurations {
                 written.context(
                     "the configuration files need a writable place: see --broker-config and --controller-config",
                 )?;
+            } else {
+                // The process that has written it may have ended before that was durable.
+                files.sync_parent(path)?;
             }
         }
         Ok(())
@@ -99,6 +100,28 @@ impl Configurations {
     pub(super) fn paths(&self) -> [&Path; 2] {
         [&self.0[0].0, &self.0[1].0]
     }
+}
+
+/// Renames the files that a split has written beside `origin`, so that no service starts with them, and another split can write
+/// them anew. Returns each with its new name. One that cannot be renamed does not stop a merge, because its folder may be read-only.
+pub(super) fn retire(files: &Files<'_>, origin: &Path) -> Vec<(PathBuf, anyhow::Result<PathBuf>)> {
+    let retire = |role: &str| {
+        let path = default_path(origin, role);
+        files.disk.read_to_end(&path).ok().filter(|text| text.starts_with(first_line(role).as_bytes()))?;
+        let renamed = path.with_extension("properties.merged");
+        let result = files.rename(&path, &renamed).map(|()| renamed);
+        Some((path, result))
+    };
+    ["broker", "controller"].into_iter().filter_map(retire).collect()
+}
+
+fn default_path(origin: &Path, role: &str) -> PathBuf {
+    let stem = origin.file_stem().unwrap_or_default().to_string_lossy();
+    origin.with_file_name(format!("{stem}-{role}.properties"))
+}
+
+fn first_line(role: &str) -> String {
+    format!("# The {role} of a node, written by `dohle storage split`.")
 }
 
 fn of_broker(written: &Properties, config: &ServerConfig) -> Properties {

@@ -105,11 +105,17 @@ impl Files<'_> {
         }
     }
 
+    /// Renames a file within its folder.
+    pub(super) fn rename(&self, from: &Path, to: &Path) -> anyhow::Result<()> {
+        self.disk.rename(from, to)?;
+        self.sync_parent(to)
+    }
+
     pub(super) fn sync(&self, folder: &Path) -> anyhow::Result<()> {
         self.disk.sync_directory(folder).with_context(|| format!("cannot sync {}", folder.display()))
     }
 
-    fn sync_parent(&self, path: &Path) -> anyhow::Result<()> {
+    pub(super) fn sync_parent(&self, path: &Path) -> anyhow::Result<()> {
         self.disk.absolute(path)?.parent().map_or(Ok(()), |parent| self.sync(parent))
     }
 

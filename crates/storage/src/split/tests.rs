@@ -46,7 +46,7 @@ fn run(disk: &SimulatedDisk, command: &str) -> Result<String, String> {
                 SplitOptions { config: file.into(), metadata_dir, broker_config: None, controller_config: None };
             split(&files, &config, &options, &mut out)
         }
-        None => merge(&files, &config, Path::new(file), &mut out),
+        None => merge(&files, &config, Path::new(file), &|_| Ok(()), &mut out),
     };
     result.map(|()| String::from_utf8(out).unwrap()).map_err(|error| format!("{error:#}"))
 }
@@ -131,17 +131,79 @@ fn written_files_run_the_two_roles_at_their_former_addresses() {
     assert!(log_directories::has_metadata(&*disk, &whole).unwrap_err().to_string().contains("dohle storage merge"));
 }
 
-#[test]
-fn separate_metadata_directory_stays_where_it_is() {
-    let disk = node(1, &DOHLES);
+/// The metadata is in `/d1`, and the partitions in `/d2`.
+fn node_with_separate_metadata(seed: u64) -> Arc<SimulatedDisk> {
+    let disk = node(seed, &DOHLES);
     put(&disk, "/etc/server.properties", format!("{SETTINGS}log.dirs=/d2\nmetadata.log.dir=/d1\n").as_bytes());
-    let before = all_files(&disk, Path::new("/d1"));
-    assert!(run(&disk, "split /m").unwrap_err().contains("leave out --metadata-dir"));
+    disk
+}
+
+#[test]
+fn separate_metadata_directory_stays_where_it_is_and_kafkas_broker_is_kept_out() {
+    let disk = node_with_separate_metadata(1);
+    let directories = || ["/d1", "/d2"].map(|path| all_files(&disk, Path::new(path)));
+    let (before, whole) = (directories(), load(&disk, "/etc/server.properties"));
+    check_refusal(&disk, "split /m", "leave out --metadata-dir");
     assert!(run(&disk, "split").unwrap().contains("dohle server --config /etc/server-controller.properties"));
-    assert_eq!(load(&disk, "/etc/server-broker.properties").metadata_log_dir, Path::new("/d2"));
-    assert_eq!(load(&disk, "/etc/server-controller.properties").metadata_log_dir, Path::new("/d1"));
-    assert!(run(&disk, "merge").unwrap().contains("nothing has to move"));
-    assert_eq!(all_files(&disk, Path::new("/d1")), before);
+    let [broker, controller] = ["broker", "controller"].map(|it| load(&disk, &format!("/etc/server-{it}.properties")));
+    assert_eq!((&*broker.metadata_log_dir, &*controller.metadata_log_dir), (Path::new("/d2"), Path::new("/d1")));
+    assert_eq!(disk.read_to_end(Path::new("/d2/__cluster_metadata-0/quorum-state")).unwrap(), MOVED);
+    assert_eq!(moved_to(&*disk, Path::new("/d2")).unwrap(), Some("/d1".into()));
+    assert!([broker, controller].iter().all(|part| log_directories::has_metadata(&*disk, part).is_ok()));
+    assert!(log_directories::has_metadata(&*disk, &whole).unwrap_err().to_string().contains("dohle storage merge"));
+
+    // What Kafka leaves before it reads the sentence.
+    put(&disk, "/d2/__cluster_metadata-0/00000000000000000000.log", b"");
+    assert!(run(&disk, "merge").unwrap().starts_with("Merged."));
+    assert_eq!(directories(), before);
+    assert!(run(&disk, "merge").unwrap().starts_with("The node is not split"));
+    put(&disk, "/d2/__cluster_metadata-0/quorum-state", b"{}");
+    check_refusal(&disk, "split", "/d2 has metadata, too");
+}
+
+#[test]
+fn power_failure_at_any_write_of_the_mark_lets_either_command_go_on() {
+    for (first, second) in [("split", "split"), ("split", "merge"), ("merge", "merge"), ("merge", "split")] {
+        for writes in 0.. {
+            let disk = node_with_separate_metadata(writes);
+            if first == "merge" {
+                run(&disk, "split").unwrap();
+                put(&disk, "/d2/__cluster_metadata-0/00000000000000000000.log", b"");
+            }
+            disk.fail_after(Some(writes));
+            let is_complete = run(&disk, first).is_ok();
+            disk.fail_after(None);
+            disk.power_loss();
+            let context = format!("{first} up to write {writes}, then {second}");
+            run(&disk, second).expect(&context);
+            disk.power_loss();
+            assert_eq!(has_moved(&*disk, Path::new("/d2")).unwrap(), second == "split", "{context}");
+            // Kafka does not start with such a folder in another directory than that of the metadata.
+            let folder = disk.facts(Path::new("/d2/__cluster_metadata-0")).unwrap();
+            assert_eq!(folder.is_some(), second == "split", "{context}");
+            if is_complete {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn files_of_a_merged_node_are_renamed_so_that_it_can_be_split_with_other_settings() {
+    let disk = split_node();
+    let broker = disk.read_to_end(Path::new("/etc/server-broker.properties")).unwrap();
+    put(&disk, "/etc/server-controller.properties", b"mine=1\n");
+    run(&disk, "merge").unwrap();
+    let etc = all_files(&disk, Path::new("/etc"));
+    assert_eq!(etc[Path::new("/etc/server-broker.properties.merged")], broker);
+    assert_eq!((etc.len(), &etc[Path::new("/etc/server-controller.properties")][..]), (3, &b"mine=1\n"[..]));
+}
+
+#[test]
+fn controllers_directory_cannot_become_the_metadata_directory_of_the_whole_node() {
+    let disk = split_node();
+    put(&disk, "/etc/server.properties", format!("{SETTINGS}metadata.log.dir=/m\n").as_bytes());
+    check_refusal(&disk, "merge", "/m was split from /d1");
 }
 
 #[track_caller]

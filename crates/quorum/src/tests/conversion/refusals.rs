@@ -14,6 +14,7 @@ use dohle_protocol::messages::{
     BrokerRegistrationRequest, ControllerRegistrationRequest, IncrementalAlterConfigsRequest, RemoveRaftVoterRequest,
     UpdateFeaturesRequest,
 };
+use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::records::metadata::{
     BeginTransactionRecord, ConfigRecord, FeatureLevelRecord, MetadataRecord, RegisterBrokerRecord, TopicRecord,
     ZkMigrationStateRecord,
@@ -22,10 +23,13 @@ use dohle_seams::Disk;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
+use super::kraft::dohle_broker;
 use super::{Cluster, STEP, files};
+use crate::adoption::AdoptedVoter;
+use crate::tests::adoption::open_store;
 use crate::tests::chaos::founder;
 use crate::tests::{Machine, registration, simulate};
-use crate::{ControllerHandle, ReleasedLog, lost_entries};
+use crate::{ControllerHandle, Release, ReleaseTarget, ReleasedLog, lost_entries};
 
 impl Cluster {
     /// Three fixed voters that run this broker.
@@ -171,6 +175,7 @@ fn uncommitted_end_is_dropped_only_after_kafka_has_committed_in_a_later_epoch() 
         cluster.pass(20).await;
         cluster.crash(last).await;
         cluster.check_refusal(last, Cluster::finalize, "are not known to run Dohle");
+        cluster.check_refusal(last, Cluster::may_merge, "Dohle does not lead");
         assert_eq!(cluster.release(last), Ok(Some(ReleasedLog::Checkpoint { dropped: 1 })));
         cluster.start(last).await;
         cluster.commit().await;
@@ -241,6 +246,67 @@ fn voter_that_has_lost_entries_is_not_released() {
 }
 
 #[test]
+fn voter_is_released_only_with_the_voters_that_the_quorum_has() {
+    simulate(11, async {
+        let mut unchanged = Cluster::new(11, 3, false, Arc::default());
+        unchanged.stop(1).await;
+        unchanged.adopt(1).unwrap();
+        for mut cluster in [unchanged, Cluster::converted(11).await] {
+            cluster.stop(1).await;
+            for (kept, words) in [(1, "lists [1], but the quorum has the fixed voters [1, 2, 3]"), (0, "lists [], but")]
+            {
+                cluster.machines.get_mut(&1).unwrap().config.static_voters.truncate(kept);
+                cluster.check_refusal(1, Cluster::release, words);
+            }
+        }
+    });
+}
+
+#[test]
+fn only_an_adopted_voter_with_its_former_files_is_released() {
+    simulate(12, async {
+        let mut cluster = Cluster::new(12, 3, false, Arc::default());
+        cluster.commit().await;
+        cluster.stop(1).await;
+        cluster.check_refusal(1, Cluster::release, "holds the metadata of an Apache Kafka already");
+        cluster.adopt(1).unwrap();
+        let as_single_node = |cluster: &Cluster, node| {
+            let (disk, target) = (cluster.disk(node) as Arc<dyn Disk>, ReleaseTarget::default());
+            let release =
+                Release::plan(&disk, Path::new("/data"), founder(node), &target, &open_store(&cluster.disk(node)));
+            release.map_err(|error| error.to_string())
+        };
+        cluster.check_refusal(1, as_single_node, "the nodes [1] have both roles");
+
+        let (disk, folder) = (cluster.disk(1), Machine::folder());
+        let segment = folder.join("kafka/00000000000000000000.log");
+        let log = disk.read_to_end(&segment).unwrap();
+        disk.replace_file(&segment, &log[..BatchHeader::decode(&log).unwrap().size_bytes()]).unwrap();
+        cluster.check_refusal(1, Cluster::release, "the log is not the one that was adopted");
+        disk.remove_file(&folder.join("adopted-voter")).unwrap();
+        cluster.check_refusal(1, Cluster::release, "was not adopted from a voter");
+    });
+}
+
+#[test]
+fn metadata_that_the_former_kafka_could_not_continue_is_not_released() {
+    simulate(13, async {
+        let mut cluster = Cluster::new(13, 1, false, Arc::default());
+        cluster.kraft.voters.get_mut(&1).unwrap().append(vec![dohle_broker(7, 1000).into()]);
+        cluster.convert(1).await;
+        cluster.commit().await;
+        cluster.stop(1).await;
+        cluster.check_refusal(1, Cluster::release, "a broker epoch lies beyond the end");
+
+        let (disk, folder) = (cluster.disk(1), Machine::folder());
+        let mut adopted = AdoptedVoter::read(&*disk, &folder).unwrap().unwrap();
+        adopted.highest_levels.insert(METADATA_VERSION.to_owned(), 25);
+        adopted.write(&*disk, &folder).unwrap();
+        cluster.check_refusal(1, Cluster::release, "metadata.version is at level 29, but the former Apache Kafka");
+    });
+}
+
+#[test]
 fn no_voter_is_released_while_one_has_both_roles() {
     simulate(7, async {
         let mut cluster = Cluster::converted(7).await;
@@ -267,7 +333,9 @@ fn way_back_ends_only_after_all_voters_are_converted() {
         cluster.commit().await;
         cluster.stop(1).await;
         cluster.check_refusal(1, Cluster::finalize, "nothing to finalize");
-        cluster.convert(1).await;
+        cluster.adopt(1).unwrap();
+        cluster.check_refusal(1, Cluster::may_merge, "Dohle does not lead");
+        cluster.start(1).await;
         cluster.convert(2).await;
         cluster.commit().await;
         cluster.register_all(&[]).await;
@@ -278,6 +346,7 @@ fn way_back_ends_only_after_all_voters_are_converted() {
         cluster.commit().await;
         cluster.register_all(&[]).await;
         cluster.stop(1).await;
+        cluster.may_merge(1).unwrap();
         cluster.finalize(1).unwrap();
         cluster.check_refusal(1, Cluster::release, "was finalized");
     });
