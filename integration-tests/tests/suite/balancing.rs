@@ -7,11 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::{Context, Result, ensure};
 use dohle_integration_tests::nodes::Nodes;
 use dohle_integration_tests::observer::Observer;
+use dohle_integration_tests::ports::free_port;
 use dohle_integration_tests::process::{Finished, Running};
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
 use libtest_mimic::{Completion, Trial};
 use rustix::process::Signal;
 
+use crate::monitoring::get;
 use crate::stage::trial_with_brokers;
 use crate::tool_cluster::{Server, ToolCluster, call, start, until};
 
@@ -30,6 +32,9 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial_with_brokers("balancing::interrupted_runs_leave_what_users_have_set", move || {
             interruptions(Server::Dohle).map(completed)
         }),
+        trial_with_brokers("balancing::console_shows_the_plan_of_the_controller", move || {
+            automatic_plan().map(completed)
+        }),
         // It starts six JVMs: `make test FILTER="balancing::apache_kafka --include-ignored"`.
         trial_with_brokers("balancing::apache_kafka", move || {
             fill_and_drain(Server::Kafka).and_then(|()| interruptions(Server::Kafka)).map(completed)
@@ -45,12 +50,15 @@ struct Scene {
 }
 
 impl Scene {
-    fn new(server: Server<'_>) -> Result<Self> {
-        let cluster = ToolCluster::start(server, 3, &SETTINGS)?;
-        let scene = Self { observer: Observer::new(&cluster.nodes.bootstrap())?, cluster };
-        scene.create("orders", &["1:2"; PARTITIONS as usize].join(","))?;
-        (0..PARTITIONS).try_for_each(|partition| scene.fill("orders", partition))?;
-        Ok(scene)
+    fn new(server: Server<'_>, settings: &[&str]) -> Result<Self> {
+        let cluster = ToolCluster::start(server, 3, &[&SETTINGS, settings].concat())?;
+        Ok(Self { observer: Observer::new(&cluster.nodes.bootstrap())?, cluster })
+    }
+
+    fn with_orders(self) -> Result<Self> {
+        self.create("orders", &["1:2"; PARTITIONS as usize].join(","))?;
+        (0..PARTITIONS).try_for_each(|partition| self.fill("orders", partition))?;
+        Ok(self)
     }
 
     fn nodes(&self) -> &Nodes {
@@ -86,6 +94,20 @@ impl Scene {
 
     fn refuses(&self, user: &str, words: &str, reason: &str) -> Result<()> {
         ends_with(&start(&self.line_of(user, words))?.finish(PATIENCE)?, 1, reason)
+    }
+
+    /// Allows the guest operations, and waits until its plan shows this text.
+    fn allow(&self, operations: &str, expected: &str) -> Result<()> {
+        self.call(&format!("kafka-acls --add --allow-principal User:guest {operations}"))?;
+        until(&self.line_of("guest", "rebalance"), |lines| lines.iter().any(|line| line.contains(expected)))
+    }
+
+    fn has_voters(&self, count: usize) -> Result<()> {
+        let line =
+            format!("kafka-metadata-quorum --bootstrap-server {} describe --replication", self.cluster.address());
+        until(&line, |lines| {
+            lines.iter().filter(|it| it.contains("Leader") || it.contains("Follower")).count() == count
+        })
     }
 
     /// The replicas of each partition of a topic.
@@ -151,10 +173,18 @@ fn ends_with(finished: &Finished, status: i32, text: &str) -> Result<()> {
 }
 
 fn fill_and_drain(server: Server<'_>) -> Result<()> {
-    let mut scene = Scene::new(server)?;
+    let mut scene = Scene::new(server, &["controller.quorum.auto.join.enable=true"])?.with_orders()?;
     let before = scene.replicas("orders")?;
     scene.says("rebalance", "Add --execute")?;
     scene.refuses("guest", "rebalance", "needs Describe on the cluster")?;
+    // In the end, the guest has the least rights that the manual names.
+    scene.allow("--cluster --operation Alter --operation AlterConfigs", "may not describe, such as")?;
+    scene.refuses("guest", "drain 2 --execute", "Allow it Describe on all topics")?;
+    scene.has_voters(3)?;
+    scene.refuses("guest", "drain 2 --unregister", "Allow it Describe on all topics")?;
+    scene.allow("--topic * --operation Describe --operation AlterConfigs", "Add --execute")?;
+    scene.says("drain 44", "No broker 44 is registered")?;
+    scene.refuses("secure", "drain 2 3 --unregister", "no majority")?;
     scene.refuses("secure", "drain 2 3 --execute", "Too few brokers remain")?;
     scene.refuses("secure", "drain 2 --unregister", "still hold")?;
     ensure!(scene.replicas("orders")? == before, "a dry run or a refusal has moved replicas");
@@ -180,9 +210,11 @@ fn fill_and_drain(server: Server<'_>) -> Result<()> {
 
     scene.refuses("secure", "drain 3 --unregister --timeout 0", "still run")?;
     scene.cluster.nodes[3].stop()?;
-    for _ in 0..2 {
-        scene.call("drain 3 --unregister")?;
-    }
+    ensure!(
+        call(&scene.line_of("guest", "drain 3 --unregister"))?.contains(&"Controller 3 no longer votes.".to_owned())
+    );
+    scene.call("drain 3 --unregister")?;
+    scene.has_voters(2)?;
     until(&scene.line("kafka-cluster list-endpoints --include-fenced-brokers"), |lines| lines.len() == 3)?;
     // It comes back with its cordon.
     scene.cluster.nodes.start(3)?;
@@ -193,7 +225,7 @@ fn fill_and_drain(server: Server<'_>) -> Result<()> {
 }
 
 fn move_there_and_back(scene: &Scene) -> Result<()> {
-    scene.call("rebalance --execute")?;
+    call(&scene.line_of("guest", "rebalance --execute"))?;
     scene.says("rebalance", "The cluster is balanced.")?;
     // One broker may also have the only replica of `__consumer_offsets`.
     let replicas = scene.replicas(".*")?;
@@ -208,7 +240,7 @@ fn move_there_and_back(scene: &Scene) -> Result<()> {
     }
     scene.has_settings(&[])?;
     for _ in 0..2 {
-        let drained = scene.call("drain 3 --execute")?;
+        let drained = call(&scene.line_of("guest", "drain 3 --execute"))?.join("\n");
         ensure!(drained.ends_with("Broker 3 holds no replicas."), "{drained}");
     }
     ensure!(scene.replicas(".*")?.iter().all(|it| !it.contains('3')));
@@ -216,7 +248,7 @@ fn move_there_and_back(scene: &Scene) -> Result<()> {
 }
 
 fn interruptions(server: Server<'_>) -> Result<()> {
-    let scene = Scene::new(server)?;
+    let mut scene = Scene::new(server, &[])?.with_orders()?;
     let users = ["follower.replication.throttled.rate=77000000", "leader.replication.throttled.replicas=0:1"];
     scene.call(&format!("kafka-configs --alter --broker 3 --add-config {}", users[0]))?;
     scene.call(&format!("kafka-configs --alter --topic orders --add-config {}", users[1]))?;
@@ -227,14 +259,29 @@ fn interruptions(server: Server<'_>) -> Result<()> {
     interrupted.signal(Signal::INT);
     ends_with(&interrupted.finish(PATIENCE)?, 130, "Cancelled 2 moves")?;
     scene.has_settings(&users)?;
-    let sorted = |list: &String| list.split(',').map(str::to_owned).collect::<BTreeSet<_>>();
-    ensure!(scene.replicas("orders")?.iter().map(sorted).eq(before.iter().map(sorted)), "a cancelled move has stayed");
+    wait_for("the former replicas in their order", PATIENCE, || {
+        (scene.replicas("orders").ok()? == before).then_some(())
+    })?;
 
+    // A suspended run that is ended after another has taken over leaves that one alone.
+    let suspended = scene.crawl("rebalance")?;
+    suspended.signal(Signal::STOP);
     let cancelled = scene.crawl("rebalance")?;
+    cancelled.wait_for_lines("Resuming 2 moves", 1, PATIENCE)?;
+    [Signal::TERM, Signal::CONT].into_iter().for_each(|signal| suspended.signal(signal));
+    ends_with(&suspended.finish(PATIENCE)?, 1, "has taken over")?;
     ensure!(scene.call("drain 3 --cancel")?.contains("no run to cancel") && scene.moving("orders")? == 2);
     ensure!(scene.call("rebalance --cancel")?.contains("Cancelled 2 moves"));
     ends_with(&cancelled.finish(PATIENCE)?, 1, "has cancelled this one")?;
     scene.has_settings(&users)?;
+
+    // A run neither waits for a lost broker for ever, nor calls its plan complete.
+    let impatient = scene.crawl("rebalance --timeout 0")?;
+    scene.cluster.nodes[3].stop()?;
+    ends_with(&impatient.finish(PATIENCE)?, 1, "not complete, because brokers are down: 3")?;
+    ensure!(scene.moving("orders")? == 0);
+    scene.cluster.nodes.start(3)?;
+    until(&scene.line("kafka-cluster list-endpoints"), |lines| lines.len() == 4)?;
 
     scene.crawl("rebalance")?.kill();
     ensure!(scene.settings()?.contains("follower.replication.throttled.rate=1000"));
@@ -260,5 +307,26 @@ fn users_reassignment_is_left_alone(mut scene: Scene) -> Result<()> {
     let balanced = scene.call("rebalance --execute")?;
     ensure!(balanced.contains("(own-0), because a move is under way"), "{balanced}");
     ensure!(scene.replicas("uneven")?.contains(&"2".to_owned()) && scene.moving("own")? == 1);
+    Ok(())
+}
+
+fn automatic_plan() -> Result<()> {
+    let balancing = "auto.balance.enable=true\nauto.balance.delay.ms=200\nauto.balance.max.concurrent.moves=1";
+    let scene = Scene::new(Server::Dohle, &[balancing, "auto.balance.throttle.bytes.per.second=100"])?;
+    scene.call("drain 3 --execute")?;
+    let scene = scene.with_orders()?;
+    let port = free_port();
+    let mut console =
+        start(&format!("console --bootstrap-server {} --listen 127.0.0.1:{port}", scene.cluster.address()))?;
+    console.wait_until_listening(&format!("127.0.0.1:{port}"))?;
+    let page = || Ok::<_, anyhow::Error>(get(port, "/brokers?view=moves")?.1);
+    scene.call("drain 3 --cancel")?;
+    // The broker gets four replicas, of which one is being copied.
+    let shows_plan = |page: &String| {
+        page.contains("New broker") && page.contains("Copied part of orders-") && page.matches(">Waiting<").count() >= 3
+    };
+    let shown =
+        wait_for("the plan", PATIENCE, || page().ok().filter(shows_plan)).with_context(|| format!("{:?}", page()))?;
+    ensure!(shown.matches("The controller<").count() == shown.matches(">Waiting<").count() + 1, "{shown}");
     Ok(())
 }
