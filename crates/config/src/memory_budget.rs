@@ -1,13 +1,16 @@
 //! How a node divides the memory that it may use (`memory.limit.bytes`). A budget only ever lowers a setting.
 
+use crate::ConfigSource;
 use crate::server_config::ServerConfig;
 use crate::settings::{Origin, Settings};
 
 pub(crate) const LIMIT: &str = "memory.limit.bytes";
 /// An idle node needs about half of this. Smaller limits get the budgets of this one.
 pub(crate) const LIMIT_MIN_BYTES: i64 = 64 << 20;
+/// A busy connection with TLS takes about half of this, with the buffers of its socket.
+const CONNECTION_BYTES: usize = 200 << 10;
 
-/// Limits in bytes that follow from the memory of a node. They are rarely all reached at once, and the rest is for the metadata, the
+/// Limits that follow from the memory of a node. They are rarely all reached at once, and the rest is for the metadata, the
 /// state of groups and producers, and the page cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryBudget {
@@ -19,6 +22,8 @@ pub struct MemoryBudget {
     pub responses_bytes: usize,
     /// The records of one compressed batch.
     pub decompressed_bytes: usize,
+    /// The number of partitions in the fetch sessions of consumers, and again in their waiting fetches.
+    pub fetched_partitions: usize,
 }
 
 impl Settings {
@@ -39,23 +44,37 @@ impl ServerConfig {
         Some(MemoryBudget {
             limit_bytes,
             requests_bytes: limit_bytes / 8,
-            responses_bytes: limit_bytes / 16,
+            responses_bytes: limit_bytes / 8,
             decompressed_bytes: limit_bytes / 8,
+            // A partition takes about 250 bytes in a session, and as much in a fetch.
+            fetched_partitions: limit_bytes / 4096,
         })
     }
 
-    /// Lowers the settings that would not fit into the memory.
-    pub(crate) fn within_memory(mut self) -> Self {
+    /// Lowers the settings that would not fit into the memory, and warns of those that the user has set.
+    pub(crate) fn within_memory(mut self, warnings: &mut Vec<String>) -> Self {
         let Some(MemoryBudget { limit_bytes, .. }) = self.memory_budget() else { return self };
-        let lower = |setting: &mut i32, divisor: usize| {
-            *setting = (*setting).min(i32::try_from(limit_bytes / divisor).unwrap_or(i32::MAX));
+        let part = |divisor: usize| i64::try_from(limit_bytes / divisor).unwrap_or(i64::MAX);
+        let mut lower = |name: &str, value: i64, divisor: usize| {
+            let lowered = value.min(part(divisor));
+            if lowered < value && self.origin(name) != ConfigSource::Default {
+                warnings.push(format!(
+                    "{name} is lowered from {value} to {lowered}, because the memory is limited to {limit_bytes} bytes; \
+                     raise the limit, or set {LIMIT}=-1"
+                ));
+            }
+            lowered
         };
-        lower(&mut self.socket_request_max_bytes, 4);
-        lower(&mut self.replica_fetch_response_max_bytes, 64);
-        // A connection with TLS takes up to 50 KiB while it waits for memory.
-        lower(&mut self.max_connections, 128 << 10);
-        let for_compaction = i64::try_from(limit_bytes / 16).unwrap_or(i64::MAX);
-        self.log_cleaner_dedupe_buffer_size = self.log_cleaner_dedupe_buffer_size.min(for_compaction);
+        let request = lower("socket.request.max.bytes", self.socket_request_max_bytes.into(), 4);
+        let response = lower("replica.fetch.response.max.bytes", self.replica_fetch_response_max_bytes.into(), 64);
+        self.log_cleaner_dedupe_buffer_size =
+            lower("log.cleaner.dedupe.buffer.size", self.log_cleaner_dedupe_buffer_size, 16);
+        let int = |value: i64| i32::try_from(value).unwrap_or(i32::MAX);
+        (self.socket_request_max_bytes, self.replica_fetch_response_max_bytes) = (int(request), int(response));
+        // Only the user knows whether connections are mostly idle, and so take a few KiB.
+        if self.origin("max.connections") == ConfigSource::Default {
+            self.max_connections = int(part(CONNECTION_BYTES));
+        }
         self
     }
 }
@@ -76,9 +95,21 @@ mod tests {
         let sizes = |config: ServerConfig| {
             (config.socket_request_max_bytes, config.log_cleaner_dedupe_buffer_size, config.max_connections)
         };
-        assert_eq!(sizes(resolve(&[], 256 << 20).unwrap()), (64 << 20, 16 << 20, 2048));
+        assert_eq!(sizes(resolve(&[], 256 << 20).unwrap()), (64 << 20, 16 << 20, 1310));
         assert_eq!(sizes(resolve(&["max.connections=7"], 16 << 30).unwrap()), (100 << 20, 128 << 20, 7));
-        assert_eq!(sizes(resolve(&[], 1).unwrap()), (16 << 20, 4 << 20, 512));
+        assert_eq!(sizes(resolve(&[], 1).unwrap()), (16 << 20, 4 << 20, 327));
+    }
+
+    #[test]
+    fn settings_of_the_user_are_not_lowered_in_silence() {
+        let mut settings = Settings::built_in();
+        settings.set_memory_limit(256 << 20);
+        assert_eq!(ServerConfig::resolve(&settings).unwrap().1, [""; 0]);
+        settings.set_override("socket.request.max.bytes=104857600").unwrap();
+        settings.set_override("max.connections=9000").unwrap();
+        let (config, warnings) = ServerConfig::resolve(&settings).unwrap();
+        assert_eq!((config.max_connections, warnings.len()), (9000, 1));
+        assert!(warnings[0].starts_with("socket.request.max.bytes is lowered from 104857600 to 67108864"));
     }
 
     #[test]

@@ -530,6 +530,9 @@ impl<'a> Resolution<'a> {
             values: self.values,
             sources,
         });
-        Ok((config.within_memory(), self.warnings))
+        let mut lowered = Vec::new();
+        let config = config.within_memory(&mut lowered);
+        self.warnings.extend(lowered.into_iter().filter(|_| self.warns_of_file));
+        Ok((config, self.warnings))
     }
 }

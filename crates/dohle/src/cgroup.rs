@@ -2,17 +2,25 @@
 
 use std::path::{Path, PathBuf};
 
+use procfs::ProcessCGroup;
 use procfs::process::{MountInfo, Process};
-use procfs::{Current, Meminfo, ProcessCGroup};
 
-/// The lowest limit in bytes of the process's group and those above it. `None` if there is none below the memory of the machine.
+/// Version 1 reports a number near 2^63 if there is no limit.
+const NO_LIMIT_FROM: u64 = 1 << 60;
+
+/// The lowest limit in bytes of the process's group and those above it. `None` if there is none.
 pub(crate) fn memory_limit() -> Option<u64> {
     let process = Process::myself().ok()?;
     let files = limit_files(&process.cgroups().ok()?.0, &process.mountinfo().ok()?.0);
-    // The word `max` stands for no limit.
-    let limits = files.iter().filter_map(|file| std::fs::read_to_string(file).ok()?.trim().parse::<u64>().ok());
-    let installed = Meminfo::current().ok()?.mem_total;
-    limits.min().filter(|limit| *limit < installed)
+    files.iter().filter_map(|file| limit_in(&std::fs::read_to_string(file).ok()?)).min()
+}
+
+/// The limit that one of the files states. It is not compared with the memory of the machine, because LXCFS and some sandboxes
+/// report the limit in its place.
+fn limit_in(text: &str) -> Option<u64> {
+    let number = text.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit ")).unwrap_or(text);
+    // Version 2 has the word `max` for no limit.
+    number.trim().parse().ok().filter(|limit| *limit < NO_LIMIT_FROM)
 }
 
 /// The files that may contain a limit.
@@ -23,7 +31,8 @@ fn limit_files(groups: &[ProcessCGroup], mounts: &[MountInfo]) -> Vec<PathBuf> {
             // Above `memory.high`, the kernel all but stops the process.
             "cgroup2" => (&["memory.max", "memory.high"], groups.iter().find(|group| group.hierarchy == 0)),
             "cgroup" if mount.super_options.contains_key("memory") => (
-                &["memory.limit_in_bytes"],
+                // The statistics include the limits of groups that a container cannot see, such as that of its task in Amazon ECS.
+                &["memory.limit_in_bytes", "memory.stat"],
                 groups.iter().find(|group| group.controllers.iter().any(|name| name == "memory")),
             ),
             _ => continue,
@@ -48,7 +57,22 @@ mod tests {
     fn files(groups: &str, mount: &str) -> Vec<String> {
         let groups = ProcessCGroups::from_buf_read(groups.as_bytes()).unwrap().0;
         let files = limit_files(&groups, &[MountInfo::from_line(mount).unwrap()]);
-        files.iter().map(|file| file.display().to_string()).filter(|file| !file.ends_with("high")).collect()
+        files
+            .iter()
+            .map(|file| file.display().to_string())
+            .filter(|file| !file.ends_with("high") && !file.ends_with("stat"))
+            .collect()
+    }
+
+    #[test]
+    fn files_of_both_versions_are_understood() {
+        assert_eq!(limit_in("268435456\n"), Some(256 << 20));
+        assert_eq!(limit_in("rss 4096\nhierarchical_memory_limit 268435456\ntotal_rss 4096\n"), Some(256 << 20));
+        for unlimited in
+            ["max\n", "9223372036854771712\n", "rss 1\nhierarchical_memory_limit 9223372036854771712\n", ""]
+        {
+            assert_eq!(limit_in(unlimited), None, "{unlimited}");
+        }
     }
 
     #[test]

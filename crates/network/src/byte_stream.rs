@@ -17,6 +17,15 @@ pub enum WriteHint {
     More,
 }
 
+/// One of the kernel's buffers for a socket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SocketBuffer {
+    /// For bytes that have not been read (`SO_RCVBUF`).
+    Receive,
+    /// For bytes that the peer has not acknowledged (`SO_SNDBUF`).
+    Send,
+}
+
 /// A connected byte stream. Used by a single task: each `poll_` method remembers only the waker of its last call.
 pub trait ByteStream: Send + Debug {
     /// The address of the peer.
@@ -60,6 +69,20 @@ pub trait ByteStream: Send + Debug {
     /// Breaks the connection when the stream is dropped, instead of closing it: whatever has not reached the peer by then is
     /// discarded.
     fn abandon(&mut self) {}
+
+    /// Frees the stream's own buffers for reading as far as possible, because nothing will be read for a while.
+    fn pause_reading(&mut self) {}
+
+    /// The bytes of memory that a buffer of the kernel may take at present. `None` if the stream has no such buffer.
+    fn buffer_size(&self, buffer: SocketBuffer) -> Option<usize> {
+        let _ = buffer;
+        None
+    }
+
+    /// Sets this size, as far as the system permits. The kernel no longer adapts it to the connection.
+    fn fix_buffer_size(&mut self, buffer: SocketBuffer, size_bytes: usize) {
+        let _ = (buffer, size_bytes);
+    }
 
     /// Writes from the start of `parts`. Returns the number of bytes written, at least 1 unless `parts` is empty. After a pending
     /// write, the next one must begin with the same bytes, because they may be encrypted already.

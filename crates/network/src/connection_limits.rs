@@ -30,10 +30,11 @@ pub struct ConnectionLimits {
     /// `None` for no limit. A request is read while any of it is left, so one request can exceed the limit.
     pub queued_request_bytes_max: Option<usize>,
     /// Memory for requests until their records are dropped, across all connections, on a node whose memory is limited. Above it,
-    /// producers wait in turns, and a peer that pauses within a request is disconnected. `None` for no limit.
+    /// producers wait in turns. The buffers of sockets may take as much again. `None` for no limit.
     pub request_memory_bytes_max: Option<usize>,
     /// Memory for responses that peers have not read, across all connections. Above this limit, connections with large
-    /// responses are closed if the peer has read nothing for ten seconds; above twice the limit, immediately.
+    /// responses are closed if the peer has read nothing for ten seconds; above twice the limit, immediately. On a node
+    /// whose memory is limited, both happen at twice these sizes, and requests that may have large responses wait from then on.
     pub unsent_response_bytes_max: usize,
     /// Memory for incomplete requests, across all connections. Above this limit, connections with large incomplete
     /// requests are closed if the peer has been sending for ten seconds, and slowly; above twice the limit, after one

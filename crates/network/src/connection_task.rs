@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use dohle_protocol::ApiKey;
 use dohle_security::{Principal, Session};
 use tokio::time::{Instant, Sleep};
 
@@ -20,6 +21,7 @@ use crate::request_memory::RequestShare;
 use crate::request_times::RequestKind;
 use crate::response::{CloseReason, Outcome, Response};
 use crate::service::Service;
+use crate::socket_memory::{BULK_BYTES, SocketShare};
 
 /// The minimum cost of a frame when a turn's size is counted in bytes, so that many tiny frames
 /// do not make a long turn.
@@ -42,8 +44,16 @@ const HELD_SMALL_BYTES: usize = 64 * 1024;
 const HELD_LOOK: Duration = Duration::from_secs(1);
 /// How long a peer may read nothing, or send slowly, while that memory is running low.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How long a peer may pause within a request whose memory others wait for.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// A request of which less arrives between two looks gives its memory to those who wait, until so much more has arrived.
+const PROGRESS_BYTES: usize = 16 * 1024;
+/// At how many looks others may be waiting for memory while one request arrives. By then, the default `request.timeout.ms` of its client
+/// has passed. Looks are counted instead of time, because a pause of this process is not the fault of the peer.
+const DELAYING_LOOKS_MAX: u32 = 30;
+/// About the memory of a pending request, in addition to a share of its size that stands for its partitions.
+const PENDING_COST_BYTES: usize = 1024;
+const PENDING_SIZE_DIVISOR: usize = 16;
+/// How long a request waits before it looks again whether there is memory for its response.
+const RESPONSE_MEMORY_WAIT: Duration = Duration::from_millis(100);
 /// A peer that sends this many bytes per second is not considered slow.
 const BRISK_BYTES: u128 = 256 * 1024;
 
@@ -53,6 +63,18 @@ pub(crate) struct HeldShares {
     pub(crate) unsent: HeldShare,
     /// Requests that have not been received completely.
     pub(crate) unfinished: HeldShare,
+    /// `None` unless the memory of the node is limited.
+    pub(crate) limited: Option<Box<LimitedShares>>,
+}
+
+/// The connection's shares of what only a node with limited memory counts.
+pub(crate) struct LimitedShares {
+    /// Requests that wait, for example for followers.
+    pub(crate) pending: HeldShare,
+    pub(crate) receiving: SocketShare,
+    pub(crate) sending: SocketShare,
+    /// Followers are few, and replication must not be slowed by the number of consumers.
+    pub(crate) serves_follower: bool,
 }
 
 /// A request that has started and whose response has not been moved to the output.
@@ -108,6 +130,10 @@ pub(crate) struct ConnectionTask<S> {
     unsent_since: Option<Instant>,
     /// When the current large request began to arrive.
     unfinished_since: Option<Instant>,
+    /// How much of it had arrived at the last look.
+    looked_bytes: usize,
+    /// At how many looks others were waiting for memory while it arrived.
+    delaying_looks: u32,
     /// If set, no more frames are taken, and the connection closes once all pending requests are answered.
     ending: Option<CloseReason>,
     /// Whether the next frame, or the end of the connection, has been reported to the requests that it waits for.
@@ -145,6 +171,8 @@ impl<S: Service> ConnectionTask<S> {
             held_timer: None,
             unsent_since: None,
             unfinished_since: None,
+            looked_bytes: 0,
+            delaying_looks: 0,
             ending: None,
             is_next_reported: false,
             throttled_until: None,
@@ -232,7 +260,7 @@ impl<S: Service> ConnectionTask<S> {
                 let frame = self.input.take(head);
                 self.is_next_reported = false;
                 let request = StartedRequest { head, at: self.last_active };
-                self.unfinished_since = None;
+                (self.unfinished_since, self.looked_bytes, self.delaying_looks) = (None, 0, 0);
                 cost += head.size_bytes.max(FRAME_COST_MIN_BYTES);
                 self.spent += FRAME_COST_MIN_BYTES;
                 gathers |= self.overlaps(head);
@@ -268,6 +296,19 @@ impl<S: Service> ConnectionTask<S> {
             })
             .await;
         }
+        if let Some(limited) = &mut self.held.limited {
+            // The first one may always start, so it must not keep those of other connections from overlapping.
+            let further = self.pending.len().saturating_sub(1);
+            let size_bytes = self.pending_bytes - self.pending.front().map_or(0, |first| first.request.head.size_bytes);
+            limited.pending.set(further * PENDING_COST_BYTES + size_bytes / PENDING_SIZE_DIVISOR);
+        }
+    }
+
+    /// Whether the pending requests of all connections take so much memory that this one must finish its own first.
+    fn is_pending_short(&self) -> bool {
+        !self.pending.is_empty()
+            && self.pending_overlaps
+            && self.held.limited.as_ref().is_some_and(|limited| limited.pending.shortage() != MemoryPressure::None)
     }
 
     /// The next frame, if it may start now.
@@ -281,10 +322,18 @@ impl<S: Service> ConnectionTask<S> {
             self.ending = Some(CloseReason::ShuttingDown);
         }
         let is_full = self.pending.len() >= PENDING_MAX || self.pending_bytes >= PENDING_BYTES_MAX;
-        if is_full || self.ending.is_some() || self.throttled_until.is_some() {
+        if is_full || self.ending.is_some() || self.throttled_until.is_some() || self.is_pending_short() {
             return None;
         }
         match self.input.head() {
+            Ok(Some(head))
+                if self.held.limited.is_some()
+                    && may_have_large_response(head)
+                    && self.held.unsent.shortage() >= MemoryPressure::Severe =>
+            {
+                self.throttled_until = Some(Instant::now() + RESPONSE_MEMORY_WAIT);
+                None
+            }
             Ok(head) => head.filter(|head| self.pending.is_empty() || (self.pending_overlaps && self.overlaps(*head))),
             Err(InvalidFrameSize(size_bytes)) => {
                 self.ending = Some(CloseReason::InvalidFrameSize { size_bytes });
@@ -334,6 +383,9 @@ impl<S: Service> ConnectionTask<S> {
 
     fn answer(&mut self, mut response: Response, request: StartedRequest, now: &mut Option<Instant>) {
         self.count(request, response.is_replication, now);
+        if let Some(limited) = &mut self.held.limited {
+            limited.serves_follower |= response.is_replication;
+        }
         if let Some(throttle) = response.throttle {
             self.throttle(throttle);
         }
@@ -355,12 +407,17 @@ impl<S: Service> ConnectionTask<S> {
         while !self.output.is_empty() {
             self.held.unsent.set(self.output.memory_bytes());
             self.output.is_short_of_memory = self.held.unsent.shortage() != MemoryPressure::None;
+            if let Some(limited) = self.held.limited.as_mut().filter(|limited| !limited.serves_follower) {
+                limited.sending.carries(self.output.size_bytes().min(TURN_BYTES), self.stream.as_mut());
+                self.output.is_short_of_memory |= limited.sending.is_small();
+            }
             let sent = poll_fn(|context| match self.output.poll_send(self.stream.as_mut(), context) {
                 Poll::Ready(Ok(sent)) => Poll::Ready(Ok(sent)),
                 Poll::Ready(Err(SendError::Stream(error))) => Poll::Ready(Err(failed(&error))),
                 Poll::Ready(Err(SendError::Region(error))) => Poll::Ready(Err(CloseReason::RegionFailed(error))),
                 Poll::Pending => {
                     self.spent = 0;
+                    self.input.set_aside(0);
                     // Parts of files may have been read meanwhile.
                     self.held.unsent.set(self.output.memory_bytes());
                     let unsent_bytes = self.output.size_bytes();
@@ -386,13 +443,17 @@ impl<S: Service> ConnectionTask<S> {
 
     /// Ready when the peer has read nothing for longer than the memory available for unsent responses permits.
     fn poll_not_reading(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        if self.output.memory_bytes() < HELD_SMALL_BYTES {
+        // With limited memory, responses wait instead of piling up, so that closing connections is the last resort.
+        let is_limited = self.held.limited.is_some();
+        if self.output.memory_bytes() < if is_limited { HELD_SMALL_BYTES / 4 } else { HELD_SMALL_BYTES } {
             return Poll::Pending;
         }
         let since = *self.unsent_since.get_or_insert_with(Instant::now);
         while self.poll_held_look(since, context).is_ready() {
             let patience = match self.held.unsent.shortage() {
                 MemoryPressure::None => continue,
+                MemoryPressure::Some if is_limited => continue,
+                MemoryPressure::Severe if is_limited => PATIENCE,
                 MemoryPressure::Some => PATIENCE,
                 MemoryPressure::Severe | MemoryPressure::Extreme => Duration::ZERO,
             };
@@ -419,10 +480,15 @@ impl<S: Service> ConnectionTask<S> {
         while self.poll_held_look(since, context).is_ready() {
             let took = since.elapsed();
             let is_brisk = held_bytes as u128 * 1000 >= BRISK_BYTES * took.as_millis();
-            let is_stalled =
-                took >= SILENCE_MAX && self.last_active.elapsed() >= SILENCE_MAX || took >= PATIENCE && !is_brisk;
+            let before = std::mem::replace(&mut self.looked_bytes, self.input.held_bytes());
+            if self.input.memory().is_some_and(RequestShare::delays_others) {
+                self.delaying_looks += 1;
+                if self.looked_bytes < before + PROGRESS_BYTES {
+                    self.input.set_aside(PROGRESS_BYTES);
+                }
+            }
             let is_given_up = match self.held.unfinished.shortage() {
-                _ if is_stalled && self.input.memory().is_some_and(RequestShare::delays_others) => true,
+                _ if self.delaying_looks > DELAYING_LOOKS_MAX => true,
                 _ if held_bytes == 0 => false,
                 MemoryPressure::None => false,
                 MemoryPressure::Some => took >= PATIENCE && !is_brisk,
@@ -484,7 +550,7 @@ impl<S: Service> ConnectionTask<S> {
         {
             self.connection.frame_waits();
         }
-        let reads = self.ending.is_none() && self.throttled_until.is_none() && !has_next;
+        let reads = self.ending.is_none() && self.throttled_until.is_none() && !has_next && !self.is_pending_short();
         if reads {
             match self.input.poll_fill(self.stream.as_mut(), context) {
                 Poll::Ready(Ok(0)) if self.pending.is_empty() => return Poll::Ready(Err(CloseReason::PeerClosed)),
@@ -498,6 +564,9 @@ impl<S: Service> ConnectionTask<S> {
                     self.last_active = Instant::now();
                     self.control.received(received, self.last_active);
                     self.held.unfinished.set(self.large_unfinished_bytes());
+                    if let Some(limited) = &mut self.held.limited {
+                        limited.receiving.carries(received, self.stream.as_mut());
+                    }
                     return Poll::Ready(Ok(()));
                 }
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(failed(&error))),
@@ -509,6 +578,14 @@ impl<S: Service> ConnectionTask<S> {
         } else {
             // Nothing is being read, so the delay is not the peer's fault.
             self.unfinished_since = None;
+            self.input.set_aside(0);
+        }
+        let waits_for_memory = self.input.memory().is_some_and(RequestShare::is_waiting);
+        if (waits_for_memory || self.is_pending_short())
+            && let Some(limited) = &mut self.held.limited
+        {
+            // Further requests queue in the socket meanwhile.
+            limited.receiving.carries(BULK_BYTES, self.stream.as_mut());
         }
         let is_only_muted = self.throttled_until.is_some() && self.pending.is_empty();
         if is_only_muted && self.input.held_bytes() == 0 {
@@ -523,6 +600,9 @@ impl<S: Service> ConnectionTask<S> {
                 Poll::Pending => self.last_active = Instant::now(),
             }
         }
+        if waits_for_memory || !reads {
+            self.stream.pause_reading();
+        }
         let is_read = reads && self.ending.is_none();
         if !is_read && !self.pending.is_empty() && self.stream.poll_reset(context).is_ready() {
             // While only a throttle is pending, this is not checked: a peer that needs no responses (acks=0) may have closed the
@@ -532,7 +612,7 @@ impl<S: Service> ConnectionTask<S> {
         self.spent = 0;
         // A connection that awaits a response is not idle. A muted one with unread requests is, as in Kafka: they hide whether the
         // client has gone.
-        if !self.pending.is_empty() {
+        if !self.pending.is_empty() || waits_for_memory && self.held.limited.is_some() {
             self.last_active = Instant::now();
         }
         let reason = match self.input.held_bytes() {
@@ -575,6 +655,25 @@ impl<S: Service> ConnectionTask<S> {
         }
         Poll::Pending
     }
+}
+
+/// Whether a small request of this API can have a response that grows with the cluster. Nodes need none of these to replicate.
+fn may_have_large_response(head: FrameHead) -> bool {
+    matches!(
+        head.api_key.and_then(ApiKey::from_code),
+        Some(
+            ApiKey::Metadata
+                | ApiKey::DescribeTopicPartitions
+                | ApiKey::DescribeConfigs
+                | ApiKey::DescribeLogDirs
+                | ApiKey::DescribeAcls
+                | ApiKey::OffsetFetch
+                | ApiKey::ListGroups
+                | ApiKey::DescribeGroups
+                | ApiKey::ConsumerGroupDescribe
+                | ApiKey::ListTransactions
+        )
+    )
 }
 
 fn failed(error: &std::io::Error) -> CloseReason {

@@ -112,7 +112,7 @@ impl FrameBuffer {
         }
         self.filled.advance(PREFIX_BYTES);
         let frame = self.filled.split_to(head.size_bytes).freeze();
-        match &self.memory {
+        match &mut self.memory {
             Some(memory) => memory.attach(frame, head.api_key),
             None => frame,
         }
@@ -121,6 +121,22 @@ impl FrameBuffer {
     /// The connection's part in the memory for requests, if that is limited.
     pub(crate) fn memory(&self) -> Option<&RequestShare> {
         self.memory.as_ref()
+    }
+
+    /// Lets others have the memory that is reserved for the buffer, if a copy of its bytes can be set aside. The copy has room for
+    /// `further_bytes`, which are read without a new reservation.
+    pub(crate) fn set_aside(&mut self, further_bytes: usize) {
+        let size_bytes = self.filled.len() + further_bytes;
+        if !self.filled.is_empty() && self.memory.as_mut().is_some_and(|memory| memory.set_aside(size_bytes)) {
+            self.move_to_own_buffer(size_bytes);
+        }
+    }
+
+    fn move_to_own_buffer(&mut self, size_bytes: usize) {
+        let beginning = std::mem::replace(&mut self.filled, BytesMut::with_capacity(size_bytes));
+        self.filled.extend_from_slice(&beginning);
+        // Like the small buffer of a peer that pauses, it is not kept for others.
+        self.allocated = PAUSED_BYTES;
     }
 
     /// The number of bytes after which a turn takes no further frame.
@@ -204,10 +220,7 @@ impl FrameBuffer {
                 ready!(memory.poll_room(&self.filled, first, target.max(expected), context))
         {
             if self.filled.capacity() < size_bytes || self.allocated > PAUSED_BYTES {
-                let beginning = std::mem::replace(&mut self.filled, BytesMut::with_capacity(size_bytes));
-                self.filled.extend_from_slice(&beginning);
-                // Like the small buffer of a peer that pauses, it is not kept for others.
-                self.allocated = PAUSED_BYTES;
+                self.move_to_own_buffer(size_bytes);
             }
             return Poll::Ready(size_bytes - held);
         }

@@ -38,11 +38,12 @@ mod server;
 mod server_monitor;
 mod service;
 pub mod simulated;
+mod socket_memory;
 pub mod tcp;
 #[cfg(test)]
 mod tests;
 
-pub use byte_stream::{Acceptor, ByteStream, WriteHint};
+pub use byte_stream::{Acceptor, ByteStream, SocketBuffer, WriteHint};
 pub use client::{
     CLIENT_SOFTWARE_NAME, Call, CallError, Client, ClientOptions, ClientResponse, Connect, Credentials, ExpectedNode,
     LoginError, PendingClientResponse,

@@ -65,6 +65,8 @@ pub(crate) struct Output {
     reads_regions: bool,
     /// Whether files are read in small pieces, because the responses of all connections take too much memory.
     pub(crate) is_short_of_memory: bool,
+    /// What the stream has not taken of the last write. The next one must not be shorter, because TLS may have encrypted it.
+    offered_bytes: usize,
 }
 
 impl Output {
@@ -157,6 +159,7 @@ impl Output {
     }
 
     fn poll_write(&mut self, stream: &mut dyn ByteStream, context: &mut Context<'_>) -> Poll<Result<usize, SendError>> {
+        let target = if self.is_short_of_memory { SPARING_BYTES } else { GATHER_BYTES }.max(self.offered_bytes);
         let mut gathered = 0;
         let mut count = 0;
         while count < self.parts.len().min(GATHER_PARTS) {
@@ -170,17 +173,25 @@ impl Output {
             }
             gathered += self.parts[count].size_bytes();
             count += 1;
-            if gathered >= if self.is_short_of_memory { SPARING_BYTES } else { GATHER_BYTES } {
+            if gathered >= target {
                 break;
             }
         }
+        // TLS keeps an encrypted copy of what the peer does not read.
+        let is_cut = self.is_short_of_memory && gathered > target;
+        if is_cut {
+            gathered = target;
+        }
+        self.offered_bytes = gathered;
+        let mut left = gathered;
         let mut slices = [IoSlice::new(&[]); GATHER_PARTS];
         for (slice, part) in slices.iter_mut().zip(self.parts.range(..count)) {
             if let ResponsePart::Bytes(bytes) = part {
-                *slice = IoSlice::new(bytes);
+                *slice = IoSlice::new(&bytes[..bytes.len().min(left)]);
+                left -= slice.len();
             }
         }
-        let following = if count < self.parts.len() { WriteHint::More } else { WriteHint::Flush };
+        let following = if is_cut || count < self.parts.len() { WriteHint::More } else { WriteHint::Flush };
         let sent = if count > 1 && gathered <= COPIED_BYTES {
             let mut copied = [0; COPIED_BYTES];
             let mut rest = &mut copied[..];
@@ -200,6 +211,7 @@ impl Output {
     fn advance(&mut self, sent: usize) {
         self.size_bytes -= sent;
         self.memory_bytes -= sent;
+        self.offered_bytes -= sent;
         let mut left = sent;
         while left > 0 {
             let Some(ResponsePart::Bytes(bytes)) = self.parts.front_mut() else {
@@ -289,6 +301,21 @@ mod tests {
         assert_eq!(stream.taken, responses.concat());
         assert_eq!((output.size_bytes(), output.memory_bytes()), (0, 0));
         stream
+    }
+
+    #[test]
+    fn shortage_makes_writes_small_once_the_earlier_one_is_complete() {
+        let mut output = Output::default();
+        (0..3).for_each(|_| output.push(Bytes::from(vec![1; GATHER_BYTES / 2]), Vec::new()));
+        let mut stream = Taking { bytes_max: 1000, taken: Vec::new(), parts: Vec::new() };
+        let mut context = Context::from_waker(std::task::Waker::noop());
+        let mut sizes = Vec::new();
+        for _ in 0..3 {
+            let Poll::Ready(Ok(sent)) = output.poll_send(&mut stream, &mut context) else { panic!("not sent") };
+            sizes.push(sent);
+            (output.is_short_of_memory, stream.bytes_max) = (true, usize::MAX);
+        }
+        assert_eq!(sizes, [1000, GATHER_BYTES - 1000, SPARING_BYTES]);
     }
 
     #[test]

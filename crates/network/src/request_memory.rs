@@ -1,8 +1,11 @@
 //! The memory for requests, shared by all connections.
 //!
 //! With `queued.max.request.bytes` alone, a connection reserves memory until it has read its requests, and any request may have to wait,
-//! as in Kafka. If the memory of the node is limited, the budget is *strict*: records keep their reservation for as long as they are in
-//! memory, which may be until other brokers have fetched them. So small requests of other APIs never wait then.
+//! as in Kafka. If the memory of the node is limited, the budget is *strict*: records keep their reservation until they are written,
+//! and requests of other APIs do not wait behind them.
+//!
+//! A frame is reserved as a whole, so that no connection waits for this budget while it holds a part of it. A connection that makes no
+//! progress gives its reservation back, and *sets aside* what it has received, within a smaller budget.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -17,8 +20,9 @@ use parking_lot::Mutex;
 /// The size prefix and the API key.
 const HEAD_BYTES: usize = 6;
 /// Requests up to this size, other than Produce, are read even if a strict budget is exhausted. A connection has at most two of them.
-const EXEMPT_BYTES_MAX: usize = 256 * 1024;
-/// A frame up to this size that has partly arrived overdraws the budget, because waiting would hold as much.
+const EXEMPT_BYTES_MAX: usize = 16 * 1024;
+/// A frame up to this size that has partly arrived overdraws the budget, because waiting would hold as much. Larger
+/// requests of other APIs than Produce wait with the producers.
 const OVERDRAFT_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 #[derive(Debug, Default)]
@@ -37,13 +41,36 @@ pub(crate) struct RequestMemory {
     /// While this is false, the lock is not taken.
     has_waiters: AtomicBool,
     waiters: Mutex<Waiters>,
-    is_strict: bool,
+    /// `None` unless the budget is strict.
+    reserves: Option<Reserves>,
+}
+
+/// The smaller budgets next to a strict one. Nobody waits for them.
+#[derive(Debug)]
+struct Reserves {
+    /// For what connections have set aside.
+    aside: Arc<RequestMemory>,
+    /// For other APIs than Produce, such as the first request of a follower, which names all its partitions.
+    other_apis: Arc<RequestMemory>,
 }
 
 impl RequestMemory {
     pub(crate) fn new(limit_bytes: usize, is_strict: bool) -> Self {
         let available = AtomicI64::new(signed(limit_bytes));
-        Self { available, has_waiters: AtomicBool::new(false), waiters: Mutex::default(), is_strict }
+        let part = |divisor| Arc::new(Self::new(limit_bytes / divisor, false));
+        let reserves = is_strict.then(|| Reserves { aside: part(2), other_apis: part(4) });
+        Self { available, has_waiters: AtomicBool::new(false), waiters: Mutex::default(), reserves }
+    }
+
+    fn is_strict(&self) -> bool {
+        self.reserves.is_some()
+    }
+
+    /// Reserves bytes only if all of them are left.
+    fn reserve_within(self: &Arc<Self>, size_bytes: usize) -> Option<Arc<Reservation>> {
+        let rest = |left: i64| Some(left - signed(size_bytes)).filter(|rest| *rest >= 0);
+        self.available.fetch_update(SeqCst, SeqCst, rest).ok()?;
+        Some(Arc::new(Reservation { memory: Arc::clone(self), size_bytes }))
     }
 
     fn take(&self, size_bytes: usize) -> bool {
@@ -56,13 +83,22 @@ impl RequestMemory {
     }
 
     /// Waits in line. Returns the number of bytes granted, which is what the first call has asked for.
-    fn poll_reserve(&self, connection_id: u64, size_bytes: usize, context: &mut Context<'_>) -> Poll<usize> {
+    fn poll_reserve(
+        &self,
+        connection_id: u64,
+        size_bytes: usize,
+        place: Place,
+        context: &mut Context<'_>,
+    ) -> Poll<usize> {
         let mut waiters = self.waiters.lock();
         match waiters.wishes.get_mut(&connection_id) {
             Some((_, Some(waker))) => waker.clone_from(context.waker()),
             Some((_, None)) => {}
             None => {
-                waiters.line.push_back(connection_id);
+                match place {
+                    Place::First => waiters.line.push_front(connection_id),
+                    Place::Last => waiters.line.push_back(connection_id),
+                }
                 waiters.wishes.insert(connection_id, (size_bytes, Some(context.waker().clone())));
                 self.has_waiters.store(true, SeqCst);
                 // A release may have come before the flag.
@@ -99,6 +135,13 @@ impl RequestMemory {
         let wish = self.waiters.lock().wishes.remove(&connection_id);
         self.release(if let Some((granted, None)) = wish { granted } else { 0 });
     }
+}
+
+/// Where a connection joins the line.
+#[derive(Clone, Copy)]
+enum Place {
+    First,
+    Last,
 }
 
 fn signed(size_bytes: usize) -> i64 {
@@ -145,12 +188,16 @@ pub(crate) struct RequestShare {
     memory: Arc<RequestMemory>,
     connection_id: u64,
     reservation: Option<Arc<Reservation>>,
+    /// Covers the buffer instead of `reservation`, after it was set aside.
+    aside: Option<Arc<Reservation>>,
+    /// The size of that buffer, until a frame is taken from it. Once it is full, the peer has shown that it goes on.
+    aside_bytes: usize,
     is_waiting: bool,
 }
 
 impl RequestShare {
     pub(crate) fn new(memory: Arc<RequestMemory>, connection_id: u64) -> Self {
-        Self { memory, connection_id, reservation: None, is_waiting: false }
+        Self { memory, connection_id, reservation: None, aside: None, aside_bytes: 0, is_waiting: false }
     }
 
     /// Reserves memory for the next read of a connection that has received `held`, and would like a buffer of `block_bytes`.
@@ -168,12 +215,15 @@ impl RequestShare {
         // Frames that were taken keep their buffer, so the next read needs another one.
         let own = self.reservation.as_ref().filter(|reservation| Arc::strong_count(reservation) == 1);
         let reserved = own.map_or(0, |reservation| reservation.size_bytes);
-        let is_strict = self.memory.is_strict;
+        let is_strict = self.memory.is_strict();
         let whole =
             if is_strict && frame_bytes > OVERDRAFT_BYTES_MAX { Room::Exactly(frame_bytes) } else { Room::Block };
         let is_frame_read = held.len() >= size_of::<i32>() && frame_bytes <= held.len();
         if is_frame_read && frame_bytes > OVERDRAFT_BYTES_MAX {
             return Poll::Pending;
+        }
+        if held.len() < self.aside_bytes {
+            return Poll::Ready(Room::Exactly(self.aside_bytes));
         }
         if reserved >= block_bytes {
             return Poll::Ready(whole);
@@ -185,48 +235,52 @@ impl RequestShare {
         if is_frame_read {
             return Poll::Pending;
         }
-        if !is_strict {
-            ready!(self.poll_line(block_bytes, context));
+        let Some(reserves) = &self.memory.reserves else {
+            ready!(self.poll_line(block_bytes, Place::Last, context));
             return Poll::Ready(Room::Block);
-        }
+        };
         let Some(&[.., high, low]) = held.first_chunk::<HEAD_BYTES>() else {
             return Poll::Ready(Room::Exactly(if frame_bytes == 0 { HEAD_BYTES } else { frame_bytes.min(HEAD_BYTES) }));
         };
-        let is_exempt = match ApiKey::from_code(i16::from_be_bytes([high, low])) {
-            Some(ApiKey::Produce) => false,
-            // The first request of a follower names all its partitions.
-            Some(ApiKey::Fetch) => frame_bytes <= OVERDRAFT_BYTES_MAX,
-            _ => frame_bytes <= EXEMPT_BYTES_MAX,
-        };
-        if is_exempt {
+        let is_urgent = i16::from_be_bytes([high, low]) != ApiKey::Produce.code() && frame_bytes <= OVERDRAFT_BYTES_MAX;
+        if is_urgent && frame_bytes <= EXEMPT_BYTES_MAX {
             self.reservation = None;
         } else if reserved >= frame_bytes {
             // The frame goes on arriving.
+        } else if is_urgent
+            && !self.is_waiting
+            && let Some(reservation) = reserves.other_apis.reserve_within(frame_bytes)
+        {
+            self.release();
+            self.reservation = Some(reservation);
         } else if !self.is_waiting && self.reservation.is_some() && frame_bytes <= OVERDRAFT_BYTES_MAX {
             self.memory.available.fetch_sub(signed(frame_bytes), SeqCst);
             self.hold(frame_bytes);
         } else {
-            ready!(self.poll_line(frame_bytes, context));
+            let place = if is_urgent || self.aside.is_some() { Place::First } else { Place::Last };
+            ready!(self.poll_line(frame_bytes, place, context));
         }
         Poll::Ready(Room::Exactly(frame_bytes))
     }
 
-    fn poll_line(&mut self, size_bytes: usize, context: &mut Context<'_>) -> Poll<()> {
+    fn poll_line(&mut self, size_bytes: usize, place: Place, context: &mut Context<'_>) -> Poll<()> {
         (self.reservation, self.is_waiting) = (None, true);
-        let granted = ready!(self.memory.poll_reserve(self.connection_id, size_bytes, context));
+        let granted = ready!(self.memory.poll_reserve(self.connection_id, size_bytes, place, context));
         self.is_waiting = false;
         self.hold(granted);
         Poll::Ready(())
     }
 
     fn hold(&mut self, size_bytes: usize) {
+        self.release();
         self.reservation = Some(Arc::new(Reservation { memory: Arc::clone(&self.memory), size_bytes }));
     }
 
     /// Lets a frame with records keep the reservation of its buffer, if the budget is strict.
-    pub(crate) fn attach(&self, frame: Bytes, api_key: Option<i16>) -> Bytes {
-        match &self.reservation {
-            Some(reservation) if self.memory.is_strict && api_key == Some(ApiKey::Produce.code()) => {
+    pub(crate) fn attach(&mut self, frame: Bytes, api_key: Option<i16>) -> Bytes {
+        self.aside_bytes = 0;
+        match self.reservation.as_ref().or(self.aside.as_ref()) {
+            Some(reservation) if self.memory.is_strict() && api_key == Some(ApiKey::Produce.code()) => {
                 Bytes::from_owner(ReservedFrame { frame, _reservation: Arc::clone(reservation) })
             }
             _ => frame,
@@ -235,7 +289,19 @@ impl RequestShare {
 
     /// Gives up the reservation of a buffer that is empty.
     pub(crate) fn release(&mut self) {
-        self.reservation = None;
+        (self.reservation, self.aside, self.aside_bytes) = (None, None, 0);
+    }
+
+    /// Exchanges the reservation of a strict budget for one of `size_bytes` aside, if there is room. Returns whether it did.
+    /// The connection also leaves the line, because it would not use what it is granted.
+    pub(crate) fn set_aside(&mut self, size_bytes: usize) -> bool {
+        if self.memory.is_strict() && std::mem::take(&mut self.is_waiting) {
+            self.memory.forget(self.connection_id);
+        }
+        let reserves = self.memory.reserves.as_ref().filter(|_| self.reservation.is_some());
+        let Some(aside) = reserves.and_then(|reserves| reserves.aside.reserve_within(size_bytes)) else { return false };
+        (self.reservation, self.aside, self.aside_bytes) = (None, Some(aside), size_bytes);
+        true
     }
 
     pub(crate) fn is_waiting(&self) -> bool {
@@ -244,7 +310,7 @@ impl RequestShare {
 
     /// Whether the connection holds a part of a strict budget.
     pub(crate) fn may_delay_others(&self) -> bool {
-        self.memory.is_strict && self.reservation.is_some()
+        self.memory.is_strict() && (self.reservation.is_some() || self.aside.is_some())
     }
 
     /// Whether it does so while others wait.
@@ -287,6 +353,21 @@ mod tests {
         assert!(room(&mut third, &[], 1).is_pending());
         second.release();
         assert!(room(&mut third, &[], 1).is_ready());
+    }
+
+    #[test]
+    fn connection_that_stops_reading_keeps_neither_its_memory_nor_its_place() {
+        let [mut first, mut second, mut third] = shares(true);
+        assert_eq!(room(&mut first, &PRODUCE, 100), Poll::Ready(Room::Block));
+        assert!(room(&mut second, &PRODUCE, 100).is_pending() && room(&mut third, &PRODUCE, 100).is_pending());
+        assert!(!first.set_aside(51), "half of the budget may be set aside");
+        assert!(first.set_aside(7));
+        assert_eq!(room(&mut first, &PRODUCE, 100), Poll::Ready(Room::Exactly(7)));
+        assert!(room(&mut first, &[0, 0, 0, 96, 0, 0, 0], 100).is_pending());
+        second.set_aside(0);
+        assert!(room(&mut third, &PRODUCE, 100).is_pending(), "the first one had begun earlier");
+        first.set_aside(0);
+        assert!(room(&mut third, &PRODUCE, 100).is_ready());
     }
 
     #[test]

@@ -24,7 +24,7 @@ use crate::connection::Connection;
 use crate::connection_control::{ConnectionControl, Traffic};
 use crate::connection_limits::ConnectionLimits;
 use crate::connection_log::ConnectionLog;
-use crate::connection_task::{ConnectionTask, HeldShares};
+use crate::connection_task::{ConnectionTask, HeldShares, LimitedShares};
 use crate::creation_rate::CreationRate;
 use crate::frame_buffer::FrameBuffer;
 use crate::held_memory::{HeldMemory, HeldShare};
@@ -34,6 +34,7 @@ use crate::request_memory::RequestMemory;
 use crate::response::CloseReason;
 use crate::server_monitor::{ConnectionDescription, FailedLogin, ServerMonitor};
 use crate::service::Service;
+use crate::socket_memory::SocketMemory;
 
 /// How long a shutdown waits for an aborted task. It cannot end while its worker waits for a disk.
 const ABORT_PATIENCE: Duration = Duration::from_secs(2);
@@ -84,6 +85,8 @@ pub(crate) struct Shared {
     memory: Option<Arc<RequestMemory>>,
     unsent: Arc<HeldMemory>,
     unfinished: Arc<HeldMemory>,
+    /// For pending requests and for sockets, if the memory of the node is limited.
+    limited: Option<(Arc<HeldMemory>, Arc<SocketMemory>)>,
     log: ConnectionLog,
     pub(crate) failed_logins: RecentEvents<FailedLogin>,
     table: Mutex<ConnectionTable>,
@@ -162,11 +165,15 @@ impl Server {
         let memory = memory.map(|limit| Arc::new(RequestMemory::new(limit, limits.request_memory_bytes_max.is_some())));
         let unsent = Arc::new(HeldMemory::new(limits.unsent_response_bytes_max));
         let unfinished = Arc::new(HeldMemory::new(limits.unfinished_request_bytes_max));
+        let limited = limits
+            .request_memory_bytes_max
+            .map(|limit| (Arc::new(HeldMemory::new(limit / 4)), Arc::new(SocketMemory::new(limit))));
         let shared = Arc::new(Shared {
             limits: RwLock::new(limits),
             memory,
             unsent,
             unfinished,
+            limited,
             log: ConnectionLog::default(),
             failed_logins: RecentEvents::default(),
             table: Mutex::default(),
@@ -498,7 +505,7 @@ impl<S: Service> AcceptTask<S> {
         Ok(Slot { shared: Arc::clone(&self.shared), id, address, listener: Arc::clone(&self.name) })
     }
 
-    fn serve(&self, stream: Box<dyn ByteStream>, slot: Slot, control: Arc<ConnectionControl>) {
+    fn serve(&self, mut stream: Box<dyn ByteStream>, slot: Slot, control: Arc<ConnectionControl>) {
         let peer_address = stream.peer_address();
         let id = slot.id;
         self.shared.accepted.fetch_add(1, Ordering::Relaxed);
@@ -513,6 +520,16 @@ impl<S: Service> AcceptTask<S> {
         let held = HeldShares {
             unsent: HeldShare::new(Arc::clone(&self.shared.unsent)),
             unfinished: HeldShare::new(Arc::clone(&self.shared.unfinished)),
+            limited: self.shared.limited.as_ref().map(|(pending, sockets)| {
+                let connections = self.shared.table.lock().connections.len();
+                let [receiving, sending] = sockets.admit(stream.as_mut(), connections);
+                Box::new(LimitedShares {
+                    pending: HeldShare::new(Arc::clone(pending)),
+                    receiving,
+                    sending,
+                    serves_follower: false,
+                })
+            }),
         };
         // Boxed, because a future would store it twice: as an argument and as a local variable.
         let task = Box::new(ConnectionTask::new(

@@ -10,11 +10,11 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{BufMut, BytesMut};
 use dohle_seams::DiskFile;
-use rustix::net::{SendAncillaryBuffer, SendFlags};
+use rustix::net::{SendAncillaryBuffer, SendFlags, sockopt};
 use tokio::io::{AsyncReadExt, Interest};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-use crate::byte_stream::{Acceptor, ByteStream, WriteHint};
+use crate::byte_stream::{Acceptor, ByteStream, SocketBuffer, WriteHint};
 
 /// The system reduces this to its own maximum.
 const BACKLOG_MAX: u32 = i32::MAX as u32;
@@ -129,7 +129,7 @@ impl TcpByteStream {
     /// If the connection is already gone.
     pub fn new(stream: TcpStream, peer_address: SocketAddr) -> io::Result<Self> {
         stream.set_nodelay(true)?;
-        rustix::net::sockopt::set_socket_keepalive(&stream, true)?;
+        sockopt::set_socket_keepalive(&stream, true)?;
         let local_address = canonical(stream.local_addr()?);
         Ok(Self { stream: Arc::new(stream), peer_address: canonical(peer_address), local_address, reset: None })
     }
@@ -198,6 +198,21 @@ impl ByteStream for TcpByteStream {
     fn abandon(&mut self) {
         // If the connection is already gone, nothing is left to discard.
         let _ = self.stream.set_zero_linger();
+    }
+
+    fn buffer_size(&self, buffer: SocketBuffer) -> Option<usize> {
+        match buffer {
+            SocketBuffer::Receive => sockopt::socket_recv_buffer_size(&self.stream).ok(),
+            SocketBuffer::Send => sockopt::socket_send_buffer_size(&self.stream).ok(),
+        }
+    }
+
+    fn fix_buffer_size(&mut self, buffer: SocketBuffer, size_bytes: usize) {
+        // Linux doubles the number. The caller sees a failure in the size.
+        let _ = match buffer {
+            SocketBuffer::Receive => sockopt::set_socket_recv_buffer_size(&self.stream, size_bytes / 2),
+            SocketBuffer::Send => sockopt::set_socket_send_buffer_size(&self.stream, size_bytes / 2),
+        };
     }
 
     fn poll_write(

@@ -48,6 +48,11 @@ impl ProduceTopic {
     pub fn name(&self) -> &str {
         std::str::from_utf8(&self.name).unwrap_or_default()
     }
+
+    /// Copies the name, so that it no longer keeps the whole frame in memory.
+    pub fn leave_frame(&mut self) {
+        self.name = Bytes::copy_from_slice(&self.name);
+    }
 }
 
 /// One partition of a request.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::{Buf, BytesMut};
-use dohle_network::{ByteStream, WriteHint};
+use dohle_network::{ByteStream, SocketBuffer, WriteHint};
 use rustls::pki_types::CertificateDer;
 use rustls::{Connection, ProtocolVersion};
 
@@ -23,8 +23,6 @@ const RECEIVED_BYTES_MIN: usize = 4 * 1024;
 const RECEIVED_BYTES_MAX: usize = 128 * 1024;
 /// The limit of one write to the other stream. A slice of a file and the bytes around it fit, and so take one system call.
 const ENCRYPTED_BYTES_MAX: usize = 192 * 1024;
-/// A read of at most this size only looks at the beginning of a frame.
-const GLANCE_BYTES: usize = 8;
 /// Room for the additions of encryption to a small read.
 const OVERHEAD_BYTES: usize = 512;
 /// The first byte of a handshake and of a refusal. Nothing else can be the first byte from a peer that speaks TLS.
@@ -356,10 +354,6 @@ impl ByteStream for TlsStream {
                 break;
             }
         }
-        // Such a caller is short of memory, and may not read again for a while.
-        if limit <= GLANCE_BYTES {
-            self.received = BytesMut::from(&self.received[..]);
-        }
         Poll::Ready(Ok(count))
     }
 
@@ -370,6 +364,18 @@ impl ByteStream for TlsStream {
     fn abandon(&mut self) {
         self.is_abandoned = true;
         self.stream.abandon();
+    }
+
+    fn pause_reading(&mut self) {
+        self.received = BytesMut::from(&self.received[..]);
+    }
+
+    fn buffer_size(&self, buffer: SocketBuffer) -> Option<usize> {
+        self.stream.buffer_size(buffer)
+    }
+
+    fn fix_buffer_size(&mut self, buffer: SocketBuffer, size_bytes: usize) {
+        self.stream.fix_buffer_size(buffer, size_bytes);
     }
 
     fn poll_write(

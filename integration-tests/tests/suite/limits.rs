@@ -4,10 +4,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use dohle_integration_tests::broker::{Broker, BrokerOptions};
+use dohle_integration_tests::broker::{Broker, BrokerOptions, binary};
+use dohle_integration_tests::nodes::combined;
 use dohle_integration_tests::observer::Observer;
+use dohle_integration_tests::process::said;
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
 use libtest_mimic::{Completion, Trial};
+use rustix::process::Signal;
 
 use crate::raw_connection::{
     API_VERSIONS, RECORD, RawConnection, Witness, batch, frame, header, metadata_request, produce_request, produced,
@@ -20,7 +23,7 @@ const WITNESSED: &str = "witnessed";
 type Test = fn() -> Result<()>;
 
 pub(crate) fn trials(_: &Arc<Suite>) -> Vec<Trial> {
-    let tests: [(&'static str, Test); 10] = [
+    let tests: [(&'static str, Test); 12] = [
         ("request_size", request_size),
         ("idle_connections", idle_connections),
         ("connections", || concurrent_connections("max.connections=6")),
@@ -30,6 +33,8 @@ pub(crate) fn trials(_: &Arc<Suite>) -> Vec<Trial> {
         ("connection_rate", || connection_rate("max.connection.creation.rate=5")),
         ("connection_rate_per_listener", || connection_rate("listener.name.plaintext.max.connection.creation.rate=5")),
         ("request_memory", request_memory),
+        ("memory_limit", memory_limit),
+        ("memory_limit_with_a_paused_follower", memory_limit_with_a_paused_follower),
         ("open_files", open_files),
     ];
     let trial = |(name, test): (&'static str, Test)| {
@@ -208,6 +213,73 @@ fn request_memory() -> Result<()> {
         }
         witness.looks()
     })
+}
+
+/// A request with a record of 1 MB.
+fn large_request(topic: &str) -> Vec<u8> {
+    // The varints are the sizes of the record and of its value.
+    let record = [&[0x90, 0x89, 0x7a, 0, 0, 0, 1, 0x80, 0x89, 0x7a][..], &vec![0; 1_000_001]].concat();
+    frame(&produce_request(topic, &batch(0, 1, &record)))
+}
+
+/// Producers pause just before the end of requests that add up to twice the limit. `scripts/memory-limit` tries more loads, in cgroups.
+fn memory_limit() -> Result<()> {
+    const LIMIT_BYTES: u64 = 64 << 20;
+    let (broker, mut witness) = start(BrokerOptions::with(&[&format!("memory.limit.bytes={LIMIT_BYTES}")]))?;
+    explained(&broker, || {
+        let (request, before) = (large_request(TOPIC), broker.memory()?);
+        let (first, last) = request.split_at(request.len() - 1);
+        let connections = (0..135).map(|_| RawConnection::to(&broker.bootstrap())).collect::<Result<Vec<_>>>()?;
+        let pause_end = Instant::now() + Duration::from_secs(2);
+        let produce = |mut connection: RawConnection| {
+            connection.send(first)?;
+            std::thread::sleep(pause_end.saturating_duration_since(Instant::now()));
+            connection.send(last)?;
+            let (error, _) = produced(TOPIC, &connection.answer()?)?;
+            ensure!(error == 0, "error code {error}");
+            Ok(())
+        };
+        std::thread::scope(|scope| {
+            let producers: Vec<_> = connections.into_iter().map(|it| scope.spawn(move || produce(it))).collect();
+            producers.into_iter().try_for_each(|producer| producer.join().expect("a producer does not panic"))
+        })?;
+        // The peak includes the pages of the program, whose number depends on the build.
+        let growth = broker.memory()?.peak - before.peak;
+        ensure!(before.own + growth < LIMIT_BYTES, "the broker grew by {growth} bytes from {before:?}");
+        witness.looks()
+    })
+}
+
+/// Requests that wait for a follower do not keep their memory, so other topics are served meanwhile.
+fn memory_limit_with_a_paused_follower() -> Result<()> {
+    let cluster = combined(3)?.settings("memory.limit.bytes=67108864\nbroker.session.timeout.ms=60000").start()?;
+    let (address, program) = (cluster[1].address(), binary()?.display().to_string());
+    for (topic, replicas) in [(TOPIC, "1:2"), (WITNESSED, "1")] {
+        let line = format!(
+            "kafka-topics --bootstrap-server {address} --create --topic {topic} --replica-assignment {replicas}"
+        );
+        said(&program, &line.split(' ').collect::<Vec<_>>())?;
+    }
+    let (replicated, alone) = (large_request(TOPIC), large_request(WITNESSED));
+    let produce = |topic: &str, request: &[u8]| {
+        let (error, _) = produced(topic, &RawConnection::to(&address)?.call(&request[4..])?)?;
+        ensure!(error == 0, "error code {error}");
+        Ok(())
+    };
+    wait_for("the topics", PATIENCE, || produce(TOPIC, &replicated).and(produce(WITNESSED, &alone)).ok())?;
+    cluster[2].signal(Signal::STOP)?;
+    // Twice the budget for requests.
+    let mut waiting = (0..16).map(|_| RawConnection::to(&address)).collect::<Result<Vec<_>>>()?;
+    waiting.iter_mut().try_for_each(|connection| connection.send(&replicated))?;
+    let segment = cluster[1].data().join(format!("{TOPIC}-0/{:020}.log", 0));
+    wait_for("the leader to write them", PATIENCE, || (segment.metadata().ok()?.len() > 17_000_000).then_some(()))?;
+    produce(WITNESSED, &alone)?;
+    cluster[2].signal(Signal::CONT)?;
+    for connection in &mut waiting {
+        let (error, _) = produced(TOPIC, &connection.answer()?)?;
+        ensure!(error == 0, "error code {error}: memory became free only when requests timed out");
+    }
+    Ok(())
 }
 
 /// Opens connections until no more are accepted. The broker must still have enough file descriptors for its logs.

@@ -3,4 +3,5 @@
 pub(crate) mod leader_hints;
 pub(crate) mod reading;
 pub(crate) mod sessions;
+pub(crate) mod waiting_room;
 pub(crate) mod watch;

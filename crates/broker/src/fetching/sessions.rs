@@ -7,9 +7,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dohle_config::MemoryBudget;
 use dohle_model::{TopicId, TopicName};
 use dohle_protocol::ErrorCode;
 use parking_lot::Mutex;
+
+use crate::fetching::waiting_room::WaitingRoom;
 
 /// No session, in requests and responses.
 const NO_SESSION: i32 = 0;
@@ -138,12 +141,26 @@ impl SessionResponse {
 
 /// All sessions of a broker.
 #[derive(Debug)]
-pub(crate) struct FetchSessions(Mutex<Cache>);
+pub(crate) struct FetchSessions {
+    cache: Mutex<Cache>,
+    /// For the fetches of consumers, with or without a session.
+    pub(crate) waiting_room: WaitingRoom,
+}
 
 impl FetchSessions {
     /// Creates a cache with at most `slots_max` sessions (`max.incremental.fetch.session.cache.slots`).
     pub(crate) fn new(slots_max: usize) -> Self {
-        Self(Mutex::new(Cache { slots_max, partitions_max: PARTITIONS_MAX, sessions: BTreeMap::new() }))
+        let cache = Cache { slots_max, partitions_max: PARTITIONS_MAX, sessions: BTreeMap::new() };
+        Self { cache: Mutex::new(cache), waiting_room: WaitingRoom::default() }
+    }
+
+    /// Applies the budget of a node whose memory is limited.
+    pub(crate) fn within(mut self, budget: Option<MemoryBudget>) -> Self {
+        if let Some(MemoryBudget { fetched_partitions, .. }) = budget {
+            self.cache.get_mut().partitions_max = PARTITIONS_MAX.min(fetched_partitions);
+            self.waiting_room = WaitingRoom::new(fetched_partitions);
+        }
+        self
     }
 
     /// Returns the partitions that a request fetches.
@@ -153,7 +170,7 @@ impl FetchSessions {
     pub(crate) fn begin(&self, request: SessionRequest, now_ms: i64) -> Result<FetchContext, ErrorCode> {
         if matches!(request.session_epoch, INITIAL_EPOCH | FINAL_EPOCH) {
             if request.session_id != NO_SESSION {
-                self.0.lock().sessions.remove(&request.session_id);
+                self.cache.lock().sessions.remove(&request.session_id);
             }
             let kind = if request.session_epoch == FINAL_EPOCH {
                 FetchKind::Sessionless
@@ -162,7 +179,7 @@ impl FetchSessions {
             };
             return Ok(FetchContext { targets: request.targets, kind });
         }
-        let session = self.0.lock().get(request.session_id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
+        let session = self.cache.lock().get(request.session_id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
         let mut locked = session.lock();
         if locked.epoch != request.session_epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
@@ -171,7 +188,7 @@ impl FetchSessions {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
         locked.update(request.targets, &request.forgotten);
-        let mut cache = self.0.lock();
+        let mut cache = self.cache.lock();
         if locked.is_empty() {
             cache.sessions.remove(&locked.id);
             return Ok(FetchContext { targets: Vec::new(), kind: FetchKind::Sessionless });
@@ -201,7 +218,7 @@ impl FetchSessions {
         match &context.kind {
             FetchKind::Sessionless => all(NO_SESSION),
             FetchKind::Full { by_id, privileged } => {
-                let mut cache = self.0.lock();
+                let mut cache = self.cache.lock();
                 let size = context.targets.len();
                 let Some(id) = cache.make_room(*privileged, size, now_ms, random_id) else { return all(NO_SESSION) };
                 let session = FetchSession::new(id, *by_id, &context.targets, found);
@@ -362,7 +379,7 @@ impl Slot {
 #[derive(Debug)]
 struct Cache {
     slots_max: usize,
-    /// For all sessions together.
+    /// For all sessions together. Those of followers may exceed it, up to `PARTITIONS_MAX`.
     partitions_max: usize,
     sessions: BTreeMap<i32, Slot>,
 }
@@ -375,8 +392,8 @@ impl Cache {
     /// Records that the session was used and now has `size` partitions. Returns false if it has become too large to
     /// keep.
     fn touch(&mut self, id: i32, size: usize, now_ms: i64) -> bool {
-        let before = self.sessions.get(&id).map_or(0, |slot| slot.size);
-        if size > before && !self.has_room_for(size - before) {
+        let (before, privileged) = self.sessions.get(&id).map_or((0, false), |slot| (slot.size, slot.privileged));
+        if size > before && !self.has_room_for(size - before, privileged) {
             return false;
         }
         if let Some(slot) = self.sessions.get_mut(&id) {
@@ -387,9 +404,9 @@ impl Cache {
     }
 
     /// Whether there is room for this many additional partitions.
-    fn has_room_for(&self, partitions: usize) -> bool {
+    fn has_room_for(&self, partitions: usize, privileged: bool) -> bool {
         let taken: usize = self.sessions.values().map(|slot| slot.size).sum();
-        taken + partitions <= self.partitions_max
+        taken + partitions <= if privileged { PARTITIONS_MAX } else { self.partitions_max }
     }
 
     fn insert(&mut self, session: FetchSession, privileged: bool, now_ms: i64) {
@@ -411,8 +428,11 @@ impl Cache {
             let evicted = self.evictable(privileged, size, now_ms)?;
             self.sessions.remove(&evicted);
         }
-        if !self.has_room_for(size) {
-            return None;
+        if !self.has_room_for(size, privileged) {
+            self.sessions.retain(|_, slot| now_ms - slot.last_used_ms <= EVICTION_MS);
+            if !self.has_room_for(size, privileged) {
+                return None;
+            }
         }
         loop {
             let id = random_id();
@@ -595,7 +615,7 @@ mod tests {
     #[test]
     fn total_number_of_partitions_is_limited() {
         let sessions = FetchSessions::new(10);
-        sessions.0.lock().partitions_max = 5;
+        sessions.cache.lock().partitions_max = 5;
         let id = open(&sessions, 3, false, 0);
         assert_eq!(open(&sessions, 3, false, 0), NO_SESSION);
         assert_ne!(open(&sessions, 1, false, 0), NO_SESSION);
@@ -603,6 +623,8 @@ mod tests {
         let grown = sessions.begin(request(id, 2, vec![target(4, 0)]), 0);
         assert_eq!(grown.unwrap_err(), ErrorCode::FetchSessionIdNotFound, "the client must send a full request");
         assert_ne!(open(&sessions, 4, false, 0), NO_SESSION, "the closed session has made room");
+        assert_ne!(open(&sessions, 4, true, 0), NO_SESSION, "a follower does not depend on consumers");
+        assert_ne!(open(&sessions, 5, false, EVICTION_MS + 1), NO_SESSION, "unused sessions make room");
     }
 
     #[test]

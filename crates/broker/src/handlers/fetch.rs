@@ -40,6 +40,8 @@ const STORAGE_ERROR_FROM: i16 = 6;
 /// How long a follower's fetch waits for records once the high watermark has moved. A response for the high watermark alone
 /// would double the requests of followers under steady traffic. Kafka lets it wait for all of `replica.fetch.wait.max.ms`.
 const HIGH_WATERMARK_DELAY: Duration = Duration::from_millis(25);
+/// How long the response to a fetch that has no room to wait is delayed at most: the default `fetch.max.wait.ms`.
+const NO_ROOM_DELAY: Duration = Duration::from_millis(500);
 
 const READ_UNCOMMITTED: i8 = 0;
 const READ_COMMITTED: i8 = 1;
@@ -94,7 +96,12 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
     if operation.is_ready() && !operation.needs_disk() {
         return Ok(Outcome::Now(pending.respond(&mut operation)));
     }
+    let counted = if operation.limits.follower.is_some() { 0 } else { operation.context.targets.len() };
+    let Some(place) = broker.fetch_sessions.waiting_room.enter(counted) else {
+        return Ok(Outcome::Later(Box::pin(respond_without_watching(pending, operation))));
+    };
     Ok(Outcome::Later(Box::pin(async move {
+        let _place = place;
         loop {
             operation.wait().await;
             operation.load().await;
@@ -103,6 +110,19 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
             }
         }
     })))
+}
+
+/// Responds with the records that exist now. If they are too few, the response is delayed, so that the consumer does not ask again at
+/// once. The response takes far less memory than the operation.
+async fn respond_without_watching(pending: PendingResponse, mut operation: FetchOperation) -> Response {
+    operation.load().await;
+    let until = (!operation.is_ready()).then(|| operation.limits.deadline.min(Instant::now() + NO_ROOM_DELAY));
+    let response = pending.respond(&mut operation);
+    drop(operation);
+    if let Some(until) = until {
+        tokio::time::sleep_until(until).await;
+    }
+    response
 }
 
 fn limits(context: &RequestContext<'_>, request: &FetchRequest) -> FetchLimits {

@@ -243,7 +243,7 @@ fn queue(
     // As in Kafka, request time does not delay a producer that gets no responses.
     let for_time = if acks == NO_ACKS { Duration::ZERO } else { context.meter.delay_for_time() };
     let delay = context.meter.charge_produced(context.size_bytes).max(for_time);
-    let response = PendingResponse {
+    let mut response = PendingResponse {
         throttle_time_ms: throttle_time_ms(delay),
         broker: Arc::clone(context.broker),
         listener: context.listener(),
@@ -265,6 +265,7 @@ fn queue(
     Outcome::Later(Box::pin(async move {
         // First polled at the end of the turn that queued the batches. By then, the appends are usually complete.
         if !completion.is_complete() {
+            response.leave_frame();
             match required_acks {
                 // Only a commit may take long, because other brokers have to replicate the records.
                 RequiredAcks::All => {
@@ -383,6 +384,13 @@ struct PendingResponse {
 }
 
 impl PendingResponse {
+    /// Lets the frame be freed once its records are written. Requests that wait for a stalled follower would otherwise hold the memory
+    /// that the producers of other partitions need.
+    fn leave_frame(&mut self) {
+        self.topics.iter_mut().for_each(ProduceTopic::leave_frame);
+        self.partitions.iter_mut().for_each(|partition| partition.records = None);
+    }
+
     /// Creates the response after all appends are complete. Without acks, a failure closes the connection, so that the
     /// client looks up the current leaders.
     fn respond(self, completion: &AppendCompletion) -> Response {

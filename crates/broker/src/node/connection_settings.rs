@@ -50,9 +50,10 @@ pub(crate) async fn connection_limits(
     let (budget, defaults) = (config.memory_budget(), ConnectionLimits::default());
     Ok(ConnectionLimits {
         request_memory_bytes_max: budget.map(|budget| budget.requests_bytes),
+        // Requests begin to wait at twice this limit.
         unsent_response_bytes_max: defaults
             .unsent_response_bytes_max
-            .min(budget.map_or(usize::MAX, |it| it.responses_bytes)),
+            .min(budget.map_or(usize::MAX, |it| it.responses_bytes / 2)),
         connections_max: limit(config.max_connections).min(room),
         inter_broker_listener: has_listener_of_its_own.then(|| config.inter_broker_listener_name.clone()),
         connection_creation_rate_max: u32::try_from(config.max_connection_creation_rate)

@@ -524,3 +524,27 @@ fn duplicate_partition_has_one_result() {
         node.shutdown().await;
     });
 }
+
+#[test]
+fn fetch_without_memory_to_wait_in_is_delayed_unless_there_are_records() {
+    simulate(15, |mut world: World| async move {
+        world.configure("memory.limit.bytes=67108864");
+        let node = world.start().await;
+        let mut client = world.connect();
+        client.create_topic(TOPIC, 1, &[]).await.unwrap();
+        let mut timed = async |partition_count, is_produced| {
+            if is_produced {
+                produce(&mut client, TOPIC, ALL, batch()).await;
+            }
+            let positions = (0..partition_count).map(|partition| position(partition, 0)).collect();
+            let request = FetchRequest { max_wait_ms: 10_000, ..fetch_request(TOPIC, Uuid::ZERO, positions) };
+            let began = Instant::now();
+            let response = fetch(&mut client, NAMES, &request).await;
+            (began.elapsed().as_millis() / 500, size(partitions(&response)[0]))
+        };
+        assert_eq!(timed(100, false).await, (20, 0));
+        assert_eq!(timed(16_385, false).await, (1, 0));
+        assert_eq!(timed(16_385, true).await, (0, batch().len()));
+        node.shutdown().await;
+    });
+}

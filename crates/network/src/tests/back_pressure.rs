@@ -92,21 +92,118 @@ async fn closing_a_connection_releases_its_reservation() {
     assert_eq!(text(&mut second).await.unwrap(), "b");
 }
 
+fn with_limited_memory(seed: u64, request_bytes: usize) -> Simulation {
+    let limits = ConnectionLimits {
+        request_memory_bytes_max: Some(request_bytes),
+        unsent_response_bytes_max: 1_000_000,
+        ..ConnectionLimits::default()
+    };
+    Simulation::with_limits(seed, limits)
+}
+
+fn large(name: &str) -> Vec<u8> {
+    request(GATHERED, &format!("now {name} {}", "x".repeat(200_000)))
+}
+
 #[tokio::test(start_paused = true)]
-async fn producer_that_stalls_within_limited_memory_delays_only_producers_and_not_for_long() {
-    let limits = ConnectionLimits { request_memory_bytes_max: Some(100_000), ..ConnectionLimits::default() };
-    let simulation = Simulation::with_limits(6, limits);
+async fn producer_that_pauses_gives_way_and_stays_connected() {
+    let simulation = with_limited_memory(6, 150_000);
+    let [mut paused, mut producer] = [(); 2].map(|()| simulation.network.connect(CLIENTS).unwrap());
+    paused.write_all(&large("a")[..50_000]).await.unwrap();
+    settle().await;
+    for _ in 0..20 {
+        let served = async { producer.write_all(&large("b")).await.map(|()| text(&mut producer)).unwrap().await };
+        assert_eq!(timeout(Duration::from_secs(3), served).await.unwrap().unwrap(), "b");
+        tokio::time::sleep(Duration::from_secs(5)).await;
+    }
+    paused.write_all(&large("a")[50_000..]).await.unwrap();
+    assert_eq!(text(&mut paused).await.unwrap(), "a");
+}
+
+#[tokio::test(start_paused = true)]
+async fn producers_on_slow_links_are_all_served() {
+    let simulation = with_limited_memory(6, 150_000);
+    let producers = [5_000, 10_000, 20_000, 50_000].map(|bytes_per_second| {
+        let mut producer = simulation.network.connect(CLIENTS).unwrap();
+        tokio::spawn(async move {
+            for part in large("a").chunks(2 * bytes_per_second) {
+                producer.write_all(part).await.unwrap();
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+            text(&mut producer).await
+        })
+    });
+    for producer in producers {
+        assert_eq!(producer.await.unwrap().unwrap(), "a");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn producer_that_cannot_give_way_delays_only_producers_and_is_disconnected_after_30_seconds() {
+    let simulation = with_limited_memory(6, 100_000);
     let [mut stalled, mut producer, mut other] = [(); 3].map(|()| simulation.network.connect(CLIENTS).unwrap());
-    let large = |name: &str| request(GATHERED, &format!("now {name} {}", "x".repeat(200_000)));
     stalled.write_all(&large("a")[..150_000]).await.unwrap();
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(simulation.server.counters().connections, 3, "nobody waits for its memory");
+    let waiting = tokio::spawn(async move {
+        producer.write_all(&large("c")).await.unwrap();
+        text(&mut producer).await
+    });
+    for padding in [0, 20_000] {
+        other.write_all(&request(SINGLE, &format!("now b {}", "x".repeat(padding)))).await.unwrap();
+        assert_eq!(timeout(Duration::from_secs(1), text(&mut other)).await.unwrap().unwrap(), "b");
+    }
+    tokio::time::sleep(Duration::from_secs(28)).await;
+    assert_eq!(simulation.server.counters().connections, 3);
+    assert_eq!(timeout(Duration::from_secs(5), waiting).await.unwrap().unwrap().unwrap(), "c");
+}
+
+#[tokio::test(start_paused = true)]
+async fn throttled_producer_does_not_delay_others() {
+    let simulation = with_limited_memory(6, 60_000);
+    let [mut throttled, mut producer] = [(); 2].map(|()| simulation.network.connect(CLIENTS).unwrap());
+    throttled.write_all(&[request(GATHERED, "throttle a 20000"), request(GATHERED, "now b")].concat()).await.unwrap();
+    assert_eq!(text(&mut throttled).await.unwrap(), "a");
+    producer.write_all(&request(GATHERED, "now c")).await.unwrap();
+    assert_eq!(timeout(Duration::from_secs(1), text(&mut producer)).await.unwrap().unwrap(), "c");
+    assert_eq!(text(&mut throttled).await.unwrap(), "b");
+}
+
+#[tokio::test(start_paused = true)]
+async fn pending_requests_beyond_the_budget_leave_each_producer_one() {
+    let simulation = with_limited_memory(6, 100_000);
+    let [mut first, mut second] = [(); 2].map(|()| simulation.network.connect(CLIENTS).unwrap());
+    for number in 0..40 {
+        first.write_all(&request(GATHERED, &format!("later {number}"))).await.unwrap();
+        settle().await;
+    }
+    assert_eq!(simulation.service.count("start"), 26);
+    second.write_all(&request(GATHERED, "now b")).await.unwrap();
+    assert_eq!(text(&mut second).await.unwrap(), "b");
+    for name in (0..40).map(|number| number.to_string()) {
+        simulation.service.saw(&format!("start {name}")).await;
+        simulation.service.release(&name);
+        assert_eq!(text(&mut first).await.unwrap(), name);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_with_large_responses_wait_for_unread_ones_if_memory_is_limited() {
+    const METADATA: i16 = 3;
+    let simulation = with_limited_memory(6, 1_000_000);
+    let mut clients = [(); 6].map(|()| simulation.network.connect(CLIENTS).unwrap());
+    for client in &mut clients {
+        client.write_all(&request(METADATA, "big a 1500000")).await.unwrap();
+        settle().await;
+    }
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert_eq!(simulation.service.count("start"), 2);
+    let mut other = simulation.network.connect(CLIENTS).unwrap();
     other.write_all(&request(SINGLE, "now b")).await.unwrap();
     assert_eq!(text(&mut other).await.unwrap(), "b");
-    assert_eq!(simulation.server.counters().connections, 3, "a small request needs none");
-    producer.write_all(&large("c")).await.unwrap();
-    assert_eq!(timeout(Duration::from_secs(5), text(&mut producer)).await.unwrap().unwrap(), "c");
-    assert_eq!(simulation.server.counters().connections, 2);
+    for reader in clients.map(|mut client| tokio::spawn(async move { text(&mut client).await })) {
+        assert_eq!(reader.await.unwrap().unwrap().len(), 1_500_000);
+    }
 }
 
 /// A peer may take its time reading its responses, until the responses of all peers exceed the memory limit.
