@@ -1,6 +1,7 @@
 //! Security that changes while a cluster runs: other key stores, and another listener for the controllers.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 
 use anyhow::{Result, ensure};
 use dohle_integration_tests::broker::binary;
@@ -19,6 +20,7 @@ pub(crate) fn trials() -> Vec<Trial> {
     };
     vec![
         trial("key_store_changes_with_a_dynamic_setting", key_store_changes_with_a_dynamic_setting),
+        trial("key_store_in_a_folder_is_read_again", key_store_in_a_folder_is_read_again),
         trial("controllers_found_a_cluster_with_an_account_each", || {
             Controllers::start(Quorum::Static, "NEW")?.create_topic(0)
         }),
@@ -80,6 +82,48 @@ fn key_store_changes_with_a_dynamic_setting() -> Result<()> {
 
     fs::remove_dir_all(format!("{root}/new/trust"))?;
     refused(configs(clients, "new", "--describe"), "security.protocol: cannot read")
+}
+
+/// The files are links, which the kubelet points to the new content of a Secret without touching their folder.
+fn key_store_in_a_folder_is_read_again() -> Result<()> {
+    let builder = combined(1)?;
+    let root = builder.folder().display().to_string();
+    for authority in ["old", "new"] {
+        dohle(&format!("certificates --out {root}/{authority} --node localhost"))?;
+        let trust = format!("ssl.truststore.type=PEM\nssl.truststore.location={root}/{authority}/localhost/ca.pem");
+        fs::write(format!("{root}/{authority}.properties"), format!("security.protocol=SSL\n{trust}"))?;
+    }
+    fs::create_dir(format!("{root}/secret"))?;
+    for (name, target) in [("tls.key", "key/node.key"), ("tls.crt", "certificate/node.pem")] {
+        symlink(format!("{root}/{target}"), format!("{root}/secret/{name}"))?;
+    }
+    let point = |part: &str, authority: &str| {
+        symlink(format!("{root}/{authority}/localhost"), format!("{root}/next"))?;
+        fs::rename(format!("{root}/next"), format!("{root}/{part}"))
+    };
+    point("key", "old")?;
+    point("certificate", "old")?;
+    let builder = builder.each(|node| node.set_host("localhost")).listener("CLIENTS", "SSL", Purpose::Clients);
+    let cluster = builder.settings(&format!("ssl.keystore.location={root}/secret")).start()?;
+    let (plain, clients) = (cluster[1].address(), cluster[1].listener("CLIENTS")?.address());
+    let list = |client: &str| {
+        dohle(&format!("kafka-topics --bootstrap-server {clients} --command-config {root}/{client}.properties --list"))
+    };
+    // A node looks at the files after every change of its settings, and otherwise only twice a minute.
+    let change = |retention_ms: u32| {
+        let broker = format!("--bootstrap-server {plain} --entity-type brokers --entity-default");
+        dohle(&format!("kafka-configs {broker} --alter --add-config log.retention.ms={retention_ms}"))
+    };
+
+    point("key", "new")?;
+    change(1_000_000)?;
+    cluster[1].wait_for_log(&["the changed certificates cannot be used"])?;
+    list("old")?;
+    point("certificate", "new")?;
+    change(2_000_000)?;
+    cluster[1].wait_for_log(&["new connections use the renewed certificates"])?;
+    list("new")?;
+    refused(list("old"), "SSL handshake failed")
 }
 
 /// Three nodes with both roles. Their listener `OLD` for controllers is open; on `NEW`, each logs in with an account of its own.
