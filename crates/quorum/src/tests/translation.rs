@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use dohle_metadata::config_resource_type::{BROKER, TOPIC};
 use dohle_metadata::{Image, PartitionImage, Replay, features};
-use dohle_model::{BrokerId, PartitionIndex, Uuid};
+use dohle_model::{BrokerId, DirectoryId, PartitionIndex, Uuid};
 use dohle_protocol::records::metadata::{
     AccessControlEntryRecord, BeginTransactionRecord, ClearElrRecord, ConfigRecord, EndTransactionRecord,
-    FeatureLevelRecord, MetadataRecord, NoOpRecord, PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord,
-    RemoveAccessControlEntryRecord, RemoveUserScramCredentialRecord, TopicRecord, UnregisterBrokerRecord,
-    ZkMigrationStateRecord,
+    FeatureLevelRecord, MetadataRecord, NoOpRecord, PartitionChangeRecord, PartitionRecord, ProducerIdsRecord,
+    RegisterBrokerRecord, RemoveAccessControlEntryRecord, RemoveUserScramCredentialRecord, TopicRecord,
+    UnregisterBrokerRecord, ZkMigrationStateRecord,
 };
 
 use super::kraft_leader::{batch, checkpoint};
@@ -91,6 +91,19 @@ fn second_record_for_a_partition_replaces_it_and_nothing_else() {
     assert_eq!(partition_of(translator.image(), 0).partition_epoch.0, 9);
     assert_eq!(partition_of(translator.image(), 1), partition_of(&before, 1));
     assert_eq!(translator.image().topic_override(&"t".into(), "retention.ms"), Some("7"));
+}
+
+#[test]
+fn replicas_change_without_directories_while_none_is_known() {
+    let mut translator = Translator::default();
+    translate(&mut translator, &[topic(), partition(0).into()]);
+    for (replicas, directories) in [(vec![1, 2, 3], None), (vec![1], None), (vec![1, 4], Some(Vec::new()))] {
+        let expected = vec![DirectoryId::MIGRATING; replicas.len()];
+        let (topic_id, replicas) = (TOPIC_ID, Some(replicas));
+        let change = PartitionChangeRecord { topic_id, partition_id: 0, replicas, directories, ..Default::default() };
+        translate(&mut translator, &[change.into()]);
+        assert_eq!(partition_of(translator.image(), 0).directories, expected);
+    }
 }
 
 #[test]

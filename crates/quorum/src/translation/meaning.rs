@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use dohle_metadata::config_resource_type::TOPIC;
 use dohle_metadata::{ConfigResource, Delta, Replay, ReplayError, features};
-use dohle_model::{BrokerId, PartitionIndex, TopicId};
+use dohle_model::{BrokerId, DirectoryId, PartitionIndex, TopicId};
 use dohle_protocol::records::metadata::{
     ConfigRecord, FeatureLevelRecord, MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord,
     RemoveAccessControlEntryRecord, RemoveTopicRecord, TopicRecord, UnregisterBrokerRecord,
@@ -69,6 +69,7 @@ impl<'a> Translation<'a> {
                 inherited.into_iter().try_for_each(|config| self.emit(config.into()))
             }
             MetadataRecord::Partition(partition) => self.set_partition(partition),
+            MetadataRecord::PartitionChange(change) => self.change_partition(change),
             MetadataRecord::ClearElr(clear) => self.clear_eligible_replicas(&clear.topic_name),
             // Kafka replaces an ACL whose id it has.
             MetadataRecord::AccessControlEntry(acl) => {
@@ -142,6 +143,23 @@ impl<'a> Translation<'a> {
             records.into_iter().try_for_each(|record| self.emit(record))?;
         }
         self.emit(partition.into())
+    }
+
+    /// Below `metadata.version` 3.7-IV2, a change of the replicas names no directories. While none is known, Kafka gives each replica an
+    /// unknown one.
+    fn change_partition(&mut self, mut change: PartitionChangeRecord) -> Result<(), ReplayError> {
+        let topic = self.replay.image().topic_by_id(TopicId(change.topic_id));
+        if let Some(current) = topic.and_then(|topic| topic.partition(PartitionIndex(change.partition_id))) {
+            let (count, are_unknown) = match &change.directories {
+                Some(named) => (named.len(), named.iter().all(|id| *id == DirectoryId::MIGRATING.0)),
+                None => (current.directories.len(), current.directories.iter().all(|id| *id == DirectoryId::MIGRATING)),
+            };
+            let replicas = change.replicas.as_ref().map_or(current.replicas.len(), Vec::len);
+            if are_unknown && count != replicas {
+                change.directories = Some(vec![DirectoryId::MIGRATING.0; replicas]);
+            }
+        }
+        self.emit(change.into())
     }
 
     /// Kafka also clears the partitions whose ISR is empty, and raises their epochs. An empty name stands for all topics.
