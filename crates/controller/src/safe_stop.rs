@@ -120,7 +120,9 @@ impl SafeStops {
     fn quorum_obstacle(&self, context: &Context<'_>, id: i32, node: &WaitingNode, now: Duration) -> Option<String> {
         let absence = |voter: i32| {
             let hands_over = |broker: &BrokerImage| broker.in_controlled_shutdown && !broker.fenced;
-            if context.image.controller(voter).is_some_and(is_stopping)
+            // An active broker belongs to a later process, whose controller may be of a release that does not register.
+            let has_returned = context.image.is_active(BrokerId(voter));
+            if (context.image.controller(voter).is_some_and(is_stopping) && !has_returned)
                 || context.image.broker(BrokerId(voter)).is_some_and(hands_over)
             {
                 return Some("is stopping or has not returned");

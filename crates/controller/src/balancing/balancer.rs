@@ -53,6 +53,8 @@ struct Lead {
     moving: BTreeSet<PartitionKey>,
     /// No move starts before this time.
     paused_until: Duration,
+    /// Nor before this one, because a user who cancels or redirects a move wants to be left alone for longer.
+    overruled_until: Duration,
     /// The throttled rates stay until this time. `dohle rebalance` replaces them, and restores them after its last move.
     rates_kept_until: Duration,
     /// What the log has last named as the reason why nothing starts.
@@ -67,6 +69,7 @@ struct Lead {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Obstacle {
     Reassignment,
+    Overruled,
     /// This broker may only be restarting.
     Absence(BrokerId),
     Pause,
@@ -76,6 +79,9 @@ impl Obstacle {
     fn describe(self) -> String {
         match self {
             Self::Reassignment => "a user's reassignment is in progress".to_owned(),
+            Self::Overruled => {
+                "a user has changed one of its moves, less than auto.balance.imbalance.duration.ms ago".to_owned()
+            }
             Self::Absence(id) => format!("broker {id} is away, for less than auto.balance.broker.absence.ms"),
             Self::Pause => "the brokers, the active controller or an assignment have changed recently".to_owned(),
         }
@@ -155,7 +161,7 @@ impl Balancer {
         lead.moving = run.moves.keys().chain(step.started.iter().map(|(key, _)| key)).copied().collect();
         if !step.cancelled.is_empty() {
             // The next plan needs reports that show the effect.
-            (lead.queue, lead.paused_until) = (None, lead.paused_until.max(now + self.settings.delay));
+            (lead.queue, lead.paused_until) = (None, now + self.settings.delay);
         }
         self.lead = Some(lead);
         let has_work = !step.started.is_empty() || !step.cancelled.is_empty() || step.removes_rates;
@@ -185,10 +191,10 @@ impl Balancer {
             lead.rates_kept_until = now + delay;
         }
         if has_user || news.of_brokers {
-            // A user who cancels or redirects a move wants to be left alone for longer.
-            let is_overruled = news.reassigned.iter().any(|key| lead.moving.contains(key));
-            let pause = if is_overruled { delay.max(imbalance_duration) } else { delay };
-            lead.paused_until = lead.paused_until.max(now + pause);
+            if news.reassigned.iter().any(|key| lead.moving.contains(key)) {
+                lead.overruled_until = now + imbalance_duration;
+            }
+            lead.paused_until = now + delay;
             (lead.queue, lead.imbalanced_since, lead.next_drain) = (None, None, now);
         }
         lead
@@ -215,6 +221,7 @@ impl Balancer {
         let is_expected = |since: Duration| self.settings.absence_max.is_some_and(|limit| now < since + limit);
         let expected = self.history.away_since.iter().find(|(_, since)| is_expected(**since));
         let obstacle = (self.history.has_foreign_moves.then_some(Obstacle::Reassignment))
+            .or((now < lead.overruled_until).then_some(Obstacle::Overruled))
             .or(expected.map(|(id, _)| Obstacle::Absence(*id)))
             .or((now < lead.paused_until).then_some(Obstacle::Pause));
         let has_work = run.trigger.is_some() || self.history.has_new_broker() || !self.history.away_since.is_empty();

@@ -7,7 +7,7 @@ use dohle_model::{BrokerId, Uuid};
 use dohle_protocol::messages::{AdmitStopRequest, ControllerRegistrationRequest};
 use proptest::prelude::*;
 
-use super::cluster::{Cluster, incarnation, registration};
+use super::cluster::{Cluster, SESSION, incarnation, registration};
 use crate::VoterContact;
 
 const NOTHING: [&str; 0] = [];
@@ -132,6 +132,18 @@ fn admitted_voter_counts_as_gone_until_its_next_process_registers() {
     assert_eq!(ask(&mut cluster, 2), [obstacle]);
     assert_eq!(ask(&mut cluster, 1), NOTHING);
     register_controller(&mut cluster, 1, 2);
+    assert_eq!(ask(&mut cluster, 2), NOTHING);
+}
+
+#[test]
+fn node_that_returns_with_a_release_whose_controller_does_not_register_counts_again() {
+    let mut cluster = controllers(&[1, 2, 3]);
+    cluster.join(1);
+    assert_eq!(ask(&mut cluster, 1), NOTHING);
+    assert!(ask(&mut cluster, 2)[0].ends_with("controller 1 is stopping or has not returned"));
+    cluster.now += SESSION;
+    let epoch = cluster.register(&registration(1, 2)).unwrap();
+    cluster.heartbeat(1, epoch, |_| {});
     assert_eq!(ask(&mut cluster, 2), NOTHING);
 }
 
