@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dohle_config::ServerConfig;
 use dohle_controller::{Controller, Requester};
-use dohle_metadata::Image;
+use dohle_metadata::{Image, features};
 use dohle_model::{BrokerEpoch, BrokerId, ProducerId};
 use dohle_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use dohle_protocol::messages::{AllocateProducerIdsRequest, DescribeQuorumRequest, DescribeQuorumResponse};
@@ -156,6 +156,12 @@ pub trait ControllerLink: Send + Sync + Debug {
 
     /// Names the host and port of the leader that this node's replica is, or has just heard from. Repeated while that holds.
     fn set_leader(&self, _address: (String, u16)) {}
+
+    /// The level of `kraft.version` that Dohle's active controller has named when the last connection to it was opened. `None` until
+    /// one has answered.
+    fn kraft_version(&self) -> Option<i16> {
+        None
+    }
 }
 
 /// The controller's decision about a request.
@@ -295,6 +301,17 @@ impl ControllerHandle {
         *self.kafka.as_ref()?.quorum.borrow()
     }
 
+    /// The level of `kraft.version` according to the controllers, if none is in this process. The settings of a broker do not tell
+    /// whether the quorum is dynamic, and the metadata only tells if a static quorum of Dohle has become so.
+    #[must_use]
+    pub fn remote_kraft_version(&self) -> Option<i16> {
+        let ControllerLocation::Remote(link) = &self.location else { return None };
+        match self.kafka_quorum() {
+            Some(quorum) => Some(quorum.kraft_version),
+            None => self.image().feature_level(features::KRAFT_VERSION).or_else(|| link.kraft_version()),
+        }
+    }
+
     /// Sends a request of this node to the controller, and returns the response.
     ///
     /// # Errors
@@ -430,6 +447,9 @@ impl ControllerHandle {
             };
             if reply.error == ErrorCode::None && reply.high_watermark > 0 {
                 return Ok(reply.high_watermark - 1);
+            }
+            if reply.error == ErrorCode::ClusterAuthorizationFailed {
+                return Err(QuorumError::Refused(reply.error));
             }
             // The follower finds the leader and its epoch.
             if Instant::now() + KAFKA_ELECTION_PAUSE >= deadline {

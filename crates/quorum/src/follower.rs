@@ -11,7 +11,7 @@ use dohle_protocol::{ErrorCode, Message, Reader};
 use dohle_seams::{Environment, RandomnessExt};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 use crate::codec;
 use crate::controller_handle::{
@@ -31,6 +31,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_millis(50);
 /// The limit of the random addition to [`RETRY`], which keeps brokers from all retrying at the same moment.
 const RETRY_JITTER_MS: u64 = 50;
+/// After a refusal, the delay doubles up to this. Kafka's controllers log a stack trace for each request that they deny.
+const RETRY_AFTER_REFUSAL_MAX: Duration = Duration::from_secs(5);
 /// How often Kafka's controllers are asked again without a delay. Finding a leader and its epoch takes that many requests.
 const REDIRECTIONS_AT_ONCE: usize = 2;
 /// The number of different failures that are logged until the next success.
@@ -69,6 +71,7 @@ impl MetadataFollower {
         let publications = Arc::new(Publications::default());
         let (failed, failure) = watch::channel(None);
         let (kafka_quorum, quorum) = watch::channel(None);
+        let start_max = Duration::from_millis(config.initial_broker_registration_timeout_ms.unsigned_abs().into());
         let following = FollowerTask {
             link: Arc::clone(&link),
             environment: environment.clone(),
@@ -81,6 +84,8 @@ impl MetadataFollower {
             followed: None,
             reported: Vec::new(),
             failures: 0,
+            after_refusal: RETRY,
+            start_deadline: Instant::now() + start_max,
             outdated: None,
         };
         let task = environment.control_runtime.spawn(async move {
@@ -128,6 +133,10 @@ struct FollowerTask {
     reported: Vec<String>,
     /// The number of failures since the last success.
     failures: usize,
+    /// The delay after the next refusal.
+    after_refusal: Duration,
+    /// When the broker gives up waiting for its first metadata.
+    start_deadline: Instant,
     /// Since when the only leader has been one from before this broker's metadata, and when it was last seen.
     outdated: Option<(Instant, Instant)>,
 }
@@ -146,6 +155,7 @@ impl FollowerTask {
                 Ok(EitherResponse::Kafka { address, response }) => self.on_kafkas_response(&address, &response),
                 Err(error) => Ok(Outcome::NoController(error.to_string())),
             };
+            let mut delay = RETRY;
             match outcome {
                 Err(reason) => return reason,
                 Ok(Outcome::Followed(kind)) => {
@@ -153,7 +163,7 @@ impl FollowerTask {
                         let offset = self.publications.image().metadata_offset();
                         tracing::info!(controllers = ?kind, offset, "following the controller's metadata");
                     }
-                    (self.failures, self.outdated) = (0, None);
+                    (self.failures, self.after_refusal, self.outdated) = (0, RETRY, None);
                     self.reported.clear();
                     continue;
                 }
@@ -167,12 +177,21 @@ impl FollowerTask {
                     if self.is_news(&error) {
                         tracing::warn!(%error, "cannot get the metadata from the controller; trying again");
                     }
+                    delay = self.after_refusal;
+                    self.after_refusal = (delay * 2).min(RETRY_AFTER_REFUSAL_MAX);
                 }
             }
             (self.failures, self.followed) = (self.failures + 1, None);
             let jitter = self.environment.randomness.below(RETRY_JITTER_MS);
-            sleep(RETRY + Duration::from_millis(jitter)).await;
+            let now = Instant::now();
+            let next = now + delay + Duration::from_millis(jitter);
+            // A start that fails should end with the controller's reason.
+            sleep_until(if now < self.start_deadline { next.min(self.start_deadline) } else { next }).await;
         }
+    }
+
+    fn has_metadata(&self) -> bool {
+        self.publications.image().metadata_offset() >= 0
     }
 
     /// Whether `failure` is still to be logged.
@@ -186,10 +205,10 @@ impl FollowerTask {
         if !self.is_news("no controller") {
             return;
         }
-        if self.publications.image().metadata_offset() < 0 {
-            tracing::info!(%error, "waiting for the controller");
-        } else {
+        if self.has_metadata() {
             tracing::warn!(%error, "lost the controller; continuing with the last metadata");
+        } else {
+            tracing::info!(%error, "waiting for the controller");
         }
     }
 
@@ -236,7 +255,17 @@ impl FollowerTask {
     }
 
     fn on_kafkas_response(&mut self, address: &Address, response: &ControllerResponse) -> Result<Outcome, String> {
-        let (leader, outcome) = match self.observer.on_response(response)? {
+        let observation = self.observer.on_response(response)?;
+        // The broker no longer waits, and must not register with Kafka before it has judged the metadata.
+        if !self.has_metadata() && Instant::now() >= self.start_deadline {
+            let reason = match &observation {
+                Observation::Failed(reason) => reason,
+                Observation::Followed(_) => "Apache Kafka's controller was still sending it",
+                Observation::Redirected { .. } | Observation::Outdated => "Apache Kafka's controllers have no leader",
+            };
+            return Err(format!("it has not arrived within initial.broker.registration.timeout.ms: {reason}"));
+        }
+        let (leader, outcome) = match observation {
             Observation::Followed(change) => {
                 // Before the change, so that its subscribers know whose it is.
                 self.kafka_quorum.send_replace(Some(self.observer.view()));

@@ -39,10 +39,9 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: ApiVersionsReq
     let apis = apis.filter(|(key, _)| context.broker.telemetry.advertises(*key));
     let apis = apis.map(|(key, range)| (key, with_unstable(key, range, config)));
     let mut response = describe(apis, &context.image, config, version);
-    // The settings of a broker do not tell whether Apache Kafka's quorum is dynamic.
-    if let Some(quorum) = context.broker.controller.kafka_quorum() {
+    if let Some(level) = context.broker.controller.remote_kraft_version() {
         response.finalized_features.retain(|feature| feature.name != features::KRAFT_VERSION);
-        let level = (quorum.kraft_version > 0).then_some((features::KRAFT_VERSION, quorum.kraft_version));
+        let level = (level > 0).then_some((features::KRAFT_VERSION, level));
         response.finalized_features.extend(finalized_features(level.into_iter()));
     }
     Answer::Now(response)

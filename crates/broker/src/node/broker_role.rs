@@ -53,6 +53,7 @@ use crate::node::listeners::{ListenError, Listeners};
 use crate::node::load_reports::report_load;
 use crate::node::publisher::MetadataPublisher;
 use crate::node::removed_directories::{self, RemovedDirectory};
+use crate::outbound::kafka_lag::DeniedTopics;
 use crate::outbound::peers::{BrokerConnections, Routes};
 use crate::sharing::dead_letters::{DeadLetterQueue, DeadLetterQueueOptions};
 use crate::sharing::{SharePartitionManager, SharePartitionManagerOptions};
@@ -257,6 +258,7 @@ fn broker_connections(
         runtime: environment.data_runtime.clone(),
         open: Arc::default(),
         suspected: Arc::default(),
+        denied_topics: DeniedTopics::default(),
     }
 }
 
@@ -314,7 +316,8 @@ fn broker_state(
         topic_creation,
         fetch_sessions: FetchSessions::new(
             usize::try_from(config.max_incremental_fetch_session_cache_slots).unwrap_or(0),
-        ),
+        )
+        .within(config.memory_budget()),
         large_batches: LargeBatchValidator::new(Arc::clone(&environment.offload)),
         telemetry,
         lag_history: Mutex::new(LagHistory::new(Instant::now())),
@@ -370,6 +373,10 @@ async fn enter_cluster(
     let deadline = Instant::now() + milliseconds(config.initial_broker_registration_timeout_ms);
     let (image, node_id) = (first_image(&mut options.metadata, deadline).await, config.node_id);
     let is_under_kafka = options.controller.kind() == ControllerKind::Kafka;
+    if is_under_kafka && image.metadata_offset() < 0 {
+        let last = "Apache Kafka's controller was still sending the metadata".to_owned();
+        return Err(RegistrationError::TimedOut { broker: node_id, last }.into());
+    }
     if !config.roles.controller {
         let listeners = options.listeners.without_host();
         options.own_host = joining::own_host(&image, node_id, &listeners, is_under_kafka, &**network).await;
@@ -392,17 +399,12 @@ async fn enter_cluster(
     let image = registered_image(&mut options.metadata, node_id, broker_epoch).await;
     if options.controller.kind() == ControllerKind::Kafka {
         tracing::info!(%broker_epoch, "joined a cluster under Apache Kafka's controllers");
-        let (logs, image, disk) =
-            (std::mem::take(&mut options.logs), Arc::clone(&image), Arc::clone(&environment.disk));
+        let (logs, image) = (std::mem::take(&mut options.logs), Arc::clone(&image));
         let prepare = move || {
-            // The metadata may have arrived only after the registration.
-            if !is_under_kafka {
-                joining::check(&image, node_id, &*disk, &logs)?;
-            }
             joining::claim_deleted_topics(&image, &logs);
-            Ok::<_, JoinRefused>(logs)
+            logs
         };
-        options.logs = environment.offload.run(prepare).await?;
+        options.logs = environment.offload.run(prepare).await;
     }
     Ok((broker_epoch, image))
 }

@@ -33,11 +33,12 @@ pub(super) fn check(
     directories: &[LogDirectory],
 ) -> Result<(), JoinRefused> {
     let mut obstacles = feature_obstacles(image.features());
-    // Opening such a log would raise its start to the first local segment, and Kafka would later delete the remote ones.
-    let tiered = image.topics().filter(|topic| is_tiered(image, &topic.name));
-    let placed = tiered.filter(|topic| topic.partitions().any(|(_, it)| it.replicas.contains(&node_id)));
-    obstacles.extend(tiering_obstacle(&placed.map(|topic| topic.name.as_str()).collect::<Vec<_>>()));
     if !image.broker(node_id).is_some_and(is_dohle_broker) {
+        // Kafka may have deleted local segments. Opening such a log would raise its start, and Kafka would later delete the remote
+        // ones. The logs of a topic that became tiered while Dohle had them are whole, and only stay offline.
+        let tiered = image.topics().filter(|topic| is_tiered(image, &topic.name));
+        let placed = tiered.filter(|topic| topic.partitions().any(|(_, it)| it.replicas.contains(&node_id)));
+        obstacles.extend(tiering_obstacle(&placed.map(|topic| topic.name.as_str()).collect::<Vec<_>>()));
         let old = directories.iter().find_map(|directory| old_segment(disk, directory));
         obstacles.extend(old.map(|path| Obstacle {
             problem: format!("{} has messages of format 0 or 1, which Dohle cannot read.", path.display()),
@@ -107,16 +108,21 @@ mod tests {
     use std::path::Path;
 
     use dohle_log::MetaProperties;
+    use dohle_metadata::features::{METADATA_VERSION, READABLE_RECORDS};
     use dohle_model::{DirectoryId, PartitionIndex, TopicId, TopicPartition, Uuid};
-    use dohle_protocol::records::metadata::{ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord};
+    use dohle_protocol::records::metadata::register_broker_record::BrokerFeature;
+    use dohle_protocol::records::metadata::{
+        ConfigRecord, MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
+    };
     use dohle_seams::simulated::SimulatedDisk;
 
     use super::*;
 
     const ORDERS: Uuid = Uuid([1; 16]);
 
-    /// A tiered topic with its replica on broker 1.
-    fn image() -> Image {
+    /// A tiered topic with its replica on broker 1, which has registered with `feature`.
+    fn image(feature: &str) -> Image {
+        let features = vec![BrokerFeature { name: feature.to_owned(), ..Default::default() }];
         let (replicas, directories) = (vec![1], vec![Uuid::ZERO]);
         let partition = PartitionRecord {
             partition_id: 0,
@@ -128,6 +134,7 @@ mod tests {
             ..Default::default()
         };
         let records = [
+            RegisterBrokerRecord { broker_id: 1, broker_epoch: 1, features, ..Default::default() }.into(),
             MetadataRecord::Topic(TopicRecord { name: "orders".to_owned(), topic_id: ORDERS }),
             MetadataRecord::Partition(partition),
             MetadataRecord::Config(ConfigRecord {
@@ -141,11 +148,12 @@ mod tests {
     }
 
     #[test]
-    fn broker_with_a_replica_of_a_tiered_topic_is_refused() {
-        let disk = SimulatedDisk::new(1);
-        let refusal = check(&image(), BrokerId(1), &*disk, &[]).unwrap_err().to_string();
+    fn replica_of_a_tiered_topic_is_an_obstacle_only_if_kafka_had_it_last() {
+        let (disk, of_kafka) = (SimulatedDisk::new(1), image(METADATA_VERSION));
+        let refusal = check(&of_kafka, BrokerId(1), &*disk, &[]).unwrap_err().to_string();
         assert!(refusal.contains("tiered topics: orders."), "{refusal}");
-        check(&image(), BrokerId(2), &*disk, &[]).unwrap();
+        check(&of_kafka, BrokerId(2), &*disk, &[]).unwrap();
+        check(&image(READABLE_RECORDS.0), BrokerId(1), &*disk, &[]).unwrap();
     }
 
     #[test]
@@ -160,7 +168,7 @@ mod tests {
             directories[0].make_partition_folder(&partition, &metadata).unwrap();
             partition
         });
-        claim_deleted_topics(&image(), &directories);
+        claim_deleted_topics(&image(METADATA_VERSION), &directories);
         let origins = partitions.map(|it| directories[0].partition_metadata(&it).unwrap().unwrap().placed_by);
         assert_eq!(origins, [None, Some(PartitionOrigin { cluster_id: "c".to_owned(), metadata_offset: 7 })]);
     }

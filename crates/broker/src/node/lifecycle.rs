@@ -49,6 +49,7 @@ fn why(error: ErrorCode) -> String {
             "another running broker has the same node.id, or has stopped less than broker.session.timeout.ms ago"
         }
         ErrorCode::UnsupportedVersion => "it does not support a feature level of the cluster",
+        ErrorCode::ClusterAuthorizationFailed => "its principal needs an ACL that allows ClusterAction on the cluster",
         _ => return error.name().to_owned(),
     };
     format!("{reason} ({})", error.name())

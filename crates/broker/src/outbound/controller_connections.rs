@@ -8,10 +8,12 @@
 //! changes a state that others may have changed in the meantime contains the epoch that it is based on.
 //!
 //! The controllers may be Apache Kafka's, and may change their kind at any time. Each connection tells its kind when it is opened.
-//! Kafka's leader is reported by the follower of the metadata, and gets its requests from [`kafka_controllers`].
+//! Only the follower of the metadata looks for Kafka's leader. Other requests wait until it has found one, as those of Kafka's brokers
+//! do: a controller that is not active logs a stack trace for a heartbeat. They take their form in [`kafka_controllers`].
 
 use std::time::Duration;
 
+use dohle_metadata::features::KRAFT_VERSION;
 use dohle_network::{Call, CallError, Client, ClientResponse};
 use dohle_protocol::messages::DescribeQuorumResponse;
 use dohle_protocol::{ApiKey, ErrorCode};
@@ -40,6 +42,11 @@ const UNTIL_ELECTED_MAX: Duration = Duration::from_millis(200);
 /// The time between questions for another active controller, while one does not answer, and how long each may take.
 const UNTIL_REPLACED: Duration = Duration::from_millis(50);
 const QUESTION_MAX: Duration = Duration::from_secs(1);
+
+/// How long a Fetch waits for a controller of Apache Kafka that is not known to lead, as in Kafka. The response may be large and the
+/// link slow, so this doubles each time that it has passed.
+const UNTIL_NEXT_VOTER: Duration = Duration::from_secs(2);
+const UNTIL_NEXT_VOTER_DOUBLINGS_MAX: u32 = 4;
 
 /// The purpose of a connection to the controller. The controller responds to the requests of a connection in order, so
 /// heartbeats need a different connection than requests that wait for new metadata.
@@ -104,8 +111,12 @@ struct Location {
     /// How often heartbeats have lost their connection. A request that only waits for its response would not notice for half a
     /// minute that the controller's machine is gone.
     losses: u64,
+    /// How often [`UNTIL_NEXT_VOTER`] has passed since the active controller has last answered.
+    silent_voters: u32,
     /// Whether the last controller that has answered as the active one is Apache Kafka's.
     is_kafkas: bool,
+    /// The level of `kraft.version` that the last active controller of Dohle has named.
+    kraft_version: Option<i16>,
 }
 
 impl Location {
@@ -122,6 +133,7 @@ impl Location {
     fn confirm(&mut self, address: &Address, is_kafkas: bool) {
         self.set_active(Some(address.clone()));
         (self.is_confirmed, self.avoided, self.signs, self.is_kafkas) = (true, None, self.signs + 1, is_kafkas);
+        self.silent_voters = 0;
     }
 
     fn has_confirmed(&self, address: &Address) -> bool {
@@ -217,6 +229,10 @@ impl ControllerConnections {
             }
             self.pool.retain(|address| *address == route.address);
             location.confirm(&route.address, route.client.is_kafkas_controller());
+            if !location.is_kafkas {
+                let feature = route.client.versions().finalized_features.iter().find(|it| it.name == KRAFT_VERSION);
+                location.kraft_version = Some(feature.map_or(0, |feature| feature.max_version_level));
+            }
             true
         });
     }
@@ -288,6 +304,27 @@ impl ControllerConnections {
                 self.pool.close(client);
                 None
             }
+            () = self.silent_voter(route), if matches!(call.api_key, ApiKey::Fetch | ApiKey::FetchSnapshot) => {
+                self.pool.close(client);
+                self.on_silence(route, false);
+                self.location.send_modify(|location| location.silent_voters += 1);
+                None
+            }
+        }
+    }
+
+    /// Resolves when a Fetch should go to another controller of Apache Kafka. Only the known leader gets heartbeats, so nothing else
+    /// notices that another one hangs.
+    async fn silent_voter(&self, route: &Route) {
+        let mut location = self.location.subscribe();
+        loop {
+            // The sender lives as long as this link.
+            let _ = location.wait_for(|now| !now.has_confirmed(&route.address)).await.map(drop);
+            let doublings = location.borrow().silent_voters.min(UNTIL_NEXT_VOTER_DOUBLINGS_MAX);
+            sleep(UNTIL_NEXT_VOTER * (1 << doublings)).await;
+            if !location.borrow().has_confirmed(&route.address) {
+                return;
+            }
         }
     }
 
@@ -313,10 +350,9 @@ impl ControllerConnections {
         })
     }
 
-    /// Whether a request may go to the controller of Apache Kafka on a route. Registration and heartbeats may look for the active one
-    /// by themselves. Others wait until it is known: for some of them, a controller that is not active logs an exception.
-    fn may_send_to_kafka(&self, route: &Route, purpose: Purpose) -> bool {
-        self.may_ask_kafka && (purpose == Purpose::Lifecycle || self.location.borrow().has_confirmed(&route.address))
+    /// Whether a request may go to the controller of Apache Kafka on a route.
+    fn may_send_to_kafka(&self, route: &Route) -> bool {
+        self.may_ask_kafka && self.location.borrow().has_confirmed(&route.address)
     }
 
     /// Sends a request to one controller after the other, beginning with that of `turn`, until one is active. Returns its answer and
@@ -354,7 +390,7 @@ impl ControllerConnections {
             };
             let is_kafkas = route.client.is_kafkas_controller();
             let substitute = for_kafka.filter(|_| is_kafkas && self.may_ask_kafka);
-            if is_kafkas && substitute.is_none() && !self.may_send_to_kafka(&route, purpose) {
+            if is_kafkas && substitute.is_none() && !self.may_send_to_kafka(&route) {
                 redirections += 1;
                 wait_or(QuorumError::NotController { leader: None }).await?;
                 continue;
@@ -449,6 +485,10 @@ impl ControllerLink for ControllerConnections {
 
     fn set_voters(&self, addresses: Vec<Address>) {
         *self.voters.lock() = addresses;
+    }
+
+    fn kraft_version(&self) -> Option<i16> {
+        self.location.borrow().kraft_version
     }
 
     fn set_leader(&self, address: Address) {

@@ -85,7 +85,7 @@ fn body_in(call: &ControllerCall, version: i16, newest: i16) -> Result<Bytes, Ca
         }
         (ApiKey::UpdateFeatures, 1) => {
             let request: UpdateFeaturesRequest = decoded(call)?;
-            (request.feature_updates.len() > 1).then_some("change several features as one")
+            (request.feature_updates.len() > 1).then_some("change several features as one. Change one at a time")
         }
         _ => Some("carry out this request"),
     };

@@ -1,6 +1,7 @@
 //! Answers DescribeLag for a leader that runs Apache Kafka, with ListOffsets. That tells no ages, so the lag in time stays unknown.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use dohle_metadata::Image;
 use dohle_model::{TopicId, TopicName};
@@ -9,6 +10,8 @@ use dohle_protocol::messages::describe_lag_request::{LagPartition, LagTopic};
 use dohle_protocol::messages::describe_lag_response::{LagPartitionResult, LagTopicResult};
 use dohle_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use dohle_protocol::messages::{DescribeLagRequest, DescribeLagResponse, ListOffsetsRequest, ListOffsetsResponse};
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 const LATEST_TIMESTAMP: i64 = -1;
 const EARLIEST_TIMESTAMP: i64 = -2;
@@ -16,6 +19,32 @@ const READ_UNCOMMITTED: i8 = 0;
 const READ_COMMITTED: i8 = 1;
 /// Asks as a consumer, which gets the high watermark and not the end of the log.
 const CONSUMER: i32 = -1;
+/// How long the offsets of a topic are not asked for after a denial.
+const DENIAL_PAUSE: Duration = Duration::from_secs(3600);
+
+/// The topics that Kafka has not let this broker describe, each with the end of its pause. ClusterAction is enough for Kafka's own
+/// brokers, and Kafka logs every denial.
+#[derive(Debug, Default)]
+pub(crate) struct DeniedTopics(Mutex<BTreeMap<TopicId, Instant>>);
+
+impl DeniedTopics {
+    fn contains(&self, topic: TopicId) -> bool {
+        self.0.lock().get(&topic).is_some_and(|end| Instant::now() < *end)
+    }
+
+    fn insert(&self, topic: TopicId, name: &TopicName) {
+        let (mut denied, now) = (self.0.lock(), Instant::now());
+        denied.retain(|_, end| now < *end);
+        if denied.is_empty() {
+            tracing::warn!(
+                topic = %name,
+                "cannot tell the lag of groups in partitions that Apache Kafka leads: allow this broker's principal Describe on \
+                 all topics. The next attempt is in an hour"
+            );
+        }
+        denied.insert(topic, now + DENIAL_PAUSE);
+    }
+}
 
 /// An offset of a partition that one request finds out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,30 +56,38 @@ pub(super) enum Bound {
 
 /// The response so far.
 #[derive(Debug)]
-pub(super) struct LagByOffsets {
+pub(super) struct LagByOffsets<'a> {
+    denied: &'a DeniedTopics,
     /// In the order of the request. A topic that has been deleted has no name.
     topics: Vec<(Option<TopicName>, LagTopicResult)>,
 }
 
-impl LagByOffsets {
+impl<'a> LagByOffsets<'a> {
     /// In this order, none is past the next one.
     pub(super) const BOUNDS: [Bound; 3] = [Bound::LogStartOffset, Bound::LastStableOffset, Bound::HighWatermark];
 
-    pub(super) fn new(request: &DescribeLagRequest, image: &Image) -> Self {
-        let partition = |asked: &LagPartition| LagPartitionResult {
+    pub(super) fn new(request: &DescribeLagRequest, image: &Image, denied: &'a DeniedTopics) -> Self {
+        let partition = |asked: &LagPartition, error: ErrorCode| LagPartitionResult {
             partition_index: asked.partition_index,
+            error_code: error.code(),
             ages_ms: vec![-1; asked.offsets.len()],
             ..LagPartitionResult::default()
         };
         let topic = |asked: &LagTopic| {
             let name = image.topic_by_id(TopicId(asked.topic_id)).map(|topic| topic.name.clone());
-            let partitions = asked.partitions.iter().map(partition).collect();
+            let error = match name {
+                None => ErrorCode::UnknownTopicOrPartition,
+                Some(_) if denied.contains(TopicId(asked.topic_id)) => ErrorCode::TopicAuthorizationFailed,
+                Some(_) => ErrorCode::None,
+            };
+            let partitions = asked.partitions.iter().map(|asked| partition(asked, error)).collect();
             (name, LagTopicResult { topic_id: asked.topic_id, partitions })
         };
-        Self { topics: request.topics.iter().map(topic).collect() }
+        Self { denied, topics: request.topics.iter().map(topic).collect() }
     }
 
-    pub(super) fn request(&self, bound: Bound) -> ListOffsetsRequest {
+    /// The request for the partitions without an error, if there are any.
+    pub(super) fn request(&self, bound: Bound) -> Option<ListOffsetsRequest> {
         let (timestamp, isolation_level) = match bound {
             Bound::LogStartOffset => (EARLIEST_TIMESTAMP, READ_UNCOMMITTED),
             Bound::LastStableOffset => (LATEST_TIMESTAMP, READ_COMMITTED),
@@ -62,10 +99,19 @@ impl LagByOffsets {
             ..ListOffsetsPartition::default()
         };
         let topics = self.topics.iter().filter_map(|(name, topic)| {
-            let partitions = topic.partitions.iter().map(partition).collect();
-            Some(ListOffsetsTopic { name: name.as_ref()?.as_str().to_owned(), partitions })
+            let open = topic.partitions.iter().filter(|result| result.error_code == ErrorCode::None.code());
+            Some(ListOffsetsTopic {
+                name: name.as_ref()?.as_str().to_owned(),
+                partitions: open.map(partition).collect(),
+            })
         });
-        ListOffsetsRequest { replica_id: CONSUMER, isolation_level, topics: topics.collect(), ..Default::default() }
+        let topics: Vec<_> = topics.filter(|topic| !topic.partitions.is_empty()).collect();
+        (!topics.is_empty()).then(|| ListOffsetsRequest {
+            replica_id: CONSUMER,
+            isolation_level,
+            topics,
+            ..Default::default()
+        })
     }
 
     /// Takes note of the response to [`request`](Self::request). A partition keeps its first error.
@@ -82,6 +128,12 @@ impl LagByOffsets {
                     continue;
                 };
                 result.error_code = answer.error_code;
+                if let Some(name) = name.as_ref()
+                    && answer.error_code == ErrorCode::TopicAuthorizationFailed.code()
+                    && !self.denied.contains(TopicId(topic.topic_id))
+                {
+                    self.denied.insert(TopicId(topic.topic_id), name);
+                }
                 match bound {
                     Bound::LogStartOffset => result.log_start_offset = answer.offset,
                     Bound::LastStableOffset => result.last_stable_offset = answer.offset,
@@ -104,19 +156,40 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn offsets_are_gathered_and_a_partition_without_all_of_them_has_an_error() {
+    /// A request for two partitions each of `orders` and of a deleted topic.
+    fn question() -> (DescribeLagRequest, Image) {
         let (orders, deleted) = (Uuid([1; 16]), Uuid([2; 16]));
         let record = MetadataRecord::Topic(TopicRecord { name: "orders".to_owned(), topic_id: orders });
         let topic = |topic_id| LagTopic {
             topic_id,
             partitions: (0..2).map(|partition_index| LagPartition { partition_index, offsets: vec![5] }).collect(),
         };
-        let request = DescribeLagRequest { topics: vec![topic(orders), topic(deleted)] };
-        let mut lag = LagByOffsets::new(&request, &Image::from_records(1, &[record]).unwrap());
+        (DescribeLagRequest { topics: vec![topic(orders), topic(deleted)] }, Image::from_records(1, &[record]).unwrap())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn denied_topic_is_not_asked_for_during_a_pause() {
+        let ((request, image), denied) = (question(), DeniedTopics::default());
+        let error_code = ErrorCode::TopicAuthorizationFailed.code();
+        let partitions = vec![ListOffsetsPartitionResponse { error_code, ..Default::default() }];
+        let topics = vec![ListOffsetsTopicResponse { name: "orders".to_owned(), partitions }];
+        let next = || LagByOffsets::new(&request, &image, &denied);
+        let mut lag = next();
+        lag.note(Bound::LogStartOffset, &ListOffsetsResponse { topics, ..Default::default() });
+        assert_eq!(lag.request(Bound::LastStableOffset), None);
+        assert_eq!(next().request(Bound::LogStartOffset), None);
+        assert_eq!(next().into_response().topics[0].partitions[1].error_code, error_code);
+        tokio::time::advance(DENIAL_PAUSE).await;
+        assert!(next().request(Bound::LogStartOffset).is_some());
+    }
+
+    #[test]
+    fn offsets_are_gathered_and_a_partition_without_all_of_them_has_an_error() {
+        let ((request, image), denied) = (question(), DeniedTopics::default());
+        let mut lag = LagByOffsets::new(&request, &image, &denied);
         let not_leader = ErrorCode::NotLeaderOrFollower.code();
         for (bound, offset) in LagByOffsets::BOUNDS.into_iter().zip([3, 7, 9]) {
-            assert_eq!(lag.request(bound).topics.len(), 1);
+            assert_eq!(lag.request(bound).unwrap().topics.len(), 1);
             let answer = |partition_index, error_code| ListOffsetsPartitionResponse {
                 partition_index,
                 error_code,

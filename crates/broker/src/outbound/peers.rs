@@ -26,7 +26,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use crate::outbound::dialer::{Destination, Dialer};
-use crate::outbound::kafka_lag::LagByOffsets;
+use crate::outbound::kafka_lag::{DeniedTopics, LagByOffsets};
 use crate::outbound::suspected_brokers::SuspectedBrokers;
 
 /// How long a broker may take to accept a connection that only tests it.
@@ -81,6 +81,7 @@ pub(crate) struct BrokerConnections {
     pub(crate) open: Arc<Mutex<IdleConnections>>,
     /// Receives the brokers that close connections or refuse them.
     pub(crate) suspected: Arc<SuspectedBrokers>,
+    pub(crate) denied_topics: DeniedTopics,
 }
 
 impl BrokerConnections {
@@ -183,9 +184,10 @@ impl BrokerConnections {
         if !self.runs_kafka(leader) {
             return self.call(leader, LAG_LANE, request, deadline).await;
         }
-        let mut lag = LagByOffsets::new(request, &self.routes.image.load());
+        let mut lag = LagByOffsets::new(request, &self.routes.image.load(), &self.denied_topics);
         for bound in LagByOffsets::BOUNDS {
-            let response = self.call(leader, LAG_LANE, &lag.request(bound), deadline).await?;
+            let Some(request) = lag.request(bound) else { break };
+            let response = self.call(leader, LAG_LANE, &request, deadline).await?;
             lag.note(bound, &response);
         }
         Ok(lag.into_response())

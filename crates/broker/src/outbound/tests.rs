@@ -18,11 +18,11 @@ use dohle_protocol::messages::api_versions_response::ApiVersion;
 use dohle_protocol::messages::broker_registration_request::Listener;
 use dohle_protocol::messages::describe_quorum_response::{PartitionData, TopicData};
 use dohle_protocol::messages::{
-    ApiVersionsResponse, BrokerRegistrationRequest, BrokerRegistrationResponse, CreateTopicsRequest,
-    DescribeQuorumResponse, FollowMetadataRequest,
+    ApiVersionsResponse, BrokerHeartbeatRequest, BrokerRegistrationRequest, BrokerRegistrationResponse,
+    CreateTopicsRequest, DescribeQuorumResponse, FetchRequest, FollowMetadataRequest,
 };
-use dohle_protocol::{ApiKey, ErrorCode, Message, Reader};
-use dohle_quorum::{ControllerCall, ControllerLink, QuorumError};
+use dohle_protocol::{ApiKey, Message, Reader};
+use dohle_quorum::{ControllerCall, ControllerLink, EitherCall, QuorumError};
 use dohle_seams::simulated::{SimulatedDisk, world};
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
@@ -89,10 +89,9 @@ impl Service for SlowController {
     }
 }
 
-/// A controller of Apache Kafka that counts registrations, and knows no other request.
+/// A controller of Apache Kafka that counts the requests after ApiVersions, and answers only registrations.
 struct KafkaController {
-    error: ErrorCode,
-    registrations: Arc<AtomicUsize>,
+    requests: Arc<AtomicUsize>,
 }
 
 impl Service for KafkaController {
@@ -104,13 +103,16 @@ impl Service for KafkaController {
         encode_response_header(&mut writer, key, header.api_version, header.correlation_id);
         if key == ApiKey::ApiVersions {
             let api = |key: ApiKey| ApiVersion { api_key: key.code(), min_version: 0, max_version: i16::MAX };
-            let api_keys = [ApiKey::Fetch, ApiKey::FetchSnapshot, ApiKey::BrokerRegistration].map(api).to_vec();
+            let keys = [ApiKey::Fetch, ApiKey::FetchSnapshot, ApiKey::BrokerRegistration, ApiKey::BrokerHeartbeat];
+            let api_keys = keys.map(api).to_vec();
             ApiVersionsResponse { api_keys, ..Default::default() }.encode(&mut writer, header.api_version);
         } else {
-            assert_eq!((key, sender), (ApiKey::BrokerRegistration, Sender::Client));
-            self.registrations.fetch_add(1, Ordering::Relaxed);
-            let response = BrokerRegistrationResponse { error_code: self.error.code(), ..Default::default() };
-            response.encode(&mut writer, header.api_version);
+            assert_eq!(sender, Sender::Client);
+            self.requests.fetch_add(1, Ordering::Relaxed);
+            if key != ApiKey::BrokerRegistration {
+                return Outcome::Later(Box::pin(std::future::pending()));
+            }
+            BrokerRegistrationResponse::default().encode(&mut writer, header.api_version);
         }
         Outcome::Now(Response::from_writer(writer))
     }
@@ -148,6 +150,21 @@ fn dialer(network: &Arc<SimulatedNetwork>, extra: &str) -> Dialer {
     Dialer::new(oauth, &ServerConfig::resolve(&settings).unwrap().0, "cluster").unwrap()
 }
 
+/// Two controllers of Apache Kafka with their numbers of requests, and a broker's link to them.
+fn kafka_quorum() -> ([(Server, Arc<AtomicUsize>); 2], ControllerConnections) {
+    let network = SimulatedNetwork::new(1);
+    let controllers = [FIRST, SECOND].map(|host| {
+        let requests = Arc::<AtomicUsize>::default();
+        (serve(listen(&network, host), KafkaController { requests: Arc::clone(&requests) }), requests)
+    });
+    let addresses = [FIRST, SECOND].map(|host| (host.to_owned(), PORT)).to_vec();
+    (controllers, ControllerConnections::new(dialer(&network, ""), addresses, "broker".to_owned(), Handle::current()))
+}
+
+fn heartbeat() -> ControllerCall {
+    ControllerCall::new(BrokerHeartbeatRequest::default(), None)
+}
+
 #[tokio::test(start_paused = true)]
 async fn waiting_request_goes_to_another_controller_but_not_to_another_address_of_the_same_one() {
     for (second_id, expected) in [(1, 1), (2, 2)] {
@@ -170,27 +187,44 @@ async fn waiting_request_goes_to_another_controller_but_not_to_another_address_o
 }
 
 #[tokio::test(start_paused = true)]
-async fn active_controller_of_kafka_is_found_and_gets_nothing_that_harms_it() {
-    let (network, registrations) = (SimulatedNetwork::new(1), Arc::<AtomicUsize>::default());
-    let _servers = [(FIRST, ErrorCode::NotController), (SECOND, ErrorCode::None)].map(|(host, error)| {
-        serve(listen(&network, host), KafkaController { error, registrations: Arc::clone(&registrations) })
-    });
-    let addresses = [FIRST, SECOND].map(|host| (host.to_owned(), PORT)).to_vec();
-    let link = ControllerConnections::new(dialer(&network, ""), addresses, "broker".to_owned(), Handle::current());
+async fn only_the_known_leader_of_kafka_gets_requests_and_none_that_harms_it() {
+    let ([(_first, at_first), (_second, at_second)], link) = kafka_quorum();
     let send = |call| link.send(call, Instant::now() + Duration::from_secs(5));
     let registration = |host: &str| {
         let listeners = vec![Listener { host: host.to_owned(), ..Default::default() }];
         ControllerCall::new(BrokerRegistrationRequest { listeners, ..Default::default() }, None)
     };
-    let answer = send(registration("b9")).await.unwrap();
-    assert_eq!(
-        BrokerRegistrationResponse::decode(&mut Reader::new(&answer.body), answer.version).unwrap().error_code,
-        0
-    );
+    for call in [registration("b9"), heartbeat()] {
+        assert!(matches!(send(call).await, Err(QuorumError::NotController { .. })));
+    }
+    let leader = (SECOND.to_owned(), PORT);
+    link.on_kafka_response(&leader, Some(leader.clone()));
+    send(registration("b9")).await.unwrap();
     for harmful in [registration(""), ControllerCall::new(FollowMetadataRequest::default(), None)] {
         assert!(matches!(send(harmful).await, Err(QuorumError::EarlierRelease(_))));
     }
-    assert_eq!(registrations.load(Ordering::Relaxed), 2);
+    assert_eq!([at_first, at_second].map(|requests| requests.load(Ordering::Relaxed)), [0, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn fetch_leaves_a_controller_of_kafka_that_hangs_and_waits_longer_for_each_next_one() {
+    let ([(_first, at_first), (_second, at_second)], link) = kafka_quorum();
+    let leader = (FIRST.to_owned(), PORT);
+    link.on_kafka_response(&leader, Some(leader.clone()));
+    let dohle = ControllerCall::new(FollowMetadataRequest::default(), None);
+    let fetch = EitherCall { dohle, kafka: ControllerCall::new(FetchRequest::default(), None), turn: 0 };
+    let requests = || [&at_first, &at_second].map(|requests| requests.load(Ordering::Relaxed));
+    let observing = async {
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(requests(), [1, 0], "the leader may take long for a large response");
+        link.send(heartbeat(), Instant::now() + Duration::from_secs(2)).await.unwrap_err();
+        for (seconds, expected) in [(1, [2, 0]), (2, [2, 1]), (2, [2, 1]), (2, [3, 1])] {
+            sleep(Duration::from_secs(seconds)).await;
+            assert_eq!(requests(), expected);
+        }
+    };
+    let (answer, ()) = tokio::join!(link.send_either(fetch, Instant::now() + Duration::from_secs(30)), observing);
+    answer.unwrap_err();
 }
 
 #[tokio::test(start_paused = true)]

@@ -187,6 +187,27 @@ fn controllers_move_to_other_ports_one_by_one() {
     wait_for_members(&mut cluster, 1, voters, &[]);
 }
 
+/// The level of `kraft.version` that a broker tells its clients.
+fn kraft_version(cluster: &mut Cluster, node: u8) -> i16 {
+    let network = Arc::clone(&cluster.network);
+    cluster.run(async move {
+        let features = connect(&network, node).await.unwrap().api_versions().await.unwrap().finalized_features;
+        features.iter().find(|feature| feature.name == "kraft.version").map_or(0, |feature| feature.max_version_level)
+    })
+}
+
+#[test]
+fn broker_tells_the_kind_of_the_quorum_whichever_way_its_file_names_the_controllers() {
+    let servers = "controller.quorum.voters=\ncontroller.quorum.bootstrap.servers=10.0.1.1:9093\n";
+    let voters = "controller.quorum.voters=1@10.0.1.1:9093\ncontroller.quorum.bootstrap.servers=\n";
+    for (level, of_controller, of_broker) in [(0, voters, servers), (1, servers, voters)] {
+        let mut cluster = Cluster::with_controllers(8, 2, 1, of_controller);
+        cluster.reconfigure(2, &format!("\n{of_broker}"));
+        cluster.start(&[1, 2]);
+        assert_eq!([1, 2].map(|node| kraft_version(&mut cluster, node)), [level; 2]);
+    }
+}
+
 #[test]
 fn static_quorum_becomes_dynamic_and_replaces_a_disk() {
     let mut cluster = Cluster::with_controllers(7, 4, 3, "");
@@ -201,6 +222,7 @@ fn static_quorum_becomes_dynamic_and_replaces_a_disk() {
         let response: UpdateFeaturesResponse = client.call(ApiKey::UpdateFeatures, 2, &request).await.unwrap();
         assert_eq!((response.error_code, response.error_message), (0, None));
     });
+    assert_eq!(kraft_version(&mut cluster, 4), 1);
     let dynamic = "controller.quorum.voters=\ncontroller.quorum.bootstrap.servers=10.0.0.1:9193,10.0.0.2:9193,10.0.0.3:9093\n\
                    controller.quorum.auto.join.enable=true\n";
     // The addresses in the log count, although the others still list the former ones.

@@ -175,7 +175,10 @@ pub(super) fn explain(error: ErrorCode, cluster_id: &str) -> String {
              broker with the id that `kafka-cluster.sh cluster-id` prints"
         ),
         ErrorCode::ClusterAuthorizationFailed => {
-            "Apache Kafka's controller denies this broker the metadata. Allow its principal ClusterAction on the cluster".to_owned()
+            "Apache Kafka's controller denies this broker the metadata, and names its principal in kafka-authorizer.log. Give this \
+             broker the account of Kafka's brokers, or run `kafka-acls.sh --add --cluster --operation ClusterAction \
+             --allow-principal PRINCIPAL`"
+                .to_owned()
         }
         error => format!("Apache Kafka's controller answers {error}"),
     }

@@ -7,12 +7,14 @@ use std::time::Duration;
 use dohle_metadata::{Image, features};
 use dohle_model::Uuid;
 use dohle_protocol::messages::follow_metadata_response::MetadataEntry;
-use dohle_protocol::messages::{FetchRequest, FetchSnapshotRequest, FollowMetadataRequest, FollowMetadataResponse};
+use dohle_protocol::messages::{
+    FetchRequest, FetchResponse, FetchSnapshotRequest, FollowMetadataRequest, FollowMetadataResponse,
+};
 use dohle_protocol::records::metadata::{
     AbortTransactionRecord, BeginTransactionRecord, EndTransactionRecord, FeatureLevelRecord, MetadataRecord,
     NoOpRecord, TopicRecord,
 };
-use dohle_protocol::{ApiKey, Message, Reader};
+use dohle_protocol::{ApiKey, ErrorCode, Message, Reader};
 use dohle_seams::RandomnessExt;
 use dohle_seams::simulated::SeededRandomness;
 use futures_util::future::BoxFuture;
@@ -60,13 +62,16 @@ struct Controllers {
     /// The epoch of voter 2 while it is cut off and stands for election again and again.
     inflated_epoch: Option<i32>,
     next_topic: u64,
+    /// The number of denied requests, while the broker lacks ClusterAction.
+    denials: Option<usize>,
 }
 
 impl Controllers {
     fn new() -> Self {
         let meanings = BTreeMap::from([(0, Meaning::default())]);
         let (log, kind) = (KraftLeader::default(), ControllerKind::Kafka);
-        let mut controllers = Self { log, meanings, kind, deposed: None, inflated_epoch: None, next_topic: 0 };
+        let mut controllers =
+            Self { log, meanings, kind, deposed: None, inflated_epoch: None, next_topic: 0, denials: None };
         controllers.elect(1, 0);
         controllers.append(&[level(features::METADATA_VERSION, 21)], Meaning::default());
         controllers.commit_all();
@@ -195,8 +200,15 @@ impl Link {
     }
 
     fn answer(&self, call: &EitherCall) -> EitherResponse {
-        let controllers = self.controllers.lock();
+        let mut controllers = self.controllers.lock();
         let voter = self.active.lock().unwrap_or(u16::try_from(call.turn % usize::from(VOTERS)).unwrap());
+        if let Some(denials) = &mut controllers.denials {
+            *denials += 1;
+            let (error_code, version) = (ErrorCode::ClusterAuthorizationFailed.code(), self.fetch_version);
+            let body = encode(&FetchResponse { error_code, ..Default::default() }, version);
+            let response = ControllerResponse { body, version, metadata_offset: None };
+            return EitherResponse::Kafka { address: (String::new(), FIRST_PORT + voter), response };
+        }
         let deposed = controllers.deposed.as_ref().filter(|deposed| deposed.id == i32::from(voter));
         let mut log = deposed.unwrap_or(&controllers.log).clone();
         if let Some(epoch) = controllers.inflated_epoch.filter(|_| voter == 2 && controllers.log.id != 2) {
@@ -343,6 +355,36 @@ fn only_the_current_feature_levels_can_stop_a_broker() {
         set(2);
         let failure = timeout(Duration::from_secs(10), follower.failed()).await.unwrap().to_string();
         assert!(failure.contains("future.version=2, which this release does not support"), "{failure}");
+    });
+}
+
+#[test]
+fn denied_broker_asks_rarely_and_goes_on_once_it_is_allowed() {
+    simulate(0, async {
+        let link = Link::new(0);
+        let follower = link.follower();
+        link.caught_up(&follower).await;
+        link.controllers.lock().denials = Some(0);
+        sleep(Duration::from_secs(100)).await;
+        {
+            let mut controllers = link.controllers.lock();
+            let denials = controllers.denials.take().unwrap();
+            assert!((20..30).contains(&denials), "{denials}");
+            controllers.create_topic();
+            controllers.commit_all();
+        }
+        link.caught_up(&follower).await;
+    });
+}
+
+#[test]
+fn start_of_a_denied_broker_ends_with_the_remedy() {
+    simulate(0, async {
+        let link = Link::new(0);
+        link.controllers.lock().denials = Some(0);
+        let follower = link.follower();
+        let failure = timeout(Duration::from_secs(61), follower.failed()).await.unwrap().to_string();
+        assert!(failure.contains("--operation ClusterAction"), "{failure}");
     });
 }
 
