@@ -1,9 +1,10 @@
-//! Safe stops and `/health/caught-up`, with real processes and signals.
+//! Safe stops, `/health/caught-up`, and nodes that form a cluster by themselves, with real processes and signals.
 
 use std::collections::BTreeMap;
+use std::fs;
 
 use anyhow::{Result, ensure};
-use dohle_integration_tests::nodes::combined;
+use dohle_integration_tests::nodes::{Builder, CLUSTER_ID, Node, Quorum, combined};
 use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::ports::free_port;
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
@@ -18,20 +19,74 @@ const SETTINGS: &str = "safe.shutdown.timeout.ms=600000\nbroker.heartbeat.interv
                         offsets.topic.num.partitions=1\n";
 
 pub(crate) fn trials() -> Vec<Trial> {
-    vec![trial_with_brokers("safe_stop::nodes_that_get_sigterm_at_once_stop_in_turn", || {
-        nodes_stop_in_turn().map(|()| Completion::Completed)
-    })]
+    vec![
+        trial_with_brokers("safe_stop::nodes_that_get_sigterm_at_once_stop_in_turn", || {
+            nodes_stop_in_turn().map(|()| Completion::Completed)
+        }),
+        trial_with_brokers("safe_stop::empty_nodes_found_one_cluster_and_a_lost_volume_joins_it", || {
+            lost_volume_joins().map(|()| Completion::Completed)
+        }),
+    ]
 }
 
-fn nodes_stop_in_turn() -> Result<()> {
+/// Three nodes, and the ports of their health checks.
+fn monitored_nodes() -> Result<(Builder, BTreeMap<i32, u16>)> {
     let mut ports = BTreeMap::new();
-    let with_monitoring = combined(3)?.settings(SETTINGS).each(|node| {
+    let nodes = combined(3)?.settings(SETTINGS).each(|node| {
         let port = *ports.entry(node.id).or_insert_with(free_port);
         node.set(&format!("monitoring.listener=127.0.0.1:{port}"));
     });
-    let mut nodes = with_monitoring.start()?;
-    let has_caught_up =
-        |id: i32| get(ports[&id], "/health/caught-up").is_ok_and(|(status, _)| status.ends_with("200 OK"));
+    Ok((nodes, ports))
+}
+
+fn passes_check(port: u16) -> bool {
+    get(port, "/health/caught-up").is_ok_and(|(status, _)| status.ends_with("200 OK"))
+}
+
+fn lost_volume_joins() -> Result<()> {
+    let (nodes, ports) = monitored_nodes()?;
+    let mut nodes = nodes.quorum(Quorum::Dynamic).build();
+    let founders = nodes.iter().map(|node| Ok(format!("{}@{}", node.id, node.listener("CONTROLLER")?.address())));
+    let founders = founders.collect::<Result<Vec<_>>>()?.join(",");
+    for node in nodes.iter_mut() {
+        node.set(&format!("cluster.id={CLUSTER_ID}\ncontroller.quorum.founders={founders}"));
+    }
+    let catches_up = |id: i32| wait_for("a node to catch up", PATIENCE, || passes_check(ports[&id]).then_some(()));
+    nodes.start_all()?;
+    nodes[1].wait_for_log(&["founded the metadata quorum"])?;
+    let observer = Observer::new(&nodes.bootstrap())?;
+    observer.create_replicated_topic("orders", 1, 3, &[])?;
+    observer.send_numbered("orders", 0, "before", 2)?;
+    nodes[1].kill();
+    observer.send_numbered("orders", 0, "without", 2)?;
+    drop(observer);
+
+    // The first founder returns alone, with an empty volume.
+    nodes.iter_mut().for_each(Node::kill);
+    fs::remove_dir_all(nodes[1].data())?;
+    nodes.spawn(1)?;
+    nodes[1].wait_for_log(&["waiting for the other founders", "node 2", "node 3"])?;
+    ensure!(!passes_check(ports[&1]), "a node without a cluster has caught up");
+    [2, 3].into_iter().try_for_each(|id| nodes.spawn(id))?;
+    [2, 3].into_iter().try_for_each(|id| nodes[id].wait_until_listening())?;
+    // The check passes over a partition until that has a leader again.
+    Observer::new(&nodes[3].address())?.send_numbered("orders", 0, "meanwhile", 2)?;
+    [1, 2, 3].into_iter().try_for_each(catches_up)?;
+    ensure!(!nodes[1].log().iter().any(|line| line.contains("founded the metadata quorum")), "a second cluster");
+
+    // The majority and min.insync.replicas now depend on its vote and on its copy.
+    nodes[2].kill();
+    let observer = Observer::new(&nodes[1].address())?;
+    observer.send_numbered("orders", 0, "after", 2)?;
+    let count = observer.records("orders")?.len();
+    ensure!(count == 8, "{count} records are left");
+    Ok(())
+}
+
+fn nodes_stop_in_turn() -> Result<()> {
+    let (nodes, ports) = monitored_nodes()?;
+    let mut nodes = nodes.start()?;
+    let has_caught_up = |id: i32| passes_check(ports[&id]);
     let observer = Observer::new(&nodes.bootstrap())?;
     observer.create_replicated_topic("orders", 1, 3, &[])?;
     let mut waiting: Vec<i32> = ports.keys().copied().collect();
