@@ -103,6 +103,11 @@ pub(super) fn section(migration: &Migration, health: &ClusterHealth) -> (String,
     let ids: BTreeSet<i32> = migration.brokers.iter().chain(&migration.voters).map(|member| member.id).collect();
     rows.extend(ids.into_iter().map(|id| vec![id.to_string(), cell(migration.broker(id)), cell(migration.voter(id))]));
     let mut text = format!("\nmigration\n{}", table(&rows));
+    // Only an active controller tells the voters. The registrations include observers, and controllers that were removed.
+    let knows_voters = matches!(health.quorum, Some(Ok(_)));
+    if !knows_voters && !migration.voters.is_empty() {
+        text.push_str("without an active controller, this may include controllers that are not voters\n");
+    }
     let forward = migration.forward();
     for (heading, step) in [("next step", &forward), ("way back", &migration.back())] {
         if let Some(step) = step {
@@ -110,7 +115,8 @@ pub(super) fn section(migration: &Migration, health: &ClusterHealth) -> (String,
         }
     }
     if let Some(id) = migration.finalized.first() {
-        let _ = writeln!(text, "\nway back: closed, because controller {id} is finalized");
+        let condition = if knows_voters { "" } else { " (unless it has been removed from the quorum)" };
+        let _ = writeln!(text, "\nway back: closed, because controller {id} was finalized or added later{condition}");
     }
     // As elsewhere in the report, a missing permission is no failure.
     let is_hidden = health.hidden.contains(&HiddenPart::Controllers);
@@ -315,6 +321,17 @@ way back: return controller 2 to Kafka
         assert_eq!(migration.voters, cluster("1D", "1K 2D 3K-").voters);
         let (text, may_go_on) = section(&migration, &health);
         assert!(!may_go_on && text.contains("convert controller 3 to Dohle\n  under way"), "{text}");
+    }
+
+    #[test]
+    fn controller_that_may_have_been_removed_does_not_close_the_way_back_for_certain() {
+        let programs = programs(Program::Dohle, Some(vec![controller(1, false, true), controller(7, false, false)]));
+        let paused = ClusterHealth { quorum: Some(Err(ClientError::TimedOut("late".to_owned()))), ..healthy() };
+        for (health, is_doubted) in [(paused, true), (healthy(), false)] {
+            let (text, _) = section(&observe(&health, &programs).unwrap(), &health);
+            assert!(text.contains("way back: closed, because controller 7"), "{text}");
+            assert_eq!([text.contains("not voters"), text.contains("unless it has been removed")], [is_doubted; 2]);
+        }
     }
 
     #[test]

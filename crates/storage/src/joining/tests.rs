@@ -4,13 +4,15 @@ use std::sync::Arc;
 use dohle_log::MetaProperties;
 use dohle_metadata::config_resource_type::{BROKER, TOPIC};
 use dohle_model::{DirectoryId, Uuid};
-use dohle_protocol::Writer;
 use dohle_protocol::record_batch::BatchBuilder;
+use dohle_protocol::records::control::VotersRecord;
+use dohle_protocol::records::control::voters_record::Voter;
 use dohle_protocol::records::metadata::register_broker_record::BrokerFeature;
 use dohle_protocol::records::metadata::{
     BeginTransactionRecord, ConfigRecord, EndTransactionRecord, FeatureLevelRecord, MetadataRecord,
     RegisterBrokerRecord, TopicRecord, ZkMigrationStateRecord,
 };
+use dohle_protocol::{Message, Writer};
 use dohle_seams::simulated::SimulatedDisk;
 
 use super::*;
@@ -193,6 +195,23 @@ fn what_changes_after_kafka_3_9_is_named() {
     let replaced = report(&[kafka(21)], &format!("{former}delegation.token.secret.key=k\n{after}=5\n"));
     for text in [replaced, report(&[kafka(30)], former)] {
         assert!(text.starts_with("[]") && !text.contains(after), "{text}");
+    }
+}
+
+#[test]
+fn controller_that_is_no_voter_is_told_so() {
+    for voter_id in [1, 2] {
+        let (mut value, mut batch) = (Writer::new(), BatchBuilder::default().control());
+        VotersRecord { version: 0, voters: vec![Voter { voter_id, ..Default::default() }] }.encode(&mut value, 0);
+        batch.record(1, Some(&[[0, 0], VotersRecord::TYPE.to_be_bytes()].concat()), Some(value.as_slice()), &[]);
+        let mut voters = batch.build().to_vec();
+        // The offset, and the epoch of the leader.
+        (voters[7], voters[15]) = (1, 1);
+        voters[12..15].fill(0);
+        let (disk, mut report) = (node(&[]), JoinReport::default());
+        put(&disk, LOG, &[log(&[]), voters].concat());
+        report.check_cluster(&*disk, &config(""), 0, &|| {});
+        assert_eq!(report.notes.iter().any(|note| note.contains("not a voter")), voter_id == 2, "{report:?}");
     }
 }
 
