@@ -255,6 +255,7 @@ impl FollowerTask {
     }
 
     fn on_kafkas_response(&mut self, address: &Address, response: &ControllerResponse) -> Result<Outcome, String> {
+        let asked_epoch = self.observer.view().leader_epoch;
         let observation = self.observer.on_response(response)?;
         // The broker no longer waits, and must not register with Kafka before it has judged the metadata.
         if !self.has_metadata() && Instant::now() >= self.start_deadline {
@@ -276,7 +277,11 @@ impl FollowerTask {
                 }
                 return Ok(Outcome::Followed(ControllerKind::Kafka));
             }
-            Observation::Redirected { leader } => (leader, Outcome::Redirected),
+            Observation::Redirected { leader } => {
+                // A leader that has resigned goes on naming itself until the next epoch.
+                let has_resigned = leader.as_ref() == Some(address) && self.observer.view().leader_epoch == asked_epoch;
+                (leader.filter(|_| !has_resigned), Outcome::Redirected)
+            }
             Observation::Outdated => {
                 self.on_outdated_leader()?;
                 (None, Outcome::Redirected)

@@ -355,6 +355,16 @@ impl ControllerConnections {
         self.may_ask_kafka && self.location.borrow().has_confirmed(&route.address)
     }
 
+    /// The error of a request that has found only controllers of Apache Kafka to which it may not go.
+    fn without_kafkas_leader(&self) -> QuorumError {
+        match self.may_ask_kafka {
+            true => {
+                QuorumError::Unreachable("no controller of Apache Kafka serves the metadata to this broker".to_owned())
+            }
+            false => QuorumError::NotController { leader: None },
+        }
+    }
+
     /// Sends a request to one controller after the other, beginning with that of `turn`, until one is active. Returns its answer and
     /// its route. If there is a request `for_kafka`, the first controller of Apache Kafka gets that instead, active or not.
     async fn send_to_active(
@@ -392,7 +402,7 @@ impl ControllerConnections {
             let substitute = for_kafka.filter(|_| is_kafkas && self.may_ask_kafka);
             if is_kafkas && substitute.is_none() && !self.may_send_to_kafka(&route) {
                 redirections += 1;
-                wait_or(QuorumError::NotController { leader: None }).await?;
+                wait_or(self.without_kafkas_leader()).await?;
                 continue;
             }
             let sent = Instant::now();

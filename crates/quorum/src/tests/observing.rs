@@ -64,14 +64,24 @@ struct Controllers {
     next_topic: u64,
     /// The number of denied requests, while the broker lacks ClusterAction.
     denials: Option<usize>,
+    /// Whether the leader refuses requests, and still names itself.
+    has_resigned: bool,
 }
 
 impl Controllers {
     fn new() -> Self {
         let meanings = BTreeMap::from([(0, Meaning::default())]);
         let (log, kind) = (KraftLeader::default(), ControllerKind::Kafka);
-        let mut controllers =
-            Self { log, meanings, kind, deposed: None, inflated_epoch: None, next_topic: 0, denials: None };
+        let mut controllers = Self {
+            log,
+            meanings,
+            kind,
+            deposed: None,
+            inflated_epoch: None,
+            next_topic: 0,
+            denials: None,
+            has_resigned: false,
+        };
         controllers.elect(1, 0);
         controllers.append(&[level(features::METADATA_VERSION, 21)], Meaning::default());
         controllers.commit_all();
@@ -184,6 +194,8 @@ impl Controllers {
 struct Link {
     controllers: Mutex<Controllers>,
     active: Mutex<Option<u16>>,
+    /// How often the follower has reported that the controller which it has asked leads.
+    confirmations: Mutex<usize>,
     random: SeededRandomness,
     fetch_version: i16,
 }
@@ -191,7 +203,13 @@ struct Link {
 impl Link {
     fn new(seed: u64) -> Arc<Self> {
         let (controllers, random) = (Mutex::new(Controllers::new()), SeededRandomness::new(seed));
-        Arc::new(Self { controllers, active: Mutex::default(), random, fetch_version: 17 + i16::from(seed % 2 == 1) })
+        Arc::new(Self {
+            controllers,
+            active: Mutex::default(),
+            confirmations: Mutex::default(),
+            random,
+            fetch_version: 17 + i16::from(seed % 2 == 1),
+        })
     }
 
     fn follower(self: &Arc<Self>) -> MetadataFollower {
@@ -219,17 +237,18 @@ impl Link {
             let body = encode(&controllers.follow(&request), version);
             return EitherResponse::Dohle(ControllerResponse { body, version, metadata_offset: None });
         }
+        let answers_as = if controllers.has_resigned { -1 } else { voter.into() };
         let size_bytes = 40 + usize::try_from(self.random.below(600)).unwrap();
         let version = if call.kafka.api_key == ApiKey::Fetch { self.fetch_version } else { 1 };
         let request = call.kafka.body(version);
         let reader = &mut Reader::new(&request);
         let body = match call.kafka.api_key {
             ApiKey::Fetch => {
-                encode(&log.fetch(voter.into(), &FetchRequest::decode(reader, version).unwrap(), size_bytes), version)
+                encode(&log.fetch(answers_as, &FetchRequest::decode(reader, version).unwrap(), size_bytes), version)
             }
             ApiKey::FetchSnapshot => {
                 let request = FetchSnapshotRequest::decode(reader, version).unwrap();
-                encode(&log.fetch_snapshot(voter.into(), &request, size_bytes), version)
+                encode(&log.fetch_snapshot(answers_as, &request, size_bytes), version)
             }
             other => panic!("{other:?} was meant for Kafka"),
         };
@@ -266,7 +285,8 @@ impl ControllerLink for Link {
         })
     }
 
-    fn on_kafka_response(&self, _: &(String, u16), leader: Option<(String, u16)>) {
+    fn on_kafka_response(&self, asked: &(String, u16), leader: Option<(String, u16)>) {
+        *self.confirmations.lock() += usize::from(leader.as_ref().is_some_and(|leader| leader.1 == asked.1));
         *self.active.lock() = leader.map(|(_, port)| port - FIRST_PORT);
     }
 }
@@ -374,6 +394,20 @@ fn denied_broker_asks_rarely_and_goes_on_once_it_is_allowed() {
             controllers.commit_all();
         }
         link.caught_up(&follower).await;
+    });
+}
+
+#[test]
+fn leader_that_has_resigned_is_not_taken_for_the_active_controller() {
+    simulate(0, async {
+        let link = Link::new(0);
+        let follower = link.follower();
+        link.caught_up(&follower).await;
+        link.controllers.lock().has_resigned = true;
+        sleep(Duration::from_millis(100)).await;
+        let before = *link.confirmations.lock();
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(*link.confirmations.lock(), before);
     });
 }
 
