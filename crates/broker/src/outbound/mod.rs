@@ -5,6 +5,7 @@ pub(crate) mod controller_connections;
 pub(crate) mod dialer;
 mod envelope;
 pub(crate) mod gathered_calls;
+mod idle_connections;
 mod kafka_controllers;
 pub(crate) mod kafka_lag;
 pub(crate) mod login;

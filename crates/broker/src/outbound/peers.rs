@@ -1,6 +1,5 @@
 //! Connections from this node to other brokers.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +25,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use crate::outbound::dialer::{Destination, Dialer};
+use crate::outbound::idle_connections::{IdleConnections, Target};
 use crate::outbound::kafka_lag::{DeniedTopics, LagByOffsets};
 use crate::outbound::suspected_brokers::SuspectedBrokers;
 
@@ -38,9 +38,6 @@ const MARKER_LANE: usize = usize::MAX - 1;
 const VERIFICATION_LANE: usize = usize::MAX - 2;
 const DEAD_LETTER_LANE: usize = usize::MAX - 3;
 const SHARE_STATE_LANE: usize = usize::MAX - 4;
-
-/// The connections without a request, by broker and lane.
-type IdleConnections = BTreeMap<(BrokerId, usize), Vec<Client>>;
 
 /// The way to other brokers: their listener for each other.
 #[derive(Clone, Debug)]
@@ -104,15 +101,13 @@ impl BrokerConnections {
     }
 
     /// Takes an idle connection out of the map, or opens one.
-    async fn client(&self, broker: BrokerId, lane: usize) -> Result<Client, PeerError> {
-        let idle = self.open.lock().get_mut(&(broker, lane)).and_then(|idle| {
-            idle.retain(|client| !client.has_ended());
-            idle.pop()
-        });
+    async fn client(&self, target: Target) -> Result<Client, PeerError> {
+        let broker = target.broker;
+        let idle = self.open.lock().take(target);
         if let Some(client) = idle {
             return Ok(client);
         }
-        let client = self.dial(broker, lane).await.map_err(|error| {
+        let client = self.dial(target).await.map_err(|error| {
             if error.kind() == io::ErrorKind::ConnectionRefused {
                 self.suspect(broker);
             }
@@ -126,7 +121,8 @@ impl BrokerConnections {
 
     /// Opens a connection. If the caller gives up first, the next one finds it idle: otherwise a request whose deadline is shorter
     /// than the handshakes would never be sent.
-    async fn dial(&self, broker: BrokerId, lane: usize) -> io::Result<Client> {
+    async fn dial(&self, target: Target) -> io::Result<Client> {
+        let broker = target.broker;
         let (host, port) = self.routes.address_of(broker)?;
         let (dialer, client_id, runtime) = (self.routes.dialer.clone(), self.client_id.clone(), self.runtime.clone());
         let destination =
@@ -135,11 +131,7 @@ impl BrokerConnections {
         self.runtime.spawn(rescuable(async move {
             let client = dialer.dial(destination, (&host, port), &client_id, &runtime).await;
             if let (Err(Ok(client)), Some(open)) = (done.send(client), open.upgrade()) {
-                let mut open = open.lock();
-                let idle = open.entry((broker, lane)).or_default();
-                if idle.is_empty() {
-                    idle.push(client);
-                }
+                open.lock().offer(target, client);
             }
         }));
         outcome.await.map_err(io::Error::other)?
@@ -152,7 +144,9 @@ impl BrokerConnections {
         request: &Q,
         deadline: Instant,
     ) -> Result<Q::Response, PeerError> {
-        let client = timeout_at(deadline, self.client(broker, lane)).await;
+        let epoch = self.routes.image.load().broker(broker).map(|registered| registered.epoch);
+        let target = Target { broker, lane, epoch };
+        let client = timeout_at(deadline, self.client(target)).await;
         let client = client.map_err(|_| PeerError(format!("no connection to broker {broker} in time")))??;
         // The metadata may lag behind a broker that has gone back to Apache Kafka, which would log an error and close the connection.
         if Q::KEY.is_own() && self.controller.kind() == ControllerKind::Kafka && !lists(&client, Q::KEY) {
@@ -162,7 +156,7 @@ impl BrokerConnections {
         // which would delay the response to the next one.
         match client.request(request, deadline).await {
             Ok(answer) => {
-                self.open.lock().entry((broker, lane)).or_default().push(client);
+                self.open.lock().put(target, client);
                 Ok(answer)
             }
             Err(error) => {

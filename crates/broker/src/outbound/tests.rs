@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_config::{ServerConfig, Settings};
+use dohle_model::{BrokerEpoch, BrokerId};
 use dohle_network::simulated::{SimulatedAcceptor, SimulatedNetwork};
 use dohle_network::{
     Acceptor, ByteStream, Connect, Connection, ConnectionLimits, ListenerOptions, Outcome, Response, Server, Service,
@@ -30,6 +31,7 @@ use tokio::time::{Instant, sleep};
 
 use super::controller_connections::ControllerConnections;
 use super::dialer::{Destination, Dialer};
+use super::idle_connections::{IdleConnections, Target};
 
 const FIRST: &str = "10.0.0.1";
 const SECOND: &str = "10.0.0.2";
@@ -195,7 +197,7 @@ async fn only_the_known_leader_of_kafka_gets_requests_and_none_that_harms_it() {
         ControllerCall::new(BrokerRegistrationRequest { listeners, ..Default::default() }, None)
     };
     for call in [registration("b9"), heartbeat()] {
-        assert!(matches!(send(call).await, Err(QuorumError::NotController { .. })));
+        assert!(matches!(send(call).await, Err(QuorumError::Unreachable(_))));
     }
     let leader = (SECOND.to_owned(), PORT);
     link.on_kafka_response(&leader, Some(leader.clone()));
@@ -225,6 +227,20 @@ async fn fetch_leaves_a_controller_of_kafka_that_hangs_and_waits_longer_for_each
     };
     let (answer, ()) = tokio::join!(link.send_either(fetch, Instant::now() + Duration::from_secs(30)), observing);
     answer.unwrap_err();
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_connection_does_not_outlive_the_registration_of_its_broker() {
+    let (network, runtime) = (SimulatedNetwork::new(1), Handle::current());
+    let _server = serve(listen(&network, FIRST), SlowController { node_id: 1, requests: Arc::default() });
+    let client = dialer(&network, "").dial(Destination::Controller, (FIRST, PORT), "broker", &runtime).await.unwrap();
+    let target = |epoch| Target { broker: BrokerId(1), lane: 0, epoch: Some(BrokerEpoch(epoch)) };
+    let mut idle = IdleConnections::default();
+    idle.offer(target(7), client);
+    let client = idle.take(target(7)).expect("the same process serves the next request");
+    idle.put(target(7), client);
+    assert!(idle.take(target(8)).is_none(), "the address of the former process may be silent");
+    assert!(idle.take(target(7)).is_none());
 }
 
 #[tokio::test(start_paused = true)]
