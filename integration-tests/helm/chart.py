@@ -33,6 +33,7 @@ MISTAKES = {
     "external.type=NodePort,external.port=30100": "would both be reached at 30100",
     "monitoring.podMonitor.enabled=true": "networkPolicy.monitoringFrom",
 }
+GROWING_POOLS = {"node-ports": "combined", "separate-roles": "broker", "pool-per-zone": "a", "one-node": "combined"}
 
 
 def render(*options: str | Path) -> str:
@@ -45,7 +46,7 @@ def check_rendering() -> None:
         check(render(ID, "-f", example) == render(ID, "-f", example), f"{example.name} renders differently each time")
     for values, reason in MISTAKES.items():
         refused(reason, "helm", "template", "dohle", CHART, "--namespace=kafka", *LEAST, "--set", values)
-    for name, pool in (("node-ports", "combined"), ("separate-roles", "broker"), ("pool-per-zone", "a")):
+    for name, pool in GROWING_POOLS.items():
         options = [ID, f"--values={CHART}/examples/{name}.yaml", "--show-only=templates/nodes.yaml"]
         before, after = render(*options), render(*options, f"--set=pools.{pool}.replicas=5")
         changes = set(after.splitlines()) - set(before.splitlines())

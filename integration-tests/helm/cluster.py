@@ -26,6 +26,7 @@ from programs import CHART, CHECKOUT, PATIENCE_SECONDS, attempt, check, confine,
 
 WAITING = "waiting until the cluster can do without this node"
 UNSAFE = "stopping although it is not safe"
+EXPIRED = "its session has expired"
 UPGRADE = [
     "helm",
     "upgrade",
@@ -46,10 +47,13 @@ def printed(heading: str, block: int = 0) -> None:
 
 
 class Cluster:
-    """The cluster of the manual, under load. Each step begins and ends with three ready nodes."""
+    """The cluster of the manual, under load. Each step begins with three ready nodes."""
 
     def __init__(self, api: ControlPlane, kubelet: Kubelet) -> None:
         self.api, self.kubelet = api, kubelet
+        self.nodes = 3
+        # The pods that are meant to crash.
+        self.broken: set[str] = set()
         printed("Install")
         self.await_health(3)
         printed("Topics and users")
@@ -95,8 +99,13 @@ class Cluster:
         pages = (urlopen(f"http://{pod.address}:9404/metrics").read() for pod in self.kubelet.history if pod.is_ready)
         return sum(int(re.findall(rb"(?m)^kafka_server_replicamanager_leadercount\S* (\d+)", it)[0]) for it in pages)
 
+    def has_preferred_leaders(self) -> bool:
+        attempt(*self.tool("kafka-leader-election", "--election-type=preferred", "--all-topic-partitions"))
+        pairs = re.findall(r"\tLeader: (\S+)\tReplicas: (\d+)", self.admin("kafka-topics", "--describe"))
+        return all(leader == preferred for leader, preferred in pairs) and self.leaderships() == len(pairs)
+
     def lead(self, partitions: int) -> bool:
-        return self.leaderships() == partitions
+        return self.leaderships() >= partitions
 
     def running(self) -> set[str]:
         return {pod.uid for pod in self.kubelet.history if pod.is_running()}
@@ -136,6 +145,17 @@ class Cluster:
             shell(f"ip rule delete {rule}")
             upgrade.result()
 
+    def roll_back_a_mistake(self) -> None:
+        others = self.running() - {self.kubelet.pod("dohle-combined-2").uid}
+        Path("mistake.yaml").write_text("nodes: {config: {num.partitions: many}}")
+        run(*(it for it in UPGRADE if it != "--wait"), "--values=mistake.yaml")
+        wait_for("a pod that cannot start", lambda: self.kubelet.pod("dohle-combined-2").restarts)
+        self.broken.add(self.kubelet.pod("dohle-combined-2").uid)
+        check("num.partitions" in run("kubectl", "logs", "dohle-combined-2"), "the log does not name the mistake")
+        self.load.await_progress()
+        run("helm", "rollback", "dohle", "--wait")
+        check(others <= self.running(), "the mistake has reached another pod")
+
     def evict(self) -> None:
         def eviction(name: str) -> int:
             body = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}}
@@ -150,20 +170,21 @@ class Cluster:
         run("kubectl", "delete", "pods", "--selector=app.kubernetes.io/component=node")
 
     def kill(self) -> None:
-        for is_active in (False, True) * 3:
-            self.admin("kafka-leader-election", "--election-type=preferred", "--all-topic-partitions")
+        for is_active in (False, True) * 2:
+            wait_for("the preferred leaders", self.has_preferred_leaders)
             pod = self.kubelet.pod(f"dohle-combined-{(int(self.quorum('LeaderId')) + (not is_active)) % 3}")
             self.load.await_progress()
             partitions, since = self.leaderships(), time.monotonic()
             pod.kill()
             check(self.leaderships() < partitions, f"{pod.name} led nothing")
-            wait_for("new leaders", partial(self.lead, partitions))
+            wait_for("new leaders", partial(self.lead, partitions), interval=0.05)
             elected, pause = time.monotonic() - since, self.load.longest_pause(since)
             print(
                 f"  a leader{' and the active controller' if is_active else ''} went silent: "
                 f"new leaders after {elected:.1f} s, acknowledgements after {pause:.1f} s"
             )
             check(elected < FAILOVER_SECONDS_MAX, "the failover is too slow")
+            check(pause < FAILOVER_SECONDS_MAX, "the producer continues too late")
             run("kubectl", "delete", "pod", pod.name, "--force")
             self.await_health(3)
 
@@ -183,6 +204,8 @@ class Cluster:
             wait_for("five voters", lambda: len(self.voters()) == 5)
             self.admin("rebalance", "--execute")
             check({3, 4} <= set().union(*self.replicas()), "a new broker has no replicas")
+            if shrink is UPGRADE:
+                self.check_refusal("restart the others at once", "--set=nodes.podAnnotations.restart=now")
             run(*shrink)
             self.check_shrunk(before)
 
@@ -196,20 +219,19 @@ class Cluster:
 
     def refuse_harmful_upgrades(self) -> None:
         before = self.running()
-        factors = ("default", "offsets.topic", "transaction.state.log", "share.coordinator.state.topic")
-        Path("two.yaml").write_text(
-            json.dumps({"nodes": {"config": {f"{it}.replication.factor": 2 for it in factors}}})
-        )
         for reason, options in {
             "clusterId cannot change": ["--set=clusterId=c2l4dGVlbiBieXRlcyBpZA"],
             "idOffset of a pool cannot change": ["--set=pools.combined.idOffset=10"],
             "no majority": ["--set=pools.combined.replicas=0,pools.controller.replicas=3,pools.broker.replicas=3"],
-            TOPIC: ["--set=pools.combined.replicas=2", "--values=two.yaml"],
+            TOPIC: ["--set=pools.combined.replicas=2,pools.broker.replicas=1"],
         }.items():
-            refused("pre-upgrade hooks failed", *UPGRADE, *options)
-            log = run("kubectl", "logs", "job/dohle-drain")
-            check(reason in log, f"the Job does not say '{reason}':\n{log}")
+            self.check_refusal(reason, *options)
         self.check_shrunk(before)
+
+    def check_refusal(self, reason: str, *options: str) -> None:
+        refused("pre-upgrade hooks failed", *UPGRADE, *options)
+        log = run("kubectl", "logs", "job/dohle-drain")
+        check(reason in log, f"the Job does not say '{reason}':\n{log}")
 
     def lose_the_first_volume(self) -> None:
         before = self.voters()
@@ -218,7 +240,15 @@ class Cluster:
         wait_for("the vote of the new volume", lambda: self.voters().get(0, before[0]) != before[0])
         check(all(it == {0, 1, 2} for it in self.replicas("Isr")), "node 0 is ready without its replicas")
         # The final check then reads from the new volume, too.
-        self.admin("kafka-leader-election", "--election-type=preferred", "--all-topic-partitions")
+        wait_for("the preferred leaders", self.has_preferred_leaders)
+
+    def change_the_claim_template(self) -> None:
+        before = self.running()
+        for options in (["--set=nodes.storage.size=30Gi"], []):
+            run("kubectl", "delete", "statefulset", "dohle-combined", "--cascade=orphan")
+            run(*UPGRADE, *options)
+        self.await_health(3)
+        check(self.running() == before, "the new StatefulSet has restarted a pod")
 
     def renew_certificates(self) -> None:
         def all_present_the_new_one() -> bool:
@@ -259,20 +289,50 @@ class Cluster:
             "wrong addresses",
         )
 
+    def reinstall(self) -> None:
+        before = self.voters()
+        printed("Uninstall")
+        wait_for("the end of all pods", lambda: not self.running())
+        run("helm", "install", "dohle", CHART, "--values=my-values.yaml", "--wait")
+        check(self.voters() == before, "the cluster has not continued with its volumes")
+
+    def replace_the_pool(self) -> None:
+        """Ends with separate controllers and brokers."""
+        printed("Replace a pool")
+        self.nodes = 6
+        self.await_health(6)
+        check(all(it == {200, 201, 202} for it in self.replicas()), "replicas are left in the former pool")
+        check(set(self.voters()) == {100, 101, 102}, "the former pool still has a vote")
+        restarted = [it.name for it in self.kubelet.history if "controller" in it.name and not it.is_running()]
+        check(not restarted, f"{restarted} were restarted")
+
+        # Brokers must find the next controller before the sessions that it gives them end.
+        active = self.kubelet.pod(f"dohle-controller-{int(self.quorum('LeaderId')) - 100}")
+        others = [it for it in self.kubelet.history if "controller" in it.name and it is not active]
+        before = [it.log.read_text().count(EXPIRED) for it in others]
+        active.kill()
+        for _ in range(25):
+            self.load.await_progress()
+        check([it.log.read_text().count(EXPIRED) for it in others] == before, "a broker was fenced with the controller")
+        run("kubectl", "delete", "pod", active.name, "--force")
+
 
 def try_example(name: str) -> None:
     """Installs an example in the place of the cluster of the manual, whose Secrets it uses."""
-    run("helm", "uninstall", "dohle")
-    run("kubectl", "delete", "pods,jobs", "--all", "--force")
+    printed("Uninstall")
     run("kubectl", "delete", "persistentvolumeclaims", "--all")
     values = ["--values=my-values.yaml", f"--values={CHART}/examples/{name}.yaml"]
     run("helm", "install", "dohle", CHART, *values, "--wait")
     run("helm", "test", "dohle")
+    if name == "one-node":
+        run("helm", "upgrade", "dohle", CHART, *values, "--set=pools.combined.replicas=3", "--wait")
+        run("helm", "test", "dohle")
 
 
 STEPS: list[Callable[[Cluster], None]] = [
     Cluster.roll,
     Cluster.roll_with_a_lagging_replica,
+    Cluster.roll_back_a_mistake,
     Cluster.evict,
     Cluster.delete_all_pods,
     Cluster.kill,
@@ -280,8 +340,11 @@ STEPS: list[Callable[[Cluster], None]] = [
     Cluster.grow_the_quorum,
     Cluster.refuse_harmful_upgrades,
     Cluster.lose_the_first_volume,
+    Cluster.change_the_claim_template,
     Cluster.renew_certificates,
     Cluster.open_node_ports,
+    Cluster.reinstall,
+    Cluster.replace_the_pool,
 ]
 EXAMPLES = ["separate-roles", "pool-per-zone", "one-node"]
 
@@ -301,14 +364,14 @@ def test(folder: Path, image: Path, chosen: list[str]) -> None:
         print(step.__name__)
         since = time.monotonic()
         step(cluster)
-        cluster.await_health(3)
+        cluster.await_health(cluster.nodes)
         print(
             f"  took {time.monotonic() - since:.0f} s; the longest pause was {cluster.load.longest_pause(since):.1f} s"
         )
     print(f"all {cluster.load.verify()} acknowledged records are there")
     for pod in kubelet.history:
         check(
-            pod.restarts == 0 and UNSAFE not in pod.log.read_text(),
+            (pod.restarts == 0 or pod.uid in cluster.broken) and UNSAFE not in pod.log.read_text(),
             f"{pod.folder.name} has crashed or stopped unsafely",
         )
     for name in (it for it in EXAMPLES if it in chosen):

@@ -82,7 +82,10 @@ class ControlPlane:
             f"--controllers={CONTROLLERS}",
             "--pvclaimbinder-sync-period=1s",
         )
-        start(self.folder / "kube-scheduler.log", "kube-scheduler", *common)
+        # The scheduler now and then misses that a claim has been bound, and would look again only after five minutes.
+        start(
+            self.folder / "kube-scheduler.log", "kube-scheduler", *common, "--pod-max-in-unschedulable-pods-duration=1s"
+        )
 
     def request(self, method: str, path: str, body: Object | None = None) -> tuple[int, Object]:
         if not hasattr(self._connections, "own"):

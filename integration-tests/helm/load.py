@@ -13,7 +13,12 @@ TOPIC = "orders"
 PARTITIONS = 12
 ROUNDS_PER_SECOND = 20
 # As the manual recommends. By default, librdkafka waits a minute for the answer of a silent broker.
-TIMEOUTS = {"socket.timeout.ms": 3000, "socket.connection.setup.timeout.ms": 1000}
+TIMEOUTS = {
+    "socket.timeout.ms": 1500,
+    "socket.connection.setup.timeout.ms": 2000,
+    "topic.metadata.refresh.interval.ms": 500,
+    "metadata.max.age.ms": 60000,
+}
 
 
 class Load:
@@ -56,6 +61,7 @@ class Load:
         self._is_stopped = True
         self._thread.join()
         check(self._producer.flush(60) == 0 and not self._errors, f"records were not acknowledged: {self._errors[:3]}")
+        self._producer.close()
         consumer = Consumer(self._settings | {"group.id": "billing", "enable.auto.commit": False})
         partitions = [TopicPartition(TOPIC, number, OFFSET_BEGINNING) for number in range(PARTITIONS)]
         stored = sum(consumer.get_watermark_offsets(partition, 60)[1] for partition in partitions)

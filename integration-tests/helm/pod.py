@@ -97,22 +97,23 @@ class Pod:
     def _run_container(self) -> int:
         process = self._process = start(self.log, *self._start_command())
         self._report("Running", {"running": {}})
-        deadline = None
+        terminated = None
         due = {"readinessProbe": 0.0, "livenessProbe": 0.0}
         failures = dict.fromkeys(due, 0)
         next_files = 0.0
         while process.poll() is None:
             now = time.monotonic()
-            if deadline is None and self.grace is not None and self._signal(signal.SIGTERM):
-                deadline = now + self.grace
-            if deadline is not None and now > deadline:
+            if terminated is None and self.grace is not None and self._signal(signal.SIGTERM):
+                terminated = now
+            # A second deletion may shorten the grace period.
+            if terminated is not None and self.grace is not None and now > terminated + self.grace:
                 self._signal(signal.SIGKILL)
             for kind, probe in ((kind, self._container.get(kind)) for kind in due):
                 if probe and now >= due[kind]:
                     due[kind] = now + probe["periodSeconds"]
                     failures[kind] = 0 if self._passes(probe) else failures[kind] + 1
                     has_failed = failures[kind] >= probe["failureThreshold"]
-                    if kind == "livenessProbe" and has_failed and deadline is None:
+                    if kind == "livenessProbe" and has_failed and terminated is None:
                         self._signal(signal.SIGKILL)
                     elif kind == "readinessProbe" and (has_failed if self.is_ready else failures[kind] == 0):
                         self.is_ready = not self.is_ready

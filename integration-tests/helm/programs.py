@@ -53,12 +53,12 @@ def start(log: Path, *words: str | Path) -> subprocess.Popen[bytes]:
         return subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
 
 
-def wait_for(what: str, look: Callable[[], T | None]) -> T:
+def wait_for(what: str, look: Callable[[], T | None], interval: float = 0.2) -> T:
     """Returns the first result of `look` that counts as true."""
     deadline = time.monotonic() + PATIENCE_SECONDS
     while not (result := look()):
         check(time.monotonic() < deadline, f"waited {PATIENCE_SECONDS} s in vain for {what}")
-        time.sleep(0.2)
+        time.sleep(interval)
     return result
 
 

@@ -42,12 +42,14 @@ nodes:
     # For the probes and Prometheus. Keep the port. If your pods have IPv6 addresses, set "[::]:9404".
     monitoring.listener: 0.0.0.0:9404
     # A killed pod refuses no connections, so only the end of its session reveals its death.
-    broker.session.timeout.ms: 3000
-    broker.heartbeat.interval.ms: 500
+    broker.session.timeout.ms: 2000
+    broker.heartbeat.interval.ms: 250
     # For the same reason, only a timeout ends a fetch from the former address of a pod, or an attempt to connect to it.
     replica.socket.timeout.ms: 5000
     socket.connection.setup.timeout.ms: 2000
     socket.connection.setup.timeout.max.ms: 5000
+    # Network volumes can stall for longer than a session, which is the default of this limit.
+    log.dir.stall.timeout.ms: 30000
     # The volumes of the controllers may take minutes to attach.
     initial.broker.registration.timeout.ms: 900000
     # How long a pod that is told to stop waits until the others can do without it. The grace period follows this value.

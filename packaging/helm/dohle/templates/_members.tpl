@@ -54,8 +54,7 @@
 {{- end -}}
 
 {{/*
-The controllers that every node asks first. They are only three, and those with the lowest ordinals, so that more controllers change
-no pod's settings.
+The controllers that every node asks first. They are only three, and those with the lowest ordinals, which are the last to leave.
 */}}
 {{- define "dohle.founders" -}}
 {{- $byOrdinal := dict -}}

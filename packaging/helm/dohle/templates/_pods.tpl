@@ -79,6 +79,9 @@ containers:
       {{- if not $isTest }}
       - name: CLUSTER_ID
         value: {{ quote .Values.clusterId }}
+      - name: CONTROLLER_TEMPLATES
+        value: |
+          {{- include "dohle.controllerTemplates" . | trim | nindent 10 }}
       - name: DOMAIN
         value: {{ include "dohle.domain" . }}
       - name: FOUNDERS

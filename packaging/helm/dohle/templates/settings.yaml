@@ -7,6 +7,8 @@ data:
   id: {{ quote .Values.clusterId }}
   members: |
     {{- include "dohle.memberLines" . | trim | nindent 4 }}
+  controller-templates: |
+    {{- include "dohle.controllerTemplates" . | trim | nindent 4 }}
   {{- if .Values.external.type }}
   external.properties: |
     {{- range include "dohle.brokers" . | fromJsonArray }}
