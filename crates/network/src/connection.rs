@@ -27,6 +27,7 @@ pub struct Connection {
     previous_api_key: AtomicI16,
     /// One value of each type. There are few.
     kept: Mutex<Vec<(TypeId, Box<dyn Any + Send>)>>,
+    pub(crate) is_memory_limited: bool,
 }
 
 impl Connection {
@@ -42,7 +43,14 @@ impl Connection {
             waiting_frames: OnceLock::new(),
             previous_api_key: AtomicI16::new(-1),
             kept: Mutex::default(),
+            is_memory_limited: false,
         }
+    }
+
+    /// Whether Produce frames count against a budget for as long as a slice of them exists.
+    #[must_use]
+    pub fn is_memory_limited(&self) -> bool {
+        self.is_memory_limited
     }
 
     /// What is known about the client, for the server's list of connections.

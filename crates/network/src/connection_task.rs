@@ -157,6 +157,8 @@ impl<S: Service> ConnectionTask<S> {
         held: HeldShares,
         idle_max: Option<Duration>,
     ) -> Self {
+        let mut output = Output::default();
+        output.cuts_parts = held.limited.is_some();
         Self {
             service,
             connection,
@@ -166,7 +168,7 @@ impl<S: Service> ConnectionTask<S> {
             pending: VecDeque::new(),
             pending_overlaps: true,
             pending_bytes: 0,
-            output: Output::default(),
+            output,
             held,
             held_timer: None,
             unsent_since: None,
@@ -600,7 +602,7 @@ impl<S: Service> ConnectionTask<S> {
                 Poll::Pending => self.last_active = Instant::now(),
             }
         }
-        if waits_for_memory || !reads {
+        if self.held.limited.is_some() && (waits_for_memory || !reads) {
             self.stream.pause_reading();
         }
         let is_read = reads && self.ending.is_none();

@@ -65,6 +65,8 @@ pub(crate) struct Output {
     reads_regions: bool,
     /// Whether files are read in small pieces, because the responses of all connections take too much memory.
     pub(crate) is_short_of_memory: bool,
+    /// Whether parts that are in memory are then written in small pieces, too.
+    pub(crate) cuts_parts: bool,
     /// What the stream has not taken of the last write. The next one must not be shorter, because TLS may have encrypted it.
     offered_bytes: usize,
 }
@@ -178,7 +180,7 @@ impl Output {
             }
         }
         // TLS keeps an encrypted copy of what the peer does not read.
-        let is_cut = self.is_short_of_memory && gathered > target;
+        let is_cut = self.cuts_parts && self.is_short_of_memory && gathered > target;
         if is_cut {
             gathered = target;
         }
@@ -305,7 +307,7 @@ mod tests {
 
     #[test]
     fn shortage_makes_writes_small_once_the_earlier_one_is_complete() {
-        let mut output = Output::default();
+        let mut output = Output { cuts_parts: true, ..Output::default() };
         (0..3).for_each(|_| output.push(Bytes::from(vec![1; GATHER_BYTES / 2]), Vec::new()));
         let mut stream = Taking { bytes_max: 1000, taken: Vec::new(), parts: Vec::new() };
         let mut context = Context::from_waker(std::task::Waker::noop());

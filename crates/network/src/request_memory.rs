@@ -132,7 +132,12 @@ impl RequestMemory {
 
     /// Removes a connection from the line.
     fn forget(&self, connection_id: u64) {
-        let wish = self.waiters.lock().wishes.remove(&connection_id);
+        let wish = {
+            let mut waiters = self.waiters.lock();
+            // The connection may join again, and would be served at both places.
+            waiters.line.retain(|id| *id != connection_id);
+            waiters.wishes.remove(&connection_id)
+        };
         self.release(if let Some((granted, None)) = wish { granted } else { 0 });
     }
 }
@@ -368,6 +373,22 @@ mod tests {
         assert!(room(&mut third, &PRODUCE, 100).is_pending(), "the first one had begun earlier");
         first.set_aside(0);
         assert!(room(&mut third, &PRODUCE, 100).is_ready());
+    }
+
+    #[test]
+    fn connection_that_joins_the_line_again_is_served_once() {
+        let [mut first, mut second, mut third] = shares(true);
+        let memory = Arc::clone(&first.memory);
+        let small =
+            |share: &mut RequestShare| share.poll_room(&PRODUCE, 10, 10, &mut Context::from_waker(Waker::noop()));
+        assert!(room(&mut first, &PRODUCE, 100).is_ready());
+        assert!(small(&mut second).is_pending() && small(&mut third).is_pending());
+        third.set_aside(0);
+        assert!(small(&mut third).is_pending());
+        drop(first);
+        assert!(small(&mut second).is_ready() && small(&mut third).is_ready());
+        drop((second, third));
+        assert_eq!(memory.available.load(SeqCst), 100);
     }
 
     #[test]

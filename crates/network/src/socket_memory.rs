@@ -1,7 +1,7 @@
 //! The memory for the buffers of sockets, which counts towards the limit of a container with version 2 of cgroups.
 //!
 //! The kernel enlarges the buffers of a busy connection to megabytes, and they fill when one end is slower than the other. It may do so
-//! until the sizes add up to half of the budget. From then on, a buffer that grows gets a fixed size: its part of what is left.
+//! until the sizes add up to half of the budget. From then on, a buffer that outgrows its part of what is left is fixed at that size.
 //! Connections that only carry small messages take no part.
 //!
 //! A buffer for receiving must not become smaller than what the peer was told it may send. The kernel would drop bytes, and the peer
@@ -98,9 +98,10 @@ impl SocketShare {
         let is_new = usize::from(self.size_bytes == 0);
         let count = buffer_count.fetch_add(is_new, Relaxed) + is_new;
         let (before, used) = (self.counted_bytes(), used_bytes.load(Relaxed));
-        if used + size_bytes - before > limit_bytes / 2 {
-            let part = self.size_min_bytes() + before + limit_bytes.saturating_sub(used) / (count + 1);
-            stream.fix_buffer_size(self.buffer, size_bytes.min(part));
+        let part = self.size_min_bytes() + before + limit_bytes.saturating_sub(used) / (count + 1);
+        if used + size_bytes - before > limit_bytes / 2 && size_bytes > part {
+            // The result is smaller if `net.core.rmem_max` or `wmem_max` is. By default, they allow twice the size that Kafka uses.
+            stream.fix_buffer_size(self.buffer, part);
             size_bytes = stream.buffer_size(self.buffer).unwrap_or(part);
             self.is_fixed = true;
         }
@@ -123,6 +124,19 @@ mod tests {
 
     use super::*;
     use crate::tcp::TcpByteStream;
+
+    #[tokio::test]
+    async fn buffer_below_its_part_is_left_to_the_kernel() {
+        let memory = Arc::new(SocketMemory::new(1 << 30));
+        memory.used_bytes.store(600 << 20, Relaxed);
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let mut stream = TcpByteStream::new(TcpStream::connect(address).await.unwrap(), address).unwrap();
+        for mut share in memory.admit(&mut stream, 100) {
+            share.carries(BULK_BYTES, &mut stream);
+            assert!(share.size_bytes > 0 && !share.is_fixed, "{share:?}");
+        }
+    }
 
     #[tokio::test]
     async fn buffers_keep_their_size_until_half_of_the_budget_is_used_and_never_exceed_it() {

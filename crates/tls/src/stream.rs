@@ -367,7 +367,10 @@ impl ByteStream for TlsStream {
     }
 
     fn pause_reading(&mut self) {
-        self.received = BytesMut::from(&self.received[..]);
+        // A buffer that is well filled has little to free.
+        if self.received.len() <= RECEIVED_BYTES_MAX / 4 {
+            self.received = BytesMut::from(&self.received[..]);
+        }
     }
 
     fn buffer_size(&self, buffer: SocketBuffer) -> Option<usize> {

@@ -262,10 +262,13 @@ fn queue(
         };
         return outcome.with_throttle(delay);
     }
+    let is_memory_limited = context.connection.is_memory_limited();
     Outcome::Later(Box::pin(async move {
         // First polled at the end of the turn that queued the batches. By then, the appends are usually complete.
         if !completion.is_complete() {
-            response.leave_frame();
+            if is_memory_limited {
+                response.leave_frame();
+            }
             match required_acks {
                 // Only a commit may take long, because other brokers have to replicate the records.
                 RequiredAcks::All => {
