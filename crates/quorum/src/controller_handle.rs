@@ -435,9 +435,11 @@ impl ControllerHandle {
             // Kafka's leader may have answered a change before the follower has noticed that it leads. Unlike DescribeQuorum, a Fetch
             // needs no right that a broker may lack.
             let (_, point) = self.image_with_point();
-            let end = Position { offset: point.offset + 1, epoch: i32::try_from(point.epoch.max(0)).unwrap_or(0) };
-            let leader_epoch = self.kafka_quorum().map_or(end.epoch, |quorum| quorum.leader_epoch);
-            let probe = messages::probe(&kafka.cluster_id, leader_epoch, end);
+            let own_epoch = i32::try_from(point.epoch.max(0)).unwrap_or(0);
+            let leader_epoch = self.kafka_quorum().map_or(own_epoch, |quorum| quorum.leader_epoch);
+            // For an offset within its log, the leader would send all records from there, once more for each waiting client.
+            let past_the_end = Position { offset: i64::MAX, epoch: leader_epoch };
+            let probe = messages::probe(&kafka.cluster_id, leader_epoch, past_the_end);
             let call = EitherCall { dohle: question.clone(), kafka: probe, turn };
             let reply = match link.send_either(call, deadline).await? {
                 EitherResponse::Dohle(response) => return last_committed(&response),
