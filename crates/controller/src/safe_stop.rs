@@ -19,6 +19,9 @@ use crate::sessions::Sessions;
 
 /// The feature in the registration of a controller whose stop has been admitted. Clients never see it.
 const STOPPING: &str = "dohle.stopping";
+/// The highest level of [`STOPPING`] if the process is only a controller, and if it is a broker as well.
+const ALONE: i16 = 1;
+const WITH_BROKER: i16 = 2;
 
 /// The number of partitions that a response names.
 const NAMED_MAX: usize = 10;
@@ -102,7 +105,8 @@ impl SafeStops {
             return Decision::unchanged(AdmitStopResponse { obstacles, ..Default::default() });
         }
 
-        let mut records: Vec<MetadataRecord> = unmarked.map(stopping_record).into_iter().collect();
+        let level = if broker.is_some() { WITH_BROKER } else { ALONE };
+        let mut records: Vec<MetadataRecord> = unmarked.map(|it| stopping_record(it, level)).into_iter().collect();
         if let Some(broker) = broker.filter(|broker| !broker.in_controlled_shutdown) {
             records.extend(shutdown_records(context, broker));
         }
@@ -120,9 +124,11 @@ impl SafeStops {
     fn quorum_obstacle(&self, context: &Context<'_>, id: i32, node: &WaitingNode, now: Duration) -> Option<String> {
         let absence = |voter: i32| {
             let hands_over = |broker: &BrokerImage| broker.in_controlled_shutdown && !broker.fenced;
-            // An active broker belongs to a later process, whose controller may be of a release that does not register.
-            let has_returned = context.image.is_active(BrokerId(voter));
-            if (context.image.controller(voter).is_some_and(is_stopping) && !has_returned)
+            // If the broker has stopped too, an active one belongs to a later process, whose controller may be of a release that does
+            // not register. The broker of a split node has the same id, but says nothing about its controller.
+            let has_returned = |level| level == WITH_BROKER && context.image.is_active(BrokerId(voter));
+            let mark = context.image.controller(voter).and_then(|it| it.features.get(STOPPING));
+            if mark.is_some_and(|range| !has_returned(range.max))
                 || context.image.broker(BrokerId(voter)).is_some_and(hands_over)
             {
                 return Some("is stopping or has not returned");
@@ -208,7 +214,7 @@ fn is_stopping(controller: &ControllerImage) -> bool {
 }
 
 /// Repeats the registration of a controller, with [`STOPPING`].
-fn stopping_record(controller: &ControllerImage) -> MetadataRecord {
+fn stopping_record(controller: &ControllerImage, level: i16) -> MetadataRecord {
     let end_points = controller.endpoints.iter().map(|endpoint| ControllerEndpoint {
         name: endpoint.name.clone(),
         host: endpoint.host.clone(),
@@ -216,7 +222,7 @@ fn stopping_record(controller: &ControllerImage) -> MetadataRecord {
         security_protocol: endpoint.security_protocol,
     });
     let features = controller.features.iter().map(|(name, range)| (name.as_str(), range.min, range.max));
-    let features = features.chain([(STOPPING, 0, 1)]).map(|(name, min, max)| ControllerFeature {
+    let features = features.chain([(STOPPING, 0, level)]).map(|(name, min, max)| ControllerFeature {
         name: name.to_owned(),
         min_supported_version: min,
         max_supported_version: max,

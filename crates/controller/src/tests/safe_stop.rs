@@ -148,6 +148,21 @@ fn node_that_returns_with_a_release_whose_controller_does_not_register_counts_ag
 }
 
 #[test]
+fn active_broker_of_a_split_node_does_not_stand_in_for_its_controller() {
+    let mut cluster = controllers(&[1, 2, 3]);
+    cluster.join(1);
+    let request = AdmitStopRequest {
+        node_id: 1,
+        broker_epoch: -1,
+        controller_incarnation_id: incarnation(1),
+        min_insync_replicas: 2,
+    };
+    assert!(cluster.controller.admit_stop(&request, cluster.now).is_admitted);
+    cluster.commit();
+    assert!(ask(&mut cluster, 2)[0].ends_with("controller 1 is stopping or has not returned"));
+}
+
+#[test]
 fn voters_count_only_if_they_answer_and_have_the_log() {
     let mut cluster = controllers(&[1, 2, 3]);
     follow_voters(&mut cluster, &[1, 2, 3], &[1, 2]);
