@@ -1,13 +1,17 @@
 //! Lets root run the commands that convert metadata for a service that runs as another user.
 
+use std::ffi::OsStr;
+use std::fs::Metadata;
 use std::io;
-use std::os::unix::fs::{MetadataExt, lchown};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use anyhow::Context;
 use dohle_quorum::METADATA_FOLDER;
-use dohle_seams::Disk;
-use dohle_seams::live::LiveDisk;
+use rustix::fs::{AtFlags, CWD, Dir, FileType, Gid, Mode, OFlags, Uid, chownat, openat, statat};
+use rustix::io::Errno;
 
 const ROOT: u32 = 0;
 
@@ -19,29 +23,35 @@ const ROOT: u32 = 0;
 pub(crate) fn keep(directory: &Path, command: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
     let result = command();
     let Ok(owner) = std::fs::metadata(directory.join("meta.properties")) else { return result };
-    if owner.uid() == ROOT {
+    if owner.uid() == ROOT || !rustix::process::geteuid().is_root() {
         return result;
     }
     let given =
-        [".lock", METADATA_FOLDER].iter().try_for_each(|name| give(&directory.join(name), owner.uid(), owner.gid()));
+        [".lock", METADATA_FOLDER].iter().try_for_each(|name| give(CWD, directory.join(name).as_os_str(), &owner));
     result.and(given.with_context(|| format!("cannot give the files in {} back to their owner", directory.display())))
 }
 
-/// Follows no links.
-fn give(path: &Path, user: u32, group: u32) -> io::Result<()> {
-    let facts = match std::fs::symlink_metadata(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+/// The owner may change the tree meanwhile, to get files of root from elsewhere. So this works relative to open folders, follows no
+/// symbolic link, and leaves files alone that have a second name. It opens no other file, because closing one would release its lock.
+fn give(folder: BorrowedFd<'_>, name: &OsStr, owner: &Metadata) -> io::Result<()> {
+    let facts = match statat(folder, name, AtFlags::SYMLINK_NOFOLLOW) {
+        Err(Errno::NOENT) => return Ok(()),
         other => other?,
     };
-    if facts.uid() == ROOT {
-        match lchown(path, Some(user), Some(group)) {
-            // Only root may give files away, so this process has not created the file.
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(()),
-            other => other?,
-        }
+    let is_folder = FileType::from_raw_mode(facts.st_mode) == FileType::Directory;
+    if facts.st_uid == ROOT && (is_folder || facts.st_nlink == 1) {
+        let (user, group) = (Uid::from_raw(owner.uid()), Gid::from_raw(owner.gid()));
+        chownat(folder, name, Some(user), Some(group), AtFlags::SYMLINK_NOFOLLOW)?;
     }
-    if facts.is_dir() {
-        LiveDisk.list(path)?.iter().try_for_each(|entry| give(&path.join(&entry.name), user, group))?;
+    if is_folder {
+        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let inner = openat(folder, name, flags, Mode::empty())?;
+        for entry in Dir::read_from(&inner)? {
+            match entry?.file_name().to_bytes() {
+                b"." | b".." => {}
+                name => give(inner.as_fd(), OsStr::from_bytes(name), owner)?,
+            }
+        }
     }
     Ok(())
 }

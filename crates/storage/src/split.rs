@@ -36,6 +36,8 @@ const VOTE: &str = "quorum-state";
 const IDENTITY: &str = "meta.properties";
 /// Kafka before 4.4 keeps the records of a new cluster beside the metadata folder.
 const BOOTSTRAP: &str = "bootstrap.checkpoint";
+/// A node that was formatted as a mere broker has the second file, which keeps it from founding a quorum.
+const BOOTSTRAP_FILES: [&str; 2] = [BOOTSTRAP, "broker-bootstrap.checkpoint"];
 /// The file in the log directory that has the path of the controller's directory.
 const LOCATION: &str = "split-metadata-dir";
 /// Replaces the vote in the log directory. An Apache Kafka reports this text, and ends.
@@ -142,7 +144,9 @@ fn move_out(files: &Files<'_>, home: &Path, target: &Path, is_decided: bool) -> 
         files.remove(&to)?;
         files.create_folder(&from, &to)?;
         files.copy_contents(&from, &to, None)?;
-        files.copy_if_present(&home.join(BOOTSTRAP), &target.join(BOOTSTRAP))?;
+        for name in BOOTSTRAP_FILES {
+            files.copy_if_present(&home.join(name), &target.join(name))?;
+        }
         files.write(&identity, &from.join(VOTE), MOVED)?;
     }
     // The process that has written the sentence may have ended before that was durable.
@@ -264,14 +268,16 @@ fn move_back(files: &Files<'_>, home: &Path, source: &Path, is_away: bool) -> an
         files.remove(&source.join(IDENTITY))?;
         files.clear(&to, VOTE)?;
         files.copy_contents(&from, &to, Some(VOTE))?;
-        files.copy_if_present(&source.join(BOOTSTRAP), &home.join(BOOTSTRAP))?;
+        for name in BOOTSTRAP_FILES {
+            files.copy_if_present(&source.join(name), &home.join(name))?;
+        }
         if !files.copy_if_present(&from.join(VOTE), &to.join(VOTE))? {
             files.remove(&to.join(VOTE))?;
         }
     }
     // The process that has restored the vote may have ended before that was durable.
     files.sync(&to)?;
-    for name in [METADATA_FOLDER, BOOTSTRAP] {
+    for name in [METADATA_FOLDER].into_iter().chain(BOOTSTRAP_FILES) {
         files.remove(&source.join(name))?;
     }
     files.remove(&home.join(LOCATION))
