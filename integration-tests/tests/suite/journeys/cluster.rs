@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use dohle_integration_tests::broker::binary;
 use dohle_integration_tests::checkout::package_folder;
 use dohle_integration_tests::nodes::{CLUSTER_ID, Nodes, Program};
-use dohle_integration_tests::process::{Finished, Running, run_to_end, said};
+use dohle_integration_tests::process::{Finished, Running, said};
 use dohle_integration_tests::waiting::PATIENCE;
 
 use super::evidence::{errors_of_dohle, harm_to_kafka};
@@ -124,11 +124,6 @@ impl Cluster {
             let line = self.filled_in(id, line);
             match line.split_whitespace().collect::<Vec<_>>()[..] {
                 ["kafka-server-start.sh", file] => self.spawn(id, file, true)?,
-                ["kafka-storage.sh", ref arguments @ ..] => {
-                    let mut command = self.command(id, &self.kafka.storage_tool());
-                    command.args(arguments);
-                    run_to_end(command)?;
-                }
                 ["dohle", "server", "--config", file] => self.spawn(id, file, false)?,
                 _ => {
                     let finished = self.run(id, &line)?;
