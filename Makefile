@@ -166,6 +166,10 @@ bench-quick: quick ## Check the ratios to the floor with six rows, in two minute
 bench-report: ## Generate docs/benchmarks.md, its charts and the table of the README from the last `make bench` (ARGS="--add FILE" adds rows of another run)
 	$(BENCH) report --results $(BENCH_OUT)/results.json --docs docs --readme README.md $(ARGS)
 
+.PHONY: memory-limit
+memory-limit: quick ## Overload nodes in cgroups of 256 MiB, as root (ARGS="producers --seconds 60", see --help)
+	scripts/memory-limit --dohle $${DOHLE_BIN:-$(DOHLE)} $(ARGS)
+
 figures: quick ## Measure startup time, and memory and CPU when idle (PEER="command" adds another broker)
 	scripts/figures --dohle $(DOHLE) $(if $(PEER),--peer "$(PEER)")
 

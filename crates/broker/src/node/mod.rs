@@ -311,6 +311,7 @@ fn monitor(context: NodeContext, metadata: &MetadataSource, broker: Option<&Brok
         servers: broker.map(BrokerRole::server_monitor).into_iter().chain(controller_server).collect(),
         errors: context.errors,
         quota_manager: context.quota_manager,
+        joins_voters: context.config.controller_quorum_auto_join_enable,
     };
     NodeMonitor::new(sources, context.config.monitoring_listener().is_some())
 }
