@@ -8,8 +8,8 @@ use dohle_seams::Disk;
 /// The only version.
 const VERSION: &str = "0";
 
-/// Returns the entries, one per line. A missing file has none. Neither has an empty file, which may be the result of a
-/// power cut and causes a warning that includes `consequence`.
+/// Returns the entries, one per line. A missing file has none. Neither has an empty file, which Kafka creates before it has
+/// entries. A power cut may leave one, too, so it causes a warning that includes `consequence`.
 ///
 /// # Errors
 /// Returns the disk's error, or `InvalidData` if the file is not a checkpoint.
@@ -19,7 +19,7 @@ pub(crate) fn read(disk: &dyn Disk, path: &Path, consequence: &str) -> io::Resul
         other => other?,
     };
     if bytes.is_empty() {
-        tracing::warn!(path = %path.display(), consequence, "a checkpoint file is empty, as after a power cut");
+        tracing::warn!(path = %path.display(), consequence, "a checkpoint file is empty: Apache Kafka had nothing to write yet, or the power was cut");
         return Ok(Vec::new());
     }
     let text = String::from_utf8(bytes).map_err(|_| malformed(path, "not a text file"))?;
