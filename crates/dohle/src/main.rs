@@ -5,6 +5,7 @@
 //! needs. `dohle_broker::Node` implements starting, serving and shutting down. This crate makes no decisions about the
 //! cluster.
 
+mod allocator;
 mod cgroup;
 mod check_join;
 mod command_line;
@@ -38,9 +39,6 @@ use dohle_seams::WallClock;
 use dohle_seams::live::{LiveClock, LiveDisk};
 
 use crate::command_line::{Command, CommandLine};
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let started = tokio::time::Instant::now();

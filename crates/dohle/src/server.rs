@@ -26,7 +26,7 @@ use crate::console::in_node::PendingConsole;
 use crate::monitoring::Monitoring;
 use crate::signals::Signals;
 use crate::tcp_network::TcpNetwork;
-use crate::{configuration, empty_directories, log_queue, logging, tcp_network};
+use crate::{allocator, configuration, empty_directories, log_queue, logging, tcp_network};
 
 /// How long the process waits for blocked threads after the node has shut down.
 const THREADS_END: Duration = Duration::from_secs(1);
@@ -59,7 +59,7 @@ pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<E
         tracing::warn!("{warning}");
     }
     let open_files_max = raise_open_files_limit();
-    announce_memory_budget(&config);
+    adopt_memory_budget(&config);
     let data = DataRuntime::start("dohle-data", data_workers(&config)).context("cannot start the data runtime")?;
     let control = control_runtime().context("cannot start the control runtime")?;
     // Before anything takes time: the first process of a container does not receive signals that it has no handler for.
@@ -79,9 +79,10 @@ pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<E
     code
 }
 
-/// Logs the limits that follow from that of the memory.
-fn announce_memory_budget(config: &ServerConfig) {
+/// Fits the allocator into the limit of the memory, and logs the other limits that follow from it.
+fn adopt_memory_budget(config: &ServerConfig) {
     let Some(budget) = config.memory_budget() else { return };
+    allocator::fit_into(budget.limit_bytes);
     tracing::info!(
         memory.limit.bytes = budget.limit_bytes,
         requests_bytes = budget.requests_bytes,
