@@ -148,7 +148,8 @@ impl Adoption {
         let Some(adopted) = adopted.filter(|adopted| !adopted.is_finalized) else { return Ok(()) };
         let OwnLog { end, .. } = OwnLog::read(disk, &folder, open_store)?;
         let is_alone = end.contents.membership.voter_ids().count() == 1;
-        let has_followed = end.last.leader_id.term > adopted.epoch && !adopted.is_superseded(&end.last);
+        // Only a leader of this broker adds entries. Its term may be one that Apache Kafka's last voter has reached in vain.
+        let has_followed = end.last.leader_id.term > adopted.last.leader_id.term && !adopted.is_superseded(&end.last);
         if is_alone || has_followed { Ok(()) } else { Err(AdoptionError::NotTakenOver.into()) }
     }
 

@@ -79,7 +79,7 @@ impl KafkaVoter {
         self.voters_at(self.end())
     }
 
-    fn learn(&mut self, epoch: i32) {
+    pub(super) fn learn(&mut self, epoch: i32) {
         if epoch > self.epoch {
             (self.epoch, self.has_voted, self.leading) = (epoch, false, None);
         }

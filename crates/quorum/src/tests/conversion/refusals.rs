@@ -352,6 +352,26 @@ fn way_back_ends_only_after_all_voters_are_converted() {
     });
 }
 
+/// Kafka's last voter stands for election in vain, and so reaches the epoch in which this broker leads.
+#[test]
+fn last_voter_may_be_merged_although_kafka_has_reached_the_same_epoch() {
+    simulate(8, async {
+        let mut cluster = Cluster::new(8, 3, false, Arc::default());
+        cluster.commit().await;
+        cluster.convert(1).await;
+        cluster.convert(2).await;
+        cluster.commit().await;
+        let term = cluster.dohle_leader().unwrap().1.active_in().borrow().unwrap();
+        cluster.kraft.voters.get_mut(&3).unwrap().learn(term.try_into().unwrap());
+        cluster.convert(3).await;
+        cluster.commit().await;
+        cluster.pass(20).await;
+        cluster.stop(3).await;
+        assert_eq!(*cluster.dohle_leader().unwrap().1.active_in().borrow(), Some(term));
+        cluster.may_merge(3).unwrap();
+    });
+}
+
 #[test]
 fn nothing_is_written_that_the_former_kafka_cannot_read() {
     simulate(9, async {
