@@ -24,6 +24,8 @@ pub struct MemoryBudget {
     pub decompressed_bytes: usize,
     /// The number of partitions in the fetch sessions of consumers, and again in their waiting fetches.
     pub fetched_partitions: usize,
+    /// The number of threads on which connections may wait for a slow disk.
+    pub waiting_threads: usize,
 }
 
 impl Settings {
@@ -48,6 +50,8 @@ impl ServerConfig {
             decompressed_bytes: limit_bytes / 8,
             // A partition takes about 250 bytes in a session, and as much in a fetch.
             fetched_partitions: limit_bytes / 4096,
+            // Each may keep 2 MiB of buffers, and has pages of its own in the allocator.
+            waiting_threads: limit_bytes / (16 << 20),
         })
     }
 

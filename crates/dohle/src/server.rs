@@ -60,7 +60,9 @@ pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<E
     }
     let open_files_max = raise_open_files_limit();
     adopt_memory_budget(&config);
-    let data = DataRuntime::start("dohle-data", data_workers(&config)).context("cannot start the data runtime")?;
+    let waiting_max = config.memory_budget().map_or(usize::MAX, |budget| budget.waiting_threads);
+    let data = DataRuntime::start_with_at_most("dohle-data", data_workers(&config), waiting_max)
+        .context("cannot start the data runtime")?;
     let control = control_runtime().context("cannot start the control runtime")?;
     // Before anything takes time: the first process of a container does not receive signals that it has no handler for.
     let signals = control.block_on(async { Signals::listen(&LiveDisk) })?;

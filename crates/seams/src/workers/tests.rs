@@ -121,6 +121,31 @@ fn more_tasks_than_workers_may_wait_for_a_disk() {
 }
 
 #[test]
+fn tasks_take_turns_once_all_permitted_threads_wait() {
+    // The worker, its spare, and two further threads.
+    const THREADS: usize = 4;
+    let runtime = DataRuntime::start_with_at_most("test", 1, 2).unwrap();
+    wait_until(&runtime, uses_disks);
+    let (entered, have_entered) = mpsc::channel();
+    let wait = |_| {
+        let ((disk, answer), entered) = (mpsc::channel::<()>(), entered.clone());
+        runtime.handle().spawn(async move {
+            use_disk(|| {
+                entered.send(std::thread::current().id()).unwrap();
+                answer.recv().unwrap_err();
+            });
+        });
+        disk
+    };
+    let disks: Vec<_> = (0..20).map(wait).collect();
+    let next = |_| have_entered.recv_timeout(PATIENCE).unwrap();
+    let threads: Vec<_> = (0..THREADS).map(next).collect();
+    assert!(have_entered.recv_timeout(3 * watchdog::INTERVAL).is_err(), "a further thread has started");
+    drop(disks);
+    assert!((THREADS..20).map(next).all(|thread| threads.contains(&thread)));
+}
+
+#[test]
 fn watchdog_sleeps_once_no_calls_are_made() {
     let runtime = DataRuntime::start("test", 1).unwrap();
     let is_asleep = |workers: &Workers| workers.is_watchdog_asleep.load(Ordering::SeqCst);

@@ -56,6 +56,15 @@ impl DataRuntime {
     /// # Errors
     /// If the system refuses a thread or a file.
     pub fn start(name: &str, count: usize) -> io::Result<Self> {
+        Self::start_with_at_most(name, count, THREADS_MAX)
+    }
+
+    /// Like [`Self::start`], but only `waiting_max` further threads take the place of workers that wait for a disk, at least one.
+    /// Beyond that, the other tasks of such a worker wait, too.
+    ///
+    /// # Errors
+    /// If the system refuses a thread or a file.
+    pub fn start_with_at_most(name: &str, count: usize, waiting_max: usize) -> io::Result<Self> {
         let count = count.max(1);
         let workers = Arc::new(Workers { spare_count: count, ..Workers::default() });
         // Until the spares are held, any number of workers could block.
@@ -63,7 +72,7 @@ impl DataRuntime {
         let all = Arc::clone(&workers);
         let runtime = Builder::new_multi_thread()
             .worker_threads(2 * count)
-            .max_blocking_threads(THREADS_MAX)
+            .max_blocking_threads(waiting_max.clamp(1, THREADS_MAX))
             .thread_name(name)
             .on_thread_start(move || register(&all))
             .enable_all()
