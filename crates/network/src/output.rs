@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BufMut, Bytes};
 use dohle_seams::DiskFile;
-use dohle_seams::workers::use_disk;
+use dohle_seams::workers::DiskAccess;
 
 use crate::byte_stream::{ByteStream, WriteHint};
 use crate::response::{Response, ResponsePart};
@@ -69,6 +69,7 @@ pub(crate) struct Output {
     pub(crate) cuts_parts: bool,
     /// What the stream has not taken of the last write. The next one must not be shorter, because TLS may have encrypted it.
     offered_bytes: usize,
+    pub(crate) disk: DiskAccess,
 }
 
 impl Output {
@@ -113,7 +114,10 @@ impl Output {
             return self.poll_write(stream, context);
         }
         // Regions were in memory when the response was built, but may have left it since.
-        use_disk(|| self.poll_send_with_regions(stream, context))
+        let mut disk = std::mem::take(&mut self.disk);
+        let sent = disk.poll_use(context, |context| self.poll_send_with_regions(stream, context));
+        self.disk = disk;
+        sent
     }
 
     fn poll_send_with_regions(

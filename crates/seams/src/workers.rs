@@ -4,6 +4,7 @@
 //! block any such call, and nothing can end it. So workers mark their calls, and a watchdog notices one that does not return.
 //! It then lets spare workers take over, and no worker begins another call until the disks are quick again.
 
+mod queue;
 mod rescue;
 mod watchdog;
 
@@ -19,6 +20,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+pub use queue::DiskAccess;
 pub use rescue::rescuable;
 pub use watchdog::DataRuntime;
 
@@ -39,6 +41,10 @@ pub struct Workers {
     threads: Mutex<Vec<Weak<Worker>>>,
     tasks: rescue::Tasks,
     blocked: Notify,
+    /// Wakes the tasks in the line of [`DiskAccess`] when workers may use disks again.
+    resumed: Notify,
+    /// `None` if any number of threads may wait for disks.
+    lines: Option<queue::Lines>,
     /// How many of the runtime's workers are spares.
     spare_count: usize,
     /// How long spares were held until their last release, added up. The runtime counts this as work from then on.
@@ -111,6 +117,9 @@ impl Workers {
     /// Tells workers to avoid disks, or that they may use them again. For the watchdog, and for simulations in its place.
     pub fn avoid_disks(&self, avoids: bool) {
         self.avoids_disks.store(avoids, Ordering::SeqCst);
+        if !avoids {
+            self.resumed.notify_waiters();
+        }
     }
 
     /// Reports that a worker is blocked. For the watchdog, and for simulations in its place.
@@ -138,21 +147,6 @@ impl Workers {
             watchdog.unpark();
         }
     }
-}
-
-/// Like [`Workers::try_disk`], for work that no other thread can do, such as sending a file to the socket of this task. While
-/// workers avoid disks, the calling one first passes its other tasks to another thread.
-#[expect(clippy::disallowed_methods, reason = "this module keeps blocking work from the workers")]
-pub fn use_disk<T>(work: impl FnOnce() -> T) -> T {
-    WORKER.with(|worker| {
-        let Some(worker) = worker.get() else { return work() };
-        let call = worker.begin_call();
-        if !worker.all.avoids_disks.load(Ordering::SeqCst) {
-            return work();
-        }
-        drop(call);
-        tokio::task::block_in_place(work)
-    })
 }
 
 #[cfg(test)]

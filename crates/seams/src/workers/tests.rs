@@ -1,8 +1,11 @@
 //! A channel that nobody sends to stands for the disk.
 
+use std::future::poll_fn;
 use std::sync::mpsc;
+use std::task::Poll;
 use std::time::Duration;
 
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 
 use super::*;
@@ -29,6 +32,11 @@ fn wait_until(runtime: &DataRuntime, holds: fn(&Workers) -> bool) {
 
 fn uses_disks(workers: &Workers) -> bool {
     !workers.avoids_disks.load(Ordering::SeqCst)
+}
+
+async fn use_disk<T>(mut work: impl FnMut() -> T) -> T {
+    let mut access = DiskAccess::default();
+    poll_fn(|context| access.poll_use(context, |_| Poll::Ready(work()))).await
 }
 
 /// Blocks a worker in a call until the result is dropped. `before` runs in the same task.
@@ -90,7 +98,7 @@ fn task_that_has_yielded_on_the_blocked_worker_goes_on() {
     wait_until(&runtime, uses_disks);
     let ((disk, answer), (step, steps)) = (mpsc::channel::<()>(), mpsc::channel());
     runtime.handle().spawn(rescuable(async move {
-        tokio::spawn(async move { use_disk(|| answer.recv().unwrap_err()) });
+        tokio::spawn(async move { use_disk(move || answer.recv().unwrap_err()).await });
         tokio::task::yield_now().await;
         step.send("resumed").unwrap();
     }));
@@ -106,10 +114,11 @@ fn more_tasks_than_workers_may_wait_for_a_disk() {
     let wait = |_| {
         let ((disk, answer), entered) = (mpsc::channel::<()>(), entered.clone());
         runtime.handle().spawn(async move {
-            use_disk(|| {
+            use_disk(move || {
                 entered.send(()).unwrap();
                 answer.recv().unwrap_err();
-            });
+            })
+            .await;
         });
         disk
     };
@@ -120,29 +129,73 @@ fn more_tasks_than_workers_may_wait_for_a_disk() {
     assert_eq!(run(&runtime, async { "served" }), "served");
 }
 
-#[test]
-fn tasks_take_turns_once_all_permitted_threads_wait() {
-    // The worker, its spare, and two further threads.
-    const THREADS: usize = 4;
-    let runtime = DataRuntime::start_with_at_most("test", 1, 2).unwrap();
-    wait_until(&runtime, uses_disks);
+/// Starts tasks that each report their number from within a call, which lasts until the sender with that index is dropped.
+/// Returns once all of them are in their calls or in the line.
+fn start_calls(runtime: &Handle, count: usize) -> (Vec<Option<mpsc::Sender<()>>>, mpsc::Receiver<usize>) {
     let (entered, have_entered) = mpsc::channel();
-    let wait = |_| {
-        let ((disk, answer), entered) = (mpsc::channel::<()>(), entered.clone());
-        runtime.handle().spawn(async move {
-            use_disk(|| {
-                entered.send(std::thread::current().id()).unwrap();
-                answer.recv().unwrap_err();
+    let start = |number| {
+        let ((disk, answer), (arrived, has_arrived), entered) = (mpsc::channel(), mpsc::channel(), entered.clone());
+        let mut access = DiskAccess::default();
+        runtime.spawn(poll_fn(move |context| {
+            let result = access.poll_use(context, |_| {
+                let _ = entered.send(number);
+                let _ = arrived.send(());
+                Poll::Ready(answer.recv().unwrap_err())
             });
-        });
-        disk
+            let _ = arrived.send(());
+            result
+        }));
+        has_arrived.recv_timeout(PATIENCE).expect("the task runs");
+        Some(disk)
     };
-    let disks: Vec<_> = (0..20).map(wait).collect();
-    let next = |_| have_entered.recv_timeout(PATIENCE).unwrap();
-    let threads: Vec<_> = (0..THREADS).map(next).collect();
-    assert!(have_entered.recv_timeout(3 * watchdog::INTERVAL).is_err(), "a further thread has started");
-    drop(disks);
-    assert!((THREADS..20).map(next).all(|thread| threads.contains(&thread)));
+    ((0..count).map(start).collect(), have_entered)
+}
+
+/// A runtime without a watchdog, whose single worker avoids disks. Two threads may wait for one.
+fn avoiding_disks() -> (Runtime, Arc<Workers>) {
+    let workers = Arc::new(Workers { lines: Some(queue::Lines::new(2)), ..Workers::default() });
+    workers.avoid_disks(true);
+    let all = Arc::clone(&workers);
+    let mut builder = Builder::new_multi_thread();
+    (builder.worker_threads(1).on_thread_start(move || watchdog::register(&all)).build().unwrap(), workers)
+}
+
+#[test]
+fn tasks_wait_in_line_without_a_worker_once_all_permitted_threads_wait() {
+    let (runtime, _workers) = avoiding_disks();
+    let (mut disks, have_entered) = start_calls(runtime.handle(), 20);
+    assert_eq!(have_entered.try_iter().collect::<Vec<_>>(), [0, 1]);
+    for number in 2..20 {
+        disks[number - 1] = None;
+        assert_eq!(have_entered.recv_timeout(PATIENCE), Ok(number));
+    }
+}
+
+#[test]
+fn line_ends_when_workers_use_disks_again_although_no_thread_returns() {
+    let (runtime, workers) = avoiding_disks();
+    let (_disks, have_entered) = start_calls(runtime.handle(), 3);
+    assert_eq!(have_entered.try_iter().collect::<Vec<_>>(), [0, 1]);
+    workers.avoid_disks(false);
+    assert_eq!(have_entered.recv_timeout(PATIENCE), Ok(2));
+}
+
+#[test]
+fn runtime_with_few_waiting_threads_serves_others_while_a_disk_hangs() {
+    let runtime = DataRuntime::start_with_at_most("test", 1, 4).unwrap();
+    wait_until(&runtime, uses_disks);
+    // The blocked worker keeps the others from using disks.
+    let _blocked = block_worker(&runtime, || ());
+    wait_until(&runtime, |workers| !uses_disks(workers));
+    let (_disks, have_entered) = start_calls(runtime.handle(), 20);
+    assert_eq!(have_entered.try_iter().count(), 2);
+    let sent_to_follower = run(&runtime, async {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        let mut access = DiskAccess::default();
+        access.serves_follower = true;
+        poll_fn(|context| access.poll_use(context, |_| Poll::Ready("sent"))).await
+    });
+    assert_eq!(sent_to_follower, "sent");
 }
 
 #[test]

@@ -24,8 +24,11 @@ pub(super) const INTERVAL: Duration = Duration::from_millis(20);
 const IDLE_INTERVALS: u32 = 25;
 /// After so many intervals without a blocked or slow call, workers use disks again.
 const QUICK_INTERVALS: u32 = 10;
-/// Each connection may wait for a disk on a thread of its own, see [`use_disk`](super::use_disk). They are limited elsewhere.
+/// Each connection may wait for a disk on a thread of its own, see [`DiskAccess`](super::DiskAccess). They are limited elsewhere.
 const THREADS_MAX: usize = 1 << 20;
+/// The runtime may start so many threads beyond those that wait for disks. Without a free one, nothing would take over the tasks and
+/// sockets of a worker that begins to wait.
+const FREE_THREADS: usize = 8;
 
 /// A runtime whose tasks go on while some of them wait for a disk.
 #[derive(Debug)]
@@ -59,20 +62,22 @@ impl DataRuntime {
         Self::start_with_at_most(name, count, THREADS_MAX)
     }
 
-    /// Like [`Self::start`], but only `waiting_max` further threads take the place of workers that wait for a disk, at least one.
-    /// Beyond that, the other tasks of such a worker wait, too.
+    /// Like [`Self::start`], but only `waiting_max` tasks wait for a disk on threads of their own, at least two. Half of
+    /// these are for followers. The other tasks wait in line.
     ///
     /// # Errors
     /// If the system refuses a thread or a file.
     pub fn start_with_at_most(name: &str, count: usize, waiting_max: usize) -> io::Result<Self> {
         let count = count.max(1);
-        let workers = Arc::new(Workers { spare_count: count, ..Workers::default() });
+        let waiting_max = waiting_max.clamp(2, THREADS_MAX);
+        let lines = (waiting_max < THREADS_MAX).then(|| super::queue::Lines::new(waiting_max / 2));
+        let workers = Arc::new(Workers { spare_count: count, lines, ..Workers::default() });
         // Until the spares are held, any number of workers could block.
         workers.avoid_disks(true);
         let all = Arc::clone(&workers);
         let runtime = Builder::new_multi_thread()
             .worker_threads(2 * count)
-            .max_blocking_threads(waiting_max.clamp(1, THREADS_MAX))
+            .max_blocking_threads(waiting_max + FREE_THREADS)
             .thread_name(name)
             .on_thread_start(move || register(&all))
             .enable_all()
@@ -107,7 +112,7 @@ impl DataRuntime {
     }
 }
 
-fn register(all: &Arc<Workers>) {
+pub(super) fn register(all: &Arc<Workers>) {
     let worker = Arc::new(Worker { all: Arc::clone(all), thread: rustix::thread::gettid(), calls: AtomicU64::new(0) });
     let mut threads = all.threads.lock();
     threads.retain(|thread| thread.strong_count() > 0);
