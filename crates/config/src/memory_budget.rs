@@ -10,8 +10,7 @@ pub(crate) const LIMIT_MIN_BYTES: i64 = 64 << 20;
 /// A busy connection with TLS takes about half of this, with the buffers of its socket.
 const CONNECTION_BYTES: usize = 200 << 10;
 
-/// Limits that follow from the memory of a node. They are rarely all reached at once, and the rest is for the metadata, the
-/// state of groups and producers, and the page cache.
+/// Limits that follow from the memory of a node. They are rarely all reached at once, and the rest is for the page cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryBudget {
     /// All memory of the node.
@@ -26,6 +25,12 @@ pub struct MemoryBudget {
     pub fetched_partitions: usize,
     /// The number of threads on which connections may wait for a slow disk.
     pub waiting_threads: usize,
+    /// What the coordinators keep: groups, offsets, transactional ids and the state of share partitions.
+    pub coordinators_bytes: usize,
+    /// What the partitions keep about their producers.
+    pub producers_bytes: usize,
+    /// The metadata, and the replicas that the node hosts.
+    pub partitions_bytes: usize,
 }
 
 impl Settings {
@@ -52,6 +57,9 @@ impl ServerConfig {
             fetched_partitions: limit_bytes / 4096,
             // Each may keep 2 MiB of buffers, and has pages of its own in the allocator.
             waiting_threads: limit_bytes / (16 << 20),
+            coordinators_bytes: limit_bytes / 12,
+            producers_bytes: limit_bytes / 24,
+            partitions_bytes: limit_bytes / 8,
         })
     }
 
