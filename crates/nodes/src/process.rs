@@ -9,7 +9,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::io::retry_on_intr;
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use crate::ports::LOOKING_OR_STARTING;
 use crate::waiting::{PATIENCE, wait_for};
@@ -264,11 +265,14 @@ impl Running {
         self.signal(Signal::TERM);
     }
 
-    /// Sends a signal that ends the process.
+    /// Sends a signal. With SIGSTOP, it returns once all threads of the process have stopped.
     pub fn signal(&self, signal: Signal) {
-        if let Some(pid) = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw) {
-            // The process may have exited already.
-            let _ = kill_process(pid, signal);
+        let Some(pid) = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw) else { return };
+        // The process may have exited already.
+        if kill_process(pid, signal).is_ok() && signal == Signal::STOP {
+            // One thread receives the signal. Until it gets a core, the others go on answering requests.
+            let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            let _ = retry_on_intr(|| waitid(WaitId::Pid(pid), options));
         }
     }
 
