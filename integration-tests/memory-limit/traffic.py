@@ -1,0 +1,133 @@
+"""Cases with more traffic than a node can hold at once. It has to slow its clients, and none may get an error."""
+
+import contextlib
+import functools
+import signal
+import struct
+import time
+from collections.abc import Callable
+
+from cluster import Clients, Cluster
+from wire import JOIN_GROUP, METADATA, MIB, OFFSET_COMMIT, SYNC_GROUP
+from wire import Client, batch, check, fetch, produce, request, sized, text
+
+
+def with_tls(node: int = 1) -> Callable[[], Client]:
+    return functools.partial(Client, node, tls=True)
+
+
+def producing(cluster: Cluster, count: int) -> list[Clients]:
+    cluster.create("t")
+    frame = produce("t", batch(1_000_000))
+
+    def with_pause(client: Client) -> None:
+        client.socket.sendall(frame[:500_000])
+        time.sleep(5)
+        client.produce(frame[500_000:])
+
+    return [(count - 20, with_tls(), lambda client: client.produce(frame)), (20, with_tls(), with_pause)]
+
+
+def consuming(cluster: Cluster, count: int) -> list[Clients]:
+    for topic, batches in ("small", 1), ("large", 50):
+        cluster.create(topic)
+        with contextlib.closing(Client()) as client:
+            client.produce(produce(topic, batch(1_000_000)), batches)
+
+    def slowly(client: Client) -> None:
+        client.socket.sendall(fetch("small", 1))
+        client.receive(pause_s=0.2)
+
+    quick = (8, with_tls(), lambda client: client.call(fetch("large", 1)))
+    return [(count // 2, Client, slowly), (count // 2, with_tls(), slowly), quick]
+
+
+def compressing(cluster: Cluster) -> list[Clients]:
+    cluster.create("z", "--config cleanup.policy=compact --config segment.ms=500 --config min.cleanable.dirty.ratio=0")
+    small, large = (produce("z", batch(100_000, records, compressed=True)) for records in (30, 300))
+
+    def roll_segment(client: Client) -> None:
+        time.sleep(0.6)
+        client.produce(produce("z", batch(1)))
+
+    senders = (100, Client, lambda it: it.produce(small)), (20, Client, lambda it: it.produce(large))
+    return [*senders, (1, Client, roll_segment)]
+
+
+def mixing(cluster: Cluster) -> list[Clients]:
+    return [*producing(cluster, 1000), *consuming(cluster, 180), *compressing(cluster)]
+
+
+def producers(cluster: Cluster) -> None:
+    """1,300 producers with TLS and requests of 1 MB; 20 of them pause for 5 s within each request."""
+    cluster.load(*producing(cluster, 1300))
+
+
+def consumers(cluster: Cluster) -> None:
+    """1,300 slow consumers with fetches of 1 MB, half of them with TLS, and 8 quick ones with fetches of 50 MB."""
+    cluster.load(*consuming(cluster, 1300))
+
+
+def compaction(cluster: Cluster) -> None:
+    """120 producers whose gzip batches hold 3 MB and 30 MB, for a topic that is compacted meanwhile."""
+    cluster.load(*compressing(cluster))
+    cluster.wait_for_log(1, "compacted a log")
+
+
+def mixed(cluster: Cluster) -> None:
+    """The three cases above at once, with 1,000 of the producers and 180 of the slow consumers."""
+    cluster.load(*mixing(cluster))
+
+
+def partitions(cluster: Cluster) -> None:
+    """3,000 partitions; 1,000 clients with TLS are slow to read their metadata, and 200 wait for records."""
+    cluster.create("empty", "--partitions 3000")
+    everything = fetch("empty", 3000).replace(struct.pack(">ii", 500, 1), struct.pack(">ii", 2000, MIB), 1)
+
+    def metadata(client: Client) -> None:
+        client.socket.sendall(request(METADATA, 1, struct.pack(">i", -1)))
+        time.sleep(2)
+        client.receive()
+
+    cluster.load((1000, with_tls(), metadata), (200, Client, lambda client: client.call(everything)))
+
+
+def groups(cluster: Cluster) -> None:
+    """1,000 groups that rebalance and commit 50 offsets without a pause."""
+    cluster.create("t", "--partitions 50")
+    offsets = struct.pack(">i", 50) + b"".join(struct.pack(">iqh", index, 1, 0) for index in range(50))
+    members: dict[Client, bytes] = {}
+
+    def rebalance(client: Client) -> None:
+        group, one = text(f"group-{id(client)}"), struct.pack(">i", 1)
+        protocols = text("load") + one + text("p") + sized(bytes(1000))
+        joining = group + struct.pack(">i", 60_000) + members.get(client, text("")) + protocols
+        joined = client.call(request(JOIN_GROUP, 0, joining))
+        check(joined)
+        # The only member is the leader, whose id follows the name of the protocol.
+        member = members[client] = joined[9 : 11 + int.from_bytes(joined[9:11], "big")]
+        known = group + joined[2:6] + member
+        check(client.call(request(SYNC_GROUP, 0, known + one + member + sized(bytes(1000)))))
+        check(client.call(request(OFFSET_COMMIT, 3, known + struct.pack(">qi", -1, 1) + text("t") + offsets))[-2:])
+
+    cluster.create_coordinators()
+    cluster.load((1000, with_tls(), rebalance))
+
+
+def replication(cluster: Cluster) -> None:
+    """Three nodes, each with 100 producers of 1 MB and 100 of 1 KB with acks=all; one is paused for 2 s at times."""
+    kinds: list[Clients] = []
+    for node, replicas in enumerate(["1:2:3", "2:3:1", "3:1:2"], 1):
+        cluster.create(f"t{node}", f"--replica-assignment {replicas} --config min.insync.replicas=3", node)
+        for value_bytes, in_flight in (1_000_000, 1), (1000, 300):
+            frame = produce(f"t{node}", batch(value_bytes))
+            step = functools.partial(Client.produce, frame=frame, in_flight=in_flight)
+            kinds.append((100, with_tls(node), step))
+
+    def pause(_: Client) -> None:
+        cluster.nodes[2].send_signal(signal.SIGSTOP)
+        time.sleep(2)
+        cluster.nodes[2].send_signal(signal.SIGCONT)
+        time.sleep(2)
+
+    cluster.load(*kinds, (1, Client, pause))
