@@ -26,6 +26,9 @@ const IN_FLIGHT_MAX: usize = 10_000;
 /// The number of metadata records that the controller writes for one request at most.
 const RECORDS_PER_REQUEST_MAX: usize = 10_000;
 
+/// The shortest time between two warnings about topics that exceed a limit of the cluster.
+const EXCESS_WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
 /// Creates the topics requested by clients, each only once regardless of the number of concurrent requests.
 #[derive(Debug)]
 pub(crate) struct TopicCreation {
@@ -59,12 +62,15 @@ impl Backoffs {
 
 /// The reasons that are in the log already. Clients ask again every 100 ms.
 #[derive(Clone, Debug, Default)]
-struct LoggedFailures(Arc<Mutex<BTreeMap<TopicName, String>>>);
+struct LoggedFailures {
+    reasons: Arc<Mutex<BTreeMap<TopicName, String>>>,
+    excess_logged_at: Arc<Mutex<Option<Instant>>>,
+}
 
 impl LoggedFailures {
     /// Whether the reason why a topic cannot be created is not in the log yet.
     fn is_new(&self, topic: &str, reason: &str) -> bool {
-        let mut known = self.0.lock();
+        let mut known = self.reasons.lock();
         let is_known = known.get(topic).is_some_and(|known| known == reason);
         if !is_known && known.len() >= IN_FLIGHT_MAX {
             known.clear();
@@ -75,8 +81,18 @@ impl LoggedFailures {
         !is_known
     }
 
+    /// Whether it is time for another warning about a topic that exceeds a limit. Any number of names can have that reason.
+    fn is_excess_due(&self, now: Instant) -> bool {
+        let mut logged_at = self.excess_logged_at.lock();
+        let is_due = logged_at.is_none_or(|at| now >= at + EXCESS_WARNING_INTERVAL);
+        if is_due {
+            *logged_at = Some(now);
+        }
+        is_due
+    }
+
     fn forget(&self, topic: &str) {
-        self.0.lock().remove(topic);
+        self.reasons.lock().remove(topic);
     }
 }
 
@@ -223,6 +239,10 @@ fn failure(result: CreatableTopicResult) -> Option<(TopicName, String)> {
 /// Logs the result for a topic.
 fn log_result(result: &CreatableTopicResult, failures: &LoggedFailures) {
     let (topic, message) = (result.name.as_str(), result.error_message.as_deref().unwrap_or_default());
+    let is_news = |error| match error {
+        Some(ErrorCode::PolicyViolation) => failures.is_excess_due(Instant::now()),
+        _ => failures.is_new(topic, message),
+    };
     match ErrorCode::from_code(result.error_code) {
         Some(ErrorCode::None) => {
             failures.forget(topic);
@@ -230,7 +250,7 @@ fn log_result(result: &CreatableTopicResult, failures: &LoggedFailures) {
         }
         // Requested again before the new topic was visible on this broker.
         Some(ErrorCode::TopicAlreadyExists) => {}
-        error if failures.is_new(topic, message) => {
+        error if is_news(error) => {
             tracing::warn!(topic, ?error, message, "cannot create a topic on first use");
         }
         error => tracing::debug!(topic, ?error, message, "still cannot create a topic on first use"),
@@ -270,6 +290,13 @@ mod tests {
         assert!(failures.is_new("u", "few brokers"));
         failures.forget("t");
         assert!(failures.is_new("t", "few brokers"));
+    }
+
+    #[test]
+    fn topics_beyond_a_limit_are_logged_at_intervals() {
+        let (failures, start) = (LoggedFailures::default(), Instant::now());
+        let logged = [0, 9, 10, 19].map(|seconds| failures.is_excess_due(start + Duration::from_secs(seconds)));
+        assert_eq!(logged, [true, false, true, false]);
     }
 
     #[test]

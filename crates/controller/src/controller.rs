@@ -31,6 +31,7 @@ use crate::decision::Requester;
 use crate::decision::{Context, Decision};
 use crate::delegation_tokens::{DelegationTokens, expired_tokens};
 use crate::mutation_quota::MutationQuota;
+use crate::partition_budget::{Headroom, PartitionBudget};
 use crate::safe_stop::{SafeStops, VoterContact};
 use crate::sessions::Sessions;
 use crate::update_features::QuorumKind;
@@ -77,6 +78,7 @@ pub struct Controller {
     sessions: Sessions,
     /// The partitions that clients with a quota have created and deleted.
     mutations: Ledger,
+    budget: PartitionBudget,
     committed: Arc<Image>,
     /// The committed image with all later decisions applied.
     decided: Replay,
@@ -107,6 +109,7 @@ impl Controller {
             config,
             sessions,
             mutations,
+            budget: PartitionBudget::new(&committed),
             committed,
             decided,
             records: Vec::new(),
@@ -168,7 +171,9 @@ impl Controller {
         requester: &Requester,
         now: Duration,
     ) -> CreateTopicsResponse {
-        self.mutate(requester, now, |context, quota| create_topics::create_topics(context, request, quota))
+        self.mutate(requester, now, |context, quota, headroom| {
+            create_topics::create_topics(context, request, quota, headroom)
+        })
     }
 
     /// Handles DeleteTopics, by name or id as in version 6, or by `topic_names` as in earlier versions. Errors are
@@ -180,7 +185,7 @@ impl Controller {
         requester: &Requester,
         now: Duration,
     ) -> DeleteTopicsResponse {
-        self.mutate(requester, now, |context, quota| delete_topics::delete_topics(context, request, quota))
+        self.mutate(requester, now, |context, quota, _| delete_topics::delete_topics(context, request, quota))
     }
 
     /// Handles CreatePartitions, versions 0 to 3. Errors are in the response, per topic.
@@ -190,7 +195,9 @@ impl Controller {
         requester: &Requester,
         now: Duration,
     ) -> CreatePartitionsResponse {
-        self.mutate(requester, now, |context, quota| create_partitions::create_partitions(context, request, quota))
+        self.mutate(requester, now, |context, quota, headroom| {
+            create_partitions::create_partitions(context, request, quota, headroom)
+        })
     }
 
     /// Handles ElectLeaders, versions 0 to 2. Errors are in the response, per partition.
@@ -471,15 +478,16 @@ impl Controller {
         self.sessions.extend(pause);
     }
 
-    /// Decides a request that creates or deletes partitions, within the quota of its client.
+    /// Decides a request that creates or deletes partitions, within the quota of its client and the memory of the nodes.
     fn mutate<R>(
         &mut self,
         requester: &Requester,
         now: Duration,
-        decide: impl FnOnce(&Context<'_>, &mut MutationQuota<'_>) -> Decision<R>,
+        decide: impl FnOnce(&Context<'_>, &mut MutationQuota<'_>, &mut Headroom<'_>) -> Decision<R>,
     ) -> R {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
-        let decision = decide(&context, &mut MutationQuota::new(&mut self.mutations, context.image, requester, now));
+        let mut quota = MutationQuota::new(&mut self.mutations, context.image, requester, now);
+        let decision = decide(&context, &mut quota, &mut self.budget.headroom(&context, now));
         self.adopt(decision)
     }
 
@@ -504,9 +512,15 @@ impl Controller {
         self.adopt(Decision { records, response: () });
     }
 
+    #[cfg(test)]
+    pub(crate) fn footprint(&self) -> &crate::footprint::Footprint {
+        &self.budget.footprint
+    }
+
     /// Adds a decision to the batch.
     fn adopt<R>(&mut self, decision: Decision<R>) -> R {
         for record in &decision.records {
+            self.budget.footprint.follow(self.decided.image(), record);
             // A record that fails here would stop every node of the cluster once it is committed.
             self.decided.apply(record).expect("the records of a decision can be replayed");
         }

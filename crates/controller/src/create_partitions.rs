@@ -13,6 +13,7 @@ use dohle_protocol::records::metadata::MetadataRecord;
 use crate::decision::{ApiError, Context, Decision, RECORDS_MAX, TOO_MANY_RECORDS};
 use crate::mutation_quota::MutationQuota;
 use crate::new_partition::{NewPartition, check_replicas};
+use crate::partition_budget::Headroom;
 use crate::replica_placement::{candidates, place};
 
 /// Adds all partitions that can be added. Each topic has its own result.
@@ -20,6 +21,7 @@ pub(crate) fn create_partitions(
     context: &Context<'_>,
     request: &CreatePartitionsRequest,
     quota: &mut MutationQuota<'_>,
+    headroom: &mut Headroom<'_>,
 ) -> Decision<CreatePartitionsResponse> {
     let mut seen = BTreeSet::new();
     let twice: BTreeSet<&str> =
@@ -27,9 +29,15 @@ pub(crate) fn create_partitions(
     let duplicate = || ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
     let mut results: Vec<_> = twice.iter().map(|name| result(name, Err(duplicate()))).collect();
     let mut records = Vec::new();
+    // Partitions that do not fit have been placed, too. If they did not count, one request could occupy the controller for long.
+    let mut unfit_count = 0;
     for topic in request.topics.iter().filter(|topic| !twice.contains(topic.name.as_str())) {
-        let added = new_partitions(context, topic, RECORDS_MAX - records.len());
-        let added = added.and_then(|added| quota.take(added.len()).map(|()| added));
+        let added = new_partitions(context, topic, RECORDS_MAX - records.len() - unfit_count).and_then(|added| {
+            headroom.check(&added).inspect_err(|_| unfit_count += added.len())?;
+            quota.take(added.len())?;
+            headroom.take(&added);
+            Ok(added)
+        });
         results.push(result(&topic.name, added.map(|added| records.extend(added))));
     }
     if request.validate_only {

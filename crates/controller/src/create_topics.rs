@@ -9,12 +9,13 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::create_topics_request::CreatableTopic;
 use dohle_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use dohle_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
-use dohle_protocol::records::metadata::{ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord};
+use dohle_protocol::records::metadata::{ConfigRecord, MetadataRecord, TopicRecord};
 use dohle_seams::RandomnessExt;
 
 use crate::decision::{ApiError, Context, Decision, RECORDS_MAX, TOO_MANY_RECORDS};
 use crate::mutation_quota::MutationQuota;
 use crate::new_partition::{NewPartition, check_replicas};
+use crate::partition_budget::Headroom;
 use crate::readable_records;
 use crate::replica_placement::{candidates, place};
 
@@ -33,6 +34,7 @@ pub(crate) fn create_topics(
     context: &Context<'_>,
     request: &CreateTopicsRequest,
     quota: &mut MutationQuota<'_>,
+    headroom: &mut Headroom<'_>,
 ) -> Decision<CreateTopicsResponse> {
     let refuse_all = |message: &str| {
         let error = ApiError::new(ErrorCode::PolicyViolation, message);
@@ -58,10 +60,10 @@ pub(crate) fn create_topics(
     let mut records = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in wanted {
-        match NewTopic::decide(context, topic).and_then(|new| quota.take(new.partitions.len()).map(|()| new)) {
+        match NewTopic::decide(context, topic).and_then(|new| new.admit(quota, headroom).map(|()| new)) {
             Ok(new) => {
                 topics.push(new.result(context));
-                new.add_records(&mut records);
+                records.extend(new.records);
             }
             Err(error) => topics.push(refusal(&topic.name, error)),
         }
@@ -106,7 +108,8 @@ struct NewTopic {
     id: Uuid,
     overrides: BTreeMap<String, String>,
     replication_factor: usize,
-    partitions: Vec<PartitionRecord>,
+    partition_count: usize,
+    records: Vec<MetadataRecord>,
 }
 
 impl NewTopic {
@@ -137,16 +140,24 @@ impl NewTopic {
         };
         let id = unused_id(context);
         Ok(Self {
+            records: topic_records(context, &name, id, &overrides, &placed),
             name,
             id,
             overrides,
             replication_factor: placed.first().map_or(0, NewPartition::replication_factor),
-            partitions: placed
-                .into_iter()
-                .enumerate()
-                .map(|(index, placed)| placed.record(context, id, index))
-                .collect(),
+            partition_count: placed.len(),
         })
+    }
+
+    /// Counts the topic against the quota of the client and the memory of the nodes, unless one of them refuses it.
+    fn admit(&self, quota: &mut MutationQuota<'_>, headroom: &mut Headroom<'_>) -> Result<(), ApiError> {
+        // Without the topics of the coordinators, groups and transactions could not use the topics that exist.
+        if !self.name.is_internal() {
+            headroom.check(&self.records)?;
+        }
+        quota.take(self.partition_count)?;
+        headroom.take(&self.records);
+        Ok(())
     }
 
     fn result(&self, context: &Context<'_>) -> CreatableTopicResult {
@@ -164,22 +175,30 @@ impl NewTopic {
             error_code: ErrorCode::None.code(),
             error_message: None,
             topic_config_error_code: ErrorCode::None.code(),
-            num_partitions: i32::try_from(self.partitions.len()).unwrap_or(i32::MAX),
+            num_partitions: i32::try_from(self.partition_count).unwrap_or(i32::MAX),
             replication_factor: i16::try_from(self.replication_factor).unwrap_or(i16::MAX),
             configs: Some(configs.collect()),
         }
     }
+}
 
-    /// Adds the records for the topic, its configuration and its partitions, in this order.
-    fn add_records(self, records: &mut Vec<MetadataRecord>) {
-        let (resource_type, resource_name) = ConfigResource::Topic(self.name.clone()).type_and_name();
-        records.push(TopicRecord { name: self.name.as_str().to_owned(), topic_id: self.id }.into());
-        records.extend(self.overrides.into_iter().map(|(name, value)| {
-            let resource_name = resource_name.clone();
-            MetadataRecord::from(ConfigRecord { resource_type, resource_name, name, value: Some(value) })
-        }));
-        records.extend(self.partitions.into_iter().map(MetadataRecord::from));
-    }
+/// The records for a topic, its configuration and its partitions, in this order.
+fn topic_records(
+    context: &Context<'_>,
+    name: &TopicName,
+    id: Uuid,
+    overrides: &BTreeMap<String, String>,
+    placed: &[NewPartition],
+) -> Vec<MetadataRecord> {
+    let (resource_type, resource_name) = ConfigResource::Topic(name.clone()).type_and_name();
+    let mut records = vec![MetadataRecord::from(TopicRecord { name: name.as_str().to_owned(), topic_id: id })];
+    records.extend(overrides.iter().map(|(name, value)| {
+        let (resource_name, name, value) = (resource_name.clone(), name.clone(), Some(value.clone()));
+        MetadataRecord::from(ConfigRecord { resource_type, resource_name, name, value })
+    }));
+    let partitions = placed.iter().enumerate().map(|(index, placed)| placed.record(context, id, index));
+    records.extend(partitions.map(MetadataRecord::from));
+    records
 }
 
 fn place_automatically(context: &Context<'_>, topic: &CreatableTopic) -> Result<Vec<NewPartition>, ApiError> {

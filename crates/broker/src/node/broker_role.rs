@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dohle_config::{ServerConfig, TopicConfig};
-use dohle_controller::BalanceSettings;
+use dohle_controller::{BalanceSettings, partition_budget_feature};
 use dohle_log::LogDirectory;
 use dohle_metadata::{FeatureRange, Image, features};
 use dohle_model::{BrokerEpoch, BrokerId, DirectoryId};
@@ -449,11 +449,12 @@ async fn unfenced(node_id: BrokerId, epoch: BrokerEpoch, image: &ArcSwap<Image>,
 fn registration(context: &NodeContext, options: &BrokerOptions) -> BrokerRegistrationRequest {
     let NodeContext { environment, config, cluster_id, .. } = context;
     let BrokerOptions { logs, unopened, listeners, own_host, .. } = options;
-    let feature = |(name, range): &(&str, FeatureRange)| Feature {
-        name: (*name).to_owned(),
+    let feature = |(name, range): (&str, FeatureRange)| Feature {
+        name: name.to_owned(),
         min_supported_version: range.min,
         max_supported_version: range.max,
     };
+    let own_features = [features::READABLE_RECORDS].into_iter().chain(partition_budget_feature(config));
     // Only known if the same broker epoch cleanly closed all directories.
     let mut epochs = logs.iter().map(LogDirectory::clean_broker_epoch);
     let first = epochs.next().flatten();
@@ -463,7 +464,7 @@ fn registration(context: &NodeContext, options: &BrokerOptions) -> BrokerRegistr
         cluster_id: cluster_id.clone(),
         incarnation_id: environment.randomness.uuid(),
         listeners: listeners.registered(own_host),
-        features: features::SUPPORTED.iter().chain([&features::READABLE_RECORDS]).map(feature).collect(),
+        features: features::SUPPORTED.into_iter().chain(own_features).map(feature).collect(),
         rack: config.broker_rack.clone(),
         log_dirs: logs.iter().map(|directory| directory.meta().directory_id.0).collect(),
         previous_broker_epoch: previous_broker_epoch.unwrap_or(-1),

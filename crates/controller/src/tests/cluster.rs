@@ -18,6 +18,7 @@ use dohle_protocol::messages::{
 use dohle_protocol::records::metadata::{MetadataRecord, PartitionChangeRecord};
 use dohle_seams::simulated::SeededRandomness;
 
+use crate::footprint::Footprint;
 use crate::{Controller, ControllerSettings, Requester};
 
 pub(super) const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
@@ -79,6 +80,7 @@ impl Cluster {
             decided.at(replay.image().metadata_offset()),
             "the records reproduce the decided image"
         );
+        assert_eq!(*self.controller.footprint(), Footprint::of(&decided), "the footprint follows the records");
         self.committed = replay.finish().to;
         self.controller.begin_batch(Arc::clone(&self.committed));
         records
