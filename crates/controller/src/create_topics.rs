@@ -19,6 +19,10 @@ use crate::partition_budget::Headroom;
 use crate::readable_records;
 use crate::replica_placement::{candidates, place};
 
+/// A coordinator's topic with up to this many partitions is created even if the memory for partitions is used up. It has 50 by default,
+/// but any client that may create topics can ask for thousands.
+const EXEMPT_PARTITIONS_MAX: usize = 200;
+
 /// The metadata log's own topic, which Kafka reserves.
 const CLUSTER_METADATA: &str = "__cluster_metadata";
 
@@ -152,7 +156,7 @@ impl NewTopic {
     /// Counts the topic against the quota of the client and the memory of the nodes, unless one of them refuses it.
     fn admit(&self, quota: &mut MutationQuota<'_>, headroom: &mut Headroom<'_>) -> Result<(), ApiError> {
         // Without the topics of the coordinators, groups and transactions could not use the topics that exist.
-        if !self.name.is_internal() {
+        if !self.name.is_internal() || self.partition_count > EXEMPT_PARTITIONS_MAX {
             headroom.check(&self.records)?;
         }
         quota.take(self.partition_count)?;

@@ -116,16 +116,16 @@ impl Headroom<'_> {
     }
 
     fn explanation(&self, node: Node, mib: usize) -> String {
-        let (name, if_gone) = match node {
+        let (name, remedy) = match node {
             Node::Broker(id) if self.image.broker(id).is_some_and(|broker| broker.fenced) => {
                 (format!("broker {id}"), " If this broker is gone for good, unregister it.")
             }
-            Node::Broker(id) => (format!("broker {id}"), ""),
+            Node::Broker(id) => (format!("broker {id}"), " Moving replicas to other brokers makes room, too."),
             Node::Controller(id) => (format!("controller {id}"), ""),
         };
         format!(
             "The new partitions do not fit into the {mib} MiB that the memory limit of {name} (memory.limit.bytes) leaves for \
-             topics and partitions. Create fewer partitions, delete topics, or raise that limit.{if_gone}"
+             topics and partitions. Create fewer partitions, delete topics, or raise that limit.{remedy}"
         )
     }
 }

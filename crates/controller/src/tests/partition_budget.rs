@@ -71,7 +71,8 @@ fn topics_are_refused_until_others_are_deleted() {
     let mut cluster = one_small_broker();
     let refused = cluster.create(vec![new_topic("a", FITTING + 1, 1)]).remove(0);
     let message = "The new partitions do not fit into the 8 MiB that the memory limit of broker 1 (memory.limit.bytes) leaves \
-                   for topics and partitions. Create fewer partitions, delete topics, or raise that limit.";
+                   for topics and partitions. Create fewer partitions, delete topics, or raise that limit. Moving replicas to \
+                   other brokers makes room, too.";
     assert_eq!((refused.error_code, refused.error_message.as_deref()), (REFUSED, Some(message)));
     assert_eq!(create(&mut cluster, new_topic("a", FITTING, 1)), OK);
     assert_eq!(create(&mut cluster, new_topic("a", 1, 1)), ErrorCode::TopicAlreadyExists.code());
@@ -128,10 +129,11 @@ fn settings_of_a_topic_count() {
 }
 
 #[test]
-fn topics_of_the_coordinators_are_always_created_but_do_not_grow() {
+fn topics_of_the_coordinators_are_created_at_their_usual_size_but_do_not_grow() {
     let mut cluster = one_small_broker();
     assert_eq!(create(&mut cluster, new_topic("a", FITTING, 1)), OK);
     for name in ["__consumer_offsets", "__transaction_state", "__share_group_state"] {
+        assert_eq!(create(&mut cluster, new_topic(name, 5000, 1)), REFUSED);
         assert_eq!(create(&mut cluster, new_topic(name, 50, 1)), OK);
         assert_eq!(grow(&mut cluster, &[(name, 51)], false)[0].0, REFUSED);
     }
