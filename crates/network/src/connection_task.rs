@@ -387,7 +387,6 @@ impl<S: Service> ConnectionTask<S> {
         self.count(request, response.is_replication, now);
         if let Some(limited) = &mut self.held.limited {
             limited.serves_follower |= response.is_replication;
-            self.output.disk.serves_follower = limited.serves_follower;
         }
         if let Some(throttle) = response.throttle {
             self.throttle(throttle);

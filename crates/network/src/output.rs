@@ -69,7 +69,7 @@ pub(crate) struct Output {
     pub(crate) cuts_parts: bool,
     /// What the stream has not taken of the last write. The next one must not be shorter, because TLS may have encrypted it.
     offered_bytes: usize,
-    pub(crate) disk: DiskAccess,
+    disk: DiskAccess,
 }
 
 impl Output {
@@ -101,6 +101,10 @@ impl Output {
     }
 
     pub(crate) fn push_response(&mut self, response: Response) {
+        // Only records count: any client can claim to be a follower in a fetch that is refused.
+        if !response.rest.is_empty() {
+            self.disk.serves_follower = response.is_replication;
+        }
         self.push(response.first, response.rest);
     }
 
@@ -322,6 +326,19 @@ mod tests {
             (output.is_short_of_memory, stream.bytes_max) = (true, usize::MAX);
         }
         assert_eq!(sizes, [1000, GATHER_BYTES - 1000, SPARING_BYTES]);
+    }
+
+    #[test]
+    fn only_records_for_a_follower_wait_in_the_line_of_followers() {
+        let with_records =
+            || Response { rest: vec![ResponsePart::Bytes(Bytes::from_static(b"r"))], ..Response::default() };
+        let mut output = Output::default();
+        let responses = [Response::default().for_replication(), with_records().for_replication(), with_records()];
+        let lines = responses.map(|response| {
+            output.push_response(response);
+            output.disk.serves_follower
+        });
+        assert_eq!(lines, [false, true, false]);
     }
 
     #[test]
