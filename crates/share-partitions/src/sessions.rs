@@ -13,6 +13,11 @@ pub const INITIAL_EPOCH: i32 = 0;
 /// The epoch of a request that closes a session.
 pub const FINAL_EPOCH: i32 = -1;
 
+/// A session of up to this weight always has room, so that large ones cannot keep out all others.
+const FREE_WEIGHT: usize = 16;
+/// So many bytes of a group's id weigh as much as a partition.
+const BYTES_PER_PARTITION: usize = 128;
+
 /// A partition as the requests of share groups name it.
 pub type TopicIdPartition = (TopicId, PartitionIndex);
 
@@ -34,6 +39,8 @@ pub enum SessionError {
     InvalidEpoch,
     /// The broker has `group.share.max.share.sessions` sessions.
     LimitReached,
+    /// The sessions of the broker have too many partitions for its memory.
+    NoRoom,
 }
 
 impl SessionError {
@@ -43,7 +50,7 @@ impl SessionError {
         match self {
             Self::NotFound => ErrorCode::ShareSessionNotFound,
             Self::InvalidEpoch => ErrorCode::InvalidShareSessionEpoch,
-            Self::LimitReached => ErrorCode::ShareSessionLimitReached,
+            Self::LimitReached | Self::NoRoom => ErrorCode::ShareSessionLimitReached,
         }
     }
 }
@@ -94,6 +101,8 @@ pub struct ShareSession {
     next_epoch: i32,
     partitions: BTreeMap<TopicIdPartition, CachedPartition>,
     last_turn: u64,
+    /// Its part of the weight of the cache.
+    weight: usize,
 }
 
 impl ShareSession {
@@ -146,6 +155,8 @@ pub struct ShareSessionCache {
     sessions: BTreeMap<SessionKey, ShareSession>,
     /// The sessions of each connection that has opened any, until the connection closes.
     connections: BTreeMap<u64, BTreeSet<SessionKey>>,
+    /// The weight of all sessions when they were last [weighed](Self::weigh).
+    weight: usize,
 }
 
 impl ShareSessionCache {
@@ -170,6 +181,7 @@ impl ShareSessionCache {
             next_epoch: 1,
             partitions: BTreeMap::new(),
             last_turn: 0,
+            weight: 0,
         };
         Ok(self.sessions.entry(key.clone()).or_insert(session))
     }
@@ -191,6 +203,21 @@ impl ShareSessionCache {
         Ok(session)
     }
 
+    /// Counts the partitions that a session has now. A long group id counts as further ones.
+    ///
+    /// # Errors
+    /// [`SessionError::NoRoom`] if it has grown, and all sessions would have more than `partitions_max`. The caller must close it.
+    pub fn weigh(&mut self, key: &SessionKey, partitions_max: usize) -> Result<(), SessionError> {
+        let Some(session) = self.sessions.get_mut(key) else { return Ok(()) };
+        let weight = session.partitions.len() + key.group_id.len() / BYTES_PER_PARTITION;
+        let total = self.weight - session.weight + weight;
+        if weight > session.weight.max(FREE_WEIGHT) && total > partitions_max {
+            return Err(SessionError::NoRoom);
+        }
+        (session.weight, self.weight) = (weight, total);
+        Ok(())
+    }
+
     /// The session of a member.
     pub fn get_mut(&mut self, key: &SessionKey) -> Option<&mut ShareSession> {
         self.sessions.get_mut(key)
@@ -199,6 +226,7 @@ impl ShareSessionCache {
     /// Ends a session. Returns whether there was one.
     pub fn close(&mut self, key: &SessionKey) -> bool {
         let Some(session) = self.sessions.remove(key) else { return false };
+        self.weight -= session.weight;
         if let Some(opened) = self.connections.get_mut(&session.connection) {
             opened.remove(key);
         }
@@ -209,7 +237,7 @@ impl ShareSessionCache {
     pub fn close_connection(&mut self, connection: u64) -> BTreeSet<SessionKey> {
         let opened = self.connections.remove(&connection).unwrap_or_default();
         for key in &opened {
-            self.sessions.remove(key);
+            self.weight -= self.sessions.remove(key).map_or(0, |session| session.weight);
         }
         opened
     }
@@ -217,6 +245,7 @@ impl ShareSessionCache {
     /// Ends all sessions.
     pub fn close_all(&mut self) {
         self.sessions.clear();
+        self.weight = 0;
         self.connections.values_mut().for_each(BTreeSet::clear);
     }
 

@@ -179,6 +179,14 @@ impl Spans {
         }
     }
 
+    /// Frees unused memory, but not so eagerly that steady traffic allocates.
+    pub(crate) fn shrink(&mut self) {
+        let kept = 2 * self.0.len().max(IDLE_CAPACITY);
+        if self.0.capacity() > 2 * kept {
+            self.0.shrink_to(kept);
+        }
+    }
+
     /// Joins neighbours that no longer differ.
     pub(crate) fn merge(&mut self) {
         self.0.dedup_by(|next, kept| {

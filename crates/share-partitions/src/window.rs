@@ -174,8 +174,13 @@ impl Window {
     }
 
     /// The number of ranges that the window keeps apart.
-    #[cfg(test)]
-    pub(crate) fn span_count(&self) -> usize {
+    #[must_use]
+    pub fn span_count(&self) -> usize {
         self.spans.len()
+    }
+
+    /// Frees the memory of earlier ranges if the present ones need little of it.
+    pub fn shrink(&mut self) {
+        self.spans.shrink();
     }
 }

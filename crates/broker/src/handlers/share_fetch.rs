@@ -15,7 +15,7 @@ use dohle_share_partitions::{
     AcquireLimits, AcquireMode, FINAL_EPOCH, INITIAL_EPOCH, SessionError, SessionKey, SessionMember, ShareSession,
     TopicIdPartition,
 };
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::share_acknowledge::{
     BatchesByPartition, TopicChecks, acknowledge, batch, current_leader, may_use_group, milliseconds, session_key,
@@ -24,6 +24,7 @@ use super::{Answer, RequestContext, decode, finish, response_writer};
 use crate::fetching::leader_hints::LeaderHints;
 use crate::request::context::ClientListener;
 use crate::request::metering::Meter;
+use crate::sharing::budget::NO_ROOM;
 use crate::sharing::fetch::{Fetched, ShareFetch, ShareFetchLimits};
 use crate::sharing::partition::PendingAcknowledgement;
 use crate::sharing::response::{PartitionResponse, ShareFetchResult};
@@ -36,6 +37,9 @@ pub(crate) const VERSIONS: VersionRange = VersionRange::new(1, 2);
 const REQUEST_PARTITIONS_MAX: usize = 100_000;
 /// A session with more partitions that do not exist is closed, or its client could add further ones without end.
 const UNKNOWN_PARTITIONS_MAX: usize = 10_000;
+
+/// How long a response without records is delayed at most if memory was short for its fetch: the default `fetch.max.wait.ms`.
+const NO_ROOM_DELAY: Duration = Duration::from_millis(500);
 
 const BATCH_OPTIMIZED: i8 = 0;
 const RECORD_LIMIT: i8 = 1;
@@ -56,7 +60,7 @@ fn serve(context: &RequestContext<'_>, mut request: ShareFetchRequest) -> Result
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
     let key = session_key(context, request.group_id.take(), request.member_id.take())?;
-    let limits = limits(context, &request)?;
+    let mut limits = limits(context, &request)?;
     let (manager, epoch) = (&context.broker.share_partitions, request.share_session_epoch);
     let batches = take_acknowledgements(&mut request);
     let named = request.topics.iter().map(|topic| topic.partitions.len());
@@ -70,14 +74,15 @@ fn serve(context: &RequestContext<'_>, mut request: ShareFetchRequest) -> Result
     let ((member, partitions), lock_duration) =
         match manager.enter_session(&key, epoch, Some(context.connection), use_session) {
             Ok(entered) => entered,
-            Err(error @ SessionError::LimitReached) => {
+            Err(error @ (SessionError::LimitReached | SessionError::NoRoom)) => {
                 // Clients ask again at once, so they wait here until that may succeed.
                 let manager = manager.clone();
                 let refused = async move {
                     tokio::select! {
                         biased;
                         () = interrupted => {}
-                        () = manager.session_ended() => {}
+                        // Without room, its own session has just ended.
+                        () = manager.session_ended(), if error == SessionError::LimitReached => {}
                         () = sleep_until(limits.deadline) => {}
                     }
                     refusal(error.error_code())
@@ -88,7 +93,14 @@ fn serve(context: &RequestContext<'_>, mut request: ShareFetchRequest) -> Result
         };
     let mut checks = TopicChecks::new(context);
     let acknowledged = acknowledge(context, &mut checks, &key, batches, request.is_renew_ack);
+    let (place, deadline) = (context.broker.fetch_sessions.waiting_room.enter(partitions.len()), limits.deadline);
+    if place.is_none() {
+        limits.deadline = Instant::now();
+    }
     let (fetch, mut results) = start_fetch(context, &mut checks, (&key, member), limits, partitions);
+    let is_short = place.is_none() || results.iter().any(|(_, fetched)| matches!(fetched, Fetched::Failed(NO_ROOM)));
+    // The client would ask again at once.
+    let pause = is_short.then(|| (context.connection.next_frame(), deadline.min(Instant::now() + NO_ROOM_DELAY)));
     let unknown = results.iter().filter(|(_, fetched)| {
         matches!(fetched, Fetched::Failed(ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition))
     });
@@ -111,8 +123,14 @@ fn serve(context: &RequestContext<'_>, mut request: ShareFetchRequest) -> Result
     };
     Ok(Outcome::Later(Box::pin(async move {
         let (fetched, quota_delay) = fetch.run(interrupted).await;
+        let pause = pause.filter(|_| !fetched.iter().any(|(_, fetched)| matches!(fetched, Fetched::Records(..))));
         results.extend(fetched);
-        pending.respond(results, acknowledged, quota_delay).await
+        let response = pending.respond(results, acknowledged, quota_delay).await;
+        drop(place);
+        if let Some((interrupted, until)) = pause {
+            let _ = timeout_at(until, interrupted).await;
+        }
+        response
     })))
 }
 

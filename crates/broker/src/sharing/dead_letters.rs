@@ -35,6 +35,8 @@ use crate::outbound::peers::BrokerConnections;
 
 /// How many attempts of all groups run at a time. Each holds one batch of letters and the records that it copies.
 const ATTEMPTS_MAX: usize = 16;
+/// With limited memory, one attempt may run for so much of the budget for responses.
+const ATTEMPT_BYTES: usize = 4 * BATCH_BYTES_MAX;
 /// How many of them may be for one partition of a dead-letter topic, so that one that hangs delays no others.
 const ATTEMPTS_PER_TARGET_MAX: usize = 2;
 /// How long the creation of a topic is retried for lack of brokers. They may be starting, or the default may be wrong.
@@ -139,6 +141,10 @@ type TargetPermits = BTreeMap<(TopicId, PartitionIndex), Weak<Semaphore>>;
 pub(crate) struct DeadLetterQueue {
     options: Arc<DeadLetterQueueOptions>,
     attempts: Arc<Semaphore>,
+    /// The permits to decompress originals. With limited memory, there is only one.
+    copying: Arc<Semaphore>,
+    /// See [`Originals::unpacked_bytes_max`].
+    unpacked_bytes_max: Option<usize>,
     /// The permits of the partitions to which letters are being written.
     targets: Arc<Mutex<TargetPermits>>,
     counts: Arc<Mutex<BTreeMap<Arc<str>, DeadLetterCounts>>>,
@@ -146,8 +152,19 @@ pub(crate) struct DeadLetterQueue {
 
 impl DeadLetterQueue {
     pub(crate) fn new(options: DeadLetterQueueOptions) -> Self {
-        let attempts = Arc::new(Semaphore::new(ATTEMPTS_MAX));
-        Self { options: Arc::new(options), attempts, targets: Arc::default(), counts: Arc::default() }
+        let budget = options.effective.load().memory_budget();
+        // A target that hangs must not take all attempts.
+        let attempts = budget.map_or(ATTEMPTS_MAX, |budget| {
+            (budget.responses_bytes / ATTEMPT_BYTES).clamp(2 * ATTEMPTS_PER_TARGET_MAX, ATTEMPTS_MAX)
+        });
+        Self {
+            options: Arc::new(options),
+            attempts: Arc::new(Semaphore::new(attempts)),
+            copying: Arc::new(Semaphore::new(if budget.is_some() { 1 } else { ATTEMPTS_MAX })),
+            unpacked_bytes_max: budget.map(|budget| budget.decompressed_bytes),
+            targets: Arc::default(),
+            counts: Arc::default(),
+        }
     }
 
     /// Whether a group with these settings has a dead-letter queue now.
@@ -251,9 +268,17 @@ impl DeadLetterQueue {
             return Ok(build(letters, None));
         }
         let (pool, letters) = (Arc::clone(&letters.source.directory().pools().reads), letters.clone());
-        let copy = move || read_originals(&letters).map(|originals| build(&letters, Some(originals)));
-        let batch = timeout(STEP_TIMEOUT, pool.run(copy)).await;
-        batch.unwrap_or_else(|_| Err(WriteError::Transient("the disk does not answer".to_owned())))
+        let read = move || read_originals(&letters).map(|originals| (letters, originals));
+        let read = timeout(STEP_TIMEOUT, pool.run(read)).await;
+        let (letters, originals) = read.map_err(|_| WriteError::Transient("the disk does not answer".to_owned()))??;
+        let originals = Originals { unpacked_bytes_max: self.unpacked_bytes_max, ..originals };
+        // Taken after the read, so that a slow disk does not delay the letters from others.
+        let permit = Arc::clone(&self.copying).acquire_owned().await.expect("never closed");
+        let copy = move || {
+            let _permit = permit;
+            build(&letters, Some(originals))
+        };
+        Ok(self.options.offload.run(copy).await)
     }
 
     async fn create_topic(&self, topic: &TopicName, started: Instant) -> Result<(), WriteError> {
@@ -359,5 +384,5 @@ fn read_originals(DeadLetters { source, ranges, .. }: &DeadLetters) -> Result<Or
         Err(error) if source.check_leadership(None).is_err() => return Err(WriteError::Transient(error.to_string())),
         Err(_) => Bytes::new(),
     };
-    Ok(Originals { batches, log_start_offset })
+    Ok(Originals { batches, log_start_offset, unpacked_bytes_max: None })
 }

@@ -3,6 +3,7 @@
 //! A share partition is loaded by its first fetch. It is dropped with its leadership, when the share coordinator fences it, and when
 //! the last session of its group has ended. It has a task only while it reads or writes its state, sends dead letters or holds locks.
 
+pub(crate) mod budget;
 pub(crate) mod dead_letters;
 pub(crate) mod fetch;
 pub(crate) mod partition;
@@ -23,7 +24,7 @@ use dohle_protocol::ErrorCode;
 use dohle_replication::Partition;
 use dohle_seams::Environment;
 use dohle_share_partitions::{
-    AcknowledgeType, Acknowledgements, INITIAL_EPOCH, SessionError, SessionKey, Settings, ShareSession,
+    AcknowledgeType, Acknowledgements, FINAL_EPOCH, INITIAL_EPOCH, SessionError, SessionKey, Settings, ShareSession,
     ShareSessionCache, TopicIdPartition,
 };
 use futures_util::future::join_all;
@@ -31,6 +32,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
+use self::budget::ShareBudget;
 use self::dead_letters::DeadLetterQueue;
 use self::partition::{GroupSettings, PendingAcknowledgement, Refusal, Services, SharePartition};
 use crate::coordination::share_state::ShareStatePersister;
@@ -150,9 +152,9 @@ impl Drop for ConnectionSessions {
 impl SharePartitionManager {
     pub(crate) fn new(options: SharePartitionManagerOptions) -> Self {
         let SharePartitionManagerOptions { effective, image, environment, persister, dead_letters } = options;
-        let acknowledged = Mutex::default();
+        let (acknowledged, budget) = (Mutex::default(), effective.load().memory_budget().map(ShareBudget::new));
         let services =
-            Arc::new(Services { environment, persister, dead_letters, origin: Instant::now(), acknowledged });
+            Arc::new(Services { environment, persister, dead_letters, origin: Instant::now(), acknowledged, budget });
         Self(Arc::new(Shared { effective, image, services, registry: Mutex::default(), session_ended: Notify::new() }))
     }
 
@@ -176,7 +178,7 @@ impl SharePartitionManager {
     /// session that ends with this connection. Also returns the duration of the group's locks.
     ///
     /// # Errors
-    /// If the request does not fit the session, or there is no room for a new one.
+    /// If the request does not fit the session, or there is no room for a new one. A session that outgrows the memory is closed.
     pub(crate) fn enter_session<T>(
         &self,
         key: &SessionKey,
@@ -184,7 +186,8 @@ impl SharePartitionManager {
         opener: Option<&Connection>,
         use_session: impl FnOnce(&mut ShareSession) -> T,
     ) -> Result<(T, Duration), SessionError> {
-        let Registry { sessions, groups } = &mut *self.0.registry.lock();
+        let registry = &mut *self.0.registry.lock();
+        let sessions = &mut registry.sessions;
         let result = match opener.filter(|_| epoch == INITIAL_EPOCH) {
             Some(connection) => {
                 let is_known = sessions.knows_connection(connection.id());
@@ -198,8 +201,17 @@ impl SharePartitionManager {
             }
             None => use_session(sessions.advance(key, epoch)?),
         };
+        // A final request frees its session in any case, and its acknowledgements should count.
+        if let Some(budget) = self.0.services.budget.as_ref().filter(|_| epoch != FINAL_EPOCH)
+            && let Err(error) = sessions.weigh(key, budget.entries_max)
+        {
+            budget.warn("sessions with further partitions are refused", "use fewer members or partitions");
+            sessions.close(key);
+            self.release(registry, key);
+            return Err(error);
+        }
         let new_group = || Group { settings: self.settings_of(&key.group_id), partitions: BTreeMap::new() };
-        let group = groups.entry(Arc::clone(&key.group_id)).or_insert_with(new_group);
+        let group = registry.groups.entry(Arc::clone(&key.group_id)).or_insert_with(new_group);
         Ok((result, group.settings.window.lock_duration))
     }
 

@@ -29,6 +29,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until};
 
 use super::SharePartitionSnapshot;
+use super::budget::ShareBudget;
 use super::dead_letters::DeadLetterQueue;
 use super::waiters::{Waiter, Waiters};
 use crate::coordination::share_state::ShareStatePersister;
@@ -43,6 +44,8 @@ pub(super) struct Services {
     pub(super) origin: Instant,
     /// The acknowledged offsets, by the code of their type.
     pub(super) acknowledged: Mutex<[u64; 5]>,
+    /// `None` unless the memory of the node is limited.
+    pub(super) budget: Option<ShareBudget>,
 }
 
 impl Services {
@@ -132,6 +135,8 @@ struct State {
     settings: GroupSettings,
     /// Empty until the state is loaded.
     window: Window,
+    /// The number of its ranges that the budget knows of.
+    counted_ranges: usize,
     /// `None` until the state is loaded.
     state_epoch: Option<i32>,
     /// Whether a fetch is reading the log.
@@ -203,6 +208,14 @@ impl std::fmt::Debug for SharePartition {
     }
 }
 
+impl Drop for SharePartition {
+    fn drop(&mut self) {
+        if let Some(budget) = &self.services.budget {
+            budget.unload(self.state.get_mut().counted_ranges);
+        }
+    }
+}
+
 /// Tells a share partition that its log has changed.
 struct LogWatcher {
     share: Weak<SharePartition>,
@@ -244,10 +257,13 @@ impl SharePartition {
         let leading_since = log.leading_since();
         let leader_epoch = log.check_leadership(None).map_err(|error| error_code(&error))?;
         let leading_since = leading_since.ok_or(ErrorCode::NotLeaderOrFollower)?;
+        // Dropping the share partition returns this room.
+        services.budget.as_ref().map_or(Ok(()), ShareBudget::load)?;
         let state = State {
             phase: Phase::Loading,
             settings,
             window: Window::new(Offset(0)),
+            counted_ranges: 0,
             state_epoch: None,
             is_claimed: false,
             empty_range: None,
@@ -342,6 +358,15 @@ impl SharePartition {
         if state.settings.reads_committed { self.log.last_stable_offset() } else { self.log.high_watermark() }
     }
 
+    /// Tells the budget, if there is one, of a change of the window.
+    fn count_ranges(&self, state: &mut State) {
+        if let Some(budget) = &self.services.budget {
+            state.window.shrink();
+            let ranges = state.window.span_count();
+            budget.recount_ranges(std::mem::replace(&mut state.counted_ranges, ranges), ranges);
+        }
+    }
+
     /// Wakes a waiting fetch if it could acquire records.
     fn wake_next(&self, state: &mut State) {
         if state.waiters.is_empty() || state.is_claimed || state.phase != Phase::Active {
@@ -387,7 +412,11 @@ impl SharePartition {
                 return Availability::Closed(self.check_leadership().err());
             }
         }
-        let GroupSettings { window: settings, reads_committed, .. } = state.settings;
+        let GroupSettings { window: mut settings, reads_committed, .. } = state.settings;
+        if self.services.budget.as_ref().is_some_and(|budget| !budget.lets_grow(state.window.span_count())) {
+            // The window counts as full, and so delivers only its released records.
+            settings.max_record_locks = 0;
+        }
         let (log_start_offset, end) = (self.log.reader().log_start_offset(), self.log_end(&state));
         let mut plan = state.window.plan_fetch(limits, &settings);
         // Not earlier, so that a member can still reject the records that it has, and their dead letters are written.

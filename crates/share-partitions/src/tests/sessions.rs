@@ -73,3 +73,19 @@ fn empty_partition_is_reported_once_after_it_was_added_or_has_failed() {
     let reported = [Empty, Empty, Records, Empty, Failed, Empty, Empty].map(|it| session.end_fetch(partition(1), it));
     assert_eq!(reported, [true, false, true, false, true, true, false]);
 }
+
+#[test]
+fn large_sessions_share_their_room_and_small_ones_always_fit() {
+    let mut cache = ShareSessionCache::default();
+    let open = |cache: &mut ShareSessionCache, key: SessionKey, connection, count| {
+        cache.open(&key, connection, 10).unwrap().update((0..count).map(partition), []);
+        cache.weigh(&key, 100)
+    };
+    assert_eq!(open(&mut cache, key("g", "a"), 1, 90), Ok(()));
+    assert_eq!(open(&mut cache, key("g", "b"), 2, 17), Err(SessionError::NoRoom));
+    assert_eq!(open(&mut cache, key(&"g".repeat(5000), "b"), 2, 1), Err(SessionError::NoRoom));
+    assert_eq!(open(&mut cache, key("g", "b"), 2, 16), Ok(()));
+    assert_eq!(cache.weigh(&key("g", "a"), 100), Ok(()), "it has not grown");
+    cache.close_connection(1);
+    assert_eq!(open(&mut cache, key("g", "b"), 2, 100), Ok(()));
+}

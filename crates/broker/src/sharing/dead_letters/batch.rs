@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dohle_model::{Offset, TopicPartition};
-use dohle_protocol::record_batch::{BatchBuilder, BatchHeader, Record, records};
+use dohle_protocol::record_batch::{BatchBuilder, BatchHeader, Record, records, records_within};
 use dohle_share_partitions::{DeadLetterCause, DeadLetterRange};
 
 use super::BATCH_BYTES_MAX;
@@ -17,6 +17,8 @@ pub(super) struct Originals {
     pub(super) batches: Bytes,
     /// The first batch may contain records below this offset, which are deleted and must not appear again.
     pub(super) log_start_offset: Offset,
+    /// With limited memory, the records of a batch that takes more bytes when it is unpacked count as unreadable.
+    pub(super) unpacked_bytes_max: Option<usize>,
 }
 
 /// The first letters of some ranges.
@@ -47,13 +49,14 @@ pub(super) fn build(
     let batch = BatchBuilder::default();
     let mut letters = Letters { source, group_id, batch, size_bytes_max, now_ms, last_offset: -1, uncopied: 0 };
     let copies_records = originals.is_some();
-    let Originals { mut batches, log_start_offset } = originals.unwrap_or_default();
+    let Originals { mut batches, log_start_offset, unpacked_bytes_max } = originals.unwrap_or_default();
+    let unpack = |batch: &Bytes| unpacked_bytes_max.map_or_else(|| records(batch), |max| records_within(batch, max));
     // Only one of the originals is decompressed at a time, and only if a letter needs it.
     'batches: while let Ok(Some(header)) = BatchHeader::decode_complete(&batches) {
         let batch = batches.split_to(header.size_bytes());
         let mut decoded = None;
         while let Some((offset, range)) = offsets.next_if(|(offset, _)| *offset <= header.last_offset()) {
-            let decoded = decoded.get_or_insert_with(|| records(&batch).unwrap_or_default());
+            let decoded = decoded.get_or_insert_with(|| unpack(&batch).unwrap_or_default());
             let index = decoded.binary_search_by_key(&offset, |record| record.offset).ok();
             let index = index.filter(|_| offset >= log_start_offset.0 && !header.is_control());
             if !letters.add(offset, range, index.map(|index| &decoded[index])) {
@@ -139,7 +142,11 @@ mod tests {
             cause: DeadLetterCause::Rejected,
         };
         let ranges: Vec<_> = offsets.iter().map(range).collect();
-        let originals = batches.map(|batches| Originals { batches, log_start_offset: Offset(10) });
+        let originals = batches.map(|batches| Originals {
+            batches,
+            log_start_offset: Offset(10),
+            unpacked_bytes_max: Some(10_000),
+        });
         build(&source, "workers", &ranges, originals, size_bytes_max, NOW_MS)
     }
 
@@ -203,6 +210,8 @@ mod tests {
     fn deleted_oversized_and_unreadable_records_yield_only_headers() {
         let batch = letters(&[(8, 11)], Some(originals(9, &["deleted", &"x".repeat(1900), "b"])), 2000);
         assert_eq!((values(&batch).as_str(), batch.uncopied), ("---b", 3));
+        let expanding = letters(&[(10, 11)], Some(originals(10, &["a", &"x".repeat(10_000)])), 50_000);
+        assert_eq!((values(&expanding).as_str(), expanding.uncopied), ("--", 2));
         let unreadable = letters(&[(10, 11)], Some(Bytes::new()), 2000);
         assert_eq!((values(&unreadable).as_str(), unreadable.uncopied), ("--", 2));
     }

@@ -113,6 +113,7 @@ impl SharePartition {
         state.phase = Phase::Active;
         if let Some((state_epoch, window)) = loaded {
             (state.state_epoch, state.window) = (Some(state_epoch), window);
+            self.count_ranges(state);
             self.send_dead_letters(state);
         }
         state.waiters.wake_all();

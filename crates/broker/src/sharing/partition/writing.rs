@@ -36,6 +36,7 @@ fn is_fencing(error: &ShareStateError) -> bool {
 impl SharePartition {
     /// Starts the task that writes, unless it runs or has nothing to do.
     pub(super) fn write_if_due(self: &Arc<Self>, state: &mut State) {
+        self.count_ranges(state);
         if !state.is_writing && state.window.is_write_due() {
             state.is_writing = true;
             self.services.spawn(Arc::clone(self).write());
@@ -89,6 +90,7 @@ impl SharePartition {
     fn end_write(self: &Arc<Self>, is_written: bool) {
         let state = &mut *self.state.lock();
         state.window.end_write(is_written);
+        self.count_ranges(state);
         if !is_written && let Some(next) = state.window.next_expiry() {
             self.check_locks_at(state, next);
         }

@@ -216,3 +216,49 @@ fn member_without_room_for_its_session_waits_until_another_one_ends() {
         assert_eq!(open().await.0, ErrorCode::None);
     });
 }
+
+#[test]
+fn sessions_beyond_the_memory_are_refused_after_their_wait_until_another_one_ends() {
+    simulate(40, |mut world| async move {
+        // The sessions may have 16,384 partitions.
+        world.configure("memory.limit.bytes=67108864");
+        let (_node, _client) = start(&mut world, &[EARLIEST]).await;
+        let (mut first, mut second) = (Worker::join(&world, "first").await, Worker::join(&world, "second").await);
+        let open = async |worker: &mut Worker| {
+            let began = Instant::now();
+            let response = fetch_with(worker, |request| {
+                let partitions =
+                    (0..9000).map(|partition_index| FetchPartition { partition_index, ..Default::default() });
+                (request.topics[0].partitions, request.share_session_epoch) = (partitions.collect(), 0);
+            });
+            (response.await.error_code, began.elapsed().as_secs())
+        };
+        assert_eq!(open(&mut first).await, (0, 20));
+        assert_eq!(open(&mut second).await, (ErrorCode::ShareSessionLimitReached.code(), 20));
+        first.session.close(&mut first.client).await.unwrap().unwrap();
+        assert_eq!(open(&mut second).await, (0, 20));
+    });
+}
+
+#[test]
+fn share_partition_beyond_the_memory_has_a_transient_error_until_a_group_leaves() {
+    simulate(41, |mut world| async move {
+        // There is room for 1,024 share partitions.
+        world.configure("memory.limit.bytes=67108864");
+        let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
+        produce(&mut client, 0..1).await;
+        let (mut others, mut worker) = (Worker::join(&world, "others").await, Worker::join(&world, "one").await);
+        for group in 0..1024 {
+            let open = |it: &mut ShareFetchRequest| {
+                (it.group_id, it.share_session_epoch, it.max_wait_ms) = (Some(format!("g{group}")), 0, 0);
+            };
+            assert_eq!(fetch_with(&mut others, open).await.error_code, 0);
+        }
+        let began = Instant::now();
+        let error = fetch_with(&mut worker, |_| ()).await.responses[0].partitions[0].error_code;
+        assert_eq!((error, began.elapsed().as_millis() / 500), (ErrorCode::ReplicaNotAvailable.code(), 1));
+        drop(others);
+        sleep(SECOND).await;
+        assert_eq!(worker.fetch().await, [(0, 1)]);
+    });
+}
