@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 
+use dohle_config::MemoryBudget;
 use dohle_network::Connect;
 use dohle_oauth::OAuthContext;
 use dohle_seams::Environment;
@@ -10,6 +11,7 @@ use dohle_tls::{ServerTls, Store, TlsOptions};
 use hyper::Uri;
 use hyper::http::uri::Authority;
 
+use crate::records::ReadingBudget;
 use crate::registry::Registry;
 
 /// The address of a console without `console.listener`.
@@ -64,6 +66,7 @@ pub struct Settings {
     pub(crate) proxy: Option<Proxy>,
     pub(crate) is_read_only: bool,
     pub(crate) registry: Option<Arc<Registry>>,
+    pub(crate) reading: Arc<ReadingBudget>,
 }
 
 impl Settings {
@@ -94,7 +97,25 @@ impl Settings {
         let registry = Registry::new(&own, OAuthContext { network, environment })
             .map_err(|error| SettingsError::Registry(error.to_string()))?
             .map(Arc::new);
-        Ok(Self { address, is_default_address: listener.is_none(), hosts, tls, proxy, is_read_only, registry })
+        Ok(Self {
+            address,
+            is_default_address: listener.is_none(),
+            hosts,
+            tls,
+            proxy,
+            is_read_only,
+            registry,
+            reading: Arc::default(),
+        })
+    }
+
+    /// Fits the reading of records into the budget of the node that the console is part of, if it has one.
+    #[must_use]
+    pub fn within(mut self, budget: Option<MemoryBudget>) -> Self {
+        if let Some(budget) = budget {
+            self.reading = Arc::new(ReadingBudget::within(budget));
+        }
+        self
     }
 
     /// Whether other machines can reach the console.

@@ -94,6 +94,8 @@ pub struct TopicReader {
     leaders: BTreeMap<i32, i32>,
     /// Whether an error suggests that the leaders have changed.
     is_stale: bool,
+    /// The limit on the responses of all leaders to one fetch.
+    fetch_bytes_max: usize,
 }
 
 impl TopicReader {
@@ -110,9 +112,15 @@ impl TopicReader {
             patience,
             leaders: BTreeMap::new(),
             is_stale: false,
+            fetch_bytes_max: usize::MAX,
         };
         reader.refresh().await?;
         Ok(reader)
+    }
+
+    /// Limits the bytes that all leaders together return for one fetch. The first batch from each leader may exceed that.
+    pub fn limit_fetches(&mut self, size_bytes_max: usize) {
+        self.fetch_bytes_max = size_bytes_max;
     }
 
     /// Looks up the partitions and their leaders again.
@@ -222,9 +230,10 @@ impl TopicReader {
                 Err(error) => drop(results.insert(position.partition, Err(error))),
             }
         }
+        let size_bytes_max = (self.fetch_bytes_max / requests.len().max(1)).clamp(1, RESPONSE_BYTES_MAX);
         let mut calls = Vec::new();
         for (&(leader, level), led) in &requests {
-            calls.push(self.fetch_from(leader, level, led, wait));
+            calls.push(self.fetch_from(leader, level, led, size_bytes_max, wait));
         }
         results.extend(join_all(calls).await.into_iter().flatten());
         self.is_stale = results.values().any(|result| result.as_ref().is_err_and(ClientError::is_transient));
@@ -236,6 +245,7 @@ impl TopicReader {
         leader: i32,
         level: IsolationLevel,
         positions: &[FetchPosition],
+        size_bytes_max: usize,
         wait: Duration,
     ) -> Results<i32, FetchedPartition> {
         let field = |size_bytes: usize| i32::try_from(size_bytes).unwrap_or(i32::MAX);
@@ -256,7 +266,7 @@ impl TopicReader {
             max_wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
             min_bytes: 1,
             max_bytes: field(
-                positions.iter().map(|position| position.size_bytes_max).sum::<usize>().min(RESPONSE_BYTES_MAX),
+                positions.iter().map(|position| position.size_bytes_max).sum::<usize>().min(size_bytes_max),
             ),
             isolation_level: level as i8,
             // No session.

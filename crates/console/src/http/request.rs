@@ -12,6 +12,7 @@ use super::parameters::Parameters;
 use super::response::PageError;
 use super::url::{Url, decode_segment};
 use crate::context::Context;
+use crate::records::ReadingBudget;
 use crate::registry::Registry;
 use crate::sessions::Viewer;
 
@@ -142,6 +143,11 @@ impl Request {
         let mut words = vec!["dohle", tool, "--bootstrap-server", self.bootstrap_servers()];
         words.extend(self.context.cluster.command_config().into_iter().flat_map(|file| ["--command-config", file]));
         words.into_iter().map(str::to_owned).collect()
+    }
+
+    /// The limits on the reading of records.
+    pub(crate) fn reading_budget(&self) -> &Arc<ReadingBudget> {
+        &self.context.settings.reading
     }
 
     /// The schema registry, if the console has one.

@@ -8,7 +8,7 @@ use futures_util::StreamExt;
 use futures_util::stream::{self, LocalBoxStream};
 use hyper::StatusCode;
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
@@ -19,9 +19,7 @@ const QUEUE_TIME_MAX: Duration = Duration::from_secs(5);
 /// A browser that reads nothing for so long loses its job.
 const SEND_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// The limits protect the memory of the process, so they hold for the whole of it.
-static PERMITS: [Semaphore; 3] = [Semaphore::const_new(6), Semaphore::const_new(4), Semaphore::const_new(16)];
-/// No viewer can take all permits.
+/// No viewer can take all permits of the console, unless its memory is limited.
 const VIEWER_PERMITS: [usize; 3] = [4, 3, 8];
 
 /// Each kind has its own limits, so that long jobs do not hold up pages.
@@ -49,7 +47,7 @@ impl Default for ViewerState {
 pub(crate) struct Job {
     cluster: Cluster,
     runtime: Handle,
-    permits: (OwnedSemaphorePermit, SemaphorePermit<'static>),
+    permits: (OwnedSemaphorePermit, OwnedSemaphorePermit),
 }
 
 /// Passes the results of a task to its browser.
@@ -81,16 +79,20 @@ impl Job {
     /// If too many others keep running, or the thread or the client cannot be created.
     pub(crate) async fn admit(request: &Request, kind: JobKind) -> Result<Self, PageError> {
         let state = request.viewer().state::<ViewerState>();
+        let budget = request.reading_budget();
         let acquiring = async {
             let own = Arc::clone(&state.permits[kind as usize]).acquire_owned().await.ok()?;
-            Some((own, PERMITS[kind as usize].acquire().await.ok()?))
+            Some((own, Arc::clone(&budget.jobs[kind as usize]).acquire_owned().await.ok()?))
         };
         let permits = timeout(QUEUE_TIME_MAX, acquiring).await.ok().flatten().ok_or_else(|| {
-            PageError::busy(match kind {
+            let refusal = match kind {
                 JobKind::Page => "Too many pages of records are being read. Try again in a moment.",
                 JobKind::Search => "Too many searches and exports are running. Cancel one, or try again later.",
                 JobKind::Tail => "Too many live views are open. Close or pause one, and try again.",
-            })
+            };
+            let is_for_memory = budget.limited.is_some() && budget.jobs[kind as usize].available_permits() == 0;
+            let reason = if is_for_memory { " The memory of this node is limited (memory.limit.bytes)." } else { "" };
+            PageError::busy(format!("{refusal}{reason}"))
         })?;
         let cluster = match state.cluster.get() {
             Some(cluster) => cluster.clone(),

@@ -61,17 +61,26 @@ pub(super) struct Merge {
     held_bytes: usize,
     remaining_count: u64,
     postpones: bool,
+    held_bytes_max: usize,
+    round_bytes_max: usize,
 }
 
 impl Merge {
     /// `page_count` is the number of entries that the caller wants, or `None` if it wants all and their order matters little.
-    pub(super) fn new(direction: Direction, extents: BTreeMap<i32, Extent>, page_count: Option<usize>) -> Self {
+    /// `fetch_bytes` lowers the limits on memory: that on responses to itself, and that on what is held to twice as much.
+    pub(super) fn new(
+        direction: Direction,
+        extents: BTreeMap<i32, Extent>,
+        page_count: Option<usize>,
+        fetch_bytes: usize,
+    ) -> Self {
+        let round_bytes_max = ROUND_BYTES_MAX.min(fetch_bytes);
         let count = extents.values().filter(|extent| !extent.offsets.is_empty()).count().max(1);
         let wanted = page_count.unwrap_or(1000);
         let sizes = Sizes {
             window: i64::try_from((2 * wanted / count).clamp(1, wanted.max(1))).unwrap_or(1),
             fetch_bytes: ((2 << 20) / count).clamp(FETCH_BYTES_MIN, 256 << 10),
-            share_bytes: (ROUND_BYTES_MAX / count).clamp(FETCH_BYTES_MIN, 1 << 20),
+            share_bytes: (round_bytes_max / count).clamp(FETCH_BYTES_MIN, 1 << 20),
         };
         let mut merge = Self {
             direction,
@@ -81,6 +90,8 @@ impl Merge {
             held_bytes: 0,
             remaining_count: 0,
             postpones: false,
+            held_bytes_max: HELD_BYTES_MAX.min(fetch_bytes.saturating_mul(2)),
+            round_bytes_max,
         };
         for (partition, Extent { offsets, last_stable_offset }) in extents {
             merge.insert(partition, Lane::new(partition, direction, offsets, last_stable_offset, sizes));
@@ -107,12 +118,12 @@ impl Merge {
         let (mut positions, mut round_bytes) = (Vec::new(), 0);
         for (rank, partition) in &self.order {
             let lane = &self.lanes[partition];
-            let has_room = self.held_bytes + round_bytes < HELD_BYTES_MAX - ROUND_BYTES_MAX;
+            let has_room = self.held_bytes + round_bytes < self.held_bytes_max - self.round_bytes_max;
             let is_unknown = *rank == Rank::Unknown && !lane.has_entries();
             if positions.is_empty() || is_unknown || (has_room && lane.runs_low()) {
                 let position = lane.position();
                 round_bytes += position.size_bytes_max;
-                if round_bytes > ROUND_BYTES_MAX {
+                if round_bytes > self.round_bytes_max && !positions.is_empty() {
                     break;
                 }
                 positions.push(position);
@@ -122,10 +133,10 @@ impl Merge {
     }
 
     fn free_memory(&mut self) {
-        if self.held_bytes > HELD_BYTES_MAX {
+        if self.held_bytes > self.held_bytes_max {
             let waiting: Vec<i32> = self.order.iter().skip(1).rev().map(|(_, partition)| *partition).collect();
             for partition in waiting {
-                if self.held_bytes > HELD_BYTES_MAX && self.lanes[&partition].held_bytes() > 0 {
+                if self.held_bytes > self.held_bytes_max && self.lanes[&partition].held_bytes() > 0 {
                     self.change(partition, Lane::release);
                 }
             }
@@ -228,6 +239,8 @@ mod tests {
         trailing_gap: i64,
         last_stable_offset: Option<i64>,
         fetches: usize,
+        /// The budget of the reader.
+        fetch_bytes: Option<usize>,
         held_bytes_max: usize,
     }
 
@@ -274,7 +287,8 @@ mod tests {
                     cursor.0.get(partition).into_iter().for_each(|bound| direction.advance(&mut offsets, *bound));
                     (*partition, Extent { offsets, last_stable_offset })
                 });
-                let mut merge = Merge::new(direction, extents.collect(), Some(page_count));
+                let mut merge =
+                    Merge::new(direction, extents.collect(), Some(page_count), self.fetch_bytes.unwrap_or(usize::MAX));
                 let page_end = entries.len() + page_count;
                 while entries.len() < page_end {
                     match merge.step() {
@@ -362,6 +376,14 @@ mod tests {
             .for_each(|partition| leader.append(partition, 0, &[partition.into(), 1000 + i64::from(partition)], 1));
         assert!(leader.check(Direction::NewestFirst, 5000).await.is_sorted());
         assert!(leader.fetches <= 3, "{}", leader.fetches);
+    }
+
+    #[tokio::test]
+    async fn small_budget_returns_all_records_in_order() {
+        let mut leader = Leader { fetch_bytes: Some(100_000), ..Leader::default() };
+        (0..16).for_each(|partition| leader.append(partition, 0, &[(partition * 7 % 16).into()], 80_000));
+        assert!(leader.check(Direction::NewestFirst, 50).await.is_sorted());
+        assert!(leader.held_bytes_max <= 200_000, "{}", leader.held_bytes_max);
     }
 
     #[tokio::test]

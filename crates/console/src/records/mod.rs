@@ -9,7 +9,9 @@
 //! | `cursor` | says where reading goes on |
 //! | `export`, `draft` | records as JSON lines, and as a viewer types them |
 //! | `jobs` | limits how many of these run, and ends them when their browser leaves |
+//! | `budget` | says how many may run, and how much memory each may take |
 
+mod budget;
 mod cursor;
 mod draft;
 mod entry;
@@ -23,6 +25,7 @@ mod selection;
 mod selector;
 mod tail;
 
+pub(crate) use budget::ReadingBudget;
 pub(crate) use cursor::Cursor;
 pub(crate) use draft::{Draft, Notation, TypedBytes, console_producer_input};
 pub(crate) use entry::{Content, Entry, StoredRecord};

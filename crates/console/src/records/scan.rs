@@ -127,7 +127,7 @@ impl Scan {
             }
             direction.advance(&mut extent.offsets, bound);
         }
-        let merge = Merge::new(direction, extents, limits.count);
+        let merge = Merge::new(direction, extents, limits.count, selector.fetch_bytes());
         Ok(Self {
             selector,
             reader,

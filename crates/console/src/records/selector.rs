@@ -10,21 +10,23 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::record_batch::{BatchError, Record, crc_is_right, records_within};
 use dohle_protocol::transactions::TransactionMarker;
 use dohle_record_formats::{Decoded, Format, Part, Payload};
+use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 
+use super::budget::ReadingBudget;
 use super::entry::{Content, Entry, StoredRecord, memory_of, payload_of};
 use super::filter::{Filter, FilterScope};
 use super::selection::{Direction, Selection, Visibility};
 use crate::registry::{Decoder, Registry};
 
-/// The limit on the records of one batch after decompression.
-const UNPACKED_BYTES_MAX: usize = 64_000_000;
 /// The limit on the decoded text of a key, a value or a header that is searched.
 const SEARCHED_TEXT_BYTES_MAX: usize = 16_000_000;
 /// Other jobs get their turn after so much work.
 const TURN_BYTES: usize = 64 << 10;
 /// Further notes would bury the records.
 const NOTES_MAX: usize = 8;
+const WAITED_REMARK: &str =
+    "The reading has waited for others, because this node unpacks one large batch at a time (memory.limit.bytes).";
 
 /// What a viewer must know besides the entries, because it makes them incomplete.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,6 +37,8 @@ pub(crate) struct Findings {
     pub(crate) notes: BTreeSet<String>,
     /// Whether a quota has held back a response. That delays records, but loses none.
     pub(crate) is_throttled: bool,
+    /// Whether a large batch had to wait for the memory of another one.
+    has_waited: bool,
 }
 
 impl Findings {
@@ -54,7 +58,8 @@ impl Findings {
     pub(crate) fn remarks(&self) -> Vec<String> {
         let throttle =
             self.is_throttled.then(|| "A broker throttles the reading, because it exceeds a quota.".to_owned());
-        throttle.into_iter().chain(self.notes.iter().cloned()).collect()
+        let waiting = self.has_waited.then(|| WAITED_REMARK.to_owned());
+        throttle.into_iter().chain(waiting).chain(self.notes.iter().cloned()).collect()
     }
 
     /// For each reason, a sentence that names the partitions that cannot be read.
@@ -104,13 +109,30 @@ pub(crate) struct Selector {
     pub(crate) selection: Selection,
     pub(crate) findings: Findings,
     decoder: Decoder,
+    budget: Arc<ReadingBudget>,
     /// The work since other jobs last had their turn.
     turn_bytes: usize,
 }
 
 impl Selector {
     pub(crate) fn new(selection: Selection, registry: Option<Arc<Registry>>) -> Self {
-        Self { selection, findings: Findings::default(), decoder: Decoder::new(registry), turn_bytes: 0 }
+        Self {
+            selection,
+            findings: Findings::default(),
+            decoder: Decoder::new(registry),
+            budget: Arc::default(),
+            turn_bytes: 0,
+        }
+    }
+
+    /// Shares the memory with the other jobs of a console.
+    pub(crate) fn within(self, budget: &Arc<ReadingBudget>) -> Self {
+        Self { budget: Arc::clone(budget), ..self }
+    }
+
+    /// See [`ReadingBudget::fetch_bytes`].
+    pub(super) fn fetch_bytes(&self) -> usize {
+        self.budget.fetch_bytes()
     }
 
     /// Decodes a part of a record. Returns `None` if it is null.
@@ -141,7 +163,9 @@ impl Selector {
         if is_hidden {
             return selected;
         }
-        let mut records = match unpack(batch) {
+        let budget = Arc::clone(&self.budget);
+        let (_permit, records) = unpack(batch, &budget, &mut self.findings).await;
+        let mut records = match records {
             Ok(records) => records,
             Err((reason, size_bytes)) => {
                 self.take_turns(size_bytes).await;
@@ -159,15 +183,20 @@ impl Selector {
         if direction == Direction::NewestFirst {
             records.reverse();
         }
-        let mut records = records.into_iter().peekable();
+        let (mut records, mut held_bytes) = (records.into_iter().peekable(), 0);
         while let Some(record) = records.next() {
             let bound = direction.back(&(record.offset..record.offset + 1));
             self.take_turns(memory_of(&record)).await;
-            if self.matches(&record).await {
+            if let Some(reason) = too_large(&record, &budget) {
+                let (offsets, content) = (record.offset..record.offset + 1, Content::Unreadable(reason));
+                selected.entries.push(Entry { partition, offsets, timestamp_ms: record.timestamp, content });
+            } else if self.matches(&record).await {
+                held_bytes += size_of::<Entry>() + memory_of(&record);
                 selected.entries.push(Entry::of(partition, record, header, batch.outcome));
             }
             // Even a small record takes long if it needs a schema from a slow registry.
-            let must_stop = selected.entries.len() >= count_max || Instant::now() >= deadline;
+            let must_stop =
+                selected.entries.len() >= count_max || held_bytes >= budget.fetch_bytes() || Instant::now() >= deadline;
             if must_stop && records.peek().is_some() {
                 selected.stopped_at = Some(bound);
                 break;
@@ -233,22 +262,49 @@ fn part_matches(filter: &Filter, payload: Payload<'_>, decoded: &Decoded, findin
     false
 }
 
-/// Returns the records, or why there are none and how much that has cost.
-fn unpack(batch: &FetchedBatch) -> Result<Vec<Record>, (String, usize)> {
+/// Says why a record is left out, if it is too large for a node whose memory is limited.
+fn too_large(record: &Record, budget: &ReadingBudget) -> Option<String> {
+    let limited = budget.limited.as_ref().filter(|limited| memory_of(record) > limited.record_bytes_max)?;
+    Some(format!(
+        "The record takes more than {} MB, which is the console's limit in this node (memory.limit.bytes). \
+         `dohle console` has a higher one.",
+        limited.record_bytes_max / 1_000_000
+    ))
+}
+
+/// The records of a batch, or why there are none and how much that has cost.
+type Unpacked = Result<Vec<Record>, (String, usize)>;
+
+/// With limited memory, a large batch waits for a permit, which must outlast its records.
+async fn unpack<'a>(
+    batch: &FetchedBatch,
+    budget: &'a ReadingBudget,
+    findings: &mut Findings,
+) -> (Option<SemaphorePermit<'a>>, Unpacked) {
     if !crc_is_right(&batch.bytes) {
-        return Err(("The batch is corrupt: its CRC is wrong.".to_owned(), batch.bytes.len()));
+        return (None, Err(("The batch is corrupt: its CRC is wrong.".to_owned(), batch.bytes.len())));
     }
-    records_within(&batch.bytes, UNPACKED_BYTES_MAX).map_err(|error| {
+    let mut permit = None;
+    if let Some(limited) = &budget.limited {
+        if let Ok(records) = records_within(&batch.bytes, limited.record_bytes_max) {
+            return (None, Ok(records));
+        }
+        findings.has_waited |= limited.large_batch.available_permits() == 0;
+        permit = limited.large_batch.acquire().await.ok();
+    }
+    let place = if budget.limited.is_some() { " in this node (memory.limit.bytes)" } else { "" };
+    let records = records_within(&batch.bytes, budget.unpacked_bytes_max).map_err(|error| {
         let reason = match error {
             BatchError::Expands(limit) => format!(
-                "The batch takes more than {} MB when unpacked, which is the console's limit. kafka-console-consumer has a \
-                 higher one.",
+                "The batch takes more than {} MB when unpacked, which is the console's limit{place}. kafka-console-consumer \
+                 has a higher one.",
                 limit / 1_000_000
             ),
             other => format!("The batch is invalid: {other}."),
         };
-        (reason, UNPACKED_BYTES_MAX)
-    })
+        (reason, budget.unpacked_bytes_max)
+    });
+    (permit, records)
 }
 
 #[cfg(test)]
@@ -324,9 +380,32 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn limited_memory_takes_a_large_batch_in_turn_and_in_parts_and_leaves_out_a_large_record() {
+        let budget = Arc::new(ReadingBudget::of_bytes(32 << 20, 32 << 20));
+        let mut builder = BatchBuilder::new(Compression::Lz4);
+        for size_bytes in [3_000_000, 700_000, 700_000, 700_000] {
+            builder.record(0, None, Some(&vec![0; size_bytes]), &[]);
+        }
+        let (batch, mut selector) =
+            (fetched(builder.build(), None), Selector::new(Selection::default(), None).within(&budget));
+        let (direction, deadline) = (Direction::OldestFirst, Instant::now() + Duration::from_secs(600));
+        let wanted = Wanted { partition: 0, offsets: 0..10, direction, count_max: 9, deadline };
+        let other = budget.limited.as_ref().unwrap().large_batch.try_acquire().unwrap();
+        let mut selecting = Box::pin(selector.select(&batch, wanted));
+        for _ in 0..100 {
+            assert!(futures_util::FutureExt::now_or_never(&mut selecting).is_none());
+        }
+        drop(other);
+        let selected = selecting.await;
+        assert_eq!((offsets(&selected), selected.stopped_at), (vec![0, 1, 2], Some(3)));
+        assert!(matches!(&selected.entries[0].content, Content::Unreadable(it) if it.contains("more than 2 MB")));
+        assert_eq!(selector.findings.remarks(), [WAITED_REMARK]);
+    }
+
+    #[tokio::test]
     async fn compression_bomb_and_corrupt_batch_are_reported_in_place_of_their_records() {
         let mut builder = BatchBuilder::new(Compression::Zstd);
-        builder.record(0, None, Some(&vec![0; UNPACKED_BYTES_MAX + 1]), &[]);
+        builder.record(0, None, Some(&vec![0; ReadingBudget::default().unpacked_bytes_max + 1]), &[]);
         let mut corrupt = batch(None).bytes.to_vec();
         *corrupt.last_mut().unwrap() ^= 1;
         for (bytes, expected) in [(builder.build(), "more than 64 MB"), (corrupt.into(), "CRC")] {

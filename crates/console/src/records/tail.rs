@@ -55,7 +55,8 @@ impl Tail {
         mut cursor: Cursor,
         first_added: Option<i32>,
     ) -> Result<Self, ClientError> {
-        let reader = TopicReader::open(cluster, &selector.selection.topic, PATIENCE).await?;
+        let mut reader = TopicReader::open(cluster, &selector.selection.topic, PATIENCE).await?;
+        reader.limit_fetches(selector.fetch_bytes());
         let partitions: BTreeSet<i32> = partitions_of(&reader, &selector.selection)?.into_iter().collect();
         cursor.0.retain(|partition, _| partitions.contains(partition));
         let first_added = first_added.unwrap_or_else(|| partitions.last().map_or(0, |last| last.saturating_add(1)));
@@ -182,7 +183,8 @@ impl Tail {
         let Some(mut offset) = self.cursor.0.get(&partition).copied() else { return };
         let mut latest_time = i64::MIN;
         for batch in &fetched.batches {
-            if round.size_bytes >= ROUND_BYTES_MAX || Instant::now() >= round.deadline {
+            if round.size_bytes >= ROUND_BYTES_MAX.min(self.selector.fetch_bytes()) || Instant::now() >= round.deadline
+            {
                 break;
             }
             let (direction, deadline) = (Direction::OldestFirst, round.deadline);
@@ -198,6 +200,9 @@ impl Tail {
                 round.entries.push((latest_time, entry));
             }
             self.next_partition = partition.saturating_add(1);
+            if selected.stopped_at.is_some() {
+                break;
+            }
         }
         self.cursor.0.insert(partition, offset);
         self.lag = self.lag.saturating_add(u64::try_from(fetched.end_offset - offset).unwrap_or(0));

@@ -63,6 +63,7 @@ impl PendingConsole {
             Err(error) => return Err(error.context("cannot serve the console")),
         };
         let settings = Settings::read(&|name| values.get(name).cloned(), Arc::new(TcpConnector), environment.clone())?;
+        let settings = settings.within(config.memory_budget());
         Ok(Some(Self { settings, listener: listener.clone(), properties, identity }))
     }
 

@@ -43,7 +43,7 @@ impl Place {
             filter: None,
             ..selection
         };
-        Selector::new(selection, request.registry().cloned())
+        Selector::new(selection, request.registry().cloned()).within(request.reading_budget())
     }
 
     /// # Errors

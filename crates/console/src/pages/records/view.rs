@@ -114,7 +114,7 @@ impl View {
     }
 
     pub(super) fn selector(&self, request: &Request) -> Selector {
-        Selector::new(self.selection.clone(), request.registry().cloned())
+        Selector::new(self.selection.clone(), request.registry().cloned()).within(request.reading_budget())
     }
 
     /// The address of the view's first page. The search, the tail and the export are one segment below it.
