@@ -3,7 +3,7 @@
 use dohle_protocol::transactions::TransactionCheck;
 use tokio::time::Instant;
 
-use crate::{Coordinator, DeferredReply, ImmediateReplies, Responder};
+use crate::{Allowance, Coordinator, DeferredReply, ImmediateReplies, Responder};
 
 /// A change to the timers of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +35,8 @@ pub struct Effects<C: Coordinator> {
     pub transaction: Option<TransactionalProducer>,
     /// The offset before which the log's records are deleted, once everything that the log then contains is committed.
     pub redundant_before: Option<i64>,
+    /// The memory by which the decision may grow the state.
+    pub memory: Allowance,
 }
 
 /// A producer with an open transaction.
@@ -60,6 +62,7 @@ impl<C: Coordinator> Default for Effects<C> {
             is_applied_first: false,
             transaction: None,
             redundant_before: None,
+            memory: Allowance::default(),
         }
     }
 }

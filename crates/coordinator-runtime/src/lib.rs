@@ -32,11 +32,18 @@
 //! controller only raises the leader epoch, because a replica was replaced for example, the shard goes on with its state.
 //! Once another broker has led, a new shard starts, and loads the log after its predecessor has ended. Should an append show
 //! that the log has other records all the same, the state is dropped and loaded again.
+//!
+//! # How memory is bounded
+//! With a memory limit, all shards of a node share a [`CoordinatorBudget`]. A decision that would grow the state first takes an upper
+//! estimate from [`Effects::memory`], and refuses the request if that fails. A shard replaces its estimates with
+//! [`Coordinator::memory_bytes`] when they have added up, and shortly after any other change. That is how deletions free the budget.
 
+mod budget;
 mod coordinator;
 mod effects;
 mod encoding;
 mod error;
+pub mod footprint;
 mod key_hash;
 mod loader;
 pub mod memory_logs;
@@ -48,6 +55,7 @@ mod shard;
 mod tests;
 mod timers;
 
+pub use budget::{Allowance, CoordinatorBudget, Growth};
 pub use coordinator::{Coordinator, Input, Now, RecordPosition, ReplayError};
 pub use effects::{Effects, TimerChange, TransactionalProducer};
 pub use error::CoordinatorError;

@@ -122,6 +122,10 @@ mod tests {
         fn decide(&mut self, _: Input<Self>, _: Now, _: &mut Effects<Self>) {}
 
         fn apply(&mut self, (): (), _: RecordPosition) {}
+
+        fn memory_bytes(&self) -> usize {
+            0
+        }
     }
 
     #[test]

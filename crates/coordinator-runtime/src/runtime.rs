@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::shard::{EndedTransaction, NewCoordinator, ShardEvent, ShardOptions, ShardStatus, run};
-use crate::{Coordinator, CoordinatorError, LedPartition, PartitionLogs, ReplyFuture, Responder};
+use crate::{Coordinator, CoordinatorBudget, CoordinatorError, LedPartition, PartitionLogs, ReplyFuture, Responder};
 
 /// Settings of a runtime.
 #[derive(Clone, Debug)]
@@ -29,6 +29,8 @@ pub struct RuntimeConfig {
     pub batch_bytes_max: usize,
     /// Bytes per read while loading (`offsets.load.buffer.size`).
     pub load_buffer_bytes: usize,
+    /// The memory that the shards share with the node's other coordinators. `None` if it has no limit.
+    pub budget: Option<Arc<CoordinatorBudget>>,
 }
 
 struct ShardHandle<C: Coordinator> {
@@ -131,6 +133,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
             batch_bytes_max: shared.config.batch_bytes_max,
             load_buffer_bytes: shared.config.load_buffer_bytes,
             inputs_per_turn_max: shared.config.mailbox_capacity,
+            budget: shared.config.budget.clone(),
         };
         let task = shared.environment.data_runtime.spawn(rescuable(run(
             Arc::clone(&shared.new_coordinator),

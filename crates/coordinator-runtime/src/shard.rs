@@ -14,12 +14,13 @@ use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use crate::budget::Meter;
 use crate::encoding::EncodedRecords;
 use crate::loader::{LoadError, load};
 use crate::timers::Timers;
 use crate::{
-    AppendedRange, Coordinator, CoordinatorError, DeferredReply, Effects, Input, LedPartition, LogAccessError, Now,
-    PartitionLogs, RecordPosition, Responder, TransactionalProducer,
+    AppendedRange, Coordinator, CoordinatorBudget, CoordinatorError, DeferredReply, Effects, Input, LedPartition,
+    LogAccessError, Now, PartitionLogs, RecordPosition, Responder, TransactionalProducer,
 };
 
 /// The sequence number of batches that are not sent again.
@@ -90,6 +91,7 @@ pub(crate) struct ShardOptions {
     pub(crate) batch_bytes_max: usize,
     pub(crate) load_buffer_bytes: usize,
     pub(crate) inputs_per_turn_max: usize,
+    pub(crate) budget: Option<Arc<CoordinatorBudget>>,
 }
 
 /// Work that is released once its turn's records are committed.
@@ -141,6 +143,8 @@ struct Shard<C: Coordinator> {
     deferred: Vec<DeferredEvent<C>>,
     /// The encoded records of the current decision. Empty between decisions, and kept to reuse its buffers.
     encoded: EncodedRecords,
+    /// `None` if the node's memory has no limit.
+    meter: Option<Meter>,
 }
 
 enum Wakeup {
@@ -221,6 +225,7 @@ impl<C: Coordinator> Shard<C> {
         let (topic, partition) = (&options.topic, options.led.partition);
         tracing::debug!(%topic, partition, end_offset, elapsed = ?started.elapsed(), "loaded coordinator partition");
         Ok(Self {
+            meter: options.budget.clone().map(|budget| Meter::new(budget, coordinator.memory_bytes())),
             coordinator,
             options: Arc::clone(options),
             end_offset,
@@ -285,6 +290,10 @@ impl<C: Coordinator> Shard<C> {
                     let now = Instant::now();
                     self.decide_timers(now).await;
                     self.fail_overdue(now);
+                    if self.meter.as_ref().and_then(Meter::due_at).is_some_and(|at| at <= now) {
+                        self.finish_turn().await;
+                        self.measure();
+                    }
                 }
                 Wakeup::Committed(Ok(())) => watermark = None,
                 Wakeup::Committed(Err(error)) => {
@@ -311,9 +320,19 @@ impl<C: Coordinator> Shard<C> {
     /// When the next timer or deadline is due.
     fn next_time(&self) -> Option<Instant> {
         let deadline = self.committing.front().map(|front| front.deadline);
-        match (self.timers.next(), deadline) {
-            (Some(timer), Some(deadline)) => Some(timer.min(deadline)),
-            (timer, deadline) => timer.or(deadline),
+        [self.timers.next(), deadline, self.meter.as_ref().and_then(Meter::due_at)].into_iter().flatten().min()
+    }
+
+    /// Books the memory that the state takes now. The turn must have no records, whose estimates would be lost.
+    fn measure(&mut self) {
+        if let Some(meter) = &mut self.meter {
+            meter.set_measured(self.coordinator.memory_bytes() + self.timers.memory_bytes());
+        }
+    }
+
+    fn measure_if_vague(&mut self) {
+        if self.turn.records.is_empty() && self.meter.as_ref().is_some_and(Meter::is_vague) {
+            self.measure();
         }
     }
 
@@ -356,6 +375,9 @@ impl<C: Coordinator> Shard<C> {
         match self.append(batch, check).await {
             Ok(_) => {
                 self.coordinator.end_transaction(producer_id, ended.marker.is_commit);
+                if let Some(meter) = &mut self.meter {
+                    meter.note_change(Instant::now());
+                }
                 self.wait_for_commit(vec![DeferredEvent::Reply(DeferredReply::new(responder, ()))]);
             }
             Err(error) => responder.send(Err(error.into())),
@@ -391,7 +413,18 @@ impl<C: Coordinator> Shard<C> {
             let _ = self.append_turn().await;
         }
         let now = Now { instant: Instant::now(), wall_ms: self.options.clock.now_ms() };
+        let is_request = matches!(input, Input::Request(_));
+        if let Some(meter) = &self.meter {
+            self.effects.memory = meter.allowance();
+        }
         self.coordinator.decide(input, now, &mut self.effects);
+        if let Some(meter) = &mut self.meter {
+            meter.book(self.effects.memory, &self.options.topic, now.instant);
+            // Reads and plain heartbeats have neither records nor timers.
+            if !is_request || !self.effects.records.is_empty() || !self.effects.timers.is_empty() {
+                meter.note_change(now.instant);
+            }
+        }
         for change in self.effects.timers.drain(..) {
             self.timers.change(change);
         }
@@ -425,6 +458,7 @@ impl<C: Coordinator> Shard<C> {
             // A failure is reported to the waiting callers.
             let _ = self.append_turn().await;
         }
+        self.measure_if_vague();
     }
 
     /// Adds records to the turn's batch. If they do not fit, appends the existing batch first.
@@ -452,6 +486,10 @@ impl<C: Coordinator> Shard<C> {
             let (topic, partition) = (&self.options.topic, self.options.led.partition);
             tracing::warn!(%topic, partition, size_max, "refused coordinator records that exceed max.message.bytes");
             return Err(CoordinatorError::RecordsTooLarge);
+        }
+        if let Some(meter) = &mut self.meter {
+            let sized = records.iter().zip(self.encoded.iter());
+            meter.grow(sized.map(|(record, encoded)| C::growth_bytes(record, encoded.size_bytes_max())).sum());
         }
         if !may_be_split && self.turn.batch.size_bytes() + largest > size_max {
             // If this append fails, the callers waiting for it receive the error. The new records are not part of it.
@@ -523,6 +561,7 @@ impl<C: Coordinator> Shard<C> {
             let _ = self.append_turn().await;
             self.release();
             if self.completed.is_empty() || self.is_outdated {
+                self.measure_if_vague();
                 return;
             }
             while let Some((completion, result)) = self.completed.pop_front() {

@@ -13,9 +13,9 @@ use futures_util::future::{BoxFuture, join_all};
 
 use crate::memory_logs::MemoryLogs;
 use crate::{
-    AppendedRange, Coordinator, CoordinatorError, CoordinatorRuntime, Effects, EndedTransaction, Input, LedPartition,
-    LogAccessError, LogBounds, Now, PartitionLogs, RecordPosition, ReplayError, Responder, RuntimeConfig,
-    TransactionalProducer,
+    AppendedRange, Coordinator, CoordinatorBudget, CoordinatorError, CoordinatorRuntime, Effects, EndedTransaction,
+    Growth, Input, LedPartition, LogAccessError, LogBounds, Now, PartitionLogs, RecordPosition, ReplayError, Responder,
+    RuntimeConfig, TransactionalProducer,
 };
 
 const PRODUCER: TransactionalProducer =
@@ -37,6 +37,8 @@ enum Request {
     /// Sets the timer of the last parked request again.
     Postpone(Duration),
     Add(i64),
+    /// Adds if there is memory: the total is the size of the state, and the estimate is twice too high. Replies with what was added.
+    Grow(u8),
     AddInTransaction(i64),
     AddMany(i64, bool),
     Get,
@@ -90,6 +92,11 @@ impl Coordinator for Counter {
                 effects.when_committed(());
                 effects.reply(responder, Reply::Total(amount));
             }
+            Input::Request((Request::Grow(bytes), responder)) => {
+                let fits = effects.memory.try_take(Growth::New, 2 * usize::from(bytes));
+                effects.records.extend(fits.then_some(i64::from(bytes)));
+                effects.reply(responder, Reply::Total(if fits { bytes.into() } else { 0 }));
+            }
             Input::Request((Request::AddInTransaction(amount), responder)) => {
                 effects.append(amount);
                 effects.write_in_transaction(PRODUCER);
@@ -122,6 +129,10 @@ impl Coordinator for Counter {
             Input::Timer(index) => effects.reply(self.parked[index].take().unwrap(), Reply::Total(-1)),
             Input::Completed((), result) => self.completions.push(result),
         }
+    }
+
+    fn memory_bytes(&self) -> usize {
+        usize::try_from(self.total).unwrap()
     }
 
     fn apply(&mut self, record: i64, position: RecordPosition) {
@@ -191,12 +202,17 @@ struct Fixture {
 
 impl Fixture {
     fn over(logs: Arc<MemoryLogs>) -> Self {
+        Self::within(logs, None)
+    }
+
+    fn within(logs: Arc<MemoryLogs>, budget: Option<Arc<CoordinatorBudget>>) -> Self {
         let config = RuntimeConfig {
             topic: "__counters".to_owned(),
             mailbox_capacity: 64,
             commit_timeout: Duration::from_secs(5),
             batch_bytes_max: 4096,
             load_buffer_bytes: 256,
+            budget,
         };
         let environment = world(1, SimulatedDisk::new(1));
         let led = Arc::new(LedLogs { logs: Arc::clone(&logs), ..LedLogs::default() });
@@ -598,4 +614,44 @@ async fn all_requests_are_refused_after_shutdown() {
     assert_eq!(fixture.ask(Request::Get).await, Err(CoordinatorError::ShuttingDown));
     fixture.runtime.elected(0, 9);
     assert!(fixture.runtime.partitions().is_empty());
+}
+
+/// Two runtimes that share a budget of 1,000 bytes.
+async fn sharing_a_budget() -> (Arc<CoordinatorBudget>, [Fixture; 2]) {
+    let budget = Arc::new(CoordinatorBudget::new(1000));
+    let fixtures = [(); 2].map(|()| Fixture::within(Arc::default(), Some(Arc::clone(&budget))));
+    join_all(fixtures.iter().map(|fixture| fixture.elect(0))).await;
+    (budget, fixtures)
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_of_one_turn_cannot_exceed_the_budget_together() {
+    let (budget, [fixture, _]) = sharing_a_budget().await;
+    let replies = join_all((0..20).map(|_| fixture.ask(Request::Grow(100)))).await;
+    assert_eq!(replies.iter().filter(|reply| **reply == Ok(Reply::Total(100))).count(), 5);
+    // The measurement has replaced the estimates.
+    assert_eq!(budget.used_bytes(), 500);
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_shard_frees_what_was_deleted_for_the_others() {
+    let (budget, [first, second]) = sharing_a_budget().await;
+    while first.ask(Request::Grow(100)).await == Ok(Reply::Total(100)) {}
+    assert_eq!(second.ask(Request::Grow(100)).await, Ok(Reply::Total(0)));
+    first.ask(Request::Add(-300)).await.unwrap();
+    tokio::time::advance(Duration::from_millis(1001)).await;
+    settle().await;
+    assert_eq!(budget.used_bytes(), 600);
+    assert_eq!(second.ask(Request::Grow(100)).await, Ok(Reply::Total(100)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn shard_counts_while_it_is_loaded_even_beyond_the_budget() {
+    let (budget, [fixture, _]) = sharing_a_budget().await;
+    fixture.ask(Request::Add(5000)).await.unwrap();
+    fixture.runtime.resigned(0, Some(1));
+    fixture.elect(2).await;
+    assert_eq!((fixture.ask(Request::Get).await, budget.used_bytes()), (Ok(Reply::Total(5000)), 5000));
+    fixture.runtime.shutdown().await;
+    assert_eq!(budget.used_bytes(), 0);
 }

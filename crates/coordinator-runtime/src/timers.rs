@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
 use crate::TimerChange;
+use crate::footprint::tree_bytes;
 
 /// Timers by key, and by the time when they fire.
 #[derive(Debug)]
@@ -59,5 +60,10 @@ impl<T: Clone + Ord> Timers<T> {
         let (_, key) = self.by_time.pop_first()?;
         self.by_key.remove(&key);
         Some(key)
+    }
+
+    /// An estimate of their memory, without the ids that they share with the state.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        2 * tree_bytes::<T, Instant>(self.by_key.len())
     }
 }

@@ -1,6 +1,9 @@
 //! Settings of the group coordinator. Most correspond to a broker property.
 
+use std::sync::Arc;
 use std::time::Duration;
+
+use dohle_coordinator_runtime::CoordinatorBudget;
 
 use crate::consumer::assignors::Assignor;
 
@@ -110,6 +113,8 @@ pub struct GroupCoordinatorConfig {
     pub batch_bytes_max: usize,
     /// Maximum number of requests queued for one partition of `__consumer_offsets`. Not a property.
     pub mailbox_capacity: usize,
+    /// The memory that all coordinators of the node share (`memory.limit.bytes`). `None` if it has no limit.
+    pub budget: Option<Arc<CoordinatorBudget>>,
 }
 
 impl Default for GroupCoordinatorConfig {
@@ -135,6 +140,7 @@ impl Default for GroupCoordinatorConfig {
             load_buffer_bytes: 5 * 1024 * 1024,
             batch_bytes_max: 1_048_588,
             mailbox_capacity: 1024,
+            budget: None,
         }
     }
 }

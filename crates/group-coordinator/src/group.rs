@@ -7,6 +7,7 @@ use dohle_protocol::ErrorCode;
 use crate::classic::group::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, GroupState};
 use crate::consumer::group::ConsumerGroup;
 use crate::context::Context;
+use crate::footprint::group_bytes;
 use crate::modern::group::ModernGroup as _;
 use crate::modern::offsets::CommittingGroup as _;
 use crate::offsets::commit::Commit;
@@ -97,6 +98,17 @@ impl Group {
             Self::Share(group) => &group.epoch.rebalances,
             Self::Streams(group) => &group.epoch().rebalances,
         }
+    }
+
+    /// An estimate of the group's memory in bytes, without its offsets and sessions.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let own_bytes = match self {
+            Self::Classic(group) => group.memory_bytes(),
+            Self::Consumer(group) => group.memory_bytes(),
+            Self::Share(group) => group.memory_bytes(),
+            Self::Streams(group) => group.memory_bytes(),
+        };
+        group_bytes(self.id()) + self.rebalances().memory_bytes() + own_bytes
     }
 
     /// The records that end the group.

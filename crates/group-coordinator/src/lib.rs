@@ -13,12 +13,14 @@
 //! log, so the next coordinator continues exactly there. The progress of a share group is stored elsewhere, and reached through a
 //! [`SharePersister`].
 
+mod admission;
 mod classic;
 mod cluster_view;
 mod config;
 mod consumer;
 mod context;
 mod error;
+mod footprint;
 mod group;
 mod groups;
 mod inputs;

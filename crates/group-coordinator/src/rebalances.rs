@@ -3,8 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_coordinator_runtime::footprint::{block_bytes, shared_bytes, text_bytes, texts_bytes};
 use dohle_protocol::messages::describe_rebalances_response::{DescribedCause, DescribedRebalance};
 use dohle_protocol::rebalances::RebalanceReason;
+
+use crate::footprint::optional_texts_bytes;
 
 /// The number of rebalances that a group keeps.
 const REBALANCES_MAX: usize = 32;
@@ -86,6 +89,18 @@ impl Cause {
             topic_names: self.topics.clone(),
         }
     }
+
+    fn memory_bytes(&self) -> usize {
+        let member_bytes =
+            self.member.as_deref().map_or(0, |MemberIdentity { id, instance_id, client_id, client_host }| {
+                let names_bytes = text_bytes(id) + text_bytes(client_id) + text_bytes(client_host);
+                block_bytes(size_of::<MemberIdentity>()) + names_bytes + optional_texts_bytes([instance_id])
+            });
+        block_bytes(size_of::<Self>())
+            + member_bytes
+            + optional_texts_bytes([&self.client_reason])
+            + texts_bytes(&self.topics)
+    }
 }
 
 fn shortened(text: &str) -> String {
@@ -147,6 +162,23 @@ impl RebalanceHistory {
             rebalances.remove(0);
         }
         rebalances.push(Arc::new(rebalance));
+    }
+
+    /// Makes room for the next rebalance, so that the history does not get longer.
+    pub(crate) fn forget_oldest(&mut self) {
+        if let Some(rebalances) = self.0.as_mut().filter(|rebalances| !rebalances.is_empty()) {
+            Arc::make_mut(rebalances).remove(0);
+        }
+    }
+
+    /// An estimate of its memory in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let Some(rebalances) = &self.0 else { return 0 };
+        let causes = rebalances.iter().flat_map(|rebalance| &rebalance.causes);
+        shared_bytes::<Vec<Arc<Rebalance>>>()
+            + block_bytes(rebalances.capacity() * size_of::<Arc<Rebalance>>())
+            + rebalances.len() * shared_bytes::<Rebalance>()
+            + causes.map(Cause::memory_bytes).sum::<usize>()
     }
 
     /// Adds what has happened during the latest rebalance.

@@ -85,6 +85,7 @@ impl GroupCoordinator {
             commit_timeout: config.commit_timeout,
             batch_bytes_max: config.batch_bytes_max,
             load_buffer_bytes: config.load_buffer_bytes,
+            budget: config.budget.clone(),
         };
         let (randomness, tasks) = (Arc::clone(&environment.randomness), environment.data_runtime.clone());
         let shard_config = Arc::clone(&config);

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dohle_coordinator_runtime::footprint::block_bytes;
 use dohle_coordinator_runtime::{Coordinator, CoordinatorError, Input, Now, RecordPosition, ReplayError};
 use dohle_protocol::{ErrorCode, Writer};
 
+use crate::admission::Admission;
 use crate::classic::group::ClassicGroup;
 use crate::classic::join::join_error;
 use crate::classic::sync::sync_error;
@@ -26,6 +28,9 @@ use crate::stale_records::StaleRecords;
 use crate::streams::manager::StreamsGroupManager;
 use crate::summary::{summarize, summarize_readers};
 use crate::{classic, consumer};
+
+/// How many times larger than in the log a record of a modern group may be in memory. A partition has four bytes there.
+const RECORD_EXPANSION_MAX: usize = 32;
 
 /// The coordinator of one partition.
 pub(crate) struct GroupShard {
@@ -93,7 +98,11 @@ impl Coordinator for GroupShard {
         let context = &mut Context { config: &self.config, cluster: &*self.cluster, now, effects };
         match input {
             Input::Loaded => self.state.loaded(context),
-            Input::Request(request) => self.state.request(context, request),
+            Input::Request(request) => {
+                if let Some(request) = self.state.admit(context, request) {
+                    self.state.request(context, request);
+                }
+            }
             Input::Timer(timer) => self.state.timer_expired(context, timer),
             Input::Completed(completion, result) => self.state.completed(context, completion, result),
         }
@@ -124,9 +133,37 @@ impl Coordinator for GroupShard {
             }
         }
     }
+
+    fn memory_bytes(&self) -> usize {
+        let ShardState { groups, offsets, consumer_groups, share_groups, streams_groups, .. } = &self.state;
+        groups.iter().map(Group::memory_bytes).sum::<usize>()
+            + offsets.memory_bytes()
+            + consumer_groups.memory_bytes()
+            + share_groups.sessions.memory_bytes()
+            + streams_groups.memory_bytes()
+    }
+
+    fn growth_bytes(record: &GroupRecord, encoded_bytes: usize) -> usize {
+        match record {
+            // The coordinator computes their assignments, so no request tells how large these are.
+            GroupRecord::Consumer { .. } | GroupRecord::Share { .. } | GroupRecord::Streams { .. } => {
+                encoded_bytes * RECORD_EXPANSION_MAX
+            }
+            GroupRecord::Offset(_) | GroupRecord::Group { .. } | GroupRecord::Downgrade(_) | GroupRecord::Raw(_) => 0,
+        }
+    }
 }
 
 impl ShardState {
+    /// Returns the request, unless it is refused for lack of memory.
+    fn admit(&self, context: &mut Context<'_>, request: GroupRequest) -> Option<GroupRequest> {
+        if !context.effects.memory.is_limited() {
+            return Some(request);
+        }
+        let Self { groups, offsets, streams_groups, .. } = self;
+        Admission { groups, offsets, streams_groups, cluster: context.cluster }.admit(request, context.effects)
+    }
+
     fn loaded(&mut self, context: &mut Context<'_>) {
         // If the append fails, the next load finds the same stale records.
         let stale_records = std::mem::take(&mut self.stale_records);
@@ -299,6 +336,8 @@ impl ShardState {
             GroupCompletion::Assigned { group_id, generation_id, leader, assignments } => {
                 // A group that was converted or deleted in the meantime may have a successor, whose generations begin again.
                 if let Some(group) = groups.classic_mut(&group_id).filter(|group| group.is_leader(&leader)) {
+                    // A measurement since the SyncGroup has not seen the assignments, which were waiting for the log.
+                    context.effects.memory.take(assignments.values().map(|it| block_bytes(it.len())).sum());
                     group.assignment_stored(context, generation_id, &assignments, result);
                 }
             }

@@ -1,6 +1,9 @@
 //! Settings of the share coordinator. Most correspond to a broker property.
 
+use std::sync::Arc;
 use std::time::Duration;
+
+use dohle_coordinator_runtime::CoordinatorBudget;
 
 /// Share coordinator settings. The broker's configuration has already validated the values.
 #[derive(Clone, Debug)]
@@ -22,6 +25,8 @@ pub struct ShareCoordinatorConfig {
     pub batch_bytes_max: usize,
     /// Maximum number of requests queued for one partition of `__share_group_state`. Not a property.
     pub mailbox_capacity: usize,
+    /// The memory that all coordinators of the node share (`memory.limit.bytes`). `None` if it has no limit.
+    pub budget: Option<Arc<CoordinatorBudget>>,
 }
 
 impl Default for ShareCoordinatorConfig {
@@ -35,6 +40,7 @@ impl Default for ShareCoordinatorConfig {
             load_buffer_bytes: 5 * 1024 * 1024,
             batch_bytes_max: 1_048_588,
             mailbox_capacity: 1024,
+            budget: None,
         }
     }
 }

@@ -101,6 +101,10 @@ impl ShareStateError {
         ErrorCode::FencedStateEpoch,
         "The coordinator rejected the request because the state epoch did not match.",
     );
+    pub(crate) const NO_MEMORY: Self = Self::new(
+        ErrorCode::CoordinatorLoadInProgress,
+        "The coordinator has used up its memory. See memory.limit.bytes of the broker.",
+    );
     pub(crate) const UNKNOWN_PARTITION: Self =
         Self::new(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.");
 

@@ -56,6 +56,7 @@ impl ShareCoordinator {
             commit_timeout: config.commit_timeout,
             batch_bytes_max: config.batch_bytes_max,
             load_buffer_bytes: config.load_buffer_bytes,
+            budget: config.budget.clone(),
         };
         let (shard_config, shard_topics) = (Arc::clone(&config), Arc::clone(&topics));
         let new_shard = move |_| ShareShard::new(Arc::clone(&shard_config), Arc::clone(&shard_topics));

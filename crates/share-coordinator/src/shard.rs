@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dohle_coordinator_runtime::{Coordinator, Effects, Input, Now, RecordPosition, ReplayError, Responder};
+use dohle_coordinator_runtime::footprint::{block_bytes, entry_bytes, text_bytes};
+use dohle_coordinator_runtime::{
+    Allowance, Coordinator, Effects, Growth, Input, Now, RecordPosition, ReplayError, Responder,
+};
 use dohle_model::{LeaderEpoch, TopicId};
 use dohle_protocol::Writer;
 
@@ -67,9 +70,15 @@ impl ShareShard {
 
     fn operate(&mut self, key: SharePartitionKey, operation: Operation, now_ms: i64, effects: &mut Effects<Self>) {
         let value = match operation {
-            Operation::Initialize(state, responder) => answer(self.initialize(&key, state, now_ms), responder, effects),
+            Operation::Initialize(state, responder) => {
+                answer(self.initialize(&key, state, now_ms, &mut effects.memory), responder, effects)
+            }
             Operation::Read(epoch, responder) => answer(self.read(&key, epoch, now_ms), responder, effects),
-            Operation::Write(update, responder) => answer(self.write(&key, update, now_ms), responder, effects),
+            Operation::Write(update, responder) => {
+                // Acknowledgements are never refused, because they are what lets the batches shrink again.
+                effects.memory.take(size_of_val(update.state_batches.as_slice()));
+                answer(self.write(&key, update, now_ms), responder, effects)
+            }
             Operation::Delete(responder) => answer(self.delete(&key), responder, effects),
             Operation::ReadSummary(responder) => answer(self.read_summary(&key), responder, effects),
         };
@@ -81,12 +90,21 @@ impl ShareShard {
 
     // The operations check their conditions in Kafka's order, which decides about the error if several fail.
 
-    fn initialize(&self, key: &SharePartitionKey, state: InitialState, now_ms: i64) -> Decision<()> {
+    fn initialize(
+        &self,
+        key: &SharePartitionKey,
+        state: InitialState,
+        now_ms: i64,
+        memory: &mut Allowance,
+    ) -> Decision<()> {
         not_negative(key.partition().0, ShareStateError::NEGATIVE_PARTITION)?;
         not_negative(state.state_epoch, ShareStateError::NEGATIVE_STATE_EPOCH)?;
         let earlier = self.states.get(key);
         earlier.map_or(Ok(()), |earlier| earlier.check_state_epoch(state.state_epoch))?;
         self.check_exists(key)?;
+        if earlier.is_none() && !memory.try_take(Growth::New, key_bytes(key)) {
+            return Err(ShareStateError::NO_MEMORY);
+        }
         Ok(((), Some(RecordValue::Snapshot(StoredState::initial_snapshot(earlier, state, now_ms)))))
     }
 
@@ -193,6 +211,11 @@ fn answer<T: Send + 'static>(
     value
 }
 
+/// The memory of a share partition without batches.
+fn key_bytes(key: &SharePartitionKey) -> usize {
+    entry_bytes::<SharePartitionKey, StoredState>() + text_bytes(key.group_id())
+}
+
 fn not_negative(value: i32, error: ShareStateError) -> Result<(), ShareStateError> {
     if value < 0 { Err(error) } else { Ok(()) }
 }
@@ -256,5 +279,9 @@ impl Coordinator for ShareShard {
         self.unapplied.remove(&record.key);
         self.end_offset = position.offset + 1;
         state::apply(&mut self.states, record, position.offset);
+    }
+
+    fn memory_bytes(&self) -> usize {
+        self.states.iter().map(|(key, state)| key_bytes(key) + block_bytes(state.batches_bytes())).sum()
     }
 }

@@ -55,6 +55,11 @@ impl StoredState {
         self.snapshot_offset
     }
 
+    /// The size of the batches in memory.
+    pub(crate) fn batches_bytes(&self) -> usize {
+        size_of_val(self.current.state_batches.as_slice())
+    }
+
     pub(crate) fn share_state(&self) -> ShareState {
         let ShareSnapshot { state_epoch, start_offset, ref state_batches, .. } = self.current;
         ShareState { state_epoch, start_offset, state_batches: state_batches.as_slice().to_vec() }

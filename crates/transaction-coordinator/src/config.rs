@@ -1,6 +1,9 @@
 //! Settings of the transaction coordinator. Most correspond to a broker property.
 
+use std::sync::Arc;
 use std::time::Duration;
+
+use dohle_coordinator_runtime::CoordinatorBudget;
 
 /// Transaction coordinator settings. The broker's configuration has already validated the values.
 #[derive(Clone, Debug)]
@@ -26,6 +29,8 @@ pub struct TransactionCoordinatorConfig {
     pub batch_bytes_max: usize,
     /// Maximum number of requests queued for one partition of `__transaction_state`. Not a property.
     pub mailbox_capacity: usize,
+    /// The memory that all coordinators of the node share (`memory.limit.bytes`). `None` if it has no limit.
+    pub budget: Option<Arc<CoordinatorBudget>>,
 }
 
 impl Default for TransactionCoordinatorConfig {
@@ -41,6 +46,7 @@ impl Default for TransactionCoordinatorConfig {
             load_buffer_bytes: 5 * 1024 * 1024,
             batch_bytes_max: 1_048_588,
             mailbox_capacity: 1024,
+            budget: None,
         }
     }
 }

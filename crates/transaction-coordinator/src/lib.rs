@@ -11,6 +11,7 @@
 
 mod config;
 mod decisions;
+mod footprint;
 mod listing;
 mod markers;
 mod open_transactions;

@@ -94,6 +94,7 @@ impl TransactionCoordinator {
             commit_timeout: config.commit_timeout,
             batch_bytes_max: config.batch_bytes_max,
             load_buffer_bytes: config.load_buffer_bytes,
+            budget: config.budget.clone(),
         };
         let shard_config = Arc::clone(&config);
         let new_shard =

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_coordinator_runtime::{
-    Coordinator, CoordinatorError, Effects, Input, LedPartition, Now, RecordPosition, ReplayError, Responder,
+    Allowance, Coordinator, CoordinatorError, Effects, Growth, Input, LedPartition, Now, RecordPosition, ReplayError,
+    Responder,
 };
 use dohle_protocol::messages::describe_open_transactions_response::OpenTransaction;
 use dohle_protocol::messages::describe_transactions_response::TransactionState as DescribedTransaction;
@@ -17,6 +18,7 @@ use dohle_security::ClientIdentity;
 
 use crate::config::TransactionCoordinatorConfig;
 use crate::decisions::{Decision, Operation, OperationResult, check};
+use crate::footprint::{admit, client_bytes, id_bytes, partitions_bytes};
 use crate::listing::ListFilter;
 use crate::markers::{MarkerLease, MarkerLeaseOwner, MarkerOutbox, OutgoingMarkers};
 use crate::open_transactions::ProducerClient;
@@ -173,10 +175,15 @@ impl TransactionShard {
                 continue;
             }
             let known = draft.as_ref().or_else(|| self.transactions.get(id));
-            match request.operation.decide(known, (self.version)(), now.wall_ms) {
+            let mut decision = request.operation.decide(known, (self.version)(), now.wall_ms);
+            if !admit(id, known, &request.operation, &decision, &mut effects.memory) {
+                // Producers repeat the request with a backoff.
+                decision = Decision::Fail(ErrorCode::CoordinatorLoadInProgress);
+            }
+            match decision {
                 Decision::Reply(result, next) => {
                     if let (OperationResult::Producer(producer), Some(client)) = (result, request.client) {
-                        self.clients.insert(Arc::clone(id), ProducerClient { producer, client });
+                        self.remember_client(id, ProducerClient { producer, client }, &mut effects.memory);
                     }
                     effects.reply(request.responder, Ok(result));
                     must_wait = next.is_some() && !matches!(request.operation, Operation::AddPartitions { .. });
@@ -200,6 +207,19 @@ impl TransactionShard {
                 now.instant + self.config.concurrent_wait_max,
             );
             self.waiting.entry(Arc::clone(id)).or_default().extend(waiting);
+        }
+    }
+
+    /// Remembers the client of an id if there is memory for it. Only operators need it, so its producer goes on either way.
+    fn remember_client(&mut self, id: &Arc<str>, client: ProducerClient, memory: &mut Allowance) {
+        let further_bytes = || {
+            let known_bytes = self.clients.get(id).map_or(0, |known| client_bytes(id, &known.client));
+            client_bytes(id, &client.client).saturating_sub(known_bytes)
+        };
+        if !memory.is_limited() || memory.try_take(Growth::New, further_bytes()) {
+            self.clients.insert(Arc::clone(id), client);
+        } else {
+            self.clients.remove(id);
         }
     }
 
@@ -437,5 +457,10 @@ impl Coordinator for TransactionShard {
                 self.transactions.remove(&id);
             }
         }
+    }
+
+    fn memory_bytes(&self) -> usize {
+        let ids = self.transactions.iter().map(|(id, known)| id_bytes(id) + partitions_bytes(&known.partitions));
+        ids.chain(self.clients.iter().map(|(id, known)| client_bytes(id, &known.client))).sum()
     }
 }

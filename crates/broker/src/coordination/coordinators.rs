@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dohle_config::{ServerConfig, built_in_assignor};
+use dohle_coordinator_runtime::CoordinatorBudget;
 use dohle_group_coordinator::{Assignor, GroupCoordinator, GroupCoordinatorConfig, MigrationPolicy};
 use dohle_metadata::features::TRANSACTION_VERSION;
 use dohle_metadata::{Delta, Image, TopicImage};
@@ -109,9 +110,10 @@ impl Coordinators {
         outbox: Arc<dyn MarkerOutbox>,
     ) -> Self {
         let config = &settings.load();
+        let budget = config.memory_budget().map(|budget| Arc::new(CoordinatorBudget::new(budget.coordinators_bytes)));
         let logs = |topic, codec| Arc::new(CoordinatorLogs::new(topic, codec, Arc::clone(replicas), Arc::clone(image)));
         let groups = GroupCoordinator::new(
-            group_coordinator_config(config),
+            GroupCoordinatorConfig { budget: budget.clone(), ..group_coordinator_config(config) },
             logs(CONSUMER_OFFSETS, codec(config.offsets_topic_compression_codec)),
             Arc::new(PublishedCluster { image: Arc::clone(image), settings: Arc::clone(settings) }),
             environment.clone(),
@@ -129,9 +131,12 @@ impl Coordinators {
             partition_count: Box::new(partition_count),
             version: Arc::new(move || features.load().feature_level(TRANSACTION_VERSION).unwrap_or(0)),
         };
-        let transactions = TransactionCoordinator::new(transaction_coordinator_config(config), dependencies);
+        let transactions = TransactionCoordinator::new(
+            TransactionCoordinatorConfig { budget: budget.clone(), ..transaction_coordinator_config(config) },
+            dependencies,
+        );
         let shares = ShareCoordinator::new(
-            share_coordinator_config(config),
+            ShareCoordinatorConfig { budget, ..share_coordinator_config(config) },
             logs(SHARE_GROUP_STATE, codec(config.share_coordinator_state_topic_compression_codec)),
             Arc::new(PublishedTopics(Arc::clone(image))),
             environment.clone(),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dohle_coordinator_runtime::footprint::{text_bytes, tree_bytes};
 use dohle_protocol::messages::join_group_response::JoinGroupResponseMember;
 use dohle_protocol::records::embedded::ConsumerProtocolSubscription;
 use dohle_protocol::records::group::GroupMetadataValue;
@@ -14,6 +15,7 @@ use dohle_protocol::records::group::group_metadata_value::MemberMetadata;
 use dohle_protocol::{ErrorCode, Message, Reader};
 
 use crate::classic::member::{JoinResponder, Member, Protocol, milliseconds};
+use crate::footprint::optional_texts_bytes;
 use crate::rebalances::RebalanceHistory;
 
 /// The protocol type of consumers, the only one whose metadata the coordinator reads.
@@ -271,6 +273,10 @@ impl ClassicGroup {
         }
         self.pending_joins.remove(member_id);
         self.pending_syncs.remove(member_id);
+        if self.members.is_empty() {
+            // A map keeps its last node, which takes several KB, and an empty group stays for as long as its offsets.
+            (self.members, self.static_members, self.protocol_counts) = Default::default();
+        }
         removed
     }
 
@@ -428,5 +434,22 @@ impl ClassicGroup {
                 metadata: member.metadata(protocol),
             })
             .collect()
+    }
+
+    /// An estimate of the memory that it points to, in bytes, without its id and its history.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let topics = self.subscribed_topics.iter().flatten();
+        // The set keeps a node once it has had an entry.
+        let pending_count = self.pending_joins.len().max(usize::from(self.protocol_type.is_some()));
+        tree_bytes::<Arc<str>, Member>(self.members.len())
+            + self.members.values().map(Member::memory_bytes).sum::<usize>()
+            + tree_bytes::<String, Arc<str>>(self.static_members.len())
+            + tree_bytes::<Arc<str>, ()>(pending_count)
+            + self.pending_joins.iter().map(|id| text_bytes(id)).sum::<usize>()
+            + tree_bytes::<Arc<str>, ()>(self.members.len())
+            + tree_bytes::<String, usize>(self.protocol_counts.len())
+            + tree_bytes::<String, i32>(self.subscribed_topics.as_ref().map_or(0, BTreeSet::len))
+            + topics.map(|topic| text_bytes(topic)).sum::<usize>()
+            + optional_texts_bytes([&self.protocol_type, &self.protocol_name])
     }
 }

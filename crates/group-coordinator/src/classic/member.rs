@@ -5,8 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_coordinator_runtime::Responder;
+use dohle_coordinator_runtime::footprint::{block_bytes, text_bytes};
 use dohle_protocol::messages::{JoinGroupResponse, SyncGroupResponse};
 use tokio::time::Instant;
+
+use crate::footprint::{optional_texts_bytes, protocol_bytes};
 
 pub(crate) type JoinResponder = Responder<JoinGroupResponse>;
 pub(crate) type SyncResponder = Responder<SyncGroupResponse>;
@@ -64,6 +67,18 @@ impl Member {
     /// Whether the member is excused from heartbeats because one of its requests is waiting for a response.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
+    }
+
+    /// An estimate of the memory of its protocols, in bytes.
+    pub(crate) fn protocols_bytes(&self) -> usize {
+        self.protocols.iter().map(|protocol| protocol_bytes(&protocol.name, &protocol.metadata)).sum()
+    }
+
+    /// An estimate of the memory that it points to, in bytes. The group has a copy of the instance id.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let names_bytes = text_bytes(&self.id) + text_bytes(&self.client_id) + text_bytes(&self.client_host);
+        let instance_bytes = 2 * optional_texts_bytes([&self.instance_id]);
+        names_bytes + instance_bytes + self.protocols_bytes() + block_bytes(self.assignment.len())
     }
 }
 

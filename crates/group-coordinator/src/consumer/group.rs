@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_coordinator_runtime::footprint::{text_bytes, texts_bytes};
 use dohle_model::{PartitionIndex, TopicId};
 use dohle_protocol::rebalances::RebalanceReason;
 use rpds::RedBlackTreeMapSync as Map;
@@ -12,6 +13,9 @@ use super::records::{ConsumerRecord, Member, ResolvedRegex};
 use crate::classic::member::milliseconds;
 use crate::cluster_view::{ClusterView, KnownTopic};
 use crate::config::{GroupCoordinatorConfig, GroupSettings};
+use crate::footprint::{
+    SHARED_ENTRY_BYTES, member_entry_bytes, optional_texts_bytes, partitions_bytes, protocol_bytes,
+};
 use crate::group::Group;
 use crate::modern::epochs::{AssignmentEpoch, GroupEpoch};
 use crate::modern::group::ModernGroup;
@@ -50,6 +54,21 @@ pub(crate) struct ConsumerGroup {
 /// The regular expression that a member subscribes to.
 pub(crate) fn regex_of(member: &Member) -> Option<&str> {
     member.subscribed_topic_regex.as_deref().filter(|pattern| !pattern.is_empty())
+}
+
+/// An estimate of the memory of what a member has told about itself, in bytes.
+pub(crate) fn details_bytes(member: &Member) -> usize {
+    let protocols = member.classic_member_metadata.iter().flat_map(|classic| &classic.supported_protocols);
+    text_bytes(&member.client_id)
+        + text_bytes(&member.client_host)
+        + optional_texts_bytes([
+            &member.instance_id,
+            &member.rack_id,
+            &member.subscribed_topic_regex,
+            &member.server_assignor,
+        ])
+        + texts_bytes(&member.subscribed_topic_names)
+        + protocols.map(|protocol| protocol_bytes(&protocol.name, &protocol.metadata)).sum::<usize>()
 }
 
 impl ModernGroup for ConsumerGroup {
@@ -315,5 +334,22 @@ impl ConsumerGroup {
         } else {
             "Reconciling"
         }
+    }
+
+    /// An estimate of the memory that it points to, in bytes, without its id and its history.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let members = self.members.iter().map(|(id, member)| member_entry_bytes::<Member>(id) + details_bytes(member));
+        let assignments = self.current_assignments.iter().map(|(id, current)| {
+            member_entry_bytes::<CurrentAssignment>(id)
+                + partitions_bytes::<i32>(current.assigned.len())
+                + partitions_bytes::<i32>(current.pending_revocation.len())
+        });
+        let regexes = (self.resolved_regexes.iter())
+            .map(|(pattern, matches)| member_entry_bytes::<ResolvedRegex>(pattern) + texts_bytes(&matches.topics));
+        let names = [&self.topics, &self.regexes, &self.classic_protocols].map(NameCounts::memory_bytes);
+        members.chain(assignments).chain(regexes).chain(names).sum::<usize>()
+            + self.targets.memory_bytes(|target| partitions_bytes::<()>(target.len()))
+            + self.owners.size() * SHARED_ENTRY_BYTES
+            + self.static_members.memory_bytes()
     }
 }

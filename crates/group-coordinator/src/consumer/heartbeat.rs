@@ -327,7 +327,7 @@ impl ConsumerDraft<'_> {
 }
 
 /// Whether a request has any field that describes its member.
-fn has_details(request: &ConsumerGroupHeartbeatRequest) -> bool {
+pub(crate) fn has_details(request: &ConsumerGroupHeartbeatRequest) -> bool {
     request.rebalance_timeout_ms != UNCHANGED_TIMEOUT
         || request.subscribed_topic_names.is_some()
         || request.subscribed_topic_regex.is_some()

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dohle_coordinator_runtime::Now;
+use dohle_coordinator_runtime::{Allowance, Now};
 use dohle_protocol::ErrorCode;
 
 use super::epochs::{AssignmentEpoch, GroupEpoch};
@@ -47,6 +47,8 @@ pub(crate) struct Draft<'a, G: ModernGroup> {
     pub(super) sessions: &'a mut BTreeMap<Arc<str>, GroupSessions>,
     pub(super) hashes: &'a mut TopicHashes,
     pub(super) metadata: MetadataRefresh,
+    /// The memory of the node before the decision.
+    pub(super) memory: Allowance,
 }
 
 impl<G: ModernGroup> Draft<'_, G> {
@@ -87,6 +89,9 @@ impl<G: ModernGroup> Draft<'_, G> {
         let own = &self.group.epoch().rebalances;
         // A new group continues the history of the one that it replaces.
         let mut rebalances = self.former.filter(|_| own.is_empty()).map_or(own, Group::rebalances).clone();
+        if self.memory.is_scarce() {
+            rebalances.forget_oldest();
+        }
         rebalances.start(number, self.now.wall_ms, std::mem::take(&mut self.causes));
         let record = record(&self.group, GroupEpoch { number, metadata_hash, rebalances });
         self.write(record);

@@ -6,6 +6,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_coordinator_runtime::footprint::entry_bytes;
 use dohle_protocol::rebalances::RebalanceReason;
 use tokio::time::Instant;
 
@@ -79,6 +80,7 @@ impl<G: ModernGroup> ModernGroupManager<G> {
             metadata: if known.is_some() { MetadataRefresh::NotNeeded } else { MetadataRefresh::Due },
             has_hidden_matches: false,
             has_other_subscription: false,
+            memory: context.effects.memory,
         }
     }
 
@@ -171,6 +173,11 @@ impl<G: ModernGroup> ModernGroupManager<G> {
         if let Some(sessions) = self.sessions.get_mut(group_id) {
             sessions.metadata = None;
         }
+    }
+
+    /// An estimate of the memory of the sessions, in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.sessions.values().map(|sessions| entry_bytes::<Arc<str>, GroupSessions>() + sessions.memory_bytes()).sum()
     }
 
     /// Whether a group has members, or has had one within the last session timeout.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_coordinator_runtime::footprint::{text_bytes, tree_bytes};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -146,5 +147,12 @@ impl GroupSessions {
     pub(crate) fn reset_waiting(&mut self) -> Vec<Arc<str>> {
         self.awaited.clear();
         self.members.iter().filter(|(_, session)| session.hold.is_some()).map(|(id, _)| Arc::clone(id)).collect()
+    }
+
+    /// An estimate of their memory in bytes. The id of a member that has left is only here.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        tree_bytes::<Arc<str>, Session>(self.members.len())
+            + self.members.keys().map(|id| text_bytes(id)).sum::<usize>()
+            + tree_bytes::<Partition, Arc<str>>(self.awaited.len())
     }
 }

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use dohle_coordinator_runtime::footprint::text_bytes;
 use dohle_protocol::ErrorCode;
 use rpds::RedBlackTreeMapSync as Map;
 
 use crate::error::GroupError;
+use crate::footprint::SHARED_ENTRY_BYTES;
 
 /// The ids of static members, by instance id. Clones share their memory.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -24,6 +26,11 @@ impl StaticMembers {
         if let Some(instance_id) = current {
             self.0.insert_mut(instance_id.to_owned(), Arc::clone(member_id));
         }
+    }
+
+    /// An estimate of their memory in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.0.keys().map(|instance_id| SHARED_ENTRY_BYTES + text_bytes(instance_id)).sum()
     }
 }
 

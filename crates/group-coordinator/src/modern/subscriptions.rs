@@ -1,6 +1,9 @@
 //! The names of the topics that the members of a group subscribe to.
 
+use dohle_coordinator_runtime::footprint::text_bytes;
 use rpds::RedBlackTreeMapSync as Map;
+
+use crate::footprint::SHARED_ENTRY_BYTES;
 
 /// How often each name occurs.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -25,6 +28,11 @@ impl NameCounts {
                 count => self.0.insert_mut(name.to_owned(), count),
             }
         }
+    }
+
+    /// An estimate of their memory in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.names().map(|name| SHARED_ENTRY_BYTES + text_bytes(name)).sum()
     }
 }
 

@@ -8,6 +8,7 @@ use rpds::RedBlackTreeMapSync as Map;
 
 use super::epochs::AssignmentEpoch;
 use super::partitions::Partitions;
+use crate::footprint::member_entry_bytes;
 
 /// The target of each member, an `A`. Clones share their memory.
 #[derive(Clone, Debug, PartialEq)]
@@ -44,6 +45,11 @@ impl<A> TargetAssignment<A> {
         // A clock that was set back must not delay the target.
         let age_ms = now_ms.saturating_sub(self.epoch.timestamp_ms);
         interval.saturating_sub(u64::try_from(age_ms).map_or(Duration::MAX, Duration::from_millis))
+    }
+
+    /// An estimate of its memory in bytes. `target_bytes` tells what the target of one member points to.
+    pub(crate) fn memory_bytes(&self, target_bytes: impl Fn(&A) -> usize) -> usize {
+        self.members.iter().map(|(id, target)| member_entry_bytes::<A>(id) + target_bytes(target)).sum()
     }
 }
 

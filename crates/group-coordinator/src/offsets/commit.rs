@@ -8,6 +8,7 @@ use dohle_protocol::ErrorCode;
 
 use crate::context::Context;
 use crate::groups::Groups;
+use crate::offsets::admission::OffsetAdmission;
 use crate::offsets::store::CommittedOffset;
 use crate::offsets::{OffsetManager, OffsetRecord};
 use crate::records::GroupRecord;
@@ -77,9 +78,15 @@ impl OffsetManager {
         for topic in &commit.topics {
             let stored = offsets.and_then(|offsets| offsets.stored_name(&topic.name));
             let name = stored.unwrap_or(&topic.name);
+            let mut admission =
+                effects.memory.is_limited().then(|| OffsetAdmission::new(commit, offsets, name.as_str()));
             for partition in &topic.partitions {
                 if is_longer_than(&partition.metadata, metadata_length_max) {
                     refused.push((topic.index, partition.index, ErrorCode::OffsetMetadataTooLarge));
+                    continue;
+                }
+                if admission.as_mut().is_some_and(|admission| !admission.admit(partition, &mut effects.memory)) {
+                    refused.push((topic.index, partition.index, ErrorCode::CoordinatorLoadInProgress));
                     continue;
                 }
                 effects.append(GroupRecord::Offset(OffsetRecord {

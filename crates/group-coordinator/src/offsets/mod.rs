@@ -1,5 +1,6 @@
 //! The offsets of all groups: committed ones, and those of open transactions. They change only once their records are in the log.
 
+mod admission;
 pub(crate) mod commit;
 mod deletion;
 pub(crate) mod expiry;
@@ -58,6 +59,11 @@ impl OffsetManager {
 
     pub(crate) fn has_pending_offsets(&self, group_id: &str) -> bool {
         self.pending.of_group(group_id).next().is_some()
+    }
+
+    /// An estimate of the memory of all offsets, in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.committed.memory_bytes() + self.pending.memory_bytes()
     }
 
     /// Applies a record that is in the log. The first offset of a missing group creates a simple group.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dohle_coordinator_runtime::footprint::{block_bytes, entry_bytes, text_bytes, tree_bytes};
 use dohle_model::{LeaderEpoch, TopicName, Uuid};
 use dohle_protocol::records::group::OffsetCommitValue;
 
@@ -149,5 +150,20 @@ impl GroupOffsets {
                 self.0.remove(group_id);
             }
         }
+    }
+
+    /// An estimate of their memory in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let topic_bytes = |(name, partitions): (&TopicName, &BTreeMap<i32, CommittedOffset>)| {
+            let metadata = partitions.values().map(|committed| block_bytes(committed.metadata.len()));
+            text_bytes(name.as_str()) + tree_bytes::<i32, CommittedOffset>(partitions.len()) + metadata.sum::<usize>()
+        };
+        let group_bytes = |(id, offsets): (&Arc<str>, &Offsets)| {
+            entry_bytes::<Arc<str>, Offsets>()
+                + text_bytes(id)
+                + tree_bytes::<TopicName, BTreeMap<i32, CommittedOffset>>(offsets.0.len())
+                + offsets.topics().map(topic_bytes).sum::<usize>()
+        };
+        self.groups().map(group_bytes).sum()
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dohle_coordinator_runtime::footprint::{block_bytes, entry_bytes};
 use dohle_model::TopicName;
 
 use crate::offsets::store::CommittedOffset;
@@ -58,6 +59,14 @@ impl PendingTransactions {
     /// All pending offsets.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &PendingOffset> {
         self.0.values().flatten()
+    }
+
+    /// An estimate of their memory in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let lists = self.0.values().map(|pending| {
+            entry_bytes::<i64, Vec<PendingOffset>>() + block_bytes(pending.capacity() * size_of::<PendingOffset>())
+        });
+        lists.chain(self.iter().map(|offset| block_bytes(offset.committed.metadata.len()))).sum()
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_coordinator_runtime::footprint::{text_bytes, texts_bytes};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::rebalances::RebalanceReason;
 use rpds::RedBlackTreeMapSync as Map;
@@ -13,6 +14,7 @@ use super::state_partitions::StatePartitions;
 use crate::cluster_view::{ClusterView, KnownTopic};
 use crate::config::{GroupCoordinatorConfig, GroupSettings};
 use crate::error::GroupError;
+use crate::footprint::{member_entry_bytes, optional_texts_bytes, partitions_bytes};
 use crate::group::Group;
 use crate::modern::draft::Draft;
 use crate::modern::epochs::{AssignmentEpoch, GroupEpoch, JOIN_EPOCH};
@@ -44,6 +46,12 @@ pub(crate) struct ShareGroup {
 
 /// The draft of a decision about a share group.
 pub(crate) type ShareDraft<'a> = Draft<'a, ShareGroup>;
+
+/// An estimate of the memory of what a member has told about itself, in bytes.
+pub(crate) fn details_bytes(member: &Member) -> usize {
+    let names_bytes = text_bytes(&member.client_id) + text_bytes(&member.client_host);
+    names_bytes + optional_texts_bytes([&member.rack_id]) + texts_bytes(&member.subscribed_topic_names)
+}
 
 impl ModernGroup for ShareGroup {
     const TYPE: &'static str = "share";
@@ -219,6 +227,18 @@ impl ShareGroup {
     /// Kafka's name of the group's state.
     pub(crate) fn state(&self) -> &'static str {
         if self.members.is_empty() { "Empty" } else { "Stable" }
+    }
+
+    /// An estimate of the memory that it points to, in bytes, without its id and its history.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let members = self.members.iter().map(|(id, member)| member_entry_bytes::<Member>(id) + details_bytes(member));
+        let assignments = self.current_assignments.iter().map(|(id, current)| {
+            member_entry_bytes::<CurrentAssignment>(id) + partitions_bytes::<()>(current.assigned.len())
+        });
+        members.chain(assignments).sum::<usize>()
+            + self.targets.memory_bytes(|target| partitions_bytes::<()>(target.len()))
+            + self.state_partitions.memory_bytes()
+            + self.topics.memory_bytes()
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dohle_coordinator_runtime::footprint::{shared_bytes, text_bytes, tree_bytes};
 use dohle_model::TopicId;
 
 use crate::cluster_view::KnownTopic;
@@ -89,5 +90,18 @@ impl StatePartitions {
         self.initializing.remove(&topic);
         self.initialized.remove(&topic);
         self.deleting.remove(&topic);
+    }
+
+    /// An estimate of their memory in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        // The map of initializing topics keeps a node when they are done.
+        let maps =
+            [&self.initializing, &self.initialized].map(|it| tree_bytes::<TopicId, TopicPartitions>(it.len().max(1)));
+        let topics = (self.initializing.values().chain(self.initialized.values()))
+            .map(|topic| text_bytes(&topic.name) + tree_bytes::<i32, ()>(topic.partitions.len()));
+        let deleting = self.deleting.values().map(|name| text_bytes(name));
+        shared_bytes::<Self>()
+            + tree_bytes::<TopicId, String>(self.deleting.len())
+            + topics.chain(maps).chain(deleting).sum::<usize>()
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_coordinator_runtime::footprint::{shared_bytes, text_bytes, tree_bytes};
 use dohle_protocol::rebalances::RebalanceReason;
 use rpds::RedBlackTreeMapSync as Map;
 
@@ -14,6 +15,7 @@ use super::topology::Topology;
 use crate::classic::member::milliseconds;
 use crate::cluster_view::{ClusterView, KnownTopic};
 use crate::config::{GroupCoordinatorConfig, GroupSettings};
+use crate::footprint::{SHARED_ENTRY_BYTES, member_entry_bytes, optional_texts_bytes};
 use crate::group::Group;
 use crate::modern::epochs::{AssignmentEpoch, GroupEpoch};
 use crate::modern::group::ModernGroup;
@@ -44,6 +46,21 @@ pub(crate) struct StreamsGroup {
     static_members: StaticMembers,
     /// The topics that the topology requires.
     topics: NameCounts,
+}
+
+/// An estimate of the memory of what a member has told about itself, in bytes.
+pub(crate) fn details_bytes(member: &Member) -> usize {
+    text_bytes(&member.client_id)
+        + text_bytes(&member.client_host)
+        + text_bytes(&member.process_id)
+        + optional_texts_bytes([&member.instance_id, &member.rack_id])
+        + member.user_endpoint.as_ref().map_or(0, |endpoint| text_bytes(&endpoint.host))
+        + member.client_tags.iter().map(|tag| tag_bytes(&tag.key, &tag.value)).sum::<usize>()
+}
+
+/// An estimate of the memory of a client tag or a topic's setting, in bytes.
+pub(crate) fn tag_bytes(key: &str, value: &str) -> usize {
+    size_of::<(String, String)>() + text_bytes(key) + text_bytes(value)
 }
 
 impl ModernGroup for StreamsGroup {
@@ -275,5 +292,24 @@ impl StreamsGroup {
         } else {
             "Reconciling"
         }
+    }
+
+    /// An estimate of the memory that it points to, in bytes, without its id and its history.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let members = self.members.iter().map(|(id, member)| member_entry_bytes::<Member>(id) + details_bytes(member));
+        let assignments = self.current_assignments.iter().map(|(id, current)| {
+            member_entry_bytes::<CurrentAssignment>(id)
+                + current.assigned.memory_bytes()
+                + current.pending_revocation.memory_bytes()
+                + tree_bytes::<TaskId, i32>(current.active_since.len())
+        });
+        members.chain(assignments).sum::<usize>()
+            + shared_bytes::<GroupMetadata>()
+            + tree_bytes::<String, String>(self.metadata.assignment_configs.len())
+            + self.topology.as_deref().map_or(0, Topology::memory_bytes)
+            + self.targets.memory_bytes(TasksTuple::memory_bytes)
+            + self.holders.size() * (SHARED_ENTRY_BYTES + tree_bytes::<Arc<str>, ()>(1))
+            + self.static_members.memory_bytes()
+            + self.topics.memory_bytes()
     }
 }

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dohle_coordinator_runtime::Responder;
+use dohle_coordinator_runtime::footprint::entry_bytes;
 use dohle_protocol::messages::streams_group_describe_response::DescribedGroup;
 use dohle_protocol::rebalances::RebalanceReason;
 
 use super::describe::describe;
 use super::group::StreamsGroup;
 use super::heartbeat::{Heartbeat, StreamsHeartbeatReply};
+use super::tasks::{TaskOffsets, offsets_bytes};
 use super::transient_state::TransientState;
 use crate::context::Context;
 use crate::error::GroupError;
@@ -112,6 +114,23 @@ impl StreamsGroupManager {
         draft.causes.push(cause);
         draft.update_epoch_after_removal();
         draft.submit(context.effects);
+    }
+
+    /// An estimate of the memory of the sessions and the other state that is not in the log, in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let states = self.states.values().map(|state| entry_bytes::<Arc<str>, TransientState>() + state.memory_bytes());
+        self.sessions.memory_bytes() + states.sum::<usize>()
+    }
+
+    /// The bytes by which the task offsets in a heartbeat exceed those that its member has reported before.
+    pub(crate) fn further_offsets_bytes(&self, heartbeat: &Heartbeat) -> usize {
+        let request = &heartbeat.request;
+        let known = self.states.get(request.group_id.as_str()).map(|state| state.offsets_of(&request.member_id));
+        let further = |sent: Option<&TaskOffsets>, known: Option<&TaskOffsets>| {
+            sent.map_or(0, |sent| offsets_bytes(sent).saturating_sub(known.map_or(0, offsets_bytes)))
+        };
+        further(heartbeat.task_offsets.as_ref(), known.map(|known| &known.offsets))
+            + further(heartbeat.task_end_offsets.as_ref(), known.map(|known| &known.end_offsets))
     }
 
     #[cfg(test)]

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use dohle_coordinator_runtime::footprint::{text_bytes, tree_bytes};
+
 /// A task: the work of one subtopology on the partitions with one index.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TaskId {
@@ -14,6 +16,11 @@ pub(crate) type Tasks = BTreeSet<TaskId>;
 
 /// For each task, the sum of the offsets of its changelogs.
 pub(crate) type TaskOffsets = BTreeMap<TaskId, i64>;
+
+/// An estimate of the memory of reported offsets, in bytes. They may name any subtopology.
+pub(crate) fn offsets_bytes(offsets: &TaskOffsets) -> usize {
+    tree_bytes::<TaskId, i64>(offsets.len()) + offsets.keys().map(|task| text_bytes(&task.subtopology)).sum::<usize>()
+}
 
 /// The tasks of a member in each role.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -53,6 +60,11 @@ impl TasksTuple {
     /// Whether `other` has none of these tasks in the same role.
     pub(crate) fn is_disjoint(&self, other: &Self) -> bool {
         self.roles().into_iter().zip(other.roles()).all(|(own, other)| own.is_disjoint(other))
+    }
+
+    /// An estimate of the memory that they point to, in bytes. The ids of subtopologies are shared.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.roles().into_iter().map(|tasks| tree_bytes::<TaskId, ()>(tasks.len())).sum()
     }
 }
 

@@ -12,6 +12,7 @@ mod validation;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use dohle_coordinator_runtime::footprint::{block_bytes, shared_bytes, text_bytes, texts_bytes, tree_bytes};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{streams_group_describe_response as described, streams_group_heartbeat_request as sent};
 use dohle_protocol::records::group::StreamsGroupTopologyValue;
@@ -19,11 +20,13 @@ use dohle_protocol::records::group::streams_group_topology_value::{
     CopartitionGroup, Subtopology, TopicConfig, TopicInfo,
 };
 
+use self::configured::ConfiguredSubtopology;
 pub(crate) use self::configured::ConfiguredTopology;
 pub use self::configured::MISSING_INTERNAL_TOPICS;
 pub(crate) use self::validation::validate;
 use crate::cluster_view::ClusterView;
 use crate::error::GroupError;
+use crate::streams::group::tag_bytes;
 
 /// The topology that the members of a group run.
 #[derive(Clone, Debug)]
@@ -75,6 +78,23 @@ impl Topology {
         self.readers.get(topic)
     }
 
+    /// An estimate of its memory in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let names = self.source_topics().chain(self.required_topics());
+        shared_bytes::<Self>()
+            + self.record.subtopologies.iter().map(subtopology_bytes).sum::<usize>()
+            + tree_bytes::<String, Arc<str>>(self.readers.len())
+            + tree_bytes::<String, ()>(self.required_topics.len())
+            + names.map(text_bytes).sum::<usize>()
+    }
+
+    /// An estimate of the memory of its [`ConfiguredTopology`] in bytes, which repeats it for each subtopology and each missing topic.
+    pub(crate) fn configured_bytes(&self) -> usize {
+        let subtopologies = &self.record.subtopologies;
+        let copies = subtopologies.iter().map(|it| 2 * subtopology_bytes(it) + tree_bytes::<String, i32>(1));
+        tree_bytes::<Arc<str>, ConfiguredSubtopology>(subtopologies.len()) + copies.sum::<usize>()
+    }
+
     /// Describes the topology as it was sent. An internal topic has 0 partitions unless the application has set the number.
     pub(crate) fn describe(&self) -> described::Topology {
         let subtopologies = self.by_id().into_values().map(|it| describe_subtopology(it, |topic| topic.partitions));
@@ -113,6 +133,21 @@ fn names(topics: &[TopicInfo]) -> impl Iterator<Item = &str> {
 /// The topics that a subtopology reads.
 fn input_topics(subtopology: &Subtopology) -> impl Iterator<Item = &str> {
     subtopology.source_topics.iter().map(String::as_str).chain(names(&subtopology.repartition_source_topics))
+}
+
+fn subtopology_bytes(subtopology: &Subtopology) -> usize {
+    let names = [&subtopology.source_topics, &subtopology.source_topic_regex, &subtopology.repartition_sink_topics];
+    let topics = subtopology.state_changelog_topics.iter().chain(&subtopology.repartition_source_topics).map(|topic| {
+        let settings = topic.topic_configs.iter().map(|setting| tag_bytes(&setting.key, &setting.value));
+        size_of::<TopicInfo>() + text_bytes(&topic.name) + settings.sum::<usize>()
+    });
+    let copartitions = subtopology.copartition_groups.iter().map(|group| {
+        let indexes = [&group.source_topics, &group.source_topic_regex, &group.repartition_source_topics];
+        size_of::<CopartitionGroup>() + indexes.iter().map(|it| block_bytes(size_of_val(it.as_slice()))).sum::<usize>()
+    });
+    size_of::<Subtopology>()
+        + text_bytes(&subtopology.subtopology_id)
+        + topics.chain(copartitions).chain(names.map(|names| texts_bytes(names))).sum::<usize>()
 }
 
 fn stored_subtopology(subtopology: &sent::Subtopology) -> Subtopology {

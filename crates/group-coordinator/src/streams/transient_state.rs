@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dohle_coordinator_runtime::footprint::tree_bytes;
 use tokio::time::Instant;
 
 use super::group::StreamsGroup;
-use super::tasks::TaskOffsets;
+use super::tasks::{TaskOffsets, offsets_bytes};
 use super::topology::{ConfiguredTopology, Topology};
+use crate::footprint::{TASK_BYTES, optional_texts_bytes};
 
 static NO_OFFSETS: ReportedOffsets = ReportedOffsets { offsets: TaskOffsets::new(), end_offsets: TaskOffsets::new() };
 
@@ -84,5 +86,20 @@ impl TransientState {
     pub(super) fn endpoints_changed(&mut self) {
         // Members start with -1, so the epoch never becomes negative.
         self.endpoint_epoch = self.endpoint_epoch.checked_add(1).unwrap_or(0);
+    }
+
+    /// An estimate of the memory that it points to, in bytes.
+    pub(super) fn memory_bytes(&self) -> usize {
+        let configuration_bytes = self.configuration.as_ref().map_or(0, |it| {
+            // The tasks are assigned when the delay ends, whatever memory is left by then.
+            let awaited_tasks = if self.initial_delay_end.is_some() { it.configured.total_task_count() } else { 0 };
+            it.topology.configured_bytes() + awaited_tasks * TASK_BYTES
+        });
+        let offsets =
+            self.reported_offsets.values().map(|it| offsets_bytes(&it.offsets) + offsets_bytes(&it.end_offsets));
+        configuration_bytes
+            + optional_texts_bytes([&self.shutdown_requester])
+            + tree_bytes::<Arc<str>, ReportedOffsets>(self.reported_offsets.len())
+            + offsets.sum::<usize>()
     }
 }

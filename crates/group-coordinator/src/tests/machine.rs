@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_coordinator_runtime::{
-    Coordinator as _, CoordinatorError, Effects, Input, Now, RecordPosition, ReplayError, ReplyFuture, Responder,
-    TimerChange,
+    Allowance, Coordinator as _, CoordinatorError, Effects, Input, Now, RecordPosition, ReplayError, ReplyFuture,
+    Responder, TimerChange,
 };
 use dohle_model::{TopicId, Uuid};
 use dohle_protocol::messages::leave_group_request::MemberIdentity;
@@ -85,6 +85,8 @@ pub(crate) struct Machine {
     pub(crate) log: Vec<(Bytes, Option<Bytes>)>,
     /// The result of every append.
     pub(crate) append_result: Result<(), CoordinatorError>,
+    /// The memory that every decision finds.
+    pub(crate) memory: Allowance,
     next_ticket: u64,
 }
 
@@ -104,6 +106,7 @@ impl Machine {
             syncs: BTreeMap::new(),
             log: Vec::new(),
             append_result: Ok(()),
+            memory: Allowance::default(),
             next_ticket: 0,
         };
         machine.input(Input::Loaded);
@@ -135,10 +138,16 @@ impl Machine {
             syncs: BTreeMap::new(),
             log: self.log.clone(),
             append_result: Ok(()),
+            memory: Allowance::default(),
             next_ticket: self.next_ticket,
         };
         machine.input(Input::Loaded);
         machine
+    }
+
+    /// From now on, the node's coordinators use this percentage of their budget.
+    pub(crate) fn use_memory(&mut self, percent: usize) {
+        self.memory = Allowance::new(100 << 20, percent << 20);
     }
 
     fn input(&mut self, input: Input<GroupShard>) {
@@ -148,7 +157,7 @@ impl Machine {
 
     /// Makes a decision, and carries out those of its effects that do not wait for the log.
     pub(crate) fn decide(&mut self, input: Input<GroupShard>) -> GroupEffects {
-        let mut effects = Effects::default();
+        let mut effects = Effects { memory: self.memory, ..Effects::default() };
         self.shard.decide(input, self.now, &mut effects);
         for change in effects.timers.drain(..) {
             match change {

@@ -3,6 +3,7 @@
 mod consumer;
 mod machine;
 mod membership;
+mod memory;
 mod offsets;
 mod rebalances;
 mod replay;

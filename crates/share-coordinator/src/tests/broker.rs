@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use dohle_coordinator_runtime::CoordinatorBudget;
 use dohle_coordinator_runtime::memory_logs::MemoryLogs;
 use dohle_model::{LeaderEpoch, PartitionIndex, TopicId, Uuid};
 use dohle_seams::simulated::{SimulatedDisk, world};
@@ -51,7 +52,12 @@ pub(super) struct Broker {
 
 impl Broker {
     pub(super) async fn start(updates_per_snapshot: usize) -> Self {
+        Self::within(updates_per_snapshot, None).await
+    }
+
+    pub(super) async fn within(updates_per_snapshot: usize, budget: Option<Arc<CoordinatorBudget>>) -> Self {
         let config = ShareCoordinatorConfig {
+            budget,
             updates_per_snapshot,
             cold_snapshot_interval: INTERVAL,
             prune_interval: INTERVAL,

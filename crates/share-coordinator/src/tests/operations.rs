@@ -1,6 +1,6 @@
 //! The five operations, their errors, and the records that they write.
 
-use dohle_coordinator_runtime::LogAccessError;
+use dohle_coordinator_runtime::{CoordinatorBudget, LogAccessError};
 use dohle_model::{LeaderEpoch, PartitionIndex};
 use dohle_protocol::ErrorCode;
 use futures_util::FutureExt as _;
@@ -244,4 +244,21 @@ async fn only_records_that_are_still_archiving_are_found_in_a_log() {
         archiving.note(&record.key.unwrap(), record.value.as_ref()).unwrap();
     }
     assert_eq!(archiving.share_partitions().collect::<Vec<_>>(), [&key(0)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_new_share_partitions_wait_for_memory() {
+    let broker = Broker::within(500, Some(CoordinatorBudget::new(2000).into())).await;
+    let initialize =
+        |index| broker.coordinator.initialize(key(index), InitialState { state_epoch: 1, start_offset: 0 });
+    let mut count = 0;
+    while initialize(count).await.is_ok() {
+        count += 1;
+    }
+    assert_eq!(initialize(count).await, Err(ShareStateError::NO_MEMORY));
+    assert_eq!(initialize(0).await, Ok(()));
+    assert_eq!(broker.coordinator.write(key(0), update(0, &[batch(0, 9, AVAILABLE, 1)])).await, Ok(()));
+    assert_eq!(broker.coordinator.delete(key(0)).await, Ok(()));
+    pass(INTERVAL).await;
+    assert_eq!(initialize(count).await, Ok(()));
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_coordinator_runtime::{
-    Coordinator as _, CoordinatorError, DeferredReply, Effects, Input, LedPartition, Now, RecordPosition, ReplyFuture,
-    Responder, TimerChange,
+    Allowance, Coordinator as _, CoordinatorError, DeferredReply, Effects, Input, LedPartition, Now, RecordPosition,
+    ReplyFuture, Responder, TimerChange,
 };
 use dohle_protocol::{ErrorCode, Writer};
 use dohle_security::ClientIdentity;
@@ -67,6 +67,8 @@ pub(super) struct Machine {
     pub(super) now: Now,
     /// The client that sends the next InitProducerId or EndTxn.
     pub(super) client: Option<Arc<ClientIdentity>>,
+    /// The memory that every decision finds.
+    pub(super) memory: Allowance,
     timers: BTreeMap<TransactionTimer, Instant>,
     pub(super) log: Vec<(Bytes, Option<Bytes>)>,
     /// How much of the log every coordinator has.
@@ -93,6 +95,7 @@ impl Machine {
             outbox: Arc::default(),
             now: Now { instant: Instant::now(), wall_ms: 1_000_000 },
             client: None,
+            memory: Allowance::default(),
             timers: BTreeMap::new(),
             log: Vec::new(),
             committed: 0,
@@ -135,7 +138,7 @@ impl Machine {
     }
 
     fn decide(&mut self, input: Input<TransactionShard>) {
-        let mut effects = Effects::default();
+        let mut effects = Effects { memory: self.memory, ..Effects::default() };
         self.shard.decide(input, self.now, &mut effects);
         for change in effects.timers {
             match change {

@@ -2,6 +2,7 @@
 
 mod decisions;
 mod machine;
+mod memory;
 mod open_transactions;
 mod simulation;
 mod states;

@@ -123,6 +123,11 @@ impl ConfiguredTopology {
         let subtopologies = self.subtopologies.values().map(|it| it.description.clone());
         described::Topology { epoch: self.epoch, subtopologies: Some(subtopologies.collect()) }
     }
+
+    /// The number of tasks of all subtopologies.
+    pub(crate) fn total_task_count(&self) -> usize {
+        self.subtopologies.values().map(|it| usize::try_from(it.task_count).unwrap_or(0)).sum()
+    }
 }
 
 fn needed_partitions(topic: &TopicInfo, counts: &PartitionCounts<'_>) -> i32 {

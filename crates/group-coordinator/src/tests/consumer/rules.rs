@@ -183,3 +183,26 @@ fn a_classic_member_with_a_malformed_subscription_is_refused() {
     let ticket = machine.join(join);
     assert_eq!(machine.join_reply(ticket).unwrap().error_code, ErrorCode::InconsistentGroupProtocol.code());
 }
+
+#[test]
+fn only_growth_waits_for_memory() {
+    let (mut machine, mut first, mut second) = (Machine::with_topic(), Client::new("first"), Client::new("second"));
+    machine.use_memory(100);
+    assert_eq!(first.beat(&mut machine), Err(ErrorCode::CoordinatorLoadInProgress));
+    assert!(!machine.has_group());
+    machine.use_memory(99);
+    first.beat(&mut machine).unwrap();
+    machine.use_memory(125);
+    assert_eq!(second.beat(&mut machine), Err(ErrorCode::CoordinatorLoadInProgress));
+    machine.use_memory(124);
+    second.beat(&mut machine).unwrap();
+
+    machine.use_memory(200);
+    first.is_known = false;
+    machine.settle(&mut [&mut first, &mut second]);
+    assert_eq!((first.held.len(), second.held.len()), (2, 2));
+    machine.set_topics(&[("topic", TOPIC_ID, 4), ("other", OTHER_ID, 4)]);
+    (first.topics, first.is_known) = (vec!["other".to_owned()], false);
+    assert_eq!(first.beat(&mut machine), Err(ErrorCode::CoordinatorLoadInProgress));
+    first.leave(&mut machine, -1).unwrap();
+}

@@ -1,5 +1,6 @@
 //! Joining, leaving, epochs and sessions.
 
+use dohle_coordinator_runtime::CoordinatorBudget;
 use dohle_protocol::messages::ListGroupsRequest;
 
 use super::*;
@@ -162,4 +163,15 @@ async fn a_group_is_described_listed_and_summarized() {
     }
     let summary = service.groups.summaries().await.remove(0);
     assert_eq!((summary.kind, summary.members, summary.share_partitions), ("share", 1, vec![(JOBS, 0), (JOBS, 1)]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn group_without_memory_gets_no_state() {
+    for (budget_bytes, code) in [(1000, ErrorCode::CoordinatorLoadInProgress), (100_000, ErrorCode::None)] {
+        let service = Service::within(Some(CoordinatorBudget::new(budget_bytes).into())).await;
+        service.set_topic("jobs", JOBS, 2).await;
+        assert_eq!(Worker::new("first").beat(&service).await, code);
+        assert_eq!(service.persister.of(JOBS).is_empty(), code != ErrorCode::None);
+        assert_eq!(service.logs.records(0).is_empty(), code != ErrorCode::None);
+    }
 }

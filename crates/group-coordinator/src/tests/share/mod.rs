@@ -13,6 +13,7 @@ use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use dohle_coordinator_runtime::CoordinatorBudget;
 use dohle_coordinator_runtime::memory_logs::MemoryLogs;
 use dohle_model::{PartitionIndex, TopicId, Uuid};
 use dohle_protocol::ErrorCode;
@@ -162,9 +163,17 @@ async fn idle() {
 impl Service {
     /// A coordinator whose cluster has no topics.
     async fn new() -> Self {
+        Self::within(None).await
+    }
+
+    async fn within(budget: Option<Arc<CoordinatorBudget>>) -> Self {
         let (logs, cluster) = (Arc::<MemoryLogs>::default(), Arc::<Cluster>::default());
-        let config =
-            GroupCoordinatorConfig { offsets_topic_partitions: 1, share_group_size_max: 4, ..Default::default() };
+        let config = GroupCoordinatorConfig {
+            offsets_topic_partitions: 1,
+            share_group_size_max: 4,
+            budget,
+            ..Default::default()
+        };
         let environment = world(1, SimulatedDisk::new(1));
         let groups = GroupCoordinator::new(config, Arc::clone(&logs) as _, Arc::clone(&cluster) as _, environment);
         let service = Self { groups, logs, cluster, persister: MemoryPersister::default() };

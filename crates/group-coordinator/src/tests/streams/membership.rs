@@ -191,3 +191,19 @@ fn an_invalid_request_names_its_fault_and_changes_nothing() {
     check(first.request(), &|it| it.task_end_offsets = Some(vec![TaskOffset::default(); 2]), "Task offsets contain a");
     assert_eq!(shard.machine.log.len(), length);
 }
+
+#[test]
+fn only_growth_waits_for_memory() {
+    let (mut shard, mut first, mut second) = (Shard::new(), Client::new("first"), Client::new("second"));
+    shard.machine.use_memory(100);
+    assert_eq!(first.beat(&mut shard).err(), Some(ErrorCode::CoordinatorLoadInProgress));
+    assert!(!shard.machine.has_group());
+    shard.machine.use_memory(99);
+    first.beat(&mut shard).unwrap();
+    shard.machine.use_memory(125);
+    assert_eq!(second.beat(&mut shard).err(), Some(ErrorCode::CoordinatorLoadInProgress));
+    shard.machine.use_memory(124);
+    second.beat(&mut shard).unwrap();
+    shard.machine.use_memory(200);
+    shard.settle(&mut [&mut first, &mut second]);
+}

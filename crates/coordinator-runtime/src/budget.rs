@@ -1,0 +1,210 @@
+//! The memory that all shards of a node share, and what a decision may take of it.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// The pause between two warnings about refusals.
+const WARNING_PAUSE: Duration = Duration::from_secs(60);
+/// A shard is measured again once the estimates of its growth exceed this fraction of its size. That bounds their error, and the
+/// cost of measuring for each byte of growth.
+const UNMEASURED_DIVISOR: usize = 16;
+/// Other changes are measured after a second for each of these amounts of the budget, so that this costs the same with any budget.
+const MEASURED_BYTES_PER_SECOND: usize = 32 << 20;
+
+/// What memory is needed for. The later kinds may exceed the budget, so that a flood of the earlier ones does not stop them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Growth {
+    /// A new group, transactional id or share partition, or more offsets from outside a group. It must fit into the budget.
+    New,
+    /// A further member of a group that exists, or a member's first offset for a partition. It may exceed the budget by a quarter.
+    Joining,
+    /// What running members and producers need to go on. It may exceed the budget by half.
+    Running,
+}
+
+/// Tells one decision how much memory is left, and collects what it takes. The default has no limit.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Allowance {
+    budget_bytes: Option<usize>,
+    used_bytes: usize,
+    taken_bytes: usize,
+    has_refused: bool,
+}
+
+impl Allowance {
+    /// The allowance on a node whose coordinators use `used_bytes` of `budget_bytes`.
+    #[must_use]
+    pub fn new(budget_bytes: usize, used_bytes: usize) -> Self {
+        Self { budget_bytes: Some(budget_bytes), used_bytes, ..Self::default() }
+    }
+
+    /// Whether there is a budget. Without one, decisions need not estimate anything.
+    #[must_use]
+    pub fn is_limited(&self) -> bool {
+        self.budget_bytes.is_some()
+    }
+
+    /// Whether the budget is nearly used up, so that what is kept only for operators should not grow any more.
+    #[must_use]
+    pub fn is_scarce(&self) -> bool {
+        self.budget_bytes.is_some_and(|budget| self.used_bytes > budget - budget / 8)
+    }
+
+    /// Takes an upper estimate of the bytes by which the decision grows the state. Returns `false` if they do not fit; the state must
+    /// not grow then. Zero bytes always fit.
+    #[must_use]
+    pub fn try_take(&mut self, growth: Growth, bytes: usize) -> bool {
+        let Some(budget) = self.budget_bytes.filter(|_| bytes > 0) else { return true };
+        let reserve = match growth {
+            Growth::New => 0,
+            Growth::Joining => budget / 4,
+            Growth::Running => budget / 2,
+        };
+        let fits = self.used_bytes + self.taken_bytes + bytes <= budget + reserve;
+        if fits {
+            self.take(bytes);
+        } else {
+            self.has_refused = true;
+        }
+        fits
+    }
+
+    /// Takes bytes for growth that cannot be refused.
+    pub fn take(&mut self, bytes: usize) {
+        self.taken_bytes += bytes;
+    }
+}
+
+/// The memory of all coordinators of a node.
+#[derive(Debug)]
+pub struct CoordinatorBudget {
+    budget_bytes: usize,
+    used_bytes: AtomicUsize,
+    warned_at: Mutex<Option<Instant>>,
+}
+
+impl CoordinatorBudget {
+    /// Creates a budget of which nothing is used.
+    #[must_use]
+    pub fn new(budget_bytes: usize) -> Self {
+        Self { budget_bytes, used_bytes: AtomicUsize::new(0), warned_at: Mutex::new(None) }
+    }
+
+    /// An estimate of what the loaded shards keep, in bytes. It may exceed the budget, because logs are always loaded whole.
+    #[must_use]
+    pub fn used_bytes(&self) -> usize {
+        self.used_bytes.load(Ordering::Relaxed)
+    }
+
+    fn warn(&self, topic: &str, now: Instant) {
+        let mut warned_at = self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if warned_at.is_some_and(|at| now < at + WARNING_PAUSE) {
+            return;
+        }
+        *warned_at = Some(now);
+        drop(warned_at);
+        tracing::warn!(
+            topic,
+            used_bytes = self.used_bytes(),
+            budget_bytes = self.budget_bytes,
+            "the coordinators have used up their memory, so clients that need more of it have to wait; delete unused groups, let \
+             offsets and transactional ids expire sooner, or raise memory.limit.bytes"
+        );
+    }
+}
+
+/// The part of one shard in the budget: its last measurement, and upper estimates of its growth since. Dropping it frees that part.
+#[derive(Debug)]
+pub(crate) struct Meter {
+    budget: Arc<CoordinatorBudget>,
+    measured_bytes: usize,
+    unmeasured_bytes: usize,
+    /// When to measure again, if the state has changed.
+    due_at: Option<Instant>,
+}
+
+impl Meter {
+    pub(crate) fn new(budget: Arc<CoordinatorBudget>, measured_bytes: usize) -> Self {
+        budget.used_bytes.fetch_add(measured_bytes, Ordering::Relaxed);
+        Self { budget, measured_bytes, unmeasured_bytes: 0, due_at: None }
+    }
+
+    pub(crate) fn allowance(&self) -> Allowance {
+        Allowance::new(self.budget.budget_bytes, self.budget.used_bytes())
+    }
+
+    /// Books what a decision of a shard of `topic` has taken or refused.
+    pub(crate) fn book(&mut self, allowance: Allowance, topic: &str, now: Instant) {
+        if allowance.has_refused {
+            self.budget.warn(topic, now);
+        }
+        if allowance.taken_bytes > 0 {
+            self.grow(allowance.taken_bytes);
+            self.note_change(now);
+        }
+    }
+
+    /// Books an upper estimate of growth.
+    pub(crate) fn grow(&mut self, bytes: usize) {
+        // Most commits add nothing, and should not write to a counter that all threads read.
+        if bytes > 0 {
+            self.unmeasured_bytes += bytes;
+            self.budget.used_bytes.fetch_add(bytes, Ordering::Relaxed);
+        }
+    }
+
+    /// Notes that the state may have another size.
+    pub(crate) fn note_change(&mut self, now: Instant) {
+        self.due_at.get_or_insert_with(|| {
+            let seconds = self.budget.budget_bytes.div_ceil(MEASURED_BYTES_PER_SECOND).clamp(1, 60);
+            now + Duration::from_secs(seconds as u64)
+        });
+    }
+
+    pub(crate) fn due_at(&self) -> Option<Instant> {
+        self.due_at
+    }
+
+    /// Whether the estimates have become too large a part of what is booked.
+    pub(crate) fn is_vague(&self) -> bool {
+        self.unmeasured_bytes > self.measured_bytes / UNMEASURED_DIVISOR
+    }
+
+    /// Replaces all estimates. The records of all decisions must have been applied.
+    pub(crate) fn set_measured(&mut self, measured_bytes: usize) {
+        // One wrapping step, so that no other shard sees both figures, or neither.
+        let change = measured_bytes.wrapping_sub(self.measured_bytes + self.unmeasured_bytes);
+        self.budget.used_bytes.fetch_add(change, Ordering::Relaxed);
+        (self.measured_bytes, self.unmeasured_bytes, self.due_at) = (measured_bytes, 0, None);
+    }
+}
+
+impl Drop for Meter {
+    fn drop(&mut self) {
+        self.set_measured(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_kind_of_growth_has_its_own_ceiling() {
+        for (growth, ceiling) in [(Growth::New, 1000), (Growth::Joining, 1250), (Growth::Running, 1500)] {
+            let mut allowance = Allowance::new(1000, 900);
+            assert!(!allowance.try_take(growth, ceiling - 899));
+            assert!(allowance.try_take(growth, ceiling - 900));
+            assert!(!allowance.try_take(growth, 1));
+        }
+    }
+
+    #[test]
+    fn nothing_is_refused_without_growth_or_without_a_budget() {
+        assert!(Allowance::new(1000, 9000).try_take(Growth::New, 0));
+        assert!(Allowance::default().try_take(Growth::New, 1 << 30));
+    }
+}
