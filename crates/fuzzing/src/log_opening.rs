@@ -46,6 +46,7 @@ pub fn run(data: &[u8]) {
         cleaned_end: Offset(0),
         clean_shutdown,
         producer_id_expiration_ms: i64::MAX,
+        producer_budget: None,
         now_ms: 0,
     }) else {
         return;

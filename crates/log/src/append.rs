@@ -90,7 +90,7 @@ impl PartitionLog {
                 continue;
             }
             let marker = batch.header.is_control().then(|| TransactionMarker::decode(&batch.bytes)).flatten();
-            if let Some(known) = self.check_producer(batch, marker) {
+            if let Some(known) = self.check_producer(batch, marker, now_ms) {
                 if known.is_ok() {
                     write.duplicates.push(index);
                 }
@@ -110,6 +110,9 @@ impl PartitionLog {
                 if header.is_transactional() {
                     self.verifications.end(&header);
                 }
+                if header.is_control() && update.before.is_none() {
+                    self.limit_marked_producer(ProducerId(header.producer_id));
+                }
             }
             write.next_offset = Offset(header.last_offset() + 1);
             write.gathered.size_bytes += batch.bytes.len();
@@ -118,17 +121,24 @@ impl PartitionLog {
             write.pending.push((index, header));
         }
         self.finish_write(&mut write, batches, &mut results, leader_epoch);
+        self.count_producers();
         results.into_iter().map(|result| result.expect("every batch was written or rejected")).collect()
     }
 
     /// Returns the result for a batch that must not be written, or `None` if it must be written.
-    fn check_producer(&self, batch: &ValidatedBatch, marker: Option<TransactionMarker>) -> Option<AppendResult> {
+    fn check_producer(
+        &mut self,
+        batch: &ValidatedBatch,
+        marker: Option<TransactionMarker>,
+        now_ms: i64,
+    ) -> Option<AppendResult> {
         let header = &batch.header;
         if !header.has_producer_id() {
             return None;
         }
+        let reader = &self.reader;
         let known_at = |base_offset, last_offset, log_append_time_ms| {
-            let log_start_offset = self.reader.log_start_offset();
+            let log_start_offset = reader.log_start_offset();
             Some(Ok(LogAppendInfo { base_offset, last_offset, log_append_time_ms, log_start_offset, duplicate: true }))
         };
         if let Some(marker) = marker {
@@ -144,10 +154,17 @@ impl PartitionLog {
             };
         }
         if let Some(known) = self.producers.duplicate_of(header) {
+            self.producers.note_retry(ProducerId(header.producer_id));
             // As in Kafka, the timestamp is returned regardless of who set it.
             return known_at(known.first_offset(), known.last_offset, known.timestamp);
         }
-        let checked = self.verifications.check(batch, &self.producers).and_then(|()| self.producers.check(header));
+        // The marker of a transaction that wrote nothing here brings back a producer that expired early, without its sequence.
+        let may_have_expired =
+            self.account.is_some() && header.is_transactional() && self.producers.has_only_marker(header);
+        let checked = self
+            .admit_producer(header, now_ms)
+            .and_then(|()| self.verifications.check(batch, &self.producers))
+            .and_then(|()| if may_have_expired { Ok(()) } else { self.producers.check(header) });
         checked.err().map(|error| Err(error.into()))
     }
 

@@ -161,6 +161,10 @@ impl PartitionLog {
             delay_ms: self.overdue_ms(&segments[first_dirty..], now_ms)?,
             segments,
             last_batches: self.producers.last_batches(),
+            expired_early_after_ms: self
+                .account
+                .as_ref()
+                .map(|_| now_ms.saturating_sub(self.producer_id_expiration_ms)),
             truncations: self.truncations,
             now_ms,
         }))
@@ -251,6 +255,8 @@ pub struct Compaction {
     delay_ms: i64,
     segments: Vec<Arc<Segment>>,
     last_batches: BTreeMap<ProducerId, LastBatch>,
+    /// With a memory limit, an unknown producer whose batch is later than this may only have expired early.
+    expired_early_after_ms: Option<i64>,
     truncations: u16,
     now_ms: i64,
 }
@@ -429,7 +435,8 @@ impl Compaction {
         match self.last_batches.get(&ProducerId(header.producer_id)) {
             Some(LastBatch::Data(offset)) => offset.0 == header.last_offset(),
             Some(LastBatch::Marker(epoch)) => header.is_control() && epoch.0 == header.producer_epoch,
-            None => false,
+            // A replica with more room would remember an earlier batch as the last one, and refuse the next as out of order.
+            None => header.has_producer_id() && self.expired_early_after_ms.is_some_and(|ms| header.max_timestamp > ms),
         }
     }
 

@@ -191,6 +191,7 @@ impl PartitionLog {
             }
             positions.push(position);
         }
+        self.count_producers();
         segment.append(&positions, self.index_interval_bytes());
         self.publish_transactions(&segment, &aborted);
         if let Err(error) = segment.write_index()
@@ -222,7 +223,8 @@ impl PartitionLog {
         let fresh = self.create_segment(offset, now_ms)?;
         self.folder.sync()?;
         self.forget_content(offset);
-        self.producers = ProducerStates::default();
+        *self.producers = ProducerStates::default();
+        self.count_producers();
         self.publish_transactions(&self.active(), &[]);
         // Readers that see the new bounds must not find the old segments.
         self.reader.segments.store(Arc::new(vec![Arc::new(fresh)]));

@@ -17,6 +17,7 @@ use crate::folder::{CLEANED_SUFFIX, COMPACTED_SUFFIXES, DELETED_SUFFIX, Folder, 
 use crate::kept_aside;
 use crate::leader_epochs::LeaderEpochs;
 use crate::open_options::OpenOptions;
+use crate::producer_account::ProducerAccount;
 use crate::producer_recovery;
 use crate::producer_state::ProducerStates;
 use crate::segment::Segment;
@@ -38,7 +39,11 @@ pub(crate) struct LoadedLog {
 
 /// Loads the log in `folder`. The cost depends on the amount of data written since the recovery point. After a clean
 /// shutdown, almost nothing is read.
-pub(crate) fn load(folder: &Arc<Folder>, options: &OpenOptions) -> io::Result<LoadedLog> {
+pub(crate) fn load(
+    folder: &Arc<Folder>,
+    options: &OpenOptions,
+    mut account: Option<&mut ProducerAccount>,
+) -> io::Result<LoadedLog> {
     let mut loading = LogLoader {
         folder,
         options,
@@ -72,7 +77,8 @@ pub(crate) fn load(folder: &Arc<Folder>, options: &OpenOptions) -> io::Result<Lo
     if created && !epochs.is_empty() {
         epochs.clear()?;
     }
-    let restored = producer_recovery::restore(folder, &segments, log_end_offset, options.clean_shutdown)?;
+    let restored =
+        producer_recovery::restore(folder, &segments, log_end_offset, options.clean_shutdown, account.as_deref_mut())?;
     // The next start trusts these again, also after a power loss.
     let (_, sealed) = segments.split_last().expect("there is one at least");
     for segment in sealed.iter().filter(|segment| loading.repaired.contains(&segment.base_offset())) {
@@ -82,6 +88,9 @@ pub(crate) fn load(folder: &Arc<Folder>, options: &OpenOptions) -> io::Result<Lo
     }
     let mut producers = restored.producers;
     producers.expire(options.now_ms, options.producer_id_expiration_ms);
+    if let Some(account) = account {
+        account.finish_replay(&mut producers);
+    }
     loading.removed |= restored.names_changed;
     if loading.removed {
         folder.sync()?;

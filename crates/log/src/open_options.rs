@@ -9,6 +9,7 @@ use dohle_seams::Disk;
 
 use crate::open_files::OpenFiles;
 use crate::partition_log::{index_bytes, index_interval_bytes, reserve_bytes};
+use crate::producer_budget::ProducerBudget;
 
 /// The options for opening a log.
 #[derive(Clone, Debug)]
@@ -35,6 +36,8 @@ pub struct OpenOptions {
     pub clean_shutdown: bool,
     /// How long the state of an idle producer is kept, in milliseconds.
     pub producer_id_expiration_ms: i64,
+    /// The memory that the logs of the node share for the state of their producers. `None` if it has no limit.
+    pub producer_budget: Option<Arc<ProducerBudget>>,
     /// The wall-clock time in milliseconds.
     pub now_ms: i64,
 }

@@ -19,12 +19,13 @@ use crate::log_loading::{LoadedLog, load};
 use crate::log_reader::LogReader;
 use crate::open_options::OpenOptions;
 use crate::partition_metadata;
+use crate::producer_account::ProducerAccount;
 use crate::producer_recovery;
 use crate::producer_snapshot;
 use crate::producer_state::{ProducerState, ProducerStates};
 use crate::segment::{RollLimits, Segment};
 use crate::transaction_index::AbortedTransaction;
-use crate::transaction_verification::VerificationStates;
+use crate::transaction_verification::{REFUSED, VerificationStates};
 use crate::waiting::Waiting;
 
 pub(crate) fn index_bytes(config: &TopicConfig) -> usize {
@@ -51,10 +52,13 @@ pub struct PartitionLog {
     pub(crate) folder: Arc<Folder>,
     pub(crate) topic_partition: TopicPartition,
     pub(crate) config: Arc<TopicConfig>,
-    producer_id_expiration_ms: i64,
+    pub(crate) producer_id_expiration_ms: i64,
     pub(crate) reader: Arc<LogReader>,
-    pub(crate) producers: ProducerStates,
+    /// Boxed because a partition must stay small.
+    pub(crate) producers: Box<ProducerStates>,
     pub(crate) verifications: VerificationStates,
+    /// `None` if the memory of the node has no limit.
+    pub(crate) account: Option<Box<ProducerAccount>>,
     recovery_point: Offset,
     pub(crate) unflushed_records: i64,
     /// When the oldest unflushed record was appended.
@@ -92,13 +96,16 @@ impl PartitionLog {
             path: directory.clone(),
             open_files: Arc::clone(&options.open_files),
         });
-        let loaded = load(&folder, &options).map_err(storage)?;
+        let open_account = |budget| Box::new(ProducerAccount::new(budget, options.now_ms));
+        let mut account = options.producer_budget.clone().map(open_account);
+        let loaded = load(&folder, &options, account.as_deref_mut()).map_err(storage)?;
         let LoadedLog { segments, epochs, log_start_offset, log_end_offset, .. } = loaded;
         let log = Self {
             folder,
             reader: Arc::new(LogReader::new(segments, epochs, log_start_offset, log_end_offset, options.cleaned_end)),
-            producers: loaded.producers,
+            producers: Box::new(loaded.producers),
             verifications: VerificationStates::default(),
+            account,
             recovery_point: options.recovery_point.min(log_end_offset),
             unflushed_records: 0,
             unflushed_since_ms: options.now_ms,
@@ -187,7 +194,8 @@ impl PartitionLog {
 
     /// Begins to ask the transaction coordinator whether the producer of a batch may begin a transaction here. Returns the
     /// condition for the batch once the coordinator has agreed, or `None` if the transaction is open already, so that nobody
-    /// needs to be asked. `has_own_epoch` tells whether each transaction of the producer has a new epoch.
+    /// needs to be asked. `has_own_epoch` tells whether each transaction of the producer has a new epoch. If the node has no
+    /// room for the producer, the condition is one under which the batch is refused, and sent again.
     pub fn begin_verification(
         &mut self,
         header: &BatchHeader,
@@ -197,7 +205,10 @@ impl PartitionLog {
         if self.producers.has_open_transaction(header) {
             return None;
         }
-        Some(TransactionCheck::Verified(self.verifications.begin(header, has_own_epoch, now_ms)))
+        let is_admitted = self.admit_producer(header, now_ms).is_ok();
+        let number = if is_admitted { self.verifications.begin(header, has_own_epoch, now_ms) } else { REFUSED };
+        self.count_producers();
+        Some(TransactionCheck::Verified(number))
     }
 
     /// Applies a new topic configuration.
@@ -384,6 +395,7 @@ impl PartitionLog {
     pub fn expire_producers(&mut self, now_ms: i64) {
         self.producers.expire(now_ms, self.producer_id_expiration_ms);
         self.verifications.expire(now_ms, self.producer_id_expiration_ms);
+        self.count_producers();
     }
 
     /// Removes the batch that contains `offset` and everything after it, for a follower that has diverged from its
@@ -442,8 +454,12 @@ impl PartitionLog {
 
     fn rebuild_producers(&mut self, end: Offset) -> io::Result<()> {
         self.snapshot_offset = NO_SNAPSHOT;
-        let restored = producer_recovery::restore(&self.folder, &self.reader.segments.load(), end, false)?;
-        self.producers = restored.producers;
+        let account = self.account.as_deref_mut();
+        let restored = producer_recovery::restore(&self.folder, &self.reader.segments.load(), end, false, account)?;
+        *self.producers = restored.producers;
+        if let Some(account) = &mut self.account {
+            account.finish_replay(&mut self.producers);
+        }
         self.names_changed |= restored.names_changed;
         self.publish_transactions(&self.active(), &[]);
         Ok(())

@@ -12,6 +12,7 @@ use dohle_model::Offset;
 use dohle_seams::Fault;
 
 use crate::folder::Folder;
+use crate::producer_account::ProducerAccount;
 use crate::producer_snapshot;
 use crate::producer_state::ProducerStates;
 use crate::segment::Segment;
@@ -79,12 +80,14 @@ impl<'a> Snapshots<'a> {
 }
 
 /// Restores the state of the producers at `end`, which is the end of the last of `segments`. Removes the snapshots that
-/// neither begin a segment nor tell the state.
+/// neither begin a segment nor tell the state. The batches also name the producers that have expired early, so `account` limits
+/// how many of them are kept.
 pub(crate) fn restore(
     folder: &Folder,
     segments: &[Arc<Segment>],
     end: Offset,
     clean_shutdown: bool,
+    mut account: Option<&mut ProducerAccount>,
 ) -> io::Result<RestoredState> {
     let first = segments[0].base_offset();
     let mut snapshots = Snapshots::list(folder)?;
@@ -99,7 +102,7 @@ pub(crate) fn restore(
         |offset: Offset| segments.binary_search_by_key(&offset, |segment| segment.base_offset()).is_ok();
     snapshots.keep(|offset| Some(offset) == snapshot || begins_segment(offset))?;
     if let Some(offset) = snapshot {
-        rebuild_indexes(&mut snapshots, segments, offset)?;
+        rebuild_indexes(&mut snapshots, segments, offset, account.as_deref_mut())?;
     }
     let (from, mut producers) = newest.unwrap_or((first, ProducerStates::default()));
     if is_needed {
@@ -107,14 +110,19 @@ pub(crate) fn restore(
             if segment.base_offset() > from {
                 snapshots.add(segment.base_offset(), &producers)?;
             }
-            replay(&mut producers, segment, from)?;
+            replay(&mut producers, segment, from, account.as_deref_mut())?;
         }
     }
     Ok(RestoredState { producers, snapshot, names_changed: snapshots.names_changed })
 }
 
 /// Rebuilds the missing indexes of the segments that begin before `end`.
-fn rebuild_indexes(snapshots: &mut Snapshots<'_>, segments: &[Arc<Segment>], end: Offset) -> io::Result<()> {
+fn rebuild_indexes(
+    snapshots: &mut Snapshots<'_>,
+    segments: &[Arc<Segment>],
+    end: Offset,
+    mut account: Option<&mut ProducerAccount>,
+) -> io::Result<()> {
     let (mut from, mut producers) = (segments[0].base_offset(), ProducerStates::default());
     for (at, segment) in segments.iter().enumerate().take_while(|(_, segment)| segment.base_offset() < end) {
         if !segment.lacks_transactions() {
@@ -124,7 +132,7 @@ fn rebuild_indexes(snapshots: &mut Snapshots<'_>, segments: &[Arc<Segment>], end
             (from, producers) = (offset, states);
         }
         for segment in &segments[..=at] {
-            replay(&mut producers, segment, from)?;
+            replay(&mut producers, segment, from, account.as_deref_mut())?;
         }
         from = segment.next_offset();
     }
@@ -133,7 +141,12 @@ fn rebuild_indexes(snapshots: &mut Snapshots<'_>, segments: &[Arc<Segment>], end
 
 /// Updates the state with the batches of a segment from `from` on, and rebuilds its index of aborted transactions if that
 /// is missing.
-fn replay(producers: &mut ProducerStates, segment: &Segment, from: Offset) -> io::Result<()> {
+fn replay(
+    producers: &mut ProducerStates,
+    segment: &Segment,
+    from: Offset,
+    mut account: Option<&mut ProducerAccount>,
+) -> io::Result<()> {
     if segment.next_offset() <= from {
         return Ok(());
     }
@@ -141,6 +154,9 @@ fn replay(producers: &mut ProducerStates, segment: &Segment, from: Offset) -> io
     segment.for_each_batch(from, |header, marker| {
         if header.has_producer_id() {
             aborted.extend(producers.update(header, marker).aborted);
+            if let Some(account) = &mut account {
+                account.limit_replay(producers);
+            }
         }
     })?;
     if segment.lacks_transactions() {

@@ -2,6 +2,7 @@
 //! batches and to reject gaps, and the start of its open transaction. No I/O.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use dohle_model::{Offset, ProducerEpoch, ProducerId};
 use dohle_protocol::ErrorCode;
@@ -52,6 +53,9 @@ pub enum ProducerStateError {
         /// The latest known epoch.
         current: i32,
     },
+    /// The producer is new to the partition, and the node has no memory for it yet. The producer tries again.
+    #[error("the broker has no memory for the state of producer {0} until others are idle; see memory.limit.bytes")]
+    NoRoom(ProducerId),
 }
 
 impl ProducerStateError {
@@ -63,6 +67,8 @@ impl ProducerStateError {
             Self::OutOfOrder { .. } => ErrorCode::OutOfOrderSequenceNumber,
             Self::TransactionState(_) => ErrorCode::InvalidTxnState,
             Self::CoordinatorFenced { .. } => ErrorCode::TransactionCoordinatorFenced,
+            // Clients retry it without looking for another leader, and know that nothing was written.
+            Self::NoRoom(_) => ErrorCode::NotEnoughReplicas,
         }
     }
 }
@@ -100,12 +106,21 @@ pub(crate) struct ProducerEntry {
     pub(crate) coordinator_epoch: i32,
     /// The first offset of its open transaction.
     pub(crate) transaction_start: Option<Offset>,
+    /// The number of rounds since its last batch or marker. Only a node with a memory limit counts them.
+    idle_rounds: u16,
 }
 
 impl ProducerEntry {
     pub(crate) fn new(epoch: ProducerEpoch, last_timestamp: i64) -> Self {
         let batches = [None; BATCHES_REMEMBERED];
-        Self { epoch, batches, last_timestamp, coordinator_epoch: NO_COORDINATOR, transaction_start: None }
+        Self {
+            epoch,
+            batches,
+            last_timestamp,
+            coordinator_epoch: NO_COORDINATOR,
+            transaction_start: None,
+            idle_rounds: 0,
+        }
     }
 
     pub(crate) fn last(&self) -> Option<BatchMetadata> {
@@ -172,7 +187,8 @@ pub(crate) struct Update {
 /// The producers of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ProducerStates {
-    producers: BTreeMap<ProducerId, ProducerEntry>,
+    /// Boxed because the nodes of a map are half empty, and its first one has room for eleven entries.
+    producers: BTreeMap<ProducerId, Box<ProducerEntry>>,
     /// The producers with an open transaction, by its first offset. Most partitions never have any.
     #[expect(clippy::box_collection, reason = "most partitions never have any, and a partition must stay small")]
     open_transactions: Option<Box<BTreeMap<Offset, ProducerId>>>,
@@ -224,6 +240,12 @@ impl ProducerStates {
         Ok(())
     }
 
+    /// Whether only a marker tells of the producer in the epoch of the batch.
+    pub(crate) fn has_only_marker(&self, header: &BatchHeader) -> bool {
+        let entry = self.producers.get(&ProducerId(header.producer_id));
+        entry.is_some_and(|entry| entry.epoch.0 == header.producer_epoch && entry.last().is_none())
+    }
+
     /// Checks a marker before it is appended. With `has_new_epoch`, its epoch must be above that of the transaction's batches.
     /// Returns false if the marker is already in the log.
     pub(crate) fn check_marker(
@@ -260,7 +282,7 @@ impl ProducerStates {
     pub(crate) fn update(&mut self, header: &BatchHeader, marker: Option<TransactionMarker>) -> Update {
         let producer_id = ProducerId(header.producer_id);
         let (epoch, base_offset) = (ProducerEpoch(header.producer_epoch), Offset(header.base_offset));
-        let before = self.producers.get(&producer_id).copied();
+        let before = self.producers.get(&producer_id).map(|entry| **entry);
         let mut entry = before.unwrap_or_else(|| ProducerEntry::new(epoch, header.max_timestamp));
         let mut aborted = None;
         if header.is_control() {
@@ -292,6 +314,7 @@ impl ProducerStates {
             }
         }
         entry.last_timestamp = header.max_timestamp;
+        entry.idle_rounds = 0;
         self.set(producer_id, Some(entry));
         Update { before, aborted }
     }
@@ -299,11 +322,17 @@ impl ProducerStates {
     /// Sets the state of a producer: what a snapshot says, or what was before an [`Self::update`] whose batch was not written.
     pub(crate) fn set(&mut self, producer_id: ProducerId, entry: Option<ProducerEntry>) {
         let after = entry.as_ref().and_then(|entry| entry.transaction_start);
-        let before = match entry {
-            Some(entry) => self.producers.insert(producer_id, entry),
-            None => self.producers.remove(&producer_id),
+        let before = match (self.producers.entry(producer_id), entry) {
+            (Entry::Occupied(mut known), Some(entry)) => {
+                std::mem::replace(&mut **known.get_mut(), entry).transaction_start
+            }
+            (Entry::Occupied(known), None) => known.remove().transaction_start,
+            (Entry::Vacant(unknown), Some(entry)) => {
+                unknown.insert(Box::new(entry));
+                None
+            }
+            (Entry::Vacant(_), None) => None,
         };
-        let before = before.and_then(|entry| entry.transaction_start);
         if before != after {
             let mut open = self.open_transactions.take().unwrap_or_default();
             before.and_then(|start| open.remove(&start));
@@ -322,6 +351,34 @@ impl ProducerStates {
         self.producers.retain(|_, entry| {
             entry.transaction_start.is_some() || now_ms.saturating_sub(entry.last_timestamp) < expiration_ms
         });
+    }
+
+    /// Counts a round for each producer without an open transaction, and tells `see` for how many it has been idle.
+    pub(crate) fn count_idle_round(&mut self, mut see: impl FnMut(u16)) {
+        for entry in self.producers.values_mut().filter(|entry| entry.transaction_start.is_none()) {
+            entry.idle_rounds = entry.idle_rounds.saturating_add(1);
+            see(entry.idle_rounds);
+        }
+    }
+
+    /// Notes that a producer has sent a batch again, and so is not idle.
+    pub(crate) fn note_retry(&mut self, producer_id: ProducerId) {
+        if let Some(entry) = self.producers.get_mut(&producer_id) {
+            entry.idle_rounds = 0;
+        }
+    }
+
+    /// Removes producers that have been idle for `rounds` and have no open transaction.
+    pub(crate) fn expire_idle(&mut self, rounds: u16) {
+        self.producers.retain(|_, entry| entry.transaction_start.is_some() || entry.idle_rounds < rounds);
+    }
+
+    pub(crate) fn contains(&self, producer_id: ProducerId) -> bool {
+        self.producers.contains_key(&producer_id)
+    }
+
+    pub(crate) fn open_transaction_count(&self) -> usize {
+        self.open_transactions.as_ref().map_or(0, |open| open.len())
     }
 
     /// Returns the first offset of the oldest open transaction.
@@ -349,7 +406,7 @@ impl ProducerStates {
 
     /// Returns all entries, ordered by id.
     pub(crate) fn entries(&self) -> impl ExactSizeIterator<Item = (ProducerId, &ProducerEntry)> {
-        self.producers.iter().map(|(id, entry)| (*id, entry))
+        self.producers.iter().map(|(id, entry)| (*id, &**entry))
     }
 
     /// Returns all producers, ordered by id.

@@ -12,10 +12,14 @@ use dohle_protocol::validation::ValidatedBatch;
 
 use crate::producer_state::{ProducerStateError, ProducerStates};
 
+/// The number for a producer that the log had no room for. No verification has it.
+pub(crate) const REFUSED: u32 = 0;
+
 #[derive(Clone, Copy, Debug)]
 struct VerificationStateEntry {
     number: u32,
-    began_ms: i64,
+    /// When a batch last began or joined it.
+    asked_ms: i64,
     epoch: ProducerEpoch,
     /// The lowest sequence that the producer has sent meanwhile. The transaction must begin with it.
     lowest_sequence: i32,
@@ -40,14 +44,20 @@ impl VerificationStates {
         let (epoch, sequence) = (ProducerEpoch(header.producer_epoch), header.base_sequence);
         let VerificationEntries { open, count } = &mut **self.0.get_or_insert_default();
         let verification = open.entry(ProducerId(header.producer_id)).or_insert_with(|| {
-            *count += 1;
-            VerificationStateEntry { number: *count, began_ms: now_ms, epoch, lowest_sequence: sequence, bumps_epochs }
+            *count = count.checked_add(1).unwrap_or(REFUSED + 1);
+            VerificationStateEntry { number: *count, asked_ms: now_ms, epoch, lowest_sequence: sequence, bumps_epochs }
         });
         if epoch > verification.epoch || (epoch == verification.epoch && sequence < verification.lowest_sequence) {
             verification.epoch = epoch;
             verification.lowest_sequence = sequence;
         }
+        verification.asked_ms = now_ms;
         verification.number
+    }
+
+    /// The number of open verifications.
+    pub(crate) fn count(&self) -> usize {
+        self.0.as_ref().map_or(0, |verifications| verifications.open.len())
     }
 
     /// Checks that a batch may open a transaction if it would do so.
@@ -67,6 +77,9 @@ impl VerificationStates {
             TransactionCheck::IsOpen | TransactionCheck::HasNewEpoch => false,
         };
         if !may_begin && !producers.has_open_transaction(header) {
+            if batch.transaction == TransactionCheck::Verified(REFUSED) {
+                return Err(ProducerStateError::NoRoom(producer_id));
+            }
             return Err(ProducerStateError::TransactionState(producer_id));
         }
         let sent = header.base_sequence;
@@ -106,7 +119,7 @@ impl VerificationStates {
     /// Forgets verifications that have remained without an append.
     pub(crate) fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
         if let Some(verifications) = &mut self.0 {
-            verifications.open.retain(|_, verification| now_ms.saturating_sub(verification.began_ms) < expiration_ms);
+            verifications.open.retain(|_, verification| now_ms.saturating_sub(verification.asked_ms) < expiration_ms);
         }
     }
 }

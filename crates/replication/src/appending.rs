@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::append_completion::{AppendCompletion, ProduceError};
 use crate::append_queue::{PendingAppend, RequiredAcks, WrittenAppend};
 use crate::hosted_directory::is_no_space;
-use crate::partition::Partition;
+use crate::partition::{Partition, Role};
 use crate::traffic::TopicCount;
 
 /// Who drains a queue.
@@ -116,6 +116,17 @@ impl Partition {
         !self.appends.is_empty()
     }
 
+    /// Whether producers may be retrying batches that the log does not get to see, for lack of a leader, of in-sync replicas or
+    /// of space.
+    pub(crate) fn keeps_producers_waiting(&self) -> bool {
+        let lacks_replicas = match &*self.role.read() {
+            Role::Idle => true,
+            Role::Leader(state) => state.isr().len() < state.effective_min_insync_replicas(),
+            Role::Follower(_) => false,
+        };
+        lacks_replicas || self.refusal_for_space().is_some()
+    }
+
     fn append(&self, log: &mut PartitionLog, mut pending: Vec<PendingAppend>) {
         let standing = self.role.read().leader().map(|state| {
             let is_outdated = |append: &mut PendingAppend| append.only_in.is_some_and(|epoch| !state.includes(epoch));
@@ -171,6 +182,10 @@ impl Partition {
                     if let AppendError::Storage(error) = &error {
                         refusal = is_no_space(error).then(|| self.no_space(error));
                         failure = Some(Arc::clone(error));
+                    }
+                    if let AppendError::Producer(ProducerStateError::NoRoom(_)) = &error {
+                        // The error code alone would send the user looking for replicas.
+                        refusal = Some(ProduceError::NoSpace(error.to_string().into()));
                     }
                     if let AppendError::Producer(ProducerStateError::OutOfOrder { last_offset, .. }) = &error
                         && self.may_have_refused_a_predecessor(*last_offset)

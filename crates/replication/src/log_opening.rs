@@ -259,6 +259,7 @@ impl ReplicaManager {
                 cleaned_end: known(log_directory.cleaned_end(topic_partition)),
                 clean_shutdown: log_directory.was_cleanly_shut_down(),
                 producer_id_expiration_ms: self.producer_id_expiration_ms(),
+                producer_budget: self.producer_budget().cloned(),
                 now_ms: environment.clock.now_ms(),
             })
         };

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
-use dohle_log::PartitionLog;
+use dohle_log::{IdleProducers, PartitionLog, ProducerBudget};
 use dohle_seams::{OffloadExt, Workers};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -66,6 +66,7 @@ enum Job {
     Checkpoint(Checkpoint),
     RetentionCheck,
     ProducerIdExpiration,
+    EarlyProducerExpiration,
     IsrShrinking,
     Samples,
 }
@@ -73,7 +74,11 @@ enum Job {
 impl Job {
     fn works_on_one_directory(self) -> bool {
         match self {
-            Self::FlushCheck | Self::Checkpoint(_) | Self::RetentionCheck | Self::ProducerIdExpiration => true,
+            Self::FlushCheck
+            | Self::Checkpoint(_)
+            | Self::RetentionCheck
+            | Self::ProducerIdExpiration
+            | Self::EarlyProducerExpiration => true,
             Self::IsrShrinking | Self::Samples => false,
         }
     }
@@ -100,6 +105,7 @@ pub(crate) fn start(
         every(Job::Checkpoint(Checkpoint::LogStartOffsets), intervals.log_start_offset_checkpoint),
         every(Job::Checkpoint(Checkpoint::HighWatermarks), intervals.high_watermark_checkpoint),
         every(Job::ProducerIdExpiration, intervals.producer_id_expiration_check),
+        every(Job::EarlyProducerExpiration, manager.producer_budget().map_or(Duration::MAX, |_| ProducerBudget::ROUND)),
         // As in Kafka: a follower that lags leaves after one and a half times the limit at the latest.
         every(Job::IsrShrinking, manager.replica_lag_max() / 2),
         every(Job::Samples, SAMPLE_INTERVAL),
@@ -138,6 +144,7 @@ async fn run(manager: Weak<ReplicaManager>, job: Job, position: usize, delay: Du
             Job::Checkpoint(checkpoint) => manager.write_checkpoint_if_due(directory, checkpoint).await,
             Job::RetentionCheck => manager.delete_old_segments(directory).await,
             Job::ProducerIdExpiration => manager.expire_producers(directory).await,
+            Job::EarlyProducerExpiration => manager.expire_producers_early(directory).await,
             Job::IsrShrinking => manager.shrink_isrs(),
             Job::Samples => {
                 manager.note_log_ends();
@@ -221,6 +228,28 @@ impl ReplicaManager {
             }
         };
         directory.pools().upkeep.run(expire).await;
+    }
+
+    /// Counts a round in the idle time of a directory's producers, and removes the longest idle ones if memory is short.
+    async fn expire_producers_early(self: &Arc<Self>, directory: &Arc<HostedDirectory>) {
+        let Some(budget) = self.producer_budget() else { return };
+        let now_ms = self.environment().clock.now_ms();
+        if budget.needs_rounds() {
+            let (manager, at, budget) = (Arc::clone(self), Arc::clone(directory), Arc::clone(budget));
+            let expire = move || {
+                let (mut partitions, mut idle) = (manager.partitions_in(&at), IdleProducers::default());
+                partitions.retain(|partition| !partition.keeps_producers_waiting());
+                for partition in &partitions {
+                    partition.with_open_log(|log| log.age_producers(&mut idle, now_ms));
+                }
+                let Some(rounds) = budget.rounds_to_expire(&idle) else { return };
+                for partition in &partitions {
+                    partition.with_open_log(|log| log.expire_producers_early(rounds));
+                }
+            };
+            directory.pools().upkeep.run(expire).await;
+        }
+        budget.warn(now_ms);
     }
 
     /// Deletes unreferenced files of a log directory after `delay_ms`. If the node stops first, the next start deletes them.

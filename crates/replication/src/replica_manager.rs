@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dohle_config::{ServerConfig, TopicConfig};
-use dohle_log::{LogDirectory, LogError, OpenFiles};
+use dohle_log::{LogDirectory, LogError, OpenFiles, ProducerBudget};
 use dohle_metadata::Image;
 use dohle_model::{BrokerEpoch, BrokerId, DirectoryId, Offset, TopicId, TopicName, TopicPartition};
 use dohle_seams::{Environment, Fault};
@@ -63,6 +63,8 @@ pub struct ReplicaManagerOptions {
     pub is_cordoned: Box<IsCordoned>,
     /// `producer.id.expiration.ms`
     pub producer_id_expiration_ms: i64,
+    /// The memory for what all partitions keep about their producers. `None` if it has no limit.
+    pub producers_bytes: Option<usize>,
     /// How many logs to open or close concurrently in each directory (`num.recovery.threads.per.data.dir`).
     pub recovery_threads_per_directory: usize,
     /// The epoch of this broker's registration.
@@ -169,6 +171,7 @@ pub struct ReplicaManager {
     resolve_topic_config: Box<ResolveTopicConfig>,
     is_cordoned: Box<IsCordoned>,
     producer_id_expiration_ms: AtomicI64,
+    producer_budget: Option<Arc<ProducerBudget>>,
     recovery_threads_per_directory: usize,
     hosted: ArcSwap<HostedTopics>,
     hosting: PendingPartitions,
@@ -238,6 +241,7 @@ impl ReplicaManager {
             resolve_topic_config: options.resolve_topic_config,
             is_cordoned: options.is_cordoned,
             producer_id_expiration_ms: AtomicI64::new(options.producer_id_expiration_ms),
+            producer_budget: options.producers_bytes.map(ProducerBudget::new),
             recovery_threads_per_directory: options.recovery_threads_per_directory.max(1),
             hosted: ArcSwap::default(),
             hosting: PendingPartitions::default(),
@@ -335,6 +339,10 @@ impl ReplicaManager {
 
     pub(crate) fn producer_id_expiration_ms(&self) -> i64 {
         self.producer_id_expiration_ms.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn producer_budget(&self) -> Option<&Arc<ProducerBudget>> {
+        self.producer_budget.as_ref()
     }
 
     pub(crate) fn moves(&self) -> &DirectoryMoves {

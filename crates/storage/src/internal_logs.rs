@@ -35,6 +35,7 @@ pub(crate) fn open(
         cleaned_end: directory.cleaned_end(partition),
         clean_shutdown: true,
         producer_id_expiration_ms: i64::from(config.producer_id_expiration_ms),
+        producer_budget: None,
         now_ms: LiveClock.now_ms(),
     });
     opened.with_context(|| format!("cannot open {partition}"))

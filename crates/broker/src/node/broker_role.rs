@@ -491,6 +491,7 @@ fn replica_manager_options(
             server_now.load().is_cordoned(log_dir) && features::can_cordon_directories(&image.load())
         }),
         producer_id_expiration_ms: i64::from(config.producer_id_expiration_ms),
+        producers_bytes: config.memory_budget().map(|budget| budget.producers_bytes),
         recovery_threads_per_directory: usize::try_from(config.num_recovery_threads_per_data_dir).unwrap_or(1),
         broker_epoch: peers.broker_epoch,
         peers: Arc::clone(peers) as Arc<dyn Peers>,

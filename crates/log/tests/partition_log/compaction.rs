@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dohle_config::{CleanupPolicy, TopicConfig};
-use dohle_log::{CompactedTransactions, CompactionError, KeyMemory, OpenOptions, PartitionLog, Waiting};
+use dohle_log::{
+    CompactedTransactions, CompactionError, KeyMemory, OpenOptions, PartitionLog, ProducerBudget, Waiting,
+};
 use dohle_model::Offset;
 use dohle_protocol::compression::Compression;
 use dohle_protocol::record_batch::{BatchBuilder, BatchHeader, records};
@@ -348,6 +350,22 @@ fn last_batch_of_a_producer_stays_without_records() {
     assert_eq!(found, [(3, (1, Some(4)))]);
     let kept: Vec<_> = headers.iter().map(|header| (header.producer_id, header.last_sequence())).collect();
     assert_eq!(kept, [(4, 1), (5, 1)]);
+}
+
+#[test]
+fn last_batch_of_a_producer_that_expired_early_stays_for_the_other_replicas() {
+    let disk = disk(1);
+    let producer_budget = Some(ProducerBudget::new(1 << 20));
+    let mut log = PartitionLog::open(OpenOptions { producer_budget, ..options(&disk, compacted()) }).unwrap();
+    for (key, producer) in [(0, Some((4, 0))), (1, Some((4, 1))), (1, None), (1, None)] {
+        append_all(&mut log, &[batch(&[(key, Some(0))], Compression::None, producer)]).remove(0).unwrap();
+    }
+    log.roll(NOW).unwrap();
+    flush(&mut log);
+    log.expire_producers_early(0);
+    assert_eq!(log.producers(), []);
+    compact(&mut log, &disk, BUFFER_BYTES, NOW).unwrap();
+    assert_eq!(content(&log).0.iter().map(|header| header.base_offset).collect::<Vec<_>>(), [0, 1, 3]);
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod damage;
 mod files;
 mod listing;
 mod lives;
+mod producer_budget;
 mod reading;
 mod recovery;
 mod retention;

@@ -175,6 +175,7 @@ fn other_partition(fixture: &Fixture) -> Arc<Partition> {
         cleaned_end: Offset(0),
         clean_shutdown: false,
         producer_id_expiration_ms: 86_400_000,
+        producer_budget: None,
         now_ms: clock.now_ms(),
     });
     let (directory, traffic) = (Arc::clone(&fixture.directory), Arc::new(TopicTraffic::new(topic_id)));

@@ -135,9 +135,18 @@ pub(super) async fn start_among(
     image: &Arc<Image>,
     peers: Arc<dyn Peers>,
 ) -> Result<Arc<ReplicaManager>, StartError> {
+    ReplicaManager::start(options(environment, folders, unopened, peers), image).await
+}
+
+pub(super) fn options(
+    environment: &Environment,
+    folders: &[&str],
+    unopened: Vec<UnopenedDirectory>,
+    peers: Arc<dyn Peers>,
+) -> ReplicaManagerOptions {
     let server = ServerConfig::zero_config(None).unwrap();
     let open = |folder: &&str| LogDirectory::open(Arc::clone(&environment.disk), Path::new(folder)).unwrap();
-    let options = ReplicaManagerOptions {
+    ReplicaManagerOptions {
         node_id: BrokerId(1),
         environment: environment.clone(),
         directories: folders.iter().map(open).collect(),
@@ -149,6 +158,7 @@ pub(super) async fn start_among(
         }),
         is_cordoned: Box::new(|folder| folder == Path::new("/cordoned")),
         producer_id_expiration_ms: 86_400_000,
+        producers_bytes: None,
         recovery_threads_per_directory: 2,
         broker_epoch: BrokerEpoch(1),
         peers,
@@ -163,13 +173,12 @@ pub(super) async fn start_among(
         },
         throttle_window: Duration::from_secs(10),
         replica_lag_max: Duration::from_secs(30),
-    };
-    ReplicaManager::start(options, image).await
+    }
 }
 
 /// Reaches no other process.
 #[derive(Debug)]
-struct Nobody;
+pub(super) struct Nobody;
 
 pub(super) fn unreachable<'a, T>() -> BoxFuture<'a, Result<T, PeerError>> {
     Box::pin(async { Err(PeerError("alone".to_owned())) })

@@ -7,6 +7,7 @@ mod full_disk;
 mod hosting;
 mod leadership;
 mod manager;
+mod producer_budget;
 mod record_deletion;
 mod storage;
 
@@ -80,6 +81,7 @@ pub(crate) fn open(disk: Arc<SimulatedDisk>, environment: Environment, config: T
         cleaned_end: Offset(0),
         clean_shutdown: log_directory.was_cleanly_shut_down(),
         producer_id_expiration_ms: 86_400_000,
+        producer_budget: None,
         now_ms: environment.clock.now_ms(),
     })
     .unwrap();

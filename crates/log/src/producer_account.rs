@@ -1,0 +1,256 @@
+//! How one log keeps to the node's [`ProducerBudget`]: it counts what it holds, refuses new producers, and forgets idle ones.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use dohle_model::{Offset, ProducerEpoch, ProducerId};
+use dohle_protocol::record_batch::BatchHeader;
+
+use crate::partition_log::PartitionLog;
+use crate::producer_budget::{IdleProducers, ProducerBudget, RETRY_MAX_MS, RETRY_MAX_ROUNDS};
+use crate::producer_state::{ProducerEntry, ProducerStateError, ProducerStates};
+
+/// A producer's entry, its place in a map whose nodes are half full, and what the allocator adds.
+const PRODUCER_BYTES: usize = 256;
+const _: () = assert!(size_of::<ProducerEntry>() <= 192);
+/// An open transaction, a verification or a refusal, in a map whose nodes are half full.
+const NOTE_BYTES: usize = 64;
+/// How long after a refused batch the later ones of its producer may arrive: twice the default `request.timeout.ms`.
+const IN_FLIGHT_MAX_MS: u64 = 60_000;
+/// The number of a log's latest producers that are never forgotten to make room, whatever their timestamps say.
+const LATEST_KEPT: usize = 8;
+
+/// The earliest batch of a producer that was refused.
+#[derive(Clone, Copy, Debug)]
+struct Refusal {
+    epoch: ProducerEpoch,
+    sequence: i32,
+    at_ms: i64,
+}
+
+impl Refusal {
+    fn is_overtaken_by(self, header: &BatchHeader, now_ms: i64) -> bool {
+        // Sequences wrap around from 2^31-1 to 0.
+        let distance = header.base_sequence.wrapping_sub(self.sequence) & i32::MAX;
+        self.epoch.0 == header.producer_epoch && (1..1 << 30).contains(&distance) && is_recent(self.at_ms, now_ms)
+    }
+}
+
+fn is_recent(refused_ms: i64, now_ms: i64) -> bool {
+    now_ms.abs_diff(refused_ms) < IN_FLIGHT_MAX_MS
+}
+
+/// Where the batches come from that a log cannot refuse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Batches {
+    /// The leader has just appended them.
+    Current,
+    /// They were appended at an unknown time.
+    Past,
+}
+
+/// One log's part of the budget, which is returned when the account is dropped.
+#[derive(Debug)]
+pub(crate) struct ProducerAccount {
+    budget: Arc<ProducerBudget>,
+    counted_bytes: usize,
+    /// Any sequence is accepted from an unknown producer. Without these, a batch could pass the refused one before it, which
+    /// would then be out of order for good.
+    refusals: BTreeMap<ProducerId, Refusal>,
+    /// When a batch was last refused without room for its [`Refusal`].
+    unnoted_refusal_ms: Option<i64>,
+    /// The number of producers at which they are sorted again. It grows by a share, which bounds the cost per batch.
+    review_at: usize,
+    /// The latest time that the log was told, for the replay after a truncation.
+    now_ms: i64,
+}
+
+impl Drop for ProducerAccount {
+    fn drop(&mut self) {
+        self.budget.change(self.counted_bytes, 0);
+    }
+}
+
+impl ProducerAccount {
+    pub(crate) fn new(budget: Arc<ProducerBudget>, now_ms: i64) -> Self {
+        Self { budget, counted_bytes: 0, refusals: BTreeMap::new(), unnoted_refusal_ms: None, review_at: 0, now_ms }
+    }
+
+    /// Brings the node's count up to date. Writes to it only if something has changed.
+    fn count(&mut self, producers: &ProducerStates, verifications: usize) {
+        let count = producers.entries().len();
+        let notes = producers.open_transaction_count() + verifications + self.refusals.len();
+        let bytes = count * PRODUCER_BYTES + notes * NOTE_BYTES;
+        if bytes != self.counted_bytes {
+            self.budget.change(std::mem::replace(&mut self.counted_bytes, bytes), bytes);
+            self.review_at = self.review_at.min(next_review(count));
+        }
+    }
+
+    /// Decides whether the log takes a batch of a producer. A batch without sequence comes from a coordinator, which has a budget
+    /// of its own.
+    fn admits(&mut self, header: &BatchHeader, producers: &ProducerStates, now_ms: i64) -> bool {
+        let has_room = self.budget.has_room_for_producers();
+        self.unnoted_refusal_ms.take_if(|at_ms| !is_recent(*at_ms, now_ms));
+        if has_room && self.refusals.is_empty() && self.unnoted_refusal_ms.is_none() {
+            return true;
+        }
+        let (producer_id, sequence) = (ProducerId(header.producer_id), header.base_sequence);
+        if sequence < 0 || producers.contains(producer_id) {
+            return true;
+        }
+        let earlier = self.refusals.get(&producer_id).copied();
+        if !earlier.is_some_and(|refusal| refusal.is_overtaken_by(header, now_ms)) {
+            // A producer retries its earliest batch first, so no batch without a note comes before a repeated one.
+            let is_repeated = earlier.is_some_and(|it| it.epoch.0 == header.producer_epoch && it.sequence == sequence);
+            if has_room && (sequence == 0 || is_repeated || self.unnoted_refusal_ms.is_none()) {
+                return true;
+            }
+            if earlier.is_some() || self.budget.has_room_for_refusals() {
+                let epoch = ProducerEpoch(header.producer_epoch);
+                self.refusals.insert(producer_id, Refusal { epoch, sequence, at_ms: now_ms });
+            } else {
+                self.unnoted_refusal_ms = Some(now_ms);
+            }
+        }
+        self.budget.refused.add(1);
+        false
+    }
+
+    /// Keeps a replay within the budget. Called after each batch.
+    pub(crate) fn limit_replay(&mut self, producers: &mut ProducerStates) {
+        self.limit(producers, Batches::Past);
+    }
+
+    /// Like [`Self::limit_replay`], for the state with which the log continues.
+    pub(crate) fn finish_replay(&mut self, producers: &mut ProducerStates) {
+        self.review_at = 0;
+        self.limit(producers, Batches::Past);
+    }
+
+    fn limit(&mut self, producers: &mut ProducerStates, batches: Batches) {
+        self.count(producers, 0);
+        let is_needed = match batches {
+            Batches::Past => self.budget.is_exceeded(),
+            Batches::Current => self.budget.bytes_above_ceiling() > 0,
+        };
+        if !is_needed || producers.entries().len() < self.review_at {
+            return;
+        }
+        let earliest = earliest_first(producers);
+        let before = producers.entries().len();
+        if batches == Batches::Past {
+            for producer_id in idle_by_timestamps(&earliest, self.now_ms) {
+                producers.set(producer_id, None);
+            }
+        }
+        self.count(producers, 0);
+        for candidate in &earliest {
+            if self.budget.bytes_above_ceiling() == 0 {
+                break;
+            }
+            producers.set(candidate.producer_id, None);
+            self.count(producers, 0);
+        }
+        self.budget.dropped.add(before - producers.entries().len());
+        self.review_at = next_review(producers.entries().len());
+    }
+}
+
+fn next_review(producers: usize) -> usize {
+    producers + producers / 4 + LATEST_KEPT
+}
+
+/// A producer that a log could forget. Those without a batch that they could retry sort first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    last_offset: Option<Offset>,
+    last_timestamp: i64,
+    producer_id: ProducerId,
+}
+
+/// Returns the producers without an open transaction in the order of their last batches, except for the latest ones.
+fn earliest_first(producers: &ProducerStates) -> Vec<Candidate> {
+    let candidate = |(producer_id, entry): (ProducerId, &ProducerEntry)| Candidate {
+        last_offset: entry.last().map(|batch| batch.last_offset),
+        last_timestamp: entry.last_timestamp,
+        producer_id,
+    };
+    let mut candidates: Vec<_> =
+        producers.entries().filter(|(_, entry)| entry.transaction_start.is_none()).map(candidate).collect();
+    candidates.sort_unstable();
+    candidates.truncate(candidates.len().saturating_sub(LATEST_KEPT));
+    candidates
+}
+
+/// Returns the producers that seem to have stopped retrying. A batch behind a recent one is recent, whatever its timestamp.
+fn idle_by_timestamps(earliest: &[Candidate], now_ms: i64) -> Vec<ProducerId> {
+    let is_old = |candidate: &&Candidate| now_ms.saturating_sub(candidate.last_timestamp) > RETRY_MAX_MS;
+    let (without_batch, with_batch) = earliest.split_at(earliest.partition_point(|it| it.last_offset.is_none()));
+    let idle = without_batch.iter().take_while(is_old).chain(with_batch.iter().take_while(is_old));
+    idle.map(|candidate| candidate.producer_id).collect()
+}
+
+impl PartitionLog {
+    /// Brings the node's count up to date after a change of the producers or the verifications.
+    pub(crate) fn count_producers(&mut self) {
+        if let Some(account) = &mut self.account {
+            account.count(&self.producers, self.verifications.count());
+        }
+    }
+
+    /// Checks that the log knows the producer of a batch, or has room for it.
+    pub(crate) fn admit_producer(&mut self, header: &BatchHeader, now_ms: i64) -> Result<(), ProducerStateError> {
+        let Some(account) = &mut self.account else { return Ok(()) };
+        account.count(&self.producers, self.verifications.count());
+        if account.admits(header, &self.producers, now_ms) {
+            return Ok(());
+        }
+        Err(ProducerStateError::NoRoom(ProducerId(header.producer_id)))
+    }
+
+    /// Called after a marker of a producer that was unknown. Markers are never refused, but such a producer has nothing to retry,
+    /// so it can expire at once.
+    pub(crate) fn limit_marked_producer(&mut self, producer_id: ProducerId) {
+        self.count_producers();
+        if let Some(account) = self.account.as_ref().filter(|account| account.budget.is_exceeded()) {
+            account.budget.expired.add(1);
+            self.producers.set(producer_id, None);
+        }
+    }
+
+    /// Keeps a follower within the budget. To be called after [`Self::append_as_follower`]. `is_catching_up` tells whether the
+    /// batches were committed without this replica, and so may be of any age.
+    pub fn limit_followed_producers(&mut self, is_catching_up: bool, now_ms: i64) {
+        if let Some(account) = &mut self.account {
+            account.now_ms = now_ms;
+            account.limit(&mut self.producers, if is_catching_up { Batches::Past } else { Batches::Current });
+        }
+    }
+
+    /// Counts a round in the idle time of all producers, and adds those that no longer retry to `idle`. Calls must be at least
+    /// [`ProducerBudget::ROUND`] apart.
+    pub fn age_producers(&mut self, idle: &mut IdleProducers, now_ms: i64) {
+        let Some(account) = &mut self.account else { return };
+        account.refusals.retain(|_, refusal| is_recent(refusal.at_ms, now_ms));
+        if account.budget.is_short() {
+            self.verifications.expire(now_ms, RETRY_MAX_MS);
+        }
+        self.producers.count_idle_round(|rounds| {
+            if rounds >= RETRY_MAX_ROUNDS {
+                *idle.0.entry(rounds).or_default() += PRODUCER_BYTES;
+            }
+        });
+        self.count_producers();
+    }
+
+    /// Removes the producers without an open transaction that have been idle for `rounds`, which comes from
+    /// [`ProducerBudget::rounds_to_expire`].
+    pub fn expire_producers_early(&mut self, rounds: u16) {
+        let Some(account) = &self.account else { return };
+        let before = self.producers.entries().len();
+        self.producers.expire_idle(rounds);
+        account.budget.expired.add(before - self.producers.entries().len());
+        self.count_producers();
+    }
+}
