@@ -15,11 +15,12 @@ import sys
 from collections.abc import Iterator
 
 from cluster import Cluster
+from sharing import share_groups
 from state import everything, members, offsets, producer_ids, topics, transactions
 from traffic import compaction, consumers, groups, mixed, partitions, producers, replication
 from wire import MIB
 
-TRAFFIC = producers, consumers, compaction, mixed, partitions, groups, replication
+TRAFFIC = producers, consumers, compaction, mixed, partitions, groups, share_groups, replication
 STATE = offsets, members, transactions, producer_ids, topics, everything
 CASES = {case.__name__: case for case in TRAFFIC + STATE}
 

@@ -74,6 +74,8 @@ class Cluster:
             f"offsets.topic.replication.factor={count}",
             f"transaction.state.log.replication.factor={count}",
             "transaction.state.log.min.isr=1",
+            f"share.coordinator.state.topic.replication.factor={count}",
+            "share.coordinator.state.topic.min.isr=1",
             "group.initial.rebalance.delay.ms=0",
             "log.cleaner.backoff.ms=100",
             *self.options.override,
