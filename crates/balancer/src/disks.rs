@@ -45,7 +45,7 @@ pub(crate) fn even_out(cluster: &Cluster, goal: Goal, moves: &mut Vec<Move>) {
         replicas::drain(&mut placement);
         // The replicas that leave a broker come from any of its disks. A little slack spares the copies that would follow.
         let mean = held.len() as f64 / broker.disks.len() as f64;
-        replicas::even_out(&mut placement, goal, ((mean * goal.tolerance()) as usize).max(2));
+        replicas::even_out_disks(&mut placement, goal, ((mean * goal.tolerance()) as usize).max(2));
         for local in placement.moves() {
             let partition = held[local.partition].0;
             let at = *positions[partition].get_or_insert_with(|| {

@@ -6,10 +6,11 @@
 //! 2. which of those is the preferred leader (`leaders.rs`), which settles leaders and outbound traffic;
 //! 3. which disk of its broker holds each replica (`disks.rs`).
 //!
-//! Each step of a stage lowers a sum of squared loads, and a stage ends when it finds no such step. So the same cluster always gets
-//! the same plan, and the cluster that results from a plan gets an empty one.
+//! A stage ends when it finds no step that lowers a sum of squared loads, and its random choices have a fixed seed. So the same
+//! cluster always gets the same plan, and the cluster that results from a plan gets an empty one.
 
 mod cluster;
+mod dice;
 mod disks;
 mod leaders;
 mod placement;
@@ -32,8 +33,9 @@ pub enum Goal {
     Drain,
     /// Also evens out the other brokers and their disks.
     Balance {
-        /// By how much of their mean two brokers may differ in bytes or in traffic. The numbers of replicas and of leaders have no
-        /// tolerance.
+        /// By how much of their mean two brokers may differ in bytes or in traffic. If they have fewer than 50 replicas each, the
+        /// percentage applies to 50 of their mean replicas, as long as the difference is at most the largest replica of the heavier
+        /// one. The numbers of replicas and of leaders have no tolerance.
         tolerance_percent: u32,
     },
 }
@@ -106,7 +108,7 @@ pub enum StuckCause {
 pub fn plan(cluster: &Cluster, goal: Goal) -> Plan {
     let mut placement = Placement::of(cluster);
     let stuck = replicas::drain(&mut placement);
-    replicas::even_out(&mut placement, goal, 1);
+    replicas::even_out_brokers(&mut placement, goal);
     leaders::even_out(&mut placement, goal);
     let mut moves = placement.moves();
     disks::even_out(cluster, goal, &mut moves);

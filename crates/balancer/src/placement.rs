@@ -34,7 +34,7 @@ pub(crate) struct Placement<'a> {
     pub(crate) current: Vec<Vec<usize>>,
     pub(crate) is_pinned: Vec<bool>,
     /// The number of the last step that has moved a replica of each partition.
-    moved_at: Vec<usize>,
+    pub(crate) moved_at: Vec<usize>,
     steps: usize,
 }
 

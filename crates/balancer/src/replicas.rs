@@ -2,7 +2,11 @@
 //!
 //! The numbers of replicas come first, because the fewest moves that even them out are known. Those moves are chosen so that they
 //! even out bytes and inbound traffic, too. Only what remains beyond the tolerance costs further copies, in the form of swaps.
+//! If those make a new broker expensive, `thrift.rs` looks for a plan that needs fewer.
 
+mod thrift;
+
+use std::cell::Cell;
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 
@@ -20,6 +24,9 @@ const SAMPLE: usize = 24;
 
 /// The fewest replicas that move in one step without being compared. Below that, each is chosen for its weights.
 const BULK_MIN: usize = 32;
+
+/// With fewer replicas on a broker, the tolerance applies as if there were so many. See [`Brokers::is_worth_copies`].
+const FINE_COUNT: f64 = 50.0;
 
 /// By how much two brokers may differ whose loads of one kind have this `sum`. It does not depend on other brokers, so that a new one
 /// causes no moves in other racks.
@@ -99,16 +106,18 @@ fn successors(
     if placement.is_pinned[partition] { Err(StuckCause::Pinned) } else { Ok(staying.split_off(kept)) }
 }
 
-/// Evens out the open brokers. Their numbers of replicas may differ by `slack`, which is at least 1.
-pub(crate) fn even_out(placement: &mut Placement<'_>, goal: Goal, slack: usize) {
-    let mut brokers = Brokers::new(placement, goal, slack);
-    loop {
-        let has_moved = brokers.even_out_counts();
-        let has_redirected = brokers.even_out_weights(Budget::NoCopies);
-        if !has_moved && !has_redirected && (goal == Goal::Drain || !brokers.even_out_weights(Budget::Copies)) {
-            return;
-        }
+/// Evens out the open brokers, with few copies.
+pub(crate) fn even_out_brokers(placement: &mut Placement<'_>, goal: Goal) {
+    let mut brokers = Brokers::new(placement, goal, 1);
+    brokers.settle();
+    if goal != Goal::Drain {
+        brokers.economize();
     }
+}
+
+/// Evens out the open brokers, which stand for disks. Their numbers of replicas may differ by `slack`, which is at least 1.
+pub(crate) fn even_out_disks(placement: &mut Placement<'_>, goal: Goal, slack: usize) {
+    Brokers::new(placement, goal, slack).settle();
 }
 
 /// What a step may cost.
@@ -125,6 +134,8 @@ enum Budget {
 struct Holdings {
     count: usize,
     load: Weights,
+    /// The number and the bytes of its replicas before the plan.
+    before: (usize, i128),
     /// For each kind of weight, the partitions that are not pinned, ordered by that weight.
     movable: [Vec<usize>; 2],
     /// The partitions that the plan brings here.
@@ -138,6 +149,15 @@ struct Holdings {
     barred: Vec<isize>,
 }
 
+/// What it takes to undo the move of a replica.
+struct Step {
+    partition: usize,
+    from: usize,
+    to: usize,
+    /// The place that the partition had in the order of the moves.
+    moved_at: usize,
+}
+
 /// The open brokers, with the indexes that make a step cheap.
 struct Brokers<'a, 'b> {
     placement: &'a mut Placement<'b>,
@@ -149,6 +169,10 @@ struct Brokers<'a, 'b> {
     /// The mean load of a broker, which makes bytes and rates comparable. Negligible loads get a larger one, and so count less.
     scale: [f64; 2],
     mean_count: f64,
+    /// How often two brokers have been searched for a swap, which is what takes the time.
+    comparisons: Cell<usize>,
+    /// The steps of an attempt that may be undone.
+    journal: Option<Vec<Step>>,
 }
 
 impl<'a, 'b> Brokers<'a, 'b> {
@@ -169,7 +193,9 @@ impl<'a, 'b> Brokers<'a, 'b> {
                     held.disks.resize(held.disks.len().max(disk + 1), 0);
                     held.disks[disk] += 1;
                 }
-                if !placement.original[partition].contains(broker) {
+                if placement.original[partition].contains(broker) {
+                    held.before = (held.before.0 + 1, held.before.1 + weights[partition][0]);
+                } else {
                     held.arrivals.push(partition);
                 }
             }
@@ -185,6 +211,8 @@ impl<'a, 'b> Brokers<'a, 'b> {
         let mut brokers = Self {
             scale: [0, 1].map(|kind| means[kind].max(NEGLIGIBLE[kind] as f64)),
             mean_count: mean(&|held| held.count as i128),
+            comparisons: Cell::new(0),
+            journal: None,
             placement,
             goal,
             slack,
@@ -198,6 +226,17 @@ impl<'a, 'b> Brokers<'a, 'b> {
             }
         }
         brokers
+    }
+
+    /// Takes steps until none is left, and one that adds copies only if there is no other.
+    fn settle(&mut self) {
+        loop {
+            let has_moved = self.even_out_counts();
+            let has_redirected = self.even_out_weights(Budget::NoCopies);
+            if !has_moved && !has_redirected && (self.goal == Goal::Drain || !self.even_out_weights(Budget::Copies)) {
+                return;
+            }
+        }
     }
 
     /// Adds `change` to the counts of the racks that the replicas of a partition must not go to.
@@ -277,6 +316,9 @@ impl<'a, 'b> Brokers<'a, 'b> {
 
     /// Moves a replica in all but the ordered lists.
     fn book(&mut self, partition: usize, from: usize, to: usize) {
+        if let Some(journal) = &mut self.journal {
+            journal.push(Step { partition, from, to, moved_at: self.placement.moved_at[partition] });
+        }
         self.count_barred(partition, -1);
         self.placement.replace(partition, from, to);
         self.count_barred(partition, 1);
@@ -408,15 +450,29 @@ impl<'a, 'b> Brokers<'a, 'b> {
         has_swapped
     }
 
+    /// Whether a difference beyond the tolerance is more than the grain of few replicas. If it is not, any replica that comes or goes
+    /// brings it back, and each new broker would cause swaps among all others.
+    fn is_worth_copies(&self, from: usize, to: usize, kind: usize) -> bool {
+        let (giver, taker) = (&self.holdings[from], &self.holdings[to]);
+        let gap = giver.load[kind] - taker.load[kind];
+        let largest = giver.movable[kind].last().map_or(0, |partition| self.weights[*partition][kind]);
+        let mean = (giver.load[kind] + taker.load[kind]) as f64 / (giver.count + taker.count) as f64;
+        gap > largest || gap as f64 > mean * FINE_COUNT * self.goal.tolerance()
+    }
+
     /// The replica that the heavier broker gives, and the one that it takes. It need take none if it has more replicas.
     fn best_swap(&self, from: usize, to: usize, kind: usize, budget: Budget) -> Option<(usize, Option<usize>)> {
         let (giver, taker) = (&self.holdings[from], &self.holdings[to]);
         let is_hopeless = budget == Budget::NoCopies && giver.arrivals.is_empty() && taker.arrivals.is_empty();
-        if is_hopeless || !self.has_way(from, to) {
+        if is_hopeless || !self.has_way(from, to) || (budget == Budget::Copies && !self.is_worth_copies(from, to, kind))
+        {
             return None;
         }
+        self.comparisons.set(self.comparisons.get() + 1);
         let gaps = [0, 1].map(|kind| giver.load[kind] - taker.load[kind]);
         let list = &giver.movable[kind];
+        // Next to a giant, swaps of small replicas would go on and on, and hardly relieve the broker.
+        let least_amount = giver.load[kind] / (2 * giver.count as i128);
         let up_to = |limit: i128| &list[..list.partition_point(|it| self.weights[*it][kind] <= limit)];
         let mut offers = self.sample(up_to(gaps[kind] * 2), from, to);
         // A few large replicas often make the whole difference, and a sample would miss them.
@@ -441,7 +497,8 @@ impl<'a, 'b> Brokers<'a, 'b> {
             for &(taken, light, copies_back) in &returns {
                 let (copies, amount) = (copies_there + copies_back, heavy[kind] - light[kind]);
                 // Copying two replicas of nearly the same weight is not worth their difference.
-                let is_worth_it = copies <= 0 || (budget == Budget::Copies && amount * 4 >= heavy[kind] + light[kind]);
+                let is_large = amount * 4 >= heavy[kind] + light[kind] && amount >= least_amount;
+                let is_worth_it = copies <= 0 || (budget == Budget::Copies && is_large);
                 if !is_worth_it || !narrows(gaps[kind], amount) {
                     continue;
                 }
@@ -451,6 +508,10 @@ impl<'a, 'b> Brokers<'a, 'b> {
                 };
                 // The other kind of weight may suffer, but by clearly less than this one gains.
                 let gain = (fall(kind) * 0.9 + fall(1 - kind)) / f64::from(copies.max(1));
+                // Bytes that go both ways are copied twice, and even out nothing.
+                let bytes = i128::from(copies_there) * heavy[0] + i128::from(copies_back) * light[0];
+                let waste = (bytes - (heavy[0] - light[0]).abs()).max(0) as f64 * self.mean_count / self.scale[0];
+                let gain = gain / (1.0 + 2.0 * waste);
                 if gain > best.0 {
                     best = (gain, Some((given, taken)));
                 }

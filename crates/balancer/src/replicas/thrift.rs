@@ -1,0 +1,152 @@
+//! Looks for a cheaper plan if the first one copies much more than new brokers receive.
+//!
+//! A plan cannot simply stop when it has copied enough, because the next plan would go on. So each attempt takes copies back, chooses
+//! other replicas for the moves that the counts require, and then settles as the first plan has. Whichever attempt is kept, nothing is
+//! left to plan.
+
+use super::{Brokers, Step};
+use crate::BrokerState;
+use crate::dice::Dice;
+
+/// A plan is good enough if it copies at most this multiple of what new brokers receive.
+const OVERHEAD_MAX: f64 = 1.2;
+
+/// More attempts rarely find a cheaper plan.
+const ATTEMPTS: usize = 16;
+
+/// No attempt begins after so many comparisons of brokers, which take some tenths of a second.
+const COMPARISONS_MAX: usize = 20_000;
+
+/// An attempt takes about as long as the first plan. None is made if that has needed more comparisons, which take seconds.
+const FIRST_COMPARISONS_MAX: usize = 200_000;
+
+/// A plan with more copies has choice enough at the first attempt, and others would take long.
+const COPIES_MAX: usize = 2000;
+
+/// How many other replicas an attempt considers for each copy, and in all.
+const TRIALS_PER_COPY: usize = 100;
+const TRIALS_MAX: usize = 50_000;
+
+/// What a plan copies, as multiples of what new brokers receive. A broker counts as new if the plan more than doubles its replicas.
+#[derive(Clone, Copy)]
+struct Overhead {
+    replicas: f64,
+    bytes: f64,
+}
+
+impl Overhead {
+    fn is_acceptable(self) -> bool {
+        self.replicas.max(self.bytes) <= OVERHEAD_MAX
+    }
+
+    /// Savings well below the limit do not make up for an excess of the other kind.
+    fn price(self) -> f64 {
+        self.replicas.max(OVERHEAD_MAX - 0.05) + self.bytes.max(OVERHEAD_MAX - 0.05)
+    }
+}
+
+impl Brokers<'_, '_> {
+    /// Replaces a settled plan with a cheaper one that is settled, too, if it is expensive and one is found.
+    pub(super) fn economize(&mut self) {
+        let (mut dice, mut least) = (Dice(0), self.overhead());
+        if least.is_acceptable() || self.comparisons.get() > FIRST_COMPARISONS_MAX || self.takers().len() > COPIES_MAX {
+            return;
+        }
+        self.comparisons.set(0);
+        for attempt in 0..ATTEMPTS {
+            self.journal = Some(Vec::new());
+            // A fresh start escapes a poor plan, and a small change improves a good one.
+            self.take_back(&mut dice, if attempt % 2 == 0 { 1 } else { 3 });
+            self.even_out_counts();
+            self.choose_again(&mut dice);
+            self.settle();
+            let (overhead, journal) = (self.overhead(), self.journal.take().unwrap_or_default());
+            if overhead.is_acceptable() || overhead.price() < least.price() {
+                least = overhead;
+            } else {
+                for Step { partition, from, to, moved_at } in journal.into_iter().rev() {
+                    self.shift(partition, to, from);
+                    self.placement.moved_at[partition] = moved_at;
+                }
+            }
+            if least.is_acceptable() || self.comparisons.get() > COMPARISONS_MAX {
+                return;
+            }
+        }
+    }
+
+    fn overhead(&self) -> Overhead {
+        let (mut copied, mut received) = ((0, 0), (0, 0));
+        for held in self.open.iter().map(|broker| &self.holdings[*broker]) {
+            copied.0 += held.arrivals.len();
+            copied.1 += held.arrivals.iter().map(|partition| self.weights[*partition][0]).sum::<i128>();
+            let (count, bytes) = held.before;
+            // A broker may have got the replicas of some new topics before it is filled.
+            if held.count > 2 * count {
+                received.0 += held.count - count;
+                received.1 += (held.load[0] - bytes).max(0);
+            }
+        }
+        if received.0 == 0 {
+            // No broker is new.
+            return Overhead { replicas: 1.0, bytes: 1.0 };
+        }
+        Overhead { replicas: copied.0 as f64 / received.0 as f64, bytes: copied.1 as f64 / received.1.max(1) as f64 }
+    }
+
+    /// Each open broker, once for each replica that the plan brings to it.
+    fn takers(&self) -> Vec<usize> {
+        self.open.iter().flat_map(|broker| self.holdings[*broker].arrivals.iter().map(|_| *broker)).collect()
+    }
+
+    /// A broker that has given up a partition, and can take it back from `taker`.
+    fn origin(&self, partition: usize, taker: usize) -> Option<usize> {
+        let placement = &*self.placement;
+        let takes_it =
+            |it: &usize| placement.nodes[*it].state == BrokerState::Open && placement.may_move(partition, taker, *it);
+        placement.original[partition].iter().copied().find(takes_it)
+    }
+
+    /// Takes back about one in so many copies.
+    fn take_back(&mut self, dice: &mut Dice, one_in: usize) {
+        for taker in self.open.clone() {
+            for partition in self.holdings[taker].arrivals.clone() {
+                if let Some(origin) = self.origin(partition, taker).filter(|_| dice.below(one_in) == 0) {
+                    self.shift(partition, taker, origin);
+                }
+            }
+        }
+    }
+
+    /// Replaces copies with others that leave the counts as even, and even out the weights better. At first it also accepts somewhat
+    /// worse ones, as simulated annealing does, because two replacements often help only together.
+    fn choose_again(&mut self, dice: &mut Dice) {
+        let takers = self.takers();
+        let trials = (takers.len() * TRIALS_PER_COPY).min(TRIALS_MAX);
+        // It is of the order of the square of a mean replica. Which value suits a cluster is unknown, so the attempts differ.
+        let heat = 0.1 * f64::from(1_u32 << dice.below(6)) / self.mean_count.powi(2);
+        for trial in 0..trials {
+            let Some(taker) = dice.pick(&takers) else { continue };
+            let Some(old) = dice.pick(&self.holdings[taker].arrivals) else { continue };
+            let Some(origin) = self.origin(old, taker) else { continue };
+            let has_more = |it: &usize| *it != taker && self.holdings[*it].count > self.holdings[origin].count;
+            let giver = dice.pick(&self.open).filter(has_more).unwrap_or(origin);
+            let Some(new) = dice.pick(&self.holdings[giver].movable[0]) else { continue };
+            if new == old || !self.placement.may_move(new, giver, taker) {
+                continue;
+            }
+            // Half of what the two steps add to the sum of squared loads.
+            let rise = |kind: usize| {
+                let load = |broker: usize| self.holdings[broker].load[kind];
+                let (back, forth) = (self.weights[old][kind], self.weights[new][kind]);
+                let gap = load(giver) + if giver == origin { back } else { 0 } - (load(taker) - back);
+                let rise = back * (back - (load(taker) - load(origin))) + forth * (forth - gap);
+                rise as f64 / self.scale[kind].powi(2)
+            };
+            if rise(0) + rise(1) < heat * (1.0 - trial as f64 / trials as f64).powi(3) {
+                self.shift(old, taker, origin);
+                self.shift(new, giver, taker);
+            }
+        }
+    }
+}
