@@ -73,8 +73,6 @@ pub(crate) struct LimitedShares {
     pub(crate) pending: HeldShare,
     pub(crate) receiving: SocketShare,
     pub(crate) sending: SocketShare,
-    /// Followers are few, and replication must not be slowed by the number of consumers.
-    pub(crate) serves_follower: bool,
 }
 
 /// A request that has started and whose response has not been moved to the output.
@@ -385,9 +383,6 @@ impl<S: Service> ConnectionTask<S> {
 
     fn answer(&mut self, mut response: Response, request: StartedRequest, now: &mut Option<Instant>) {
         self.count(request, response.is_replication, now);
-        if let Some(limited) = &mut self.held.limited {
-            limited.serves_follower |= response.is_replication;
-        }
         if let Some(throttle) = response.throttle {
             self.throttle(throttle);
         }
@@ -409,7 +404,8 @@ impl<S: Service> ConnectionTask<S> {
         while !self.output.is_empty() {
             self.held.unsent.set(self.output.memory_bytes());
             self.output.is_short_of_memory = self.held.unsent.shortage() != MemoryPressure::None;
-            if let Some(limited) = self.held.limited.as_mut().filter(|limited| !limited.serves_follower) {
+            // Followers are few, and replication must not be slowed by the number of consumers.
+            if let Some(limited) = self.held.limited.as_mut().filter(|_| !self.output.serves_follower()) {
                 limited.sending.carries(self.output.size_bytes().min(TURN_BYTES), self.stream.as_mut());
                 self.output.is_short_of_memory |= limited.sending.is_small();
             }

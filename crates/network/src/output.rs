@@ -87,6 +87,11 @@ impl Output {
         self.memory_bytes
     }
 
+    /// Whether the last response with records was for a follower.
+    pub(crate) fn serves_follower(&self) -> bool {
+        self.disk.serves_follower
+    }
+
     pub(crate) fn push(&mut self, first: Bytes, rest: Vec<ResponsePart>) {
         for part in std::iter::once(ResponsePart::Bytes(first)).chain(rest) {
             let size_bytes = part.size_bytes();
@@ -329,14 +334,14 @@ mod tests {
     }
 
     #[test]
-    fn only_records_for_a_follower_wait_in_the_line_of_followers() {
+    fn connection_serves_a_follower_only_while_it_carries_records_for_one() {
         let with_records =
             || Response { rest: vec![ResponsePart::Bytes(Bytes::from_static(b"r"))], ..Response::default() };
         let mut output = Output::default();
         let responses = [Response::default().for_replication(), with_records().for_replication(), with_records()];
         let lines = responses.map(|response| {
             output.push_response(response);
-            output.disk.serves_follower
+            output.serves_follower()
         });
         assert_eq!(lines, [false, true, false]);
     }

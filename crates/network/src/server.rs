@@ -524,12 +524,7 @@ impl<S: Service> AcceptTask<S> {
             limited: self.shared.limited.as_ref().map(|(pending, sockets)| {
                 let connections = self.shared.table.lock().connections.len();
                 let [receiving, sending] = sockets.admit(stream.as_mut(), connections);
-                Box::new(LimitedShares {
-                    pending: HeldShare::new(Arc::clone(pending)),
-                    receiving,
-                    sending,
-                    serves_follower: false,
-                })
+                Box::new(LimitedShares { pending: HeldShare::new(Arc::clone(pending)), receiving, sending })
             }),
         };
         // Boxed, because a future would store it twice: as an argument and as a local variable.
