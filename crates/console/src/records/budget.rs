@@ -1,9 +1,13 @@
 //! How many jobs may read records at a time, and how much memory each of them may take.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use dohle_client::FetchedPartition;
 use dohle_config::MemoryBudget;
-use tokio::sync::Semaphore;
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::Instant;
 
 /// The numbers of pages, of searches and exports, and of live views.
 const JOBS_MAX: [usize; 3] = [6, 4, 16];
@@ -14,6 +18,8 @@ const FETCHES_PER_JOB: usize = 5;
 /// A record of the default `message.max.bytes` fits.
 const RECORD_BYTES_MIN: usize = 1_100_000;
 const UNPACKED_BYTES_MAX: usize = 64_000_000;
+/// How long fetches take turns after one of them has returned a large batch.
+const TURNS_TIME: Duration = Duration::from_mins(10);
 
 /// The limits of all jobs of a console. The default is for one whose memory is not limited.
 #[derive(Debug)]
@@ -35,6 +41,10 @@ pub(super) struct LimitedReading {
     pub(super) record_bytes_max: usize,
     /// The one permit to unpack a larger batch.
     pub(super) large_batch: Semaphore,
+    /// When a fetch last returned a batch above `record_bytes_max`. No limit of a request keeps a broker from sending one.
+    large_fetched: Mutex<Option<Instant>>,
+    /// The one permit to fetch while such batches are to be expected. It is taken before `large_batch`, never after it.
+    fetching: Semaphore,
 }
 
 impl Default for ReadingBudget {
@@ -57,8 +67,26 @@ impl ReadingBudget {
             fetch_bytes: responses_bytes / (FETCHES_PER_JOB * jobs.iter().sum::<usize>()),
             record_bytes_max: (responses_bytes / 16).clamp(RECORD_BYTES_MIN, unpacked_bytes_max),
             large_batch: Semaphore::new(1),
+            large_fetched: Mutex::default(),
+            fetching: Semaphore::new(1),
         };
         Self { jobs: jobs.map(Semaphore::new).map(Arc::new), unpacked_bytes_max, limited: Some(limited) }
+    }
+
+    /// Waits for a permit if a job has recently fetched a large batch. The permit should outlast the batches of the fetch.
+    pub(super) async fn turn_to_fetch(&self) -> Option<SemaphorePermit<'_>> {
+        let limited = self.limited.as_ref()?;
+        let is_recent = limited.large_fetched.lock().is_some_and(|at| at.elapsed() < TURNS_TIME);
+        if is_recent { limited.fetching.acquire().await.ok() } else { None }
+    }
+
+    /// Notes whether a fetch has returned a large batch.
+    pub(super) fn note_fetched(&self, fetched: &FetchedPartition) {
+        if let Some(limited) = &self.limited
+            && fetched.batches.iter().any(|batch| batch.bytes.len() > limited.record_bytes_max)
+        {
+            *limited.large_fetched.lock() = Some(Instant::now());
+        }
     }
 
     /// See [`LimitedReading::fetch_bytes`]. It is `usize::MAX` if the memory is not limited.

@@ -113,6 +113,13 @@ impl Merge {
         })
     }
 
+    /// Returns the next step if that is to unpack a batch. Like any step, it frees the memory of partitions that have to wait.
+    pub(super) fn step_to_unpack(&mut self) -> Option<Step> {
+        self.free_memory();
+        let lane = &self.lanes[&self.order.first()?.1];
+        if lane.has_entries() || lane.next_batch().is_none() { None } else { self.step() }
+    }
+
     /// The next partition, and those others that will soon be needed. The first one gets a batch of any size.
     fn positions(&self) -> Vec<FetchPosition> {
         let (mut positions, mut round_bytes) = (Vec::new(), 0);

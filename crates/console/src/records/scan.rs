@@ -1,9 +1,11 @@
 //! Reads the stored records of a selection until they end or a limit is reached. A page, a search and an export are all scans.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
-use dohle_client::{ClientError, Cluster, FetchPosition, FetchedPartition, IsolationLevel, TopicReader};
+use dohle_client::{ClientError, Cluster, FetchPosition, FetchedBatch, FetchedPartition, IsolationLevel, TopicReader};
 use dohle_protocol::ErrorCode;
 use tokio::time::{Instant, sleep};
 
@@ -164,17 +166,33 @@ impl Scan {
                 }
                 return Ok(Advance::Entry(entry));
             }
-            Some(Step::Fetch(positions)) => self.fetch(&positions).await?,
-            Some(Step::Unpack(partition, batch, offsets)) => {
-                let count_max = self.limits.count.map_or(usize::MAX, |count| count - self.returned_count);
-                let deadline = Instant::now() + self.limits.time.saturating_sub(self.elapsed());
-                let wanted = Wanted { partition, offsets, direction: self.direction, count_max, deadline };
-                let selected = self.selector.select(&batch, wanted).await;
-                self.unpacked_bytes += selected.size_bytes;
-                self.merge.change(partition, |lane| lane.unpacked(selected));
+            Some(Step::Fetch(positions)) => {
+                let budget = Arc::clone(&self.selector.budget);
+                let turn = budget.turn_to_fetch().await;
+                self.fetch(&positions).await?;
+                // The turn must not last beyond this call, after which the job may wait for its viewer.
+                if turn.is_some()
+                    && let Some(Step::Unpack(partition, batch, offsets)) = self.merge.step_to_unpack()
+                {
+                    self.unpack(partition, &batch, offsets).await;
+                }
             }
+            Some(Step::Unpack(partition, batch, offsets)) => self.unpack(partition, &batch, offsets).await,
         }
         Ok(Advance::Working)
+    }
+
+    async fn unpack(&mut self, partition: i32, batch: &FetchedBatch, offsets: Range<i64>) {
+        let count_max = self.limits.count.map_or(usize::MAX, |count| count - self.returned_count);
+        let deadline = Instant::now() + self.limits.time.saturating_sub(self.elapsed());
+        let wanted = Wanted { partition, offsets, direction: self.direction, count_max, deadline };
+        let selected = self.selector.select(batch, wanted).await;
+        self.unpacked_bytes += selected.size_bytes;
+        if selected.stopped_at.is_some() && self.selector.budget.limited.is_some() {
+            // The batch is fetched again for its next part, and counts only once.
+            self.fetched_bytes = self.fetched_bytes.saturating_sub(batch.bytes.len());
+        }
+        self.merge.change(partition, |lane| lane.unpacked(selected));
     }
 
     /// Continues to the next entry.
@@ -248,6 +266,7 @@ impl Scan {
                     self.failing_since.remove(&partition);
                 }
                 Ok(fetched) => {
+                    self.selector.budget.note_fetched(&fetched);
                     must_wait |= fetched.batches.is_empty() && !fetched.is_limited;
                     self.failing_since.remove(&partition);
                     self.fetched_bytes += fetched.batches.iter().map(|batch| batch.bytes.len()).sum::<usize>();

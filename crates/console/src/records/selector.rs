@@ -100,7 +100,7 @@ pub(super) struct Selected {
     pub(super) entries: Vec<Entry>,
     /// The bound between the examined offsets and the others, if the batch was not examined to its end.
     pub(super) stopped_at: Option<i64>,
-    /// How much was decompressed.
+    /// How much was decompressed. With limited memory, a batch is taken in parts, and only the examined records count.
     pub(super) size_bytes: usize,
 }
 
@@ -109,7 +109,7 @@ pub(crate) struct Selector {
     pub(crate) selection: Selection,
     pub(crate) findings: Findings,
     decoder: Decoder,
-    budget: Arc<ReadingBudget>,
+    pub(super) budget: Arc<ReadingBudget>,
     /// The work since other jobs last had their turn.
     turn_bytes: usize,
 }
@@ -183,9 +183,10 @@ impl Selector {
         if direction == Direction::NewestFirst {
             records.reverse();
         }
-        let (mut records, mut held_bytes) = (records.into_iter().peekable(), 0);
+        let (mut records, mut held_bytes, mut examined_bytes) = (records.into_iter().peekable(), 0, 0);
         while let Some(record) = records.next() {
             let bound = direction.back(&(record.offset..record.offset + 1));
+            examined_bytes += memory_of(&record);
             self.take_turns(memory_of(&record)).await;
             if let Some(reason) = too_large(&record, &budget) {
                 let (offsets, content) = (record.offset..record.offset + 1, Content::Unreadable(reason));
@@ -201,6 +202,9 @@ impl Selector {
                 selected.stopped_at = Some(bound);
                 break;
             }
+        }
+        if budget.limited.is_some() {
+            selected.size_bytes = examined_bytes;
         }
         selected
     }
@@ -399,6 +403,7 @@ mod tests {
         let selected = selecting.await;
         assert_eq!((offsets(&selected), selected.stopped_at), (vec![0, 1, 2], Some(3)));
         assert!(matches!(&selected.entries[0].content, Content::Unreadable(it) if it.contains("more than 2 MB")));
+        assert_eq!(selected.size_bytes / 100_000, 44);
         assert_eq!(selector.findings.remarks(), [WAITED_REMARK]);
     }
 

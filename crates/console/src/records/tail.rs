@@ -1,6 +1,7 @@
 //! Reads the records of a selection as they arrive, at a limited rate.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_client::{ClientError, Cluster, FetchPosition, FetchedPartition, IsolationLevel, TopicReader};
@@ -152,7 +153,11 @@ impl Tail {
                 isolation_level,
             })
             .collect();
-        let mut results = self.reader.fetch(&positions, FETCH_WAIT).await?;
+        let budget = Arc::clone(&self.selector.budget);
+        let turn = budget.turn_to_fetch().await;
+        // Other jobs must not wait for this one's new records.
+        let wait = if turn.is_some() { Duration::ZERO } else { FETCH_WAIT };
+        let mut results = self.reader.fetch(&positions, wait).await?;
         self.selector.findings.is_throttled |= is_throttled(&results);
         let mut round = Round { entries: Vec::new(), size_bytes: 0, deadline: Instant::now() + ROUND_TIME_MAX };
         let (mut fetched_bytes, mut out_of_range) = (0, Vec::new());
@@ -161,6 +166,7 @@ impl Tail {
             match results.remove(&partition) {
                 Some(Ok(fetched)) => {
                     self.selector.findings.failures.remove(&partition);
+                    budget.note_fetched(&fetched);
                     fetched_bytes += fetched.batches.iter().map(|batch| batch.bytes.len()).sum::<usize>();
                     self.take(partition, &fetched, &mut round).await;
                 }
