@@ -179,6 +179,25 @@ impl Window {
         self.spans.len()
     }
 
+    /// The most ranges that it can have without a further acquisition: members may acknowledge each acquired record differently.
+    #[must_use]
+    pub fn span_count_max(&self) -> usize {
+        let parts = |span: &Span| match span.state {
+            // The lock applies again if the write of a transition fails.
+            RecordState::Acquired(_) | RecordState::InTransition(..) => span.count(),
+            _ => 1,
+        };
+        usize::try_from(self.spans.iter().map(parts).fold(0, i64::saturating_add)).unwrap_or(usize::MAX)
+    }
+
+    /// Whether only a fetch can move the window: no record is acquired, or waits for a write or for its dead letter.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.spans
+            .iter()
+            .all(|span| (span.is_available() || span.state.is_terminal()) && !span.persistence.is_pending())
+    }
+
     /// Frees the memory of earlier ranges if the present ones need little of it.
     pub fn shrink(&mut self) {
         self.spans.shrink();

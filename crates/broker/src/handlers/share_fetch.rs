@@ -60,7 +60,7 @@ fn serve(context: &RequestContext<'_>, mut request: ShareFetchRequest) -> Result
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
     let key = session_key(context, request.group_id.take(), request.member_id.take())?;
-    let mut limits = limits(context, &request)?;
+    let limits = limits(context, &request)?;
     let (manager, epoch) = (&context.broker.share_partitions, request.share_session_epoch);
     let batches = take_acknowledgements(&mut request);
     let named = request.topics.iter().map(|topic| topic.partitions.len());
@@ -75,6 +75,11 @@ fn serve(context: &RequestContext<'_>, mut request: ShareFetchRequest) -> Result
         match manager.enter_session(&key, epoch, Some(context.connection), use_session) {
             Ok(entered) => entered,
             Err(error @ (SessionError::LimitReached | SessionError::NoRoom)) => {
+                if error == SessionError::NoRoom {
+                    // Clients do not send them again, and the end of the session would release their records.
+                    drop(acknowledge(context, &mut TopicChecks::new(context), &key, batches, request.is_renew_ack));
+                    manager.close_session(&key);
+                }
                 // Clients ask again at once, so they wait here until that may succeed.
                 let manager = manager.clone();
                 let refused = async move {
@@ -94,10 +99,10 @@ fn serve(context: &RequestContext<'_>, mut request: ShareFetchRequest) -> Result
     let mut checks = TopicChecks::new(context);
     let acknowledged = acknowledge(context, &mut checks, &key, batches, request.is_renew_ack);
     let (place, deadline) = (context.broker.fetch_sessions.waiting_room.enter(partitions.len()), limits.deadline);
+    let (mut fetch, mut results) = start_fetch(context, &mut checks, (&key, member), limits, partitions);
     if place.is_none() {
-        limits.deadline = Instant::now();
+        fetch.forgo_waiting();
     }
-    let (fetch, mut results) = start_fetch(context, &mut checks, (&key, member), limits, partitions);
     let is_short = place.is_none() || results.iter().any(|(_, fetched)| matches!(fetched, Fetched::Failed(NO_ROOM)));
     // The client would ask again at once.
     let pause = is_short.then(|| (context.connection.next_frame(), deadline.min(Instant::now() + NO_ROOM_DELAY)));

@@ -13,15 +13,18 @@ use tokio::time::Instant;
 pub(crate) const NO_ROOM: ErrorCode = ErrorCode::ReplicaNotAvailable;
 /// A loaded share partition takes as much memory as so many partitions in fetches.
 const FETCHED_PER_LOADED: usize = 16;
-/// A window with up to so many ranges always takes new records, so that no group can stop the others.
+/// So many ranges of a window take about as much memory as a partition in a session and in a fetch.
+const RANGES_PER_ENTRY: usize = 4;
+/// So many ranges of each window are not counted, so that no group can stop the others.
 const FREE_RANGES: usize = 16;
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(super) struct ShareBudget {
-    /// The limit on the partitions in all sessions, and again on the ranges in all windows.
+    /// The limit on the partitions in all sessions. The other limits follow from it.
     pub(super) entries_max: usize,
     loaded: AtomicUsize,
+    /// The ranges into which acknowledgements can split the windows. Those are never refused, so an acquisition pays for them.
     ranges: AtomicUsize,
     last_warning: Mutex<Option<Instant>>,
 }
@@ -39,10 +42,18 @@ impl ShareBudget {
     pub(super) fn load(&self) -> Result<(), ErrorCode> {
         let loaded_max = self.entries_max / FETCHED_PER_LOADED;
         if self.loaded.fetch_update(Relaxed, Relaxed, |count| (count < loaded_max).then_some(count + 1)).is_err() {
-            self.warn("further share partitions are not loaded, and deliver no records", "use fewer share groups");
+            self.warn(
+                "further share partitions deliver no records until idle ones make room",
+                "use fewer share groups",
+            );
             return Err(NO_ROOM);
         }
         Ok(())
+    }
+
+    /// Counts a share partition that replaces a closed one, whose room is only freed when its fetches have ended.
+    pub(super) fn load_instead(&self) {
+        self.loaded.fetch_add(1, Relaxed);
     }
 
     /// Frees the room of a share partition for which so many ranges are counted.
@@ -62,13 +73,20 @@ impl ShareBudget {
         }
     }
 
-    /// Whether a window with so many ranges may take new records.
-    pub(super) fn lets_grow(&self, ranges: usize) -> bool {
-        let has_room = ranges <= FREE_RANGES || self.ranges.load(Relaxed) <= self.entries_max;
-        if !has_room {
-            self.warn("share partitions deliver new records only as earlier ones are finished", "acknowledge in order");
-        }
-        has_room
+    /// How many records may be acquired in a window for which so many ranges are counted. An idle one always delivers a few,
+    /// because nothing else would make it smaller.
+    pub(super) fn acquirable(&self, ranges: usize, is_idle: impl FnOnce() -> bool) -> usize {
+        let shared = (self.entries_max * RANGES_PER_ENTRY).saturating_sub(self.ranges.load(Relaxed));
+        let room = shared + FREE_RANGES.saturating_sub(ranges);
+        if room < FREE_RANGES && is_idle() { FREE_RANGES } else { room }
+    }
+
+    /// Logs that a fetch gets fewer records than it could.
+    pub(super) fn warn_of_records(&self) {
+        self.warn(
+            "share partitions deliver further records only as earlier ones are finished",
+            "lower share.partition.max.record.locks or the size of batches",
+        );
     }
 
     /// Logs a shortage, unless one was logged recently.
@@ -96,14 +114,14 @@ mod tests {
     }
 
     #[test]
-    fn only_small_windows_grow_while_there_are_too_many_ranges() {
-        let budget = ShareBudget::of_entries(100);
+    fn windows_share_the_ranges_and_each_has_a_few_of_its_own() {
+        let budget = ShareBudget::of_entries(25);
         budget.load().unwrap();
+        assert_eq!(budget.acquirable(0, || true), FREE_RANGES + 100);
         budget.recount_ranges(0, FREE_RANGES + 100);
-        assert!(budget.lets_grow(FREE_RANGES + 1));
-        budget.recount_ranges(FREE_RANGES + 100, FREE_RANGES + 101);
-        assert!(!budget.lets_grow(FREE_RANGES + 1) && budget.lets_grow(FREE_RANGES));
-        budget.unload(FREE_RANGES + 101);
-        assert!(budget.lets_grow(FREE_RANGES + 1));
+        assert_eq!([0, 10, 200].map(|ranges| budget.acquirable(ranges, || false)), [FREE_RANGES, FREE_RANGES - 10, 0]);
+        assert_eq!(budget.acquirable(200, || true), FREE_RANGES);
+        budget.unload(FREE_RANGES + 100);
+        assert_eq!(budget.acquirable(200, || false), 100);
     }
 }

@@ -161,7 +161,8 @@ impl DeadLetterQueue {
             options: Arc::new(options),
             attempts: Arc::new(Semaphore::new(attempts)),
             copying: Arc::new(Semaphore::new(if budget.is_some() { 1 } else { ATTEMPTS_MAX })),
-            unpacked_bytes_max: budget.map(|budget| budget.decompressed_bytes),
+            // The limit for producers does not count the structures of the records.
+            unpacked_bytes_max: budget.map(|budget| budget.decompressed_bytes + budget.decompressed_bytes / 4),
             targets: Arc::default(),
             counts: Arc::default(),
         }

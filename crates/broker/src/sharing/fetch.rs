@@ -98,6 +98,11 @@ impl ShareFetch {
         Self { member, limits, targets, waiter, visited: 0, meter, quota_delay: Duration::ZERO }
     }
 
+    /// Makes it respond with the records that there are now.
+    pub(crate) fn forgo_waiting(&mut self) {
+        self.limits.deadline = Instant::now();
+    }
+
     /// Acquires records, and waits for them until the deadline. `interrupted` ends the wait early, without records. Also returns
     /// the delay that the client's quota demands, which is zero if there are records.
     pub(crate) async fn run(

@@ -2,12 +2,14 @@
 //!
 //! A share partition is loaded by its first fetch. It is dropped with its leadership, when the share coordinator fences it, and when
 //! the last session of its group has ended. It has a task only while it reads or writes its state, sends dead letters or holds locks.
+//! With limited memory, an idle one is also dropped when another one needs its room.
 
 pub(crate) mod budget;
 pub(crate) mod dead_letters;
 pub(crate) mod fetch;
 pub(crate) mod partition;
 pub(crate) mod response;
+mod turns;
 mod waiters;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,9 +34,10 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
-use self::budget::ShareBudget;
+use self::budget::{NO_ROOM, ShareBudget};
 use self::dead_letters::DeadLetterQueue;
 use self::partition::{GroupSettings, PendingAcknowledgement, Refusal, Services, SharePartition};
+use self::turns::Turns;
 use crate::coordination::share_state::ShareStatePersister;
 
 /// How long a shutdown waits for the writes of the sessions that it has ended. The next leader delivers those records in any case.
@@ -103,6 +106,7 @@ impl Drop for Group {
 struct Registry {
     sessions: ShareSessionCache,
     groups: BTreeMap<Arc<str>, Group>,
+    turns: Turns,
 }
 
 impl Registry {
@@ -178,7 +182,8 @@ impl SharePartitionManager {
     /// session that ends with this connection. Also returns the duration of the group's locks.
     ///
     /// # Errors
-    /// If the request does not fit the session, or there is no room for a new one. A session that outgrows the memory is closed.
+    /// If the request does not fit the session, or there is no room for a new one. After [`SessionError::NoRoom`], the
+    /// caller must close the session, and can apply the acknowledgements of the request before that.
     pub(crate) fn enter_session<T>(
         &self,
         key: &SessionKey,
@@ -206,8 +211,6 @@ impl SharePartitionManager {
             && let Err(error) = sessions.weigh(key, budget.entries_max)
         {
             budget.warn("sessions with further partitions are refused", "use fewer members or partitions");
-            sessions.close(key);
-            self.release(registry, key);
             return Err(error);
         }
         let new_group = || Group { settings: self.settings_of(&key.group_id), partitions: BTreeMap::new() };
@@ -261,9 +264,10 @@ impl SharePartitionManager {
         partitions: &[(TopicIdPartition, bool)],
         find_log: impl Fn(TopicIdPartition) -> Result<Arc<Partition>, ErrorCode>,
     ) -> Vec<Result<Arc<SharePartition>, ErrorCode>> {
-        let Registry { sessions, groups } = &mut *self.0.registry.lock();
+        let Registry { sessions, groups, turns } = &mut *self.0.registry.lock();
         // Another connection may have closed the session by now. Nobody would drop a new share partition then.
         let Some(group) = groups.get_mut(group_id).filter(|_| sessions.has_group(group_id)) else { return Vec::new() };
+        let (settings, services) = (group.settings, &self.0.services);
         let find = |&(id, verifies): &(TopicIdPartition, bool)| {
             if let Some(share) = group.partitions.get(&id).filter(|share| share.is_current()) {
                 if verifies {
@@ -274,11 +278,20 @@ impl SharePartitionManager {
             if let Some(obsolete) = group.partitions.remove(&id) {
                 obsolete.close();
             }
-            let share = SharePartition::open(group_id, find_log(id)?, group.settings, &self.0.services)?;
+            let share = SharePartition::open(group_id, find_log(id)?, settings, services, || false)?;
             group.partitions.insert(id, Arc::clone(&share));
             Ok(share)
         };
-        partitions.iter().map(find).collect()
+        let mut found: Vec<_> = partitions.iter().map(find).collect();
+        for (result, &(id, _)) in found.iter_mut().zip(partitions).filter(|(result, _)| matches!(result, Err(NO_ROOM)))
+        {
+            let open = |log| SharePartition::open(group_id, log, settings, services, || turns.make_room(groups));
+            *result = find_log(id).and_then(open);
+            if let (Ok(share), Some(group)) = (&*result, groups.get_mut(group_id)) {
+                group.partitions.insert(id, Arc::clone(share));
+            }
+        }
+        found
     }
 
     /// Applies the acknowledgements of a member for one partition.
@@ -301,7 +314,7 @@ impl SharePartitionManager {
 
     /// Follows a change of the metadata, once the replicas have their new roles and requests see the image.
     pub(crate) fn metadata_applied(&self, delta: &Delta) {
-        let Registry { sessions, groups } = &mut *self.0.registry.lock();
+        let Registry { sessions, groups, .. } = &mut *self.0.registry.lock();
         if groups.is_empty() {
             return;
         }

@@ -4,6 +4,7 @@
 //! for its read instead, so that others do not read the same records in vain.
 
 mod loading;
+mod unloading;
 mod writing;
 
 use std::borrow::Cow;
@@ -20,8 +21,8 @@ use dohle_seams::Environment;
 use dohle_seams::workers::rescuable;
 use dohle_share_coordinator::SharePartitionKey;
 use dohle_share_partitions::{
-    AcknowledgeError, Acknowledgements, AcquireLimits, AcquiredRecords, FetchPlan, LogBatch, SessionMember, Settings,
-    Window,
+    AcknowledgeError, Acknowledgements, AcquireLimits, AcquireMode, AcquiredRecords, FetchPlan, LogBatch,
+    SessionMember, Settings, Window,
 };
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
@@ -135,7 +136,7 @@ struct State {
     settings: GroupSettings,
     /// Empty until the state is loaded.
     window: Window,
-    /// The number of its ranges that the budget knows of.
+    /// The number of ranges that the budget has reserved for it.
     counted_ranges: usize,
     /// `None` until the state is loaded.
     state_epoch: Option<i32>,
@@ -192,6 +193,7 @@ pub(crate) struct SharePartition {
     leader_epoch: LeaderEpoch,
     /// Identifies the leadership, which outlives a raised epoch.
     leading_since: LeaderEpoch,
+    opened: Instant,
     services: Arc<Services>,
     watcher: Arc<LogWatcher>,
     /// Calls the watcher while it is registered with the log.
@@ -246,19 +248,23 @@ pub(super) fn error_code(error: &PartitionError) -> ErrorCode {
 }
 
 impl SharePartition {
-    /// Creates a share partition, and starts loading it. It watches the log until [`Self::close`] is called.
+    /// Creates a share partition, and starts loading it. It watches the log until [`Self::close`] is called. If the memory has no
+    /// room, `make_room` may close another one, and returns whether it has.
     pub(super) fn open(
         group_id: &Arc<str>,
         log: Arc<Partition>,
         settings: GroupSettings,
         services: &Arc<Services>,
+        make_room: impl FnOnce() -> bool,
     ) -> Result<Arc<Self>, ErrorCode> {
         // In this order, a change in between makes the share partition obsolete at once.
         let leading_since = log.leading_since();
         let leader_epoch = log.check_leadership(None).map_err(|error| error_code(&error))?;
         let leading_since = leading_since.ok_or(ErrorCode::NotLeaderOrFollower)?;
         // Dropping the share partition returns this room.
-        services.budget.as_ref().map_or(Ok(()), ShareBudget::load)?;
+        if let Some(budget) = &services.budget {
+            budget.load().or_else(|error| make_room().then(|| budget.load_instead()).ok_or(error))?;
+        }
         let state = State {
             phase: Phase::Loading,
             settings,
@@ -280,6 +286,7 @@ impl SharePartition {
                 log,
                 leader_epoch,
                 leading_since,
+                opened: Instant::now(),
                 services: Arc::clone(services),
                 registration: FetchWaiter::with_waker(AwaitedEnd::HighWatermark, Waker::from(Arc::clone(&watcher))),
                 watcher,
@@ -362,9 +369,21 @@ impl SharePartition {
     fn count_ranges(&self, state: &mut State) {
         if let Some(budget) = &self.services.budget {
             state.window.shrink();
-            let ranges = state.window.span_count();
+            let ranges = state.window.span_count_max();
             budget.recount_ranges(std::mem::replace(&mut state.counted_ranges, ranges), ranges);
         }
+    }
+
+    /// Lowers `limits` if the budget has no room for as many as `count` further acquired records.
+    fn within_budget(&self, state: &State, limits: &AcquireLimits, count: i64) -> AcquireLimits {
+        let Some(budget) = &self.services.budget else { return *limits };
+        let room =
+            i32::try_from(budget.acquirable(state.counted_ranges, || state.window.is_idle())).unwrap_or(i32::MAX);
+        if count <= room.into() {
+            return *limits;
+        }
+        budget.warn_of_records();
+        AcquireLimits { mode: AcquireMode::RecordLimit, max_records: limits.max_records.min(room), ..*limits }
     }
 
     /// Wakes a waiting fetch if it could acquire records.
@@ -412,11 +431,9 @@ impl SharePartition {
                 return Availability::Closed(self.check_leadership().err());
             }
         }
-        let GroupSettings { window: mut settings, reads_committed, .. } = state.settings;
-        if self.services.budget.as_ref().is_some_and(|budget| !budget.lets_grow(state.window.span_count())) {
-            // The window counts as full, and so delivers only its released records.
-            settings.max_record_locks = 0;
-        }
+        let GroupSettings { window: settings, reads_committed, .. } = state.settings;
+        let wanted = i64::from(limits.max_records).min(settings.max_record_locks.into());
+        let limits = &self.within_budget(&state, limits, wanted);
         let (log_start_offset, end) = (self.log.reader().log_start_offset(), self.log_end(&state));
         let mut plan = state.window.plan_fetch(limits, &settings);
         // Not earlier, so that a member can still reject the records that it has, and their dead letters are written.
@@ -554,8 +571,12 @@ impl Claim {
         // Checked under the lock, so that the end of the session either prevents this or releases the records.
         let Some(member) = member.id().filter(|_| state.phase == Phase::Active) else { return Vec::new() };
         let (now, settings) = (share.now(), state.settings.window);
-        let acquired =
-            state.window.acquire(member, limits, (self.acquirable.plan.fetch_offset, batches), now, &settings);
+        let fetch_offset = self.acquirable.plan.fetch_offset;
+        // Whole batches can have far more records than the fetch wants.
+        let ends = batches.first().zip(batches.last());
+        let count = ends.map_or(0, |(first, last)| last.last_offset.0 - first.base_offset.max(fetch_offset).0 + 1);
+        let limits = share.within_budget(state, limits, count);
+        let acquired = state.window.acquire(member, &limits, (fetch_offset, batches), now, &settings);
         if !acquired.is_empty() {
             share.check_locks_at(state, now + settings.lock_duration);
             share.write_if_due(state);

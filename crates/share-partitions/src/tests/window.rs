@@ -310,3 +310,14 @@ fn dead_letter_is_sent_between_two_writes() {
     }
     assert_eq!((queue.write().delivery_complete_count, queue.start()), (3, 3));
 }
+
+#[test]
+fn acknowledgements_never_split_a_window_into_more_ranges_than_it_has_announced() {
+    let mut queue = Queue::new(&[(0, 9)]);
+    let counts = |queue: &Queue| (queue.window.span_count(), queue.window.span_count_max(), queue.window.is_idle());
+    assert_eq!((queue.fetch("a"), counts(&queue)), (vec![(0, 9, 1)], (1, 10, false)));
+    assert_eq!(queue.acknowledge("a", &[1, 3, 5, 7, 9].map(|offset| (offset, offset, Renew))), Ok(false));
+    assert_eq!(counts(&queue), (10, 10, false));
+    queue.commit("a", &[(0, 0, Release), (1, 9, Accept)]);
+    assert_eq!(counts(&queue), (2, 2, true));
+}

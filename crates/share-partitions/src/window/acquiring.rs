@@ -153,8 +153,10 @@ impl Window {
         }
         let repeated = acquired.iter().filter(|records| records.delivery_count > 1);
         self.redeliveries += repeated.map(|records| records.count().unsigned_abs()).sum::<u64>();
-        // Otherwise the next leader would apply the reset policy again, and might start after these records.
-        self.is_start_due |= !acquired.is_empty() && self.stored_start.is_none() && self.writing.is_none();
+        if !acquired.is_empty() {
+            // Otherwise the next leader would apply the reset policy again, and might start after these records.
+            self.store_start_offset();
+        }
         acquired
     }
 

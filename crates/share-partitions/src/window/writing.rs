@@ -140,6 +140,11 @@ impl Window {
         self.stored_start
     }
 
+    /// Makes a write due if the share coordinator has no start offset, and is not about to get one.
+    pub fn store_start_offset(&mut self) {
+        self.is_start_due |= self.stored_start.is_none() && self.writing.is_none();
+    }
+
     /// Whether [`Self::begin_write`] returns a write.
     #[must_use]
     pub fn is_write_due(&self) -> bool {

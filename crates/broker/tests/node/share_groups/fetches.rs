@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::{EARLIEST, GROUP, TOPIC, Worker, each, produce, start};
-use crate::simulation::share_consumer::{ACCEPT, RECORD_LIMIT, RELEASE, deliveries};
+use crate::simulation::share_consumer::{ACCEPT, RECORD_LIMIT, RELEASE, ShareSession, deliveries};
 use crate::simulation::simulate;
 
 const LONG_WAIT_MS: i32 = 20_000;
@@ -240,8 +240,78 @@ fn sessions_beyond_the_memory_are_refused_after_their_wait_until_another_one_end
     });
 }
 
+/// Makes a request name so many partitions that a node with 64 MiB has no room for two of its kind.
+fn enlarge(request: &mut ShareFetchRequest) {
+    let further = (1..9000).map(|partition_index| FetchPartition { partition_index, ..Default::default() });
+    request.topics[0].partitions.extend(further);
+}
+
 #[test]
-fn share_partition_beyond_the_memory_has_a_transient_error_until_a_group_leaves() {
+fn acknowledgements_count_although_their_session_outgrows_the_memory() {
+    simulate(42, |mut world| async move {
+        world.configure("memory.limit.bytes=67108864");
+        let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
+        produce(&mut client, 0..1).await;
+        let (mut other, mut worker) = (Worker::join(&world, "other").await, Worker::join(&world, "one").await);
+        assert_eq!(worker.fetch().await, [(0, 1)]);
+        assert_eq!(fetch_with(&mut other, enlarge).await.error_code, 0);
+        let mut request = worker.session.fetch_request(500, &[(0, ACCEPT)]);
+        enlarge(&mut request);
+        let response: ShareFetchResponse = worker.client.call(ApiKey::ShareFetch, 2, &request).await.unwrap();
+        assert_eq!(response.error_code, ErrorCode::ShareSessionLimitReached.code());
+        assert_eq!(super::lag(&mut client).await, 0);
+        assert_eq!(fetch_with(&mut worker, |_| ()).await.error_code, ErrorCode::ShareSessionNotFound.code());
+    });
+}
+
+#[test]
+fn new_session_notices_altered_offsets_although_its_fetch_has_no_room_to_wait() {
+    simulate(43, |mut world| async move {
+        world.configure("memory.limit.bytes=67108864");
+        let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
+        produce(&mut client, 0..1).await;
+        let mut old = Worker::join(&world, "one").await;
+        let topic_id = fetch_with(&mut old, |_| ()).await.responses[0].topic_id;
+        assert_eq!(old.acknowledge(&[(0, ACCEPT)]).await, Ok(()));
+        client.share_heartbeat(GROUP, ("one", -1), TOPIC).await.unwrap().unwrap();
+        client.alter_share_offset(GROUP, TOPIC, 0).await.unwrap().unwrap();
+        let session = ShareSession::new(GROUP, "one", topic_id, 0);
+        let mut new = Worker { id: "one", client: world.connect(), session };
+        let later = async {
+            sleep(SECOND).await;
+            assert_eq!(offsets(&fetch_with(&mut new, enlarge).await), [0; 0]);
+            offsets(&fetch_with(&mut new, |_| ()).await)
+        };
+        assert_eq!(tokio::join!(fetch_with(&mut old, enlarge), later).1, [0]);
+    });
+}
+
+#[test]
+fn batch_with_more_records_than_the_memory_can_keep_apart_is_acquired_in_parts() {
+    simulate(44, |mut world| async move {
+        // There is room for 65,536 acquired records.
+        world.configure("memory.limit.bytes=67108864");
+        let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
+        produce(&mut client, 0..1000).await;
+        assert_eq!(client.produce(TOPIC, 0, &vec![String::new(); 66_000]).await.unwrap(), Ok(1000));
+        let mut worker = Worker::join(&world, "one").await;
+        assert_eq!(worker.fetch().await.len(), 1000);
+        assert_eq!(offsets(&fetch_with(&mut worker, |_| ()).await), Vec::from_iter(1000..1500));
+    });
+}
+
+/// Opens a session for another group, and returns the error code of its partition.
+async fn open_for_group(worker: &mut Worker, group: i32, max_wait_ms: i32) -> i16 {
+    let open = |it: &mut ShareFetchRequest| {
+        (it.group_id, it.share_session_epoch, it.max_wait_ms) = (Some(format!("g{group}")), 0, max_wait_ms);
+    };
+    let response = fetch_with(worker, open).await;
+    assert_eq!(response.error_code, 0);
+    response.responses.first().map_or(0, |topic| topic.partitions[0].error_code)
+}
+
+#[test]
+fn share_partitions_without_a_state_give_their_room_to_another_one() {
     simulate(41, |mut world| async move {
         // There is room for 1,024 share partitions.
         world.configure("memory.limit.bytes=67108864");
@@ -249,16 +319,41 @@ fn share_partition_beyond_the_memory_has_a_transient_error_until_a_group_leaves(
         produce(&mut client, 0..1).await;
         let (mut others, mut worker) = (Worker::join(&world, "others").await, Worker::join(&world, "one").await);
         for group in 0..1024 {
-            let open = |it: &mut ShareFetchRequest| {
-                (it.group_id, it.share_session_epoch, it.max_wait_ms) = (Some(format!("g{group}")), 0, 0);
-            };
-            assert_eq!(fetch_with(&mut others, open).await.error_code, 0);
+            open_for_group(&mut others, group, 0).await;
         }
-        let began = Instant::now();
-        let error = fetch_with(&mut worker, |_| ()).await.responses[0].partitions[0].error_code;
-        assert_eq!((error, began.elapsed().as_millis() / 500), (ErrorCode::ReplicaNotAvailable.code(), 1));
-        drop(others);
         sleep(SECOND).await;
         assert_eq!(worker.fetch().await, [(0, 1)]);
+    });
+}
+
+#[test]
+fn idle_share_partition_gives_way_and_keeps_its_start_while_those_with_locks_stay() {
+    simulate(45, |mut world| async move {
+        world.configure("memory.limit.bytes=67108864");
+        let (_node, mut client) = start(&mut world, &[super::TWO_DELIVERIES]).await;
+        produce(&mut client, 0..1).await;
+        let (mut others, mut worker) = (Worker::join(&world, "others").await, Worker::join(&world, "one").await);
+        assert_eq!(worker.fetch().await, []);
+        for group in 0..1024 {
+            while client.alter_share_offset(&format!("g{group}"), TOPIC, 0).await.unwrap().is_err() {
+                sleep(super::RETRY).await;
+            }
+        }
+        sleep(10 * SECOND).await;
+        for group in 0..1023 {
+            assert_eq!(open_for_group(&mut others, group, 500).await, 0);
+        }
+        let no_room = ErrorCode::ReplicaNotAvailable.code();
+        assert_eq!(open_for_group(&mut others, 1023, 500).await, no_room, "the start offset is written first");
+        sleep(SECOND).await;
+        assert_eq!(open_for_group(&mut others, 1023, 500).await, 0);
+
+        produce(&mut client, 1..2).await;
+        let began = Instant::now();
+        let error = fetch_with(&mut worker, |_| ()).await.responses[0].partitions[0].error_code;
+        assert_eq!((error, began.elapsed().as_millis() / 500), (no_room, 1));
+        drop(others);
+        sleep(SECOND).await;
+        assert_eq!(worker.fetch().await, [(1, 1)]);
     });
 }
