@@ -64,10 +64,10 @@ def topics(cluster: Cluster) -> None:
     """Ever new topics of 10 partitions are created."""
 
     def create(number: int) -> bytes:
-        topic = text(f"topic-{number}") + struct.pack(">ihii", 10, 1, 0, 0)
-        return request(CREATE_TOPICS, 0, struct.pack(">i", 1) + topic + struct.pack(">i", 60_000))
+        topic = text(f"topic-{number:06}") + struct.pack(">ihii", 10, 1, 0, 0)
+        return request(CREATE_TOPICS, 2, struct.pack(">i", 1) + topic + struct.pack(">i?", 60_000, False))
 
-    fill(cluster, create, -2, POLICY_VIOLATION, in_flight=1)
+    fill(cluster, create, 22, POLICY_VIOLATION, in_flight=1)
 
 
 def everything(cluster: Cluster) -> None:
