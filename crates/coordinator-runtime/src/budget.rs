@@ -14,12 +14,13 @@ const UNMEASURED_DIVISOR: usize = 16;
 /// Other changes are measured after a second for each of these amounts of the budget, so that this costs the same with any budget.
 const MEASURED_BYTES_PER_SECOND: usize = 32 << 20;
 
-/// What memory is needed for. The later kinds may exceed the budget, so that a flood of the earlier ones does not stop them.
+/// What memory is needed for. The later kinds may exceed the budget, so that a flood of the earlier ones does not stop them. If
+/// more than the budget was loaded, that amount takes its place for them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Growth {
-    /// A new group, transactional id or share partition, or more offsets from outside a group. It must fit into the budget.
+    /// A new group or transactional id, or more offsets from outside a group. It must fit into the budget.
     New,
-    /// A further member of a group that exists, or a member's first offset for a partition. It may exceed the budget by a quarter.
+    /// A further member or partition of a group that exists, or a member's first offset for a partition. It may exceed the budget by a quarter.
     Joining,
     /// What running members and producers need to go on. It may exceed the budget by half.
     Running,
@@ -29,6 +30,8 @@ pub enum Growth {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Allowance {
     budget_bytes: Option<usize>,
+    /// See [`CoordinatorBudget::base_bytes`].
+    base_bytes: usize,
     used_bytes: usize,
     taken_bytes: usize,
     has_refused: bool,
@@ -38,7 +41,7 @@ impl Allowance {
     /// The allowance on a node whose coordinators use `used_bytes` of `budget_bytes`.
     #[must_use]
     pub fn new(budget_bytes: usize, used_bytes: usize) -> Self {
-        Self { budget_bytes: Some(budget_bytes), used_bytes, ..Self::default() }
+        Self { budget_bytes: Some(budget_bytes), base_bytes: budget_bytes, used_bytes, ..Self::default() }
     }
 
     /// Whether there is a budget. Without one, decisions need not estimate anything.
@@ -57,17 +60,27 @@ impl Allowance {
     /// not grow then. Zero bytes always fit.
     #[must_use]
     pub fn try_take(&mut self, growth: Growth, bytes: usize) -> bool {
+        let fits = self.take_if_fits(growth, bytes);
+        self.has_refused |= !fits;
+        fits
+    }
+
+    /// Like [`Self::try_take`], for what clients can do without. It must fit into the budget, and a refusal causes no warning.
+    #[must_use]
+    pub fn try_take_optional(&mut self, bytes: usize) -> bool {
+        self.take_if_fits(Growth::New, bytes)
+    }
+
+    fn take_if_fits(&mut self, growth: Growth, bytes: usize) -> bool {
         let Some(budget) = self.budget_bytes.filter(|_| bytes > 0) else { return true };
-        let reserve = match growth {
-            Growth::New => 0,
-            Growth::Joining => budget / 4,
-            Growth::Running => budget / 2,
+        let ceiling = match growth {
+            Growth::New => budget,
+            Growth::Joining => self.base_bytes + self.base_bytes / 4,
+            Growth::Running => self.base_bytes + self.base_bytes / 2,
         };
-        let fits = self.used_bytes + self.taken_bytes + bytes <= budget + reserve;
+        let fits = self.used_bytes + self.taken_bytes + bytes <= ceiling;
         if fits {
             self.take(bytes);
-        } else {
-            self.has_refused = true;
         }
         fits
     }
@@ -83,6 +96,9 @@ impl Allowance {
 pub struct CoordinatorBudget {
     budget_bytes: usize,
     used_bytes: AtomicUsize,
+    /// What the reserves lie on top of: the budget, or more while loaded shards exceed it. Otherwise a node that takes over the
+    /// shards of another would have no reserves, and their clients would stop.
+    base_bytes: AtomicUsize,
     warned_at: Mutex<Option<Instant>>,
 }
 
@@ -90,13 +106,19 @@ impl CoordinatorBudget {
     /// Creates a budget of which nothing is used.
     #[must_use]
     pub fn new(budget_bytes: usize) -> Self {
-        Self { budget_bytes, used_bytes: AtomicUsize::new(0), warned_at: Mutex::new(None) }
+        let base_bytes = AtomicUsize::new(budget_bytes);
+        Self { budget_bytes, used_bytes: AtomicUsize::new(0), base_bytes, warned_at: Mutex::new(None) }
     }
 
     /// An estimate of what the loaded shards keep, in bytes. It may exceed the budget, because logs are always loaded whole.
     #[must_use]
     pub fn used_bytes(&self) -> usize {
         self.used_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Lets the base follow the use down, as far as the budget.
+    fn lower_base(&self) {
+        self.base_bytes.fetch_min(self.used_bytes().max(self.budget_bytes), Ordering::Relaxed);
     }
 
     fn warn(&self, topic: &str, now: Instant) {
@@ -129,11 +151,15 @@ pub(crate) struct Meter {
 impl Meter {
     pub(crate) fn new(budget: Arc<CoordinatorBudget>, measured_bytes: usize) -> Self {
         budget.used_bytes.fetch_add(measured_bytes, Ordering::Relaxed);
+        // Only by the size of this shard, so that a load does not renew the reserves that the others have used up.
+        budget.base_bytes.fetch_add(measured_bytes, Ordering::Relaxed);
+        budget.lower_base();
         Self { budget, measured_bytes, unmeasured_bytes: 0, due_at: None }
     }
 
     pub(crate) fn allowance(&self) -> Allowance {
-        Allowance::new(self.budget.budget_bytes, self.budget.used_bytes())
+        let base_bytes = self.budget.base_bytes.load(Ordering::Relaxed);
+        Allowance { base_bytes, ..Allowance::new(self.budget.budget_bytes, self.budget.used_bytes()) }
     }
 
     /// Books what a decision of a shard of `topic` has taken or refused.
@@ -178,6 +204,7 @@ impl Meter {
         // One wrapping step, so that no other shard sees both figures, or neither.
         let change = measured_bytes.wrapping_sub(self.measured_bytes + self.unmeasured_bytes);
         self.budget.used_bytes.fetch_add(change, Ordering::Relaxed);
+        self.budget.lower_base();
         (self.measured_bytes, self.unmeasured_bytes, self.due_at) = (measured_bytes, 0, None);
     }
 }
@@ -200,6 +227,43 @@ mod tests {
             assert!(allowance.try_take(growth, ceiling - 900));
             assert!(!allowance.try_take(growth, 1));
         }
+    }
+
+    /// The bytes that are left for new, joining and running clients.
+    fn room(meter: &Meter) -> [usize; 3] {
+        [Growth::New, Growth::Joining, Growth::Running]
+            .map(|growth| (1..10_000).take_while(|bytes| meter.allowance().try_take(growth, *bytes)).count())
+    }
+
+    #[test]
+    fn the_reserves_lie_on_top_of_what_was_loaded_until_that_is_gone() {
+        let budget = Arc::new(CoordinatorBudget::new(1000));
+        let own = Meter::new(Arc::clone(&budget), 800);
+        assert_eq!(room(&own), [200, 450, 700]);
+        let mut taken_over = Meter::new(budget, 1200);
+        assert_eq!(room(&own), [0, 500, 1000]);
+        taken_over.set_measured(1800);
+        assert_eq!(room(&own), [0, 0, 400]);
+        taken_over.set_measured(400);
+        assert_eq!(room(&own), [0, 300, 600]);
+        drop(taken_over);
+        assert_eq!(room(&own), [200, 450, 700]);
+    }
+
+    #[test]
+    fn loading_an_empty_shard_does_not_renew_the_reserves() {
+        let budget = Arc::new(CoordinatorBudget::new(1000));
+        let mut grown = Meter::new(Arc::clone(&budget), 0);
+        grown.set_measured(1500);
+        assert_eq!(room(&Meter::new(budget, 0)), [0; 3]);
+    }
+
+    #[test]
+    fn what_is_optional_is_refused_without_a_warning() {
+        let mut allowance = Allowance::new(1000, 900);
+        assert!(allowance.try_take_optional(100));
+        assert!(!allowance.try_take_optional(1));
+        assert!(!allowance.has_refused);
     }
 
     #[test]

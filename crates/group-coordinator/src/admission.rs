@@ -1,19 +1,23 @@
 //! Refuses members, subscriptions and assignments for which the node has no memory. Offsets are admitted one by one, in their commit.
 //!
-//! Clients repeat a request with a backoff after `COORDINATOR_LOAD_IN_PROGRESS`, and keep their coordinator and their membership.
+//! Clients repeat a request with a backoff after `COORDINATOR_LOAD_IN_PROGRESS`, and keep their coordinator. A refused heartbeat does
+//! not extend the session, so a member that goes on asking for more is removed when that ends.
 
+use bytes::Bytes;
 use dohle_coordinator_runtime::Growth;
 use dohle_coordinator_runtime::footprint::{block_bytes, text_bytes, texts_bytes};
-use dohle_protocol::ErrorCode;
+use dohle_protocol::{ErrorCode, Reader};
 
-use crate::classic::group::GroupState;
+use crate::classic::group::{CONSUMER_PROTOCOL_TYPE, GroupState};
 use crate::classic::join::{Join, join_error};
 use crate::classic::sync::{Sync, sync_error};
 use crate::cluster_view::ClusterView;
 use crate::consumer::group::ConsumerGroup;
 use crate::context::GroupEffects;
 use crate::error::GroupError;
-use crate::footprint::{PARTITION_BYTES, TASK_BYTES, group_bytes, optional_texts_bytes, protocol_bytes};
+use crate::footprint::{
+    PARTITION_BYTES, TASK_BYTES, group_bytes, optional_texts_bytes, partition_count, protocol_bytes,
+};
 use crate::group::Group;
 use crate::groups::Groups;
 use crate::inputs::GroupRequest;
@@ -33,6 +37,8 @@ const MEMBER_BYTES: usize = 1536;
 const FIRST_MEMBER_BYTES: usize = 4096;
 /// Stands for the topics that a new regular expression will match. Their records correct this.
 const MATCHES_BYTES: usize = 4096;
+/// A topic that a group takes from the subscription of a classic member.
+const SUBSCRIBED_TOPIC_BYTES: usize = 100;
 
 /// The kind of growth that a request asks for, and an estimate of its bytes. `None` if it adds nothing, or fails anyway.
 type Need = Option<(Growth, usize)>;
@@ -80,6 +86,13 @@ impl Admission<'_> {
             {
                 effects.reply_at_once(responder, Err(refusal()));
             }
+            GroupRequest::Streams(StreamsRequest::Heartbeat(mut heartbeat, responder)) => {
+                // Task offsets only improve assignments, so the member goes on without them.
+                if !effects.memory.try_take_optional(self.streams_groups.further_offsets_bytes(&heartbeat)) {
+                    (heartbeat.task_offsets, heartbeat.task_end_offsets) = (None, None);
+                }
+                return Some(GroupRequest::Streams(StreamsRequest::Heartbeat(heartbeat, responder)));
+            }
             admitted => return Some(admitted),
         }
         None
@@ -125,31 +138,32 @@ impl Admission<'_> {
     /// The number of partitions of those topics that a group does not follow yet.
     fn further_partitions<'n, G: ModernGroup>(&self, group: Option<&G>, names: impl Iterator<Item = &'n str>) -> usize {
         let further = names.filter(|name| group.is_none_or(|group| group.subscribed_topics().of(name) == 0));
-        let topics = further.filter_map(|name| self.cluster.topic(name));
-        topics.map(|topic| usize::try_from(topic.partition_count).unwrap_or(0)).sum()
+        partition_count(self.cluster, further)
     }
 
     fn join(&self, join: &Join) -> Need {
-        let protocols_bytes: usize = join.protocols.iter().map(|it| protocol_bytes(&it.name, &it.metadata)).sum();
+        let sent_bytes = protocols_bytes(join, join.protocols.iter().map(|it| (&it.name, &it.metadata)));
         let instance_id = join.instance_id.as_deref();
         let (known_bytes, may_join) = match self.groups.get(&join.group_id) {
             Some(Group::Classic(group)) => {
                 let holder = instance_id.and_then(|instance_id| group.static_members.get(instance_id));
                 let member = group.members.get(holder.map_or(join.member_id.as_str(), |id| &**id));
-                (member.map(|it| it.protocols_bytes()), group.pending_joins.contains(join.member_id.as_str()))
+                let known = member.map(|member| member.protocols.iter().map(|it| (&it.name, &it.metadata)));
+                (known.map(|known| protocols_bytes(join, known)), group.pending_joins.contains(join.member_id.as_str()))
             }
             Some(Group::Consumer(group)) if !group.members.is_empty() => {
                 let member = group.members.get(holder_id(group, &join.member_id, instance_id));
-                (member.map(|member| consumer::group::details_bytes(member)), true)
+                let known = member.map(|it| it.classic_member_metadata.iter().flat_map(|it| &it.supported_protocols));
+                (known.map(|known| protocols_bytes(join, known.map(|it| (&it.name, &it.metadata)))), true)
             }
             _ => (None, false),
         };
         if let Some(known_bytes) = known_bytes {
-            return Some((Growth::Running, protocols_bytes.saturating_sub(known_bytes)));
+            return Some((Growth::Running, sent_bytes.saturating_sub(known_bytes)));
         }
         // The id of a member repeats the name of its client or instance.
         let names_bytes = 2 * (text_bytes(&join.client_id) + optional_texts_bytes([&join.instance_id]));
-        let bytes = names_bytes + text_bytes(&join.member_id) + text_bytes(&join.protocol_type) + protocols_bytes;
+        let bytes = names_bytes + text_bytes(&join.member_id) + text_bytes(&join.protocol_type) + sent_bytes;
         (may_join || join.member_id.is_empty()).then(|| self.new_member(&join.group_id, bytes))
     }
 
@@ -242,11 +256,12 @@ impl Admission<'_> {
             + optional_texts_bytes([&request.instance_id, &request.rack_id, &request.process_id])
             + request.user_endpoint.as_ref().map_or(0, |endpoint| text_bytes(&endpoint.host))
             + tags.map(|tag| streams::group::tag_bytes(&tag.key, &tag.value)).sum::<usize>();
-        let mut shared_bytes = self.streams_groups.further_offsets_bytes(heartbeat);
+        let mut shared_bytes = 0;
         if let Some(topology) = &heartbeat.topology
             && group.is_none_or(|group| group.topology.is_none())
         {
-            let tasks = self.further_partitions(group, topology.source_topics());
+            // This includes the tasks for internal topics that do not exist yet.
+            let tasks = topology.configure(self.cluster).map_or(0, |configured| configured.total_task_count());
             shared_bytes += topology.memory_bytes() + topology.configured_bytes() + tasks * TASK_BYTES;
         }
         let known_bytes = member.map(|member| streams::group::details_bytes(member));
@@ -258,6 +273,21 @@ impl Admission<'_> {
 /// The id of the member whose place the sender has or takes. A static member replaces the holder of its instance id.
 fn holder_id<'a>(group: &'a impl ModernGroup, member_id: &'a str, instance_id: Option<&str>) -> &'a str {
     instance_id.and_then(|instance_id| group.static_member(instance_id)).map_or(member_id, |id| &**id)
+}
+
+/// The memory of a classic member's protocols, of the type that `join` names, and of the topics that its group takes from them.
+fn protocols_bytes<'a>(join: &Join, protocols: impl Iterator<Item = (&'a String, &'a Bytes)>) -> usize {
+    let (mut bytes, mut topics) = (0, 0);
+    for (name, metadata) in protocols {
+        bytes += protocol_bytes(name, metadata);
+        if join.protocol_type == CONSUMER_PROTOCOL_TYPE {
+            // The number of topics follows the version, and each name takes at least two bytes.
+            let mut reader = Reader::new(metadata);
+            let count = reader.int16().and_then(|_version| reader.int32()).unwrap_or(0);
+            topics = topics.max(usize::try_from(count).unwrap_or(0).min(metadata.len() / 2));
+        }
+    }
+    bytes + topics * SUBSCRIBED_TOPIC_BYTES
 }
 
 fn refusal() -> GroupError {

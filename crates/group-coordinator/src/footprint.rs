@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dohle_coordinator_runtime::footprint::{block_bytes, entry_bytes, shared_bytes, text_bytes, tree_bytes};
 
+use crate::cluster_view::ClusterView;
 use crate::group::Group;
 use crate::modern::partitions::Partition;
 
@@ -29,6 +30,12 @@ pub(crate) fn member_entry_bytes<T>(member_id: &str) -> usize {
 /// A set of so many partitions, each with a `V`.
 pub(crate) fn partitions_bytes<V>(count: usize) -> usize {
     tree_bytes::<Partition, V>(count)
+}
+
+/// The number of partitions of those of the topics that exist.
+pub(crate) fn partition_count<'n>(cluster: &dyn ClusterView, names: impl Iterator<Item = &'n str>) -> usize {
+    let topics = names.filter_map(|name| cluster.topic(name));
+    topics.map(|topic| usize::try_from(topic.partition_count).unwrap_or(0)).sum()
 }
 
 /// Those of the texts that are present.

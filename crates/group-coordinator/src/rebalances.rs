@@ -164,11 +164,9 @@ impl RebalanceHistory {
         rebalances.push(Arc::new(rebalance));
     }
 
-    /// Makes room for the next rebalance, so that the history does not get longer.
-    pub(crate) fn forget_oldest(&mut self) {
-        if let Some(rebalances) = self.0.as_mut().filter(|rebalances| !rebalances.is_empty()) {
-            Arc::make_mut(rebalances).remove(0);
-        }
+    /// Forgets all rebalances, to free their memory.
+    pub(crate) fn clear(&mut self) {
+        self.0 = None;
     }
 
     /// An estimate of its memory in bytes.

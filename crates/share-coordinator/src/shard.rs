@@ -102,7 +102,8 @@ impl ShareShard {
         let earlier = self.states.get(key);
         earlier.map_or(Ok(()), |earlier| earlier.check_state_epoch(state.state_epoch))?;
         self.check_exists(key)?;
-        if earlier.is_none() && !memory.try_take(Growth::New, key_bytes(key)) {
+        // The group exists by now. Its own coordinator refuses new ones.
+        if earlier.is_none() && !memory.try_take(Growth::Joining, key_bytes(key)) {
             return Err(ShareStateError::NO_MEMORY);
         }
         Ok(((), Some(RecordValue::Snapshot(StoredState::initial_snapshot(earlier, state, now_ms)))))

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_coordinator_runtime::{
-    Allowance, Coordinator, CoordinatorError, Effects, Growth, Input, LedPartition, Now, RecordPosition, ReplayError,
-    Responder,
+    Allowance, Coordinator, CoordinatorError, Effects, Input, LedPartition, Now, RecordPosition, ReplayError, Responder,
 };
 use dohle_protocol::messages::describe_open_transactions_response::OpenTransaction;
 use dohle_protocol::messages::describe_transactions_response::TransactionState as DescribedTransaction;
@@ -216,7 +215,7 @@ impl TransactionShard {
             let known_bytes = self.clients.get(id).map_or(0, |known| client_bytes(id, &known.client));
             client_bytes(id, &client.client).saturating_sub(known_bytes)
         };
-        if !memory.is_limited() || memory.try_take(Growth::New, further_bytes()) {
+        if !memory.is_limited() || memory.try_take_optional(further_bytes()) {
             self.clients.insert(Arc::clone(id), client);
         } else {
             self.clients.remove(id);

@@ -368,7 +368,7 @@ impl ClassicGroup {
         let reason = causes.first().map(|cause| cause.reason.summary());
         tracing::info!(group_id = %self.id, state = %self.state, generation_id = self.generation_id, reason, "preparing to rebalance group");
         if context.effects.memory.is_scarce() {
-            self.rebalances.forget_oldest();
+            self.rebalances.clear();
         }
         self.rebalances.start(self.next_generation_id(), context.now.wall_ms, causes);
         let was_empty = self.state == GroupState::Empty;

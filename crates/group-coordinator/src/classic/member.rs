@@ -70,7 +70,7 @@ impl Member {
     }
 
     /// An estimate of the memory of its protocols, in bytes.
-    pub(crate) fn protocols_bytes(&self) -> usize {
+    fn protocols_bytes(&self) -> usize {
         self.protocols.iter().map(|protocol| protocol_bytes(&protocol.name, &protocol.metadata)).sum()
     }
 

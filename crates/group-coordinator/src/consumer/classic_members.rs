@@ -62,7 +62,7 @@ pub(crate) fn join(
         }
         draft.downgrade(&gone, effects);
     } else {
-        draft.update_target();
+        draft.update_target(&mut effects.memory);
         draft.reconcile(&id, Some(&reported));
         // Each join has the whole timeout for its sync.
         draft.restart_session(&id, None, effects);
@@ -115,7 +115,7 @@ pub(crate) fn heartbeat(
     if !draft.group.has_modern_members() {
         draft.refresh_metadata();
         draft.update_epoch();
-        draft.update_target();
+        draft.update_target(&mut effects.memory);
     }
     let (group, current) = (&draft.group, draft.group.current_assignment(&id));
     let can_move = current.epoch < group.assignment_epoch()

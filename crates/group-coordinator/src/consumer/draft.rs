@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_coordinator_runtime::Allowance;
 use dohle_model::TopicId;
 use dohle_protocol::rebalances::RebalanceReason;
 
@@ -14,6 +15,7 @@ use super::regular_expressions;
 use crate::classic::member::milliseconds;
 use crate::context::GroupEffects;
 use crate::error::GroupError;
+use crate::footprint::partition_count;
 use crate::modern::draft::Draft;
 use crate::modern::epochs::JOIN_EPOCH;
 use crate::modern::group::ModernGroup as _;
@@ -114,9 +116,11 @@ impl ConsumerDraft<'_> {
         }
     }
 
-    /// Computes a new target if one is due.
-    pub(super) fn update_target(&mut self) {
-        if !self.is_target_due() {
+    /// Computes a new target if one is due, and if there is memory for it.
+    pub(super) fn update_target(&mut self, memory: &mut Allowance) {
+        let cluster = self.cluster;
+        let size = |group: &ConsumerGroup| partition_count(cluster, group.subscribed_topics().names());
+        if !self.is_target_due() || !self.admit_target(memory, size) {
             return;
         }
         let group = ConsumerGroup::clone(&self.group);

@@ -14,7 +14,7 @@ use crate::classic::member::milliseconds;
 use crate::cluster_view::{ClusterView, KnownTopic};
 use crate::config::{GroupCoordinatorConfig, GroupSettings};
 use crate::footprint::{
-    SHARED_ENTRY_BYTES, member_entry_bytes, optional_texts_bytes, partitions_bytes, protocol_bytes,
+    PARTITION_BYTES, SHARED_ENTRY_BYTES, member_entry_bytes, optional_texts_bytes, partitions_bytes, protocol_bytes,
 };
 use crate::group::Group;
 use crate::modern::epochs::{AssignmentEpoch, GroupEpoch};
@@ -75,6 +75,7 @@ impl ModernGroup for ConsumerGroup {
     const TYPE: &'static str = "consumer";
     type Record = ConsumerRecord;
     type Assignment = Partitions;
+    const ASSIGNED_BYTES: usize = PARTITION_BYTES;
 
     fn new(id: Arc<str>) -> Self {
         Self {
@@ -106,6 +107,10 @@ impl ModernGroup for ConsumerGroup {
 
     fn size_max(config: &GroupCoordinatorConfig) -> usize {
         config.consumer_group_size_max
+    }
+
+    fn assigned_count(target: &Partitions) -> usize {
+        target.len()
     }
 
     fn id(&self) -> &Arc<str> {

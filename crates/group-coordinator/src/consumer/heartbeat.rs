@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use dohle_coordinator_runtime::Responder;
+use dohle_coordinator_runtime::{Allowance, Responder};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use dohle_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
@@ -138,7 +138,7 @@ fn join_or_reconcile(
     let arrival = heartbeat.resumes.map_or_else(|| manager.next_arrival(context.now.instant), |(arrival, _)| arrival);
     let mut draft = manager.draft(groups, context, &heartbeat.request.group_id);
     draft.visible = heartbeat.visible.clone();
-    let outcome = draft.decide(&mut heartbeat)?;
+    let outcome = draft.decide(&mut heartbeat, &mut context.effects.memory)?;
     let converted = matches!(draft.former, Some(Group::Classic(_))).then(|| Arc::clone(&draft.group.id));
     if converted.is_some() {
         draft.restart_all_sessions(context.effects);
@@ -153,7 +153,7 @@ fn join_or_reconcile(
 
 impl ConsumerDraft<'_> {
     /// Takes the optional fields out of the request.
-    fn decide(&mut self, heartbeat: &mut Heartbeat) -> Result<HeartbeatOutcome, GroupError> {
+    fn decide(&mut self, heartbeat: &mut Heartbeat, memory: &mut Allowance) -> Result<HeartbeatOutcome, GroupError> {
         let request = &mut heartbeat.request;
         let reported: Option<Partitions> = (request.topic_partitions.take())
             .map(|topics| topics.iter().flat_map(|topic| of_topic(topic.topic_id, &topic.partitions)).collect());
@@ -170,7 +170,7 @@ impl ConsumerDraft<'_> {
         }
         self.refresh_metadata();
         self.update_epoch();
-        self.update_target();
+        self.update_target(memory);
         let has_other_assignment = self.reconcile(&id, reported.as_ref());
         Ok(HeartbeatOutcome {
             id,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dohle_coordinator_runtime::{Allowance, Now};
+use dohle_coordinator_runtime::{Allowance, Growth, Now};
 use dohle_protocol::ErrorCode;
 
 use super::epochs::{AssignmentEpoch, GroupEpoch};
@@ -70,6 +70,11 @@ impl<G: ModernGroup> Draft<'_, G> {
 
     /// Writes the tombstones of a member.
     pub(crate) fn erase_member(&mut self, id: &Arc<str>) {
+        if self.memory.is_limited()
+            && let Some(sessions) = self.sessions.get_mut(self.group.id())
+        {
+            sessions.admitted_target_size.get_or_insert_with(|| self.group.target_size());
+        }
         for record in G::member_tombstones(id) {
             self.write(record);
         }
@@ -90,7 +95,7 @@ impl<G: ModernGroup> Draft<'_, G> {
         // A new group continues the history of the one that it replaces.
         let mut rebalances = self.former.filter(|_| own.is_empty()).map_or(own, Group::rebalances).clone();
         if self.memory.is_scarce() {
-            rebalances.forget_oldest();
+            rebalances.clear();
         }
         rebalances.start(number, self.now.wall_ms, std::mem::take(&mut self.causes));
         let record = record(&self.group, GroupEpoch { number, metadata_hash, rebalances });
@@ -116,6 +121,24 @@ impl<G: ModernGroup> Draft<'_, G> {
 
     pub(crate) fn is_target_due(&self) -> bool {
         self.next_target() == Some(Duration::ZERO)
+    }
+
+    /// Takes the memory for a target with `size` partitions or tasks. Returns `false` if there is not enough: the members then keep
+    /// their targets, and the next heartbeat tries again. What former members have left behind needs no memory.
+    pub(crate) fn admit_target(&mut self, memory: &mut Allowance, size: impl FnOnce(&G) -> usize) -> bool {
+        if !memory.is_limited() {
+            return true;
+        }
+        let (size, present) = (size(&self.group), self.group.target_size());
+        let sessions = self.sessions.get_mut(self.group.id());
+        let admitted = sessions.as_ref().and_then(|it| it.admitted_target_size).unwrap_or(0).max(present);
+        // New topics must not use up the last reserve, unless partitions that were being read wait for the same target.
+        let growth = if admitted > present { Growth::Running } else { Growth::Joining };
+        let fits = memory.try_take(growth, size.saturating_sub(admitted) * G::ASSIGNED_BYTES);
+        if fits && let Some(sessions) = sessions {
+            sessions.admitted_target_size = Some(size);
+        }
+        fits
     }
 
     /// Writes the target assignment for the current group epoch. Members whose target stays the same get no record.

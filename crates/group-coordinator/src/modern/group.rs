@@ -25,6 +25,8 @@ pub(crate) trait ModernGroup: Clone + 'static {
     type Record;
     /// The target of one member.
     type Assignment: PartialEq;
+    /// An estimate of the memory of one assigned partition or task, in bytes.
+    const ASSIGNED_BYTES: usize;
 
     /// A group without records.
     fn new(id: Arc<str>) -> Self;
@@ -34,6 +36,8 @@ pub(crate) trait ModernGroup: Clone + 'static {
     fn settings(cluster: &dyn ClusterView, id: &str) -> GroupSettings;
     /// The maximum number of members.
     fn size_max(config: &GroupCoordinatorConfig) -> usize;
+    /// The number of partitions or tasks in the target of one member.
+    fn assigned_count(target: &Self::Assignment) -> usize;
 
     fn id(&self) -> &Arc<str>;
     fn epoch(&self) -> &GroupEpoch;
@@ -102,6 +106,11 @@ pub(crate) trait ModernGroup: Clone + 'static {
 
     fn assignment_epoch(&self) -> i32 {
         self.target_assignment().epoch.number
+    }
+
+    /// The number of partitions or tasks in the targets of all members.
+    fn target_size(&self) -> usize {
+        self.target_assignment().targets().map(Self::assigned_count).sum()
     }
 
     /// Whether members or topics have changed since the target was computed.

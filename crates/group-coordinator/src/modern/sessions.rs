@@ -92,6 +92,8 @@ pub(crate) struct GroupSessions {
     pub(crate) revision: u64,
     /// The partitions for which held heartbeats wait.
     awaited: BTreeMap<Partition, Arc<str>>,
+    /// With a memory limit: the number of partitions or tasks that the target had before members left, if it is known.
+    pub(super) admitted_target_size: Option<usize>,
 }
 
 impl GroupSessions {

@@ -32,6 +32,10 @@ impl<A> TargetAssignment<A> {
         self.members.keys()
     }
 
+    pub(crate) fn targets(&self) -> impl Iterator<Item = &A> {
+        self.members.values().map(|target| &**target)
+    }
+
     /// Sets or removes the target of a member.
     pub(crate) fn set(&mut self, member_id: &Arc<str>, target: Option<&Arc<A>>) {
         match target {

@@ -13,6 +13,16 @@ use crate::offsets::transactions::PendingOffset;
 
 type PartitionOffsets = BTreeMap<i32, CommittedOffset>;
 
+/// What the first committed offset of a group needs for that group.
+pub(super) fn first_of_group_bytes(group_id: &str) -> usize {
+    group_bytes(group_id) + tree_bytes::<TopicName, PartitionOffsets>(1)
+}
+
+/// What a group's first committed offset in a topic needs for that topic.
+pub(super) fn first_of_topic_bytes(topic: &str) -> usize {
+    text_bytes(topic) + tree_bytes::<i32, CommittedOffset>(1)
+}
+
 /// Admits the offsets of one topic in a commit.
 pub(super) struct OffsetAdmission<'a> {
     commit: &'a Commit,
@@ -27,10 +37,10 @@ impl<'a> OffsetAdmission<'a> {
         let stored = offsets.and_then(|offsets| offsets.topic(topic)).map(|(_, partitions)| partitions);
         let mut first_bytes = 0;
         if stored.is_none() {
-            first_bytes += text_bytes(topic) + tree_bytes::<i32, CommittedOffset>(1);
+            first_bytes += first_of_topic_bytes(topic);
         }
         if offsets.is_none() {
-            first_bytes += group_bytes(&commit.group_id) + tree_bytes::<TopicName, PartitionOffsets>(1);
+            first_bytes += first_of_group_bytes(&commit.group_id);
         }
         Self { commit, stored, first_bytes }
     }

@@ -8,11 +8,13 @@ pub(crate) mod fetch;
 pub(crate) mod store;
 mod transactions;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dohle_coordinator_runtime::RecordPosition;
 use dohle_model::TopicName;
 
+use self::admission::{first_of_group_bytes, first_of_topic_bytes};
 use self::store::{CommittedOffset, GroupOffsets};
 use self::transactions::PendingTransactions;
 use crate::groups::Groups;
@@ -61,9 +63,21 @@ impl OffsetManager {
         self.pending.of_group(group_id).next().is_some()
     }
 
-    /// An estimate of the memory of all offsets, in bytes.
+    /// An estimate of the memory of all offsets, in bytes. Pending ones include what their commit will add, which cannot be refused.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.committed.memory_bytes() + self.pending.memory_bytes()
+        let mut bytes = self.committed.memory_bytes() + self.pending.memory_bytes();
+        let (mut groups, mut topics) = (BTreeSet::new(), BTreeSet::new());
+        for pending in self.pending.iter() {
+            let (group_id, topic) = (&*pending.group_id, pending.topic.as_str());
+            let offsets = self.committed.of_group(group_id);
+            if offsets.is_none() && groups.insert(group_id) {
+                bytes += first_of_group_bytes(group_id);
+            }
+            if offsets.is_none_or(|offsets| offsets.topic(topic).is_none()) && topics.insert((group_id, topic)) {
+                bytes += first_of_topic_bytes(topic);
+            }
+        }
+        bytes
     }
 
     /// Applies a record that is in the log. The first offset of a missing group creates a simple group.

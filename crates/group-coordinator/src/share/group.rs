@@ -14,7 +14,7 @@ use super::state_partitions::StatePartitions;
 use crate::cluster_view::{ClusterView, KnownTopic};
 use crate::config::{GroupCoordinatorConfig, GroupSettings};
 use crate::error::GroupError;
-use crate::footprint::{member_entry_bytes, optional_texts_bytes, partitions_bytes};
+use crate::footprint::{PARTITION_BYTES, member_entry_bytes, optional_texts_bytes, partitions_bytes};
 use crate::group::Group;
 use crate::modern::draft::Draft;
 use crate::modern::epochs::{AssignmentEpoch, GroupEpoch, JOIN_EPOCH};
@@ -57,6 +57,7 @@ impl ModernGroup for ShareGroup {
     const TYPE: &'static str = "share";
     type Record = ShareRecord;
     type Assignment = Partitions;
+    const ASSIGNED_BYTES: usize = PARTITION_BYTES;
 
     fn new(id: Arc<str>) -> Self {
         Self {
@@ -83,6 +84,10 @@ impl ModernGroup for ShareGroup {
 
     fn size_max(config: &GroupCoordinatorConfig) -> usize {
         config.share_group_size_max
+    }
+
+    fn assigned_count(target: &Partitions) -> usize {
+        target.len()
     }
 
     fn id(&self) -> &Arc<str> {

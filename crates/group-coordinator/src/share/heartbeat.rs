@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_coordinator_runtime::Allowance;
 use dohle_model::TopicId;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::share_group_heartbeat_response::{Assignment, TopicPartitions};
@@ -143,7 +144,7 @@ impl ShareGroupManager {
         }
         let has_new_epoch = !draft.causes.is_empty();
         draft.update_epoch();
-        draft.update_target();
+        draft.update_target(&mut context.effects.memory);
         let has_other_assignment = draft.reconcile(&id, has_new_epoch);
         draft.restart_session(&id, context.effects);
 
@@ -156,7 +157,10 @@ impl ShareGroupManager {
 
         let offsets = draft.group.uninitialized_partitions(draft.group.subscribed_topics().names(), context.cluster);
         let is_settled = offsets.is_empty() && !draft.group.needs_target();
-        if !offsets.is_empty() && !awaits_retry {
+        if !offsets.is_empty()
+            && !awaits_retry
+            && draft.group.admit_initialization(&offsets, &mut context.effects.memory)
+        {
             let attempt =
                 self.locks.attempt(Arc::clone(&draft.group.id), |lock| draft.start_initialization(lock, offsets));
             if let Attempt::Started(initialization) = attempt {
@@ -239,9 +243,13 @@ impl ShareDraft<'_> {
         assignable.any(|partition| !assigned.contains(&partition))
     }
 
-    /// Computes a new target if one is due.
-    fn update_target(&mut self) {
-        if !self.is_target_due() {
+    /// Computes a new target if one is due, and if there is memory for it.
+    fn update_target(&mut self, memory: &mut Allowance) {
+        let cluster = self.cluster;
+        let size = |group: &ShareGroup| {
+            group.subscribed_topics().names().map(|name| group.assignable_partitions(name, cluster).len()).sum()
+        };
+        if !self.is_target_due() || !self.admit_target(memory, size) {
             return;
         }
         let group = ShareGroup::clone(&self.group);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_coordinator_runtime::{Allowance, Growth};
 use dohle_model::TopicName;
 use dohle_protocol::rebalances::RebalanceReason;
 
@@ -13,6 +14,7 @@ use super::state_lock::{Attempt, StateLock};
 use crate::cluster_view::ClusterView;
 use crate::context::Context;
 use crate::error::GroupError;
+use crate::footprint::PARTITION_BYTES;
 use crate::groups::Groups;
 use crate::modern::epochs::GroupEpoch;
 use crate::modern::group::ModernGroup as _;
@@ -73,7 +75,7 @@ impl ShareGroupManager {
         let mut draft = self.sessions.draft(groups, context, group_id);
         ShareGroup::check_id(group_id, draft.former).and_then(|()| draft.check_group_size(member_id, None)).ok()?;
         let offsets = draft.group.uninitialized_partitions(topics.iter().map(String::as_str), context.cluster);
-        if offsets.is_empty() {
+        if offsets.is_empty() || !draft.group.admit_initialization(&offsets, &mut context.effects.memory) {
             return None;
         }
         // librdkafka gives up on a heartbeat after one interval.
@@ -150,6 +152,12 @@ impl ShareGroup {
             offsets.extend(missing.map(|partition| StartOffset { topic: topic.name.clone(), partition, offset }));
         }
         offsets
+    }
+
+    /// Takes the memory for partitions that are to get their state. Returns `false` if there is not enough. A repetition needs none.
+    pub(super) fn admit_initialization(&self, offsets: &[StartOffset], memory: &mut Allowance) -> bool {
+        let further = offsets.iter().filter(|start| !self.state_partitions.is_initializing(start.partition));
+        memory.try_take(Growth::Joining, further.count() * PARTITION_BYTES)
     }
 }
 

@@ -8,7 +8,7 @@ mod loads;
 mod tests;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::loads::{Loads, Quota};
@@ -50,6 +50,21 @@ pub(crate) fn assign(
     assignment.assign_active(&mut tasks);
     assignment.assign_standbys(&mut tasks, standby_replicas);
     assignment.targets
+}
+
+/// The number of active and standby tasks that [`assign`] gives to members with these process ids.
+pub(crate) fn task_count<'a>(
+    process_ids: impl Iterator<Item = &'a str>,
+    topology: &ConfiguredTopology,
+    standby_replicas: usize,
+) -> usize {
+    if !topology.is_ready() {
+        return 0;
+    }
+    let standbys = standby_replicas.min(process_ids.collect::<BTreeSet<_>>().len().saturating_sub(1));
+    let stateful = topology.subtopologies().values().filter(|it| it.is_stateful());
+    let stateful_count: usize = stateful.map(|it| usize::try_from(it.task_count).unwrap_or(0)).sum();
+    topology.total_task_count() + stateful_count * standbys
 }
 
 /// The number of standby tasks that the targets lack, because there are too few processes.

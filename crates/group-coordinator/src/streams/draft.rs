@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dohle_coordinator_runtime::Allowance;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::rebalances::RebalanceReason;
 
@@ -135,14 +136,23 @@ impl StreamsDraft<'_> {
         });
     }
 
-    /// Computes a new target if one is due.
-    pub(super) fn update_target(&mut self, topology: &ConfiguredTopology, state: &TransientState) {
+    /// Computes a new target if one is due, and if there is memory for it.
+    pub(super) fn update_target(
+        &mut self,
+        topology: &ConfiguredTopology,
+        state: &TransientState,
+        memory: &mut Allowance,
+    ) {
         if !self.is_target_due() {
             return;
         }
         let group = StreamsGroup::clone(&self.group);
         let stored_replicas = group.metadata.assignment_configs.get(STANDBY_REPLICAS);
         let standby_replicas = stored_replicas.and_then(|count| count.parse().ok()).unwrap_or(0);
+        let processes = group.members.values().map(|member| member.process_id.as_str());
+        if !self.admit_target(memory, |_| assignor::task_count(processes, topology, standby_replicas)) {
+            return;
+        }
         let members = group.members.iter().map(|(id, member)| AssignorMember {
             process_id: &member.process_id,
             current: &group.current_assignment(id).assigned,

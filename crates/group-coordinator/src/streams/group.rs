@@ -15,7 +15,7 @@ use super::topology::Topology;
 use crate::classic::member::milliseconds;
 use crate::cluster_view::{ClusterView, KnownTopic};
 use crate::config::{GroupCoordinatorConfig, GroupSettings};
-use crate::footprint::{SHARED_ENTRY_BYTES, member_entry_bytes, optional_texts_bytes};
+use crate::footprint::{SHARED_ENTRY_BYTES, TASK_BYTES, member_entry_bytes, optional_texts_bytes};
 use crate::group::Group;
 use crate::modern::epochs::{AssignmentEpoch, GroupEpoch};
 use crate::modern::group::ModernGroup;
@@ -67,6 +67,7 @@ impl ModernGroup for StreamsGroup {
     const TYPE: &'static str = "streams";
     type Record = StreamsRecord;
     type Assignment = TasksTuple;
+    const ASSIGNED_BYTES: usize = TASK_BYTES;
 
     fn new(id: Arc<str>) -> Self {
         Self {
@@ -95,6 +96,10 @@ impl ModernGroup for StreamsGroup {
 
     fn size_max(config: &GroupCoordinatorConfig) -> usize {
         config.streams_group_size_max
+    }
+
+    fn assigned_count(target: &TasksTuple) -> usize {
+        target.active.len() + target.standby.len()
     }
 
     fn id(&self) -> &Arc<str> {

@@ -147,7 +147,7 @@ impl StreamsGroupManager {
         }
         draft.update_metadata(&configuration, &settings);
         if state.initial_delay_end.is_none() {
-            draft.update_target(&configuration.configured, state);
+            draft.update_target(&configuration.configured, state, &mut context.effects.memory);
         }
         let has_other_tasks = draft.reconcile(&id, heartbeat.reported.as_ref());
 
@@ -350,8 +350,11 @@ impl StreamsDraft<'_> {
             statuses.push(status(STALE_TOPOLOGY, detail));
         }
         if self.group.needs_target() {
-            let delay =
-                if state.initial_delay_end.is_some() { "initial rebalance delay" } else { "assignment interval" };
+            let delay = match state.initial_delay_end {
+                Some(_) => "initial rebalance delay",
+                None if self.is_target_due() => "memory.limit.bytes of the coordinator",
+                None => "assignment interval",
+            };
             statuses.push(status(ASSIGNMENT_DELAYED, format!("Assignment delayed due to the configured {delay}.")));
         }
         statuses.extend(configuration.configured.status());

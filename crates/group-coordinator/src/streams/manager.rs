@@ -92,7 +92,7 @@ impl StreamsGroupManager {
         if let Some(configuration) = state.configuration.as_ref().filter(|it| it.metadata_hash == stored_hash)
             && !draft.group.members.is_empty()
         {
-            draft.update_target(&configuration.configured, state);
+            draft.update_target(&configuration.configured, state, &mut context.effects.memory);
             draft.submit(context.effects);
         }
     }

@@ -91,8 +91,9 @@ impl TransientState {
     /// An estimate of the memory that it points to, in bytes.
     pub(super) fn memory_bytes(&self) -> usize {
         let configuration_bytes = self.configuration.as_ref().map_or(0, |it| {
-            // The tasks are assigned when the delay ends, whatever memory is left by then.
-            let awaited_tasks = if self.initial_delay_end.is_some() { it.configured.total_task_count() } else { 0 };
+            // The memory that the first member has taken for the tasks stays reserved until the delay ends.
+            let awaits_tasks = self.initial_delay_end.is_some() && it.configured.is_ready();
+            let awaited_tasks = if awaits_tasks { it.configured.total_task_count() } else { 0 };
             it.topology.configured_bytes() + awaited_tasks * TASK_BYTES
         });
         let offsets =

@@ -7,7 +7,7 @@ use dohle_coordinator_runtime::{Coordinator as _, TransactionalProducer};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::transactions::TransactionCheck;
 
-use super::machine::{GROUP, Machine, commit_of, join_of, static_join};
+use super::machine::{GROUP, Machine, commit_of, join_of, static_join, subscription};
 use crate::classic::join::Join;
 use crate::inputs::GroupRequest;
 use crate::offsets::commit::{Commit, CommitPartition};
@@ -127,4 +127,40 @@ fn deletion_frees_all_memory_of_a_group() {
     machine.use_memory(200);
     assert_eq!(machine.reply_now(|responder| GroupRequest::DeleteGroup(GROUP.to_owned(), responder)), ErrorCode::None);
     assert_eq!(machine.shard.memory_bytes(), 0);
+}
+
+#[test]
+fn pending_offsets_count_what_their_commit_adds() {
+    let mut machine = Machine::prompt();
+    let producer = TransactionalProducer { producer_id: 1, producer_epoch: 0, check: TransactionCheck::Nothing };
+    for index in 0..50 {
+        let commit = Commit { transaction: Some(producer), ..commit_of("", -1, &format!("topic-{index}"), 1) };
+        assert_eq!(machine.commit(commit), Ok(vec![]));
+    }
+    let pending_bytes = machine.shard.memory_bytes();
+    machine.shard.end_transaction(1, true);
+    assert_eq!(machine.fetch("topic-0"), 1);
+    assert!((pending_bytes / 2..=pending_bytes).contains(&machine.shard.memory_bytes()));
+}
+
+#[test]
+fn the_topics_of_a_subscription_need_memory() {
+    let mut machine = Machine::prompt();
+    let mut join = static_join("instance", "a");
+    // These take 60 KB in the request, and a MiB is left.
+    join.protocols[0].metadata = subscription(&vec!["t"; 20_000]);
+    machine.use_memory(99);
+    assert_eq!(error_of_join(&mut machine, join), Some(REFUSED.code()));
+}
+
+#[test]
+fn only_the_latest_rebalance_is_kept_when_memory_is_scarce() {
+    let mut machine = Machine::prompt();
+    let ids = machine.stable_group(&["a"]);
+    for (percent, kept) in [(0, 2), (0, 3), (90, 1)] {
+        machine.use_memory(percent);
+        assert_eq!(error_of_join(&mut machine, join_of(&ids[0], "")), Some(0));
+        machine.sync_all(&ids);
+        assert_eq!(machine.group().rebalances.describe(0).len(), kept);
+    }
 }

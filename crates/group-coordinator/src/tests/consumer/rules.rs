@@ -206,3 +206,30 @@ fn only_growth_waits_for_memory() {
     assert_eq!(first.beat(&mut machine), Err(ErrorCode::CoordinatorLoadInProgress));
     first.leave(&mut machine, -1).unwrap();
 }
+
+#[test]
+fn the_partitions_of_a_new_topic_wait_for_memory() {
+    let (mut machine, mut first) = (Machine::with_topic(), Client::new("first"));
+    first.pattern = "other.*".to_owned();
+    machine.settle(&mut [&mut first]);
+    machine.use_memory(124);
+    machine.set_topics(&[("topic", TOPIC_ID, 4), ("other", OTHER_ID, 6000)]);
+    for _ in 0..15 {
+        machine.advance(SECOND);
+        first.beat(&mut machine).unwrap();
+    }
+    assert_eq!((machine.consumers().state(), first.held.len()), ("Assigning", 4));
+    machine.use_memory(123);
+    machine.settle(&mut [&mut first]);
+    assert_eq!(first.held.len(), 6004);
+}
+
+#[test]
+fn the_partitions_of_a_former_member_are_assigned_without_any_memory() {
+    let ((mut machine, mut first), mut second) = (group_of_one(), Client::new("second"));
+    machine.settle(&mut [&mut first, &mut second]);
+    machine.use_memory(200);
+    second.leave(&mut machine, -1).unwrap();
+    machine.settle(&mut [&mut first]);
+    assert_eq!(first.held.len(), 4);
+}

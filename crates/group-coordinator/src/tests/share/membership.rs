@@ -175,3 +175,14 @@ async fn group_without_memory_gets_no_state() {
         assert_eq!(service.logs.records(0).is_empty(), code != ErrorCode::None);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_topic_without_memory_gets_no_state() {
+    let service = Service::within(Some(CoordinatorBudget::new(100_000).into())).await;
+    let mut first = Worker::new("first");
+    first.next(&service).await;
+    service.set_topic("jobs", JOBS, 1000).await;
+    assert_eq!([first.next(&service).await.1, first.next(&service).await.1], [0; 2]);
+    assert_eq!(Worker::new("second").beat(&service).await, ErrorCode::None);
+    assert!(service.persister.of(JOBS).is_empty());
+}

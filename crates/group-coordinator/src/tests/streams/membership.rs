@@ -207,3 +207,59 @@ fn only_growth_waits_for_memory() {
     shard.machine.use_memory(200);
     shard.settle(&mut [&mut first, &mut second]);
 }
+
+#[test]
+fn a_topology_needs_memory_for_all_of_its_tasks() {
+    let reader = |id: i32| Subtopology {
+        subtopology_id: id.to_string(),
+        source_topics: vec!["input".to_owned()],
+        ..Default::default()
+    };
+    let repartitioned = vec![
+        Subtopology { repartition_sink_topics: vec!["missing".to_owned()], ..reader(0) },
+        Subtopology {
+            source_topics: Vec::new(),
+            repartition_source_topics: vec![TopicInfo {
+                name: "missing".to_owned(),
+                partitions: 900_000,
+                ..Default::default()
+            }],
+            ..reader(1)
+        },
+    ];
+    for subtopologies in [(0..10).map(reader).collect(), repartitioned] {
+        let (mut shard, mut first) = (Shard::new(), Client::new("first"));
+        shard.set_topics(&[("input", 1000)]);
+        shard.machine.use_memory(99);
+        let topology = Some(Topology { epoch: 0, subtopologies });
+        let request = StreamsGroupHeartbeatRequest { topology, ..first.request() };
+        assert_eq!(first.send(&mut shard, request).err(), Some(ErrorCode::CoordinatorLoadInProgress));
+    }
+}
+
+#[test]
+fn the_tasks_of_a_new_topic_wait_for_memory() {
+    let (mut shard, mut first) = (Shard::new(), Client::new("first"));
+    shard.set_topics(&[]);
+    first.beat(&mut shard).unwrap();
+    shard.machine.use_memory(125);
+    shard.set_topics(&[("input", 4), ("changelog", 4)]);
+    shard.machine.advance(5 * SECOND);
+    let status = first.beat(&mut shard).unwrap().status.unwrap();
+    assert!(first.tasks.is_empty() && status[0].status_detail.contains("memory.limit.bytes"));
+    shard.machine.use_memory(124);
+    shard.settle(&mut [&mut first]);
+    assert_eq!(first.tasks.active.len(), 4);
+}
+
+#[test]
+fn task_offsets_without_memory_are_dropped() {
+    let (mut shard, mut first) = group_of_one();
+    for (percent, kept) in [(200, 0), (99, 1)] {
+        shard.machine.use_memory(percent);
+        let task_offsets = Some(vec![TaskOffset { subtopology_id: "0".to_owned(), partition: 0, offset: 7 }]);
+        let request = StreamsGroupHeartbeatRequest { task_offsets, ..first.request() };
+        first.send(&mut shard, request).unwrap();
+        assert_eq!(shard.describe().unwrap().members[0].task_offsets.len(), kept);
+    }
+}
