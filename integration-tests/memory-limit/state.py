@@ -5,8 +5,9 @@ import itertools
 import struct
 from collections.abc import Callable
 
-import traffic
 from cluster import Cluster
+from sharing import sharing
+from traffic import mixing
 from wire import CREATE_TOPICS, INIT_PRODUCER_ID, JOIN_GROUP, OFFSET_COMMIT
 from wire import Client, batch, produce, request, sized, text
 
@@ -71,8 +72,8 @@ def topics(cluster: Cluster) -> None:
 
 
 def everything(cluster: Cluster) -> None:
-    """Offsets, producer ids and topics fill their budgets, the mixed case follows, and then kill -9 and a start."""
-    kinds = traffic.mixing(cluster)
+    """Offsets, producer ids and topics fill their budgets; a mixed load, kill -9 and a start follow."""
+    kinds = [*mixing(cluster, 600), *sharing(cluster, 100)]
     for case in offsets, producer_ids, topics:
         case(cluster)
     cluster.load(*kinds)

@@ -54,18 +54,18 @@ def compressing(cluster: Cluster) -> list[Clients]:
     return [*senders, (1, Client, roll_segment)]
 
 
-def mixing(cluster: Cluster) -> list[Clients]:
-    return [*producing(cluster, 1000), *consuming(cluster, 180), *compressing(cluster)]
+def mixing(cluster: Cluster, producer_count: int) -> list[Clients]:
+    return [*producing(cluster, producer_count), *consuming(cluster, 180), *compressing(cluster)]
 
 
 def producers(cluster: Cluster) -> None:
-    """1,300 producers with TLS and requests of 1 MB; 20 of them pause for 5 s within each request."""
-    cluster.load(*producing(cluster, 1300))
+    """1,000 producers with TLS and requests of 1 MB; 20 of them pause for 5 s within each request."""
+    cluster.load(*producing(cluster, 1000))
 
 
 def consumers(cluster: Cluster) -> None:
-    """1,300 slow consumers with fetches of 1 MB, half of them with TLS, and 8 quick ones with fetches of 50 MB."""
-    cluster.load(*consuming(cluster, 1300))
+    """1,000 slow consumers with fetches of 1 MB, half of them with TLS, and 8 quick ones with fetches of 50 MB."""
+    cluster.load(*consuming(cluster, 1000))
 
 
 def compaction(cluster: Cluster) -> None:
@@ -75,12 +75,12 @@ def compaction(cluster: Cluster) -> None:
 
 
 def mixed(cluster: Cluster) -> None:
-    """The three cases above at once, with 1,000 of the producers and 180 of the slow consumers."""
-    cluster.load(*mixing(cluster))
+    """The three cases above at once, with 700 of the producers and 180 of the slow consumers."""
+    cluster.load(*mixing(cluster, 700))
 
 
 def partitions(cluster: Cluster) -> None:
-    """3,000 partitions; 1,000 clients with TLS are slow to read their metadata, and 200 wait for records."""
+    """3,000 partitions; 800 clients with TLS are slow to read their metadata, and 200 wait for records."""
     cluster.create("empty", "--partitions 3000")
     everything = fetch("empty", 3000).replace(struct.pack(">ii", 500, 1), struct.pack(">ii", 2000, MIB), 1)
 
@@ -89,7 +89,7 @@ def partitions(cluster: Cluster) -> None:
         time.sleep(2)
         client.receive()
 
-    cluster.load((1000, with_tls(), metadata), (200, Client, lambda client: client.call(everything)))
+    cluster.load((800, with_tls(), metadata), (200, Client, lambda client: client.call(everything)))
 
 
 def groups(cluster: Cluster) -> None:

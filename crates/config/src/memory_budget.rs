@@ -8,7 +8,7 @@ pub(crate) const LIMIT: &str = "memory.limit.bytes";
 /// An idle node needs about half of this. Smaller limits get the budgets of this one.
 pub(crate) const LIMIT_MIN_BYTES: i64 = 64 << 20;
 /// A busy connection with TLS takes about half of this, with the buffers of its socket.
-const CONNECTION_BYTES: usize = 200 << 10;
+const CONNECTION_BYTES: usize = 256 << 10;
 
 /// Limits that follow from the memory of a node. They are rarely all reached at once, and the rest is for the page cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,9 +107,9 @@ mod tests {
         let sizes = |config: ServerConfig| {
             (config.socket_request_max_bytes, config.log_cleaner_dedupe_buffer_size, config.max_connections)
         };
-        assert_eq!(sizes(resolve(&[], 256 << 20).unwrap()), (64 << 20, 16 << 20, 1310));
+        assert_eq!(sizes(resolve(&[], 256 << 20).unwrap()), (64 << 20, 16 << 20, 1024));
         assert_eq!(sizes(resolve(&["max.connections=7"], 16 << 30).unwrap()), (100 << 20, 128 << 20, 7));
-        assert_eq!(sizes(resolve(&[], 1).unwrap()), (16 << 20, 4 << 20, 327));
+        assert_eq!(sizes(resolve(&[], 1).unwrap()), (16 << 20, 4 << 20, 256));
     }
 
     #[test]
