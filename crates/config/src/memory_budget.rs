@@ -50,7 +50,7 @@ impl ServerConfig {
         let limit_bytes: usize = self.static_values().get(LIMIT)?.trim().parse().ok()?;
         Some(MemoryBudget {
             limit_bytes,
-            requests_bytes: limit_bytes / 8,
+            requests_bytes: limit_bytes / 12,
             responses_bytes: limit_bytes / 8,
             decompressed_bytes: limit_bytes / 8,
             // A partition takes about 250 bytes in a session, and as much in a fetch.

@@ -268,7 +268,7 @@ fn memory_limit_with_a_paused_follower() -> Result<()> {
     };
     wait_for("the topics", PATIENCE, || produce(TOPIC, &replicated).and(produce(WITNESSED, &alone)).ok())?;
     cluster[2].signal(Signal::STOP)?;
-    // Twice the budget for requests.
+    // Three times the budget for requests.
     let mut waiting = (0..16).map(|_| RawConnection::to(&address)).collect::<Result<Vec<_>>>()?;
     waiting.iter_mut().try_for_each(|connection| connection.send(&replicated))?;
     let segment = cluster[1].data().join(format!("{TOPIC}-0/{:020}.log", 0));
