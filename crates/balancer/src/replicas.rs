@@ -4,6 +4,8 @@
 //! even out bytes and inbound traffic, too. Only what remains beyond the tolerance costs further copies, in the form of swaps.
 //! If those make a new broker expensive, `thrift.rs` looks for a plan that needs fewer.
 
+#[cfg(test)]
+mod tests;
 mod thrift;
 
 use std::cell::Cell;
@@ -27,6 +29,14 @@ const BULK_MIN: usize = 32;
 
 /// With fewer replicas on a broker, the tolerance applies as if there were so many. See [`Brokers::is_worth_copies`].
 const FINE_COUNT: f64 = 50.0;
+
+/// After so many comparisons of brokers, a swap must matter even if it adds no copies. Giants keep many pairs of brokers uneven, and
+/// those would trade crumbs for thousands of passes. A plan begins with no copies to rearrange, so this has no say in which clusters
+/// get an empty plan.
+const THOROUGH_COMPARISONS: usize = 30_000;
+
+/// Such a swap matters if so many like it would close the gap, or if it shifts half of a mean replica.
+const FREE_SWAPS_PER_GAP: i128 = 20;
 
 /// By how much two brokers may differ whose loads of one kind have this `sum`. It does not depend on other brokers, so that a new one
 /// causes no moves in other racks.
@@ -147,6 +157,8 @@ struct Holdings {
     /// For each rack, how many of the movable replicas must not go there. This spares the search between racks that can exchange
     /// nothing, which is the rule with as many racks as replicas.
     barred: Vec<isize>,
+    /// The number of the last pass during or after which its replicas, or the racks that they may go to, have changed.
+    changed_in: usize,
 }
 
 /// What it takes to undo the move of a replica.
@@ -171,6 +183,10 @@ struct Brokers<'a, 'b> {
     mean_count: f64,
     /// How often two brokers have been searched for a swap, which is what takes the time.
     comparisons: Cell<usize>,
+    /// How many passes over all pairs of brokers have begun.
+    passes: usize,
+    /// For each budget and kind of weight, the number of its last pass.
+    last_pass: [[usize; 2]; 2],
     /// The steps of an attempt that may be undone.
     journal: Option<Vec<Step>>,
 }
@@ -212,6 +228,8 @@ impl<'a, 'b> Brokers<'a, 'b> {
             scale: [0, 1].map(|kind| means[kind].max(NEGLIGIBLE[kind] as f64)),
             mean_count: mean(&|held| held.count as i128),
             comparisons: Cell::new(0),
+            passes: 0,
+            last_pass: [[0; 2]; 2],
             journal: None,
             placement,
             goal,
@@ -322,7 +340,12 @@ impl<'a, 'b> Brokers<'a, 'b> {
         self.count_barred(partition, -1);
         self.placement.replace(partition, from, to);
         self.count_barred(partition, 1);
+        // The rack of a replica decides where the others of its partition may go.
+        if self.placement.nodes[from].rack != self.placement.nodes[to].rack {
+            self.placement.current[partition].iter().for_each(|it| self.holdings[*it].changed_in = self.passes);
+        }
         for (broker, change) in [(from, -1), (to, 1)] {
+            self.holdings[broker].changed_in = self.passes;
             for (load, weight) in self.holdings[broker].load.iter_mut().zip(self.weights[partition]) {
                 *load += i128::from(change) * weight;
             }
@@ -353,7 +376,7 @@ impl<'a, 'b> Brokers<'a, 'b> {
     /// About `size` partitions from all over a list that can go from one broker to another. It is empty only if none can.
     fn sample_of(&self, size: usize, list: &[usize], from: usize, to: usize) -> Vec<usize> {
         let stride = list.len().div_ceil(size);
-        let mut found = Vec::new();
+        let mut found = Vec::with_capacity(2 * size);
         for offset in 0..stride {
             let comb = list.iter().rev().skip(offset).step_by(stride).copied();
             found.extend(comb.filter(|partition| self.placement.may_move(*partition, from, to)));
@@ -428,10 +451,16 @@ impl<'a, 'b> Brokers<'a, 'b> {
         for kind in 0..2 {
             // A plan aims well inside the tolerance as long as that is free.
             let strictness = if budget == Budget::Copies { 1 } else { 4 };
+            self.passes += 1;
+            let last_pass = std::mem::replace(&mut self.last_pass[budget as usize][kind], self.passes);
             let mut order = self.open.clone();
             order.sort_by_key(|broker| self.holdings[*broker].load[kind]);
             while let Some(from) = order.pop() {
                 let partner = order.iter().enumerate().find_map(|(at, &to)| {
+                    // The last pass has found nothing for these two, and would find the same again.
+                    if self.holdings[from].changed_in.max(self.holdings[to].changed_in) < last_pass {
+                        return None;
+                    }
                     let [heavy, light] = [from, to].map(|broker| self.holdings[broker].load[kind]);
                     let is_uneven = (heavy - light) * strictness > tolerated(self.goal, kind, heavy + light);
                     let swap = is_uneven.then(|| self.best_swap(from, to, kind, budget));
@@ -488,28 +517,43 @@ impl<'a, 'b> Brokers<'a, 'b> {
             offers.extend(self.sample(&giver.arrivals, from, to));
             returns.extend(self.sample(&taker.arrivals, to, from));
         }
-        let with_cost = |it: usize| (Some(it), self.weights[it], self.placement.added_copies(it, to, from));
+        // No weight exceeds 2^48, so the loop below can do without the slow conversions of wider numbers.
+        let weights_of = |partition: usize| self.weights[partition].map(|weight| weight as i64);
+        let with_cost = |it: usize| (Some(it), weights_of(it), self.placement.added_copies(it, to, from));
         let mut returns: Vec<_> = returns.into_iter().map(with_cost).collect();
         returns.extend((giver.count > taker.count).then_some((None, [0, 0], 0)));
+        let fewest_back = returns.iter().map(|(.., copies)| *copies).min()?;
+        let is_thorough = self.comparisons.get() < THOROUGH_COMPARISONS;
+        let least_free = if is_thorough { 0 } else { least_amount.min(gaps[kind] / FREE_SWAPS_PER_GAP) };
+        let float_gaps = gaps.map(|gap| gap as f64);
         let mut best = (0.0, None);
         for given in offers {
-            let (heavy, copies_there) = (self.weights[given], self.placement.added_copies(given, from, to));
+            let copies_there = self.placement.added_copies(given, from, to);
+            if budget == Budget::NoCopies && copies_there + fewest_back > 0 {
+                continue;
+            }
+            let heavy = weights_of(given);
             for &(taken, light, copies_back) in &returns {
                 let (copies, amount) = (copies_there + copies_back, heavy[kind] - light[kind]);
                 // Copying two replicas of nearly the same weight is not worth their difference.
-                let is_large = amount * 4 >= heavy[kind] + light[kind] && amount >= least_amount;
-                let is_worth_it = copies <= 0 || (budget == Budget::Copies && is_large);
-                if !is_worth_it || !narrows(gaps[kind], amount) {
+                let is_large = amount * 4 >= heavy[kind] + light[kind] && i128::from(amount) >= least_amount;
+                let is_free_gain = copies <= 0 && i128::from(amount) >= least_free;
+                let is_worth_it = is_free_gain || (budget == Budget::Copies && is_large);
+                if !is_worth_it || !narrows(gaps[kind], amount.into()) {
                     continue;
                 }
                 let fall = |kind: usize| {
-                    let amount = heavy[kind] - light[kind];
-                    (amount * (gaps[kind] - amount)) as f64 / (self.scale[kind] * self.scale[kind])
+                    let amount = (heavy[kind] - light[kind]) as f64;
+                    amount * (float_gaps[kind] - amount) / (self.scale[kind] * self.scale[kind])
                 };
                 // The other kind of weight may suffer, but by clearly less than this one gains.
                 let gain = (fall(kind) * 0.9 + fall(1 - kind)) / f64::from(copies.max(1));
+                // Waste only lowers the gain.
+                if gain <= best.0 {
+                    continue;
+                }
                 // Bytes that go both ways are copied twice, and even out nothing.
-                let bytes = i128::from(copies_there) * heavy[0] + i128::from(copies_back) * light[0];
+                let bytes = i64::from(copies_there) * heavy[0] + i64::from(copies_back) * light[0];
                 let waste = (bytes - (heavy[0] - light[0]).abs()).max(0) as f64 * self.mean_count / self.scale[0];
                 let gain = gain / (1.0 + 2.0 * waste);
                 if gain > best.0 {

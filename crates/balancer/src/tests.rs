@@ -6,10 +6,11 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 
+use self::new_broker::Sizes;
 use super::*;
 use crate::dice::Dice;
 
-const BALANCE: Goal = Goal::Balance { tolerance_percent: DEFAULT_TOLERANCE_PERCENT };
+pub(crate) const BALANCE: Goal = Goal::Balance { tolerance_percent: DEFAULT_TOLERANCE_PERCENT };
 const MIB: u64 = 1 << 20;
 
 fn broker(id: usize, racks: usize) -> Broker {
@@ -43,6 +44,19 @@ fn cluster(dice: &mut Dice, brokers: usize, racks: usize, partitions: usize, fac
             is_pinned: false,
         });
     }
+    cluster
+}
+
+/// Brokers with about so many random replicas each, some of which are giants, and a last broker without any.
+pub(crate) fn cluster_with_giants(seed: u64, brokers: usize, racks: usize, replicas: usize) -> Cluster {
+    let dice = &mut Dice(seed);
+    let mut cluster = cluster(dice, brokers - 1, racks, (brokers - 1) * replicas / 3, 3);
+    for partition in &mut cluster.partitions {
+        partition.size_bytes = Sizes::HeavyTailed.draw(dice) * MIB;
+        partition.bytes_in = Sizes::HeavyTailed.draw(dice) << 10;
+        partition.bytes_out = partition.bytes_in;
+    }
+    cluster.brokers.push(broker(brokers - 1, racks));
     cluster
 }
 
@@ -316,17 +330,33 @@ fn replica_of_a_broker_whose_rack_is_unknown_goes_to_a_rack_that_its_partition_l
     assert!(cluster.partitions.iter().all(|it| racks_of(&cluster, &it.replicas).len() == 3));
 }
 
+/// Prints how long a plan takes, and carries it out.
+#[expect(clippy::disallowed_methods, reason = "it measures real time")]
+fn measure(name: &str, cluster: &mut Cluster, goal: Goal) {
+    let began = std::time::Instant::now();
+    let moves = plan(cluster, goal).moves;
+    println!("{name}: {:.1?}, {} moves, {} copies", began.elapsed(), moves.len(), copied(cluster, &moves).0);
+    cluster.apply(&moves);
+    assert_eq!(plan(cluster, goal).moves.len(), 0);
+}
+
 #[test]
 #[ignore = "a measurement, for an optimised build; docs/balancing.md has the command"]
-#[expect(clippy::disallowed_methods, reason = "it measures real time")]
+fn giants_among_up_to_a_million_replicas() {
+    for (racks, replicas) in [(3, 20), (0, 20), (3, 1000), (0, 1000), (3, 10_000), (0, 10_000)] {
+        println!("giants, {racks} racks, {replicas} replicas on each broker");
+        let mut cluster = cluster_with_giants(1, 100, racks, replicas);
+        measure("random placement and a new broker", &mut cluster, BALANCE);
+        cluster.brokers[0].state = BrokerState::Draining;
+        measure("drained broker", &mut cluster, Goal::Drain);
+        cluster.brokers.extend((100..200).map(|id| broker(id, racks)));
+        measure("twice the brokers", &mut cluster, BALANCE);
+    }
+}
+
+#[test]
+#[ignore = "a measurement, for an optimised build; docs/balancing.md has the command"]
 fn million_replicas() {
-    let measure = |name: &str, cluster: &mut Cluster, goal| {
-        let began = std::time::Instant::now();
-        let moves = plan(cluster, goal).moves;
-        println!("{name}: {:.1?}, {} moves, {} copies", began.elapsed(), moves.len(), copied(cluster, &moves).0);
-        cluster.apply(&moves);
-        assert_eq!(plan(cluster, goal).moves.len(), 0);
-    };
     for (racks, disks) in [(3, 0), (0, 4)] {
         println!("{racks} racks, {disks} disks on each broker");
         let broker = |id| Broker { disks: vec![Disk::default(); disks], ..broker(id, racks) };

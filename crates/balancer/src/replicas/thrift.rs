@@ -52,7 +52,7 @@ impl Brokers<'_, '_> {
         if least.is_acceptable() || self.comparisons.get() > FIRST_COMPARISONS_MAX || self.takers().len() > COPIES_MAX {
             return;
         }
-        self.comparisons.set(0);
+        let comparisons_max = self.comparisons.get() + COMPARISONS_MAX;
         for attempt in 0..ATTEMPTS {
             self.journal = Some(Vec::new());
             // A fresh start escapes a poor plan, and a small change improves a good one.
@@ -69,7 +69,7 @@ impl Brokers<'_, '_> {
                     self.placement.moved_at[partition] = moved_at;
                 }
             }
-            if least.is_acceptable() || self.comparisons.get() > COMPARISONS_MAX {
+            if least.is_acceptable() || self.comparisons.get() > comparisons_max {
                 return;
             }
         }

@@ -4,7 +4,7 @@ use super::*;
 
 /// How the sizes of partitions are distributed.
 #[derive(Clone, Copy, Debug)]
-enum Sizes {
+pub(super) enum Sizes {
     /// They differ by a factor of up to 20.
     Similar,
     /// Each order of magnitude between 10 MiB and 10 GiB is equally likely.
@@ -17,7 +17,7 @@ impl Sizes {
     const ALL: [Self; 3] = [Self::Similar, Self::Scattered, Self::HeavyTailed];
 
     /// A size in MiB.
-    fn draw(self, dice: &mut Dice) -> u64 {
+    pub(super) fn draw(self, dice: &mut Dice) -> u64 {
         match self {
             Self::Similar => (1 + dice.below(10) as u64) * (100 + dice.below(100) as u64),
             Self::Scattered => (10 + dice.below(10) as u64) << dice.below(10),
