@@ -75,8 +75,8 @@ impl Allowance {
         let Some(budget) = self.budget_bytes.filter(|_| bytes > 0) else { return true };
         let ceiling = match growth {
             Growth::New => budget,
-            Growth::Joining => self.base_bytes + self.base_bytes / 4,
-            Growth::Running => self.base_bytes + self.base_bytes / 2,
+            Growth::Joining => self.base_bytes + budget / 4,
+            Growth::Running => self.base_bytes + budget / 2,
         };
         let fits = self.used_bytes + self.taken_bytes + bytes <= ceiling;
         if fits {
@@ -142,6 +142,7 @@ impl CoordinatorBudget {
 #[derive(Debug)]
 pub(crate) struct Meter {
     budget: Arc<CoordinatorBudget>,
+    loaded_bytes: usize,
     measured_bytes: usize,
     unmeasured_bytes: usize,
     /// When to measure again, if the state has changed.
@@ -154,7 +155,7 @@ impl Meter {
         // Only by the size of this shard, so that a load does not renew the reserves that the others have used up.
         budget.base_bytes.fetch_add(measured_bytes, Ordering::Relaxed);
         budget.lower_base();
-        Self { budget, measured_bytes, unmeasured_bytes: 0, due_at: None }
+        Self { budget, loaded_bytes: measured_bytes, measured_bytes, unmeasured_bytes: 0, due_at: None }
     }
 
     pub(crate) fn allowance(&self) -> Allowance {
@@ -211,6 +212,10 @@ impl Meter {
 
 impl Drop for Meter {
     fn drop(&mut self) {
+        // Otherwise each shard that comes and goes would renew the reserves that the others have used up.
+        let (gone, least) = (self.loaded_bytes.min(self.measured_bytes), self.budget.budget_bytes);
+        let lower = |base: usize| Some(base.saturating_sub(gone).max(least));
+        let _ = self.budget.base_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, lower);
         self.set_measured(0);
     }
 }
@@ -241,21 +246,24 @@ mod tests {
         let own = Meter::new(Arc::clone(&budget), 800);
         assert_eq!(room(&own), [200, 450, 700]);
         let mut taken_over = Meter::new(budget, 1200);
-        assert_eq!(room(&own), [0, 500, 1000]);
-        taken_over.set_measured(1800);
-        assert_eq!(room(&own), [0, 0, 400]);
+        assert_eq!(room(&own), [0, 250, 500]);
+        taken_over.set_measured(1600);
+        assert_eq!(room(&own), [0, 0, 100]);
         taken_over.set_measured(400);
-        assert_eq!(room(&own), [0, 300, 600]);
+        assert_eq!(room(&own), [0, 250, 500]);
         drop(taken_over);
         assert_eq!(room(&own), [200, 450, 700]);
     }
 
     #[test]
-    fn loading_an_empty_shard_does_not_renew_the_reserves() {
+    fn shards_that_come_and_go_do_not_renew_the_reserves() {
         let budget = Arc::new(CoordinatorBudget::new(1000));
         let mut grown = Meter::new(Arc::clone(&budget), 0);
         grown.set_measured(1500);
-        assert_eq!(room(&Meter::new(budget, 0)), [0; 3]);
+        for loaded_bytes in [0, 500, 500] {
+            assert_eq!(room(&Meter::new(Arc::clone(&budget), loaded_bytes)), [0; 3]);
+            assert_eq!(room(&grown), [0; 3]);
+        }
     }
 
     #[test]
