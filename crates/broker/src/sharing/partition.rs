@@ -575,7 +575,9 @@ impl Claim {
         // Whole batches can have far more records than the fetch wants.
         let ends = batches.first().zip(batches.last());
         let count = ends.map_or(0, |(first, last)| last.last_offset.0 - first.base_offset.max(fetch_offset).0 + 1);
-        let limits = share.within_budget(state, limits, count);
+        // A gap that compaction has left is acquired only as far as the window reaches.
+        let stored: i64 = batches.iter().map(|batch| batch.last_offset.0 - batch.base_offset.0 + 1).sum();
+        let limits = share.within_budget(state, limits, count.min(stored + i64::from(settings.max_record_locks)));
         let acquired = state.window.acquire(member, &limits, (fetch_offset, batches), now, &settings);
         if !acquired.is_empty() {
             share.check_locks_at(state, now + settings.lock_duration);
