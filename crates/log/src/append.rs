@@ -158,13 +158,10 @@ impl PartitionLog {
             // As in Kafka, the timestamp is returned regardless of who set it.
             return known_at(known.first_offset(), known.last_offset, known.timestamp);
         }
-        // The marker of a transaction that wrote nothing here brings back a producer that expired early, without its sequence.
-        let may_have_expired =
-            self.account.is_some() && header.is_transactional() && self.producers.has_only_marker(header);
         let checked = self
             .admit_producer(header, now_ms)
             .and_then(|()| self.verifications.check(batch, &self.producers))
-            .and_then(|()| if may_have_expired { Ok(()) } else { self.producers.check(header) });
+            .and_then(|()| if self.may_have_lost_sequence(header) { Ok(()) } else { self.producers.check(header) });
         checked.err().map(|error| Err(error.into()))
     }
 

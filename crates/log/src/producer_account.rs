@@ -209,6 +209,13 @@ impl PartitionLog {
         Err(ProducerStateError::NoRoom(ProducerId(header.producer_id)))
     }
 
+    /// Whether the log may have lost the sequence of a batch's producer. The marker of a transaction that wrote nothing here brings
+    /// back a producer that has expired early, but not its batches.
+    pub(crate) fn may_have_lost_sequence(&self, header: &BatchHeader) -> bool {
+        let has_only_marker = || header.is_transactional() && self.producers.has_only_marker(header);
+        self.account.as_ref().is_some_and(|account| has_only_marker() && account.budget.may_have_forgotten())
+    }
+
     /// Called after a marker of a producer that was unknown. Markers are never refused, but such a producer has nothing to retry,
     /// so it can expire at once.
     pub(crate) fn limit_marked_producer(&mut self, producer_id: ProducerId) {

@@ -41,6 +41,10 @@ impl Measure {
         self.count.fetch_add(count, Ordering::Relaxed);
     }
 
+    fn was_taken(&self) -> bool {
+        self.count.load(Ordering::Relaxed) > 0 || self.warned_ms.load(Ordering::Relaxed) != 0
+    }
+
     /// Returns the count if a warning is due, and starts it anew.
     fn take_if_due(&self, now_ms: i64) -> Option<usize> {
         let is_due = now_ms.abs_diff(self.warned_ms.load(Ordering::Relaxed)) >= WARNING_INTERVAL_MS;
@@ -90,6 +94,11 @@ impl ProducerBudget {
     #[must_use]
     pub fn needs_rounds(&self) -> bool {
         self.bytes_above(2) > 0
+    }
+
+    /// Whether a producer may have been forgotten for lack of memory. The use tells of the time before the start.
+    pub(crate) fn may_have_forgotten(&self) -> bool {
+        self.expired.was_taken() || self.dropped.was_taken() || self.needs_rounds()
     }
 
     /// Whether producers that no longer retry should expire.

@@ -184,7 +184,9 @@ fn start_keeps_all_producers_that_fit() {
 fn expired_producer_continues_after_a_transaction_that_wrote_nothing_here() {
     let mut node = Node::on(&disk(1));
     assert_eq!((node.append(&transactional(0, 0)), node.append(&marker(0))), (WRITTEN, WRITTEN));
-    node.flood(1..50);
+    node.append(&marker(1)).unwrap();
+    assert_eq!(node.append(&transactional(1, 1)), Err(ErrorCode::OutOfOrderSequenceNumber), "nothing has expired");
+    node.flood(2..50);
     node.rounds(31);
     assert_eq!(node.ids(), [0; 0]);
     assert_eq!((node.append(&marker(0)), node.append(&transactional(0, 1))), (WRITTEN, WRITTEN));
