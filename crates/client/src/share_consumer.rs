@@ -152,9 +152,11 @@ impl ShareConsumer {
             while let Some(completion) = self.requests.try_join_next() {
                 self.receive(joined(completion));
             }
-            if let Some(records) = self.acquired.pop_front() {
+            if !self.acquired.is_empty() {
                 // The locks of further records would run out while the caller is busy with these.
                 self.send(0);
+            }
+            if let Some(records) = self.acquired.pop_front() {
                 self.membership.set(Activity::BusySince(Instant::now()));
                 return Ok(records);
             }
@@ -186,6 +188,8 @@ impl ShareConsumer {
     pub async fn close(mut self, patience: Duration) -> u64 {
         let began = Instant::now();
         self.assignment.clear();
+        self.acquired.clear();
+        self.deferred = None;
         loop {
             self.send(0);
             let has_acknowledgements =
@@ -223,7 +227,7 @@ impl ShareConsumer {
             // A fetch would add the partition of an acknowledgement to the session again.
             let can_fetch = acknowledgements.partitions().all(|partition| partitions.contains(&partition))
                 && (acknowledgements.is_empty() || limits.max_wait_ms <= ACKNOWLEDGING_MAX_WAIT_MS);
-            let (request, max_records) = if partitions.is_empty() && session.is_open() {
+            let (request, max_records) = if partitions.is_empty() && session.is_open() && !self.holds_records(broker) {
                 (session.close(&acknowledgements), 0)
             } else if !partitions.is_empty() && can_fetch && limits.max_records > 0 {
                 (session.fetch(partitions, &acknowledgements, limits), limits.max_records)
@@ -240,6 +244,14 @@ impl ShareConsumer {
                 Completion { broker, session: is_connected.then_some(session), response }
             });
         }
+    }
+
+    /// Whether records from `broker` still wait for the caller. Closing its session would release them, although a fetch that was
+    /// under way may have acquired them after their partition was revoked.
+    fn holds_records(&self, broker: BrokerId) -> bool {
+        let damaged = self.deferred.iter().flat_map(|it| &it.damaged).map(|(broker, ..)| *broker);
+        let acquired = self.acquired.iter().filter_map(|records| records.first()).map(|it| it.broker);
+        acquired.chain(damaged).any(|it| it == broker)
     }
 
     fn limits(&self, wanted: usize, brokers: usize) -> FetchLimits {

@@ -14,11 +14,12 @@ use super::{Case, blocked_statistics, folder_of_orders, pipe, produce, with_orde
 use crate::stage::same;
 use crate::tool_cluster::{ToolCluster, call, until};
 
-pub(super) const CASES: [Case; 11] = [
+pub(super) const CASES: [Case; 12] = [
     ("share_consumer_acknowledges_no_record_that_was_not_written", full_disk),
     ("share_consumer_acquires_no_more_records_than_it_will_write", record_limit),
     ("share_consumer_stays_in_its_group_while_its_output_blocks_and_reports_the_expired_lock", blocked_output),
     ("share_consumer_leaves_after_its_poll_interval_and_joins_again", poll_interval),
+    ("share_consumer_acknowledges_records_that_arrive_after_their_partition_was_revoked", revoked_partition),
     ("share_consumer_follows_a_new_leader_and_leaves_after_a_signal", new_leader),
     ("share_consumer_outlasts_a_restart_and_a_topic_that_is_created_again", restart),
     ("share_consumer_is_not_stopped_by_a_leader_that_hangs", hanging_leader),
@@ -150,6 +151,31 @@ fn poll_interval() -> Result<()> {
     worker.succeed(PATIENCE)?;
     same("the lengths of the lines", &[500_000, 4], &read.iter().map(String::len).collect::<Vec<_>>())?;
     wait_until_acknowledged(&cluster)
+}
+
+fn revoked_partition() -> Result<()> {
+    let (cluster, topic) = with_queue(2, "1,2", &[])?;
+    let observer = Observer::new(&cluster.address())?;
+    let send = |name| (0..2).try_for_each(|index| observer.send_numbered("orders", index, name, 1).map(drop));
+    let acknowledged = || until(&describe(&cluster, "--offsets"), |lines| last_column(lines) == [0, 0]);
+    let patient =
+        format!("{topic} --command-property fetch.max.wait.ms=300000 --command-property request.timeout.ms=600000");
+    let worker = work(&patient, "")?;
+    send("before")?;
+    acknowledged()?;
+    // This member takes over a partition at which a fetch of the first one waits, but it never gets enough bytes.
+    let _other = work(&format!("{patient} --command-property fetch.min.bytes=1000000"), "")?;
+    until(&describe(&cluster, "--members"), |lines| {
+        let has = |assignment| lines.iter().any(|line| line.trim_end().ends_with(assignment));
+        has("orders:0") && has("orders:1")
+    })?;
+    send("after")?;
+    acknowledged()?;
+    worker.terminate();
+    let ended = worker.finish(PATIENCE)?;
+    ensure!(ended.output == ["before-0", "before-0", "after-0", "after-0"], "{ended:?}");
+    ensure!(!ended.text().contains("Acknowledgement failed"), "{ended:?}");
+    Ok(())
 }
 
 fn new_leader() -> Result<()> {
