@@ -15,17 +15,26 @@ pub type Results<K, T> = BTreeMap<K, Result<T, ClientError>>;
 /// Gives each of the `keys` its result from a response, or the error of the whole request. One that the response omits has failed.
 pub(crate) fn results_for<K: Ord, T>(
     keys: impl IntoIterator<Item = K>,
-    mut answered: Result<Results<K, T>, ClientError>,
+    answered: Result<Results<K, T>, ClientError>,
 ) -> Results<K, T> {
-    let keys: BTreeSet<K> = keys.into_iter().collect();
-    let results = keys.into_iter().map(|key| {
-        let result = match &mut answered {
-            Ok(answered) => answered.remove(&key).unwrap_or_else(|| Err(unanswered())),
-            Err(error) => Err(error.clone()),
-        };
-        (key, result)
-    });
-    results.collect()
+    let (answered, error) = match answered {
+        Ok(answered) => (answered, unanswered()),
+        Err(error) => (Results::new(), error),
+    };
+    let mut results = map_of(keys.into_iter().map(|key| (key, Err(error.clone()))));
+    for (key, answer) in answered {
+        if let Some(result) = results.get_mut(&key) {
+            *result = answer;
+        }
+    }
+    results
+}
+
+/// Like `collect`, for generic functions. That would compile a sorting algorithm for each of their callers.
+pub(crate) fn map_of<K: Ord, V>(entries: impl IntoIterator<Item = (K, V)>) -> BTreeMap<K, V> {
+    let mut map = BTreeMap::new();
+    map.extend(entries);
+    map
 }
 
 /// Asks the node of each key, all nodes at once. `locate` names the nodes, and is called again for the keys with transient errors

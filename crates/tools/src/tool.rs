@@ -1,6 +1,7 @@
 //! What all tools share: how they end and connect.
 
 use std::io::{IsTerminal, Write};
+use std::pin::{Pin, pin};
 use std::process::ExitCode;
 
 use dohle_client::{Admin, ClientError, Cluster, Properties, PropertyError};
@@ -200,5 +201,12 @@ pub(crate) fn log_time() -> String {
 
 /// Runs a future to its end.
 pub(crate) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(future)
+    /// Not generic, so that the runtime's scheduler is compiled once instead of for each tool.
+    fn run(future: Pin<&mut dyn Future<Output = ()>>) -> std::io::Result<()> {
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(future);
+        Ok(())
+    }
+    let (mut result, future) = (None, Box::pin(future));
+    run(pin!(async { result = Some(future.await) }))?;
+    result.expect("the future has ended")
 }

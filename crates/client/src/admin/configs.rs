@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use super::{Admin, Execution, Results};
 use crate::cluster::{Cluster, Endpoint, Route};
 use crate::errors::ClientError;
-use crate::scatter::results_for;
+use crate::scatter::{map_of, results_for};
 
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -249,11 +249,11 @@ async fn ask_for_resources<Q: Request, T>(
     let calls = by_route.into_iter().map(|(route, resources)| async move {
         let answered = cluster.call(route, &request(&resources)).await.map(read).map(|mut results| {
             let take = |it: &ConfigResource| Some((it.clone(), results.remove(&(it.kind as i8, it.name.clone()))?));
-            resources.iter().filter_map(take).collect()
+            map_of(resources.iter().filter_map(take))
         });
         results_for(resources, answered)
     });
-    join_all(calls).await.into_iter().flatten().collect()
+    map_of(join_all(calls).await.into_iter().flatten())
 }
 
 fn entry(described: DescribeConfigsResourceResult) -> ConfigEntry {

@@ -129,7 +129,11 @@ impl Admin {
 /// # Errors
 /// That of the first item that has failed.
 pub fn all<K: Ord, T>(results: Results<K, T>) -> Result<BTreeMap<K, T>, ClientError> {
-    results.into_iter().map(|(key, result)| Ok((key, result?))).collect()
+    let mut values = BTreeMap::new();
+    for (key, result) in results {
+        values.insert(key, result?);
+    }
+    Ok(values)
 }
 
 /// The result of a call about one item.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Admin, ConfigChanges, ConfigResource, ConfigResourceType, Execution, Reassignments, Replicas, all};
 use crate::errors::ClientError;
 use crate::fetcher::PartitionName;
+use crate::scatter::map_of;
 
 /// For the sending and for the receiving side.
 const RATES: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
@@ -93,5 +94,5 @@ fn same_changes(
 ) -> BTreeMap<ConfigResource, ConfigChanges> {
     let value = value.map(|value| value.to_string());
     let changes: ConfigChanges = settings.iter().map(|name| ((*name).to_owned(), value.clone())).collect();
-    names.into_iter().map(|name| (kind.named(name), changes.clone())).collect()
+    map_of(names.into_iter().map(|name| (kind.named(name), changes.clone())))
 }

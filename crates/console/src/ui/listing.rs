@@ -55,8 +55,25 @@ impl Listing {
 
     /// Sorts in the chosen direction, given the ascending comparison. Equal items keep their order.
     pub(crate) fn sort<T>(&self, items: &mut [T], ascending: impl Fn(&T, &T) -> Ordering) {
-        let is_descending = self.is_descending();
-        items.sort_by(|left, right| if is_descending { ascending(right, left) } else { ascending(left, right) });
+        let mut places = self.places(items.len(), &|left, right| ascending(&items[left], &items[right]));
+        for index in 0..items.len() {
+            while places[index] != index {
+                let place = places[index];
+                items.swap(index, place);
+                places.swap(index, place);
+            }
+        }
+    }
+
+    /// The place of each of so many items in the chosen order. Not generic, so that sorting is compiled once instead of for each page.
+    fn places(&self, count: usize, ascending: &dyn Fn(usize, usize) -> Ordering) -> Vec<usize> {
+        let (mut order, is_descending) = (Vec::from_iter(0..count), self.is_descending());
+        order.sort_by(|&left, &right| if is_descending { ascending(right, left) } else { ascending(left, right) });
+        let mut places = vec![0; count];
+        for (place, index) in order.into_iter().enumerate() {
+            places[index] = place;
+        }
+        places
     }
 
     /// Returns the items of the chosen page, or of the last one if the list has become shorter.

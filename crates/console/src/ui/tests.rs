@@ -63,6 +63,17 @@ fn numbers(query: &[(&str, &str)]) -> (Vec<u32>, String) {
 }
 
 #[test]
+fn equal_items_keep_their_order_in_both_directions() {
+    let sorted = |order| {
+        let (url, mut items) = (Url::root("").with("sort", order), ["c1", "a1", "d1", "b1", "a2", "c2", "b2"]);
+        Listing::new(&url, "name").sort(&mut items, |left, right| left[..1].cmp(&right[..1]));
+        items
+    };
+    assert_eq!(sorted("name"), ["a1", "a2", "b1", "b2", "c1", "c2", "d1"]);
+    assert_eq!(sorted("-name"), ["d1", "c1", "c2", "b1", "b2", "a1", "a2"]);
+}
+
+#[test]
 fn table_searches_sorts_and_pages_and_its_links_keep_the_other_parameters() {
     let (rows, markup) = numbers(&[("view", "a b"), ("sort", "-value"), ("page", "2")]);
     assert_eq!(rows, (20..70).rev().collect::<Vec<_>>());

@@ -16,7 +16,10 @@ impl Node {
     }
 
     pub(super) fn directory(children: impl IntoIterator<Item = (impl ToString, Self)>) -> Self {
-        Self::Directory(children.into_iter().map(|(name, node)| (name.to_string(), node)).collect())
+        // `collect` would compile a sorting algorithm for each caller.
+        let mut by_name = BTreeMap::new();
+        by_name.extend(children.into_iter().map(|(name, node)| (name.to_string(), node)));
+        Self::Directory(by_name)
     }
 
     /// In the order of their names. A text has none.
