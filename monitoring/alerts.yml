@@ -61,6 +61,11 @@ groups:
         for: 10m
         annotations:
           summary: "{{ $labels.instance }} has little CPU time left for more clients"
+      - alert: MemoryBudgetRunningLow
+        expr: dohle_memory_budget_used_ratio > 0.8
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} has used {{ $value | humanizePercentage }} of its memory for {{ $labels.budget }}"
       - alert: FilesRunningLow
         expr: process_open_fds / process_max_fds > 0.8
         for: 5m

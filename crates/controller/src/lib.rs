@@ -47,6 +47,6 @@ pub use controller::{Controller, ControllerSettings};
 pub use decision::Requester;
 pub use delegation_tokens::named_owner;
 pub use own_settings::{BalanceSettings, safe_shutdown_timeout};
-pub use partition_budget::partition_budget_feature;
+pub use partition_budget::{partition_budget_feature, partition_budget_use};
 pub use safe_stop::{VoterContact, partitions_in_need};
 pub use update_features::QuorumKind;

@@ -27,6 +27,14 @@ pub fn partition_budget_feature(config: &ServerConfig) -> Option<(&'static str, 
     Some((PARTITIONS_MIB, FeatureRange { min: 0, max }))
 }
 
+/// The bytes that the topics of `image` take on the broker with this `config`, and those that they may take. `None` if its memory has
+/// no limit. Looks at every partition.
+#[must_use]
+pub fn partition_budget_use(config: &ServerConfig, image: &Image) -> Option<(usize, usize)> {
+    let budget_bytes = own_budget_mib(config)? << 20;
+    Some((Footprint::of(image).broker_bytes(config.node_id), budget_bytes))
+}
+
 fn own_budget_mib(config: &ServerConfig) -> Option<usize> {
     config.memory_budget().map(|budget| budget.partitions_bytes >> 20)
 }

@@ -81,6 +81,12 @@ impl ProducerBudget {
         self.used_bytes.load(Ordering::Relaxed)
     }
 
+    /// The use above which leaders refuse new producers, in bytes.
+    #[must_use]
+    pub fn admission_limit_bytes(&self) -> usize {
+        self.limit_bytes / 8 * 7
+    }
+
     /// Records that a log which used `before` bytes now uses `after`.
     pub(crate) fn change(&self, before: usize, after: usize) {
         self.used_bytes.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
@@ -107,7 +113,7 @@ impl ProducerBudget {
     }
 
     pub(crate) fn has_room_for_producers(&self) -> bool {
-        self.bytes_above(7) == 0
+        self.used_bytes() <= self.admission_limit_bytes()
     }
 
     pub(crate) fn has_room_for_refusals(&self) -> bool {

@@ -341,7 +341,9 @@ impl ReplicaManager {
         self.producer_id_expiration_ms.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn producer_budget(&self) -> Option<&Arc<ProducerBudget>> {
+    /// The memory for the state of producers. `None` without a limit.
+    #[must_use]
+    pub fn producer_budget(&self) -> Option<&Arc<ProducerBudget>> {
         self.producer_budget.as_ref()
     }
 

@@ -187,7 +187,8 @@ fn every_panel_and_alert_finds_data(program: &Path) -> Result<()> {
     for (id, port) in (1..).zip(ports) {
         builder = builder.node(id, |node| node.set(&format!("monitoring.listener=127.0.0.1:{port}")));
     }
-    let mut nodes = builder.start()?;
+    // Only a node with a limit has budgets.
+    let mut nodes = builder.node(1, |node| node.set("memory.limit.bytes=1073741824")).start()?;
     let observer = Observer::new(&nodes.bootstrap())?;
     observer.create_topic("orders", 3, &[])?;
     observer.send_numbered("orders", 1, "order", 7)?;

@@ -16,9 +16,14 @@ use libtest_mimic::{Completion, Trial};
 use crate::stage::trial_with_brokers;
 
 pub(crate) fn trials() -> Vec<Trial> {
-    vec![trial_with_brokers("monitoring::metrics_show_the_state_of_a_node", || {
-        metrics_show_the_state_of_a_node().map(|()| Completion::Completed)
-    })]
+    vec![
+        trial_with_brokers("monitoring::metrics_show_the_state_of_a_node", || {
+            metrics_show_the_state_of_a_node().map(|()| Completion::Completed)
+        }),
+        trial_with_brokers("monitoring::metrics_show_the_use_of_memory_budgets", || {
+            metrics_show_the_use_of_memory_budgets().map(|()| Completion::Completed)
+        }),
+    ]
 }
 
 /// Returns the status line and the body.
@@ -35,7 +40,7 @@ pub(crate) fn get(port: u16, path: &str) -> Result<(String, String)> {
 fn metrics_show_the_state_of_a_node() -> Result<()> {
     let port = free_port();
     let listener = format!("monitoring.listener=127.0.0.1:{port}");
-    let broker = Broker::start(BrokerOptions::with(&[&listener]))?;
+    let broker = Broker::start(BrokerOptions::with(&[&listener, "memory.limit.bytes=-1"]))?;
     broker.wait_for_log(&["ready"])?;
     ensure!(get(port, "/health/live")?.0.ends_with("200 OK"));
     ensure!(get(port, "/health/ready")?.0.ends_with("200 OK"));
@@ -59,6 +64,7 @@ fn metrics_show_the_state_of_a_node() -> Result<()> {
     for (name, value) in expected {
         ensure!(samples.get(name) == Some(&value), "{name} is {:?}, not {value}", samples.get(name));
     }
+    ensure!(!text.contains("dohle_memory_budget_used_ratio{"), "a node without a limit has budgets");
     let page = fs::read_to_string(package_folder().join("../docs/metrics.md"))?;
     for sample in samples.keys() {
         let name = sample.split('{').next().unwrap_or_default();
@@ -72,5 +78,29 @@ fn metrics_show_the_state_of_a_node() -> Result<()> {
     let second = Broker::start(BrokerOptions::with(&[&listener]))?;
     second.wait_for_log(&["WARN", "monitoring.listener"])?;
     second.wait_for_log(&["ready"])?;
+    Ok(())
+}
+
+fn metrics_show_the_use_of_memory_budgets() -> Result<()> {
+    let port = free_port();
+    let listener = format!("monitoring.listener=127.0.0.1:{port}");
+    let broker = Broker::start(BrokerOptions::with(&[&listener, "memory.limit.bytes=67108864"]))?;
+    broker.wait_for_log(&["ready"])?;
+    let used = |budget: &str| -> Result<f64> {
+        let (name, text) =
+            (format!("dohle_memory_budget_used_ratio{{budget=\"{budget}\"}} "), get(port, "/metrics")?.1);
+        Ok(text.lines().find_map(|line| line.strip_prefix(&name)).context(name)?.parse()?)
+    };
+    for budget in ["partitions", "coordinators", "producers"] {
+        ensure!(used(budget)? < f64::EPSILON, "an empty node uses its budget for {budget}");
+    }
+    let observer = Observer::new(&broker.bootstrap())?;
+    observer.create_topic("orders", 500, &[])?;
+    let first = used("partitions")?;
+    ensure!((0.2..0.5).contains(&first), "{first}");
+    // What would take the ratio beyond 1 is refused.
+    ensure!(observer.create_topic("payments", 2000, &[]).is_err());
+    observer.commit("billing", "orders", &[(1, 5, "")])?;
+    ensure!(used("coordinators")? > 0.0 && used("partitions")? > first);
     Ok(())
 }

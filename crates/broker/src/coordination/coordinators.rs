@@ -36,6 +36,8 @@ pub(crate) struct Coordinators {
     pub(crate) groups: GroupCoordinator,
     pub(crate) transactions: TransactionCoordinator,
     pub(crate) shares: ShareCoordinator,
+    /// The memory that they share. `None` without a limit.
+    pub(crate) budget: Option<Arc<CoordinatorBudget>>,
     replicas: Arc<ReplicaManager>,
 }
 
@@ -136,12 +138,12 @@ impl Coordinators {
             dependencies,
         );
         let shares = ShareCoordinator::new(
-            ShareCoordinatorConfig { budget, ..share_coordinator_config(config) },
+            ShareCoordinatorConfig { budget: budget.clone(), ..share_coordinator_config(config) },
             logs(SHARE_GROUP_STATE, codec(config.share_coordinator_state_topic_compression_codec)),
             Arc::new(PublishedTopics(Arc::clone(image))),
             environment.clone(),
         );
-        let coordinators = Self { groups, transactions, shares, replicas: Arc::clone(replicas) };
+        let coordinators = Self { groups, transactions, shares, budget, replicas: Arc::clone(replicas) };
         for (name, shards) in coordinators.by_topic() {
             if let Some(topic) = image.load().topic(name) {
                 coordinators.lead(shards, config.node_id, topic);

@@ -143,6 +143,7 @@ impl NodeMonitor {
             partitions::traffic(values, &state.replicas);
             partitions::directories(values, &state.replicas);
             partitions::compaction(values, &state.replicas);
+            memory::budgets(values, &image, state);
             share_groups::add_deliveries(values, state);
             telemetry::add_telemetry(values, state);
             values.by_label(&EXPORTER, [(env!("CARGO_PKG_VERSION"), 1)]);
