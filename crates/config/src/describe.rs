@@ -256,7 +256,10 @@ pub fn describe_client_metrics(
 
 /// The broker property with this name, ignoring a listener prefix.
 fn find_broker_property(name: &str) -> Option<&'static Property> {
-    properties().find(Scope::Broker, name).or_else(|| find_dynamic(name)).or_else(|| listener_property(name))
+    let of_kafka = properties().find(Scope::Broker, name).or_else(|| find_dynamic(name));
+    // Dohle's texts are hidden like unknown ones, because some are URLs that may contain a password.
+    let is_plain = |it: &&Property| matches!(it.config_type, ConfigType::Boolean | ConfigType::Int | ConfigType::Long);
+    of_kafka.or_else(|| listener_property(name)).or_else(|| properties().find(Scope::Dohle, name).filter(is_plain))
 }
 
 fn value_of(property: Option<&Property>, text: &str) -> Value {

@@ -46,7 +46,8 @@ pub(crate) fn find_dynamic(name: &str) -> Option<&'static Property> {
 
 /// Whether a property is known and requires a restart. False for unknown names.
 pub(crate) fn is_read_only(name: &str) -> bool {
-    properties().find(Scope::Broker, name).is_some_and(|property| property.update_mode == UpdateMode::ReadOnly)
+    let mut found = [Scope::Broker, Scope::Dohle].into_iter().filter_map(|scope| properties().find(scope, name));
+    found.any(|property| property.update_mode == UpdateMode::ReadOnly)
 }
 
 /// Whether a property can only be set for a single listener.

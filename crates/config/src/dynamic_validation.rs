@@ -252,6 +252,17 @@ mod tests {
     const WRAPPED: &str = "Invalid value org.apache.kafka.common.config.ConfigException: ";
     const WRAPPED_END: &str = " for configuration Invalid dynamic configuration";
 
+    #[test]
+    fn settings_of_dohle_that_need_a_restart_are_refused_and_stored_ones_are_ignored() {
+        for (name, value) in [("memory.limit.bytes", "1073741824"), ("auto.balance.enable", "true")] {
+            let settings = map(&[(name, value)]);
+            let refusal = validate_dynamic_settings(&server(), Layer::Broker, &settings).unwrap_err();
+            assert_eq!(refusal, format!("Cannot update these configs dynamically: [{name}]"));
+            let (layers, ignored) = crate::DynamicLayers::of_stored(settings, BTreeMap::new());
+            assert!(layers.is_empty() && ignored[0].ends_with("only be changed with a restart"), "{ignored:?}");
+        }
+    }
+
     /// Responses of a Kafka 4.3.1 broker to IncrementalAlterConfigs.
     #[test]
     fn errors_are_kafkas_word_for_word() {

@@ -30,6 +30,15 @@ fn show(described: &[DescribedConfig], name: &str) -> String {
     )
 }
 
+#[test]
+fn numbers_and_switches_of_dohle_are_described_and_its_texts_are_hidden() {
+    let settings = "memory.limit.bytes=268435456\nconsole.schema.registry.url=http://name:secret@registry";
+    let described = describe_broker(&server(settings), None, true, false);
+    assert_eq!(show(&described, "memory.limit.bytes"), "268435456 4 LONG ro 4:memory.limit.bytes=268435456");
+    let url = show(&described, "console.schema.registry.url");
+    assert!(url.contains("sensitive") && !url.contains("secret"), "{url}");
+}
+
 /// Responses of a Kafka 4.3.1 broker.
 #[test]
 fn topic_descriptions() {
