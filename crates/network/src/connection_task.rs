@@ -391,6 +391,10 @@ impl<S: Service> ConnectionTask<S> {
             self.pending.clear();
             self.pending_bytes = 0;
         }
+        // The log of the metadata is replicated, too, but has its own place in the times of requests.
+        let api_key = request.head.api_key;
+        response.is_replication |=
+            api_key == Some(ApiKey::FollowMetadata.code()) || api_key == Some(ApiKey::Consensus.code());
         self.output.push_response(response);
     }
 

@@ -69,6 +69,8 @@ pub(crate) struct Output {
     pub(crate) cuts_parts: bool,
     /// What the stream has not taken of the last write. The next one must not be shorter, because TLS may have encrypted it.
     offered_bytes: usize,
+    /// Whether all responses since the output was last empty are for replication.
+    is_replication: bool,
     disk: DiskAccess,
 }
 
@@ -87,9 +89,10 @@ impl Output {
         self.memory_bytes
     }
 
-    /// Whether the last response with records was for a follower.
+    /// Whether the last response with records was for a follower, or all that is being sent is. The first response of a follower's
+    /// session lists all its partitions, so it can be large before there are any records.
     pub(crate) fn serves_follower(&self) -> bool {
-        self.disk.serves_follower
+        self.disk.serves_follower || self.is_replication
     }
 
     pub(crate) fn push(&mut self, first: Bytes, rest: Vec<ResponsePart>) {
@@ -106,7 +109,8 @@ impl Output {
     }
 
     pub(crate) fn push_response(&mut self, response: Response) {
-        // Only records count: any client can claim to be a follower in a fetch that is refused.
+        self.is_replication = response.is_replication && (self.is_replication || self.is_empty());
+        // Only records count beyond their own response: any client can claim to be a follower in a fetch that is refused.
         if !response.rest.is_empty() {
             self.disk.serves_follower = response.is_replication;
         }
@@ -341,9 +345,31 @@ mod tests {
         let responses = [Response::default().for_replication(), with_records().for_replication(), with_records()];
         let lines = responses.map(|response| {
             output.push_response(response);
-            output.serves_follower()
+            output.disk.serves_follower
         });
         assert_eq!(lines, [false, true, false]);
+    }
+
+    #[test]
+    fn response_without_records_serves_a_follower_only_on_its_own() {
+        let client = || Response { first: Bytes::from_static(b"r"), ..Response::default() };
+        let follower = || client().for_replication();
+        let mut output = Output::default();
+        let mut serves = |responses: Vec<Response>| {
+            responses.into_iter().for_each(|response| output.push_response(response));
+            let serves = output.serves_follower();
+            let mut stream = Taking { bytes_max: usize::MAX, taken: Vec::new(), parts: Vec::new() };
+            assert!(output.poll_send(&mut stream, &mut Context::from_waker(std::task::Waker::noop())).is_ready());
+            serves
+        };
+        let turns = [
+            vec![follower()],
+            vec![client()],
+            vec![client(), follower()],
+            vec![follower(), client()],
+            vec![follower()],
+        ];
+        assert_eq!(turns.map(&mut serves), [true, false, false, false, true]);
     }
 
     #[test]
