@@ -61,6 +61,15 @@ pub(crate) enum Advance {
     Ended(Ending),
 }
 
+/// What a fetch leaves to do. It takes time but no memory, so other jobs may fetch meanwhile.
+#[derive(Default)]
+struct Setbacks {
+    /// The partitions that no longer have the offset that was asked for.
+    out_of_range: Vec<(i32, ClientError)>,
+    /// Whether to back off before the next fetch.
+    must_wait: bool,
+}
+
 /// A scan under way. It reads up to the end offsets that the partitions had at its start.
 pub(crate) struct Scan {
     pub(crate) selector: Selector,
@@ -169,12 +178,19 @@ impl Scan {
             Some(Step::Fetch(positions)) => {
                 let budget = Arc::clone(&self.selector.budget);
                 let turn = budget.turn_to_fetch().await;
-                self.fetch(&positions).await?;
+                let Setbacks { out_of_range, must_wait } = self.fetch(&positions).await?;
                 // The turn must not last beyond this call, after which the job may wait for its viewer.
                 if turn.is_some()
                     && let Some(Step::Unpack(partition, batch, offsets)) = self.merge.step_to_unpack()
                 {
                     self.unpack(partition, &batch, offsets).await;
+                }
+                drop(turn);
+                if !out_of_range.is_empty() {
+                    self.skip_deleted(out_of_range).await?;
+                }
+                if must_wait {
+                    sleep(RETRY_BACKOFF).await;
                 }
             }
             Some(Step::Unpack(partition, batch, offsets)) => self.unpack(partition, &batch, offsets).await,
@@ -249,11 +265,14 @@ impl Scan {
         }
     }
 
-    async fn fetch(&mut self, positions: &[FetchPosition]) -> Result<(), ClientError> {
+    async fn fetch(&mut self, positions: &[FetchPosition]) -> Result<Setbacks, ClientError> {
         let asked = Instant::now();
         let results = match self.reader.fetch(positions, Duration::ZERO).await {
             Ok(results) => results,
-            Err(error) => return self.merge.partitions().into_iter().try_for_each(|it| self.abandon(it, &error)),
+            Err(error) => {
+                self.merge.partitions().into_iter().try_for_each(|it| self.abandon(it, &error))?;
+                return Ok(Setbacks::default());
+            }
         };
         let is_throttled = is_throttled(&results);
         self.selector.findings.is_throttled |= is_throttled;
@@ -285,13 +304,7 @@ impl Scan {
                 }
             }
         }
-        if !out_of_range.is_empty() {
-            self.skip_deleted(out_of_range).await?;
-        }
-        if must_wait {
-            sleep(RETRY_BACKOFF).await;
-        }
-        Ok(())
+        Ok(Setbacks { out_of_range, must_wait })
     }
 
     /// Goes on behind the records that retention has deleted meanwhile.

@@ -176,6 +176,8 @@ impl Tail {
                 None => {}
             }
         }
+        // The batches are gone, so other jobs need not wait for these lookups.
+        drop(turn);
         self.reset(&out_of_range).await;
         let pause = Duration::from_millis(fetched_bytes.max(round.size_bytes) as u64 / BYTES_PER_MILLISECOND_MAX);
         self.next_round = self.next_round.max(Instant::now() + pause);
