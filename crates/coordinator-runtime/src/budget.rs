@@ -15,7 +15,7 @@ const UNMEASURED_DIVISOR: usize = 16;
 const MEASURED_BYTES_PER_SECOND: usize = 32 << 20;
 
 /// What memory is needed for. The later kinds may exceed the budget, so that a flood of the earlier ones does not stop them. If
-/// more than the budget was loaded, that amount takes its place for them.
+/// more than the budget was loaded, their reserves lie on top of that amount.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Growth {
     /// A new group or transactional id, or more offsets from outside a group. It must fit into the budget.
@@ -118,7 +118,9 @@ impl CoordinatorBudget {
 
     /// Lets the base follow the use down, as far as the budget.
     fn lower_base(&self) {
-        self.base_bytes.fetch_min(self.used_bytes().max(self.budget_bytes), Ordering::Relaxed);
+        // The use is read after the base, and again if that has changed. An earlier figure could undo the load of another shard for good.
+        let lower = |base: usize| Some(self.used_bytes().max(self.budget_bytes)).filter(|lowered| *lowered < base);
+        let _ = self.base_bytes.fetch_update(Ordering::Relaxed, Ordering::Acquire, lower);
     }
 
     fn warn(&self, topic: &str, now: Instant) {
@@ -153,7 +155,7 @@ impl Meter {
     pub(crate) fn new(budget: Arc<CoordinatorBudget>, measured_bytes: usize) -> Self {
         budget.used_bytes.fetch_add(measured_bytes, Ordering::Relaxed);
         // Only by the size of this shard, so that a load does not renew the reserves that the others have used up.
-        budget.base_bytes.fetch_add(measured_bytes, Ordering::Relaxed);
+        budget.base_bytes.fetch_add(measured_bytes, Ordering::Release);
         budget.lower_base();
         Self { budget, loaded_bytes: measured_bytes, measured_bytes, unmeasured_bytes: 0, due_at: None }
     }
