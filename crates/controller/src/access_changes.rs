@@ -134,22 +134,30 @@ pub(crate) fn delete_acls(context: &Context<'_>, request: &DeleteAclsRequest) ->
     let acls = context.image.acls();
     let mut removed: BTreeMap<Uuid, &Acl> = BTreeMap::new();
     let mut results = Vec::with_capacity(request.filters.len());
-    for filter in &request.filters {
-        let filter = acl_filter(filter);
-        let selected: Vec<(Uuid, &Acl)> = acls.iter().filter(|(_, acl)| filter.matches(acl)).collect();
-        let matching_acls = selected.iter().map(|(_, acl)| described(acl)).collect();
-        removed.extend(selected);
-        results.push(DeleteAclsFilterResult { error_code: ErrorCode::None.code(), error_message: None, matching_acls });
-    }
-    if removed.len() > RECORDS_MAX {
-        let message = format!("Cannot remove more than {RECORDS_MAX} acls in a single delete operation.");
+    let refuse = |message: String| {
         let refused = DeleteAclsFilterResult {
             error_code: ErrorCode::InvalidRequest.code(),
             error_message: Some(message),
             matching_acls: Vec::new(),
         };
         let filter_results = vec![refused; request.filters.len()];
-        return Decision::unchanged(DeleteAclsResponse { filter_results, ..Default::default() });
+        Decision::unchanged(DeleteAclsResponse { filter_results, ..Default::default() })
+    };
+    // The response lists an ACL for each filter that matches it.
+    let (is_memory_limited, mut match_count) = (context.config.memory_budget().is_some(), 0);
+    for filter in &request.filters {
+        let filter = acl_filter(filter);
+        let selected: Vec<(Uuid, &Acl)> = acls.iter().filter(|(_, acl)| filter.matches(acl)).collect();
+        let matching_acls = selected.iter().map(|(_, acl)| described(acl)).collect();
+        match_count += selected.len();
+        removed.extend(selected);
+        if is_memory_limited && match_count - removed.len() > RECORDS_MAX {
+            return refuse("The filters match the same acls too often for memory.limit.bytes.".to_owned());
+        }
+        results.push(DeleteAclsFilterResult { error_code: ErrorCode::None.code(), error_message: None, matching_acls });
+    }
+    if removed.len() > RECORDS_MAX {
+        return refuse(format!("Cannot remove more than {RECORDS_MAX} acls in a single delete operation."));
     }
     for acl in removed.values() {
         tracing::info!(

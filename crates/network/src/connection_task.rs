@@ -673,6 +673,11 @@ fn may_have_large_response(head: FrameHead) -> bool {
                 | ApiKey::ListGroups
                 | ApiKey::DescribeGroups
                 | ApiKey::ConsumerGroupDescribe
+                | ApiKey::ShareGroupDescribe
+                | ApiKey::StreamsGroupDescribe
+                | ApiKey::DescribeShareGroupOffsets
+                | ApiKey::DescribeProducers
+                | ApiKey::DescribeTransactions
                 | ApiKey::ListTransactions
         )
     )

@@ -46,12 +46,13 @@ pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: AlterReplicaLogDirsRequest,
 ) -> Answer<AlterReplicaLogDirsResponse> {
-    let mut wanted: BTreeMap<(String, i32), Arc<str>> = BTreeMap::new();
+    let mut wanted: BTreeMap<(Arc<str>, i32), Arc<str>> = BTreeMap::new();
     for directory in request.dirs {
         let path: Arc<str> = directory.path.into();
         for topic in directory.topics {
+            let name: Arc<str> = topic.name.into();
             for index in topic.partitions {
-                wanted.insert((topic.name.clone(), index), Arc::clone(&path));
+                wanted.insert((Arc::clone(&name), index), Arc::clone(&path));
             }
         }
     }
@@ -66,9 +67,10 @@ pub(crate) async fn handle(
             Err(error) => error,
         };
         let partition = AlterReplicaLogDirPartitionResult { partition_index, error_code: error.code() };
-        match results.last_mut().filter(|last| last.topic_name == topic) {
+        match results.last_mut().filter(|last| *last.topic_name == *topic) {
             Some(last) => last.partitions.push(partition),
-            None => results.push(AlterReplicaLogDirTopicResult { topic_name: topic, partitions: vec![partition] }),
+            None => results
+                .push(AlterReplicaLogDirTopicResult { topic_name: topic.to_string(), partitions: vec![partition] }),
         }
     }
     let response = AlterReplicaLogDirsResponse { results, ..AlterReplicaLogDirsResponse::default() };

@@ -39,7 +39,7 @@ impl Api for DeleteRecordsRequest {
 const HIGH_WATERMARK: i64 = -1;
 
 /// A partition by topic and index.
-type PartitionKey = (String, i32);
+type PartitionKey = (TopicName, i32);
 
 /// Returns one result per partition. If a partition is named more than once, the last offset counts. Responds when all
 /// live replicas have deleted the records, or after the request's timeout.
@@ -50,8 +50,10 @@ pub(crate) async fn handle(
     let deadline = Instant::now() + Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let mut offsets = BTreeMap::new();
     for topic in request.topics {
+        // Shared, because a request may have a long name with many partitions.
+        let name = TopicName::from(topic.name.as_str());
         for partition in topic.partitions {
-            offsets.insert((topic.name.clone(), partition.partition_index), partition.offset);
+            offsets.insert((name.clone(), partition.partition_index), partition.offset);
         }
     }
     let mut answers: BTreeMap<PartitionKey, DeletionResult> = BTreeMap::new();
@@ -79,22 +81,22 @@ pub(crate) async fn handle(
 
 fn find(context: &RequestContext<'_>, (topic, index): &PartitionKey) -> Result<Arc<Partition>, ErrorCode> {
     let index = PartitionIndex(*index);
-    if context.image.topic(topic).and_then(|topic| topic.partition(index)).is_none() {
+    if context.image.topic(topic.as_str()).and_then(|topic| topic.partition(index)).is_none() {
         return Err(ErrorCode::UnknownTopicOrPartition);
     }
-    if TopicName::from(topic.as_str()).is_internal() {
+    if topic.is_internal() {
         return Err(ErrorCode::InvalidTopicException);
     }
-    context.partition(topic, index)
+    context.partition(topic.as_str(), index)
 }
 
 fn respond(answers: BTreeMap<PartitionKey, DeletionResult>) -> DeleteRecordsResponse {
     let mut topics: Vec<DeleteRecordsTopicResult> = Vec::new();
     for ((topic, partition_index), DeletionResult { error, low_watermark }) in answers {
         let partition = DeleteRecordsPartitionResult { partition_index, low_watermark, error_code: error.code() };
-        match topics.last_mut().filter(|last| last.name == topic) {
+        match topics.last_mut().filter(|last| last.name == topic.as_str()) {
             Some(last) => last.partitions.push(partition),
-            None => topics.push(DeleteRecordsTopicResult { name: topic, partitions: vec![partition] }),
+            None => topics.push(DeleteRecordsTopicResult { name: topic.to_string(), partitions: vec![partition] }),
         }
     }
     DeleteRecordsResponse { topics, ..DeleteRecordsResponse::default() }

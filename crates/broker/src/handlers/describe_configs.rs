@@ -1,6 +1,8 @@
 //! DescribeConfigs (API key 32): the settings of topics, of this broker and its loggers, of groups and of client
 //! metrics subscriptions, with their sources (KIP-133, KIP-226, KIP-412, KIP-569, KIP-714, KIP-848).
 
+use std::collections::BTreeSet;
+
 use dohle_config::{
     ConfigSource, ConfigSynonym, ConfigType, DescribedConfig, ServerConfig, describe_broker, describe_broker_default,
     describe_client_metrics, describe_group, describe_topic,
@@ -79,10 +81,13 @@ pub(crate) fn respond(node: &ConfigSources<'_>, request: DescribeConfigsRequest)
         matches!(it.resource_type, TOPIC | BROKER | BROKER_LOGGER | CLIENT_METRICS | GROUP)
     };
     let all_are_known = request.resources.iter().all(is_known);
+    let mut room = node.config.memory_budget().map(|budget| ResponseRoom::new(budget.responses_bytes / 2));
     let describe = |resource: DescribeConfigsResource| {
-        let described = match all_are_known {
-            true => describe(node, &resource, synonyms, documentation),
-            false => Err(invalid(INVALID_REQUEST.to_owned())),
+        let settings = || describe(node, &resource, synonyms, documentation);
+        let described = match (all_are_known, &mut room) {
+            (true, Some(room)) => room.describe(node.image, &resource, settings),
+            (true, None) => settings(),
+            (false, _) => Err(invalid(INVALID_REQUEST.to_owned())),
         };
         let (described, (error, error_message)) = match described {
             Ok(described) => (described, (ErrorCode::None, String::new())),
@@ -100,6 +105,49 @@ pub(crate) fn respond(node: &ConfigSources<'_>, request: DescribeConfigsRequest)
         results: request.resources.into_iter().map(describe).collect(),
         ..DescribeConfigsResponse::default()
     }
+}
+
+/// What one response may still hold on a node with limited memory. Each topic always fits once, because topics have a budget of their
+/// own. Nothing else bounds the rest: a request may repeat a resource, and any name of a group has settings.
+struct ResponseRoom {
+    left_bytes: usize,
+    described_topics: BTreeSet<String>,
+}
+
+impl ResponseRoom {
+    fn new(left_bytes: usize) -> Self {
+        Self { left_bytes, described_topics: BTreeSet::new() }
+    }
+
+    /// Returns the settings of a resource if there is room for them.
+    fn describe(
+        &mut self,
+        image: &Image,
+        resource: &DescribeConfigsResource,
+        settings: impl FnOnce() -> Result<Vec<DescribedConfig>, DescribeConfigError>,
+    ) -> Result<Vec<DescribedConfig>, DescribeConfigError> {
+        let name = &resource.resource_name;
+        if resource.resource_type == TOPIC
+            && (image.topic(name).is_none() || self.described_topics.insert(name.clone()))
+        {
+            return settings();
+        }
+        if self.left_bytes == 0 {
+            return Err(invalid("Too many resources in one request for memory.limit.bytes".to_owned()));
+        }
+        let settings = settings()?;
+        self.left_bytes = self.left_bytes.saturating_sub(settings.iter().map(size_bytes).sum());
+        Ok(settings)
+    }
+}
+
+/// About the memory that a setting takes in a response.
+fn size_bytes(setting: &DescribedConfig) -> usize {
+    let pair = |name: &str, value: Option<&str>| {
+        size_of::<DescribeConfigsResourceResult>() + name.len() + value.map_or(0, str::len)
+    };
+    let synonyms: usize = setting.synonyms.iter().map(|it| pair(&it.name, it.value.as_deref())).sum();
+    pair(&setting.name, setting.value.as_deref()) + synonyms + setting.documentation.map_or(0, str::len)
 }
 
 fn describe(

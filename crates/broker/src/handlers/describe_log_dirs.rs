@@ -1,7 +1,7 @@
 //! DescribeLogDirs (API key 35): the content of each log directory of this broker, and its free space (KIP-113,
 //! KIP-827, KIP-1066).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ impl Api for DescribeLogDirsRequest {
 }
 
 /// The requested partitions. `None` for all.
-type RequestedPartitions = Option<BTreeSet<(String, PartitionIndex)>>;
+type RequestedPartitions = Option<BTreeMap<String, BTreeSet<PartitionIndex>>>;
 
 /// Describes every directory, but only the requested replicas.
 pub(crate) async fn handle(
@@ -36,10 +36,11 @@ pub(crate) async fn handle(
     request: DescribeLogDirsRequest,
 ) -> Answer<DescribeLogDirsResponse> {
     let wanted: RequestedPartitions = request.topics.map(|topics| {
-        let partitions = topics.into_iter().flat_map(|topic| {
-            topic.partitions.into_iter().map(move |index| (topic.topic.clone(), PartitionIndex(index)))
-        });
-        partitions.collect()
+        let mut wanted = BTreeMap::<_, BTreeSet<_>>::new();
+        for topic in topics {
+            wanted.entry(topic.topic).or_default().extend(topic.partitions.into_iter().map(PartitionIndex));
+        }
+        wanted
     });
     let replicas = Arc::clone(&context.broker.replicas);
     Answer::Later(Box::pin(async move {
@@ -77,8 +78,8 @@ fn topics(replicas: Vec<ReplicaDescription>, wanted: &RequestedPartitions) -> Ve
     let mut topics: Vec<DescribeLogDirsTopic> = Vec::new();
     for ReplicaDescription { topic_partition, size_bytes, offset_lag, is_future } in replicas {
         let name = topic_partition.topic.as_str();
-        let key = (name.to_owned(), topic_partition.partition);
-        if wanted.as_ref().is_some_and(|wanted| !wanted.contains(&key)) {
+        let has_partition = |indexes: &BTreeSet<_>| indexes.contains(&topic_partition.partition);
+        if wanted.as_ref().is_some_and(|wanted| !wanted.get(name).is_some_and(has_partition)) {
             continue;
         }
         let partition = DescribeLogDirsPartition {
@@ -89,7 +90,7 @@ fn topics(replicas: Vec<ReplicaDescription>, wanted: &RequestedPartitions) -> Ve
         };
         match topics.last_mut().filter(|last| last.name == name) {
             Some(last) => last.partitions.push(partition),
-            None => topics.push(DescribeLogDirsTopic { name: key.0, partitions: vec![partition] }),
+            None => topics.push(DescribeLogDirsTopic { name: name.to_owned(), partitions: vec![partition] }),
         }
     }
     topics

@@ -16,8 +16,15 @@ use dohle_security::Operation;
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};
 use crate::request::api::{Api, Authorization};
+use crate::request::repeats::PartitionMentions;
 
 impl Api for DescribeProducersRequest {
+    fn limit_repeats(&mut self) {
+        let mut mentions = PartitionMentions::default();
+        self.topics
+            .retain_mut(|topic| mentions.limit(topic.name.clone(), &mut topic.partition_indexes, |index| *index));
+    }
+
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeProducersResponse> {
         let denied: Vec<_> = self.topics.extract_if(.., |topic| !access.topic(Operation::Read, &topic.name)).collect();
         Authorization::partial(move |response: &mut DescribeProducersResponse| {
@@ -62,6 +69,10 @@ fn find(context: &RequestContext<'_>, topic: TopicRequest) -> (String, Vec<Reque
     let topic_error =
         context.image.topic(&topic.name).is_none().then(|| match TopicName::from(topic.name.as_str()).validate() {
             Ok(()) => (ErrorCode::UnknownTopicOrPartition, Some(NOT_HOSTED.to_owned())),
+            // The message quotes the name, and each partition has a copy of it.
+            Err(_) if topic.name.len() > TopicName::LENGTH_MAX && context.connection.is_memory_limited() => {
+                (ErrorCode::InvalidTopicException, None)
+            }
             Err(error) => (ErrorCode::InvalidTopicException, Some(error.to_string())),
         });
     let partition = |index: i32| {

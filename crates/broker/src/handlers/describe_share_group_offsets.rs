@@ -18,6 +18,7 @@ use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};
 use crate::coordination::share_groups::{describe_offsets, without_offset};
 use crate::request::api::{Api, Authorization};
+use crate::request::repeats::Mentions;
 
 /// What a client may not see of one entry of its request.
 enum Denial {
@@ -29,6 +30,12 @@ enum Denial {
 }
 
 impl Api for DescribeShareGroupOffsetsRequest {
+    fn limit_repeats(&mut self) {
+        // The results for named partitions are small.
+        let mut mentions = Mentions::default();
+        self.groups.retain(|group| group.topics.is_some() || mentions.admit(group.group_id.clone()));
+    }
+
     /// A request may name a group twice, so entries of the response are matched by their positions.
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeShareGroupOffsetsResponse> {
         let mut denials = Vec::new();

@@ -8,8 +8,13 @@ use dohle_security::Operation;
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
 use crate::request::api::{Api, Authorization};
+use crate::request::repeats::limit_names;
 
 impl Api for DescribeTransactionsRequest {
+    fn limit_repeats(&mut self) {
+        limit_names(&mut self.transactional_ids);
+    }
+
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeTransactionsResponse> {
         let is_denied = |id: &mut String| !access.transactional_id(Operation::Describe, id);
         let denied: Vec<String> = self.transactional_ids.extract_if(.., is_denied).collect();

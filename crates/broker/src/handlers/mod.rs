@@ -171,6 +171,9 @@ macro_rules! handlers {
             match key {
                 $($request::KEY => {
                     let mut request: $request = decode(context, body)?;
+                    if context.connection.is_memory_limited() {
+                        request.limit_repeats();
+                    }
                     let answer = match context.authorize(&mut request) {
                         Authorization::Allowed => $module::handle(context, request).await,
                         Authorization::Partial(complete) => $module::handle(context, request).await.completed(complete),

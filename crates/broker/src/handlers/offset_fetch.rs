@@ -1,5 +1,7 @@
 //! OffsetFetch (API key 9): returns the committed offsets of a group.
 
+use std::collections::BTreeMap;
+
 use dohle_model::Uuid;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::offset_fetch_request::{OffsetFetchRequestTopic, OffsetFetchRequestTopics};
@@ -13,8 +15,26 @@ use dohle_security::{Operation, ResourceType};
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
 use crate::request::api::{Api, Authorization};
+use crate::request::repeats::{Mentions, PartitionMentions};
 
 impl Api for OffsetFetchRequest {
+    fn limit_repeats(&mut self) {
+        // Each offset has its metadata, so even the result for one partition can be large.
+        if let Some(topics) = &mut self.topics {
+            let mut mentions = PartitionMentions::default();
+            topics.retain_mut(|topic| mentions.limit(topic.name.clone(), &mut topic.partition_indexes, |index| *index));
+        }
+        let (mut whole, mut named) = (Mentions::default(), BTreeMap::<_, PartitionMentions<_>>::new());
+        self.groups.retain_mut(|group| {
+            let Some(topics) = &mut group.topics else { return whole.admit(group.group_id.clone()) };
+            let (mentions, count) = (named.entry(group.group_id.clone()).or_default(), topics.len());
+            topics.retain_mut(|topic| {
+                mentions.limit((topic.name.clone(), topic.topic_id), &mut topic.partition_indexes, |index| *index)
+            });
+            count == 0 || !topics.is_empty()
+        });
+    }
+
     fn authorize(&mut self, access: &Access, version: i16) -> Authorization<OffsetFetchResponse> {
         authorize_groups(self, access, version)
     }

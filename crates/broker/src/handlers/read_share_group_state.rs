@@ -7,8 +7,14 @@ use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
 use crate::coordination::share_state::operations::StateRead;
 use crate::request::api::{Api, Authorization};
+use crate::request::repeats::PartitionMentions;
 
 impl Api for ReadShareGroupStateRequest {
+    fn limit_repeats(&mut self) {
+        let mut mentions = PartitionMentions::default();
+        self.topics.retain_mut(|topic| mentions.limit(topic.topic_id, &mut topic.partitions, |it| it.partition));
+    }
+
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<ReadShareGroupStateResponse> {
         share_group_state::authorize(self, access)
     }

@@ -12,8 +12,13 @@ use super::authorized_operations::GROUP_OPERATIONS;
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
 use crate::request::api::{Api, Authorization};
+use crate::request::repeats::limit_names;
 
 impl Api for ShareGroupDescribeRequest {
+    fn limit_repeats(&mut self) {
+        limit_names(&mut self.group_ids);
+    }
+
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<ShareGroupDescribeResponse> {
         let denied: Vec<String> = self.group_ids.extract_if(.., |id| !access.group(Operation::Describe, id)).collect();
         let access = access.clone();

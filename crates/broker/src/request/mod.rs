@@ -5,4 +5,5 @@ pub(crate) mod context;
 pub(crate) mod controller_context;
 pub(crate) mod errors;
 pub(crate) mod metering;
+pub(crate) mod repeats;
 pub(crate) mod response;

@@ -3,8 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use dohle_metadata::config_resource_type::{GROUP as GROUP_RESOURCE, TOPIC as TOPIC_RESOURCE};
 use dohle_model::Uuid;
 use dohle_protocol::messages::create_acls_request::AclCreation;
+use dohle_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use dohle_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use dohle_protocol::messages::describe_producers_request::TopicRequest;
 use dohle_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use dohle_protocol::messages::*;
 use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, Writer};
@@ -278,4 +282,122 @@ fn each_entry_of_a_repeated_group_gets_the_offsets_that_it_would_get_alone() {
         }
         node.shutdown().await;
     });
+}
+
+/// The settings of a node with and without a memory limit.
+const MEMORY_LIMITS: [(&str, bool); 2] = [("memory.limit.bytes=67108864\n", true), ("memory.limit.bytes=-1\n", false)];
+
+#[test]
+fn only_limited_memory_keeps_repeated_names_from_multiplying_a_response() {
+    use ApiKey::*;
+    for (limit, is_limited) in MEMORY_LIMITS {
+        simulate(3, |mut world: World| async move {
+            world.configure(limit);
+            let node = world.start().await;
+            let mut client = world.connect();
+            let topic_id = prepare(&mut client).await;
+            let groups = [DescribeGroups, ConsumerGroupDescribe, ShareGroupDescribe, StreamsGroupDescribe, OffsetFetch];
+            let is_checked = |api| groups.contains(&api) || [DescribeProducers, DescribeTransactions].contains(&api);
+            for (api, min, max) in ADVERTISED.into_iter().filter(|(api, ..)| is_checked(*api)) {
+                for version in min..=max {
+                    let [once, twice, often] =
+                        [1, 2, 50].map(|count| requests(api, version, topic_id, &vec![Entry::Open; count]));
+                    for list in (0..once.len()).filter(|list| once[*list] != twice[*list]) {
+                        let mut sizes = Vec::new();
+                        for bodies in [&once, &twice, &often] {
+                            sizes.push(client.call_raw(api.code(), version, &bodies[list]).await.unwrap().len());
+                        }
+                        let expected = sizes[1] + if is_limited { 0 } else { 48 * (sizes[1] - sizes[0]) };
+                        assert!(
+                            sizes[0] < sizes[1] && sizes[2] == expected,
+                            "{} version {version}: {sizes:?}",
+                            api.name()
+                        );
+                    }
+                }
+            }
+
+            let topic = |name: &str, indexes: &[i32]| TopicRequest {
+                name: name.to_owned(),
+                partition_indexes: indexes.to_vec(),
+            };
+            let topics = vec![topic(TOPIC, &[0, 0, 0]), topic(TOPIC, &[0, 1]), topic(&"x".repeat(9000), &[0])];
+            let response: DescribeProducersResponse =
+                client.call(DescribeProducers, 0, &DescribeProducersRequest { topics }).await.unwrap();
+            let counts: Vec<_> = response.topics.iter().map(|topic| topic.partitions.len()).collect();
+            assert_eq!(counts, if is_limited { [2, 1, 1] } else { [3, 2, 1] });
+            assert_eq!(response.topics[2].partitions[0].error_message.is_none(), is_limited);
+
+            let groups = vec![
+                describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup {
+                    group_id: GROUP.to_owned(),
+                    topics: None
+                };
+                5
+            ];
+            let response: DescribeShareGroupOffsetsResponse =
+                client.call(DescribeShareGroupOffsets, 0, &DescribeShareGroupOffsetsRequest { groups }).await.unwrap();
+            assert_eq!(response.groups.len(), if is_limited { 2 } else { 5 });
+            node.shutdown().await;
+        });
+    }
+}
+
+#[test]
+fn settings_beyond_the_memory_are_refused_but_each_topic_is_described_once() {
+    for (limit, is_limited) in MEMORY_LIMITS {
+        simulate(4, |mut world: World| async move {
+            world.configure(limit);
+            let node = world.start().await;
+            let mut client = world.connect();
+            client.create_topic(TOPIC, 1, &[]).await.unwrap();
+            let resource = |resource_type, resource_name| DescribeConfigsResource {
+                resource_type,
+                resource_name,
+                configuration_keys: None,
+            };
+            let groups = (0..2000).map(|number| resource(GROUP_RESOURCE, format!("group-{number}")));
+            let resources = groups.chain(vec![resource(TOPIC_RESOURCE, TOPIC.to_owned()); 2]).collect();
+            let request = DescribeConfigsRequest { resources, include_synonyms: true, include_documentation: false };
+            let response: DescribeConfigsResponse = client.call(ApiKey::DescribeConfigs, 4, &request).await.unwrap();
+            let results = [100, 1999, 2000, 2001]
+                .map(|at| (response.results[at].error_code, response.results[at].configs.is_empty()));
+            let beyond = if is_limited { (ErrorCode::InvalidRequest.code(), true) } else { (0, false) };
+            assert_eq!(results, [(0, false), beyond, (0, false), beyond]);
+            node.shutdown().await;
+        });
+    }
+}
+
+#[test]
+fn filters_that_match_the_same_acls_too_often_for_the_memory_remove_none() {
+    for (limit, is_limited) in MEMORY_LIMITS {
+        simulate(5, |mut world: World| async move {
+            const ANY: i8 = 1;
+            world.configure(&format!("{AUTHORIZER}super.users=User:ANONYMOUS\n{limit}"));
+            let node = world.start().await;
+            let mut client = world.connect();
+            hide(&mut client).await;
+            let filter = DeleteAclsFilter {
+                resource_type_filter: ANY,
+                resource_name_filter: None,
+                pattern_type_filter: ANY,
+                principal_filter: None,
+                host_filter: None,
+                operation: ANY,
+                permission_type: ANY,
+            };
+            let mut results = Vec::new();
+            for count in [3000, 2] {
+                let request = DeleteAclsRequest { filters: vec![filter.clone(); count] };
+                let response: DeleteAclsResponse = client.call(ApiKey::DeleteAcls, 3, &request).await.unwrap();
+                results.push((response.filter_results[1].error_code, response.filter_results[1].matching_acls.len()));
+            }
+            assert_eq!(
+                results,
+                if is_limited { [(ErrorCode::InvalidRequest.code(), 0), (0, 4)] } else { [(0, 4), (0, 0)] }
+            );
+            node.shutdown().await;
+        });
+    }
 }
