@@ -7,7 +7,7 @@ use dohle_model::{Offset, ProducerEpoch, ProducerId};
 use dohle_protocol::record_batch::BatchHeader;
 
 use crate::partition_log::PartitionLog;
-use crate::producer_budget::{IdleProducers, ProducerBudget, RETRY_MAX_MS, RETRY_MAX_ROUNDS};
+use crate::producer_budget::{IdleProducers, PAST_RETRY_MAX_ROUNDS, ProducerBudget, RETRY_MAX_MS, RETRY_MAX_ROUNDS};
 use crate::producer_state::{ProducerEntry, ProducerStateError, ProducerStates};
 
 /// A producer's entry, its place in a map whose nodes are half full, and what the allocator adds.
@@ -61,6 +61,8 @@ pub(crate) struct ProducerAccount {
     unnoted_refusal_ms: Option<i64>,
     /// The number of producers at which they are sorted again. It grows by a share, which bounds the cost per batch.
     review_at: usize,
+    /// The last offset of the batches that were replayed or caught up on, whose producers have been idle for an unknown time.
+    last_past_offset: Option<Offset>,
     /// The latest time that the log was told, for the replay after a truncation.
     now_ms: i64,
 }
@@ -73,7 +75,15 @@ impl Drop for ProducerAccount {
 
 impl ProducerAccount {
     pub(crate) fn new(budget: Arc<ProducerBudget>, now_ms: i64) -> Self {
-        Self { budget, counted_bytes: 0, refusals: BTreeMap::new(), unnoted_refusal_ms: None, review_at: 0, now_ms }
+        Self {
+            budget,
+            counted_bytes: 0,
+            refusals: BTreeMap::new(),
+            unnoted_refusal_ms: None,
+            review_at: 0,
+            last_past_offset: None,
+            now_ms,
+        }
     }
 
     /// Brings the node's count up to date. Writes to it only if something has changed.
@@ -126,6 +136,17 @@ impl ProducerAccount {
     pub(crate) fn finish_replay(&mut self, producers: &mut ProducerStates) {
         self.review_at = 0;
         self.limit(producers, Batches::Past);
+        self.last_past_offset = producers.entries().filter_map(|(_, entry)| Some(entry.last()?.last_offset)).max();
+    }
+
+    /// Lets the producers of past batches count as long idle if their timestamps say so, and they have had time to retry.
+    fn age_past_producers(&self, producers: &mut ProducerStates, now_ms: i64) {
+        let mut past = earliest_first(producers);
+        past.truncate(past.partition_point(|it| it.last_offset <= self.last_past_offset));
+        for producer_id in idle_by_timestamps(&past, now_ms) {
+            // The current round is still to be counted.
+            producers.raise_idle_rounds(producer_id, PAST_RETRY_MAX_ROUNDS - 1, RETRY_MAX_ROUNDS);
+        }
     }
 
     fn limit(&mut self, producers: &mut ProducerStates, batches: Batches) {
@@ -138,12 +159,13 @@ impl ProducerAccount {
             return;
         }
         let earliest = earliest_first(producers);
-        let before = producers.entries().len();
         if batches == Batches::Past {
             for producer_id in idle_by_timestamps(&earliest, self.now_ms) {
                 producers.set(producer_id, None);
+                self.budget.expired.add(1);
             }
         }
+        let before = producers.entries().len();
         self.count(producers, 0);
         for candidate in &earliest {
             if self.budget.bytes_above_ceiling() == 0 {
@@ -231,6 +253,9 @@ impl PartitionLog {
     pub fn limit_followed_producers(&mut self, is_catching_up: bool, now_ms: i64) {
         if let Some(account) = &mut self.account {
             account.now_ms = now_ms;
+            if is_catching_up {
+                account.last_past_offset = Some(Offset(self.reader.log_end_offset().0 - 1));
+            }
             account.limit(&mut self.producers, if is_catching_up { Batches::Past } else { Batches::Current });
         }
     }
@@ -242,6 +267,9 @@ impl PartitionLog {
         account.refusals.retain(|_, refusal| is_recent(refusal.at_ms, now_ms));
         if account.budget.is_short() {
             self.verifications.expire(now_ms, RETRY_MAX_MS);
+        }
+        if account.last_past_offset.is_some() && account.budget.is_nearly_full() {
+            account.age_past_producers(&mut self.producers, now_ms);
         }
         self.producers.count_idle_round(|rounds| {
             if rounds >= RETRY_MAX_ROUNDS {

@@ -361,6 +361,13 @@ impl ProducerStates {
         }
     }
 
+    /// Lets a producer that has been idle for at least `from` rounds count as idle for at least `to`.
+    pub(crate) fn raise_idle_rounds(&mut self, producer_id: ProducerId, from: u16, to: u16) {
+        if let Some(entry) = self.producers.get_mut(&producer_id).filter(|entry| entry.idle_rounds >= from) {
+            entry.idle_rounds = entry.idle_rounds.max(to);
+        }
+    }
+
     /// Notes that a producer has sent a batch again, and so is not idle.
     pub(crate) fn note_retry(&mut self, producer_id: ProducerId) {
         if let Some(entry) = self.producers.get_mut(&producer_id) {

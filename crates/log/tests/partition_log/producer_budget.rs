@@ -171,13 +171,32 @@ fn verifications_count_and_their_refusal_can_be_retried() {
 #[test]
 fn start_keeps_all_producers_that_fit() {
     let disk = disk(1);
-    Node::on(&disk).flood(0..57);
+    Node::on(&disk).follow(0..57, NOW, false);
     let mut node = Node::on(&disk);
     node.rounds(30);
     assert_eq!((node.ids().len(), node.send(0, 0), node.send(99, 0)), (57, DUPLICATE, REFUSED));
     node.rounds(1);
     assert_eq!(node.send(99, 0), WRITTEN, "the others have had five minutes");
     assert_eq!(node.send(0, 0), DUPLICATE, "a producer that retries is not idle");
+}
+
+#[test]
+fn past_producers_with_old_timestamps_make_room_unless_they_retry_soon() {
+    let restarted = || {
+        let disk = disk(1);
+        Node::on(&disk).flood(0..57);
+        Node::on(&disk)
+    };
+    let mut caught_up = Node::on(&disk(1));
+    caught_up.follow(0..57, HOUR_AGO, true);
+    for mut node in [restarted(), caught_up] {
+        assert_eq!(node.send(1, 1), WRITTEN);
+        node.rounds(2);
+        assert_eq!((node.ids().len(), node.send(0, 0), node.send(99, 0)), (57, DUPLICATE, REFUSED));
+        node.rounds(1);
+        assert_eq!(node.send(99, 0), WRITTEN);
+        assert_eq!((node.send(0, 0), node.send(1, 1), node.send(56, 0)), (DUPLICATE, DUPLICATE, DUPLICATE));
+    }
 }
 
 #[test]
