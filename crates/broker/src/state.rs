@@ -38,6 +38,8 @@ pub(crate) struct BrokerState {
     pub(crate) cluster_id: String,
     /// The settings from the file, for those that cannot change at runtime.
     pub(crate) config: Arc<ServerConfig>,
+    /// The number of elements that the memory allows in all arrays of one request.
+    pub(crate) request_elements_max: usize,
     /// The settings including dynamic overrides.
     pub(crate) effective: Arc<ArcSwap<ServerConfig>>,
     /// Has the key and trust stores, and resolves the names of hosts.

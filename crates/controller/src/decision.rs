@@ -15,6 +15,12 @@ pub(crate) const RECORDS_MAX: usize = 10_000;
 /// Kafka's error message for requests that exceed it.
 pub(crate) const TOO_MANY_RECORDS: &str = "Unable to perform excessively large batch operation.";
 
+/// The name of an unknown topic in the message for each of its partitions. One that is too long for a topic is cut, because it would
+/// multiply the size of the request.
+pub(crate) fn quoted_topic(name: &str) -> &str {
+    &name[..name.floor_char_boundary(TopicName::LENGTH_MAX + 1)]
+}
+
 /// The property that determines when records are committed, and therefore which replicas have all of them.
 pub(crate) const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 

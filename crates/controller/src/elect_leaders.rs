@@ -8,7 +8,7 @@ use dohle_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaE
 use dohle_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 use dohle_protocol::records::metadata::{MetadataRecord, PartitionChangeRecord};
 
-use crate::decision::{ApiError, Context, Decision, RECORDS_MAX, TOO_MANY_RECORDS};
+use crate::decision::{ApiError, Context, Decision, RECORDS_MAX, TOO_MANY_RECORDS, quoted_topic};
 use crate::partition_change::{Election, PartitionChange};
 
 const PREFERRED: i8 = 0;
@@ -100,7 +100,7 @@ fn find<'a>(
     index: PartitionIndex,
 ) -> Result<(&'a TopicImage, &'a PartitionImage), ApiError> {
     let unknown = |message| ApiError::new(ErrorCode::UnknownTopicOrPartition, message);
-    let topic = context.image.topic(name).ok_or_else(|| unknown(format!("No such topic as {name}")))?;
+    let topic = context.image.topic(name).ok_or_else(|| unknown(format!("No such topic as {}", quoted_topic(name))))?;
     let partition = topic.partition(index).ok_or_else(|| unknown(format!("No such partition as {name}-{index}")))?;
     Ok((topic, partition))
 }

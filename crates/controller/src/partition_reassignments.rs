@@ -15,7 +15,7 @@ use dohle_protocol::messages::alter_partition_reassignments_response::{
 use dohle_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
 use dohle_protocol::records::metadata::{MetadataRecord, PartitionChangeRecord};
 
-use crate::decision::{ApiError, Context, Decision, RECORDS_MAX, TOO_MANY_RECORDS};
+use crate::decision::{ApiError, Context, Decision, RECORDS_MAX, TOO_MANY_RECORDS, quoted_topic};
 use crate::leadership::allowed_election;
 use crate::new_partition::check_replicas;
 use crate::partition_change::{Assignment, PartitionChange};
@@ -73,7 +73,10 @@ fn find<'a>(
     index: PartitionIndex,
 ) -> Result<(&'a TopicImage, &'a PartitionImage), ApiError> {
     let unknown = |message| ApiError::new(ErrorCode::UnknownTopicOrPartition, message);
-    let topic = context.image.topic(name).ok_or_else(|| unknown(format!("Unable to find a topic named {name}.")))?;
+    let topic = context
+        .image
+        .topic(name)
+        .ok_or_else(|| unknown(format!("Unable to find a topic named {}.", quoted_topic(name))))?;
     let partition =
         topic.partition(index).ok_or_else(|| unknown(format!("Unable to find partition {name}:{index}.")))?;
     Ok((topic, partition))

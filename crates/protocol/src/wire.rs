@@ -23,8 +23,10 @@ pub enum DecodeError {
         /// The minimum number of missing bytes.
         missing: usize,
     },
-    /// The arrays of the message have more than [`ARRAY_ELEMENTS_MAX`] elements in total.
-    #[error("the arrays of the message have more than {ARRAY_ELEMENTS_MAX} elements in total")]
+    /// The arrays of the message have more than [`ARRAY_ELEMENTS_MAX`] elements in total, or more than the reader's lower limit.
+    #[error(
+        "the arrays of the message have too many elements: {ARRAY_ELEMENTS_MAX} are allowed, or fewer with a low memory limit"
+    )]
     Elements,
     /// A length is negative where it must not be, or exceeds a limit.
     #[error("length {0} is out of bounds")]
@@ -94,6 +96,12 @@ impl<'a> Reader<'a> {
     #[must_use]
     pub fn new(bytes: &'a Bytes) -> Self {
         Self { bytes, position: 0, end: bytes.len(), elements_left: ARRAY_ELEMENTS_MAX }
+    }
+
+    /// Lowers the number of elements that the remaining arrays may have in total.
+    #[must_use]
+    pub fn with_elements_max(self, elements_max: usize) -> Self {
+        Self { elements_left: self.elements_left.min(elements_max), ..self }
     }
 
     /// The number of remaining bytes.

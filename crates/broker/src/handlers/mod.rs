@@ -284,7 +284,7 @@ pub(crate) fn with_unstable(key: ApiKey, stable: VersionRange, config: &ServerCo
 
 fn decode<R: Message>(context: &RequestContext<'_>, body: &Bytes) -> Result<R, DecodeError> {
     // As in Kafka, trailing bytes are ignored.
-    R::decode(&mut Reader::new(body), context.header.api_version)
+    R::decode(&mut Reader::new(body).with_elements_max(context.broker.request_elements_max), context.header.api_version)
 }
 
 fn finish<R: Message + Send + 'static>(context: &RequestContext<'_>, key: ApiKey, answer: Answer<R>) -> Outcome {

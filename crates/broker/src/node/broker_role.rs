@@ -300,6 +300,7 @@ fn broker_state(
         node_id: config.node_id,
         cluster_id: context.cluster_id.clone(),
         config: Arc::clone(config),
+        request_elements_max: config.memory_budget().map_or(usize::MAX, |budget| budget.request_elements),
         effective,
         authorizer: authorizer.clone(),
         loggers: Arc::clone(&context.loggers),

@@ -401,3 +401,19 @@ fn filters_that_match_the_same_acls_too_often_for_the_memory_remove_none() {
         });
     }
 }
+
+#[test]
+fn only_limited_memory_lowers_the_number_of_elements_in_a_request() {
+    for (limit, is_limited) in MEMORY_LIMITS {
+        simulate(3, |mut world: World| async move {
+            world.configure(limit);
+            let _node = world.start().await;
+            for (count, is_served) in [(65_535, true), (65_536, !is_limited)] {
+                let topics = vec![TopicRequest { name: TOPIC.to_owned(), partition_indexes: (0..count).collect() }];
+                let response: Result<DescribeProducersResponse, _> =
+                    world.connect().call(ApiKey::DescribeProducers, 0, &DescribeProducersRequest { topics }).await;
+                assert_eq!(response.is_ok(), is_served, "{count} partitions");
+            }
+        });
+    }
+}
