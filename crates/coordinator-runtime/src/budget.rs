@@ -134,8 +134,9 @@ impl CoordinatorBudget {
             topic,
             used_bytes = self.used_bytes(),
             budget_bytes = self.budget_bytes,
-            "the coordinators have used up their memory, so clients that need more of it have to wait; delete unused groups, let \
-             offsets and transactional ids expire sooner, or raise memory.limit.bytes"
+            "the coordinators have used up their memory, so clients that need more of it have to wait; delete unused groups, or \
+             restart with a higher memory.limit.bytes, a lower offsets.retention.minutes, or a lower \
+             transactional.id.expiration.ms and transaction.remove.expired.transaction.cleanup.interval.ms"
         );
     }
 }
