@@ -248,13 +248,14 @@ impl PartitionLog {
         }
     }
 
-    /// Keeps a follower within the budget. To be called after [`Self::append_as_follower`]. `is_catching_up` tells whether the
-    /// batches were committed without this replica, and so may be of any age.
-    pub fn limit_followed_producers(&mut self, is_catching_up: bool, now_ms: i64) {
+    /// Keeps a follower within the budget. To be called after [`Self::append_as_follower`]. `start` is the offset of the first new
+    /// batch. Those below the leader's `high_watermark` were committed without this replica, and so may be of any age.
+    pub fn limit_followed_producers(&mut self, start: Offset, high_watermark: Offset, now_ms: i64) {
+        let is_catching_up = start < high_watermark;
         if let Some(account) = &mut self.account {
             account.now_ms = now_ms;
             if is_catching_up {
-                account.last_past_offset = Some(Offset(self.reader.log_end_offset().0 - 1));
+                account.last_past_offset = Some(Offset(self.reader.log_end_offset().min(high_watermark).0 - 1));
             }
             account.limit(&mut self.producers, if is_catching_up { Batches::Past } else { Batches::Current });
         }

@@ -3,8 +3,8 @@
 //! The measures grow stronger with the part of the budget that is in use:
 //!
 //! - Above a half, producers expire early if they have been idle for so long that they no longer retry.
-//! - Above three quarters, so do the producers of past batches that look idle by their timestamps and have not retried for a short
-//!   time. A replay brings back producers that had expired early, and would otherwise keep out new ones for five minutes.
+//! - Above three quarters, so do the producers of past batches that look idle by their timestamps and have not retried for over a
+//!   minute. A replay brings back producers that had expired early, and would otherwise keep out new ones for five minutes.
 //! - From seven eighths on, leaders refuse producers that are new to a partition. The last eighth is for remembering them.
 //! - Followers and recovery cannot refuse a batch, and may meet the producers of days within seconds. Above five quarters,
 //!   they forget producers that look idle by their timestamps, and above twice as much the earliest ones in any case.
@@ -19,8 +19,9 @@ pub(crate) const RETRY_MAX_MS: i64 = 300_000;
 /// The number of rounds that a producer must have been idle for. The first one may come just after its batch.
 pub(crate) const RETRY_MAX_ROUNDS: u16 = 31;
 /// The same for a producer whose last batch was replayed or caught up on, and is older than that by its timestamp. The timestamp may
-/// be that of an event, but a producer that waits for an answer retries within seconds.
-pub(crate) const PAST_RETRY_MAX_ROUNDS: u16 = 3;
+/// be that of an event, so the producer gets more than the default `request.timeout.ms` of librdkafka, which is twice Java's. New producers
+/// wait meanwhile, but for less than Java's `delivery.timeout.ms`.
+pub(crate) const PAST_RETRY_MAX_ROUNDS: u16 = 8;
 /// The time between two warnings about the same measure.
 const WARNING_INTERVAL_MS: u64 = 60_000;
 

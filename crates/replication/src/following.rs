@@ -112,7 +112,7 @@ impl Partition {
             let appended =
                 if records.is_empty() { Ok(()) } else { log.append_as_follower(records, leader_epoch, now_ms) };
             if !records.is_empty() {
-                log.limit_followed_producers(start < bounds.high_watermark, now_ms);
+                log.limit_followed_producers(start, bounds.high_watermark, now_ms);
             }
             // Also if some of them were refused.
             let needs_flush = log.needs_flush(now_ms);

@@ -74,9 +74,10 @@ impl Node {
     fn follow(&mut self, producers: Range<i64>, timestamp: i64, is_catching_up: bool) {
         for producer_id in producers {
             let mut bytes = batch(producer_id, 0, timestamp).bytes.to_vec();
-            bytes[..8].copy_from_slice(&self.log.reader().log_end_offset().0.to_be_bytes());
+            let start = self.log.reader().log_end_offset();
+            bytes[..8].copy_from_slice(&start.0.to_be_bytes());
             self.log.append_as_follower(&Bytes::from(bytes), LeaderEpoch(0), self.now_ms).unwrap();
-            self.log.limit_followed_producers(is_catching_up, self.now_ms);
+            self.log.limit_followed_producers(start, Offset(start.0 + i64::from(is_catching_up)), self.now_ms);
         }
     }
 
@@ -181,7 +182,7 @@ fn start_keeps_all_producers_that_fit() {
 }
 
 #[test]
-fn past_producers_with_old_timestamps_make_room_unless_they_retry_soon() {
+fn past_producers_with_old_timestamps_make_room_unless_they_retry_in_time() {
     let restarted = || {
         let disk = disk(1);
         Node::on(&disk).flood(0..57);
@@ -191,7 +192,7 @@ fn past_producers_with_old_timestamps_make_room_unless_they_retry_soon() {
     caught_up.follow(0..57, HOUR_AGO, true);
     for mut node in [restarted(), caught_up] {
         assert_eq!(node.send(1, 1), WRITTEN);
-        node.rounds(2);
+        node.rounds(7);
         assert_eq!((node.ids().len(), node.send(0, 0), node.send(99, 0)), (57, DUPLICATE, REFUSED));
         node.rounds(1);
         assert_eq!(node.send(99, 0), WRITTEN);
