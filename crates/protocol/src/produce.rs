@@ -70,7 +70,14 @@ impl ProduceView {
     /// # Errors
     /// If the bytes are not a valid request.
     pub fn decode(body: &Bytes, version: i16) -> Result<Self, DecodeError> {
-        let reader = &mut Reader::new(body);
+        Self::read(&mut Reader::new(body), version)
+    }
+
+    /// Like [`decode`](Self::decode), within the limits of `reader`.
+    ///
+    /// # Errors
+    /// See [`decode`](Self::decode).
+    pub fn read(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {
         let flexible = version >= FLEXIBLE_FROM;
         let transactional_id = reader.nullable_string(flexible)?;
         let acks = reader.int16()?;

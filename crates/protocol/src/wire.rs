@@ -25,7 +25,7 @@ pub enum DecodeError {
     },
     /// The arrays of the message have more than [`ARRAY_ELEMENTS_MAX`] elements in total, or more than the reader's lower limit.
     #[error(
-        "the arrays of the message have too many elements: {ARRAY_ELEMENTS_MAX} are allowed, or fewer with a low memory limit"
+        "the arrays of the message have more than {ARRAY_ELEMENTS_MAX} elements in total, or more than memory.limit.bytes allows"
     )]
     Elements,
     /// A length is negative where it must not be, or exceeds a limit.

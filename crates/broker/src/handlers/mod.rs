@@ -282,9 +282,14 @@ pub(crate) fn with_unstable(key: ApiKey, stable: VersionRange, config: &ServerCo
     if has_unstable { VersionRange::new(stable.min, init_producer_id::UNSTABLE_VERSION) } else { stable }
 }
 
+/// Reads the body of a request within the broker's limits.
+fn reader<'a>(context: &RequestContext<'_>, body: &'a Bytes) -> Reader<'a> {
+    Reader::new(body).with_elements_max(context.broker.request_elements_max)
+}
+
 fn decode<R: Message>(context: &RequestContext<'_>, body: &Bytes) -> Result<R, DecodeError> {
     // As in Kafka, trailing bytes are ignored.
-    R::decode(&mut Reader::new(body).with_elements_max(context.broker.request_elements_max), context.header.api_version)
+    R::decode(&mut reader(context, body), context.header.api_version)
 }
 
 fn finish<R: Message + Send + 'static>(context: &RequestContext<'_>, key: ApiKey, answer: Answer<R>) -> Outcome {

@@ -413,6 +413,14 @@ fn only_limited_memory_lowers_the_number_of_elements_in_a_request() {
                 let response: Result<DescribeProducersResponse, _> =
                     world.connect().call(ApiKey::DescribeProducers, 0, &DescribeProducersRequest { topics }).await;
                 assert_eq!(response.is_ok(), is_served, "{count} partitions");
+
+                let partition = |index| produce_request::PartitionProduceData { index, records: None };
+                let partition_data = (0..count).map(partition).collect();
+                let topic =
+                    produce_request::TopicProduceData { name: TOPIC.to_owned(), partition_data, ..Default::default() };
+                let request = ProduceRequest { acks: 1, topic_data: vec![topic], ..Default::default() };
+                let response: Result<ProduceResponse, _> = world.connect().call(ApiKey::Produce, 9, &request).await;
+                assert_eq!(response.is_ok(), is_served, "records for {count} partitions");
             }
         });
     }
