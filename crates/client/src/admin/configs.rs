@@ -6,13 +6,18 @@ use dohle_protocol::Request;
 use dohle_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use dohle_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use dohle_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use dohle_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest};
+use dohle_protocol::messages::{
+    DescribeConfigsRequest, DescribeConfigsResponse, IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
+};
 use futures_util::future::join_all;
 
 use super::{Admin, Execution, Results};
 use crate::cluster::{Cluster, Endpoint, Route};
 use crate::errors::ClientError;
 use crate::scatter::{map_of, results_for};
+
+/// The number of groups in one DescribeConfigs request. A broker with the lowest memory limit describes about three times as many.
+const DESCRIBED_GROUPS_MAX: usize = 200;
 
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -166,7 +171,7 @@ pub struct DescribeConfigsOptions {
 pub type ConfigChanges = Vec<(String, Option<String>)>;
 
 impl Admin {
-    /// The settings of resources, in the broker's order.
+    /// The settings of resources, in the broker's order. Many groups take several requests, one after the other.
     pub async fn describe_configs(
         &self,
         resources: &[ConfigResource],
@@ -181,14 +186,20 @@ impl Admin {
             let include_synonyms = options.include_synonyms;
             DescribeConfigsRequest { resources: resources.collect(), include_synonyms, include_documentation: false }
         };
-        ask_for_resources(&self.cluster.operation("describeConfigs"), resources.to_vec(), request, |described| {
+        let read = |described: DescribeConfigsResponse| {
             let results = described.results.into_iter().map(|it| {
                 let checked = ClientError::check(it.error_code, it.error_message.as_deref());
                 ((it.resource_type, it.resource_name), checked.map(|()| it.configs.into_iter().map(entry).collect()))
             });
             results.collect()
-        })
-        .await
+        };
+        let is_group = |resource: &ConfigResource| resource.kind == ConfigResourceType::Group;
+        let (groups, others): (Vec<_>, Vec<_>) = resources.iter().cloned().partition(is_group);
+        let (cluster, mut results) = (self.cluster.operation("describeConfigs"), Results::new());
+        for part in std::iter::once(&others[..]).chain(groups.chunks(DESCRIBED_GROUPS_MAX)) {
+            results.extend(ask_for_resources(&cluster, part.to_vec(), request, read).await);
+        }
+        results
     }
 
     /// Sets and deletes settings. The changes of one resource succeed or fail together.

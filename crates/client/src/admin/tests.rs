@@ -7,12 +7,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use dohle_protocol::header::{RequestHeader, encode_response_header};
 use dohle_protocol::messages::delete_groups_response::DeletableGroupResult;
+use dohle_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use dohle_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use dohle_protocol::messages::find_coordinator_response::Coordinator;
 use dohle_protocol::messages::metadata_response::MetadataResponseBroker;
 use dohle_protocol::messages::{
-    ApiVersionsResponse, DeleteGroupsRequest, DeleteGroupsResponse, DeleteTopicsResponse, DescribeLogDirsResponse,
-    FindCoordinatorRequest, FindCoordinatorResponse, ListGroupsResponse, MetadataResponse,
+    ApiVersionsResponse, DeleteGroupsRequest, DeleteGroupsResponse, DeleteTopicsResponse, DescribeConfigsRequest,
+    DescribeConfigsResponse, DescribeLogDirsResponse, FindCoordinatorRequest, FindCoordinatorResponse,
+    ListGroupsResponse, MetadataResponse,
 };
 use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, Writer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -109,6 +111,15 @@ impl Brokers {
             ApiKey::DescribeLogDirs => {
                 let results = vec![DescribeLogDirsResult { log_dir: format!("/disk{id}"), ..Default::default() }];
                 DescribeLogDirsResponse { results, ..Default::default() }.encode(writer, version);
+            }
+            ApiKey::DescribeConfigs => {
+                let asked = DescribeConfigsRequest::decode(reader, version).unwrap().resources;
+                let results = asked.into_iter().map(|it| DescribeConfigsResult {
+                    resource_type: it.resource_type,
+                    resource_name: it.resource_name,
+                    ..Default::default()
+                });
+                DescribeConfigsResponse { results: results.collect(), ..Default::default() }.encode(writer, version);
             }
             ApiKey::DeleteTopics => DeleteTopicsResponse::default().encode(writer, version),
             ApiKey::ListGroups => ListGroupsResponse::default().encode(writer, version),
@@ -297,4 +308,14 @@ fn calls_can_move_between_threads(admin: &Admin, partition: &crate::PartitionNam
         drop(admin.add_raft_voter(1, dohle_model::Uuid::ZERO, &[]).await);
         drop(admin.remove_raft_voter(1, dohle_model::Uuid::ZERO).await);
     });
+}
+
+#[tokio::test]
+async fn settings_of_many_groups_are_described_in_parts() {
+    let (brokers, admin) = Brokers::start(4).await;
+    let of_kind = |kind: ConfigResourceType| (0..401).map(move |number| kind.named(number));
+    let resources: Vec<_> = of_kind(ConfigResourceType::Group).chain(of_kind(ConfigResourceType::Topic)).collect();
+    let described = all(admin.describe_configs(&resources, &DescribeConfigsOptions::default()).await).unwrap();
+    assert_eq!(described.len(), resources.len());
+    assert_eq!(brokers.count(1, ApiKey::DescribeConfigs), 4);
 }
