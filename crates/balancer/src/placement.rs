@@ -123,6 +123,18 @@ impl<'a> Placement<'a> {
         self.steps += 1;
     }
 
+    /// Gives the replicas that stay their old positions. One that has left and come back may be in the place of another, which would
+    /// change the preferred leader for no reason.
+    pub(crate) fn restore_positions(&mut self) {
+        for (original, current) in self.original.iter().zip(&mut self.current) {
+            for (position, broker) in original.iter().enumerate() {
+                if let Some(at) = current.iter().position(|it| it == broker) {
+                    current.swap(position, at);
+                }
+            }
+        }
+    }
+
     /// The partitions that have changed, in the order of their steps. New replicas have no disks yet.
     pub(crate) fn moves(&self) -> Vec<Move> {
         let mut changed: Vec<usize> = (0..self.current.len()).filter(|at| self.has_changed(*at)).collect();

@@ -1,12 +1,15 @@
 //! Decides which brokers hold each partition.
 //!
 //! The numbers of replicas come first, because the fewest moves that even them out are known. Those moves are chosen so that they
-//! even out bytes and inbound traffic, too. Only what remains beyond the tolerance costs further copies, in the form of swaps.
-//! If those make a new broker expensive, `thrift.rs` looks for a plan that needs fewer.
+//! even out bytes and inbound traffic, too. Only what remains beyond the tolerance costs further copies, in the form of swaps
+//! (`swaps.rs`). If those make a new broker expensive, `thrift.rs` looks for a plan that needs fewer, and `trimming.rs` goes on in small
+//! clusters.
 
+mod swaps;
 #[cfg(test)]
 mod tests;
 mod thrift;
+mod trimming;
 
 use std::cell::Cell;
 use std::cmp::Reverse;
@@ -26,17 +29,6 @@ const SAMPLE: usize = 24;
 
 /// The fewest replicas that move in one step without being compared. Below that, each is chosen for its weights.
 const BULK_MIN: usize = 32;
-
-/// With fewer replicas on a broker, the tolerance applies as if there were so many. See [`Brokers::is_worth_copies`].
-const FINE_COUNT: f64 = 50.0;
-
-/// After so many comparisons of brokers, a swap must matter even if it adds no copies. Giants keep many pairs of brokers uneven, and
-/// those would trade crumbs for thousands of passes. A plan begins with no copies to rearrange, so this has no say in which clusters
-/// get an empty plan.
-const THOROUGH_COMPARISONS: usize = 30_000;
-
-/// Such a swap matters if so many like it would close the gap, or if it shifts half of a mean replica.
-const FREE_SWAPS_PER_GAP: i128 = 20;
 
 /// By how much two brokers may differ whose loads of one kind have this `sum`. It does not depend on other brokers, so that a new one
 /// causes no moves in other racks.
@@ -122,7 +114,9 @@ pub(crate) fn even_out_brokers(placement: &mut Placement<'_>, goal: Goal) {
     brokers.settle();
     if goal != Goal::Drain {
         brokers.economize();
+        brokers.trim();
     }
+    placement.restore_positions();
 }
 
 /// Evens out the open brokers, which stand for disks. Their numbers of replicas may differ by `slack`, which is at least 1.
@@ -292,6 +286,16 @@ impl<'a, 'b> Brokers<'a, 'b> {
         }
     }
 
+    /// Undoes all but the first `kept` steps of the journal.
+    fn undo(&mut self, kept: usize) {
+        let Some(mut journal) = self.journal.take() else { return };
+        for Step { partition, from, to, moved_at } in journal.drain(kept..).rev() {
+            self.shift(partition, to, from);
+            self.placement.moved_at[partition] = moved_at;
+        }
+        self.journal = Some(journal);
+    }
+
     /// Moves a part of many surplus replicas in one step, with an equal share of every size. Returns whether it has moved any.
     fn shift_in_bulk(&mut self, from: usize, to: usize) -> bool {
         let (given, taken) = (self.holdings[from].count, self.holdings[to].count);
@@ -443,124 +447,5 @@ impl<'a, 'b> Brokers<'a, 'b> {
             in_mean_replicas(0).powi(2) + in_mean_replicas(1).powi(2) + crowding + f64::from(shortfall)
         };
         candidates.into_iter().map(|it| (misfit(it), it)).min_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, it)| it)
-    }
-
-    /// Lets the heaviest brokers swap replicas with the lightest, each once for each kind of weight. Returns whether any has.
-    fn even_out_weights(&mut self, budget: Budget) -> bool {
-        let mut has_swapped = false;
-        for kind in 0..2 {
-            // A plan aims well inside the tolerance as long as that is free.
-            let strictness = if budget == Budget::Copies { 1 } else { 4 };
-            self.passes += 1;
-            let last_pass = std::mem::replace(&mut self.last_pass[budget as usize][kind], self.passes);
-            let mut order = self.open.clone();
-            order.sort_by_key(|broker| self.holdings[*broker].load[kind]);
-            while let Some(from) = order.pop() {
-                let partner = order.iter().enumerate().find_map(|(at, &to)| {
-                    // The last pass has found nothing for these two, and would find the same again.
-                    if self.holdings[from].changed_in.max(self.holdings[to].changed_in) < last_pass {
-                        return None;
-                    }
-                    let [heavy, light] = [from, to].map(|broker| self.holdings[broker].load[kind]);
-                    let is_uneven = (heavy - light) * strictness > tolerated(self.goal, kind, heavy + light);
-                    let swap = is_uneven.then(|| self.best_swap(from, to, kind, budget));
-                    Some((at, swap.flatten()?))
-                });
-                if let Some((at, (given, taken))) = partner {
-                    let to = order.remove(at);
-                    self.shift(given, from, to);
-                    if let Some(taken) = taken {
-                        self.shift(taken, to, from);
-                    }
-                    has_swapped = true;
-                }
-            }
-        }
-        has_swapped
-    }
-
-    /// Whether a difference beyond the tolerance is more than the grain of few replicas. If it is not, any replica that comes or goes
-    /// brings it back, and each new broker would cause swaps among all others.
-    fn is_worth_copies(&self, from: usize, to: usize, kind: usize) -> bool {
-        let (giver, taker) = (&self.holdings[from], &self.holdings[to]);
-        let gap = giver.load[kind] - taker.load[kind];
-        let largest = giver.movable[kind].last().map_or(0, |partition| self.weights[*partition][kind]);
-        let mean = (giver.load[kind] + taker.load[kind]) as f64 / (giver.count + taker.count) as f64;
-        gap > largest || gap as f64 > mean * FINE_COUNT * self.goal.tolerance()
-    }
-
-    /// The replica that the heavier broker gives, and the one that it takes. It need take none if it has more replicas.
-    fn best_swap(&self, from: usize, to: usize, kind: usize, budget: Budget) -> Option<(usize, Option<usize>)> {
-        let (giver, taker) = (&self.holdings[from], &self.holdings[to]);
-        let is_hopeless = budget == Budget::NoCopies && giver.arrivals.is_empty() && taker.arrivals.is_empty();
-        if is_hopeless || !self.has_way(from, to) || (budget == Budget::Copies && !self.is_worth_copies(from, to, kind))
-        {
-            return None;
-        }
-        self.comparisons.set(self.comparisons.get() + 1);
-        let gaps = [0, 1].map(|kind| giver.load[kind] - taker.load[kind]);
-        let list = &giver.movable[kind];
-        // Next to a giant, swaps of small replicas would go on and on, and hardly relieve the broker.
-        let least_amount = giver.load[kind] / (2 * giver.count as i128);
-        let up_to = |limit: i128| &list[..list.partition_point(|it| self.weights[*it][kind] <= limit)];
-        let mut offers = self.sample(up_to(gaps[kind] * 2), from, to);
-        // A few large replicas often make the whole difference, and a sample would miss them.
-        let fitting = up_to(gaps[kind] * 4 / 5);
-        offers.extend(self.sample(&fitting[fitting.len().saturating_sub(SAMPLE / 2)..], from, to));
-        let mut returns = Vec::new();
-        if self.has_way(to, from) {
-            let list = &taker.movable[kind];
-            returns = self.sample(list, to, from);
-            returns.extend(self.sample(&list[..list.len().min(SAMPLE / 4)], to, from));
-        }
-        if budget == Budget::NoCopies {
-            offers.extend(self.sample(&giver.arrivals, from, to));
-            returns.extend(self.sample(&taker.arrivals, to, from));
-        }
-        // No weight exceeds 2^48, so the loop below can do without the slow conversions of wider numbers.
-        let weights_of = |partition: usize| self.weights[partition].map(|weight| weight as i64);
-        let with_cost = |it: usize| (Some(it), weights_of(it), self.placement.added_copies(it, to, from));
-        let mut returns: Vec<_> = returns.into_iter().map(with_cost).collect();
-        returns.extend((giver.count > taker.count).then_some((None, [0, 0], 0)));
-        let fewest_back = returns.iter().map(|(.., copies)| *copies).min()?;
-        let is_thorough = self.comparisons.get() < THOROUGH_COMPARISONS;
-        let least_free = if is_thorough { 0 } else { least_amount.min(gaps[kind] / FREE_SWAPS_PER_GAP) };
-        let float_gaps = gaps.map(|gap| gap as f64);
-        let mut best = (0.0, None);
-        for given in offers {
-            let copies_there = self.placement.added_copies(given, from, to);
-            if budget == Budget::NoCopies && copies_there + fewest_back > 0 {
-                continue;
-            }
-            let heavy = weights_of(given);
-            for &(taken, light, copies_back) in &returns {
-                let (copies, amount) = (copies_there + copies_back, heavy[kind] - light[kind]);
-                // Copying two replicas of nearly the same weight is not worth their difference.
-                let is_large = amount * 4 >= heavy[kind] + light[kind] && i128::from(amount) >= least_amount;
-                let is_free_gain = copies <= 0 && i128::from(amount) >= least_free;
-                let is_worth_it = is_free_gain || (budget == Budget::Copies && is_large);
-                if !is_worth_it || !narrows(gaps[kind], amount.into()) {
-                    continue;
-                }
-                let fall = |kind: usize| {
-                    let amount = (heavy[kind] - light[kind]) as f64;
-                    amount * (float_gaps[kind] - amount) / (self.scale[kind] * self.scale[kind])
-                };
-                // The other kind of weight may suffer, but by clearly less than this one gains.
-                let gain = (fall(kind) * 0.9 + fall(1 - kind)) / f64::from(copies.max(1));
-                // Waste only lowers the gain.
-                if gain <= best.0 {
-                    continue;
-                }
-                // Bytes that go both ways are copied twice, and even out nothing.
-                let bytes = i64::from(copies_there) * heavy[0] + i64::from(copies_back) * light[0];
-                let waste = (bytes - (heavy[0] - light[0]).abs()).max(0) as f64 * self.mean_count / self.scale[0];
-                let gain = gain / (1.0 + 2.0 * waste);
-                if gain > best.0 {
-                    best = (gain, Some((given, taken)));
-                }
-            }
-        }
-        best.1
     }
 }

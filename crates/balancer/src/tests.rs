@@ -61,7 +61,7 @@ pub(crate) fn cluster_with_giants(seed: u64, brokers: usize, racks: usize, repli
 }
 
 /// A cluster with all that can stand in the way: any state, cordoned disks, pins, brokers without racks, and giants.
-fn awkward_cluster(seed: u64) -> Cluster {
+pub(crate) fn awkward_cluster(seed: u64) -> Cluster {
     let dice = &mut Dice(seed);
     let shape = [1 + dice.below(8), dice.below(5), dice.below(50), 1 + dice.below(4)];
     let mut cluster = cluster(dice, shape[0], shape[1], shape[2], shape[3]);

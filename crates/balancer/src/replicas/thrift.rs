@@ -4,7 +4,7 @@
 //! other replicas for the moves that the counts require, and then settles as the first plan has. Whichever attempt is kept, nothing is
 //! left to plan.
 
-use super::{Brokers, Step};
+use super::Brokers;
 use crate::BrokerState;
 use crate::dice::Dice;
 
@@ -27,28 +27,39 @@ const COPIES_MAX: usize = 2000;
 const TRIALS_PER_COPY: usize = 100;
 const TRIALS_MAX: usize = 50_000;
 
-/// What a plan copies, as multiples of what new brokers receive. A broker counts as new if the plan more than doubles its replicas.
-#[derive(Clone, Copy)]
-struct Overhead {
-    replicas: f64,
-    bytes: f64,
+/// What a plan copies, and what new brokers receive of that. Each is a number of replicas and their bytes.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Bill {
+    pub(super) copied: [f64; 2],
+    /// A broker counts as new if the plan more than doubles its replicas.
+    pub(super) received: [f64; 2],
 }
 
-impl Overhead {
-    fn is_acceptable(self) -> bool {
-        self.replicas.max(self.bytes) <= OVERHEAD_MAX
+impl Bill {
+    /// What is copied, as multiples of what is received. Without a new broker, there is no overhead.
+    fn overhead(self) -> [f64; 2] {
+        if self.received[0] == 0.0 { [1.0; 2] } else { [0, 1].map(|at| self.copied[at] / self.received[at].max(1.0)) }
+    }
+
+    pub(super) fn is_acceptable(self) -> bool {
+        self.overhead().iter().all(|it| *it <= OVERHEAD_MAX)
+    }
+
+    /// Whether it copies fewer replicas or fewer bytes than another, and more of neither.
+    pub(super) fn is_below(self, other: Self) -> bool {
+        (0..2).all(|at| self.copied[at] <= other.copied[at]) && (0..2).any(|at| self.copied[at] < other.copied[at])
     }
 
     /// Savings well below the limit do not make up for an excess of the other kind.
     fn price(self) -> f64 {
-        self.replicas.max(OVERHEAD_MAX - 0.05) + self.bytes.max(OVERHEAD_MAX - 0.05)
+        self.overhead().iter().map(|it| it.max(OVERHEAD_MAX - 0.05)).sum()
     }
 }
 
 impl Brokers<'_, '_> {
     /// Replaces a settled plan with a cheaper one that is settled, too, if it is expensive and one is found.
     pub(super) fn economize(&mut self) {
-        let (mut dice, mut least) = (Dice(0), self.overhead());
+        let (mut dice, mut least) = (Dice(0), self.bill());
         if least.is_acceptable() || self.comparisons.get() > FIRST_COMPARISONS_MAX || self.takers().len() > COPIES_MAX {
             return;
         }
@@ -60,47 +71,41 @@ impl Brokers<'_, '_> {
             self.even_out_counts();
             self.choose_again(&mut dice);
             self.settle();
-            let (overhead, journal) = (self.overhead(), self.journal.take().unwrap_or_default());
-            if overhead.is_acceptable() || overhead.price() < least.price() {
-                least = overhead;
+            let bill = self.bill();
+            if bill.is_acceptable() || bill.price() < least.price() {
+                least = bill;
             } else {
-                for Step { partition, from, to, moved_at } in journal.into_iter().rev() {
-                    self.shift(partition, to, from);
-                    self.placement.moved_at[partition] = moved_at;
-                }
+                self.undo(0);
             }
+            self.journal = None;
             if least.is_acceptable() || self.comparisons.get() > comparisons_max {
                 return;
             }
         }
     }
 
-    fn overhead(&self) -> Overhead {
-        let (mut copied, mut received) = ((0, 0), (0, 0));
+    pub(super) fn bill(&self) -> Bill {
+        let mut bill = Bill::default();
         for held in self.open.iter().map(|broker| &self.holdings[*broker]) {
-            copied.0 += held.arrivals.len();
-            copied.1 += held.arrivals.iter().map(|partition| self.weights[*partition][0]).sum::<i128>();
+            bill.copied[0] += held.arrivals.len() as f64;
+            bill.copied[1] += held.arrivals.iter().map(|partition| self.weights[*partition][0]).sum::<i128>() as f64;
             let (count, bytes) = held.before;
             // A broker may have got the replicas of some new topics before it is filled.
             if held.count > 2 * count {
-                received.0 += held.count - count;
-                received.1 += (held.load[0] - bytes).max(0);
+                bill.received[0] += (held.count - count) as f64;
+                bill.received[1] += (held.load[0] - bytes).max(0) as f64;
             }
         }
-        if received.0 == 0 {
-            // No broker is new.
-            return Overhead { replicas: 1.0, bytes: 1.0 };
-        }
-        Overhead { replicas: copied.0 as f64 / received.0 as f64, bytes: copied.1 as f64 / received.1.max(1) as f64 }
+        bill
     }
 
     /// Each open broker, once for each replica that the plan brings to it.
-    fn takers(&self) -> Vec<usize> {
+    pub(super) fn takers(&self) -> Vec<usize> {
         self.open.iter().flat_map(|broker| self.holdings[*broker].arrivals.iter().map(|_| *broker)).collect()
     }
 
     /// A broker that has given up a partition, and can take it back from `taker`.
-    fn origin(&self, partition: usize, taker: usize) -> Option<usize> {
+    pub(super) fn origin(&self, partition: usize, taker: usize) -> Option<usize> {
         let placement = &*self.placement;
         let takes_it =
             |it: &usize| placement.nodes[*it].state == BrokerState::Open && placement.may_move(partition, taker, *it);

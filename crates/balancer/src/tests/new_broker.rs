@@ -45,35 +45,56 @@ fn uneven_cluster(seed: u64, sizes: Sizes, replicas: usize) -> (Cluster, Broker)
 
 /// No plan that gives each broker the replicas, bytes and inbound traffic that it has `after` copies fewer replicas, or fewer bytes.
 ///
-/// A broker gives up at least so many replicas that the most favourable choice of those that go and come explains its change. They
-/// have at least the bytes that it loses, and at least those of its smallest replicas. All that is given up is copied.
+/// All that is given up is copied, so this sums up what each broker gives up at least.
 fn least_possible(before: &Cluster, after: &Cluster) -> (usize, u64) {
     let ends = after.loads();
+    let fits = |it: &Partition, id| it.size_bytes <= ends[&id].size_bytes && it.bytes_in <= ends[&id].bytes_in;
+    let can_take = |it: &Partition, id| it.replica_on(id).is_none() && fits(it, id);
+    // No broker can hold a partition that outweighs all that it has in the end. That forces some giants to go, and others to stay.
     before.loads().into_iter().fold((0, 0), |(count, bytes), (id, old)| {
-        let new = ends[&id];
-        let sorted = |of: fn(&Partition) -> u64| {
-            [true, false].map(|is_own| {
-                let chosen = before.partitions.iter().filter(|it| it.replica_on(id).is_some() == is_own);
-                let mut weights: Vec<u64> = chosen.map(of).collect();
-                weights.sort_unstable();
-                weights
-            })
+        let own = before.partitions.iter().filter(|it| it.replica_on(id).is_some());
+        let (mut may_go, must_go): (Vec<_>, Vec<_>) = own.partition(|it| fits(it, id));
+        may_go.retain(|it| ends.keys().any(|other| can_take(it, *other)));
+        let may_come: Vec<_> = before.partitions.iter().filter(|it| can_take(it, id)).collect();
+        let gone = |of: fn(&Partition) -> u64| must_go.iter().map(|it| of(it)).sum::<u64>();
+        let rest = Load {
+            replicas: old.replicas - must_go.len(),
+            size_bytes: old.size_bytes - gone(|it| it.size_bytes),
+            bytes_in: old.bytes_in - gone(|it| it.bytes_in),
+            ..old
         };
-        let (sizes, rates) = (sorted(|it| it.size_bytes), sorted(|it| it.bytes_in));
-        let least = |weights: &[u64], count| weights.iter().take(count).sum::<u64>();
-        let most = |weights: &[u64], count| weights.iter().rev().take(count).sum::<u64>();
-        let explains = |given: usize, [own, others]: &[Vec<u64>; 2], from: u64, to: u64| {
-            let taken = given + new.replicas - old.replicas;
-            (from - most(own, given) + least(others, taken)..=from - least(own, given) + most(others, taken))
-                .contains(&to)
-        };
-        let given = (old.replicas.saturating_sub(new.replicas)..=old.replicas).find(|given| {
-            explains(*given, &sizes, old.size_bytes, new.size_bytes)
-                && explains(*given, &rates, old.bytes_in, new.bytes_in)
-        });
-        let given = given.unwrap();
-        (count + given, bytes + least(&sizes[0], given).max(old.size_bytes.saturating_sub(new.size_bytes)))
+        let least = least_given(rest, ends[&id], &may_go, &may_come);
+        (count + must_go.len() + least.0, bytes + gone(|it| it.size_bytes) + least.1)
     })
+}
+
+/// The fewest replicas, and the fewest bytes, that a broker gives up to get from one load to another.
+///
+/// The most favourable choice of so many that go, and of those that come for them, must explain its change in bytes, in traffic, and in
+/// their sum and their difference. It gives up the bytes that it loses and all that it takes, and at least its smallest replicas.
+fn least_given(old: Load, new: Load, may_go: &[&Partition], may_come: &[&Partition]) -> (usize, u64) {
+    // Any factors give a bound. These make a MiB count like a KiB per second, as in the random clusters.
+    let measures = [(1, 0), (0, 1), (1, 1024), (1, -1024)].map(|(per_byte, per_rate)| {
+        let weigh = |size: u64, rate: u64| per_byte * i128::from(size) + per_rate * i128::from(rate);
+        let sorted = [may_go, may_come].map(|partitions| {
+            let mut weights: Vec<i128> = partitions.iter().map(|it| weigh(it.size_bytes, it.bytes_in)).collect();
+            weights.sort_unstable();
+            weights
+        });
+        (weigh(new.size_bytes, new.bytes_in) - weigh(old.size_bytes, old.bytes_in), sorted)
+    });
+    let least = |weights: &[i128], count| weights.iter().take(count).sum::<i128>();
+    let most = |weights: &[i128], count| weights.iter().rev().take(count).sum::<i128>();
+    let taken = |given: usize| given + new.replicas - old.replicas;
+    let is_enough = |&given: &usize| {
+        measures.iter().all(|(change, [own, others])| {
+            (least(others, taken(given)) - most(own, given)..=most(others, taken(given)) - least(own, given))
+                .contains(change)
+        })
+    };
+    let given = (old.replicas.saturating_sub(new.replicas)..=may_go.len()).find(is_enough).unwrap();
+    let (change, [own, others]) = &measures[0];
+    (given, least(own, given).max(least(others, taken(given)) - change) as u64)
 }
 
 /// Adds a broker to the clusters of these seeds, and returns what each plan copies in percent of a lower bound, in ascending order.
@@ -129,11 +150,42 @@ fn settled_cluster_copies_at_most_a_fifth_more_than_the_new_broker_receives() {
     }
 }
 
+/// The attempts of `thrift.rs` alone need more for three of these clusters.
+#[test]
+fn few_replicas_cost_at_most_a_fifth_more_after_trimming() {
+    for sizes in [Sizes::Similar, Sizes::HeavyTailed] {
+        let costs = costs(1..14, sizes, 4, true);
+        assert!(costs.iter().all(|cost| *cost <= 120), "{sizes:?}: {costs:?}");
+    }
+}
+
 #[test]
 fn uneven_cluster_copies_at_most_a_fifth_more_than_the_least_possible() {
     for sizes in [Sizes::Similar, Sizes::Scattered] {
         let costs = costs(0..6, sizes, 20, false);
         assert!(costs.iter().all(|cost| *cost <= 120), "{sizes:?}: {costs:?}");
+    }
+}
+
+#[test]
+fn lower_bound_holds_for_any_moves() {
+    for seed in 0..300 {
+        let (mut before, new) = uneven_cluster(seed, Sizes::ALL[seed as usize / 3 % 3], 3);
+        before.brokers.push(new);
+        let (dice, mut cluster) = (&mut Dice(seed), before.clone());
+        // After few moves, the bound is often reached, so any excess would show.
+        for _ in 0..8 {
+            let partition = &mut cluster.partitions[dice.below(before.partitions.len())];
+            let (broker, at) =
+                (BrokerId(dice.below(before.brokers.len()) as i32), dice.below(partition.replicas.len()));
+            if partition.replica_on(broker).is_none() {
+                partition.replicas[at].broker = broker;
+            }
+            let as_move = |(partition, it): (usize, &Partition)| Move { partition, replicas: it.replicas.clone() };
+            let moves: Vec<Move> = cluster.partitions.iter().enumerate().map(as_move).collect();
+            let (least, copied) = (least_possible(&before, &cluster), copied(&before, &moves));
+            assert!(least.0 <= copied.0 && least.1 <= copied.1, "seed {seed}: {least:?} for {copied:?}");
+        }
     }
 }
 
@@ -192,7 +244,7 @@ fn costs_of_many_clusters() {
     for is_settled in [true, false] {
         for sizes in Sizes::ALL {
             for replicas in [4, 10, 20, 60] {
-                // The planner's constants were chosen with the first hundred seeds, so these are others.
+                // The planner's constants were chosen with the first 150 seeds, so these are others.
                 let costs = costs(1000..1100, sizes, replicas, is_settled);
                 let within = costs.partition_point(|cost| *cost <= 120);
                 println!(

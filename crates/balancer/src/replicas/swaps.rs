@@ -1,0 +1,209 @@
+//! Finds the swaps of replicas that even out the bytes and the inbound traffic of two brokers.
+
+use super::{Brokers, Budget, SAMPLE, narrows, tolerated};
+
+/// With fewer replicas on a broker, the tolerance applies as if there were so many. See [`Brokers::grain`].
+const FINE_COUNT: f64 = 50.0;
+
+/// After so many comparisons of brokers, a swap must matter even if it adds no copies. Giants keep many pairs of brokers uneven, and
+/// those would trade crumbs for thousands of passes. A plan begins with no copies to rearrange, so this has no say in which clusters
+/// get an empty plan.
+pub(super) const THOROUGH_COMPARISONS: usize = 30_000;
+
+/// Such a swap matters if so many like it would close the gap, or if it shifts half of a mean replica.
+const FREE_SWAPS_PER_GAP: i128 = 20;
+
+/// Two brokers that differ in one kind of weight. A swap is given by the weights that the heavier one gives and takes.
+struct Comparison {
+    kind: usize,
+    gap: i128,
+    /// The differences in both kinds.
+    float_gaps: [f64; 2],
+    /// Next to a giant, swaps that shift less would go on and on, and hardly relieve the broker.
+    least_amount: i128,
+    scale: [f64; 2],
+}
+
+impl Comparison {
+    /// Whether a swap shifts enough to be worth copies. Two replicas of nearly the same weight are not.
+    fn is_large(&self, heavy: [i64; 2], light: [i64; 2]) -> bool {
+        let (heavy, light) = (heavy[self.kind], light[self.kind]);
+        (heavy - light) * 4 >= heavy + light && i128::from(heavy - light) >= self.least_amount
+    }
+
+    /// How much a swap lowers the sum of squared loads. It is positive only if the swap is of use.
+    fn gain(&self, heavy: [i64; 2], light: [i64; 2]) -> f64 {
+        if !narrows(self.gap, (heavy[self.kind] - light[self.kind]).into()) {
+            return 0.0;
+        }
+        let fall = |kind: usize| {
+            let amount = (heavy[kind] - light[kind]) as f64;
+            amount * (self.float_gaps[kind] - amount) / (self.scale[kind] * self.scale[kind])
+        };
+        // The other kind of weight may suffer, but by clearly less than this one gains.
+        fall(self.kind) * 0.9 + fall(1 - self.kind)
+    }
+}
+
+impl Brokers<'_, '_> {
+    /// Lets the heaviest brokers swap replicas with the lightest, each once for each kind of weight. Returns whether any has.
+    pub(super) fn even_out_weights(&mut self, budget: Budget) -> bool {
+        let mut has_swapped = false;
+        for kind in 0..2 {
+            // A plan aims well inside the tolerance as long as that is free.
+            let strictness = if budget == Budget::Copies { 1 } else { 4 };
+            self.passes += 1;
+            let last_pass = std::mem::replace(&mut self.last_pass[budget as usize][kind], self.passes);
+            let mut order = self.open.clone();
+            order.sort_by_key(|broker| self.holdings[*broker].load[kind]);
+            while let Some(from) = order.pop() {
+                let partner = order.iter().enumerate().find_map(|(at, &to)| {
+                    // The last pass has found nothing for these two, and would find the same again.
+                    if self.holdings[from].changed_in.max(self.holdings[to].changed_in) < last_pass {
+                        return None;
+                    }
+                    let [heavy, light] = [from, to].map(|broker| self.holdings[broker].load[kind]);
+                    let is_uneven = (heavy - light) * strictness > tolerated(self.goal, kind, heavy + light);
+                    let swap = is_uneven.then(|| self.best_swap(from, to, kind, budget));
+                    Some((at, swap.flatten()?))
+                });
+                if let Some((at, (given, taken))) = partner {
+                    let to = order.remove(at);
+                    self.shift(given, from, to);
+                    if let Some(taken) = taken {
+                        self.shift(taken, to, from);
+                    }
+                    has_swapped = true;
+                }
+            }
+        }
+        has_swapped
+    }
+
+    /// The difference that the grain of few replicas explains. Any replica that comes or goes would bring it back, so if it were worth
+    /// copies, each new broker would cause swaps among all others.
+    fn grain(&self, from: usize, to: usize, kind: usize) -> i128 {
+        let (giver, taker) = (&self.holdings[from], &self.holdings[to]);
+        let largest = giver.movable[kind].last().map_or(0, |partition| self.weights[*partition][kind]);
+        let mean = (giver.load[kind] + taker.load[kind]) as f64 / (giver.count + taker.count) as f64;
+        largest.min((mean * FINE_COUNT * self.goal.tolerance()) as i128)
+    }
+
+    fn gap(&self, from: usize, to: usize, kind: usize) -> i128 {
+        self.holdings[from].load[kind] - self.holdings[to].load[kind]
+    }
+
+    /// No weight exceeds 2^48, so the loops over swaps can do without the slow conversions of wider numbers.
+    fn narrow_weights(&self, partition: usize) -> [i64; 2] {
+        self.weights[partition].map(|weight| weight as i64)
+    }
+
+    /// Begins to search two brokers for a swap. The heavier one has replicas.
+    fn compare(&self, from: usize, to: usize, kind: usize) -> Comparison {
+        self.comparisons.set(self.comparisons.get() + 1);
+        let giver = &self.holdings[from];
+        Comparison {
+            kind,
+            gap: self.gap(from, to, kind),
+            float_gaps: [0, 1].map(|kind| self.gap(from, to, kind) as f64),
+            least_amount: giver.load[kind] / (2 * giver.count as i128),
+            scale: self.scale,
+        }
+    }
+
+    /// A sample of the replicas that the heavier broker may give.
+    fn offers(&self, from: usize, to: usize, kind: usize) -> Vec<usize> {
+        let (list, gap) = (&self.holdings[from].movable[kind], self.gap(from, to, kind));
+        let up_to = |limit: i128| &list[..list.partition_point(|it| self.weights[*it][kind] <= limit)];
+        let mut offers = self.sample(up_to(gap * 2), from, to);
+        // A few large replicas often make the whole difference, and a sample would miss them.
+        let fitting = up_to(gap * 4 / 5);
+        offers.extend(self.sample(&fitting[fitting.len().saturating_sub(SAMPLE / 2)..], from, to));
+        offers
+    }
+
+    /// A sample of the replicas that the heavier broker may take in return.
+    fn returns(&self, from: usize, to: usize, kind: usize) -> Vec<usize> {
+        if !self.has_way(to, from) {
+            return Vec::new();
+        }
+        let list = &self.holdings[to].movable[kind];
+        let mut returns = self.sample(list, to, from);
+        returns.extend(self.sample(&list[..list.len().min(SAMPLE / 4)], to, from));
+        returns
+    }
+
+    /// By how much a broker is too heavy for another, if a plan that began now would swap replicas between them. Such a plan has no
+    /// copies to rearrange, so this is whether [`Self::best_swap`] would find a swap that is worth its copies.
+    pub(super) fn excess(&self, from: usize, to: usize, kind: usize) -> Option<i128> {
+        let (giver, taker, gap) = (&self.holdings[from], &self.holdings[to], self.gap(from, to, kind));
+        let tolerated = tolerated(self.goal, kind, giver.load[kind] + taker.load[kind]);
+        if gap <= tolerated || !self.has_way(from, to) {
+            return None;
+        }
+        let excess = Some(gap - tolerated.max(self.grain(from, to, kind))).filter(|it| *it > 0)?;
+        let comparison = self.compare(from, to, kind);
+        let mut offers = self.offers(from, to, kind);
+        offers.retain(|it| self.weights[*it][kind] >= comparison.least_amount);
+        if offers.is_empty() {
+            return None;
+        }
+        let returns = self.returns(from, to, kind).into_iter().map(|it| self.narrow_weights(it));
+        let is_useful = |heavy, light| comparison.is_large(heavy, light) && comparison.gain(heavy, light) > 0.0;
+        let mut returns = returns.chain((giver.count > taker.count).then_some([0, 0]));
+        returns.any(|light| offers.iter().any(|it| is_useful(self.narrow_weights(*it), light))).then_some(excess)
+    }
+
+    /// The replica that the heavier broker gives, and the one that it takes. It need take none if it has more replicas.
+    fn best_swap(&self, from: usize, to: usize, kind: usize, budget: Budget) -> Option<(usize, Option<usize>)> {
+        let (giver, taker) = (&self.holdings[from], &self.holdings[to]);
+        let is_hopeless = match budget {
+            Budget::NoCopies => giver.arrivals.is_empty() && taker.arrivals.is_empty(),
+            Budget::Copies => self.gap(from, to, kind) <= self.grain(from, to, kind),
+        };
+        if is_hopeless || !self.has_way(from, to) {
+            return None;
+        }
+        let comparison = self.compare(from, to, kind);
+        let (mut offers, mut returns) = (self.offers(from, to, kind), self.returns(from, to, kind));
+        if budget == Budget::NoCopies {
+            offers.extend(self.sample(&giver.arrivals, from, to));
+            returns.extend(self.sample(&taker.arrivals, to, from));
+        }
+        let with_cost = |it: usize| (Some(it), self.narrow_weights(it), self.placement.added_copies(it, to, from));
+        let mut returns: Vec<_> = returns.into_iter().map(with_cost).collect();
+        returns.extend((giver.count > taker.count).then_some((None, [0, 0], 0)));
+        let fewest_back = returns.iter().map(|(.., copies)| *copies).min()?;
+        let is_thorough = self.comparisons.get() < THOROUGH_COMPARISONS;
+        let least_free = if is_thorough { 0 } else { comparison.least_amount.min(comparison.gap / FREE_SWAPS_PER_GAP) };
+        let mut best = (0.0, None);
+        for given in offers {
+            let copies_there = self.placement.added_copies(given, from, to);
+            if budget == Budget::NoCopies && copies_there + fewest_back > 0 {
+                continue;
+            }
+            let heavy = self.narrow_weights(given);
+            for &(taken, light, copies_back) in &returns {
+                let copies = copies_there + copies_back;
+                let is_free_gain = copies <= 0 && i128::from(heavy[kind] - light[kind]) >= least_free;
+                let is_worth_it = is_free_gain || (budget == Budget::Copies && comparison.is_large(heavy, light));
+                if !is_worth_it {
+                    continue;
+                }
+                let gain = comparison.gain(heavy, light) / f64::from(copies.max(1));
+                // Waste only lowers the gain.
+                if gain <= best.0 {
+                    continue;
+                }
+                // Bytes that go both ways are copied twice, and even out nothing.
+                let bytes = i64::from(copies_there) * heavy[0] + i64::from(copies_back) * light[0];
+                let waste = (bytes - (heavy[0] - light[0]).abs()).max(0) as f64 * self.mean_count / self.scale[0];
+                let gain = gain / (1.0 + 2.0 * waste);
+                if gain > best.0 {
+                    best = (gain, Some((given, taken)));
+                }
+            }
+        }
+        best.1
+    }
+}
