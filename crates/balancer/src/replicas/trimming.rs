@@ -19,6 +19,10 @@ const TRIALS_MAX: f64 = 50_000.0;
 /// It ends sooner if it has made so many comparisons of brokers, which take some tenths of a second.
 const COMPARISONS_MAX: f64 = 200_000.0;
 
+/// The share of the bytes that a placement must save, unless it saves a copy or is cheap enough. The first plan has also looked at topics
+/// and disks, and a smaller saving is not worth giving that up.
+const SAVING_MIN: f64 = 0.05;
+
 /// Prices are counted in needless copies. This one is for the bytes of a mean copy.
 const BYTES_PRICE: f64 = 0.3;
 
@@ -52,6 +56,7 @@ impl Brokers<'_, '_> {
         let (mean_copy, trials) = (bytes.max(1.0) / copies, (copies * TRIALS_PER_COPY).min(TRIALS_MAX));
         let (mut dice, comparisons_before) = (Dice(0), self.comparisons.get());
         let (mut pairs, mut tried_pairs) = (self.pairs(), Vec::new());
+        let involved = self.involved();
         let mut least = self.price(first, mean_copy);
         let mut present = least;
         // The journal always leads back to the best plan so far.
@@ -62,7 +67,7 @@ impl Brokers<'_, '_> {
             if progress >= 1.0 {
                 break;
             }
-            let Some(shifts) = self.propose(&mut dice) else { continue };
+            let Some(shifts) = self.propose(&involved, &mut dice) else { continue };
             let steps = self.journal.as_ref().map_or(0, Vec::len);
             self.passes += 1;
             for (partition, from, to) in shifts.into_iter().flatten() {
@@ -79,7 +84,8 @@ impl Brokers<'_, '_> {
             };
             std::mem::swap(&mut pairs, &mut tried_pairs);
             present = price + unrest;
-            if unrest == 0.0 && bill.is_below(first) && (price < least || bill.is_acceptable()) {
+            let saves_enough = bill.copied[0] < copies || bill.copied[1] <= bytes * (1.0 - SAVING_MIN);
+            if unrest == 0.0 && bill.is_below(first) && (price < least && saves_enough || bill.is_acceptable()) {
                 (least, self.journal) = (price, Some(Vec::new()));
                 if bill.is_acceptable() {
                     break;
@@ -88,6 +94,17 @@ impl Brokers<'_, '_> {
         }
         self.undo(0);
         self.journal = None;
+    }
+
+    /// The open brokers in the racks that the plan changes. Otherwise a saving could pay for a swap in another rack.
+    fn involved(&self) -> Vec<usize> {
+        let rack = |broker: &usize| self.placement.nodes[*broker].rack;
+        let has_changed = |broker: &&usize| {
+            let held = &self.holdings[**broker];
+            !held.arrivals.is_empty() || held.count != held.before.0
+        };
+        let racks: Vec<usize> = self.open.iter().filter(has_changed).map(rack).collect();
+        self.open.iter().copied().filter(|broker| racks.contains(&rack(broker))).collect()
     }
 
     /// The price of the copies that new brokers do not receive, and of the squared loads. Without the latter, the search would give up
@@ -137,14 +154,14 @@ impl Brokers<'_, '_> {
     }
 
     /// A random shift, which mostly takes a copy back or redirects it, and another that makes up for it if the counts need that.
-    fn propose(&self, dice: &mut Dice) -> Option<[Option<Shift>; 2]> {
+    fn propose(&self, involved: &[usize], dice: &mut Dice) -> Option<[Option<Shift>; 2]> {
         let (partition, from, to) = if dice.below(8) == 0 {
-            let from = dice.pick(&self.open)?;
-            (dice.pick(&self.holdings[from].movable[0])?, from, dice.pick(&self.open)?)
+            let from = dice.pick(involved)?;
+            (dice.pick(&self.holdings[from].movable[0])?, from, dice.pick(involved)?)
         } else {
             let from = dice.pick(&self.takers())?;
             let partition = dice.pick(&self.holdings[from].arrivals)?;
-            (partition, from, if dice.below(3) == 0 { dice.pick(&self.open) } else { self.origin(partition, from) }?)
+            (partition, from, if dice.below(3) == 0 { dice.pick(involved) } else { self.origin(partition, from) }?)
         };
         if !self.placement.may_move(partition, from, to) {
             return None;
@@ -154,7 +171,7 @@ impl Brokers<'_, '_> {
             return Some([first, None]);
         }
         // A third broker can stand in for one of the two, if it merely trades its count with that one.
-        let (giver, taker) = match dice.pick(&self.open).filter(|it| *it != from && *it != to) {
+        let (giver, taker) = match dice.pick(involved).filter(|it| *it != from && *it != to) {
             Some(third) if count(third) > count(to) => (third, from),
             Some(third) if count(third) < count(from) && dice.below(2) == 0 => (to, third),
             _ => (to, from),

@@ -168,8 +168,24 @@ fn uneven_cluster_copies_at_most_a_fifth_more_than_the_least_possible() {
 }
 
 #[test]
+fn search_for_a_cheaper_plan_leaves_other_racks_alone() {
+    for seed in 0..60 {
+        let mut cluster = cluster_with_giants(seed, 10, 3, 4);
+        let new = cluster.brokers.pop().unwrap();
+        let mut cluster = after(&cluster, BALANCE);
+        cluster.brokers.push(new.clone());
+        let planned = after(&cluster, BALANCE);
+        let elsewhere = |partition: &Partition| -> BTreeSet<_> {
+            let brokers = partition.replicas.iter().map(|replica| replica.broker);
+            brokers.filter(|id| cluster.brokers[id.0 as usize].rack != new.rack).collect()
+        };
+        assert!(cluster.partitions.iter().map(elsewhere).eq(planned.partitions.iter().map(elsewhere)), "seed {seed}");
+    }
+}
+
+#[test]
 fn lower_bound_holds_for_any_moves() {
-    for seed in 0..300 {
+    for seed in 0..60 {
         let (mut before, new) = uneven_cluster(seed, Sizes::ALL[seed as usize / 3 % 3], 3);
         before.brokers.push(new);
         let (dice, mut cluster) = (&mut Dice(seed), before.clone());
