@@ -328,8 +328,7 @@ impl<S: Service> ConnectionTask<S> {
         match self.input.head() {
             Ok(Some(head))
                 if self.held.limited.is_some()
-                    && may_have_large_response(head)
-                    && self.held.unsent.shortage() >= MemoryPressure::Severe =>
+                    && waits_from(head).is_some_and(|pressure| self.held.unsent.shortage() >= pressure) =>
             {
                 self.throttled_until = Some(Instant::now() + RESPONSE_MEMORY_WAIT);
                 None
@@ -657,6 +656,18 @@ impl<S: Service> ConnectionTask<S> {
         }
         Poll::Pending
     }
+}
+
+/// The shortage of memory for responses from which a request waits. `None` if it never does.
+fn waits_from(head: FrameHead) -> Option<MemoryPressure> {
+    if may_have_large_response(head) {
+        return Some(MemoryPressure::Severe);
+    }
+    // The results for a long list can take several times its size. This shortage is brief, because it ends the connections that cause it.
+    let may_replicate = |key: ApiKey| key == ApiKey::Fetch || key.is_own();
+    let waits =
+        head.size_bytes > HELD_SMALL_BYTES / 4 && !head.api_key.and_then(ApiKey::from_code).is_some_and(may_replicate);
+    waits.then_some(MemoryPressure::Extreme)
 }
 
 /// Whether a small request of this API can have a response that grows with the cluster. Nodes need none of these to replicate.

@@ -206,6 +206,27 @@ async fn requests_with_large_responses_wait_for_unread_ones_if_memory_is_limited
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn any_large_request_waits_while_unread_responses_far_exceed_a_limited_memory() {
+    const PRODUCE: i16 = 0;
+    const FETCH: i16 = 1;
+    let simulation = with_limited_memory(6, 1_000_000);
+    let (mut clients, name) = (Vec::new(), "a".repeat(20_000));
+    let mut started_with = async |key, name: &str| {
+        let mut client = simulation.network.connect(CLIENTS).unwrap();
+        client.write_all(&request(key, &format!("big {name} 1900000"))).await.unwrap();
+        clients.push(client);
+        settle().await;
+        simulation.service.count("start")
+    };
+    for expected in [1, 2, 3, 3] {
+        assert_eq!(started_with(PRODUCE, &name).await, expected);
+    }
+    assert_eq!((started_with(PRODUCE, "small").await, started_with(FETCH, &name).await), (4, 5));
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert_eq!(simulation.service.count("start"), 6, "the connections that did not read have ended");
+}
+
 /// A peer may take its time reading its responses, until the responses of all peers exceed the memory limit.
 #[tokio::test(start_paused = true)]
 async fn peers_that_do_not_read_cannot_exhaust_memory() {
