@@ -21,6 +21,7 @@ MISTAKES = {
     "clusterId=": "Set clusterId",
     "clusterId=orders": "22 characters",
     f"clusterId={FALLBACK_ID}": "is public",
+    "clusterId=MkU3OEVBNTcwNTJENDM2Qg": "is public",
     "tls.existingSecret=": "*.dohle-nodes.kafka.svc.cluster.local",
     "tls.certManager.enabled=true": "Set either",
     "clients.admin.existingSecret=": "Set clients.admin.existingSecret",
@@ -29,6 +30,7 @@ MISTAKES = {
     "pools.combined.replicas=0,pools.broker.replicas=3": "role controller",
     "pools.broker.replicas=1,pools.broker.idOffset=2": "both have the node id 2",
     "nodes.config.listeners=PLAINTEXT://:9092": "derives listeners",
+    r"nodes.config.log\.retention\.ms=9223372036854775807": "Put it in quotes",
     "external.type=LoadBalancer": "needs external.host",
     "external.type=NodePort,external.port=30100": "would both be reached at 30100",
     "monitoring.podMonitor.enabled=true": "networkPolicy.monitoringFrom",
@@ -53,6 +55,9 @@ def check_rendering() -> None:
         check(changes == {"  replicas: 5"}, f"more brokers would restart the pods of {name}: {changes}")
     settings = render(ID, f"--values={CHART}/examples/separate-roles.yaml")
     check("log.retention.bytes=100000000000\n" in settings, "a large number is not written out")
+    by_ordinal = '--set-literal=external.annotations.address={{ index (list "first" "second" "third") .ordinal }}'
+    services = render(ID, f"--values={CHART}/examples/load-balancers.yaml", by_ordinal)
+    check("address: third\n" in services, "an annotation cannot choose by the ordinal")
 
 
 def define_add_ons(api: ControlPlane) -> None:

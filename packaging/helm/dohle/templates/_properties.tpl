@@ -124,6 +124,9 @@ super.users=User:{{ uniq $superUsers | join ";User:" }}
   {{- if kindIs "slice" $value -}}
     {{- $value = join "," $value -}}
   {{- else if kindIs "float64" $value -}}
+    {{- if or (ge $value 9007199254740992.0) (le $value -9007199254740992.0) -}}
+      {{- fail (printf "Helm rounds numbers as large as that of %s. Put it in quotes, or use --set-string." $name) -}}
+    {{- end -}}
     {{- /* Helm would print a million as 1e+06. */ -}}
     {{- $value = toJson $value -}}
   {{- end -}}

@@ -6,7 +6,7 @@
   {{- fail "Set clusterId. `dohle storage random-uuid` makes one. Keep it with your values, because it can never change." -}}
 {{- else if not (regexMatch "^[A-Za-z0-9_-]{22}$" .Values.clusterId) -}}
   {{- fail "clusterId must be 22 characters of URL-safe Base64. `dohle storage random-uuid` makes one." -}}
-{{- else if has .Values.clusterId (list "5L6g3nShT-eMCtK--X86sw" "4L6g3nShT-eMCtK--X86sw" "MkU3OEVBNTcwNTJENDM2Qk") -}}
+{{- else if has .Values.clusterId (list "5L6g3nShT-eMCtK--X86sw" "4L6g3nShT-eMCtK--X86sw" "MkU3OEVBNTcwNTJENDM2Qk" "MkU3OEVBNTcwNTJENDM2Qg") -}}
   {{- fail "This clusterId is public, so failed logins would reveal which users exist. `dohle storage random-uuid` makes another." -}}
 {{- end -}}
 

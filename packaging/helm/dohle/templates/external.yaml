@@ -7,7 +7,9 @@
 {{- $entrances := list (dict "suffix" "-external" "host" $bootstrap.host "port" (first $brokers | default dict).port "nodePort" $bootstrap.nodePort "annotations" $bootstrap.annotations) -}}
 {{- range $broker := $brokers -}}
   {{- $context := merge (pick $ "Release" "Values" "Template") $broker (dict "host" "") -}}
+  {{- /* JSON has made floats of these, with which `index` and `eq` fail. */ -}}
   {{- $_ := set $context "id" (int $broker.id) -}}
+  {{- $_ = set $context "ordinal" (int $broker.ordinal) -}}
   {{- $annotations := dict -}}
   {{- range $key, $template := $external.annotations -}}
     {{- $_ := set $annotations $key (tpl $template $context) -}}
