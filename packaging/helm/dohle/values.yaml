@@ -4,6 +4,7 @@
 clusterId: ""
 
 # Replaces the start of all names, which is the name of the release with "-dohle", unless that contains "dohle" already.
+# Never change it after the installation: Helm would replace the nodes by empty ones, because the claims have other names.
 fullnameOverride: ""
 clusterDomain: cluster.local
 
