@@ -17,25 +17,27 @@ from collections.abc import Iterator
 from cluster import Cluster
 from sharing import share_groups
 from state import everything, members, offsets, producer_ids, topics, transactions
-from traffic import compaction, consumers, groups, mixed, partitions, producers, replication
+from traffic import compaction, consumers, elements, groups, mixed, partitions, producers
+from traffic import replicated_partitions, replication
 from wire import MIB
 
-TRAFFIC = producers, consumers, compaction, mixed, partitions, groups, share_groups, replication
+TRAFFIC = producers, consumers, compaction, mixed, partitions, elements, groups, share_groups
+CLUSTERS = replication, replicated_partitions
 STATE = offsets, members, transactions, producer_ids, topics, everything
-CASES = {case.__name__: case for case in TRAFFIC + STATE}
+CASES = {case.__name__: case for case in TRAFFIC + CLUSTERS + STATE}
 
 
 def run(name: str, options: argparse.Namespace) -> Iterator[str]:
     """Runs a case, prints its row, and yields its failures."""
     with contextlib.ExitStack() as stack:
-        cluster = Cluster(options, 3 if name == "replication" else 1, stack)
+        cluster = Cluster(options, 3 if CASES[name] in CLUSTERS else 1, stack)
         try:
             CASES[name](cluster)
         except OSError as error:
             yield repr(error)
         heap, sockets = (size // MIB for size in cluster.peak)
         steps, longest = len(cluster.waits) + cluster.stored, max(cluster.waits, default=0)
-        print(f"{name:12} {heap:9} {sockets:12} {steps:8} {longest:15.1f}", flush=True)
+        print(f"{name:21} {heap:9} {sockets:12} {steps:8} {longest:15.1f}", flush=True)
         if heap + sockets > options.limit_mib:
             yield "the heap and the socket buffers exceed the limit"
         if cluster.errors:
@@ -48,7 +50,7 @@ def run(name: str, options: argparse.Namespace) -> Iterator[str]:
 
 
 def main() -> None:
-    cases = "\n".join(f"  {name:12} {case.__doc__}" for name, case in CASES.items())
+    cases = "\n".join(f"  {name:21} {case.__doc__}" for name, case in CASES.items())
     parser = argparse.ArgumentParser(
         prog="memory-limit",
         description=__doc__,
@@ -71,7 +73,7 @@ def main() -> None:
     socket.setdefaulttimeout(options.patience)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    print("case         heap, MiB sockets, MiB    steps longest step, s")
+    print("case                  heap, MiB sockets, MiB    steps longest step, s")
     failures = [f"{name}: {failure}" for name in options.cases or CASES for failure in run(name, options)]
     sys.exit("\n".join(failures) or None)
 

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from cluster import Cluster
 from sharing import sharing
-from traffic import mixing
+from traffic import mixing, naming_many
 from wire import CREATE_TOPICS, INIT_PRODUCER_ID, JOIN_GROUP, OFFSET_COMMIT
 from wire import Client, batch, produce, request, sized, text
 
@@ -73,7 +73,7 @@ def topics(cluster: Cluster) -> None:
 
 def everything(cluster: Cluster) -> None:
     """Offsets, producer ids and topics fill their budgets; a mixed load, kill -9 and a start follow."""
-    kinds = [*mixing(cluster, 600), *sharing(cluster, 100)]
+    kinds = [*mixing(cluster, 570), *sharing(cluster, 100), *naming_many(cluster, 42)]
     for case in offsets, producer_ids, topics:
         case(cluster)
     cluster.load(*kinds)

@@ -54,6 +54,16 @@ def compressing(cluster: Cluster) -> list[Clients]:
     return [*senders, (1, Client, roll_segment)]
 
 
+def naming_many(cluster: Cluster, count: int) -> list[Clients]:
+    """Requests that are small on the wire and large once they are decoded. All but one of their partitions are unknown."""
+    cluster.create("w")
+    partitions = cluster.options.limit_mib * 256 - 1
+    offsets = struct.pack(">i", partitions) + b"".join(struct.pack(">iqh", it, 1, 0) for it in range(partitions))
+    commit = text("wide") + struct.pack(">i", -1) + text("") + struct.pack(">qi", -1, 1) + text("w") + offsets
+    frames = produce("w", b"", partitions), fetch("w", partitions), request(OFFSET_COMMIT, 3, commit)
+    return [(count // len(frames), Client, functools.partial(Client.call, frame=frame)) for frame in frames]
+
+
 def mixing(cluster: Cluster, producer_count: int) -> list[Clients]:
     return [*producing(cluster, producer_count), *consuming(cluster, 180), *compressing(cluster)]
 
@@ -92,6 +102,12 @@ def partitions(cluster: Cluster) -> None:
     cluster.load((800, with_tls(), metadata), (200, Client, lambda client: client.call(everything)))
 
 
+def elements(cluster: Cluster) -> None:
+    """300 clients produce, fetch and commit offsets with as many partitions as a request may have."""
+    cluster.create_coordinators()
+    cluster.load(*naming_many(cluster, 300))
+
+
 def groups(cluster: Cluster) -> None:
     """1,000 groups that rebalance and commit 50 offsets without a pause."""
     cluster.create("t", "--partitions 50")
@@ -114,6 +130,16 @@ def groups(cluster: Cluster) -> None:
     cluster.load((1000, with_tls(), rebalance))
 
 
+def pausing(cluster: Cluster) -> Clients:
+    def pause(_: Client) -> None:
+        cluster.nodes[2].send_signal(signal.SIGSTOP)
+        time.sleep(2)
+        cluster.nodes[2].send_signal(signal.SIGCONT)
+        time.sleep(2)
+
+    return 1, Client, pause
+
+
 def replication(cluster: Cluster) -> None:
     """Three nodes, each with 100 producers of 1 MB and 100 of 1 KB with acks=all; one is paused for 2 s at times."""
     kinds: list[Clients] = []
@@ -123,11 +149,12 @@ def replication(cluster: Cluster) -> None:
             frame = produce(f"t{node}", batch(value_bytes))
             step = functools.partial(Client.produce, frame=frame, in_flight=in_flight)
             kinds.append((100, with_tls(node), step))
+    cluster.load(*kinds, pausing(cluster))
 
-    def pause(_: Client) -> None:
-        cluster.nodes[2].send_signal(signal.SIGSTOP)
-        time.sleep(2)
-        cluster.nodes[2].send_signal(signal.SIGCONT)
-        time.sleep(2)
 
-    cluster.load(*kinds, (1, Client, pause))
+def replicated_partitions(cluster: Cluster) -> None:
+    """Three nodes, one of them paused at times; 900 producers write to 1,000 partitions in each request."""
+    assignment = ",".join(["1:2:3"] * 1000)
+    cluster.create("t", f"--replica-assignment {assignment} --config min.insync.replicas=3")
+    frame = produce("t", batch(1), 1000)
+    cluster.load((900, Client, functools.partial(Client.produce, frame=frame)), pausing(cluster))

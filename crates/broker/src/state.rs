@@ -24,6 +24,7 @@ use crate::listen::Listen;
 use crate::loggers::Loggers;
 use crate::outbound::peers::BrokerConnections;
 use crate::outbound::suspected_brokers::SuspectedBrokers;
+use crate::request::admission::ElementBudget;
 use crate::request::errors::RequestErrors;
 use crate::request::metering::ClientQuotaManager;
 use crate::sharing::SharePartitionManager;
@@ -38,8 +39,8 @@ pub(crate) struct BrokerState {
     pub(crate) cluster_id: String,
     /// The settings from the file, for those that cannot change at runtime.
     pub(crate) config: Arc<ServerConfig>,
-    /// The number of elements that the memory allows in all arrays of one request.
-    pub(crate) request_elements_max: usize,
+    /// `None` if the memory has no limit.
+    pub(crate) request_elements: Option<ElementBudget>,
     /// The settings including dynamic overrides.
     pub(crate) effective: Arc<ArcSwap<ServerConfig>>,
     /// Has the key and trust stores, and resolves the names of hosts.

@@ -17,7 +17,7 @@ pub struct MemoryBudget {
     pub limit_bytes: usize,
     /// Requests that are arriving, and records that wait for their log.
     pub requests_bytes: usize,
-    /// The number of elements in all arrays of one request.
+    /// The number of elements in the arrays of all requests in progress, and so of the largest one.
     pub request_elements: usize,
     /// Responses that clients have not read.
     pub responses_bytes: usize,
@@ -53,8 +53,8 @@ impl ServerConfig {
         Some(MemoryBudget {
             limit_bytes,
             requests_bytes: limit_bytes / 12,
-            // An element of four bytes can take 170 once it is decoded and answered.
-            request_elements: limit_bytes / 1024,
+            // An element of four bytes can take 170 once it is decoded and answered, and a partition of Produce twice that.
+            request_elements: limit_bytes / 4096,
             responses_bytes: limit_bytes / 8,
             decompressed_bytes: limit_bytes / 8,
             // A partition takes about 250 bytes in a session, and as much in a fetch.

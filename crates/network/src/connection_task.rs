@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -104,6 +104,22 @@ impl PendingRequest {
             }
         }
         true
+    }
+
+    /// The size of a response that waits for earlier ones.
+    fn response_bytes(&self) -> usize {
+        match &self.answer {
+            PendingResponse::Ready(response) => response.size_bytes(),
+            PendingResponse::Waiting(_) => 0,
+        }
+    }
+}
+
+/// Lets requests finish while their connection waits for something else. Until then they hold memory, for which other requests may be
+/// waiting, even the next one of the same connection.
+fn poll_all(pending: &mut VecDeque<PendingRequest>, context: &mut Context<'_>) {
+    for request in pending {
+        request.poll(context);
     }
 }
 
@@ -264,7 +280,19 @@ impl<S: Service> ConnectionTask<S> {
                 cost += head.size_bytes.max(FRAME_COST_MIN_BYTES);
                 self.spent += FRAME_COST_MIN_BYTES;
                 gathers |= self.overlaps(head);
-                match self.service.call(&self.connection, frame, &mut turn).await {
+                let outcome = {
+                    let mut call = pin!(self.service.call(&self.connection, frame, &mut turn));
+                    let (pending, is_limited) = (&mut self.pending, self.held.limited.is_some());
+                    poll_fn(|context| {
+                        let outcome = call.as_mut().poll(context);
+                        if outcome.is_pending() && is_limited {
+                            poll_all(pending, context);
+                        }
+                        outcome
+                    })
+                    .await
+                };
+                match outcome {
                     Outcome::Now(response) if self.pending.is_empty() => self.answer(response, request, &mut None),
                     Outcome::Now(response) => self.wait_in_line(PendingResponse::Ready(response), request),
                     Outcome::Later(future) => self.wait_in_line(PendingResponse::Waiting(future), request),
@@ -300,7 +328,8 @@ impl<S: Service> ConnectionTask<S> {
             // The first one may always start, so it must not keep those of other connections from overlapping.
             let further = self.pending.len().saturating_sub(1);
             let size_bytes = self.pending_bytes - self.pending.front().map_or(0, |first| first.request.head.size_bytes);
-            limited.pending.set(further * PENDING_COST_BYTES + size_bytes / PENDING_SIZE_DIVISOR);
+            let ready_bytes: usize = self.pending.iter().map(PendingRequest::response_bytes).sum();
+            limited.pending.set(further * PENDING_COST_BYTES + size_bytes / PENDING_SIZE_DIVISOR + ready_bytes);
         }
     }
 
@@ -419,6 +448,9 @@ impl<S: Service> ConnectionTask<S> {
                 Poll::Pending => {
                     self.spent = 0;
                     self.input.set_aside(0);
+                    if self.held.limited.is_some() {
+                        poll_all(&mut self.pending, context);
+                    }
                     // Parts of files may have been read meanwhile.
                     self.held.unsent.set(self.output.memory_bytes());
                     let unsent_bytes = self.output.size_bytes();

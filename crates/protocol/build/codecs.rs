@@ -106,9 +106,11 @@ fn structs(
     }
     out.push_str("Ok(value)\n}\n");
     // Encoding.
+    // A large response is encoded part by part.
+    let encoder_visibility = if top { "" } else { "/// Writes this part in a version of its message.\npub " };
     let _ = writeln!(
         out,
-        "#[allow(unused_variables, clippy::default_trait_access, clippy::float_cmp, reason = \"the same code is generated for all\")]\n{visibility}fn encode(&self, writer: &mut Writer, version: i16) {{\nlet flexible = {};",
+        "#[allow(unused_variables, clippy::default_trait_access, clippy::float_cmp, reason = \"the same code is generated for all\")]\n{encoder_visibility}fn encode(&self, writer: &mut Writer, version: i16) {{\nlet flexible = {};",
         flexible.expression()
     );
     if top {

@@ -104,6 +104,12 @@ impl<'a> Reader<'a> {
         Self { elements_left: self.elements_left.min(elements_max), ..self }
     }
 
+    /// The number of elements that the remaining arrays may have in total.
+    #[must_use]
+    pub fn elements_left(&self) -> usize {
+        self.elements_left
+    }
+
     /// The number of remaining bytes.
     #[must_use]
     pub fn remaining(&self) -> usize {

@@ -14,6 +14,7 @@ use crate::authorization::access::Access;
 use crate::dispatch::dispatcher::{Apis, Request};
 use crate::handlers::produce::{self, ProduceTurn};
 use crate::handlers::{self, fetch, share_fetch};
+use crate::request::admission::Admission;
 use crate::request::context::RequestContext;
 use crate::request::metering::Meter;
 use crate::state::BrokerState;
@@ -25,6 +26,27 @@ const FIRST_SIGN_MAX: Duration = Duration::from_millis(5);
 #[derive(Debug)]
 pub(crate) struct BrokerApis(pub(crate) Arc<BrokerState>);
 
+impl BrokerApis {
+    fn context<'a>(&'a self, request: &Request<'a>, admission: Option<&'a Admission<'a>>) -> RequestContext<'a> {
+        let &Request { connection, header, key, size_bytes, .. } = request;
+        let image = self.0.image.load_full();
+        let access = self.0.authorizer.as_ref().map(|authorizer| {
+            let creates_topics = self.0.config.auto_create_topics_enable;
+            Access::new(Arc::clone(authorizer), Arc::clone(&image), connection, key, creates_topics)
+        });
+        // Neither quotas nor the requests of clients may hold up replication or transactions. Nodes never produce.
+        let is_from_node = || {
+            (matches!(request.sender, Sender::Node(_)) || is_between_brokers(key, header.api_version))
+                && key != ApiKey::Produce
+                && access.as_ref().is_none_or(|access| access.permits_on_cluster(Operation::ClusterAction))
+        };
+        let admission = admission.filter(|_| !is_from_node());
+        let is_metered = image.accounts().quota_table().limits_clients() && !is_from_node();
+        let meter = if is_metered { self.0.quota_manager.meter(&image, connection, header) } else { Meter::default() };
+        RequestContext { broker: &self.0, connection, header, size_bytes, image, access, meter, admission }
+    }
+}
+
 impl Apis for BrokerApis {
     type Turn = ProduceTurn;
 
@@ -33,26 +55,28 @@ impl Apis for BrokerApis {
     }
 
     async fn serve(&self, request: Request<'_>, turn: &mut ProduceTurn) -> Result<Outcome, DecodeError> {
-        let Request { connection, header, sender, key, body, size_bytes } = request;
-        let image = self.0.image.load_full();
-        let access = self.0.authorizer.as_ref().map(|authorizer| {
-            let creates_topics = self.0.config.auto_create_topics_enable;
-            Access::new(Arc::clone(authorizer), Arc::clone(&image), connection, key, creates_topics)
-        });
-        // Quotas must not hold up replication or transactions. Nodes never produce.
-        let is_from_node = || {
-            (matches!(sender, Sender::Node(_)) || is_between_brokers(key, header.api_version))
-                && key != ApiKey::Produce
-                && access.as_ref().is_none_or(|access| access.permits_on_cluster(Operation::ClusterAction))
-        };
-        let is_metered = image.accounts().quota_table().limits_clients() && !is_from_node();
-        let meter = if is_metered { self.0.quota_manager.meter(&image, connection, header) } else { Meter::default() };
-        let context = RequestContext { broker: &self.0, connection, header, size_bytes, image, access, meter };
-        if context.meter.is_timed() {
-            // Boxed, so that connections without this quota have a smaller task.
-            return Box::pin(context.meter.time_request(dispatch(&context, key, &body, turn))).await;
+        let budget = self.0.request_elements.as_ref();
+        let admission = budget.map(|budget| Admission::new(budget, request.key, request.body.len()));
+        loop {
+            let outcome = {
+                let context = self.context(&request, admission.as_ref());
+                if context.meter.is_timed() {
+                    // Boxed, so that connections without this quota have a smaller task.
+                    Box::pin(context.meter.time_request(dispatch(&context, request.key, &request.body, turn))).await
+                } else {
+                    dispatch(&context, request.key, &request.body, turn).await
+                }
+            };
+            let Some(deferred) = admission.as_ref().filter(|admission| admission.is_deferred()) else {
+                return match admission {
+                    Some(admission) => outcome.map(|outcome| admission.keep_until_answered(outcome)),
+                    None => outcome,
+                };
+            };
+            // The earlier requests of this turn may hold the memory.
+            std::mem::take(turn).finish();
+            deferred.wait().await;
         }
-        dispatch(&context, key, &body, turn).await
     }
 
     fn end_turn(&self, turn: ProduceTurn) {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use dohle_config::{
     ConfigSource, ConfigSynonym, ConfigType, DescribedConfig, ServerConfig, describe_broker, describe_broker_default,
     describe_client_metrics, describe_group, describe_topic,
@@ -11,18 +12,22 @@ use dohle_controller::BalanceRun;
 use dohle_metadata::Image;
 use dohle_metadata::config_resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use dohle_model::{BrokerId, TopicName};
-use dohle_protocol::ErrorCode;
+use dohle_network::{Outcome, Response};
 use dohle_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use dohle_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use dohle_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
+use dohle_protocol::{ApiKey, DecodeError, ErrorCode};
 use dohle_security::Operation;
 
 use super::{Answer, INVALID_REQUEST, RequestContext};
 use crate::authorization::access::{Access, message};
 use crate::loggers::Loggers;
 use crate::request::api::{Api, Authorization};
+use crate::request::response::response_writer;
+
+const FIRST_FLEXIBLE_VERSION: i16 = 4;
 
 impl Api for DescribeConfigsRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeConfigsResponse> {
@@ -64,25 +69,50 @@ pub(crate) struct ConfigSources<'a> {
     pub(crate) loggers: &'a dyn Loggers,
 }
 
-/// Responds with the settings in effect on this broker.
-pub(crate) async fn handle(
-    context: &RequestContext<'_>,
-    request: DescribeConfigsRequest,
-) -> Answer<DescribeConfigsResponse> {
-    let broker = context.broker;
+/// Responds with the settings in effect on this broker. Each result is encoded before the next is made, because the settings of all
+/// topics take three times as much memory as their encoding.
+pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outcome, DecodeError> {
+    const KEY: ApiKey = ApiKey::DescribeConfigs;
+    let mut request: DescribeConfigsRequest = super::decode(context, body)?;
+    let mut refused = DescribeConfigsResponse::default();
+    match context.authorize(&mut request) {
+        Authorization::Allowed => {}
+        Authorization::Partial(complete) => complete(&mut refused),
+        Authorization::Denied(response) => return Ok(super::finish(context, KEY, Answer::Now(response))),
+    }
+    let delay = context.meter.throttle(&mut refused);
+    let (broker, version) = (context.broker, context.header.api_version);
     let (config, loggers) = (&broker.effective.load(), &*broker.loggers);
-    Answer::Now(respond(&ConfigSources { node_id: broker.node_id, config, image: &context.image, loggers }, request))
+    let node = ConfigSources { node_id: broker.node_id, config, image: &context.image, loggers };
+
+    let is_flexible = version >= FIRST_FLEXIBLE_VERSION;
+    let mut writer = response_writer(KEY, version, context.header.correlation_id);
+    writer.int32(refused.throttle_time_ms);
+    writer.array_length(request.resources.len() + refused.results.len(), is_flexible);
+    for result in results(&node, request).chain(refused.results) {
+        broker.request_errors.count(KEY, result.error_code);
+        result.encode(&mut writer, version);
+    }
+    if is_flexible {
+        writer.unsigned_varint(0);
+    }
+    Ok(Outcome::Now(Response::from_writer(writer).with_throttle(delay)))
+}
+
+/// Returns the whole response.
+pub(crate) fn respond(node: &ConfigSources<'_>, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
+    DescribeConfigsResponse { results: results(node, request).collect(), ..DescribeConfigsResponse::default() }
 }
 
 /// Returns a separate result for each resource. If any resource type is unknown, all resources are rejected.
-pub(crate) fn respond(node: &ConfigSources<'_>, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
+fn results(node: &ConfigSources<'_>, request: DescribeConfigsRequest) -> impl Iterator<Item = DescribeConfigsResult> {
     let (synonyms, documentation) = (request.include_synonyms, request.include_documentation);
     let is_known = |it: &DescribeConfigsResource| {
         matches!(it.resource_type, TOPIC | BROKER | BROKER_LOGGER | CLIENT_METRICS | GROUP)
     };
     let all_are_known = request.resources.iter().all(is_known);
     let mut room = node.config.memory_budget().map(|budget| ResponseRoom::new(budget.responses_bytes / 2));
-    let describe = |resource: DescribeConfigsResource| {
+    request.resources.into_iter().map(move |resource| {
         let settings = || describe(node, &resource, synonyms, documentation);
         let described = match (all_are_known, &mut room) {
             (true, Some(room)) => room.describe(node.image, &resource, settings),
@@ -100,11 +130,7 @@ pub(crate) fn respond(node: &ConfigSources<'_>, request: DescribeConfigsRequest)
             resource_name: resource.resource_name,
             configs: described.into_iter().map(entry).collect(),
         }
-    };
-    DescribeConfigsResponse {
-        results: request.resources.into_iter().map(describe).collect(),
-        ..DescribeConfigsResponse::default()
-    }
+    })
 }
 
 /// What one response may still hold on a node with limited memory. Each topic always fits once, because topics have a budget of their

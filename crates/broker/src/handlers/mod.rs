@@ -136,6 +136,9 @@ pub(crate) const INVALID_REQUEST: &str = "This most likely occurs because of a r
                                           library or the message was sent to an incompatible broker. See the broker \
                                           logs for more details.";
 
+/// A request of another node may have so many times the elements of a client's, because it gathers the calls of many clients.
+const NODE_ELEMENTS_FACTOR: usize = 4;
+
 /// Declares the handlers whose requests and responses are generated messages, by module.
 macro_rules! handlers {
     ($($module:ident: $request:ident),* $(,)?) => {
@@ -145,6 +148,7 @@ macro_rules! handlers {
                 (ApiKey::Produce, produce::ADVERTISED_VERSIONS),
                 (ApiKey::Fetch, fetch::VERSIONS),
                 (ApiKey::ShareFetch, share_fetch::VERSIONS),
+                (ApiKey::DescribeConfigs, DescribeConfigsRequest::VERSIONS),
                 $(($request::KEY, $request::VERSIONS),)*
             ];
             apis.sort_by_key(|(key, _)| *key);
@@ -157,6 +161,7 @@ macro_rules! handlers {
                 ApiKey::Produce => Some(produce::VERSIONS),
                 ApiKey::Fetch => Some(fetch::VERSIONS),
                 ApiKey::ShareFetch => Some(share_fetch::VERSIONS),
+                ApiKey::DescribeConfigs => Some(DescribeConfigsRequest::VERSIONS),
                 $($request::KEY => Some($request::VERSIONS),)*
                 _ => None,
             }
@@ -169,6 +174,7 @@ macro_rules! handlers {
             body: &Bytes,
         ) -> Result<Outcome, DecodeError> {
             match key {
+                ApiKey::DescribeConfigs => describe_configs::handle(context, body),
                 $($request::KEY => {
                     let mut request: $request = decode(context, body)?;
                     if context.connection.is_memory_limited() {
@@ -214,7 +220,6 @@ handlers! {
     describe_client_quotas: DescribeClientQuotasRequest,
     describe_clients: DescribeClientsRequest,
     describe_cluster: DescribeClusterRequest,
-    describe_configs: DescribeConfigsRequest,
     describe_delegation_token: DescribeDelegationTokenRequest,
     describe_group_lag: DescribeGroupLagRequest,
     describe_groups: DescribeGroupsRequest,
@@ -282,14 +287,28 @@ pub(crate) fn with_unstable(key: ApiKey, stable: VersionRange, config: &ServerCo
     if has_unstable { VersionRange::new(stable.min, init_producer_id::UNSTABLE_VERSION) } else { stable }
 }
 
-/// Reads the body of a request within the broker's limits.
-fn reader<'a>(context: &RequestContext<'_>, body: &'a Bytes) -> Reader<'a> {
-    Reader::new(body).with_elements_max(context.broker.request_elements_max)
+/// Reads the body of a request within the broker's limits. A handler does so before anything else, because it is called again for a
+/// request that had to wait for memory.
+fn read<R>(
+    context: &RequestContext<'_>,
+    body: &Bytes,
+    decode: fn(&mut Reader<'_>, i16) -> Result<R, DecodeError>,
+) -> Result<R, DecodeError> {
+    let factor = if context.admission.is_some() { 1 } else { NODE_ELEMENTS_FACTOR };
+    let budget = context.broker.request_elements.as_ref();
+    let elements_max = budget.map_or(usize::MAX, |budget| budget.elements().saturating_mul(factor));
+    let mut reader = Reader::new(body).with_elements_max(elements_max);
+    let allowed = reader.elements_left();
+    // As in Kafka, trailing bytes are ignored.
+    let request = decode(&mut reader, context.header.api_version)?;
+    if let Some(admission) = context.admission {
+        admission.admit(allowed - reader.elements_left())?;
+    }
+    Ok(request)
 }
 
 fn decode<R: Message>(context: &RequestContext<'_>, body: &Bytes) -> Result<R, DecodeError> {
-    // As in Kafka, trailing bytes are ignored.
-    R::decode(&mut reader(context, body), context.header.api_version)
+    read(context, body, R::decode)
 }
 
 fn finish<R: Message + Send + 'static>(context: &RequestContext<'_>, key: ApiKey, answer: Answer<R>) -> Outcome {

@@ -92,7 +92,7 @@ pub(crate) fn handle<'a>(
     body: &Bytes,
     turn: &'a mut ProduceTurn,
 ) -> Result<Validation<'a>, DecodeError> {
-    let mut view = ProduceView::read(&mut super::reader(context, body), context.header.api_version)?;
+    let mut view = super::read(context, body, ProduceView::read)?;
     view.merge_repeated();
     let now_ms = context.broker.environment.clock.now_ms();
     let mut checks = Vec::with_capacity(view.partitions.len());

@@ -55,6 +55,7 @@ use crate::node::publisher::MetadataPublisher;
 use crate::node::removed_directories::{self, RemovedDirectory};
 use crate::outbound::kafka_lag::DeniedTopics;
 use crate::outbound::peers::{BrokerConnections, Routes};
+use crate::request::admission::ElementBudget;
 use crate::sharing::dead_letters::{DeadLetterQueue, DeadLetterQueueOptions};
 use crate::sharing::{SharePartitionManager, SharePartitionManagerOptions};
 use crate::state::BrokerState;
@@ -300,7 +301,7 @@ fn broker_state(
         node_id: config.node_id,
         cluster_id: context.cluster_id.clone(),
         config: Arc::clone(config),
-        request_elements_max: config.memory_budget().map_or(usize::MAX, |budget| budget.request_elements),
+        request_elements: config.memory_budget().map(|budget| ElementBudget::new(budget.request_elements)),
         effective,
         authorizer: authorizer.clone(),
         loggers: Arc::clone(&context.loggers),

@@ -15,6 +15,7 @@ use dohle_replication::{HostedTopic, Partition};
 use dohle_security::ClientIdentity;
 
 use crate::authorization::access::Access;
+use crate::request::admission::Admission;
 use crate::request::api::{Api, Authorization};
 use crate::request::metering::Meter;
 use crate::state::BrokerState;
@@ -57,6 +58,8 @@ pub(crate) struct RequestContext<'a> {
     pub(crate) access: Option<Access>,
     /// Counts the request against the quotas of its client.
     pub(crate) meter: Meter,
+    /// `None` if the request never waits for memory.
+    pub(crate) admission: Option<&'a Admission<'a>>,
 }
 
 impl RequestContext<'_> {

@@ -1,5 +1,6 @@
-//! What handlers work with: the declaration of an API, the context of a request, its quotas, and its response.
+//! What handlers work with: the declaration of an API, the context of a request, its memory, its quotas, and its response.
 
+pub(crate) mod admission;
 pub(crate) mod api;
 pub(crate) mod context;
 pub(crate) mod controller_context;

@@ -106,6 +106,28 @@ fn large(name: &str) -> Vec<u8> {
 }
 
 #[tokio::test(start_paused = true)]
+async fn request_gets_the_memory_of_an_earlier_one_of_its_connection() {
+    let simulation = with_limited_memory(6, 150_000);
+    let mut client = simulation.network.connect(CLIENTS).unwrap();
+    client.write_all(&[request(GATHERED, "exclusive a"), request(GATHERED, "exclusive b")].concat()).await.unwrap();
+    for name in ["a", "b"] {
+        assert_eq!(timeout(Duration::from_secs(3), text(&mut client)).await.unwrap().unwrap(), name);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_of_a_peer_that_does_not_read_give_their_memory_back() {
+    let simulation = with_limited_memory(6, 4_000_000);
+    let [mut deaf, mut other] = [(); 2].map(|()| simulation.network.connect(CLIENTS).unwrap());
+    let requests = ["later first", "big a 500000", "exclusive b"].map(|text| request(GATHERED, text));
+    deaf.write_all(&requests.concat()).await.unwrap();
+    timeout(Duration::from_secs(3), simulation.service.saw("start b")).await.unwrap();
+    simulation.service.release("first");
+    other.write_all(&request(GATHERED, "exclusive c")).await.unwrap();
+    assert_eq!(timeout(Duration::from_secs(3), text(&mut other)).await.unwrap().unwrap(), "c");
+}
+
+#[tokio::test(start_paused = true)]
 async fn producer_that_pauses_gives_way_and_stays_connected() {
     let simulation = with_limited_memory(6, 150_000);
     let [mut paused, mut producer] = [(); 2].map(|()| simulation.network.connect(CLIENTS).unwrap());
@@ -184,6 +206,21 @@ async fn pending_requests_beyond_the_budget_leave_each_producer_one() {
         simulation.service.saw(&format!("start {name}")).await;
         simulation.service.release(&name);
         assert_eq!(text(&mut first).await.unwrap(), name);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn responses_behind_a_pending_request_count_towards_its_budget() {
+    let simulation = with_limited_memory(6, 100_000);
+    let mut client = simulation.network.connect(CLIENTS).unwrap();
+    for text in ["later a", "big b 50000", "big c 50000"] {
+        client.write_all(&request(GATHERED, text)).await.unwrap();
+        settle().await;
+    }
+    assert_eq!(simulation.service.count("start"), 2);
+    simulation.service.release("a");
+    for size_bytes in [1, 50_000, 50_000] {
+        assert_eq!(timeout(Duration::from_secs(3), text(&mut client)).await.unwrap().unwrap().len(), size_bytes);
     }
 }
 

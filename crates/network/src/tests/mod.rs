@@ -44,6 +44,8 @@ struct TestService {
     changed: Notify,
     /// The response parts for `regions`: bytes, or regions of a file.
     parts: Mutex<Vec<TestPart>>,
+    /// What `exclusive` holds from its start to its response.
+    memory: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Clone, Debug)]
@@ -137,6 +139,15 @@ impl Service for Served {
         match words[0] {
             "now" => Outcome::Now(reply(name)),
             "later" => Outcome::Later(Box::pin(self.0.wait(name))),
+            "exclusive" => {
+                let memory = Arc::clone(&self.0.memory).lock_owned().await;
+                let response = reply(name);
+                Outcome::Later(Box::pin(async move {
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                    drop(memory);
+                    response
+                }))
+            }
             "until-next" => {
                 let (next, response) = (connection.next_frame(), reply(name));
                 Outcome::Later(Box::pin(async move {

@@ -1,0 +1,187 @@
+//! The memory of requests from their decoding to their response, on a broker whose memory is limited.
+//!
+//! A partition takes a few bytes in a frame, but hundreds once it is decoded, and while its request waits for followers, a disk or the
+//! controller. So requests with many elements share a budget. Only decoding tells their number: a request that does not fit is dropped
+//! before it has any effect, waits in line as a frame, and is decoded again.
+//!
+//! Producers, the members of groups and all others have a budget each. Otherwise, producers that wait for a stalled follower would keep
+//! members from committing until their sessions expire, and a follower that runs Apache Kafka from catching up.
+
+use std::sync::Arc;
+
+use dohle_network::Outcome;
+use dohle_protocol::{ApiKey, DecodeError};
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// So many bytes of a request count as one element, because its strings are copied.
+const ELEMENT_BYTES: usize = 256;
+/// A resource of DescribeConfigs counts as so many elements, because its response has dozens of settings.
+const CONFIG_RESOURCE_ELEMENTS: usize = 16;
+/// Requests of up to so many elements never wait. They take no more memory than their connection.
+const EXEMPT_ELEMENTS_MAX: usize = 128;
+/// The same for APIs with a budget of their own, as a divisor of this budget. Each worker handles one such request at a time.
+const EXEMPT_DIVISOR: usize = 16;
+
+/// The elements that the requests in progress of each kind of client may have together.
+#[derive(Debug)]
+pub(crate) struct ElementBudget {
+    producers: Arc<Semaphore>,
+    members: Arc<Semaphore>,
+    others: Arc<Semaphore>,
+    elements: u32,
+}
+
+impl ElementBudget {
+    pub(crate) fn new(elements: usize) -> Self {
+        let elements = u32::try_from(elements.min(Semaphore::MAX_PERMITS)).unwrap_or(u32::MAX);
+        let permits = || Arc::new(Semaphore::new(elements as usize));
+        Self { producers: permits(), members: permits(), others: permits(), elements }
+    }
+
+    fn permits(&self, key: ApiKey) -> Arc<Semaphore> {
+        Arc::clone(match key {
+            ApiKey::Produce => &self.producers,
+            ApiKey::JoinGroup
+            | ApiKey::SyncGroup
+            | ApiKey::ConsumerGroupHeartbeat
+            | ApiKey::ShareGroupHeartbeat
+            | ApiKey::StreamsGroupHeartbeat
+            | ApiKey::OffsetCommit
+            | ApiKey::TxnOffsetCommit
+            | ApiKey::OffsetFetch
+            | ApiKey::ShareAcknowledge => &self.members,
+            _ => &self.others,
+        })
+    }
+
+    /// The number of elements in one whole budget, and so in the largest request.
+    pub(crate) fn elements(&self) -> usize {
+        self.elements as usize
+    }
+}
+
+/// The part of one request in the budget.
+pub(crate) struct Admission<'a> {
+    budget: &'a ElementBudget,
+    key: ApiKey,
+    body_bytes: usize,
+    state: Mutex<State>,
+}
+
+enum State {
+    Exempt,
+    Deferred { elements: u32 },
+    Admitted(OwnedSemaphorePermit),
+}
+
+impl<'a> Admission<'a> {
+    pub(crate) fn new(budget: &'a ElementBudget, key: ApiKey, body_bytes: usize) -> Self {
+        Self { budget, key, body_bytes, state: Mutex::new(State::Exempt) }
+    }
+
+    /// Reserves the memory of a request that was decoded with so many elements in its arrays.
+    ///
+    /// # Errors
+    /// If there is no room now. The handler must then return at once, and [`Self::is_deferred`] is true.
+    pub(crate) fn admit(&self, elements: usize) -> Result<(), DecodeError> {
+        // Records stay in their frame, which has its own reservation.
+        let copied_bytes = if self.key == ApiKey::Produce { 0 } else { self.body_bytes };
+        let weight = if self.key == ApiKey::DescribeConfigs { CONFIG_RESOURCE_ELEMENTS } else { 1 };
+        let elements = elements * weight + copied_bytes / ELEMENT_BYTES;
+        let exempt_max =
+            if has_own_budget(self.key) { self.budget.elements() / EXEMPT_DIVISOR } else { EXEMPT_ELEMENTS_MAX };
+        if elements <= exempt_max {
+            return Ok(());
+        }
+        let mut state = self.state.lock();
+        if matches!(*state, State::Admitted(_)) {
+            return Ok(());
+        }
+        let elements = u32::try_from(elements).unwrap_or(u32::MAX).min(self.budget.elements);
+        let permit = self.budget.permits(self.key).try_acquire_many_owned(elements);
+        *state = permit.map_or(State::Deferred { elements }, State::Admitted);
+        if matches!(*state, State::Admitted(_)) { Ok(()) } else { Err(DecodeError::Elements) }
+    }
+
+    /// Whether the request has to [wait](Self::wait), and to be handled again.
+    pub(crate) fn is_deferred(&self) -> bool {
+        matches!(*self.state.lock(), State::Deferred { .. })
+    }
+
+    /// Waits in line until a deferred request is admitted.
+    pub(crate) async fn wait(&self) {
+        let State::Deferred { elements } = *self.state.lock() else { return };
+        let permit = self.budget.permits(self.key).acquire_many_owned(elements).await.expect("never closed");
+        *self.state.lock() = State::Admitted(permit);
+    }
+
+    /// Keeps the reservation until the response is ready.
+    pub(crate) fn keep_until_answered(self, outcome: Outcome) -> Outcome {
+        match self.state.into_inner() {
+            State::Admitted(permit) if !has_own_budget(self.key) => outcome.map_later(|later| {
+                Box::pin(async move {
+                    let _permit = permit;
+                    later.await
+                })
+            }),
+            _ => outcome,
+        }
+    }
+}
+
+/// Whether another budget counts these requests while they wait. They wait for other clients, who must not be in line behind them.
+fn has_own_budget(key: ApiKey) -> bool {
+    matches!(key, ApiKey::Fetch | ApiKey::ShareFetch | ApiKey::JoinGroup | ApiKey::SyncGroup)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    fn waiting(budget: &ElementBudget, key: ApiKey, elements: usize) -> Outcome {
+        let admission = Admission::new(budget, key, 0);
+        admission.admit(elements).unwrap();
+        admission.keep_until_answered(Outcome::Later(Box::pin(pending())))
+    }
+
+    #[test]
+    fn request_waits_until_earlier_ones_are_answered_and_small_ones_pass() {
+        let budget = ElementBudget::new(16_000);
+        let first = waiting(&budget, ApiKey::DeleteRecords, 15_900);
+        let second = Admission::new(&budget, ApiKey::ListOffsets, 0);
+        assert!(second.admit(129).is_err() && second.is_deferred());
+        let mut line = Box::pin(second.wait());
+        assert!(line.as_mut().now_or_never().is_none());
+
+        assert!(Admission::new(&budget, ApiKey::Metadata, 0).admit(128).is_ok());
+        assert!(Admission::new(&budget, ApiKey::DescribeConfigs, 0).admit(9).is_err(), "their settings count");
+        assert!(Admission::new(&budget, ApiKey::Fetch, 0).admit(1000).is_ok());
+        assert!(Admission::new(&budget, ApiKey::Fetch, 0).admit(1001).is_err());
+        assert!(Admission::new(&budget, ApiKey::CreateTopics, 1 << 20).admit(1).is_err(), "strings count");
+
+        drop(first);
+        assert!(line.now_or_never().is_some());
+        assert!(second.admit(129).is_ok() && !second.is_deferred());
+    }
+
+    #[test]
+    fn producers_members_and_others_wait_only_for_their_own_kind() {
+        let budget = ElementBudget::new(16_000);
+        let keys = [ApiKey::Produce, ApiKey::ConsumerGroupHeartbeat, ApiKey::ListOffsets];
+        let _first = keys.map(|key| waiting(&budget, key, 16_000));
+        assert!(keys.iter().all(|key| Admission::new(&budget, *key, 0).admit(129).is_err()));
+        assert!(Admission::new(&budget, ApiKey::Produce, 1 << 20).admit(128).is_ok(), "records do not count");
+    }
+
+    #[test]
+    fn members_that_wait_for_each_other_hold_nothing() {
+        let budget = ElementBudget::new(16_000);
+        let _joining = waiting(&budget, ApiKey::JoinGroup, 16_000);
+        assert!(Admission::new(&budget, ApiKey::SyncGroup, 64 << 20).admit(16_000).is_ok());
+    }
+}
