@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
-use dohle_config::ServerConfig;
+use dohle_config::{JOURNAL_SUBSCRIPTION, ServerConfig};
 use dohle_metadata::{ConfigResource, Delta, Image};
 use dohle_network::Connection;
 use dohle_oauth::OAuthContext;
@@ -68,8 +68,8 @@ impl Telemetry {
             .filter_map(|resource| if let ConfigResource::ClientMetrics(name) = resource { Some(name) } else { None });
         match &self.0 {
             Some(shared) => shared.service.set_subscriptions(names.map(|it| (it.as_str(), image.client_metrics(it)))),
-            // `dohle rebalance` keeps its journal in a subscription that is meant to have no effect.
-            None if names.any(|name| name != "dohle-rebalance") => {
+            // That of the journal is meant to have no effect.
+            None if names.any(|name| name != JOURNAL_SUBSCRIPTION) => {
                 tracing::warn!("subscriptions to client metrics have no effect without telemetry.otlp.endpoint");
             }
             None => {}

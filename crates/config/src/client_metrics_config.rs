@@ -6,6 +6,9 @@ use std::ops::RangeInclusive;
 use crate::property::{Scope, properties};
 use crate::value::Value;
 
+/// The subscription in which `dohle rebalance` and `dohle drain` keep their journal. It matches no client.
+pub const JOURNAL_SUBSCRIPTION: &str = "dohle-rebalance";
+
 /// Valid push intervals, in milliseconds.
 const INTERVAL_MS: RangeInclusive<i64> = 100..=3_600_000;
 

@@ -36,7 +36,7 @@ pub mod topic_config;
 pub mod value;
 
 pub use authorizer::AuthorizerSettings;
-pub use client_metrics_config::{ClientMetricsError, validate_client_metrics};
+pub use client_metrics_config::{ClientMetricsError, JOURNAL_SUBSCRIPTION, validate_client_metrics};
 pub use config_change::{ConfigOperation, change_broker_settings, change_list, list_property};
 pub use describe::{
     ConfigSynonym, DescribedConfig, describe_broker, describe_broker_default, describe_client_metrics, describe_group,

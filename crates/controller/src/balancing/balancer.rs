@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_balancer::Goal;
+use dohle_config::JOURNAL_SUBSCRIPTION;
 use dohle_metadata::{Image, PartitionImage};
 use dohle_model::{BrokerId, DirectoryId};
 
@@ -15,7 +16,7 @@ use super::history::{History, Mover};
 use super::loads::LoadReports;
 use super::run::{BalanceRun, Outlook, Trigger};
 use super::step::BalanceStep;
-use super::survey::{Planned, Survey};
+use super::survey::{Imbalance, Planned, Survey};
 use super::{Move, PartitionKey, find, heads_for, is_being_copied, is_open};
 use crate::own_settings::BalanceSettings;
 use crate::partition_reassignments::is_in_progress;
@@ -62,7 +63,8 @@ struct Lead {
     next_drain: Duration,
     next_measurement: Duration,
     next_progress: Duration,
-    imbalanced_since: Option<Duration>,
+    /// Since when each imbalance has been in every measurement.
+    imbalanced_since: BTreeMap<Imbalance, Duration>,
 }
 
 /// Why no move starts.
@@ -149,8 +151,9 @@ impl Balancer {
             let next = numbered.map(|((key, planned), position)| (*key, (position, planned.clone()))).collect();
             step.outlook = Outlook { total: lead.total, next };
         }
-        // A user's reassignment may rely on the same rates.
-        let are_rates_free = remaining == 0 && !self.history.has_foreign_moves && now >= lead.rates_kept_until;
+        // A user's reassignment may rely on the same rates, and a command that was killed restores them when it is resumed.
+        let is_used = self.history.has_foreign_moves || !image.client_metrics(JOURNAL_SUBSCRIPTION).is_empty();
+        let are_rates_free = remaining == 0 && !is_used && now >= lead.rates_kept_until;
         step.removes_rates = is_idle && are_rates_free && !run.rates.is_empty();
         if in_progress > 0 && now >= lead.next_progress {
             lead.next_progress = now + PROGRESS_INTERVAL;
@@ -195,7 +198,7 @@ impl Balancer {
                 lead.overruled_until = now + imbalance_duration;
             }
             lead.paused_until = now + delay;
-            (lead.queue, lead.imbalanced_since, lead.next_drain) = (None, None, now);
+            (lead.queue, lead.imbalanced_since, lead.next_drain) = (None, BTreeMap::new(), now);
         }
         lead
     }
@@ -301,7 +304,7 @@ impl Balancer {
             "automatic balancing begins"
         );
         lead.total = moves.len();
-        (lead.queue, lead.imbalanced_since) = (Some(moves.into()), None);
+        (lead.queue, lead.imbalanced_since) = (Some(moves.into()), BTreeMap::new());
         lead.next_progress = now + PROGRESS_INTERVAL;
         Some(trigger)
     }
@@ -320,20 +323,18 @@ impl Balancer {
         }
         lead.next_measurement = now + self.settings.report_interval();
         let survey = Survey::new(image, reports, &BTreeSet::new(), &|_| false);
-        let Some(imbalance) = survey.imbalance(self.settings.imbalance_percentage) else {
-            lead.imbalanced_since = None;
-            return false;
-        };
-        let has_lasted = now >= *lead.imbalanced_since.get_or_insert(now) + self.settings.imbalance_duration;
-        if has_lasted {
-            tracing::info!(
-                imbalance,
-                "an imbalance has lasted; planning with the partitions that have not been moved lately"
-            );
-            // Racks or a single large partition may leave nothing to improve.
-            (lead.imbalanced_since, lead.next_measurement) = (None, now + RETRY);
-        }
-        has_lasted
+        let imbalances = survey.imbalances(self.settings.imbalance_percentage);
+        let since = |it: &Imbalance| (*it, lead.imbalanced_since.get(it).copied().unwrap_or(now));
+        lead.imbalanced_since = imbalances.keys().map(since).collect();
+        let has_lasted = |it: &Imbalance| now >= lead.imbalanced_since[it] + self.settings.imbalance_duration;
+        let Some((_, imbalance)) = imbalances.iter().find(|(it, _)| has_lasted(it)) else { return false };
+        tracing::info!(
+            imbalance,
+            "an imbalance has lasted; planning with the partitions that have not been moved lately"
+        );
+        // Racks or a single large partition may leave nothing to improve.
+        (lead.imbalanced_since, lead.next_measurement) = (BTreeMap::new(), now + RETRY);
+        true
     }
 }
 

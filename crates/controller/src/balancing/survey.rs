@@ -16,15 +16,20 @@ struct Measure {
     of: fn(&Load) -> u64,
     /// A difference from the average that is not worth a move. The planner has the same limits.
     negligible: u64,
+    /// Whether only copies change it, and changes of leaders do not.
+    follows_replicas: bool,
 }
 
 const MEASURES: [Measure; 5] = [
-    Measure { name: "replicas", of: |load| load.replicas as u64, negligible: 1 },
-    Measure { name: "leaders", of: |load| load.leaders as u64, negligible: 1 },
-    Measure { name: "bytes", of: |load| load.size_bytes, negligible: 16 << 20 },
-    Measure { name: "bytes in per second", of: |load| load.bytes_in, negligible: 256 << 10 },
-    Measure { name: "bytes out per second", of: |load| load.bytes_out, negligible: 256 << 10 },
+    Measure { name: "replicas", of: |load| load.replicas as u64, negligible: 1, follows_replicas: true },
+    Measure { name: "leaders", of: |load| load.leaders as u64, negligible: 1, follows_replicas: false },
+    Measure { name: "bytes", of: |load| load.size_bytes, negligible: 16 << 20, follows_replicas: true },
+    Measure { name: "bytes in per second", of: |load| load.bytes_in, negligible: 256 << 10, follows_replicas: true },
+    Measure { name: "bytes out per second", of: |load| load.bytes_out, negligible: 256 << 10, follows_replicas: false },
 ];
+
+/// The name of a measure, and the broker that differs in it.
+pub(super) type Imbalance = (&'static str, BrokerId);
 
 /// What a survey has planned.
 #[derive(Default)]
@@ -85,19 +90,32 @@ impl Survey {
         Self { cluster: Cluster { brokers: ids.into_iter().map(broker).collect(), partitions }, keys }
     }
 
-    /// Describes a load that differs from the average of the brokers that take replicas by more than `percentage`.
-    pub(super) fn imbalance(&self, percentage: u64) -> Option<String> {
+    /// Describes the loads that differ from the average of the brokers that take replicas by more than `percentage`.
+    pub(super) fn imbalances(&self, percentage: u64) -> BTreeMap<Imbalance, String> {
         let loads = self.cluster.loads();
         let open = self.cluster.brokers.iter().filter(|broker| broker.state == BrokerState::Open);
-        let open: Vec<(BrokerId, &Load)> = open.filter_map(|it| Some((it.id, loads.get(&it.id)?))).collect();
-        MEASURES.iter().find_map(|Measure { name, of, negligible }| {
-            let sum = open.iter().fold(0_u64, |sum, (_, load)| sum.saturating_add(of(load)));
-            let average = sum.checked_div(open.len() as u64)?;
-            let values = open.iter().map(|(id, load)| (id, of(load)));
-            let (id, value) = values.max_by_key(|(_, value)| value.abs_diff(average))?;
-            let allowed = (average.saturating_mul(percentage) / 100).max(*negligible);
-            (value.abs_diff(average) > allowed).then(|| format!("{name} of broker {id}: {value}, on average {average}"))
-        })
+        let open: Vec<(&Broker, &Load)> = open.filter_map(|it| Some((it, loads.get(&it.id)?))).collect();
+        let racks: BTreeSet<_> = open.iter().map(|(broker, _)| &broker.rack).collect();
+        // Such partitions need a replica in each rack, so no plan could bring the brokers of a small rack down to the others.
+        let in_all_racks = self.cluster.partitions.iter().filter(|it| it.replicas.len() >= racks.len()).count();
+        let are_racks_fixed = !racks.contains(&None) && in_all_racks * 2 > self.cluster.partitions.len();
+        let mut found = BTreeMap::new();
+        for Measure { name, of, negligible, follows_replicas } in &MEASURES {
+            let mut peers = BTreeMap::<_, Vec<(BrokerId, u64)>>::new();
+            for (broker, load) in &open {
+                let rack = broker.rack.as_ref().filter(|_| are_racks_fixed && *follows_replicas);
+                peers.entry(rack).or_default().push((broker.id, of(load)));
+            }
+            for values in peers.into_values() {
+                let average =
+                    values.iter().fold(0_u64, |sum, (_, value)| sum.saturating_add(*value)) / values.len() as u64;
+                let allowed = (average.saturating_mul(percentage) / 100).max(*negligible);
+                for (id, value) in values.into_iter().filter(|(_, value)| value.abs_diff(average) > allowed) {
+                    found.insert((*name, id), format!("{name} of broker {id}: {value}, on average {average}"));
+                }
+            }
+        }
+        found
     }
 
     /// Plans the moves that fit on the disks. If no copy does, other brokers take the place of the full ones.

@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dohle_config::JOURNAL_SUBSCRIPTION;
 use dohle_metadata::PartitionImage;
+use dohle_metadata::config_resource_type::CLIENT_METRICS;
 use dohle_model::BrokerId;
 use dohle_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use dohle_protocol::messages::report_load_request::PartitionLoad;
-use dohle_protocol::messages::{AlterPartitionReassignmentsRequest, ReportLoadRequest};
+use dohle_protocol::messages::{AlterPartitionReassignmentsRequest, BrokerRegistrationRequest, ReportLoadRequest};
 use dohle_protocol::records::metadata::{BrokerRegistrationChangeRecord, ConfigRecord, MetadataRecord};
 use proptest::prelude::*;
 
-use super::cluster::{Cluster, directory, new_topic};
+use super::cluster::{Cluster, directory, new_topic, registration};
 use crate::partition_change::PartitionChange;
 use crate::partition_reassignments::is_in_progress;
 use crate::{BalanceRun, BalanceSettings, Balancer, Trigger};
@@ -45,7 +47,10 @@ struct Balanced {
 impl Balanced {
     /// Three brokers with twelve partitions of two replicas.
     fn new() -> Self {
-        let mut cluster = Cluster::of(&[1, 2, 3]);
+        Self::of(Cluster::of(&[1, 2, 3]))
+    }
+
+    fn of(mut cluster: Cluster) -> Self {
         cluster.create(vec![new_topic("t", 12, 2)]);
         let mut balanced =
             Self { cluster, balancer: Balancer::new(settings()), traffic: vec![0; 12], capacities: BTreeMap::new() };
@@ -364,6 +369,44 @@ fn rates_stay_between_the_reassignments_of_a_user() {
     assert_eq!(it.cluster.committed.broker_overrides(Some(BrokerId(4)))[RATE], "1000");
     it.run(1);
     assert!(it.cluster.committed.broker_overrides(Some(BrokerId(4))).is_empty());
+}
+
+#[test]
+fn rates_stay_for_as_long_as_a_command_may_restore_them() {
+    let mut it = Balanced::new();
+    it.begin_to_fill();
+    for (value, has_rate) in [(Some("run".to_owned()), true), (None, false)] {
+        let (resource_name, name) = (JOURNAL_SUBSCRIPTION.to_owned(), "metrics".to_owned());
+        let journal = ConfigRecord { resource_type: CLIENT_METRICS, resource_name, name, value };
+        it.cluster.controller.change(|_| vec![journal.into()]);
+        it.run(10);
+        assert_eq!(it.cluster.committed.broker_overrides(Some(BrokerId(4))).contains_key(RATE), has_rate);
+    }
+}
+
+#[test]
+fn racks_of_different_sizes_do_not_make_a_short_imbalance_count() {
+    let mut cluster = Cluster::of(&[]);
+    for (id, rack) in [(1, "a"), (2, "a"), (3, "b")] {
+        let request = BrokerRegistrationRequest { rack: Some(rack.to_owned()), ..registration(id, 1) };
+        let epoch = cluster.register(&request).unwrap();
+        cluster.heartbeat(id, epoch, |_| {});
+    }
+    let mut it = Balanced::of(cluster);
+    it.run(60);
+    let before = it.assignment();
+    let hot: Vec<i64> =
+        before.iter().map(|replicas| if replicas.contains(&BrokerId(1)) { 1 << 20 } else { 0 }).collect();
+    for _ in 0..5 {
+        it.traffic.clone_from(&hot);
+        it.run(15);
+        it.traffic.fill(0);
+        it.run(1);
+    }
+    assert_eq!(it.assignment(), before);
+    it.traffic = hot;
+    it.run(25);
+    assert_ne!(it.assignment(), before);
 }
 
 #[test]

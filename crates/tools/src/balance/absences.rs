@@ -1,11 +1,31 @@
-//! The brokers that moves wait for. One that is down may only be restarting, so a run gives it some time.
+//! The brokers and replicas that moves wait for. A broker that is down may only be restarting, so a run gives it some time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use dohle_client::PartitionName;
 use tokio::time::Instant;
 
 use super::say;
+
+/// How long a broker that is up may take to create a replica.
+const CREATION_MAX: Duration = Duration::from_secs(30);
+
+/// A partition and a broker.
+type Replica = (PartitionName, i32);
+
+/// The new replicas that their brokers do not list, and since when. A replica on a failed disk never appears.
+#[derive(Default)]
+pub(super) struct MissingReplicas(BTreeMap<Replica, Instant>);
+
+impl MissingReplicas {
+    /// Notes which replicas are missing now, and returns one that has been for too long.
+    pub(super) fn observe(&mut self, missing: impl Iterator<Item = Replica>, now: Instant) -> Option<&Replica> {
+        let earlier = std::mem::take(&mut self.0);
+        self.0.extend(missing.map(|it| (it.clone(), earlier.get(&it).copied().unwrap_or(now))));
+        self.0.iter().find(|(_, since)| now > **since + CREATION_MAX).map(|(replica, _)| replica)
+    }
+}
 
 /// What the brokers mean for a move. A later variant outweighs an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,5 +88,22 @@ impl Absences {
             say(format!("Broker {id} has not returned, so the run gives up the moves that need it."));
         }
         Prospect::Hopeless
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replica_is_given_up_only_if_it_stays_missing() {
+        let (mut missing, start, replica) = (MissingReplicas::default(), Instant::now(), (("t".to_owned(), 0), 4));
+        for (seconds, is_missing, is_given_up) in
+            [(0, true, false), (20, false, false), (40, true, false), (71, true, true)]
+        {
+            let found =
+                missing.observe(is_missing.then(|| replica.clone()).into_iter(), start + Duration::from_secs(seconds));
+            assert_eq!(found, is_given_up.then_some(&replica));
+        }
     }
 }

@@ -14,7 +14,7 @@ use dohle_seams::RandomnessExt;
 use dohle_seams::live::LiveRandomness;
 use tokio::time::{Instant, sleep};
 
-use super::absences::{Absences, Prospect};
+use super::absences::{Absences, MissingReplicas, Prospect};
 use super::meter::Meter;
 use super::options::Common;
 use super::throttles::{self, Moves};
@@ -54,6 +54,7 @@ pub(super) struct Run<'a> {
     /// Whether requests that start moves may be on their way.
     is_starting: bool,
     absences: Absences,
+    missing_replicas: MissingReplicas,
     /// Since when moves have been neither under way nor at their targets.
     missing_since: BTreeMap<PartitionName, Instant>,
     /// The moves that are in the journal and have perhaps never started, such as those of an earlier run.
@@ -84,6 +85,7 @@ impl<'a> Run<'a> {
             rates_checked_at: Instant::now(),
             is_starting: false,
             absences: Absences::new(patience),
+            missing_replicas: MissingReplicas::default(),
             missing_since: BTreeMap::new(),
             meter: Meter::new(),
         })
@@ -365,6 +367,13 @@ impl<'a> Run<'a> {
             let text =
                 format!("Somebody else has cancelled or replaced the move of {topic}-{index}, so this run stops.");
             return Err(Halt::Failed(Failure::text(text)));
+        }
+        let ours = moves.iter().filter(|(name, _)| self.journal.running.contains_key(*name));
+        let missing = ours.flat_map(|(name, it)| it.lacking_replica.iter().map(|id| (name.clone(), *id)));
+        if let Some(((topic, index), id)) = self.missing_replicas.observe(missing, Instant::now()) {
+            return Err(Halt::Failed(Failure::text(format!(
+                "Broker {id} lacks its new replica of {topic}-{index}, so a disk may have failed. The same command plans the rest."
+            ))));
         }
         let copied =
             self.journal.running.iter().filter_map(|(name, ours)| Some(moves.get(name)?.copied_bytes.min(ours.bytes)));

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::str::FromStr;
 
+use dohle_config::JOURNAL_SUBSCRIPTION;
 use dohle_protocol::ErrorCode;
 
 use crate::admin::{Admin, ConfigResourceType, DescribeConfigsOptions, Execution, only};
 use crate::errors::ClientError;
 use crate::fetcher::PartitionName;
 
-const SUBSCRIPTION: &str = "dohle-rebalance";
 const ENTRIES: &str = "metrics";
 /// A port has no letters.
 const NO_CLIENT: (&str, &str) = ("match", "client_source_port=none");
@@ -139,7 +139,7 @@ impl Admin {
     /// The journal of the run that is under way, or that has ended without cleaning up. Needs DescribeConfigs on the cluster. Fails
     /// with [`ClientError::Unsupported`] if the cluster cannot keep one, as before Kafka 3.7.
     pub async fn read_journal(&self) -> Result<Option<Journal>, ClientError> {
-        let resource = ConfigResourceType::ClientMetrics.named(SUBSCRIPTION);
+        let resource = ConfigResourceType::ClientMetrics.named(JOURNAL_SUBSCRIPTION);
         let entries = match only(self.describe_configs(&[resource], &DescribeConfigsOptions::default()).await) {
             Err(error) if matches!(error.code(), Some(ErrorCode::InvalidRequest | ErrorCode::UnsupportedVersion)) => {
                 return Err(ClientError::Unsupported(error.message()));
@@ -149,7 +149,7 @@ impl Admin {
         let text = entries.into_iter().find(|entry| entry.name == ENTRIES).and_then(|entry| entry.value);
         let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(None) };
         let unreadable = format!(
-            "The subscription {SUBSCRIPTION} is no journal that this release can read. Use the release that has written it, or \
+            "The subscription {JOURNAL_SUBSCRIPTION} is no journal that this release can read. Use the release that has written it, or \
              delete it with kafka-client-metrics."
         );
         let journal = Journal::from_text(&text);
@@ -162,7 +162,7 @@ impl Admin {
             (ENTRIES.to_owned(), journal.map(Journal::to_text)),
             (NO_CLIENT.0.to_owned(), journal.map(|_| NO_CLIENT.1.to_owned())),
         ];
-        let changes = BTreeMap::from([(ConfigResourceType::ClientMetrics.named(SUBSCRIPTION), changes)]);
+        let changes = BTreeMap::from([(ConfigResourceType::ClientMetrics.named(JOURNAL_SUBSCRIPTION), changes)]);
         only(self.incremental_alter_configs(&changes, Execution::Apply).await)
     }
 }

@@ -19,6 +19,8 @@ pub struct RunningMove {
     pub to: Vec<i32>,
     /// The brokers that copy it to another of their disks.
     pub changing_disks: Vec<i32>,
+    /// The brokers that are to get a replica and list none: they have yet to create it, or its disk has failed.
+    pub lacking_replica: Vec<i32>,
     /// The size that all copies will have.
     pub total_bytes: u64,
     /// The size that they have.
@@ -69,7 +71,10 @@ impl Admin {
             let copied_bytes = copies.map(|it| it.2).sum::<u64>().min(total_bytes);
             if reassignments.contains_key(&partition) || !changing_disks.is_empty() {
                 let (from, to) = (without(adding), without(removing));
-                running.moves.insert(partition, RunningMove { from, to, changing_disks, total_bytes, copied_bytes });
+                let lacks = |id: &i32| running.answered.contains(id) && replicas.iter().all(|it| it.0 != *id);
+                let lacking_replica = adding.iter().copied().filter(lacks).collect();
+                let found = RunningMove { from, to, changing_disks, lacking_replica, total_bytes, copied_bytes };
+                running.moves.insert(partition, found);
             }
         }
         Ok(running)
