@@ -252,20 +252,30 @@ impl<'a> PartitionChange<'a> {
         if self.target_isr.is_empty() && self.min_isr.is_none() { &self.partition.isr } else { &self.target_isr }
     }
 
-    /// The last leader, as long as there is no other.
+    /// The last leader, as long as there is no other. If it has lost its log, and no replica is known to have all records, these are all
+    /// replicas, in the order in which an unclean election prefers them. Kafka, too, elects none of several by itself.
     fn last_leader(&self, leader: Option<BrokerId>) -> Vec<BrokerId> {
         let before = self.partition;
         if leader.is_some() {
             return Vec::new();
         }
-        if self.min_isr.is_none() || !before.last_known_elr.is_empty() {
-            return before.last_known_elr.iter().copied().filter(|id| self.emptied != Some(*id)).collect();
+        let is_lost = self.remaining_isr().is_empty() && self.target_eligible.is_empty();
+        let mut last = before.last_known_elr.clone();
+        if self.min_isr.is_some() && last.is_empty() {
+            // The leader may have been lost before an upgrade, which Kafka ignores. The last replica with all records replaces
+            // it then; otherwise the partition would stay offline.
+            last.extend(before.leader.or(self.damaged.filter(|_| is_lost)));
         }
-        // The leader may have been lost before an upgrade, which Kafka ignores. The last replica with all records replaces
-        // it then; otherwise the partition would stay offline.
-        let is_lost = self.target_isr.is_empty() && self.target_eligible.is_empty();
-        let last = before.leader.or(self.damaged.filter(|_| is_lost));
-        last.filter(|id| self.emptied != Some(*id)).into_iter().collect()
+        let Some(emptied) = self.emptied.filter(|id| last.contains(id)) else { return last };
+        if is_lost && last.len() == 1 {
+            last.clone_from(&self.target.replicas);
+        }
+        last.retain(|id| *id != emptied);
+        // An empty leader would make the others delete their records.
+        if !last.is_empty() {
+            last.push(emptied);
+        }
+        last
     }
 
     fn elected(&self) -> ElectionResult {
@@ -285,7 +295,9 @@ impl<'a> PartitionChange<'a> {
             [last] if none_has_all && replicas.contains(&last) && self.may_lead(last) => Some(last),
             _ => None,
         };
-        let any = || replicas.iter().copied().find(|id| self.election == Election::Unclean && self.may_lead(*id));
+        let ranked = self.partition.last_known_elr.iter().filter(|id| none_has_all && replicas.contains(id));
+        let any =
+            || ranked.chain(replicas).copied().find(|id| self.election == Election::Unclean && self.may_lead(*id));
         last.or_else(any).map_or(ElectionResult::Nobody, ElectionResult::Unclean)
     }
 

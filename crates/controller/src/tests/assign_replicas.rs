@@ -43,6 +43,18 @@ pub(super) fn assign(
     (response.error_code, partition)
 }
 
+/// Reports that a broker has lost its log of `t-0`.
+pub(super) fn lose_log(cluster: &mut Cluster, broker_id: i32) {
+    let topic_id = cluster.committed.topic("t").unwrap().id.0;
+    let topics = vec![TopicData { topic_id, partitions: vec![PartitionData { partition_index: 0 }] }];
+    cluster.controller.assign_replicas_to_dirs(&AssignReplicasToDirsRequest {
+        broker_id,
+        broker_epoch: cluster.committed.broker(BrokerId(broker_id)).unwrap().epoch.0,
+        directories: vec![DirectoryData { id: DirectoryId::LOST.0, topics }],
+    });
+    cluster.commit();
+}
+
 #[test]
 fn directory_of_a_replica_is_recorded() {
     let (mut cluster, epoch) = cluster();

@@ -5,15 +5,16 @@ use dohle_model::{BrokerId, DirectoryId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use dohle_protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
+use dohle_protocol::messages::elect_leaders_request::TopicPartitions;
 use dohle_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use dohle_protocol::messages::update_features_request::FeatureUpdateKey;
 use dohle_protocol::messages::{
     AlterConfigsRequest, AlterPartitionReassignmentsRequest, AlterPartitionRequest, BrokerRegistrationRequest,
-    IncrementalAlterConfigsRequest, UpdateFeaturesRequest, alter_configs_request,
+    ElectLeadersRequest, IncrementalAlterConfigsRequest, UpdateFeaturesRequest, alter_configs_request,
 };
 use dohle_protocol::records::metadata::{ClearElrRecord, ConfigRecord, FeatureLevelRecord, MetadataRecord};
 
-use super::assign_replicas::assign;
+use super::assign_replicas::{assign, lose_log};
 use super::cluster::{Cluster, directory, registration};
 use crate::Requester;
 
@@ -252,5 +253,34 @@ fn replica_that_has_lost_its_disk_does_not_lead() {
     for (directory, expected) in [(DirectoryId::LOST.0, "none [] [] []"), (new, "none [] [] []")] {
         assert_eq!(assign(&mut cluster, epoch, directory, None, 0), (0, Some(0)));
         assert_eq!(state(&cluster), expected);
+    }
+}
+
+#[test]
+fn unclean_election_prefers_replicas_that_have_kept_their_disks() {
+    for (emptied, offline, elected) in
+        [(&[1][..], "none [] [] [2, 3, 1]", "2 [2] [] []"), (&[1, 2], "none [] [] [3, 1, 2]", "3 [3] [] []")]
+    {
+        let mut cluster = cluster();
+        lose(&mut cluster, &[3, 2, 1]);
+        for id in [3, 2] {
+            come_back(&mut cluster, id, false);
+        }
+        let epoch =
+            cluster.register(&BrokerRegistrationRequest { previous_broker_epoch: -1, ..registration(1, 2) }).unwrap();
+        for id in emptied {
+            lose_log(&mut cluster, *id);
+        }
+        cluster.heartbeat(1, epoch, |_| {});
+        assert_eq!(assign(&mut cluster, epoch, directory(1, 0), None, 0), (0, Some(0)));
+        assert_eq!(state(&cluster), offline);
+        let topic_partitions = Some(vec![TopicPartitions { topic: "t".to_owned(), partitions: vec![0] }]);
+        cluster.controller.elect_leaders(&ElectLeadersRequest {
+            election_type: 1,
+            topic_partitions,
+            ..Default::default()
+        });
+        cluster.commit();
+        assert_eq!(state(&cluster), elected);
     }
 }
