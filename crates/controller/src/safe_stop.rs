@@ -29,7 +29,7 @@ const NAMED_MAX: usize = 10;
 /// A node that has not asked for this long has stopped without an admission.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// What the leader of the quorum knows about a voter that answers it.
+/// What the leader of the quorum knows about a voter that answers it, or about an observer whose node has no vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VoterContact {
     /// Its `node.id`.
@@ -99,6 +99,15 @@ impl SafeStops {
             obstacles.extend(self.quorum_obstacle(context, id, &node, now));
         } else if is_needed && registration.is_none() && request.controller_incarnation_id != Uuid::ZERO {
             obstacles.push(format!("controller {id} has not registered yet"));
+        }
+        // A controller with a new disk replaces its vote in two steps, between which three voters are two.
+        if context.voters.len() == 2
+            && context.voters.contains(&id)
+            && context.config.controller_quorum_auto_join_enable
+        {
+            let joining =
+                self.voters.iter().filter(|contact| unmarked.is_some() && !context.voters.contains(&contact.id));
+            obstacles.extend(joining.map(|contact| format!("controller {} has yet to join the voters", contact.id)));
         }
         if !obstacles.is_empty() {
             self.waiting.insert(id, node);

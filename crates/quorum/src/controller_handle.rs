@@ -616,6 +616,12 @@ impl ControllerHandle {
         self.publications.image_with_point()
     }
 
+    /// Whether this node's replica is the leader, or in contact with it.
+    #[must_use]
+    pub fn has_live_leader(&self) -> bool {
+        matches!(&self.location, ControllerLocation::Local { metrics, .. } if metrics.has_live_leader())
+    }
+
     /// The host and port of the leader, if this node's replica is the leader or in contact with it.
     #[must_use]
     pub fn live_leader(&self) -> Option<(String, u16)> {

@@ -188,7 +188,7 @@ impl Metrics {
         self.latest.borrow_watched().membership_config.membership().voter_ids().map(|voter| voter.id).collect()
     }
 
-    /// The voters that have answered this leader within its lease, and the leader itself.
+    /// The voters that have answered this leader within its lease, the leader itself, and such observers whose node has no vote.
     pub(crate) fn voter_contacts(&self) -> Vec<VoterContact> {
         let lease = self.timeouts.lease(Instant::now());
         let metrics = self.latest.borrow_watched();
@@ -201,7 +201,9 @@ impl Metrics {
             let offset = matched.map_or(-1, |index| i64::try_from(index).unwrap_or(i64::MAX));
             (silence < lease).then_some(VoterContact { id: voter.id, silence, offset })
         };
-        metrics.membership_config.membership().voter_ids().filter_map(contact).collect()
+        let membership = metrics.membership_config.membership();
+        let observers = membership.learner_ids().filter(|it| membership.voter_ids().all(|voter| voter.id != it.id));
+        membership.voter_ids().chain(observers).filter_map(contact).collect()
     }
 
     /// The number of members, with and without a vote.
@@ -282,11 +284,16 @@ impl Metrics {
         Some((endpoint.host, endpoint.port))
     }
 
-    /// The host and port of the leader, if this replica is the leader or in contact with it.
-    pub(crate) fn live_leader(&self) -> Option<(String, u16)> {
+    /// Whether this replica is the leader, or in contact with it.
+    pub(crate) fn has_live_leader(&self) -> bool {
         // A former leader whose disk is stalled hears its successor, but cannot take note of it.
         let was_elected = is_leader(&self.latest.borrow_watched());
-        let is_live = if was_elected { self.leads() } else { self.timeouts.follows_leader(Instant::now()) };
+        if was_elected { self.leads() } else { self.timeouts.follows_leader(Instant::now()) }
+    }
+
+    /// The host and port of the leader, if this replica is the leader or in contact with it.
+    pub(crate) fn live_leader(&self) -> Option<(String, u16)> {
+        let is_live = self.has_live_leader();
         let leader = self.latest.borrow_watched().current_leader.filter(|_| is_live)?;
         let endpoint = self.endpoints_of(leader).0.into_iter().next().filter(|endpoint| !endpoint.host.is_empty())?;
         Some((endpoint.host, endpoint.port))

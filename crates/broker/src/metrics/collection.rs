@@ -63,7 +63,7 @@ impl NodeMonitor {
         Self { sources, recent, has_caught_up: Arc::default() }
     }
 
-    /// Checks whether the node does its work: a broker serves clients, a controller knows the active one.
+    /// Checks whether the node does its work: a broker serves clients, a controller is in contact with the active one.
     ///
     /// # Errors
     /// Returns what is missing.
@@ -73,7 +73,7 @@ impl NodeMonitor {
             if !broker.image.load().is_active(broker.node_id) {
                 return Err("the broker is fenced: the controller has received no heartbeat from it");
             }
-        } else if self.sources.controller.active_controller().is_none() {
+        } else if self.sources.controller.active_controller().is_none() || !self.sources.controller.has_live_leader() {
             return Err("there is no active controller");
         }
         Ok(())

@@ -32,6 +32,8 @@ pub(crate) struct SafeStop {
     broker: Weak<BrokerState>,
     /// Zero without the controller role.
     controller_incarnation_id: Uuid,
+    /// Whether the cluster has founders. Otherwise, a controller can have a vote before it has received the list of voters.
+    joins_by_itself: bool,
 }
 
 impl SafeStop {
@@ -47,12 +49,18 @@ impl SafeStop {
             controller,
             broker: broker_role.map(|role| role.state.clone()).unwrap_or_default(),
             controller_incarnation_id: controller_role.map_or(Uuid::ZERO, |role| role.incarnation_id),
+            joins_by_itself: !config.founders().is_empty(),
         }
     }
 
     /// Waits until the stop is safe or the timeout has passed. The node must stop afterwards: it may have lost its partitions.
     pub(crate) async fn wait(&self) {
         let Some(limit) = self.timeout else { return };
+        // Nothing depends on a controller that has yet to join, and before the cluster is founded, nobody could admit its stop.
+        let has_vote = self.controller.voters().iter().any(|(id, _)| *id == self.node_id.0);
+        if self.joins_by_itself && !has_vote && self.broker.upgrade().is_none() {
+            return;
+        }
         let mut log = WaitLog { started: Instant::now(), limit, obstacles: String::new(), written: None };
         if timeout(limit, self.until_admitted(&mut log)).await.is_err() {
             let obstacles = if log.obstacles.is_empty() { "no controller has answered" } else { &log.obstacles };

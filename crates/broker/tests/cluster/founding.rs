@@ -31,6 +31,14 @@ fn cluster_is_founded_once_all_founders_have_answered() {
 }
 
 #[test]
+fn founders_that_share_their_listeners_find_their_hosts_in_the_list() {
+    let mut cluster = Cluster::with_empty_founders(4);
+    NODES.iter().for_each(|id| cluster.reconfigure(*id, "listeners=PLAINTEXT://:9092,CONTROLLER://:9093\n"));
+    cluster.start(NODES);
+    wait_for_members(&mut cluster, 2, &[(1, 1), (2, 2), (3, 3)], &[]);
+}
+
+#[test]
 fn first_founder_with_a_new_disk_joins_and_founds_no_second_cluster() {
     let mut cluster = Cluster::with_empty_founders(2);
     cluster.start(NODES);

@@ -130,3 +130,13 @@ fn safe_stop_waits_for_a_silent_node_until_its_timeout() {
     let leaders = cluster.run(async move { ask_for_leaders(&network, &[1]).await });
     assert!(leaders.values().all(|(leader, _)| *leader != 2), "it hands over after the timeout: {leaders:?}");
 }
+
+#[test]
+fn safe_stop_of_a_controller_does_not_wait_for_a_cluster_that_was_never_founded() {
+    let mut cluster = Cluster::with_empty_founders(5);
+    cluster.reconfigure(2, &format!("{SETTINGS}process.roles=controller\nlisteners=CONTROLLER://:9093\n"));
+    cluster.start(&[2]);
+    cluster.begin_stop(2);
+    let waited = cluster.wait_until("the node has stopped", |cluster| !cluster.is_alive(2));
+    assert!(waited < Duration::from_secs(10), "{waited:?}");
+}

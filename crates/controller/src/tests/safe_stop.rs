@@ -176,6 +176,18 @@ fn voters_count_only_if_they_answer_and_have_the_log() {
     assert_eq!(ask(&mut pair, 1), NOTHING, "two voters could never keep their majority");
 }
 
+#[test]
+fn two_voters_wait_for_a_third_that_is_about_to_join() {
+    let mut cluster = Cluster::new(1, |config| config.controller_quorum_auto_join_enable = true);
+    for id in [1, 2, 3] {
+        register_controller(&mut cluster, id, 1);
+    }
+    follow_voters(&mut cluster, &[1, 2], &[1, 2, 3]);
+    assert_eq!(ask(&mut cluster, 1), ["controller 3 has yet to join the voters"]);
+    follow_voters(&mut cluster, &[1, 2, 3], &[1, 2, 3]);
+    assert_eq!(ask(&mut cluster, 1), NOTHING);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
