@@ -16,14 +16,14 @@ from collections.abc import Iterator
 
 from cluster import Cluster
 from sharing import share_groups
-from state import everything, members, offsets, producer_ids, topics, transactions
+from state import configs, everything, members, offsets, producer_ids, topics, transactions
 from traffic import compaction, consumers, elements, groups, mixed, partitions, producers
-from traffic import replicated_partitions, replication
+from traffic import pipelined_errors, replicated_partitions, replication
 from wire import MIB
 
 TRAFFIC = producers, consumers, compaction, mixed, partitions, elements, groups, share_groups
-CLUSTERS = replication, replicated_partitions
-STATE = offsets, members, transactions, producer_ids, topics, everything
+CLUSTERS = replication, replicated_partitions, pipelined_errors
+STATE = offsets, members, transactions, producer_ids, topics, configs, everything
 CASES = {case.__name__: case for case in TRAFFIC + CLUSTERS + STATE}
 
 

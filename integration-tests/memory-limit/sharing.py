@@ -11,13 +11,9 @@ from collections.abc import Iterator
 from cluster import Clients, Cluster
 from traffic import with_tls
 from wire import INCREMENTAL_ALTER_CONFIGS, MIB, SHARE_FETCH, SHARE_GROUP_HEARTBEAT
-from wire import Client, batch, check, produce, request, text
+from wire import Client, batch, check, compact, produce, request, text
 
 GROUP_RESOURCE = 32
-
-
-def compact(value: str) -> bytes:
-    return bytes([len(value) + 1]) + value.encode()
 
 
 def create_group(cluster: Cluster, client: Client, group: str) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from cluster import Cluster
 from sharing import sharing
 from traffic import mixing, naming_many
-from wire import CREATE_TOPICS, INIT_PRODUCER_ID, JOIN_GROUP, OFFSET_COMMIT
+from wire import CREATE_TOPICS, DESCRIBE_CONFIGS, INIT_PRODUCER_ID, JOIN_GROUP, OFFSET_COMMIT
 from wire import Client, batch, produce, request, sized, text
 
 COORDINATOR_LOAD_IN_PROGRESS, NOT_ENOUGH_REPLICAS, POLICY_VIOLATION = 14, 19, 44
@@ -61,19 +61,27 @@ def producer_ids(cluster: Cluster) -> None:
     fill(cluster, lambda it: produce("p", batch(1, producer_id=it), 10), -30, NOT_ENOUGH_REPLICAS)
 
 
-def topics(cluster: Cluster) -> None:
+def topics(cluster: Cluster, partitions: int = 10) -> None:
     """Ever new topics of 10 partitions are created."""
 
     def create(number: int) -> bytes:
-        topic = text(f"topic-{number:06}") + struct.pack(">ihii", 10, 1, 0, 0)
+        topic = text(f"topic-{number:06}") + struct.pack(">ihii", partitions, 1, 0, 0)
         return request(CREATE_TOPICS, 2, struct.pack(">i", 1) + topic + struct.pack(">i?", 60_000, False))
 
     fill(cluster, create, 22, POLICY_VIOLATION, in_flight=1)
 
 
+def configs(cluster: Cluster) -> None:
+    """Topics of one partition fill their budget; 30 clients describe all their settings, with documentation."""
+    topics(cluster, partitions=1)
+    resources = [b"\2" + text(f"topic-{number:06}") + struct.pack(">i", -1) for number in range(cluster.stored)]
+    frame = request(DESCRIBE_CONFIGS, 3, struct.pack(">i", len(resources)) + b"".join(resources) + b"\1\1")
+    cluster.load((30, Client, lambda client: client.call(frame)))
+
+
 def everything(cluster: Cluster) -> None:
     """Offsets, producer ids and topics fill their budgets; a mixed load, kill -9 and a start follow."""
-    kinds = [*mixing(cluster, 570), *sharing(cluster, 100), *naming_many(cluster, 42)]
+    kinds = [*mixing(cluster, 570), *sharing(cluster, 100), *naming_many(cluster, 44)]
     for case in offsets, producer_ids, topics:
         case(cluster)
     cluster.load(*kinds)

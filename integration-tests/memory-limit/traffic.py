@@ -4,12 +4,13 @@ import contextlib
 import functools
 import signal
 import struct
+import threading
 import time
 from collections.abc import Callable
 
 from cluster import Clients, Cluster
-from wire import JOIN_GROUP, METADATA, MIB, OFFSET_COMMIT, SYNC_GROUP
-from wire import Client, batch, check, fetch, produce, request, sized, text
+from wire import CONSUMER_GROUP_HEARTBEAT, JOIN_GROUP, METADATA, MIB, OFFSET_COMMIT, SYNC_GROUP
+from wire import Client, batch, check, compact, fetch, produce, request, sized, text, unsigned_varint
 
 
 def with_tls(node: int = 1) -> Callable[[], Client]:
@@ -57,10 +58,13 @@ def compressing(cluster: Cluster) -> list[Clients]:
 def naming_many(cluster: Cluster, count: int) -> list[Clients]:
     """Requests that are small on the wire and large once they are decoded. All but one of their partitions are unknown."""
     cluster.create("w")
-    partitions = cluster.options.limit_mib * 256 - 1
+    partitions = cluster.options.limit_mib * 128 - 1
     offsets = struct.pack(">i", partitions) + b"".join(struct.pack(">iqh", it, 1, 0) for it in range(partitions))
     commit = text("wide") + struct.pack(">i", -1) + text("") + struct.pack(">qi", -1, 1) + text("w") + offsets
-    frames = produce("w", b"", partitions), fetch("w", partitions), request(OFFSET_COMMIT, 3, commit)
+    names = unsigned_varint(partitions + 1) + compact("w") * partitions
+    joining = b"\0" + compact("wider") + compact("first") + bytes(6) + struct.pack(">i", 30_000) + names + b"\0\1\0"
+    frames = [produce("w", b"", partitions), fetch("w", partitions), request(OFFSET_COMMIT, 3, commit)]
+    frames.append(request(CONSUMER_GROUP_HEARTBEAT, 0, joining))
     return [(count // len(frames), Client, functools.partial(Client.call, frame=frame)) for frame in frames]
 
 
@@ -103,9 +107,9 @@ def partitions(cluster: Cluster) -> None:
 
 
 def elements(cluster: Cluster) -> None:
-    """300 clients produce, fetch and commit offsets with as many partitions as a request may have."""
+    """600 clients produce, fetch, commit and subscribe with as many elements as a request may have."""
     cluster.create_coordinators()
-    cluster.load(*naming_many(cluster, 300))
+    cluster.load(*naming_many(cluster, 600))
 
 
 def groups(cluster: Cluster) -> None:
@@ -158,3 +162,18 @@ def replicated_partitions(cluster: Cluster) -> None:
     cluster.create("t", f"--replica-assignment {assignment} --config min.insync.replicas=3")
     frame = produce("t", batch(1), 1000)
     cluster.load((900, Client, functools.partial(Client.produce, frame=frame)), pausing(cluster))
+
+
+def pipelined_errors(cluster: Cluster) -> None:
+    """Three nodes, one of them paused at times; 8 producers send 33 large requests that fail behind one that waits."""
+    cluster.create("t", "--replica-assignment 1:2:3")
+    frames = produce("t", batch(1)) + produce("unknown", b"", cluster.options.limit_mib * 120) * 33
+
+    def send(client: Client) -> None:
+        sender = threading.Thread(target=client.socket.sendall, args=(frames,))
+        sender.start()
+        for _ in range(34):
+            client.receive()
+        sender.join()
+
+    cluster.load((8, Client, send), pausing(cluster))

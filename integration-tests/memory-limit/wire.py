@@ -10,6 +10,7 @@ MIB = 1 << 20
 PLAIN_PORT, TLS_PORT, CONTROLLER_PORT, BROKERS_PORT = 29090, 29190, 29290, 29390
 PRODUCE, FETCH, METADATA, OFFSET_COMMIT, FIND_COORDINATOR, JOIN_GROUP, SYNC_GROUP = 0, 1, 3, 8, 10, 11, 14
 CREATE_TOPICS, INIT_PRODUCER_ID, INCREMENTAL_ALTER_CONFIGS, SHARE_GROUP_HEARTBEAT, SHARE_FETCH = 19, 22, 44, 76, 78
+DESCRIBE_CONFIGS, CONSUMER_GROUP_HEARTBEAT = 32, 68
 # The nodes have a self-signed certificate.
 TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 TLS.check_hostname = False
@@ -27,7 +28,11 @@ def crc32c(data: bytes) -> int:
 
 
 def varint(number: int) -> bytes:
-    rest, encoded = number << 1, b""
+    return unsigned_varint(number << 1)
+
+
+def unsigned_varint(number: int) -> bytes:
+    rest, encoded = number, b""
     while rest > 127:
         rest, encoded = rest >> 7, encoded + bytes([rest & 127 | 128])
     return encoded + bytes([rest])
@@ -35,6 +40,10 @@ def varint(number: int) -> bytes:
 
 def text(value: str) -> bytes:
     return struct.pack(">h", len(value)) + value.encode()
+
+
+def compact(value: str) -> bytes:
+    return unsigned_varint(len(value) + 1) + value.encode()
 
 
 def sized(data: bytes) -> bytes:

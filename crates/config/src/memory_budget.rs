@@ -17,7 +17,7 @@ pub struct MemoryBudget {
     pub limit_bytes: usize,
     /// Requests that are arriving, and records that wait for their log.
     pub requests_bytes: usize,
-    /// The number of elements in the arrays of all requests in progress, and so of the largest one.
+    /// The number of elements in the arrays of the requests in progress of one kind of client, and so of the largest request.
     pub request_elements: usize,
     /// Responses that clients have not read.
     pub responses_bytes: usize,
@@ -54,7 +54,7 @@ impl ServerConfig {
             limit_bytes,
             requests_bytes: limit_bytes / 12,
             // An element of four bytes can take 170 once it is decoded and answered, and a partition of Produce twice that.
-            request_elements: limit_bytes / 4096,
+            request_elements: limit_bytes / 8192,
             responses_bytes: limit_bytes / 8,
             decompressed_bytes: limit_bytes / 8,
             // A partition takes about 250 bytes in a session, and as much in a fetch.

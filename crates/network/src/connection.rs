@@ -9,6 +9,7 @@ use dohle_security::Session;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::held_memory::{HeldMemory, MemoryPressure};
 use crate::peer::{ClientSoftware, Peer};
 use crate::recent_events::shortened;
 
@@ -27,7 +28,8 @@ pub struct Connection {
     previous_api_key: AtomicI16,
     /// One value of each type. There are few.
     kept: Mutex<Vec<(TypeId, Box<dyn Any + Send>)>>,
-    pub(crate) is_memory_limited: bool,
+    /// The unread responses of all connections, if the memory of the node is limited.
+    pub(crate) unsent: Option<Arc<HeldMemory>>,
 }
 
 impl Connection {
@@ -43,14 +45,20 @@ impl Connection {
             waiting_frames: OnceLock::new(),
             previous_api_key: AtomicI16::new(-1),
             kept: Mutex::default(),
-            is_memory_limited: false,
+            unsent: None,
         }
     }
 
     /// Whether Produce frames count against a budget for as long as a slice of them exists.
     #[must_use]
     pub fn is_memory_limited(&self) -> bool {
-        self.is_memory_limited
+        self.unsent.is_some()
+    }
+
+    /// Whether the memory of the node is limited, and unread responses have exhausted their budget.
+    #[must_use]
+    pub fn lacks_response_memory(&self) -> bool {
+        self.unsent.as_ref().is_some_and(|unsent| unsent.shortage() >= MemoryPressure::Severe)
     }
 
     /// What is known about the client, for the server's list of connections.

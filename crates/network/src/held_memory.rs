@@ -33,7 +33,7 @@ impl HeldMemory {
         Self { limit_bytes, held_bytes: AtomicUsize::new(0) }
     }
 
-    fn shortage(&self) -> MemoryPressure {
+    pub(crate) fn shortage(&self) -> MemoryPressure {
         let held_bytes = self.held_bytes.load(Ordering::Relaxed);
         if held_bytes <= self.limit_bytes {
             MemoryPressure::None

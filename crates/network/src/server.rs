@@ -514,7 +514,7 @@ impl<S: Service> AcceptTask<S> {
             (limits.idle_max, limits.request_size_max_bytes)
         };
         let mut connection = Connection::new(id, Arc::clone(&self.name), peer_address, stream.local_address());
-        connection.is_memory_limited = self.shared.limited.is_some();
+        connection.unsent = self.shared.limited.is_some().then(|| Arc::clone(&self.shared.unsent));
         let (peer, listed_peer) = (Arc::clone(connection.peer()), Arc::clone(connection.peer()));
         let input = FrameBuffer::new(id, frame_max, self.shared.memory.clone());
         let span = tracing::debug_span!("connection", id, listener = &*self.name, peer = %peer_address);

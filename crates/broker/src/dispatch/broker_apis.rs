@@ -56,7 +56,8 @@ impl Apis for BrokerApis {
 
     async fn serve(&self, request: Request<'_>, turn: &mut ProduceTurn) -> Result<Outcome, DecodeError> {
         let budget = self.0.request_elements.as_ref();
-        let admission = budget.map(|budget| Admission::new(budget, request.key, request.body.len()));
+        let admission =
+            budget.map(|budget| Admission::new(budget, request.connection, request.key, request.body.len()));
         loop {
             let outcome = {
                 let context = self.context(&request, admission.as_ref());

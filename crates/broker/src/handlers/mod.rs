@@ -137,7 +137,7 @@ pub(crate) const INVALID_REQUEST: &str = "This most likely occurs because of a r
                                           logs for more details.";
 
 /// A request of another node may have so many times the elements of a client's, because it gathers the calls of many clients.
-const NODE_ELEMENTS_FACTOR: usize = 4;
+const NODE_ELEMENTS_FACTOR: usize = 8;
 
 /// Declares the handlers whose requests and responses are generated messages, by module.
 macro_rules! handlers {

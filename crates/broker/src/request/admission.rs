@@ -8,20 +8,24 @@
 //! members from committing until their sessions expire, and a follower that runs Apache Kafka from catching up.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use dohle_network::Outcome;
+use dohle_network::{Connection, Outcome};
 use dohle_protocol::{ApiKey, DecodeError};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// So many bytes of a request count as one element, because its strings are copied.
 const ELEMENT_BYTES: usize = 256;
-/// A resource of DescribeConfigs counts as so many elements, because its response has dozens of settings.
+/// An element of DescribeConfigs counts as so many, because the response for a resource has dozens of settings.
 const CONFIG_RESOURCE_ELEMENTS: usize = 16;
 /// Requests of up to so many elements never wait. They take no more memory than their connection.
 const EXEMPT_ELEMENTS_MAX: usize = 128;
-/// The same for APIs with a budget of their own, as a divisor of this budget. Each worker handles one such request at a time.
-const EXEMPT_DIVISOR: usize = 16;
+/// A request with more than this part of a budget is large. It also waits while there is no memory for its response. Of the APIs with a
+/// budget of their own, only large requests wait: each worker handles one of the others at a time.
+const LARGE_DIVISOR: usize = 8;
+/// How long a large request waits before it looks again whether there is memory for its response.
+const RESPONSE_MEMORY_WAIT: Duration = Duration::from_millis(100);
 
 /// The elements that the requests in progress of each kind of client may have together.
 #[derive(Debug)]
@@ -64,6 +68,7 @@ impl ElementBudget {
 /// The part of one request in the budget.
 pub(crate) struct Admission<'a> {
     budget: &'a ElementBudget,
+    connection: &'a Connection,
     key: ApiKey,
     body_bytes: usize,
     state: Mutex<State>,
@@ -76,8 +81,8 @@ enum State {
 }
 
 impl<'a> Admission<'a> {
-    pub(crate) fn new(budget: &'a ElementBudget, key: ApiKey, body_bytes: usize) -> Self {
-        Self { budget, key, body_bytes, state: Mutex::new(State::Exempt) }
+    pub(crate) fn new(budget: &'a ElementBudget, connection: &'a Connection, key: ApiKey, body_bytes: usize) -> Self {
+        Self { budget, connection, key, body_bytes, state: Mutex::new(State::Exempt) }
     }
 
     /// Reserves the memory of a request that was decoded with so many elements in its arrays.
@@ -90,7 +95,7 @@ impl<'a> Admission<'a> {
         let weight = if self.key == ApiKey::DescribeConfigs { CONFIG_RESOURCE_ELEMENTS } else { 1 };
         let elements = elements * weight + copied_bytes / ELEMENT_BYTES;
         let exempt_max =
-            if has_own_budget(self.key) { self.budget.elements() / EXEMPT_DIVISOR } else { EXEMPT_ELEMENTS_MAX };
+            if has_own_budget(self.key) { self.budget.elements() / LARGE_DIVISOR } else { EXEMPT_ELEMENTS_MAX };
         if elements <= exempt_max {
             return Ok(());
         }
@@ -99,7 +104,8 @@ impl<'a> Admission<'a> {
             return Ok(());
         }
         let elements = u32::try_from(elements).unwrap_or(u32::MAX).min(self.budget.elements);
-        let permit = self.budget.permits(self.key).try_acquire_many_owned(elements);
+        let permit = self.budget.permits(self.key).try_acquire_many_owned(elements).ok();
+        let permit = permit.filter(|_| !self.lacks_response_memory(elements));
         *state = permit.map_or(State::Deferred { elements }, State::Admitted);
         if matches!(*state, State::Admitted(_)) { Ok(()) } else { Err(DecodeError::Elements) }
     }
@@ -112,8 +118,21 @@ impl<'a> Admission<'a> {
     /// Waits in line until a deferred request is admitted.
     pub(crate) async fn wait(&self) {
         let State::Deferred { elements } = *self.state.lock() else { return };
-        let permit = self.budget.permits(self.key).acquire_many_owned(elements).await.expect("never closed");
-        *self.state.lock() = State::Admitted(permit);
+        loop {
+            // Not in line, where it would hold up smaller requests.
+            while self.lacks_response_memory(elements) {
+                tokio::time::sleep(RESPONSE_MEMORY_WAIT).await;
+            }
+            let permit = self.budget.permits(self.key).acquire_many_owned(elements).await.expect("never closed");
+            if !self.lacks_response_memory(elements) {
+                *self.state.lock() = State::Admitted(permit);
+                return;
+            }
+        }
+    }
+
+    fn lacks_response_memory(&self, elements: u32) -> bool {
+        elements as usize > self.budget.elements() / LARGE_DIVISOR && self.connection.lacks_response_memory()
     }
 
     /// Keeps the reservation until the response is ready.
@@ -138,13 +157,19 @@ fn has_own_budget(key: ApiKey) -> bool {
 #[cfg(test)]
 mod tests {
     use std::future::pending;
+    use std::sync::LazyLock;
 
     use futures_util::FutureExt;
 
     use super::*;
 
+    static CONNECTION: LazyLock<Connection> = LazyLock::new(|| {
+        let address = "127.0.0.1:9092".parse().unwrap();
+        Connection::new(1, "PLAINTEXT".into(), address, address)
+    });
+
     fn waiting(budget: &ElementBudget, key: ApiKey, elements: usize) -> Outcome {
-        let admission = Admission::new(budget, key, 0);
+        let admission = Admission::new(budget, &CONNECTION, key, 0);
         admission.admit(elements).unwrap();
         admission.keep_until_answered(Outcome::Later(Box::pin(pending())))
     }
@@ -153,16 +178,19 @@ mod tests {
     fn request_waits_until_earlier_ones_are_answered_and_small_ones_pass() {
         let budget = ElementBudget::new(16_000);
         let first = waiting(&budget, ApiKey::DeleteRecords, 15_900);
-        let second = Admission::new(&budget, ApiKey::ListOffsets, 0);
+        let second = Admission::new(&budget, &CONNECTION, ApiKey::ListOffsets, 0);
         assert!(second.admit(129).is_err() && second.is_deferred());
         let mut line = Box::pin(second.wait());
         assert!(line.as_mut().now_or_never().is_none());
 
-        assert!(Admission::new(&budget, ApiKey::Metadata, 0).admit(128).is_ok());
-        assert!(Admission::new(&budget, ApiKey::DescribeConfigs, 0).admit(9).is_err(), "their settings count");
-        assert!(Admission::new(&budget, ApiKey::Fetch, 0).admit(1000).is_ok());
-        assert!(Admission::new(&budget, ApiKey::Fetch, 0).admit(1001).is_err());
-        assert!(Admission::new(&budget, ApiKey::CreateTopics, 1 << 20).admit(1).is_err(), "strings count");
+        assert!(Admission::new(&budget, &CONNECTION, ApiKey::Metadata, 0).admit(128).is_ok());
+        assert!(
+            Admission::new(&budget, &CONNECTION, ApiKey::DescribeConfigs, 0).admit(9).is_err(),
+            "their settings count"
+        );
+        assert!(Admission::new(&budget, &CONNECTION, ApiKey::Fetch, 0).admit(2000).is_ok());
+        assert!(Admission::new(&budget, &CONNECTION, ApiKey::Fetch, 0).admit(2001).is_err());
+        assert!(Admission::new(&budget, &CONNECTION, ApiKey::CreateTopics, 1 << 20).admit(1).is_err(), "strings count");
 
         drop(first);
         assert!(line.now_or_never().is_some());
@@ -174,14 +202,17 @@ mod tests {
         let budget = ElementBudget::new(16_000);
         let keys = [ApiKey::Produce, ApiKey::ConsumerGroupHeartbeat, ApiKey::ListOffsets];
         let _first = keys.map(|key| waiting(&budget, key, 16_000));
-        assert!(keys.iter().all(|key| Admission::new(&budget, *key, 0).admit(129).is_err()));
-        assert!(Admission::new(&budget, ApiKey::Produce, 1 << 20).admit(128).is_ok(), "records do not count");
+        assert!(keys.iter().all(|key| Admission::new(&budget, &CONNECTION, *key, 0).admit(129).is_err()));
+        assert!(
+            Admission::new(&budget, &CONNECTION, ApiKey::Produce, 1 << 20).admit(128).is_ok(),
+            "records do not count"
+        );
     }
 
     #[test]
     fn members_that_wait_for_each_other_hold_nothing() {
         let budget = ElementBudget::new(16_000);
         let _joining = waiting(&budget, ApiKey::JoinGroup, 16_000);
-        assert!(Admission::new(&budget, ApiKey::SyncGroup, 64 << 20).admit(16_000).is_ok());
+        assert!(Admission::new(&budget, &CONNECTION, ApiKey::SyncGroup, 64 << 20).admit(16_000).is_ok());
     }
 }

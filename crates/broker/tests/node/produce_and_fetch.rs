@@ -210,12 +210,12 @@ fn pipelined_requests_get_responses_in_order() {
 #[test]
 fn pipelined_requests_that_do_not_fit_into_the_memory_together_are_appended_once_and_in_order() {
     simulate(16, |mut world: World| async move {
-        // There is room for 16,384 elements.
+        // There is room for 8,192 elements.
         world.configure("memory.limit.bytes=67108864");
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
-        let batches = (0..9000).map(|index| (index, (index == 0).then(batch))).collect();
+        let batches = (0..5000).map(|index| (index, (index == 0).then(batch))).collect();
         let request = produce_request(TOPIC, Uuid::ZERO, ALL, batches);
         for _ in 0..3 {
             client.send(ApiKey::Produce, NAMES, &request).await.unwrap();
@@ -568,15 +568,17 @@ fn fetch_without_memory_to_wait_in_is_delayed_unless_there_are_records() {
             let response = fetch(&mut client, NAMES, &request).await;
             (began.elapsed().as_millis() / 500, size(partitions(&response)[0]))
         };
-        assert_eq!(timed(9000, false).await, (20, 0));
+        assert_eq!(timed(6000, false).await, (20, 0));
         // There is room for 16,384 partitions.
-        let positions = (0..9000).map(|partition| position(partition, 0)).collect();
+        let positions = (0..6000).map(|partition| position(partition, 0)).collect();
         let request = FetchRequest { max_wait_ms: 10_000, ..fetch_request(TOPIC, Uuid::ZERO, positions) };
-        let mut other = world.connect();
-        other.send(ApiKey::Fetch, NAMES, &request).await.unwrap();
+        let mut others = [world.connect(), world.connect()];
+        for other in &mut others {
+            other.send(ApiKey::Fetch, NAMES, &request).await.unwrap();
+        }
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert_eq!(timed(9000, false).await, (1, 0));
-        assert_eq!(timed(9000, true).await, (0, batch().len()));
+        assert_eq!(timed(6000, false).await, (1, 0));
+        assert_eq!(timed(6000, true).await, (0, batch().len()));
         node.shutdown().await;
     });
 }

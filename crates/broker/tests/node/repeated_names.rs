@@ -408,7 +408,7 @@ fn only_limited_memory_lowers_the_number_of_elements_in_a_request() {
         simulate(3, |mut world: World| async move {
             world.configure(limit);
             let _node = world.start().await;
-            for (count, is_served) in [(16_383, true), (16_384, !is_limited)] {
+            for (count, is_served) in [(8191, true), (8192, !is_limited)] {
                 let topics = vec![TopicRequest { name: TOPIC.to_owned(), partition_indexes: (0..count).collect() }];
                 let response: Result<DescribeProducersResponse, _> =
                     world.connect().call(ApiKey::DescribeProducers, 0, &DescribeProducersRequest { topics }).await;
