@@ -8,22 +8,29 @@ use tokio::time::Instant;
 
 use super::say;
 
-/// How long a broker that is up may take to create a replica.
+/// How long a broker that is up may take to create a replica, even if the run has no patience.
 const CREATION_MAX: Duration = Duration::from_secs(30);
 
 /// A partition and a broker.
 type Replica = (PartitionName, i32);
 
-/// The new replicas that their brokers do not list, and since when. A replica on a failed disk never appears.
-#[derive(Default)]
-pub(super) struct MissingReplicas(BTreeMap<Replica, Instant>);
+/// The new replicas that their brokers do not list, and since when. A replica on a failed disk never appears, but one on a slow
+/// disk is only left out for a while.
+pub(super) struct MissingReplicas {
+    patience: Duration,
+    since: BTreeMap<Replica, Instant>,
+}
 
 impl MissingReplicas {
+    pub(super) fn new(patience: Duration) -> Self {
+        Self { patience: patience.max(CREATION_MAX), since: BTreeMap::new() }
+    }
+
     /// Notes which replicas are missing now, and returns one that has been for too long.
     pub(super) fn observe(&mut self, missing: impl Iterator<Item = Replica>, now: Instant) -> Option<&Replica> {
-        let earlier = std::mem::take(&mut self.0);
-        self.0.extend(missing.map(|it| (it.clone(), earlier.get(&it).copied().unwrap_or(now))));
-        self.0.iter().find(|(_, since)| now > **since + CREATION_MAX).map(|(replica, _)| replica)
+        let earlier = std::mem::take(&mut self.since);
+        self.since.extend(missing.map(|it| (it.clone(), earlier.get(&it).copied().unwrap_or(now))));
+        self.since.iter().find(|(_, since)| now.duration_since(**since) > self.patience).map(|(replica, _)| replica)
     }
 }
 
@@ -97,7 +104,8 @@ mod tests {
 
     #[test]
     fn replica_is_given_up_only_if_it_stays_missing() {
-        let (mut missing, start, replica) = (MissingReplicas::default(), Instant::now(), (("t".to_owned(), 0), 4));
+        let (mut missing, start, replica) =
+            (MissingReplicas::new(Duration::ZERO), Instant::now(), (("t".to_owned(), 0), 4));
         for (seconds, is_missing, is_given_up) in
             [(0, true, false), (20, false, false), (40, true, false), (71, true, true)]
         {

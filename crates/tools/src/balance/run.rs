@@ -85,7 +85,7 @@ impl<'a> Run<'a> {
             rates_checked_at: Instant::now(),
             is_starting: false,
             absences: Absences::new(patience),
-            missing_replicas: MissingReplicas::default(),
+            missing_replicas: MissingReplicas::new(patience),
             missing_since: BTreeMap::new(),
             meter: Meter::new(),
         })
