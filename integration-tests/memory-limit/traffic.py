@@ -56,7 +56,7 @@ def compressing(cluster: Cluster) -> list[Clients]:
 
 
 def naming_many(cluster: Cluster, count: int) -> list[Clients]:
-    """Requests that are small on the wire and large once they are decoded. All but one of their partitions are unknown."""
+    """Requests that are small on the wire and large once they are decoded. Their partitions are mostly unknown."""
     cluster.create("w")
     partitions = cluster.options.limit_mib * 128 - 1
     offsets = struct.pack(">i", partitions) + b"".join(struct.pack(">iqh", it, 1, 0) for it in range(partitions))
