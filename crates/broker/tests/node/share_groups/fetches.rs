@@ -228,11 +228,13 @@ fn sessions_beyond_the_memory_are_refused_after_their_wait_until_another_one_end
             let began = Instant::now();
             let response = fetch_with(worker, |request| {
                 let partitions =
-                    (0..9000).map(|partition_index| FetchPartition { partition_index, ..Default::default() });
+                    (0..6000).map(|partition_index| FetchPartition { partition_index, ..Default::default() });
                 (request.topics[0].partitions, request.share_session_epoch) = (partitions.collect(), 0);
             });
             (response.await.error_code, began.elapsed().as_secs())
         };
+        let mut earlier = Worker::join(&world, "earlier").await;
+        assert_eq!(open(&mut earlier).await, (0, 20));
         assert_eq!(open(&mut first).await, (0, 20));
         assert_eq!(open(&mut second).await, (ErrorCode::ShareSessionLimitReached.code(), 20));
         first.session.close(&mut first.client).await.unwrap().unwrap();
@@ -240,9 +242,9 @@ fn sessions_beyond_the_memory_are_refused_after_their_wait_until_another_one_end
     });
 }
 
-/// Makes a request name so many partitions that a node with 64 MiB has no room for two of its kind.
+/// Makes a request name so many partitions that a node with 64 MiB has no room for three of its kind.
 fn enlarge(request: &mut ShareFetchRequest) {
-    let further = (1..9000).map(|partition_index| FetchPartition { partition_index, ..Default::default() });
+    let further = (1..6000).map(|partition_index| FetchPartition { partition_index, ..Default::default() });
     request.topics[0].partitions.extend(further);
 }
 
@@ -254,7 +256,10 @@ fn acknowledgements_count_although_their_session_outgrows_the_memory() {
         produce(&mut client, 0..1).await;
         let (mut other, mut worker) = (Worker::join(&world, "other").await, Worker::join(&world, "one").await);
         assert_eq!(worker.fetch().await, [(0, 1)]);
-        assert_eq!(fetch_with(&mut other, enlarge).await.error_code, 0);
+        let mut third = Worker::join(&world, "third").await;
+        // Together, so that the worker's lock does not expire meanwhile.
+        let opened = tokio::join!(fetch_with(&mut other, enlarge), fetch_with(&mut third, enlarge));
+        assert_eq!((opened.0.error_code, opened.1.error_code), (0, 0));
         let mut request = worker.session.fetch_request(500, &[(0, ACCEPT)]);
         enlarge(&mut request);
         let response: ShareFetchResponse = worker.client.call(ApiKey::ShareFetch, 2, &request).await.unwrap();
@@ -282,7 +287,9 @@ fn new_session_notices_altered_offsets_although_its_fetch_has_no_room_to_wait() 
             assert_eq!(offsets(&fetch_with(&mut new, enlarge).await), [0; 0]);
             offsets(&fetch_with(&mut new, |_| ()).await)
         };
-        assert_eq!(tokio::join!(fetch_with(&mut old, enlarge), later).1, [0]);
+        let session = ShareSession::new("other-group", "other", topic_id, 0);
+        let mut other = Worker { id: "other", client: world.connect(), session };
+        assert_eq!(tokio::join!(fetch_with(&mut old, enlarge), fetch_with(&mut other, enlarge), later).2, [0]);
     });
 }
 
