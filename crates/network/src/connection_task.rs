@@ -53,7 +53,7 @@ const DELAYING_LOOKS_MAX: u32 = 30;
 const PENDING_COST_BYTES: usize = 1024;
 const PENDING_SIZE_DIVISOR: usize = 16;
 /// How long a request waits before it looks again whether there is memory for its response.
-const RESPONSE_MEMORY_WAIT: Duration = Duration::from_millis(100);
+pub const RESPONSE_MEMORY_WAIT: Duration = Duration::from_millis(100);
 /// A peer that sends this many bytes per second is not considered slow.
 const BRISK_BYTES: u128 = 256 * 1024;
 

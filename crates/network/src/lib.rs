@@ -50,6 +50,7 @@ pub use client::{
 };
 pub use connection::Connection;
 pub use connection_limits::{ConnectionLimits, ListenerLimits};
+pub use connection_task::RESPONSE_MEMORY_WAIT;
 pub use peer::ClientSoftware;
 pub use recent_events::{Occurrences, RecentEvents, shortened};
 pub use request_times::{RequestKind, RequestStatistics};

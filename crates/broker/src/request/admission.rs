@@ -8,9 +8,8 @@
 //! members from committing until their sessions expire, and a follower that runs Apache Kafka from catching up.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use dohle_network::{Connection, Outcome};
+use dohle_network::{Connection, Outcome, RESPONSE_MEMORY_WAIT};
 use dohle_protocol::{ApiKey, DecodeError};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -24,8 +23,6 @@ const EXEMPT_ELEMENTS_MAX: usize = 128;
 /// A request with more than this part of a budget is large. It also waits while there is no memory for its response. Of the APIs with a
 /// budget of their own, only large requests wait: each worker handles one of the others at a time.
 const LARGE_DIVISOR: usize = 8;
-/// How long a large request waits before it looks again whether there is memory for its response.
-const RESPONSE_MEMORY_WAIT: Duration = Duration::from_millis(100);
 
 /// The elements that the requests in progress of each kind of client may have together.
 #[derive(Debug)]
