@@ -96,11 +96,14 @@ fn metrics_show_the_use_of_memory_budgets() -> Result<()> {
     }
     let observer = Observer::new(&broker.bootstrap())?;
     observer.create_topic("orders", 500, &[])?;
+    // The client may cause the creation of the offsets topic at any time before this commit.
+    observer.commit("billing", "orders", &[(1, 5, "")])?;
+    ensure!(used("coordinators")? > 0.0);
     let first = used("partitions")?;
     ensure!((0.2..0.5).contains(&first), "{first}");
     // What would take the ratio beyond 1 is refused.
     ensure!(observer.create_topic("payments", 2000, &[]).is_err());
-    observer.commit("billing", "orders", &[(1, 5, "")])?;
-    ensure!(used("coordinators")? > 0.0 && used("partitions")? > first);
+    observer.create_topic("payments", 10, &[])?;
+    ensure!(used("partitions")? > first);
     Ok(())
 }
