@@ -7,6 +7,7 @@
 //! Only one printed line is replaced: for `make run`, the Makefile's recipe runs with the binary under test, as in another terminal.
 
 pub(crate) mod page;
+mod sample_cluster;
 mod terminal;
 
 use std::fs;
@@ -38,18 +39,21 @@ const TESTS: [(&str, &[Guide]); 5] = [
 pub(crate) fn trials() -> Vec<Trial> {
     let mut trials = vec![trial("guides::notation_accepts_only_what_is_shown", page::check_notation)];
     trials.extend(TESTS.map(|(name, guides)| {
-        trial_with_brokers(format!("guides::{name}"), move || {
-            if said("id", &["-u"])?.trim() != "0" {
-                return skip(&Missing("root, needed by the tests of the guides".to_owned()));
-            }
-            let mut terminal = Terminal::open()?;
-            for guide in guides {
-                follow(*guide, &mut terminal).with_context(|| terminal.logs())?;
-            }
-            Ok(Completion::Completed)
-        })
+        in_terminal(name, move |terminal| guides.iter().try_for_each(|guide| follow(*guide, terminal)))
     }));
+    trials.push(in_terminal("sample_cluster_ends_as_a_whole", sample_cluster::ends_as_a_whole));
     trials
+}
+
+fn in_terminal(name: &str, body: impl FnOnce(&mut Terminal) -> Result<()> + Send + 'static) -> Trial {
+    trial_with_brokers(format!("guides::{name}"), move || {
+        if said("id", &["-u"])?.trim() != "0" {
+            return skip(&Missing("root, needed by the tests of the guides".to_owned()));
+        }
+        let mut terminal = Terminal::open()?;
+        body(&mut terminal).with_context(|| terminal.logs())?;
+        Ok(Completion::Completed)
+    })
 }
 
 fn follow((file, section): Guide, terminal: &mut Terminal) -> Result<()> {
