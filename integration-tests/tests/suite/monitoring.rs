@@ -8,9 +8,10 @@ use std::net::TcpStream;
 use anyhow::{Context, Result, ensure};
 use dohle_integration_tests::broker::{Broker, BrokerOptions};
 use dohle_integration_tests::checkout::package_folder;
+use dohle_integration_tests::nodes::separate;
 use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::ports::free_port;
-use dohle_integration_tests::waiting::PATIENCE;
+use dohle_integration_tests::waiting::{PATIENCE, wait_for};
 use libtest_mimic::{Completion, Trial};
 
 use crate::stage::trial_with_brokers;
@@ -22,6 +23,9 @@ pub(crate) fn trials() -> Vec<Trial> {
         }),
         trial_with_brokers("monitoring::metrics_show_the_use_of_memory_budgets", || {
             metrics_show_the_use_of_memory_budgets().map(|()| Completion::Completed)
+        }),
+        trial_with_brokers("monitoring::controller_without_a_majority_is_not_ready", || {
+            controller_without_a_majority_is_not_ready().map(|()| Completion::Completed)
         }),
     ]
 }
@@ -105,5 +109,23 @@ fn metrics_show_the_use_of_memory_budgets() -> Result<()> {
     ensure!(observer.create_topic("payments", 2000, &[]).is_err());
     observer.create_topic("payments", 10, &[])?;
     ensure!(used("partitions")? > first);
+    Ok(())
+}
+
+fn controller_without_a_majority_is_not_ready() -> Result<()> {
+    let ports = BTreeMap::from([1, 2].map(|id| (id, free_port())));
+    let nodes = separate(2, 0)?.each(|node| node.set(&format!("monitoring.listener=127.0.0.1:{}", ports[&node.id])));
+    let mut nodes = nodes.start()?;
+    let answers = |id: i32, expected: &str| {
+        let is_expected = || get(ports[&id], "/health/ready").is_ok_and(|(status, _)| status.contains(expected));
+        wait_for(&format!("status {expected} of node {id}"), PATIENCE, || is_expected().then_some(()))
+    };
+    for (gone, left) in [(1, 2), (2, 1)] {
+        answers(left, "200")?;
+        nodes[gone].kill();
+        answers(left, "503")?;
+        nodes.start(gone)?;
+        answers(gone, "200")?;
+    }
     Ok(())
 }
