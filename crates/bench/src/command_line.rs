@@ -1,6 +1,7 @@
 //! The command line.
 
 use std::net::SocketAddr;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
@@ -58,15 +59,15 @@ pub(crate) struct RunOptions {
     #[arg(long, value_name = "ROWS")]
     pub(crate) rows: Option<Selection>,
     /// Parts to measure, in addition to --rows; without either, all are measured. Their cases replace those in the
-    /// results that --out holds, if these are of the same machine, servers and scale.
+    /// results that --out holds, if these are of the same machine, network, servers and scale.
     #[arg(long = "part", value_name = "PARTS", value_delimiter = ',')]
     pub(crate) parts: Vec<Part>,
     /// Exact number of rounds, instead of as many as each row needs.
     #[arg(long, value_name = "COUNT")]
-    pub(crate) rounds: Option<usize>,
+    pub(crate) rounds: Option<NonZeroUsize>,
     /// Time limit for the full form in minutes. Rows get only their minimum of rounds if the run would exceed it: five
     /// for those with real clients and for unstable ones, and two for the others.
-    #[arg(long, value_name = "MINUTES", default_value_t = 52)]
+    #[arg(long, value_name = "MINUTES", default_value_t = 48)]
     pub(crate) minutes: u64,
     /// Shortens and shrinks all measurements by this factor. A factor below 1 checks that everything works, but its
     /// figures mean little.

@@ -26,15 +26,15 @@ const fn line(case: &'static str, metric: &'static str, label: &'static str) -> 
 }
 
 /// The lines. They are fixed, whichever broker wins them.
-pub(crate) const HEADLINES: [Headline; 11] = [
+pub(crate) const HEADLINES: [Headline; 12] = [
     line("java-5k", CPU, "Java producer, 5,000 records of 1 KiB a second: CPU")
         .pictured("CPU: Java producer, 5,000 records a second"),
-    line("java-5k", "p99_ms", "the same: p99 latency"),
+    line("java-5k", "p99_ms", "the same: p99 latency, with the client's `linger.ms` of 5"),
+    line("java-5k-3", CPU, "the same on three nodes with three replicas: CPU").pictured("CPU: the same on three nodes"),
     line("java-full", CPU, "Java producer at full speed: CPU"),
     line("java-full", "records_per_s", "the same: throughput"),
     line("java-full", "resident_mb", "the same: memory").pictured("Memory: Java producer at full speed"),
-    line("java-full-3", CPU, "the same on three nodes with three replicas: CPU")
-        .pictured("CPU: Java at full speed, three nodes"),
+    line("java-full-3", CPU, "the same on three nodes with three replicas: CPU"),
     line("librdkafka-100B", CPU, "librdkafka producer, records of 100 B: CPU"),
     line("librdkafka-1KiB", CPU, "librdkafka producer, 1 KiB in batches of 1 MB: CPU")
         .pictured("CPU: librdkafka, batches of 1 MB"),

@@ -152,7 +152,9 @@ impl<'a> Measuring<'a> {
         for server in still_warming(&result) {
             result.warm_ups.entry(server).and_modify(|warm_up| warm_up.steady = false);
         }
-        for entrant in entrants.iter_mut().filter(|entrant| entrant.prepared.is_some()) {
+        for entrant in &mut entrants {
+            let Some(prepared) = &entrant.prepared else { continue };
+            result.add_once(&entrant.name, prepared);
             let outcome = self.slots[entrant.slot].context(self.conditions).and_then(|context| case.clean(&context));
             self.note_failure(outcome, entrant, &mut result)?;
         }
@@ -227,11 +229,10 @@ impl<'a> Measuring<'a> {
     /// Measures a server in the latest round, if it is prepared.
     fn take_turn(&self, case: &dyn Case, entrant: &Entrant, result: &mut CaseResult) -> Result<()> {
         let (spec, number) = (&result.spec, result.rounds.len());
-        let (Some(prepared), Some(round)) = (&entrant.prepared, result.rounds.last_mut()) else { return Ok(()) };
+        let (Some(_), Some(round)) = (&entrant.prepared, result.rounds.last_mut()) else { return Ok(()) };
         self.progress.show(&format!("row {} {}, round {number}: {}", spec.row, spec.name, entrant.name));
         let idle = Slot::await_idle(self.conditions)?;
-        let mut sample = case.measure(&self.slots[entrant.slot].context(self.conditions)?)?;
-        sample.merge(prepared);
+        let sample = case.measure(&self.slots[entrant.slot].context(self.conditions)?)?;
         round.idle_before.insert(entrant.name.clone(), idle);
         round.samples.insert(entrant.name.clone(), sample);
         Ok(())

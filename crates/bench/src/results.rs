@@ -72,6 +72,13 @@ impl CaseResult {
         Self { spec, rounds: Vec::new(), failures: BTreeMap::new(), warm_ups: BTreeMap::new(), measured: None }
     }
 
+    /// Adds figures that were measured once for all rounds. Only one round gets them, so that they show no spread.
+    pub(crate) fn add_once(&mut self, server: &str, figures: &Sample) {
+        if let Some(sample) = self.rounds.iter_mut().find_map(|round| round.samples.get_mut(server)) {
+            sample.merge(figures);
+        }
+    }
+
     /// The number of rounds that a server has completed.
     pub(crate) fn rounds_of(&self, server: &str) -> usize {
         self.rounds.iter().filter(|round| round.samples.contains_key(server)).count()
@@ -112,6 +119,12 @@ impl Results {
         self.servers.iter().find(|server| server.role == role).map(|server| server.name.as_str())
     }
 
+    /// The name and version of the Kafka that was measured, with which its description begins.
+    pub(crate) fn kafka_release(&self) -> &str {
+        let kafka = self.servers.iter().find(|server| server.role == Role::Kafka);
+        kafka.and_then(|kafka| kafka.description.split_once(',')).map_or("Apache Kafka", |(release, _)| release)
+    }
+
     /// Finds a case by its name.
     pub(crate) fn case(&self, name: &str) -> Option<&CaseResult> {
         self.cases.iter().find(|case| case.spec.name == name)
@@ -125,12 +138,15 @@ impl Results {
     /// Adds the cases of a later run, or replaces them.
     ///
     /// # Errors
-    /// If the run was on another machine, or with other servers or scales.
+    /// If the run was on another machine, or with another network, other servers or another scale.
     pub(crate) fn add(&mut self, later: Self) -> Result<()> {
         let machine = |results: &Self| (results.machine.processor.clone(), results.machine.cpus);
         let names = |results: &Self| results.servers.iter().map(|server| server.name.clone()).collect::<Vec<_>>();
         ensure!(machine(self) == machine(&later), "the rows were measured on another machine: {:?}", later.machine);
-        ensure!(names(self) == names(&later), "the rows were measured with other servers");
+        let network = &later.machine.network;
+        ensure!(self.machine.network == *network, "the rows were measured with another network: {network}");
+        let are_same = names(self) == names(&later) && self.kafka_release() == later.kafka_release();
+        ensure!(are_same, "the rows were measured with other servers");
         ensure!(!later.quick && later.scale == self.scale, "the rows were measured at another scale");
         let measured = later.when();
         for case in later.cases {
@@ -168,6 +184,7 @@ impl Results {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+    use crate::rows::spec::{Better, Goal, Wanted};
 
     #[test]
     fn later_rows_replace_earlier_ones_of_the_same_machine() {
@@ -177,10 +194,17 @@ pub(crate) mod tests {
         all.add(later.clone()).unwrap();
         assert_eq!((all.cases.len(), all.cases[0].rounds.len()), (1, 2));
         assert!(all.cases[0].measured.as_deref().unwrap().contains("abc"));
-        later.machine.cpus = 64;
-        assert!(all.add(later).is_err());
+        let changes: [fn(&mut Results); 3] = [
+            |run| run.machine.cpus = 64,
+            |run| run.machine.network = "the host's namespace, bbr".to_owned(),
+            |run| run.servers[2].description = "Apache Kafka 3.9.1, one node".to_owned(),
+        ];
+        for change in changes {
+            let mut other = later.clone();
+            change(&mut other);
+            assert!(all.add(other).is_err());
+        }
     }
-    use crate::rows::spec::{Better, Goal, Wanted};
 
     /// Creates results for one case with a single lower-is-better metric, with a round for each `(floor, ours, kafka)`.
     pub(crate) fn results(rounds: &[(f64, f64, f64)]) -> Results {

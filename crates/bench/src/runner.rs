@@ -1,5 +1,6 @@
 //! A run from its options to its exit code: which servers, clients and cases take part.
 
+use std::num::NonZeroUsize;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -63,7 +64,8 @@ pub(crate) fn run(options: &RunOptions) -> Result<ExitCode> {
     let work = work.context("create a folder for the brokers' data")?;
     std::fs::create_dir_all(&options.out).with_context(|| format!("create {}", options.out.display()))?;
     let left_out = leave_out(&mut cases, &clients);
-    ensure!(!cases.is_empty(), "no rows are selected");
+    let reasons: String = left_out.iter().map(|left_out| format!("\n{}", left_out.reason)).collect();
+    ensure!(!cases.is_empty(), "none of the selected rows can be measured{reasons}");
 
     let servers = launchers.iter().map(|launcher| ServerInfo {
         name: launcher.name().to_owned(),
@@ -94,8 +96,11 @@ pub(crate) fn run(options: &RunOptions) -> Result<ExitCode> {
     } else {
         Saved::new(&options.out)?
     };
-    let rounds = options.rounds.or(options.quick.then_some(QUICK_ROUNDS));
+    let rounds = options.rounds.map(NonZeroUsize::get).or(options.quick.then_some(QUICK_ROUNDS));
     let mut measuring = Measuring::new(slots, conditions, rounds, Duration::from_secs(60 * options.minutes));
+    for warning in network::warning(&results.machine.network).iter().chain(saved.warning()) {
+        measuring.progress().note(warning);
+    }
     measure(&mut measuring, &cases, &mut results, &saved)?;
     if options.quick {
         // If a change is why a case exceeds its limit, it does so again. Interference from other load on the machine is
@@ -129,8 +134,11 @@ fn kafka(options: &RunOptions, cases: &[Box<dyn Case>]) -> Result<Option<Kafka>>
     let prepare = || Kafka::prepare(options.kafka_home.as_deref());
     if options.without_kafka || options.quick {
         let is_needed = cases.iter().any(|case| case.spec().client == Some(Client::Java));
-        // Without the tools, their rows are reported as not measured.
-        return Ok(is_needed.then(prepare).and_then(Result::ok));
+        return match is_needed.then(prepare).transpose() {
+            // Without the tools, their rows are reported as not measured.
+            Err(_) if options.kafka_home.is_none() => Ok(None),
+            kafka => kafka,
+        };
     }
     prepare().map(Some).context(
         "Apache Kafka is not available: use --kafka-home to specify a distribution, or --without-kafka to skip it",
@@ -180,10 +188,14 @@ fn raise_open_files() -> Result<()> {
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).context("raise the limit on open files")
 }
 
-/// Returns a failure if Dohle or the floor server failed or, in the short form, if a limit was exceeded.
+/// Returns a failure if Dohle or the floor server failed, if another server completed no round of a case or, in the short form, if a
+/// limit was exceeded.
 fn exit_code(results: &Results, out: &Path, progress: &Progress) -> ExitCode {
     let own = [results.server(Role::Ours), results.server(Role::Floor)];
-    let failed = results.cases.iter().any(|case| case.failures.keys().any(|name| own.contains(&Some(name))));
+    let failed = results
+        .cases
+        .iter()
+        .any(|case| case.failures.keys().any(|name| own.contains(&Some(name)) || case.rounds_of(name) == 0));
     let crossed = if results.quick { guard::crossed(results) } else { Vec::new() };
     for line in &crossed {
         progress.note(line);

@@ -17,6 +17,8 @@ pub(crate) struct Saved {
     path: PathBuf,
     /// The results to which this run adds.
     earlier: Option<Results>,
+    /// Why this run does not add to the results that the folder held.
+    warning: Option<String>,
 }
 
 impl Saved {
@@ -29,7 +31,7 @@ impl Saved {
         if path.exists() {
             std::fs::copy(&path, folder.join(PREVIOUS)).with_context(|| format!("copy {}", path.display()))?;
         }
-        Ok(Self { path, earlier: None })
+        Ok(Self { path, earlier: None, warning: None })
     }
 
     /// Continues the results in `folder` if `run` can be added to them, and begins new ones otherwise.
@@ -38,14 +40,24 @@ impl Saved {
     /// If the previous results cannot be copied.
     pub(crate) fn continuing(folder: &Path, run: &Results) -> Result<Self> {
         let Self { path, .. } = Self::new(folder)?;
-        let earlier = Results::load(&path).ok().filter(|earlier| earlier.clone().add(run.clone()).is_ok());
-        if earlier.is_none() && path.exists() {
+        let earlier = Results::load(&path).and_then(|earlier| earlier.clone().add(run.clone()).map(|()| earlier));
+        let mut warning = None;
+        if let Err(reason) = &earlier
+            && path.exists()
+        {
             // The next trial would replace the previous results, which may have taken an hour.
             let mut names = (1..).map(|number| folder.join(format!("results.replaced-{number}.json")));
             let kept = names.find(|name| !name.exists()).context("no free name")?;
-            std::fs::copy(&path, kept).with_context(|| format!("copy {}", path.display()))?;
+            std::fs::copy(&path, &kept).with_context(|| format!("copy {}", path.display()))?;
+            warning =
+                Some(format!("this run begins new results, and {} keeps the old ones: {reason:#}", kept.display()));
         }
-        Ok(Self { path, earlier })
+        Ok(Self { path, earlier: earlier.ok(), warning })
+    }
+
+    /// Says why the run does not continue the results that it found.
+    pub(crate) fn warning(&self) -> Option<&String> {
+        self.warning.as_ref()
     }
 
     /// Saves the results of the run so far.

@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use anyhow::{Context, Result, ensure};
 
+use crate::rows::all;
 use crate::rows::spec::Spec;
 
 /// Row numbers, ranges of rows, and names of cases.
@@ -36,6 +37,16 @@ impl FromStr for Selection {
             let number = |text: &str| text.parse::<u32>().with_context(|| format!("{text:?} is not a row number"));
             selection.rows.push(number(first)?..=number(last)?);
         }
+        let specs: Vec<Spec> = all().iter().map(|case| case.spec()).collect();
+        for rows in &selection.rows {
+            let (first, last) = (rows.start(), rows.end());
+            let exists = specs.iter().any(|spec| rows.contains(&spec.row));
+            ensure!(exists, "there is no row from {first} to {last}; `dohle-bench rows` lists them");
+        }
+        for name in &selection.names {
+            let exists = specs.iter().any(|spec| spec.name == *name);
+            ensure!(exists, "there is no case {name:?}; `dohle-bench rows` lists them");
+        }
         Ok(selection)
     }
 }
@@ -50,7 +61,8 @@ mod tests {
         let contains = |row, name: &'static str| selection.contains(&Spec::new(row, name, "", Vec::new()));
         assert!(contains(1, "a") && contains(4, "a") && contains(6, "a") && contains(12, "fetch-hot"));
         assert!(!contains(2, "a") && !contains(7, "a") && !contains(12, "fetch-hot-4"));
-        assert!("1,,2".parse::<Selection>().is_err());
-        assert!("1-x".parse::<Selection>().is_err());
+        for wrong in ["1,,2", "1-x", "2,typo", "2,99", "2,7-3"] {
+            assert!(wrong.parse::<Selection>().is_err(), "{wrong}");
+        }
     }
 }

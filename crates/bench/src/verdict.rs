@@ -121,14 +121,16 @@ impl<'a> Judged<'a> {
         Some(Finding { value: rounded(ours.median), low: ours.low, high: ours.high, is_stable: self.is_stable(ours) })
     }
 
-    /// Returns `one / other` if lower is better, and `other / one` otherwise. Figures that are not positive have no ratio.
+    /// Returns `one / other` if lower is better, and `other / one` otherwise. Figures that are not positive have no ratio,
+    /// and neither have those that were measured in only one of several rounds.
     fn worse_over_better(&self, metric: &Metric, one: &str, other: &str) -> Option<Finding> {
         // A broker that is still warming looks worse than it is.
         let are_warm = [one, other].iter().all(|server| self.case.warm_ups.get(*server).is_none_or(|it| it.steady));
         let (one, other) = (self.case.figures(metric, one)?, self.case.figures(metric, other)?);
         let (above, below) = if metric.better == Better::Lower { (one, other) } else { (other, one) };
         let (numerator, denominator) = (rounded(above.median), rounded(below.median));
-        (numerator > 0.0 && denominator > 0.0).then(|| Finding {
+        let are_repeated = one.count.min(other.count) > 1 || self.case.rounds.len() == 1;
+        (are_repeated && numerator > 0.0 && denominator > 0.0).then(|| Finding {
             value: rounded(numerator / denominator),
             low: above.low / below.high,
             high: above.high / below.low,

@@ -27,6 +27,13 @@ pub(crate) fn isolate() -> Result<String> {
     Ok(format!("a separate namespace, {}{refused}", congestion_control()))
 }
 
+/// Returns a warning if the network with this description may distort the figures.
+pub(crate) fn warning(description: &str) -> Option<String> {
+    (!description.ends_with(&format!(", {WANTED}"))).then(|| {
+        format!("the network is {description}. The published figures are of {WANTED}, which needs root; BBR hides most differences")
+    })
+}
+
 fn congestion_control() -> String {
     fs::read_to_string(CONGESTION_CONTROL).map_or_else(|error| error.to_string(), |name| name.trim().to_owned())
 }

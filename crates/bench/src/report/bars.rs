@@ -72,7 +72,12 @@ pub(super) fn bars(title: &str, bars: &[Bar]) -> String {
         svg.text((WIDTH - 12.0, y + 13.0), Anchor::End, &ratio(Some(bar.ratio)));
     }
     svg.line((one, TOP - 8.0), (one, end), SPREAD, 1.0);
-    let colors = [("goal met", MET), ("met at the floor", MET_AT_FLOOR), ("goal missed", MISSED), ("no goal", NO_GOAL)];
+    let colors = [
+        ("goal met", MET),
+        ("met at the floor", MET_AT_FLOOR),
+        ("goal missed", MISSED),
+        ("no goal for this ratio", NO_GOAL),
+    ];
     let used =
         colors.into_iter().filter(|(_, color)| bars.iter().any(|bar| bar.ratio.is_stable && bar.color() == *color));
     let legend = used.chain([("goal", GOAL), ("spread", SPREAD)]).map(|(name, color)| (name.to_owned(), color));

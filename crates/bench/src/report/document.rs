@@ -63,7 +63,7 @@ fn overview(results: &Results) -> String {
         count => format!("- The measurement has [{count} gaps]({page}#gaps-in-the-measurement).\n"),
     };
     format!(
-        "\n`make bench` repeats the measurement, with the binary of the packages and a live Apache Kafka.\n\n\
+        "\n`make bench` repeats the measurement, with a live Apache Kafka.\n\n\
          - It has {} cases. In {} of them, [Kafka is ahead]({page}#where-kafka-is-ahead) in at least one metric, by more than 2 %.\n\
          - Of our [goals]({page}#goals), {met} are met and [{missed} are missed]({page}#missed-goals), for \
          [these reasons](decisions/hot-paths.md#limits). {open} have no verdict,\n  because a figure is unstable or missing.\n\
@@ -195,6 +195,7 @@ fn parts() -> String {
 mod tests {
     use super::*;
     use crate::results::tests::results;
+    use crate::rows::spec::Sample;
 
     #[test]
     fn missed_goals_and_better_brokers_are_listed() {
@@ -218,6 +219,21 @@ mod tests {
         let page = details(&results(&[(1.0, 1.0, 10.0), (1.0, 1.0, 20.0)]), &[]);
         assert!(page.contains("| 15.0~ (10.0 to 20.0) | 1.00x | unstable |\n\n2 rounds."), "{page}");
         assert!(page.contains("5x better than Kafka | - | unstable |") && !page.contains("15.0x"));
+    }
+
+    #[test]
+    fn figure_that_was_measured_once_has_no_spread_and_no_ratio() {
+        let mut results = results(&[(1.0, 1.0, 9.0); 5]);
+        let case = &mut results.cases[0];
+        case.spec.metrics.push(Metric {
+            name: "create".into(),
+            label: "creation".into(),
+            ..case.spec.metrics[0].clone()
+        });
+        case.add_once("dohle", &Sample::default().with("create", 2.0));
+        case.add_once("kafka", &Sample::default().with("create", 8.0));
+        let page = details(&results, &[]);
+        assert!(page.contains("| creation, us | - | 2.00 | 8.00 | - | - |"), "{page}");
     }
 
     #[test]

@@ -48,9 +48,7 @@ pub(crate) fn write(options: &ReportOptions) -> Result<()> {
         update_readme(path, &results).with_context(|| format!("update {}", path.display()))?;
     }
     let folder = options.docs.join(document::FOLDER);
-    if folder.exists() {
-        std::fs::remove_dir_all(&folder)?;
-    }
+    remove_charts(&folder)?;
     std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
     let charts = write_charts(&results, &folder)?;
     let files = [
@@ -61,6 +59,18 @@ pub(crate) fn write(options: &ReportOptions) -> Result<()> {
     ];
     for (path, text) in files {
         std::fs::write(&path, text).with_context(|| format!("write {}", path.display()))?;
+    }
+    Ok(())
+}
+
+/// Removes the charts that the present page in `folder` shows, because the new results may not have all of them.
+fn remove_charts(folder: &Path) -> Result<()> {
+    let Ok(page) = std::fs::read_to_string(folder.join(document::DETAILS)) else { return Ok(()) };
+    for entry in std::fs::read_dir(folder).with_context(|| format!("list {}", folder.display()))? {
+        let entry = entry?;
+        if page.contains(&format!("]({})", entry.file_name().display())) {
+            std::fs::remove_file(entry.path()).with_context(|| format!("remove {}", entry.path().display()))?;
+        }
     }
     Ok(())
 }
@@ -104,4 +114,27 @@ fn write_charts(results: &Results, folder: &Path) -> Result<Vec<charts::Named>> 
         named.push(chart.named);
     }
     Ok(named)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::results::tests::results;
+
+    #[test]
+    fn report_replaces_its_own_charts_and_keeps_other_files() {
+        let docs = tempfile::tempdir().unwrap();
+        let (saved, folder) = (docs.path().join(RESULTS), docs.path().join(document::FOLDER));
+        let options = ReportOptions { results: saved, add: Vec::new(), docs: docs.path().to_owned(), readme: None };
+        let mut results = results(&[(1.0, 2.0, 3.0)]);
+        results.save(&options.results).unwrap();
+        write(&options).unwrap();
+        assert!(folder.join("vs-kafka.svg").exists());
+
+        std::fs::write(folder.join("mine.svg"), "").unwrap();
+        results.servers.retain(|server| server.name != "kafka");
+        results.save(&options.results).unwrap();
+        write(&options).unwrap();
+        assert!(folder.join("mine.svg").exists() && !folder.join("vs-kafka.svg").exists());
+    }
 }

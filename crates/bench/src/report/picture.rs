@@ -5,14 +5,13 @@ use super::svg::{Anchor, Svg};
 use crate::headlines::HEADLINES;
 use crate::results::Results;
 use crate::server::Role;
-use crate::server::kafka::VERSION;
 
 /// The name of the file.
 pub(super) const FILE: &str = "headlines.svg";
 /// The title, which is also the text for readers who do not see the picture.
 pub(super) const TITLE: &str = "Dohle and Apache Kafka side by side; shorter is better";
 
-const WIDTH: f64 = 720.0;
+const WIDTH: f64 = 760.0;
 const LABELS: f64 = 290.0;
 /// The length of the longer bar of a pair.
 const LONGEST: f64 = 300.0;
@@ -45,10 +44,11 @@ pub(super) fn picture(results: &Results) -> String {
                 svg.rectangle(LABELS, y, length(most), BAR, pale);
             }
             svg.rectangle(LABELS, y, length(least), BAR, solid);
-            svg.text((LABELS + length(most) + 6.0, y + BAR - 2.0), Anchor::Start, &figure(pair[place], metric));
+            let text = figure(pair[place], metric) + if most > least { ", unstable" } else { "" };
+            svg.text((LABELS + length(most) + 6.0, y + BAR - 2.0), Anchor::Start, &text);
         }
     }
-    svg.legend(&[("Dohle".to_owned(), BROKERS[0].1), (format!("Apache Kafka {VERSION}"), BROKERS[1].1)]);
+    svg.legend(&[("Dohle".to_owned(), BROKERS[0].1), (results.kafka_release().to_owned(), BROKERS[1].1)]);
     svg.finish()
 }
 
@@ -70,7 +70,7 @@ mod tests {
     #[test]
     fn unstable_figure_is_drawn_as_a_range() {
         let svg = picture(&failover([1.0, 2.0, 3.0, 6.0, 7.0]));
-        assert!(svg.contains(">2.00 to 6.00 us<"), "{svg}");
+        assert!(svg.contains(">2.00 to 6.00 us, unstable<"), "{svg}");
         assert!(svg.contains(&format!(r#"width="200.0" height="13.0" fill="{}""#, BROKERS[0].2)), "{svg}");
     }
 }

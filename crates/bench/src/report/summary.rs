@@ -11,7 +11,6 @@ use crate::headlines::{HEADLINES, Headline};
 use crate::results::{CaseResult, Results};
 use crate::rows::spec::Metric;
 use crate::server::Role;
-use crate::server::kafka::VERSION;
 use crate::statistics::Summary;
 use crate::verdict::Judged;
 
@@ -21,7 +20,7 @@ const END: &str = "<!-- benchmark: end -->";
 /// The picture, the table and the sentences below it. `folder` is the way from the page to the picture.
 pub(super) fn summary(results: &Results, folder: &str) -> String {
     let mut text = format!("![{}]({folder}/{})\n\n", picture::TITLE, picture::FILE);
-    let _ = writeln!(text, "| | Dohle | Apache Kafka {VERSION} | Dohle is |\n| --- | --: | --: | --: |");
+    let _ = writeln!(text, "| | Dohle | {} | Dohle is |\n| --- | --: | --: | --: |", results.kafka_release());
     for line in HEADLINES {
         let cells = cells(results, line).unwrap_or_else(|| "- | - | not measured".to_owned());
         let _ = writeln!(text, "| {} | {cells} |", line.label);
@@ -71,8 +70,8 @@ fn conditions(results: &Results) -> String {
     let machine = &results.machine;
     let mut text = format!(
         "Medians of {}, with the brokers taking turns and the client on the same {} cores ({}, Linux {}).\n\
-         CPU is the time that the brokers use for a million records; producers use `acks=all`. Kafka's memory includes the\n\
-         1 GB heap that its start script sets.",
+         Dohle is the binary of the packages (`make build`). CPU is the time that the brokers use for a million records; producers use\n\
+         `acks=all`. Kafka's memory includes the 1 GB heap that its start script sets.",
         figures::rounds(counts),
         machine.cpus,
         machine.processor,

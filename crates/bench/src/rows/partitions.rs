@@ -32,6 +32,7 @@ const METADATA_ASKED: usize = 5;
 
 const CPU: &str = "cpu_us_per_record";
 const MEMORY: &str = "resident_kb_per_partition";
+const CREATION: &str = "create_ms_per_partition";
 const METADATA: &str = "metadata_ms";
 const SESSION_CPU: &str = "session_fetch_cpu_us";
 
@@ -45,8 +46,8 @@ impl Case for Partitions {
             // The total memory with all partitions. The growth of a JVM depends more on earlier garbage than on the
             // partitions.
             memory(),
-            lower(MEMORY, "additional resident memory per partition", "KB"),
-            lower("create_s", "time to create the partitions", "s"),
+            lower(MEMORY, "additional resident memory per partition (measured once)", "KB"),
+            lower(CREATION, "time to create a partition (measured once)", "ms"),
             lower(METADATA, "time of a Metadata request for all partitions", "ms"),
             lower(SESSION_CPU, "broker CPU per record and fetch in a session of 1000 partitions", "us"),
         ];
@@ -79,7 +80,7 @@ impl Case for Partitions {
         context.running.admin()?.create_topic(TOPIC, count, &[])?;
         let took = began.elapsed().as_secs_f64();
         let grown = context.running.resident_bytes()? - before;
-        Ok(Sample::default().with("create_s", took).with(MEMORY, grown / 1e3 / f64::from(count)))
+        Ok(Sample::default().with(CREATION, took * 1e3 / f64::from(count)).with(MEMORY, grown / 1e3 / f64::from(count)))
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {

@@ -22,7 +22,7 @@ use crate::server::Running;
 const RESTART: &str = "restart_ms";
 const TOPIC: &str = "recovery";
 const LIMIT: Duration = Duration::from_secs(120);
-const BYTES: u64 = 2_000_000_000;
+const BYTES: u64 = 1_000_000_000;
 
 /// A restart after kill -9.
 struct Recovery {
@@ -39,11 +39,11 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
     vec![
         Box::new(Recovery {
             name: "recovery",
-            about: "restart after kill -9 with 2 GB in 4 partitions, until the first acknowledgement; all data is read back",
+            about: "restart after kill -9 with 1 GB in 4 partitions, until the first acknowledgement; all data is read back",
             partitions: 4,
             bytes: BYTES,
             batch: || Shape::plain(250, 1024).build(),
-            seconds: 20.0,
+            seconds: 14.0,
         }),
         Box::new(Recovery {
             name: "recovery-2000p",

@@ -10,8 +10,8 @@ use dohle_nodes::{Builder, Program, Roles};
 
 use super::{COMMON_SETTINGS, Launcher, Role, Running, common_settings};
 
-/// The release to compare with.
-pub(crate) const VERSION: &str = "4.3.1";
+/// The release to compare with, unless a distribution is given.
+const VERSION: &str = "4.3.1";
 const STOCK_PROPERTIES: &str = include_str!("../../kafka/server.properties");
 const LOGGING: &str = include_str!("../../kafka/log4j2.yaml");
 /// The JVM options set by kafka-server-start.sh and kafka-run-class.sh.
@@ -30,6 +30,7 @@ const STOCK_JVM: [&str; 8] = [
 #[derive(Clone, Debug)]
 pub(crate) struct Kafka {
     jars: PathBuf,
+    version: String,
 }
 
 impl Kafka {
@@ -44,8 +45,7 @@ impl Kafka {
             Some(home) => home.join("libs"),
             None => fetched_jars()?,
         };
-        ensure!(jars.is_dir(), "there is no folder {}", jars.display());
-        Ok(Self { jars: absolute(jars)? })
+        Ok(Self { version: version_in(&jars)?, jars: absolute(jars)? })
     }
 
     /// A command that starts Java with Kafka's jars.
@@ -68,7 +68,8 @@ impl Launcher for Kafka {
     fn description(&self) -> String {
         let settings = COMMON_SETTINGS.map(|(name, value)| format!(" {name}={value}")).concat();
         format!(
-            "Apache Kafka {VERSION}, one node, broker and controller; java {}; the distribution's server.properties and{settings}",
+            "Apache Kafka {}, one node, broker and controller; java {}; the distribution's server.properties and{settings}",
+            self.version,
             STOCK_JVM.join(" ")
         )
     }
@@ -96,6 +97,17 @@ impl Launcher for Kafka {
     fn wants_warming(&self) -> bool {
         true
     }
+}
+
+/// Reads the release from the name of a jar.
+fn version_in(jars: &Path) -> Result<String> {
+    let entries = std::fs::read_dir(jars).with_context(|| format!("list {}", jars.display()))?;
+    let mut versions = entries.flatten().filter_map(|entry| {
+        Some(entry.file_name().to_str()?.strip_prefix("kafka-clients-")?.strip_suffix(".jar")?.to_owned())
+    });
+    versions
+        .find(|version| !version.ends_with("-test"))
+        .with_context(|| format!("{} has no jars of Kafka", jars.display()))
 }
 
 /// Returns the folder with the jars of [`VERSION`], and lets Maven fill it if it does not exist.
@@ -128,4 +140,19 @@ fn fetched_jars() -> Result<PathBuf> {
 
 fn succeeds(command: &mut Command) -> bool {
     command.stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok_and(|status| status.success())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn release_is_that_of_the_jars() {
+        let jars = tempfile::tempdir().unwrap();
+        assert!(version_in(jars.path()).is_err());
+        for name in ["kafka-clients-3.9.1-test.jar", "kafka-clients-3.9.1.jar", "lz4-java-1.8.0.jar"] {
+            std::fs::write(jars.path().join(name), "").unwrap();
+        }
+        assert_eq!(version_in(jars.path()).unwrap(), "3.9.1");
+    }
 }
