@@ -104,7 +104,7 @@ equal-meaning: setup ## Administer Kafka 3.9, 4.3 and 4.4 at random, and compare
 lint: setup-clients ## Check formatting, lints, types and documentation
 	cargo fmt --all --check
 	cargo clippy --release --locked --workspace --all-targets -- --deny warnings
-	RUSTDOC=$(CURDIR)/scripts/rustdoc RUSTDOCFLAGS="--deny warnings" \
+	RUSTDOC="$(CURDIR)/scripts/rustdoc" RUSTDOCFLAGS="--deny warnings" \
 		cargo doc --release --locked --workspace --no-deps --document-private-items
 	@scripts/setup linters
 	scripts/lint
@@ -127,17 +127,17 @@ ledger: ## Generate docs/compatibility.md
 
 differential: setup-clients quick ## Compare all answers with those of an Apache Kafka (ARGS="--newest", "--api Fetch", "--verbose", ...)
 	cargo build $(FOR_TESTS) --bin differential
-	DOHLE_BIN=$${DOHLE_BIN:-$(DOHLE)} CARGO_MANIFEST_DIR=$(CURDIR)/integration-tests \
+	DOHLE_BIN=$${DOHLE_BIN:-$(DOHLE)} CARGO_MANIFEST_DIR="$(CURDIR)/integration-tests" \
 		$(CARGO_TARGET_DIR)/release/differential $(ARGS)
 
 failover: setup-clients quick ## Measure how long partitions are without service when a broker dies (ARGS="--kinds kill --rounds 20", see --help)
 	cargo build $(FOR_TESTS) --bin failover
-	DOHLE_BIN=$${DOHLE_BIN:-$(DOHLE)} CARGO_MANIFEST_DIR=$(CURDIR)/integration-tests \
+	DOHLE_BIN=$${DOHLE_BIN:-$(DOHLE)} CARGO_MANIFEST_DIR="$(CURDIR)/integration-tests" \
 		$(CARGO_TARGET_DIR)/release/failover --out $(CARGO_TARGET_DIR)/failover $(ARGS)
 
 upgrade: setup-clients quick ## Upgrade a cluster node by node from another build (FROM=path-or-commit) under load, and back (ARGS="--rounds 3")
 	cargo build $(FOR_TESTS) --bin failover
-	DOHLE_BIN=$${DOHLE_BIN:-$(DOHLE)} CARGO_MANIFEST_DIR=$(CURDIR)/integration-tests \
+	DOHLE_BIN=$${DOHLE_BIN:-$(DOHLE)} CARGO_MANIFEST_DIR="$(CURDIR)/integration-tests" \
 		$(CARGO_TARGET_DIR)/release/failover upgrade $(if $(FROM),--from '$(FROM)') --out $(CARGO_TARGET_DIR)/upgrade $(ARGS)
 
 .PHONY: journeys
