@@ -8,7 +8,7 @@ use anyhow::Result;
 use crate::interrupt;
 use crate::progress::Progress;
 use crate::results::{CaseResult, Round};
-use crate::rounds::{Need, need, required};
+use crate::rounds::{TimeLeft, need, required};
 use crate::rows::Case;
 use crate::rows::spec::{Sample, Spec};
 use crate::session::{Conditions, Slot, mixed_load_seconds};
@@ -17,8 +17,6 @@ use crate::steadiness::{WarmUp, count_first_round_as_warming, passes_min, still_
 const FAILURES_MAX: usize = 2;
 /// Approximate time to start a JVM.
 const START_SECONDS: f64 = 6.0;
-/// A round that is merely wanted must leave this share of the remaining time for cases that turn out unstable.
-const RESERVE: f64 = 0.3;
 /// Warming is given up after this many times its usual duration, so that a run always ends.
 const WARMING_PATIENCE: f64 = 15.0;
 /// The most rounds of a case that are repeated because the cost was still falling.
@@ -127,7 +125,8 @@ impl<'a> Measuring<'a> {
         let mut repeated = 0;
         loop {
             if !self.goes_on(&result, &entrants) {
-                if repeated == REPEATED_ROUNDS_MAX || still_warming(&result).is_empty() {
+                let may_repeat = repeated < REPEATED_ROUNDS_MAX && self.may_warm_longer(&result.spec, round_seconds);
+                if !may_repeat || still_warming(&result).is_empty() {
                     break;
                 }
                 count_first_round_as_warming(&mut result);
@@ -168,20 +167,18 @@ impl<'a> Measuring<'a> {
         }
         let servers: Vec<&str> =
             entrants.iter().filter(|entrant| entrant.is_in()).map(|entrant| &*entrant.name).collect();
-        let seconds = self.round_seconds(&result.spec);
-        match need(result, &servers) {
-            Need::Required => true,
-            // What the README says is worth more than a further round of a later case.
-            Need::Wanted if result.spec.headline => self.has_time(seconds, 0.0),
-            Need::Wanted => self.has_time(seconds, RESERVE),
-            Need::None => false,
-        }
+        need(result, &servers).is_granted(self.round_seconds(&result.spec), self.time_left())
     }
 
-    /// Whether these seconds fit into the time limit, besides the planned steps and a share of them in reserve.
-    fn has_time(&self, seconds: f64, reserve: f64) -> bool {
-        let planned = self.progress.left().mul_f64(1.0 + reserve);
-        self.progress.elapsed() + planned + Duration::from_secs_f64(seconds) <= self.time_max
+    fn time_left(&self) -> TimeLeft {
+        let until_limit = self.time_max.as_secs_f64() - self.progress.elapsed().as_secs_f64();
+        TimeLeft { until_limit, planned: self.progress.left().as_secs_f64() }
+    }
+
+    /// Whether the time limit allows these seconds of warming beyond the planned ones. It does not apply to the README's cases, or to
+    /// a run with an exact number of rounds.
+    fn may_warm_longer(&self, spec: &Spec, seconds: f64) -> bool {
+        spec.headline || self.rounds.is_some() || self.time_left().allows(seconds)
     }
 
     fn prepare_all(&mut self, case: &dyn Case, entrants: &mut [Entrant], result: &mut CaseResult) -> Result<()> {
@@ -214,7 +211,9 @@ impl<'a> Measuring<'a> {
     fn warm(&self, case: &dyn Case, spec: &Spec, entrant: &Entrant) -> Result<WarmUp> {
         let (mut warm_up, began) = (WarmUp::default(), Instant::now());
         for pass in 0.. {
-            let is_late = warm_up.seconds >= WARMING_PATIENCE * spec.warming_seconds * self.conditions.scale;
+            let usual = spec.warming_seconds * self.conditions.scale;
+            let is_late = warm_up.seconds >= WARMING_PATIENCE * usual
+                || warm_up.seconds >= usual && !self.may_warm_longer(spec, spec.seconds * self.conditions.scale);
             if warm_up.steady || is_late && pass >= passes_min(spec) {
                 break;
             }

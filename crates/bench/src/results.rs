@@ -24,6 +24,9 @@ pub(crate) struct Results {
     pub(crate) machine: Facts,
     /// The measured servers.
     pub(crate) servers: Vec<ServerInfo>,
+    /// Which binary of Dohle was measured.
+    #[serde(default)]
+    pub(crate) build: Build,
     /// Whether this was a run of the short form.
     pub(crate) quick: bool,
     /// 1 for full length. With a smaller scale, the figures mean little.
@@ -36,6 +39,39 @@ pub(crate) struct Results {
     pub(crate) cases: Vec<CaseResult>,
     /// Rows that were not measured, with the reason.
     pub(crate) left_out: Vec<LeftOut>,
+}
+
+/// How the binary of Dohle was built.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Build {
+    /// By `make build`.
+    #[default]
+    Dist,
+    /// By `make run`.
+    Release,
+    /// The path of the binary does not say.
+    Unknown,
+}
+
+impl Build {
+    /// Cargo puts a binary into a folder with the name of its profile.
+    pub(crate) fn of(binary: &Path) -> Self {
+        match binary.parent().and_then(Path::file_name).and_then(|name| name.to_str()) {
+            Some("dist") => Self::Dist,
+            Some("release") => Self::Release,
+            _ => Self::Unknown,
+        }
+    }
+
+    /// Names the binary for readers.
+    pub(crate) fn description(self) -> &'static str {
+        match self {
+            Self::Dist => "the binary of the packages (`make build`)",
+            Self::Release => "the binary of `make run`",
+            Self::Unknown => "a binary that was given with `--dohle`",
+        }
+    }
 }
 
 /// A measured server.
@@ -138,7 +174,7 @@ impl Results {
     /// Adds the cases of a later run, or replaces them.
     ///
     /// # Errors
-    /// If the run was on another machine, or with another network, other servers or another scale.
+    /// If the run was on another machine, or with another network, other servers, another build or another scale.
     pub(crate) fn add(&mut self, later: Self) -> Result<()> {
         let machine = |results: &Self| (results.machine.processor.clone(), results.machine.cpus);
         let names = |results: &Self| results.servers.iter().map(|server| server.name.clone()).collect::<Vec<_>>();
@@ -147,6 +183,7 @@ impl Results {
         ensure!(self.machine.network == *network, "the rows were measured with another network: {network}");
         let are_same = names(self) == names(&later) && self.kafka_release() == later.kafka_release();
         ensure!(are_same, "the rows were measured with other servers");
+        ensure!(self.build == later.build, "the rows were measured with {}", later.build.description());
         ensure!(!later.quick && later.scale == self.scale, "the rows were measured at another scale");
         let measured = later.when();
         for case in later.cases {
@@ -194,7 +231,8 @@ pub(crate) mod tests {
         all.add(later.clone()).unwrap();
         assert_eq!((all.cases.len(), all.cases[0].rounds.len()), (1, 2));
         assert!(all.cases[0].measured.as_deref().unwrap().contains("abc"));
-        let changes: [fn(&mut Results); 3] = [
+        let changes: [fn(&mut Results); 4] = [
+            |run| run.build = Build::of(Path::new("target/release/dohle")),
             |run| run.machine.cpus = 64,
             |run| run.machine.network = "the host's namespace, bbr".to_owned(),
             |run| run.servers[2].description = "Apache Kafka 3.9.1, one node".to_owned(),
@@ -225,6 +263,7 @@ pub(crate) mod tests {
             format: FORMAT,
             machine: Facts::default(),
             servers: [("floor", Role::Floor), ("dohle", Role::Ours), ("kafka", Role::Kafka)].map(server).into(),
+            build: Build::Dist,
             quick: false,
             scale: 1.0,
             seconds: 1.0,

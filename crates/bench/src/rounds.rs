@@ -7,19 +7,51 @@ use crate::statistics::ENOUGH_ROUNDS;
 
 /// The limit for cases with a line in the README. Two more rounds outweigh a disturbance that has spoiled two of five.
 const HEADLINE_ROUNDS_MAX: usize = 7;
+/// A round that is merely wanted must leave this share of the planned time for cases that turn out unstable.
+const RESERVE: f64 = 0.5;
 
 /// How much a case needs another round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// It has not had its minimum, which is five rounds while its figures are unstable. No time limit takes these away.
+    /// It has not had its minimum. No time limit takes these rounds away.
     Required,
+    /// Its figures are unstable, and it has had fewer than five rounds.
+    Unstable,
     /// It has had fewer rounds than its definition asks for.
     Wanted,
     /// It has had enough.
     None,
 }
 
-/// The number of rounds that a stable case gets even if time is short. A single one would not show whether it is stable.
+impl Need {
+    /// Whether the case gets a round that takes `seconds`.
+    pub(crate) fn is_granted(self, seconds: f64, time: TimeLeft) -> bool {
+        match self {
+            Self::Required => true,
+            Self::Unstable => time.allows(seconds),
+            Self::Wanted => time.allows(seconds + RESERVE * time.planned),
+            Self::None => false,
+        }
+    }
+}
+
+/// The time that a run has left, in seconds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TimeLeft {
+    /// The time until the limit. It is negative after the limit.
+    pub(crate) until_limit: f64,
+    /// The estimate for the preparations and the required rounds that are still to come.
+    pub(crate) planned: f64,
+}
+
+impl TimeLeft {
+    /// Whether a step that was not planned leaves enough time for those that were.
+    pub(crate) fn allows(self, seconds: f64) -> bool {
+        seconds + self.planned <= self.until_limit
+    }
+}
+
+/// The number of rounds that a case gets even if time is short. A single one would not show whether it is stable.
 pub(crate) fn required(spec: &Spec) -> usize {
     if spec.headline { ENOUGH_ROUNDS } else { spec.rounds.saturating_sub(1).max(2) }
 }
@@ -32,8 +64,10 @@ pub(crate) fn need(case: &CaseResult, servers: &[&str]) -> Need {
         servers.iter().filter_map(|server| case.figures(metric, server)).any(|figures| figures.is_unstable())
     });
     let most = if HEADLINES.iter().any(|line| line.case == spec.name) { HEADLINE_ROUNDS_MAX } else { ENOUGH_ROUNDS };
-    if done < required(spec) || is_unstable && done < ENOUGH_ROUNDS {
+    if done < required(spec) {
         Need::Required
+    } else if is_unstable && done < ENOUGH_ROUNDS {
+        Need::Unstable
     } else if done < spec.rounds || is_unstable && done < most {
         Need::Wanted
     } else {
@@ -62,7 +96,19 @@ mod tests {
     fn unstable_case_gets_five_rounds() {
         let kafka = [5.0, 9.0, 5.0, 9.0, 7.0];
         let needs = [2, 4, 5].map(|rounds| need(&case(&kafka[..rounds]), &BOTH));
-        assert_eq!(needs, [Need::Required, Need::Required, Need::None]);
+        assert_eq!(needs, [Need::Unstable, Need::Unstable, Need::None]);
+    }
+
+    #[test]
+    fn wanted_rounds_are_dropped_first_and_required_ones_never() {
+        let granted = |until_limit| {
+            let time = TimeLeft { until_limit, planned: 1000.0 };
+            [Need::Required, Need::Unstable, Need::Wanted, Need::None].map(|need| need.is_granted(10.0, time))
+        };
+        assert_eq!(granted(2000.0), [true, true, true, false]);
+        assert_eq!(granted(1010.0), [true, true, false, false]);
+        assert_eq!(granted(1009.0), [true, false, false, false]);
+        assert_eq!(granted(-5.0), [true, false, false, false]);
     }
 
     #[test]

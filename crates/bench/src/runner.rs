@@ -17,7 +17,7 @@ use crate::machine::network;
 use crate::measuring::Measuring;
 use crate::parts::Part;
 use crate::progress::Progress;
-use crate::results::{FORMAT, LeftOut, Results, ServerInfo};
+use crate::results::{Build, FORMAT, LeftOut, Results, ServerInfo};
 use crate::rows::{Case, all};
 use crate::saving::{RESULTS, Saved};
 use crate::server::dohle::Dohle;
@@ -76,6 +76,7 @@ pub(crate) fn run(options: &RunOptions) -> Result<ExitCode> {
         format: FORMAT,
         machine: Facts::gather(work.path(), network),
         servers: servers.collect(),
+        build: Build::of(&clients.dohle),
         quick: options.quick,
         scale: options.scale,
         seconds: 0.0,

@@ -222,6 +222,14 @@ mod tests {
     }
 
     #[test]
+    fn unstable_case_with_too_few_rounds_is_a_gap() {
+        let rounds = [10.0, 20.0, 10.0, 20.0, 15.0].map(|kafka| (1.0, 1.0, kafka));
+        let gap = "- Row 1, case: it is unstable and had fewer than five rounds. `--rows case` repeats it.";
+        assert!(details(&results(&rounds[..4]), &[]).contains(gap));
+        assert!(!details(&results(&rounds), &[]).contains(gap));
+    }
+
+    #[test]
     fn figure_that_was_measured_once_has_no_spread_and_no_ratio() {
         let mut results = results(&[(1.0, 1.0, 9.0); 5]);
         let case = &mut results.cases[0];

@@ -2,6 +2,7 @@
 
 use super::figures::{self, number};
 use crate::results::{CaseResult, Results};
+use crate::rounds::{Need, need};
 use crate::server::Role;
 use crate::verdict::{Judged, Verdict};
 
@@ -48,7 +49,8 @@ pub(super) fn missed(results: &Results) -> Vec<String> {
     lines
 }
 
-/// A line for each failure, each broker that did not become steady, and each case that was not measured.
+/// A line for each failure, each broker that did not become steady, each unstable case with too few rounds, and each case that was
+/// not measured.
 pub(super) fn doubts(results: &Results) -> Vec<String> {
     let mut lines = Vec::new();
     for case in &results.cases {
@@ -56,6 +58,15 @@ pub(super) fn doubts(results: &Results) -> Vec<String> {
         lines.extend(case.failures.iter().map(failed));
         for (server, _) in case.warm_ups.iter().filter(|(_, warm_up)| !warm_up.steady) {
             lines.push(format!("{}: warming ended before the cost of {server} was seen to be steady.", title(case)));
+        }
+        let measured =
+            results.servers.iter().map(|server| server.name.as_str()).filter(|name| case.rounds_of(name) > 0);
+        if need(case, &measured.collect::<Vec<_>>()) == Need::Unstable {
+            let name = &case.spec.name;
+            lines.push(format!(
+                "{}: it is unstable and had fewer than five rounds. `--rows {name}` repeats it.",
+                title(case)
+            ));
         }
     }
     lines.extend(results.left_out.iter().map(|left_out| format!("Row {}: {}.", left_out.row, left_out.reason)));

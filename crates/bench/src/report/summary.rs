@@ -70,12 +70,13 @@ fn conditions(results: &Results) -> String {
     let machine = &results.machine;
     let mut text = format!(
         "Medians of {}, with the brokers taking turns and the client on the same {} cores ({}, Linux {}).\n\
-         Dohle is the binary of the packages (`make build`). CPU is the time that the brokers use for a million records; producers use\n\
+         Dohle is {}. CPU is the time that the brokers use for a million records; producers use\n\
          `acks=all`. Kafka's memory includes the 1 GB heap that its start script sets.",
         figures::rounds(counts),
         machine.cpus,
         machine.processor,
         machine.kernel.split('-').next().unwrap_or_default(),
+        results.build.description(),
     );
     if !cases.iter().all(|case| is_warm(case)) {
         text += " Kafka was warmed for each load; † marks those in which its cost was not yet steady.";

@@ -121,7 +121,7 @@ impl Case for Rebalance {
 /// Row 25.
 #[derive(Default)]
 pub(super) struct Heartbeats {
-    /// The group of each server, which stays for all rounds. To form one takes twice as long as a round.
+    /// The group of each server, which stays for all rounds. To form one takes three times as long as a round.
     groups: RefCell<BTreeMap<SocketAddr, ConsumerGroup>>,
 }
 
@@ -154,8 +154,8 @@ impl Case for Heartbeats {
             goals: vec![goal(BUSY_CPU), goal(PACED_CPU)],
             fresh: true,
             rounds: LONG_ROUNDS,
-            seconds: 7.2,
-            warming_seconds: 45.0,
+            seconds: 4.7,
+            warming_seconds: 30.0,
             ..Spec::new(25, "consumer-heartbeats", about, metrics)
         }
     }
@@ -167,7 +167,7 @@ impl Case for Heartbeats {
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
         let mut group = self.stable_group(context)?;
         let before = context.running.cpu().now()?;
-        let paced = group.run_for(INTERVAL)?;
+        let paced = group.run_for(INTERVAL / 2)?;
         let cpu = context.running.cpu().now()?.saturating_sub(before);
         let repeat =
             |index| Box::new(Repeat::new(group.heartbeat(index), check_throttle_then_error)) as Box<dyn Exchange>;

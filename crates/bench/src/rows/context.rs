@@ -180,12 +180,17 @@ impl Context<'_> {
         Ok(folder)
     }
 
-    /// Creates an empty folder for a server started by the case, and prepares it for the server's first start.
+    /// The folder of a server that the case starts.
+    pub(crate) fn own_folder(&self) -> PathBuf {
+        self.work.join("own")
+    }
+
+    /// Empties [`Self::own_folder`], and prepares it for the server's first start.
     ///
     /// # Errors
     /// If the folder cannot be prepared.
-    pub(crate) fn own_folder(&self) -> Result<PathBuf> {
-        let folder = self.work.join("own");
+    pub(crate) fn new_own_folder(&self) -> Result<PathBuf> {
+        let folder = self.own_folder();
         if folder.exists() {
             std::fs::remove_dir_all(&folder)?;
         }

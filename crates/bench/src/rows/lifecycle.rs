@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use anyhow::Result;
+use bytes::Bytes;
 
 use super::Case;
 use super::context::Context;
@@ -27,7 +28,7 @@ impl Case for StartStop {
     fn spec(&self) -> Spec {
         let metrics = vec![
             lower(START, "time from start to first acknowledgement", "ms"),
-            lower("first_start_ms", "first start on a new folder, including topic creation", "ms"),
+            lower("first_start_ms", "first start on a new folder, including topic creation (measured once)", "ms"),
             lower("start_cpu_ms", "broker CPU for startup", "ms"),
             lower(MEMORY, "resident memory when idle", "MB"),
             lower("idle_cpu_percent", "CPU when idle, share of one core", "%"),
@@ -38,7 +39,7 @@ impl Case for StartStop {
             goals: vec![goal(START, 20.0), goal(MEMORY, 10.0)],
             headline: true,
             rounds: ENOUGH_ROUNDS,
-            seconds: 6.0,
+            seconds: 4.5,
             // A start is cold by nature.
             warming_seconds: 0.0,
             // The floor server uses next to no memory, and a broker needs more. This catches only a different order of
@@ -53,17 +54,19 @@ impl Case for StartStop {
         }
     }
 
-    fn measure(&self, context: &Context<'_>) -> Result<Sample> {
-        let folder = context.own_folder()?;
-        let frame = requests::produce(TOPIC, [0], &Shape::plain(1, 100).build().bytes, 1);
-        let mut running = context.launcher.start(&folder, context.own_address)?;
+    fn prepare(&self, context: &Context<'_>) -> Result<Sample> {
+        let mut running = context.launcher.start(&context.new_own_folder()?, context.own_address)?;
         let mut admin = running.await_ready()?;
         admin.create_topic(TOPIC, 1, &[])?;
-        admin.produce(&frame)?;
+        admin.produce(&one_record())?;
         let first_start = running.started().elapsed();
         running.stop()?;
+        Ok(Sample::default().with("first_start_ms", first_start.as_secs_f64() * 1e3))
+    }
 
-        let mut running = context.launcher.start(&folder, context.own_address)?;
+    fn measure(&self, context: &Context<'_>) -> Result<Sample> {
+        let frame = one_record();
+        let mut running = context.launcher.start(&context.own_folder(), context.own_address)?;
         let mut admin = running.await_ready()?;
         // The floor server does not keep topics.
         if context.launcher.role() == crate::server::Role::Floor {
@@ -80,13 +83,19 @@ impl Case for StartStop {
         let idle = running.cpu().now()?.saturating_sub(before).as_secs_f64() / began.elapsed().as_secs_f64();
         let resident = running.resident_bytes()?;
         let stop = running.stop()?;
-        std::fs::remove_dir_all(&folder)?;
         Ok(Sample::default()
             .with(START, start.as_secs_f64() * 1e3)
-            .with("first_start_ms", first_start.as_secs_f64() * 1e3)
             .with("start_cpu_ms", start_cpu.as_secs_f64() * 1e3)
             .with(MEMORY, resident / 1e6)
             .with("idle_cpu_percent", idle * 100.0)
             .with("stop_ms", stop.as_secs_f64() * 1e3))
     }
+
+    fn clean(&self, context: &Context<'_>) -> Result<()> {
+        Ok(std::fs::remove_dir_all(context.own_folder())?)
+    }
+}
+
+fn one_record() -> Bytes {
+    requests::produce(TOPIC, [0], &Shape::plain(1, 100).build().bytes, 1)
 }

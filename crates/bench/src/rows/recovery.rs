@@ -74,7 +74,7 @@ impl Case for Recovery {
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
-        let folder = context.own_folder()?;
+        let folder = context.new_own_folder()?;
         let partitions = i32::try_from(context.count(self.partitions, 4).min(self.partitions))?;
         let batch = (self.batch)();
         let mut running = context.launcher.start(&folder, context.own_address)?;
