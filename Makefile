@@ -170,6 +170,10 @@ bench-report: ## Generate docs/benchmarks.md, its charts and the table of the RE
 memory-limit: quick ## Overload nodes in cgroups of 256 MiB, as root (ARGS="producers --seconds 60", see --help)
 	scripts/memory-limit --dohle $${DOHLE_BIN:-$(DOHLE)} $(ARGS)
 
+.PHONY: hot-functions
+hot-functions: quick ## Generate the list of functions that the linker puts together, with valgrind (ARGS=--check tests the list)
+	scripts/hot-functions $(DOHLE) $(ARGS)
+
 figures: quick ## Measure startup time, and memory and CPU when idle (PEER="command" adds another broker)
 	scripts/figures --dohle $(DOHLE) $(if $(PEER),--peer "$(PEER)")
 
