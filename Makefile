@@ -55,7 +55,7 @@ help: ## Show this list
 
 setup: ## Check what a build requires, install missing packages if possible, and compile RocksDB
 	@scripts/setup
-	$(if $(ROCKSDB),@scripts/rocksdb $(ROCKSDB))
+	$(if $(ROCKSDB),@scripts/rocksdb "$(ROCKSDB)")
 
 setup-clients: setup
 	@scripts/setup clients
@@ -67,13 +67,13 @@ quick: setup ## Build the broker of `make run` without starting it
 	cargo build --release --locked --bin dohle
 
 run: quick ## Start a broker on localhost:9092 with its data in ./data
-	exec $(DOHLE) server $(ARGS)
+	exec "$(DOHLE)" server $(ARGS)
 
 package: build ## Build a Debian package, a tarball and the context of a container image
 	@scripts/package $(DIST) $(CARGO_TARGET_DIR)/package
 
 cluster: quick ## Start three brokers on localhost:9092, 9192 and 9292, with their data in ./data/cluster
-	@exec scripts/cluster $(DOHLE) $(ARGS)
+	@exec scripts/cluster "$(DOHLE)" $(ARGS)
 
 # The last crates of the broker leave a core idle, which compiles the benchmark.
 compile-release: setup
@@ -172,7 +172,7 @@ memory-limit: quick ## Overload nodes in cgroups of 256 MiB, as root (ARGS="prod
 
 .PHONY: hot-functions
 hot-functions: quick ## Generate the list of functions that the linker puts together, with valgrind (ARGS=--check tests the list)
-	scripts/hot-functions $(DOHLE) $(ARGS)
+	scripts/hot-functions "$(DOHLE)" $(ARGS)
 
 figures: quick ## Measure startup time, and memory and CPU when idle (PEER="command" adds another broker)
 	scripts/figures --dohle $(DOHLE) $(if $(PEER),--peer "$(PEER)")

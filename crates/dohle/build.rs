@@ -13,6 +13,8 @@ const LIST: &str = "hot-functions.txt";
 
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed={LIST}");
+    // `mold -run` replaces the linker without cargo's knowledge.
+    println!("cargo::rerun-if-env-changed=MOLD_PATH");
     let out = PathBuf::from(variable("OUT_DIR"));
     let script = out.join("hot-functions.ld");
     fs::write(&script, linker_script(&fs::read_to_string(LIST)?))?;

@@ -15,7 +15,7 @@ const RESERVE: f64 = 0.5;
 pub(crate) enum Need {
     /// It has not had its minimum. No time limit takes these rounds away.
     Required,
-    /// Its figures are unstable, and it has had fewer than five rounds.
+    /// Its figures are unstable, and it has had fewer than five rounds, or than seven if the README shows it.
     Unstable,
     /// It has had fewer rounds than its definition asks for.
     Wanted,
@@ -66,9 +66,9 @@ pub(crate) fn need(case: &CaseResult, servers: &[&str]) -> Need {
     let most = if HEADLINES.iter().any(|line| line.case == spec.name) { HEADLINE_ROUNDS_MAX } else { ENOUGH_ROUNDS };
     if done < required(spec) {
         Need::Required
-    } else if is_unstable && done < ENOUGH_ROUNDS {
+    } else if is_unstable && done < most {
         Need::Unstable
-    } else if done < spec.rounds || is_unstable && done < most {
+    } else if done < spec.rounds {
         Need::Wanted
     } else {
         Need::None
@@ -96,6 +96,16 @@ mod tests {
     fn unstable_case_gets_five_rounds() {
         let kafka = [5.0, 9.0, 5.0, 9.0, 7.0];
         let needs = [2, 4, 5].map(|rounds| need(&case(&kafka[..rounds]), &BOTH));
+        assert_eq!(needs, [Need::Unstable, Need::Unstable, Need::None]);
+    }
+
+    #[test]
+    fn unstable_line_of_the_readme_gets_seven_rounds() {
+        let needs = [5, 6, 7].map(|rounds| {
+            let mut case = case(&[5.0, 9.0, 5.0, 9.0, 7.0, 5.0, 9.0][..rounds]);
+            case.spec.name = HEADLINES[0].case.into();
+            need(&case, &BOTH)
+        });
         assert_eq!(needs, [Need::Unstable, Need::Unstable, Need::None]);
     }
 
