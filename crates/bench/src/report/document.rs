@@ -64,13 +64,15 @@ fn overview(results: &Results) -> String {
     };
     format!(
         "\n`make bench` repeats the measurement, with a live Apache Kafka.\n\n\
-         - It has {} cases. In {} of them, [Kafka is ahead]({page}#where-kafka-is-ahead) in at least one metric, by more than 2 %.\n\
+         - It has {} cases. In {} of them, [Kafka is ahead]({page}#where-kafka-is-ahead) in at least one metric, by more than 2 %.\n  \
+         In {} of these, that metric is stable.\n\
          - Of our [goals]({page}#goals), {met} are met and [{missed} are missed]({page}#missed-goals), for \
          [these reasons](decisions/hot-paths.md#limits). {open} have no verdict,\n  because a figure is unstable or missing.\n\
          {gaps}- The [results]({page}#all-figures) show every figure with its spread, [how it is measured]({page}#how-it-is-measured), and\n  \
          [how to run a part alone]({page}#reproducing-the-results).\n",
         results.cases.len(),
         shortfalls::behind(results).len(),
+        shortfalls::stably_behind(results),
     )
 }
 
@@ -246,8 +248,11 @@ mod tests {
 
     #[test]
     fn unstable_lead_of_kafka_is_not_hidden() {
-        let page = details(&results(&[(1.0, 10.0, 1.0), (1.0, 20.0, 1.0)]), &[]);
+        let unstable = results(&[(1.0, 10.0, 1.0), (1.0, 20.0, 1.0)]);
+        let page = details(&unstable, &[]);
         assert!(page.contains("kafka is ahead in CPU (unstable)."), "{page}");
+        assert!(comparison(&unstable).contains("In 0 of these, that metric is stable"));
+        assert!(comparison(&results(&[(1.0, 10.0, 1.0); 2])).contains("In 1 of these, that metric is stable"));
     }
 
     #[test]

@@ -10,22 +10,42 @@ use crate::verdict::{Judged, Verdict};
 /// A line for each case and other broker that is ahead in some metric, whether that has a goal or not. Unstable figures
 /// are named too, because to drop them would favor Dohle.
 pub(super) fn behind(results: &Results) -> Vec<String> {
-    let mut lines = Vec::new();
+    let line = |lead: Lead<'_>| {
+        let metrics = lead.metrics.iter().map(|(label, claim)| match claim {
+            Some(times) => format!("{label} ({}x)", number(1.0 / times)),
+            None => format!("{label} (unstable)"),
+        });
+        format!("{}: {} is ahead in {}.", title(lead.case), lead.server, metrics.collect::<Vec<_>>().join("; "))
+    };
+    leads(results).into_iter().map(line).collect()
+}
+
+/// The number of lines of [`behind`] that rest on a stable figure.
+pub(super) fn stably_behind(results: &Results) -> usize {
+    leads(results).iter().filter(|lead| lead.metrics.iter().any(|(_, claim)| claim.is_some())).count()
+}
+
+/// Another broker's lead in a case.
+struct Lead<'a> {
+    case: &'a CaseResult,
+    server: &'a str,
+    /// The label of each metric in which it is ahead, and Dohle's improvement over it if that is stable.
+    metrics: Vec<(&'a str, Option<f64>)>,
+}
+
+fn leads(results: &Results) -> Vec<Lead<'_>> {
+    let mut leads = Vec::new();
     for case in &results.cases {
         for server in results.servers.iter().filter(|server| matches!(server.role, Role::Kafka | Role::Peer)) {
             let metrics = case.spec.metrics.iter().filter_map(|metric| {
                 let times = Judged::new(results, case).times_better(metric, &server.name);
-                let claim = times.filter(|times| figures::is_behind(*times))?.claim();
-                let by = claim.map_or_else(|| "unstable".to_owned(), |times| format!("{}x", number(1.0 / times)));
-                Some(format!("{} ({by})", metric.label))
+                Some((&*metric.label, times.filter(|times| figures::is_behind(*times))?.claim()))
             });
-            let metrics: Vec<String> = metrics.collect();
-            if !metrics.is_empty() {
-                lines.push(format!("{}: {} is ahead in {}.", title(case), server.name, metrics.join("; ")));
-            }
+            leads.push(Lead { case, server: &server.name, metrics: metrics.collect() });
         }
     }
-    lines
+    leads.retain(|lead| !lead.metrics.is_empty());
+    leads
 }
 
 /// A line for each missed goal.

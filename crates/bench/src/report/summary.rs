@@ -70,6 +70,7 @@ fn conditions(results: &Results) -> String {
     let machine = &results.machine;
     let mut text = format!(
         "Medians of {}, with the brokers taking turns and the client on the same {} cores ({}, Linux {}).\n\
+         The middle half of the rounds lies within a fifth of the median, or else the table shows that half as a range.\n\
          Dohle is {}. CPU is the time that the brokers use for a million records; producers use\n\
          `acks=all`. Kafka's memory includes the 1 GB heap that its start script sets.",
         figures::rounds(counts),
