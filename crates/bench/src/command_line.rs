@@ -67,8 +67,8 @@ pub(crate) struct RunOptions {
     pub(crate) rounds: Option<NonZeroUsize>,
     /// Time limit for the full form in minutes. If the run would exceed it, stable rows lose their third round. Next, unstable
     /// ones get fewer than five rounds and less warming, which the results then say. Rows with real clients, start and failover
-    /// always get five rounds and the others two, even beyond the limit. On a slow machine, the last rows end some minutes late.
-    #[arg(long, value_name = "MINUTES", default_value_t = 55)]
+    /// always get five rounds and the others two, even beyond the limit.
+    #[arg(long, value_name = "MINUTES", default_value_t = 57)]
     pub(crate) minutes: u64,
     /// Shortens and shrinks all measurements by this factor. A factor below 1 checks that everything works, but its
     /// figures mean little.

@@ -15,10 +15,12 @@ use crate::session::{Conditions, Slot, mixed_load_seconds};
 use crate::steadiness::{WarmUp, count_first_round_as_warming, passes_min, still_warming};
 
 const FAILURES_MAX: usize = 2;
-/// Approximate time to start a JVM.
-const START_SECONDS: f64 = 6.0;
+/// Approximate time to format Kafka's folder and to start it.
+const START_SECONDS: f64 = 12.0;
 /// Warming is given up after this many times its usual duration, so that a run always ends.
-const WARMING_PATIENCE: f64 = 15.0;
+const WARMING_PATIENCE: f64 = 4.0;
+/// Short cases may be warmed for this many seconds.
+const PATIENCE_SECONDS_MIN: f64 = 120.0;
 /// The most rounds of a case that are repeated because the cost was still falling.
 const REPEATED_ROUNDS_MAX: usize = 10;
 
@@ -94,12 +96,12 @@ impl<'a> Measuring<'a> {
         spec.seconds * self.conditions.scale * self.slots.iter().filter(|slot| slot.takes_part(spec)).count() as f64
     }
 
-    /// Estimates the time to start and warm the servers for a case that follows the `earlier` ones.
+    /// Estimates the time to start, prepare and warm the servers for a case that follows the `earlier` ones.
     fn preparation_seconds(&self, spec: &Spec, earlier: &[Spec]) -> f64 {
         let is_new = spec.fresh || !earlier.iter().any(|other| (other.cluster, other.tls) == (spec.cluster, spec.tls));
         let start = if is_new { START_SECONDS + mixed_load_seconds(spec) } else { 0.0 };
         let warmed = self.slots.iter().filter(|slot| slot.launcher.wants_warming()).count();
-        (start + spec.warming_seconds) * self.conditions.scale * warmed as f64
+        (spec.preparing_seconds + (start + spec.warming_seconds) * warmed as f64) * self.conditions.scale
     }
 
     fn measure_case(&mut self, case: &dyn Case, preparation_seconds: f64) -> Result<CaseResult> {
@@ -212,7 +214,8 @@ impl<'a> Measuring<'a> {
         let (mut warm_up, began) = (WarmUp::default(), Instant::now());
         for pass in 0.. {
             let usual = spec.warming_seconds * self.conditions.scale;
-            let is_late = warm_up.seconds >= WARMING_PATIENCE * usual
+            let patience = (WARMING_PATIENCE * usual).max(PATIENCE_SECONDS_MIN * self.conditions.scale);
+            let is_late = warm_up.seconds >= patience
                 || warm_up.seconds >= usual && !self.may_warm_longer(spec, spec.seconds * self.conditions.scale);
             if warm_up.steady || is_late && pass >= passes_min(spec) {
                 break;

@@ -13,6 +13,7 @@ use dohle_protocol::ApiKey;
 use dohle_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use dohle_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
+use super::backlog::await_room;
 use super::link::Link;
 use super::ownership::Ownership;
 use super::poller::{Interest, Poller};
@@ -79,7 +80,9 @@ impl ConsumerGroup {
     /// # Errors
     /// If the broker does not listen.
     pub(crate) fn connect(&self, count: u64) -> Result<Vec<Link>> {
-        (0..count).map(|_| Link::connect(self.address, None)).collect()
+        let target = self.address.into();
+        let open = |opened| await_room(&target, opened).and_then(|()| Link::connect(self.address, None));
+        (0..usize::try_from(count)?).map(open).collect()
     }
 
     /// Lets a member join over each connection, all at once, and waits until the partitions are shared evenly. Returns for each

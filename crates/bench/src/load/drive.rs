@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
+use super::backlog::await_room;
 use super::exchange::Exchange;
 use super::lane::{Lane, Pace};
 use super::meter::{Meter, Phase, Tally, Window};
@@ -101,6 +102,7 @@ impl Plan<'_> {
         let mut endings = Vec::new();
         for closed in self.closed {
             let pace = Pace::InFlight(closed.in_flight);
+            await_room(&self.target, lanes.len())?;
             lanes.push(Lane::open(&self.target, closed.exchange, pace, &poller, lanes.len())?);
             endings.push(closed.ending);
         }
@@ -109,6 +111,7 @@ impl Plan<'_> {
         if let Some(scheduled) = self.scheduled {
             per_second = Some(scheduled.per_second);
             for exchange in scheduled.exchanges {
+                await_room(&self.target, lanes.len())?;
                 lanes.push(Lane::open(&self.target, exchange, Pace::Scheduled, &poller, lanes.len())?);
                 endings.push(Ending::Drained);
             }

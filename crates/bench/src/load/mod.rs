@@ -1,5 +1,6 @@
 //! The load generator: raw sockets, pre-encoded frames, one thread and one epoll instance.
 
+pub(crate) mod backlog;
 pub(crate) mod consumer_group;
 pub(crate) mod drive;
 pub(crate) mod end_to_end;

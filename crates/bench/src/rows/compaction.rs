@@ -43,6 +43,7 @@ impl Case for Compaction {
             floor: false,
             rounds: LONG_ROUNDS,
             seconds: 5.0,
+            warming_seconds: 30.0,
             ..Spec::new(
                 22,
                 "compaction",

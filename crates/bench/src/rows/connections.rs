@@ -42,6 +42,7 @@ impl Case for Connections {
             floor: false,
             fresh: true,
             seconds: 3.5,
+            warming_seconds: 20.0,
             ..Spec::new(16, "connections-5k", about, metrics)
         }
     }

@@ -79,6 +79,7 @@ impl Case for Rebalance {
             fresh: true,
             rounds: LONG_ROUNDS,
             seconds: 25.0,
+            preparing_seconds: 80.0,
             // Each round begins with the joins of a thousand members, which warm the code that the newcomers use.
             warming_seconds: 0.0,
             ..Spec::new(24, "consumer-rebalance", about, metrics)
@@ -92,6 +93,7 @@ impl Case for Rebalance {
             goals: vec![goal(MOVED, 1.1), goal(GAP_MAX, 50.0)],
             own_settings: vec![HOLDING.into()],
             seconds: 14.0,
+            preparing_seconds: 15.0,
             ..spec
         }
     }
@@ -155,7 +157,8 @@ impl Case for Heartbeats {
             fresh: true,
             rounds: LONG_ROUNDS,
             seconds: 4.7,
-            warming_seconds: 30.0,
+            preparing_seconds: 25.0,
+            warming_seconds: 40.0,
             ..Spec::new(25, "consumer-heartbeats", about, metrics)
         }
     }

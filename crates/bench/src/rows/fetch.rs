@@ -136,6 +136,7 @@ impl Case for Cold {
             floor: false,
             rounds: LONG_ROUNDS,
             seconds: 4.5,
+            warming_seconds: 30.0,
             ..Spec::new(13, "fetch-cold", about, metrics)
         }
     }

@@ -44,6 +44,7 @@ impl Case for Groups {
             floor: false,
             fresh: true,
             seconds: 4.5,
+            warming_seconds: 40.0,
             ..Spec::new(17, "groups", about, metrics)
         }
     }

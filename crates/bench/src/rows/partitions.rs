@@ -69,6 +69,8 @@ impl Case for Partitions {
             floor: false,
             fresh: true,
             seconds: 3.5,
+            preparing_seconds: 30.0,
+            warming_seconds: 24.0,
             ..Spec::new(15, "partitions-10k", about, metrics)
         }
     }

@@ -1,9 +1,16 @@
 //! Row 19: restart after kill -9, with a lot of data and with many partitions. All acknowledged records must still be
 //! there.
+//!
+//! Each server is filled and killed once. Every round restarts it from a copy of what it left behind.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 
 use super::Case;
@@ -32,6 +39,9 @@ struct Recovery {
     bytes: u64,
     batch: fn() -> Batch,
     seconds: f64,
+    preparing_seconds: f64,
+    /// The end offsets of each server when it was killed.
+    ends: RefCell<BTreeMap<SocketAddr, Vec<i64>>>,
 }
 
 /// The cases.
@@ -43,7 +53,9 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
             partitions: 4,
             bytes: BYTES,
             batch: || Shape::plain(250, 1024).build(),
-            seconds: 14.0,
+            seconds: 9.0,
+            preparing_seconds: 35.0,
+            ends: RefCell::default(),
         }),
         Box::new(Recovery {
             name: "recovery-2000p",
@@ -51,7 +63,9 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
             partitions: 2000,
             bytes: 2_000_000,
             batch: || Shape::plain(1, 1024).build(),
-            seconds: 20.0,
+            seconds: 13.0,
+            preparing_seconds: 60.0,
+            ends: RefCell::default(),
         }),
     ]
 }
@@ -69,19 +83,33 @@ impl Case for Recovery {
             // A start is cold by nature.
             warming_seconds: 0.0,
             seconds: self.seconds,
+            preparing_seconds: self.preparing_seconds,
             ..Spec::new(19, self.name, self.about, metrics)
         }
     }
 
-    fn measure(&self, context: &Context<'_>) -> Result<Sample> {
+    fn prepare(&self, context: &Context<'_>) -> Result<Sample> {
         let folder = context.new_own_folder()?;
         let partitions = i32::try_from(context.count(self.partitions, 4).min(self.partitions))?;
-        let batch = (self.batch)();
         let mut running = context.launcher.start(&folder, context.own_address)?;
         running.await_ready()?.create_topic(TOPIC, partitions, &[])?;
-        let acknowledged = fill(&running, partitions, &batch, context.count(self.bytes, 1_000_000))?;
-        let before = running.admin()?.end_offsets(TOPIC, partitions)?;
+        let acknowledged = fill(&running, partitions, &(self.batch)(), context.count(self.bytes, 1_000_000))?;
+        let ends = running.admin()?.end_offsets(TOPIC, partitions)?;
         running.kill()?;
+        let records = u64::try_from(ends.iter().sum::<i64>())?;
+        ensure!(records == acknowledged, "the logs have {records} records, but {acknowledged} were acknowledged");
+        self.clean(context)?;
+        std::fs::rename(&folder, killed_folder(context))?;
+        // Otherwise the kernel would write these files during a round.
+        rustix::fs::syncfs(std::fs::File::open(context.work)?)?;
+        self.ends.borrow_mut().insert(context.own_address, ends);
+        Ok(Sample::default())
+    }
+
+    fn measure(&self, context: &Context<'_>) -> Result<Sample> {
+        let mut expected = self.ends.borrow().get(&context.own_address).context("the case is not prepared")?.clone();
+        let (folder, batch) = (context.own_folder(), (self.batch)());
+        copy(&killed_folder(context), &folder)?;
 
         let mut running = context.launcher.start(&folder, context.own_address)?;
         let mut admin = running.await_ready()?;
@@ -89,20 +117,40 @@ impl Case for Recovery {
         await_acknowledged(&mut running, &mut admin, &frame)?;
         let (restart, cpu) = (running.started().elapsed(), running.cpu().now()?);
 
-        let mut expected = before;
         expected[0] += i64::try_from(batch.records)?;
+        let partitions = i32::try_from(expected.len())?;
         let found = wait_for("all partitions", LIMIT, Duration::from_millis(5), || {
             Ok(admin.end_offsets(TOPIC, partitions).ok())
         })?;
         ensure!(found == expected, "the end offsets differ from those before the kill");
-        let records: i64 = found.iter().sum();
-        let produced = acknowledged + u64::try_from(batch.records)?;
-        ensure!(u64::try_from(records)? == produced, "only {records} of {produced} acknowledged records are left");
         read_back(&running, &batch, &found)?;
         running.kill()?;
         std::fs::remove_dir_all(&folder)?;
         Ok(Sample::default().with(RESTART, restart.as_secs_f64() * 1e3).with("restart_cpu_ms", cpu.as_secs_f64() * 1e3))
     }
+
+    fn clean(&self, context: &Context<'_>) -> Result<()> {
+        let folder = killed_folder(context);
+        if folder.exists() {
+            std::fs::remove_dir_all(folder)?;
+        }
+        Ok(())
+    }
+}
+
+/// The folder that keeps the files of the killed server.
+fn killed_folder(context: &Context<'_>) -> PathBuf {
+    context.work.join("killed")
+}
+
+/// Copies a folder through the page cache. The copy is then in memory and not yet on the disk, like the records of a server that was
+/// just killed. Kafka's indexes keep their holes.
+fn copy(from: &Path, to: &Path) -> Result<()> {
+    let mut cp = Command::new("cp");
+    cp.args(["--archive", "--no-target-directory", "--reflink=never"]).arg(from).arg(to);
+    let output = cp.output().context("start cp")?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
 }
 
 /// Produces about `bytes` to all partitions, but at least one batch to each. Returns the number of acknowledged

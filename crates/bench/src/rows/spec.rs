@@ -36,6 +36,9 @@ pub(crate) struct Spec {
     pub(crate) rounds: usize,
     /// Approximate time for one server in one round at full length, in seconds.
     pub(crate) seconds: f64,
+    /// Approximate time to prepare all servers once they run, and to clean up, in seconds. Their start and warming come on top.
+    #[serde(default)]
+    pub(crate) preparing_seconds: f64,
     /// About how long Kafka usually takes until its cost is steady, in seconds. 0 means no warming.
     #[serde(default)]
     pub(crate) warming_seconds: f64,
@@ -78,6 +81,7 @@ impl Spec {
             floor: true,
             rounds: ROUNDS,
             seconds: 3.0,
+            preparing_seconds: 0.0,
             warming_seconds: 8.0,
             headline: false,
             client: None,
