@@ -85,6 +85,8 @@ fn main() -> anyhow::Result<ExitCode> {
     arguments.test_threads.get_or_insert(TESTS_AT_ONCE);
     let suite = Arc::new(Suite::new(families(Path::new(env!("CARGO_BIN_EXE_librdkafka-driver")))));
     let mut trials: Vec<Trial> = Vec::new();
+    // This test takes minutes on one core, so it must not be the last to start.
+    trials.extend(packages::trials());
     trials.extend(example::trials(&suite));
     trials.extend(journeys::trials());
     trials.extend(console::trials());
@@ -127,7 +129,6 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(streams_groups::trials());
     trials.extend(console_access::trials());
     trials.extend(dashboards::trials());
-    trials.extend(packages::trials());
     trials.extend(guides::trials());
     trials.extend(released_data::trials()?);
     let trials = family_selection::apply(trials, &suite.families, &arguments)?;
