@@ -15,12 +15,12 @@ use crate::sources::{sources, texts};
 /// Each JVM needs a quarter of a gigabyte, and a core while it starts. Members of groups then mostly wait.
 const JVMS_AT_ONCE: usize = 4;
 
-/// Options that suit clients, tools and lightly loaded brokers, which spend most of their processor time on their start.
+/// Options that suit the clients, tools and brokers of tests, which run briefly or have little load.
 const JVM_OPTIONS: [&str; 7] = [
     "-Xmx256m",
     "-XX:+UseSerialGC",
     "-XX:TieredStopAtLevel=1",
-    // Otherwise compiling takes a third of the time, mostly for methods that only the start needs.
+    // Otherwise compiling takes nearly a third of their processor time.
     "-XX:CompileThresholdScaling=10",
     "-XX:-UsePerfData",
     "-Xshare:auto",
