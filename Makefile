@@ -14,6 +14,11 @@ export ROCKSDB_LIB_DIR := $(ROCKSDB)
 export ROCKSDB_STATIC := 1
 endif
 
+# Checkouts reuse each other's compiled crates if the sources are equal. The environment may name another wrapper, or an empty one.
+ifeq ($(shell uname -s),Linux)
+export RUSTC_WRAPPER ?= $(CURDIR)/scripts/compiler-cache
+endif
+
 # The broker that `make run` starts and that tests use.
 DOHLE := $(CARGO_TARGET_DIR)/release/dohle
 # The broker of the packages, which takes longer to build because it is optimised across crates.

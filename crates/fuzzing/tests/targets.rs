@@ -10,6 +10,7 @@ use std::path::Path;
 
 use dohle_fuzzing::mutation::Mutator;
 use dohle_fuzzing::{TARGETS, Target};
+use dohle_integration_tests::checkout::package_folder;
 
 /// Takes a few seconds for all targets together.
 const RUNS: usize = 60_000;
@@ -35,10 +36,10 @@ fn give(target: &Target, what: &str, input: &[u8]) {
 
 /// Inputs that a fuzzer has found on this machine, and recorded batches of real clients.
 fn found(target: &Target) -> Vec<Vec<u8>> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut folders = vec![root.join("../../fuzz/corpus").join(target.name)];
+    let root = package_folder().join("..");
+    let mut folders = vec![root.join("fuzz/corpus").join(target.name)];
     if target.name == "record_batches" {
-        folders.push(root.join("../protocol/tests/batches"));
+        folders.push(root.join("crates/protocol/tests/batches"));
     }
     let mut inputs = Vec::new();
     for entry in folders.iter().filter_map(|folder| std::fs::read_dir(folder).ok()).flatten() {

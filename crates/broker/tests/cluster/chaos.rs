@@ -166,8 +166,7 @@ fn cluster_survives_random_faults() {
 /// The comment of each scenario says what it is for. Most have shown a fault.
 #[test]
 fn cluster_survives_kept_scenarios() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/plans");
-    let entries = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let entries = fs::read_dir("tests/cluster/plans").unwrap().map(|entry| entry.unwrap().path());
     let mut files: Vec<_> = entries.filter(|path| path.extension().is_some_and(|it| it == "plan")).collect();
     files.sort();
     run_files(&files);

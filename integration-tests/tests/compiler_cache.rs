@@ -1,0 +1,178 @@
+//! Checks that `scripts/compiler-cache` compiles what has changed and nothing else, when checkouts share a target folder.
+#![cfg(target_os = "linux")]
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+
+use dohle_integration_tests::checkout::package_folder;
+use tempfile::TempDir;
+
+/// A program that prints something from each kind of input. It reaches `base` only through `middle`.
+const PROJECT: [(&str, &str); 10] = [
+    ("Cargo.toml", "[workspace]\nresolver = '3'\nmembers = ['base', 'middle', 'program']"),
+    ("clippy.toml", ""),
+    ("base/Cargo.toml", "[package]\nname = 'base'\nedition = '2024'"),
+    ("base/src/lib.rs", "pub fn word() -> &'static str { \"first\" }"),
+    ("middle/Cargo.toml", "[package]\nname = 'middle'\nedition = '2024'\n[dependencies]\nbase.path = '../base'"),
+    ("middle/src/lib.rs", "pub fn word() -> &'static str { base::word() }"),
+    ("program/Cargo.toml", "[package]\nname = 'program'\nedition = '2024'\n[dependencies]\nmiddle.path = '../middle'"),
+    ("program/src/some text", "text"),
+    (
+        "program/src/main.rs",
+        r#"fn main() { print!("{} {} {}", middle::word(), include_str!("some text"), option_env!("GREETING").unwrap_or("-")) }"#,
+    ),
+    (".cargo/config.toml", "[env]\nDOHLE_CHECKOUT = { value = '.', relative = true }"),
+];
+
+/// Records the crates that are really compiled. `SAVE` is a command that runs before the compiler seems to have finished.
+const COMPILER: &str = r#"#!/bin/sh
+rustc "$@" || exit
+case "$*" in *extra-filename*) echo "$2" >>"$(dirname "$0")/compiled"; eval "${SAVE:-}" ;; esac
+"#;
+
+/// Checkouts `a` and `b c` of the project, and their target folder.
+struct Machine(TempDir);
+
+impl Machine {
+    fn new() -> Self {
+        let machine = Self(TempDir::new().expect("a temporary folder"));
+        for checkout in ["a", "b c"] {
+            for (file, text) in PROJECT {
+                machine.write(&format!("{checkout}/{file}"), text);
+            }
+        }
+        machine.write("rustc", COMPILER);
+        fs::set_permissions(machine.path("rustc"), fs::Permissions::from_mode(0o755)).expect("the file is ours");
+        machine
+    }
+
+    fn path(&self, file: &str) -> PathBuf {
+        self.0.path().join(file)
+    }
+
+    fn write(&self, file: &str, text: &str) {
+        let path = self.path(file);
+        fs::create_dir_all(path.parent().unwrap_or(Path::new("/"))).expect("the folder is ours");
+        fs::write(path, text).expect("the folder is ours");
+    }
+
+    fn cargo(&self, checkout: &str, command: &str, variables: &[(&str, &str)]) -> Output {
+        self.write("compiled", "");
+        Command::new("cargo")
+            .args([command, "--offline", "--quiet"])
+            .current_dir(self.path(checkout))
+            // Cargo does not replace a variable that the cargo of this test has set.
+            .env_remove("DOHLE_CHECKOUT")
+            .env_remove("CARGO_BUILD_BUILD_DIR")
+            .env("CARGO_TARGET_DIR", self.path("target"))
+            .env("CARGO_INCREMENTAL", "0")
+            .env("RUSTC", self.path("rustc"))
+            .env("RUSTC_WRAPPER", package_folder().join("../scripts/compiler-cache"))
+            .envs(variables.iter().copied())
+            .output()
+            .expect("cargo starts")
+    }
+
+    /// Returns what the program prints, and the crates that were compiled for it.
+    fn run(&self, checkout: &str, variables: &[(&str, &str)]) -> [String; 2] {
+        let output = self.cargo(checkout, "run", variables);
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let compiled = fs::read_to_string(self.path("compiled")).expect("the file is ours");
+        [String::from_utf8_lossy(&output.stdout).into(), compiled.trim().replace('\n', " ")]
+    }
+}
+
+#[test]
+fn equal_checkout_compiles_nothing() {
+    let machine = Machine::new();
+    assert_eq!(machine.run("a", &[]), ["first text -", "base middle program"]);
+    machine.write("b c/base/src/lib.rs", PROJECT[3].1);
+    assert_eq!(machine.run("b c", &[]), ["first text -", ""]);
+    assert_eq!(machine.run("a", &[]), ["first text -", ""]);
+}
+
+#[test]
+fn checkout_runs_its_own_code_although_its_files_are_older_than_the_last_build() {
+    let machine = Machine::new();
+    machine.write("b c/base/src/lib.rs", &PROJECT[3].1.replace("first", "other"));
+    assert_eq!(machine.run("a", &[])[0], "first text -");
+    assert_eq!(machine.run("b c", &[]), ["other text -", "base middle program"]);
+    assert_eq!(machine.run("a", &[])[0], "first text -");
+}
+
+#[test]
+fn included_files_and_variables_are_inputs() {
+    let machine = Machine::new();
+    machine.run("a", &[]);
+    machine.write("b c/program/src/some text", "more");
+    assert_eq!(machine.run("b c", &[]), ["first more -", "program"]);
+    assert_eq!(machine.run("b c", &[("GREETING", "")]), ["first more ", "program"]);
+    assert_eq!(machine.run("b c", &[("GREETING", "hello")]), ["first more hello", "program"]);
+}
+
+#[test]
+fn file_that_a_build_script_gives_to_the_linker_is_an_input() {
+    let machine = Machine::new();
+    let script = r#"fn main() {
+        let options = std::env::var("OUT_DIR").unwrap() + "/options";
+        std::fs::copy("options", &options).unwrap();
+        println!("cargo::rustc-link-arg=@{options}");
+    }"#;
+    for checkout in ["a", "b c"] {
+        machine.write(&format!("{checkout}/program/build.rs"), script);
+        machine.write(&format!("{checkout}/program/options"), "-s");
+    }
+    machine.run("a", &[]);
+    assert_eq!(machine.run("b c", &[])[1], "");
+    machine.write("a/program/options", "-g");
+    assert_eq!(machine.run("a", &[])[1], "program");
+}
+
+#[test]
+fn file_that_is_saved_during_its_compilation_is_compiled_again() {
+    let machine = Machine::new();
+    let save = "[ $2 != base ] || sed -i s/first/saved/ base/src/lib.rs";
+    assert_eq!(machine.run("a", &[("SAVE", save)])[0], "first text -");
+    assert_eq!(machine.run("a", &[])[0], "saved text -");
+}
+
+#[test]
+fn result_that_was_changed_in_place_is_not_reused() {
+    let machine = Machine::new();
+    machine.run("a", &[]);
+    machine.write("target/debug/program", "damaged");
+    assert_eq!(machine.run("b c", &[]), ["first text -", "program"]);
+}
+
+#[test]
+fn warnings_and_errors_are_repeated() {
+    let machine = Machine::new();
+    for (fault, message) in [("fn spare() {}", "`spare` is never used"), ("fn wrong() -> u8 {}", "mismatched types")] {
+        for checkout in ["a", "b c"] {
+            machine.write(&format!("{checkout}/base/src/lib.rs"), &format!("{} {fault}", PROJECT[3].1));
+            let output = machine.cargo(checkout, "build", &[]);
+            assert!(String::from_utf8_lossy(&output.stderr).contains(message), "{output:?}");
+            assert_eq!(output.status.success(), fault.contains("spare"));
+        }
+    }
+}
+
+#[test]
+fn clippy_follows_the_settings_of_the_checkout_that_runs_it() {
+    let rule = "disallowed-methods = ['base::word']";
+    for (first, second) in [("a", "b c"), ("b c", "a")] {
+        for settings in ["clippy.toml", "middle/clippy.toml"] {
+            let machine = Machine::new();
+            let objects = |checkout| {
+                let output = machine.cargo(checkout, "clippy", &[]);
+                assert!(output.status.success(), "{output:?}");
+                String::from_utf8_lossy(&output.stderr).contains("disallowed method")
+            };
+            machine.write(&format!("{second}/{settings}"), rule);
+            assert!(!objects(first));
+            assert!(objects(second), "{second}/{settings}");
+        }
+    }
+}
