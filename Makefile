@@ -15,8 +15,10 @@ export ROCKSDB_STATIC := 1
 endif
 
 # Checkouts reuse each other's compiled crates if the sources are equal. The environment may name another wrapper, or an empty one.
-ifeq ($(shell uname -s),Linux)
-export RUSTC_WRAPPER ?= $(CURDIR)/scripts/compiler-cache
+# The script needs GNU's tools.
+COMPILER_CACHE := $(CURDIR)/scripts/compiler-cache
+ifeq ($(shell { b2sum && find . -maxdepth 0 -printf ''; } </dev/null >/dev/null 2>&1 && uname -s),Linux)
+export RUSTC_WRAPPER ?= $(COMPILER_CACHE)
 endif
 
 # The broker that `make run` starts and that tests use.
@@ -61,6 +63,9 @@ help: ## Show this list
 setup: ## Check what a build requires, install missing packages if possible, and compile RocksDB
 	@scripts/setup
 	$(if $(ROCKSDB),@scripts/rocksdb "$(ROCKSDB)")
+ifeq ($(RUSTC_WRAPPER),$(COMPILER_CACHE))
+	@scripts/compiler-cache --distrust "$(CARGO_TARGET_DIR)" dohle $(notdir $(wildcard stand-ins/*))
+endif
 
 setup-clients: setup
 	@scripts/setup clients

@@ -52,6 +52,10 @@ fn build(commit: &str, out: &Path) -> Result<()> {
     for variable in ["ROCKSDB_LIB_DIR", "ROCKSDB_STATIC", "MAKEFLAGS", "MAKELEVEL", "MFLAGS", "CARGO_MANIFEST_DIR"] {
         make.env_remove(variable);
     }
+    if std::env::var_os("RUSTC_WRAPPER").is_some_and(|wrapper| Path::new(&wrapper).ends_with("scripts/compiler-cache"))
+    {
+        make.env_remove("RUSTC_WRAPPER");
+    }
     // Its output shows the progress.
     let built = spawn(&mut make).and_then(|mut make| make.wait());
     git(&["worktree", "remove", "--force", &sources_name])?;

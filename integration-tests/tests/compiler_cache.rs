@@ -2,7 +2,7 @@
 #![cfg(target_os = "linux")]
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
@@ -10,7 +10,7 @@ use dohle_integration_tests::checkout::package_folder;
 use tempfile::TempDir;
 
 /// A program that prints something from each kind of input. It reaches `base` only through `middle`.
-const PROJECT: [(&str, &str); 10] = [
+const PROJECT: [(&str, &str); 9] = [
     ("Cargo.toml", "[workspace]\nresolver = '3'\nmembers = ['base', 'middle', 'program']"),
     ("clippy.toml", ""),
     ("base/Cargo.toml", "[package]\nname = 'base'\nedition = '2024'"),
@@ -23,7 +23,6 @@ const PROJECT: [(&str, &str); 10] = [
         "program/src/main.rs",
         r#"fn main() { print!("{} {} {}", middle::word(), include_str!("some text"), option_env!("GREETING").unwrap_or("-")) }"#,
     ),
-    (".cargo/config.toml", "[env]\nDOHLE_CHECKOUT = { value = '.', relative = true }"),
 ];
 
 /// Records the crates that are really compiled. `SAVE` is a command that runs before the compiler seems to have finished.
@@ -31,6 +30,10 @@ const COMPILER: &str = r#"#!/bin/sh
 rustc "$@" || exit
 case "$*" in *extra-filename*) echo "$2" >>"$(dirname "$0")/compiled"; eval "${SAVE:-}" ;; esac
 "#;
+
+fn script() -> PathBuf {
+    package_folder().join("../scripts/compiler-cache")
+}
 
 /// Checkouts `a` and `b c` of the project, and their target folder.
 struct Machine(TempDir);
@@ -42,6 +45,7 @@ impl Machine {
             for (file, text) in PROJECT {
                 machine.write(&format!("{checkout}/{file}"), text);
             }
+            machine.write(&format!("{checkout}/.cargo/config.toml"), include_str!("../../.cargo/config.toml"));
         }
         machine.write("rustc", COMPILER);
         fs::set_permissions(machine.path("rustc"), fs::Permissions::from_mode(0o755)).expect("the file is ours");
@@ -61,15 +65,16 @@ impl Machine {
     fn cargo(&self, checkout: &str, command: &str, variables: &[(&str, &str)]) -> Output {
         self.write("compiled", "");
         Command::new("cargo")
-            .args([command, "--offline", "--quiet"])
+            .args(["--offline", "--quiet"])
+            .args(command.split(' '))
             .current_dir(self.path(checkout))
-            // Cargo does not replace a variable that the cargo of this test has set.
-            .env_remove("DOHLE_CHECKOUT")
+            // A shell tells its children by which links it has reached its folder.
+            .env("PWD", self.path(checkout))
             .env_remove("CARGO_BUILD_BUILD_DIR")
             .env("CARGO_TARGET_DIR", self.path("target"))
             .env("CARGO_INCREMENTAL", "0")
             .env("RUSTC", self.path("rustc"))
-            .env("RUSTC_WRAPPER", package_folder().join("../scripts/compiler-cache"))
+            .env("RUSTC_WRAPPER", script())
             .envs(variables.iter().copied())
             .output()
             .expect("cargo starts")
@@ -100,6 +105,56 @@ fn checkout_runs_its_own_code_although_its_files_are_older_than_the_last_build()
     assert_eq!(machine.run("a", &[])[0], "first text -");
     assert_eq!(machine.run("b c", &[]), ["other text -", "base middle program"]);
     assert_eq!(machine.run("a", &[])[0], "first text -");
+}
+
+#[test]
+fn only_what_was_compiled_without_the_cache_is_distrusted() {
+    let machine = Machine::new();
+    let distrust = || {
+        let mut command = Command::new(script());
+        command.arg("--distrust").arg(machine.path("target")).args(["base", "middle", "program"]);
+        assert!(command.status().unwrap().success());
+    };
+    machine.write("b c/base/src/lib.rs", &PROJECT[3].1.replace("first", "other"));
+    distrust();
+    assert_eq!(machine.run("b c", &[("RUSTC_WRAPPER", "")])[0], "other text -");
+    distrust();
+    assert_eq!(machine.run("a", &[])[0], "first text -");
+    distrust();
+    assert_eq!(machine.run("a", &[("RUSTC_WRAPPER", "")]), ["first text -", ""]);
+}
+
+#[test]
+fn cargo_finds_nothing_to_do_after_a_reuse() {
+    let machine = Machine::new();
+    machine.run("a", &[]);
+    machine.write("b c/base/src/lib.rs", PROJECT[3].1);
+    machine.run("b c", &[]);
+    assert_eq!(machine.run("b c", &[("RUSTC_WRAPPER", "")]), ["first text -", ""]);
+}
+
+#[test]
+fn options_of_the_compiler_are_inputs() {
+    let machine = Machine::new();
+    machine.write("b c/base/Cargo.toml", &format!("{}\n[lints.rust]\nmissing_docs = 'deny'", PROJECT[2].1));
+    machine.run("a", &[]);
+    let output = machine.cargo("b c", "build", &[]);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("missing documentation"), "{output:?}");
+}
+
+#[test]
+fn static_libraries_are_inputs() {
+    let machine = Machine::new();
+    let build = format!("rustc --package program -- -L native={}", machine.path("native").display());
+    let compiled = |checkout| {
+        assert!(machine.cargo(checkout, &build, &[]).status.success());
+        fs::read_to_string(machine.path("compiled")).unwrap()
+    };
+    machine.write("native/libc++.a", "one");
+    compiled("a");
+    assert_eq!(compiled("b c"), "");
+    machine.write("native/libc++.a", "another");
+    assert_eq!(compiled("a"), "program\n");
 }
 
 #[test]
@@ -162,17 +217,22 @@ fn warnings_and_errors_are_repeated() {
 #[test]
 fn clippy_follows_the_settings_of_the_checkout_that_runs_it() {
     let rule = "disallowed-methods = ['base::word']";
-    for (first, second) in [("a", "b c"), ("b c", "a")] {
-        for settings in ["clippy.toml", "middle/clippy.toml"] {
-            let machine = Machine::new();
-            let objects = |checkout| {
-                let output = machine.cargo(checkout, "clippy", &[]);
-                assert!(output.status.success(), "{output:?}");
-                String::from_utf8_lossy(&output.stderr).contains("disallowed method")
-            };
-            machine.write(&format!("{second}/{settings}"), rule);
-            assert!(!objects(first));
-            assert!(objects(second), "{second}/{settings}");
-        }
+    for (first, second, settings) in [
+        ("a", "b c", "clippy.toml"),
+        ("b c", "a", "clippy.toml"),
+        ("link", "b c", "clippy.toml"),
+        ("a", "b c", "middle/clippy.toml"),
+        ("a", "b c", "middle/.clippy.toml"),
+    ] {
+        let machine = Machine::new();
+        symlink("a", machine.path("link")).unwrap();
+        let objects = |checkout| {
+            let output = machine.cargo(checkout, "clippy", &[]);
+            assert!(output.status.success(), "{output:?}");
+            String::from_utf8_lossy(&output.stderr).contains("disallowed method")
+        };
+        machine.write(&format!("{second}/{settings}"), rule);
+        assert!(!objects(first));
+        assert!(objects(second), "{second}/{settings}");
     }
 }
