@@ -1,7 +1,7 @@
 //! Apache Kafka's own command-line tools, from the jars that the project publishes.
 
 use std::path::PathBuf;
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use anyhow::Result;
 
@@ -9,6 +9,7 @@ use crate::checkout::package_folder;
 use crate::java::{JvmPermits, check_toolchain, jars, java};
 use crate::process::{Finished, Running};
 use crate::requirement::Missing;
+use crate::tool_session::ToolSession;
 use crate::waiting::PATIENCE;
 
 const NAMES_AND_CLASSES: [(&str, &str); 32] = [
@@ -85,9 +86,11 @@ pub fn main_class(name: &str) -> Result<String> {
     Ok(format!("{package}.{class}"))
 }
 
-/// The tools, ready to run.
+/// The tools of one test, ready to run.
 pub struct KafkaTools {
     jars: PathBuf,
+    /// The sessions in which no tool is running.
+    idle: Mutex<Vec<ToolSession>>,
 }
 
 impl KafkaTools {
@@ -100,7 +103,7 @@ impl KafkaTools {
         if let Err(missing) = TOOLCHAIN.get_or_init(|| check_toolchain("Kafka's tools")) {
             return Ok(Err(missing.clone()));
         }
-        Ok(Ok(Self { jars: kafka_jars()? }))
+        Ok(Ok(Self { jars: kafka_jars()?, idle: Mutex::default() }))
     }
 
     /// Starts a tool, given by the name of Kafka's script.
@@ -113,12 +116,21 @@ impl KafkaTools {
         Running::start(format!("{name} {}", arguments.join(" ")), command)
     }
 
-    /// Runs a tool until it exits, with `input` as its standard input.
+    /// Runs a tool until it exits, with `input` as its standard input. Tools that produce or consume get a JVM of their own, because
+    /// they keep state in it. The others share one.
     ///
     /// # Errors
     /// It cannot be started or does not exit in time. The exit code is left to the caller to check.
     pub fn run(&self, name: &str, arguments: &[&str], input: &str) -> Result<Finished> {
         let _permit = JvmPermits::acquire(1);
+        if !["console", "perf-test", "verifiable", "latency"].iter().any(|word| name.contains(word)) {
+            let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+            let session = idle().pop();
+            let mut session = session.map_or_else(|| ToolSession::new(&self.jars), Ok)?;
+            let finished = session.run(&main_class(name)?, arguments, input);
+            idle().push(session);
+            return finished;
+        }
         let mut running = self.start(name, arguments)?;
         // A tool that exits early does not read its input.
         let _ = running.write(input);

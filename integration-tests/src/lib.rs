@@ -26,5 +26,6 @@ pub mod requirement;
 pub mod scenarios;
 pub mod secured_nodes;
 pub mod sources;
+pub mod tool_session;
 
 pub use dohle_nodes::{ports, process, waiting};

@@ -41,15 +41,15 @@ mod side;
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 use dohle_integration_tests::broker::binary;
 use dohle_integration_tests::checkout::package_folder;
-use dohle_integration_tests::java::{JvmPermits, classes, java};
+use dohle_integration_tests::java::JvmPermits;
 use dohle_integration_tests::kafka_tools::{kafka_jars, main_class};
 use dohle_integration_tests::process::{Finished, Running};
+use dohle_integration_tests::tool_session::ToolSession;
 use dohle_integration_tests::waiting::PATIENCE;
 use libtest_mimic::{Completion, Trial};
 
@@ -173,57 +173,20 @@ fn steps(script: &str) -> Vec<Step<'_>> {
     steps
 }
 
-/// Kafka's tools in one JVM, which is started again if a tool ends it.
-struct Session {
-    class_path: [PathBuf; 2],
-    running: Option<Running>,
-}
-
-impl Session {
-    fn new() -> Result<Self> {
-        let jars = kafka_jars()?;
-        let compiled = classes("kafka-tool-session", &[package_folder().join("kafka-tools/session")], &jars)?;
-        Ok(Self { class_path: [compiled, jars.join("*")], running: None })
-    }
-
-    fn run(&mut self, line: &str, input: &str, side: &mut Side) -> Result<Outcome> {
-        let mut session = match self.running.take() {
-            Some(running) => running,
-            None => {
-                let mut command = java(&self.class_path);
-                command.arg("ToolSession");
-                Running::start("Kafka's tools", command)?
-            }
-        };
-        let arguments = side.arguments(line);
-        let class = match arguments[0].as_str() {
-            "kafka-storage" => "kafka.tools.StorageTool".to_owned(),
-            "kafka-metadata-shell" if arguments[1] == "--snapshot" => "SnapshotShell".to_owned(),
-            name => main_class(name)?,
-        };
-        let mut call = vec![class, input.replace('\n', "\\n").replace('\t', "\\t")];
-        call.extend_from_slice(&arguments[1..]);
-        let before = session.output().len();
-        session.write(&(call.join("\t") + "\n"))?;
-        let status = session.wait_for(line, PATIENCE, |lines| {
-            lines[before..].iter().find_map(|line| line.strip_prefix("exit|")).map(str::to_owned)
-        })?;
-        let answer = session.output().split_off(before);
-        let part = |mark: &str| -> Vec<String> {
-            answer.iter().filter_map(|line| line.strip_prefix(mark)).map(str::to_owned).collect()
-        };
-        let status = if status == "ended" {
-            session.wait(PATIENCE)?.code().context("the JVM was killed")?
-        } else {
-            self.running = Some(session);
-            status.parse()?
-        };
-        Ok(side.outcome(status, &part("out|"), &part("err|")))
-    }
+/// Makes a call with Kafka's tool.
+fn run_original(kafka: &mut ToolSession, line: &str, input: &str, side: &mut Side) -> Result<Outcome> {
+    let arguments = side.arguments(line);
+    let class = match arguments[0].as_str() {
+        "kafka-storage" => "kafka.tools.StorageTool".to_owned(),
+        "kafka-metadata-shell" if arguments[1] == "--snapshot" => "SnapshotShell".to_owned(),
+        name => main_class(name)?,
+    };
+    let Finished { status, output, errors } = kafka.run(&class, &arguments[1..], input)?;
+    Ok(side.outcome(status.code().context("the JVM was killed")?, &output, &errors))
 }
 
 /// Makes a call, and returns a description if its result is not as expected.
-fn difference(call: &Step<'_>, ours: &mut Side, theirs: &mut Side, kafka: &mut Session) -> Result<Option<String>> {
+fn difference(call: &Step<'_>, ours: &mut Side, theirs: &mut Side, kafka: &mut ToolSession) -> Result<Option<String>> {
     let Step::Call { line, input, expected } = call else { return Ok(None) };
     let expected = *expected;
     let own = ours.run(line, input)?;
@@ -233,7 +196,7 @@ fn difference(call: &Step<'_>, ours: &mut Side, theirs: &mut Side, kafka: &mut S
         Expectation::Refused(words) => format!("refused: {words}"),
         Expectation::Identical => {
             let letters = std::mem::take(&mut ours.last_output);
-            let said = kafka.run(line, input, ours)?;
+            let said = run_original(kafka, line, input, ours)?;
             match same("the output", &ours.last_output, &letters) {
                 Err(difference) => {
                     return Ok(Some(format!("{line}\n  {difference}\n  {:?}", (said.first_error, own.first_error))));
@@ -243,7 +206,7 @@ fn difference(call: &Step<'_>, ours: &mut Side, theirs: &mut Side, kafka: &mut S
             }
         }
         _ => {
-            let said = kafka.run(line, input, theirs)?;
+            let said = run_original(kafka, line, input, theirs)?;
             match expected {
                 Expectation::OwnWords(words) if own.status == said.status && says(words) => return Ok(None),
                 Expectation::OwnWords(words) => format!("in own words: {words}, and not as Kafka: {said:?}"),
@@ -263,7 +226,7 @@ fn compare(name: &str) -> Result<()> {
     let script = script(name)?;
     let _permit = JvmPermits::acquire(1);
     let (mut ours, mut theirs) = (Side::start(&script)?, Side::start(&script)?);
-    let mut kafka = Session::new()?;
+    let mut kafka = ToolSession::new(&kafka_jars()?)?;
     let mut differences = Vec::new();
     for step in steps(&script) {
         if matches!(step, Step::Call { line, .. } if !ours.can_serve(line)) {
