@@ -24,6 +24,8 @@ use crate::interrupt;
 
 /// The default of `group.consumer.heartbeat.interval.ms`. Members obey the interval in their responses instead.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
+/// An interval that shortens the forming of a group, where that is not measured.
+pub(crate) const HURRIED_INTERVAL: Duration = Duration::from_millis(500);
 const LIMIT: Duration = Duration::from_secs(120);
 const WAIT_MAX: Duration = Duration::from_millis(10);
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -55,6 +57,8 @@ pub(crate) struct ConsumerGroup {
     due: BinaryHeap<Reverse<(Instant, usize)>>,
     ownership: Ownership,
     answered: u64,
+    /// Whether the members use [`HURRIED_INTERVAL`].
+    is_hurried: bool,
 }
 
 impl ConsumerGroup {
@@ -72,7 +76,13 @@ impl ConsumerGroup {
             due: BinaryHeap::new(),
             ownership: Ownership::new(partitions),
             answered: 0,
+            is_hurried: false,
         })
+    }
+
+    /// Lets the members send their heartbeats at [`HURRIED_INTERVAL`] until [`Self::settle`] is called. The broker must not hold heartbeats.
+    pub(crate) fn hurry(&mut self) {
+        self.is_hurried = true;
     }
 
     /// Opens the connections of future members. This is a step of its own, because a full backlog costs whole seconds.
@@ -113,18 +123,24 @@ impl ConsumerGroup {
     }
 
     /// Spreads the heartbeats evenly over the interval, as those of consumers that started at different times, and waits until all
-    /// members have the same epoch. Takes two intervals.
+    /// members have the same epoch. Takes one interval for a hurried group, and otherwise two.
     ///
     /// # Errors
     /// As for [`Self::join`].
     pub(crate) fn settle(&mut self) -> Result<()> {
-        // By then, no earlier heartbeat is in flight.
-        let first = Instant::now() + INTERVAL;
-        let count = self.members.len() as f64;
-        for (index, member) in self.members.iter_mut().enumerate() {
-            member.not_before = first + INTERVAL.mul_f64(index as f64 / count);
+        if std::mem::take(&mut self.is_hurried) {
+            self.await_responses()?;
+            self.resume();
+            self.run_for(INTERVAL)?;
+        } else {
+            // By then, no earlier heartbeat is in flight, even if the broker holds it.
+            let first = Instant::now() + INTERVAL;
+            let count = self.members.len() as f64;
+            for (index, member) in self.members.iter_mut().enumerate() {
+                member.not_before = first + INTERVAL.mul_f64(index as f64 / count);
+            }
+            self.run_for(2 * INTERVAL)?;
         }
-        self.run_for(2 * INTERVAL)?;
         self.run_until("stable", |group| group.members.iter().all(|member| member.epoch == group.members[0].epoch))
     }
 
@@ -138,12 +154,17 @@ impl ConsumerGroup {
     /// # Errors
     /// As for [`Self::join`].
     pub(crate) fn renew_sessions(&mut self) -> Result<()> {
-        self.due.clear();
-        self.run_until("answered", |group| group.members.iter().all(|member| member.in_flight == 0))?;
+        self.await_responses()?;
         let began = Instant::now();
         self.schedule_within(Duration::ZERO);
         let is_renewed = |member: &Member| member.in_flight == 0 && member.sent_at >= began;
         self.run_until("renewed", |group| group.members.iter().all(is_renewed))
+    }
+
+    /// Drops the heartbeats that are due, and waits for those in flight.
+    fn await_responses(&mut self) -> Result<()> {
+        self.due.clear();
+        self.run_until("answered", |group| group.members.iter().all(|member| member.in_flight == 0))
     }
 
     fn schedule_within(&mut self, time: Duration) {
@@ -265,6 +286,7 @@ impl ConsumerGroup {
             }
         }
         let interval = Duration::from_millis(u64::try_from(response.heartbeat_interval_ms)?);
+        let interval = if self.is_hurried { interval.min(HURRIED_INTERVAL) } else { interval };
         self.due.push(Reverse((member.sent_at + interval, index)));
         Ok(())
     }

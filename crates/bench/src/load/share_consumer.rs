@@ -39,11 +39,18 @@ pub(crate) struct ShareConsumer {
 }
 
 impl ShareConsumer {
-    /// Joins a group, and sends heartbeats at the broker's interval until it has partitions of `topic`.
+    /// Joins a group, and sends heartbeats until it has partitions of `topic`: at the broker's interval, or at `interval_max` if that is
+    /// shorter.
     ///
     /// # Errors
     /// If the broker refuses, or assigns nothing in time.
-    pub(crate) fn join(connection: Admin, group_id: &str, number: usize, topic: &str) -> Result<Self> {
+    pub(crate) fn join(
+        connection: Admin,
+        group_id: &str,
+        number: usize,
+        topic: &str,
+        interval_max: Duration,
+    ) -> Result<Self> {
         let mut member = Self::new(connection, group_id, number);
         let limit = Instant::now() + LIMIT;
         while member.assignment.partitions.is_empty() {
@@ -57,7 +64,7 @@ impl ShareConsumer {
             member.member_epoch = response.member_epoch;
             match response.assignment.and_then(|assignment| assignment.topic_partitions.into_iter().next()) {
                 Some(assignment) if !assignment.partitions.is_empty() => member.assignment = assignment,
-                _ => pause(Duration::from_millis(u64::try_from(response.heartbeat_interval_ms)?))?,
+                _ => pause(Duration::from_millis(u64::try_from(response.heartbeat_interval_ms)?).min(interval_max))?,
             }
         }
         Ok(member)

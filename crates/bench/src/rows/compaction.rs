@@ -42,7 +42,7 @@ impl Case for Compaction {
             goals: vec![Goal { metric: MB_PER_CPU.into(), wanted: Wanted::TimesKafka(2.0) }],
             floor: false,
             rounds: LONG_ROUNDS,
-            seconds: 5.0,
+            seconds: 8.0,
             warming_seconds: 30.0,
             ..Spec::new(
                 22,

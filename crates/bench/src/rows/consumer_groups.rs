@@ -41,8 +41,8 @@ fn create_topic(context: &Context<'_>, partitions: u64) -> Result<Sample> {
     Ok(Sample::default())
 }
 
-/// Forms the group of this round.
-fn form(context: &Context<'_>, partitions: u64) -> Result<ConsumerGroup> {
+/// Forms the group of this round, which has yet to settle.
+fn form(context: &Context<'_>, partitions: u64, holds_heartbeats: bool) -> Result<ConsumerGroup> {
     let group_id = format!("consumers-{}", context.round);
     // The floor server has no coordinator, and assigns nothing.
     let partitions = if context.launcher.role() == Role::Floor {
@@ -52,6 +52,9 @@ fn form(context: &Context<'_>, partitions: u64) -> Result<ConsumerGroup> {
         usize::try_from(partitions)?
     };
     let mut group = ConsumerGroup::new(context.running.address(), group_id, TOPIC, partitions)?;
+    if !holds_heartbeats {
+        group.hurry();
+    }
     group.join(group.connect(members(context))?)?;
     Ok(group)
 }
@@ -72,14 +75,14 @@ impl Case for Rebalance {
             lower(MOVES, "moves of partitions", ""),
         ];
         let goal = |metric: &'static str, limit| Goal { metric: metric.into(), wanted: Wanted::AtMost(limit) };
-        let about = "100 consumers join a group of 1000 with 10 000 partitions (KIP-848), one connection each; they time their \
+        let about = "100 consumers join a group of 1000 with 10 000 partitions (KIP-848), one connection each; all then time their \
                      heartbeats as the Java client does, and no partition may have two owners";
         let spec = Spec {
             floor: false,
             fresh: true,
             rounds: LONG_ROUNDS,
-            seconds: 25.0,
-            preparing_seconds: 80.0,
+            seconds: 19.0,
+            preparing_seconds: 70.0,
             // Each round begins with the joins of a thousand members, which warm the code that the newcomers use.
             warming_seconds: 0.0,
             ..Spec::new(24, "consumer-rebalance", about, metrics)
@@ -103,7 +106,7 @@ impl Case for Rebalance {
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
-        let mut group = form(context, members(context) * PARTITIONS_OF_EACH)?;
+        let mut group = form(context, members(context) * PARTITIONS_OF_EACH, self.holds_heartbeats)?;
         let newcomers = group.connect(context.count(NEWCOMERS, 1))?;
         group.settle()?;
         let (before, began) = (context.running.cpu().now()?, Instant::now());
@@ -123,7 +126,7 @@ impl Case for Rebalance {
 /// Row 25.
 #[derive(Default)]
 pub(super) struct Heartbeats {
-    /// The group of each server, which stays for all rounds. To form one takes three times as long as a round.
+    /// The group of each server, which stays for all rounds. To form one takes longer than a round.
     groups: RefCell<BTreeMap<SocketAddr, ConsumerGroup>>,
 }
 
@@ -137,7 +140,7 @@ impl Heartbeats {
             group.resume();
             return Ok(group);
         }
-        let mut group = form(context, members(context))?;
+        let mut group = form(context, members(context), false)?;
         group.settle()?;
         Ok(group)
     }
@@ -157,8 +160,8 @@ impl Case for Heartbeats {
             fresh: true,
             rounds: LONG_ROUNDS,
             seconds: 4.7,
-            preparing_seconds: 25.0,
-            warming_seconds: 40.0,
+            preparing_seconds: 20.0,
+            warming_seconds: 30.0,
             ..Spec::new(25, "consumer-heartbeats", about, metrics)
         }
     }

@@ -120,6 +120,7 @@ struct Cold;
 
 const UNHURT: &str = "producer_p99_over_quiet";
 const UNHURT_999: &str = "producer_p999_over_quiet";
+const BOTH_CPU: &str = "cpu_ms";
 
 impl Case for Cold {
     fn spec(&self) -> Spec {
@@ -129,14 +130,16 @@ impl Case for Cold {
             lower("p99_us", "producer's p99 during the read", "us"),
             lower("quiet_p99_us", "producer's p99 in a quiet period", "us"),
             higher("gb_per_s", "throughput of the reader", "GB/s"),
+            // This shows when a broker is warm. The latencies vary too much for that.
+            lower(BOTH_CPU, "broker CPU for the quiet period and the read", "ms"),
         ];
         let about = "2000 requests/s of 1 KiB at a fixed rate, while a consumer reads a log that is not in memory";
         Spec {
             goals: vec![Goal { metric: UNHURT.into(), wanted: Wanted::AtMost(1.5) }],
             floor: false,
             rounds: LONG_ROUNDS,
-            seconds: 4.5,
-            warming_seconds: 30.0,
+            seconds: 6.0,
+            warming_seconds: 22.0,
             ..Spec::new(13, "fetch-cold", about, metrics)
         }
     }
@@ -161,6 +164,7 @@ impl Case for Cold {
                     .with(UNHURT_999, over(99.9))
                     .with("p99_us", latencies.micros_at(99.0))
                     .with("quiet_p99_us", quiet_latencies.micros_at(99.0))
+                    .with(BOTH_CPU, (quiet.cpu_seconds + cold.cpu_seconds) * 1e3)
                     .with("gb_per_s", cold.closed.moved.bytes as f64 / 1e9 / cold.seconds))
             })
         })

@@ -4,7 +4,7 @@
 //! Each server is filled and killed once. Every round restarts it from a copy of what it left behind.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -42,6 +42,8 @@ struct Recovery {
     preparing_seconds: f64,
     /// The end offsets of each server when it was killed.
     ends: RefCell<BTreeMap<SocketAddr, Vec<i64>>>,
+    /// The servers whose records were read back. Later rounds begin with the same files, and check only the end offsets.
+    verified: RefCell<BTreeSet<SocketAddr>>,
 }
 
 /// The cases.
@@ -49,13 +51,14 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
     vec![
         Box::new(Recovery {
             name: "recovery",
-            about: "restart after kill -9 with 1 GB in 4 partitions, until the first acknowledgement; all data is read back",
+            about: "restart after kill -9 with 1 GB in 4 partitions, until the first acknowledgement; the first round reads all data back",
             partitions: 4,
             bytes: BYTES,
             batch: || Shape::plain(250, 1024).build(),
             seconds: 9.0,
             preparing_seconds: 35.0,
             ends: RefCell::default(),
+            verified: RefCell::default(),
         }),
         Box::new(Recovery {
             name: "recovery-2000p",
@@ -63,9 +66,10 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
             partitions: 2000,
             bytes: 2_000_000,
             batch: || Shape::plain(1, 1024).build(),
-            seconds: 13.0,
-            preparing_seconds: 60.0,
+            seconds: 16.0,
+            preparing_seconds: 35.0,
             ends: RefCell::default(),
+            verified: RefCell::default(),
         }),
     ]
 }
@@ -103,6 +107,7 @@ impl Case for Recovery {
         // Otherwise the kernel would write these files during a round.
         rustix::fs::syncfs(std::fs::File::open(context.work)?)?;
         self.ends.borrow_mut().insert(context.own_address, ends);
+        self.verified.borrow_mut().remove(&context.own_address);
         Ok(Sample::default())
     }
 
@@ -123,7 +128,9 @@ impl Case for Recovery {
             Ok(admin.end_offsets(TOPIC, partitions).ok())
         })?;
         ensure!(found == expected, "the end offsets differ from those before the kill");
-        read_back(&running, &batch, &found)?;
+        if self.verified.borrow_mut().insert(context.own_address) {
+            read_back(&running, &batch, &found)?;
+        }
         running.kill()?;
         std::fs::remove_dir_all(&folder)?;
         Ok(Sample::default().with(RESTART, restart.as_secs_f64() * 1e3).with("restart_cpu_ms", cpu.as_secs_f64() * 1e3))

@@ -13,6 +13,7 @@ use crate::admin::ConfigOwner;
 use crate::frames::batches::Shape;
 use crate::frames::requests;
 use crate::interrupt;
+use crate::load::consumer_group::HURRIED_INTERVAL;
 use crate::load::share_consumer::ShareConsumer;
 
 const PARTITIONS: i32 = 10;
@@ -78,7 +79,8 @@ impl Case for Queue {
             self.workers,
             if self.workers > 1 { "s" } else { "" }
         );
-        Spec { goals, floor: false, seconds: 3.5, warming_seconds: 35.0, ..Spec::new(31, self.name, about, metrics) }
+        let (seconds, warming_seconds) = if self.workers == 1 { (6.0, 35.0) } else { (4.0, 25.0) };
+        Spec { goals, floor: false, seconds, warming_seconds, ..Spec::new(31, self.name, about, metrics) }
     }
 
     fn prepare(&self, context: &Context<'_>) -> Result<Sample> {
@@ -98,8 +100,10 @@ impl Case for Queue {
         admin.await_coordinators(std::slice::from_ref(&group_id))?;
         let connections = (0..self.workers).map(|number| Ok((number, context.running.admin()?)));
         let (connections, joined) = (connections.collect::<Result<Vec<_>>>()?, Instant::now());
-        let mut workers =
-            side_by_side(connections, |(number, admin)| ShareConsumer::join(admin, &group_id, number, self.name))?;
+        // Only the join of a single worker is measured, so the others need not keep the broker's pace.
+        let interval_max = if self.workers == 1 { Duration::MAX } else { HURRIED_INTERVAL };
+        let join = |(number, admin)| ShareConsumer::join(admin, &group_id, number, self.name, interval_max);
+        let mut workers = side_by_side(connections, join)?;
         if self.workers > 1 {
             // This is where further heartbeats would lead: each partition has an equal share of the workers.
             for (worker, partition) in workers.iter_mut().zip((0..PARTITIONS).cycle()) {
