@@ -16,9 +16,8 @@ endif
 
 # Checkouts reuse each other's compiled crates if the sources are equal. The environment may name another wrapper, or an empty one.
 # The script needs GNU's tools.
-COMPILER_CACHE := $(CURDIR)/scripts/compiler-cache
 ifeq ($(shell { b2sum && find . -maxdepth 0 -printf ''; } </dev/null >/dev/null 2>&1 && uname -s),Linux)
-export RUSTC_WRAPPER ?= $(COMPILER_CACHE)
+export RUSTC_WRAPPER ?= $(CURDIR)/scripts/compiler-cache
 endif
 
 # The broker that `make run` starts and that tests use.
@@ -63,7 +62,7 @@ help: ## Show this list
 setup: ## Check what a build requires, install missing packages if possible, and compile RocksDB
 	@scripts/setup
 	$(if $(ROCKSDB),@scripts/rocksdb "$(ROCKSDB)")
-ifeq ($(RUSTC_WRAPPER),$(COMPILER_CACHE))
+ifneq ($(filter %/scripts/compiler-cache,$(RUSTC_WRAPPER)),)
 	@scripts/compiler-cache --distrust "$(CARGO_TARGET_DIR)" dohle $(notdir $(wildcard stand-ins/*))
 endif
 

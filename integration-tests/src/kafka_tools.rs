@@ -6,6 +6,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use anyhow::Result;
 
 use crate::checkout::package_folder;
+use crate::cluster::external_bootstrap;
 use crate::java::{JvmPermits, check_toolchain, jars, java};
 use crate::process::{Finished, Running};
 use crate::requirement::Missing;
@@ -123,7 +124,9 @@ impl KafkaTools {
     /// It cannot be started or does not exit in time. The exit code is left to the caller to check.
     pub fn run(&self, name: &str, arguments: &[&str], input: &str) -> Result<Finished> {
         let _permit = JvmPermits::acquire(1);
-        if !["console", "perf-test", "verifiable", "latency"].iter().any(|word| name.contains(word)) {
+        let moves_records = ["console", "perf-test", "verifiable", "latency"].iter().any(|word| name.contains(word));
+        // An Apache Kafka applies a change after it has answered, for which the start of the next JVM leaves it time.
+        if !moves_records && external_bootstrap().is_none() {
             let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
             let session = idle().pop();
             let mut session = session.map_or_else(|| ToolSession::new(&self.jars), Ok)?;
