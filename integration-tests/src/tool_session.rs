@@ -1,4 +1,4 @@
-//! Kafka's tools in one JVM, because the start of a JVM costs ten times as much as most calls. `kafka-tools/session` has the Java side.
+//! Kafka's tools in one JVM, because each JVM takes about a second to start. `kafka-tools/session` has the Java side.
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
