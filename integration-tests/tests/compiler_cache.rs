@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use dohle_integration_tests::checkout::package_folder;
+use dohle_integration_tests::requirement::{everything_is_required, program};
 use tempfile::TempDir;
 
 /// A program that prints something from each kind of input. It reaches `base` only through `middle`.
@@ -216,6 +217,11 @@ fn warnings_and_errors_are_repeated() {
 
 #[test]
 fn clippy_follows_the_settings_of_the_checkout_that_runs_it() {
+    if let Err(missing) = program("cargo-clippy", "--version", "the test of the linter's settings") {
+        assert!(!everything_is_required(), "{missing}");
+        eprintln!("skipped: {missing}");
+        return;
+    }
     let rule = "disallowed-methods = ['base::word']";
     for (first, second, settings) in [
         ("a", "b c", "clippy.toml"),
