@@ -60,6 +60,7 @@ fn overview(results: &Results) -> String {
     let page = format!("{FOLDER}/{DETAILS}");
     let gaps = match shortfalls::doubts(results).len() {
         0 => String::new(),
+        1 => format!("- The measurement has [one gap]({page}#gaps-in-the-measurement).\n"),
         count => format!("- The measurement has [{count} gaps]({page}#gaps-in-the-measurement).\n"),
     };
     format!(

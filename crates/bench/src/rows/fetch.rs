@@ -139,7 +139,7 @@ impl Case for Cold {
             floor: false,
             rounds: LONG_ROUNDS,
             seconds: 6.0,
-            warming_seconds: 22.0,
+            warming_seconds: 35.0,
             ..Spec::new(13, "fetch-cold", about, metrics)
         }
     }
@@ -151,8 +151,9 @@ impl Case for Cold {
             context.prime_for(bytes)?;
             fill(context, cold, &batch, bytes)?;
             context.with_topic("fetch-cold-live", 1, &[], |live| {
-                let quiet = producing(context, live, None, u64::MAX)?;
+                // This comes first, because the machine is not quiet while it writes the log to the disk.
                 evict(&context.partition_folder(cold, 0)?)?;
+                let quiet = producing(context, live, None, u64::MAX)?;
                 let limits = FetchLimits { max_bytes: MIB, max_wait_ms: 500 };
                 let mut reader = Consume::new(cold, 0, limits, &batch, 0, AtEnd::Wait);
                 // The window ends when all cold data has been read.
