@@ -1,4 +1,5 @@
-//! Checks that `scripts/compiler-cache` compiles what has changed and nothing else, when checkouts share a target folder.
+//! Checks that `scripts/compiler-cache` and `scripts/rustdoc` work on what has changed and nothing else, when checkouts share a
+//! target folder.
 #![cfg(target_os = "linux")]
 
 use std::fs;
@@ -32,6 +33,12 @@ rustc "$@" || exit
 case "$*" in *extra-filename*) echo "$2" >>"$(dirname "$0")/compiled"; eval "${SAVE:-}" ;; esac
 "#;
 
+/// Records the crates that are really checked. It takes its own folder off the `PATH` to reach the real rustdoc.
+const RUSTDOC: &str = r#"#!/bin/sh
+PATH=${PATH#*:} rustdoc "$@" || exit
+case "$*" in *--crate-name*) echo "$CARGO_PKG_NAME" >>"$(dirname "$0")/../checked"; eval "${SAVE:-}" ;; esac
+"#;
+
 fn script() -> PathBuf {
     package_folder().join("../scripts/compiler-cache")
 }
@@ -48,8 +55,10 @@ impl Machine {
             }
             machine.write(&format!("{checkout}/.cargo/config.toml"), include_str!("../../.cargo/config.toml"));
         }
-        machine.write("rustc", COMPILER);
-        fs::set_permissions(machine.path("rustc"), fs::Permissions::from_mode(0o755)).expect("the file is ours");
+        for (file, text) in [("rustc", COMPILER), ("bin/rustdoc", RUSTDOC)] {
+            machine.write(file, text);
+            fs::set_permissions(machine.path(file), fs::Permissions::from_mode(0o755)).expect("the file is ours");
+        }
         machine
     }
 
@@ -87,6 +96,20 @@ impl Machine {
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         let compiled = fs::read_to_string(self.path("compiled")).expect("the file is ours");
         [String::from_utf8_lossy(&output.stdout).into(), compiled.trim().replace('\n', " ")]
+    }
+
+    /// Runs `scripts/rustdoc` as `make lint` does. Returns whether it has warned, and the crates that were checked.
+    fn document(&self, checkout: &str, variables: &[(&str, &str)]) -> (bool, String) {
+        self.write("checked", "");
+        let path = format!("{}:{}", self.path("bin").display(), std::env::var("PATH").expect("there is a PATH"));
+        let wrapper = script().with_file_name("rustdoc").display().to_string();
+        let variables = [&[("PATH", path.as_str()), ("RUSTDOC", wrapper.as_str())], variables].concat();
+        let output = self.cargo(checkout, "doc --no-deps", &variables);
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let checked = fs::read_to_string(self.path("checked")).expect("the file is ours");
+        let mut checked: Vec<&str> = checked.lines().collect();
+        checked.sort_unstable();
+        (String::from_utf8_lossy(&output.stderr).contains("unresolved link"), checked.join(" "))
     }
 }
 
@@ -241,4 +264,31 @@ fn clippy_follows_the_settings_of_the_checkout_that_runs_it() {
         assert!(!objects(first));
         assert!(objects(second), "{second}/{settings}");
     }
+}
+
+#[test]
+fn rustdoc_checks_what_has_changed_or_had_a_warning() {
+    let machine = Machine::new();
+    let linking = format!("/// Calls [`base::word`] or [`base::other`].\n{}", PROJECT[5].1);
+    for checkout in ["a", "b c"] {
+        machine.write(&format!("{checkout}/middle/src/lib.rs"), &linking);
+        machine.write(&format!("{checkout}/base/src/lib.rs"), &format!("{} pub fn other() {{}}", PROJECT[3].1));
+    }
+    assert_eq!(machine.document("a", &[]), (false, "base middle program".into()));
+    assert_eq!(machine.document("b c", &[]), (false, String::new()));
+    machine.write("b c/program/src/some text", "other text");
+    assert_eq!(machine.document("b c", &[]), (false, "program".into()));
+
+    machine.write("b c/base/src/lib.rs", PROJECT[3].1);
+    assert_eq!(machine.document("b c", &[]), (true, "base middle program".into()));
+    assert_eq!(machine.document("b c", &[]), (true, "middle".into()));
+    assert_eq!(machine.document("b c", &[("RUSTC_WRAPPER", "")]), (true, "base middle program".into()));
+}
+
+#[test]
+fn rustdoc_checks_again_what_was_saved_during_its_check() {
+    let machine = Machine::new();
+    let save = "[ $CARGO_PKG_NAME != program ] || sed -i '1i //! [missing]' program/src/main.rs";
+    assert!(!machine.document("a", &[("SAVE", save)]).0);
+    assert_eq!(machine.document("a", &[]), (true, "program".into()));
 }
