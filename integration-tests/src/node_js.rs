@@ -7,8 +7,8 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use crate::cache::made_once;
-use crate::process::{run_to_end, said};
-use crate::requirement::{Missing, program};
+use crate::process::run_to_end;
+use crate::requirement::{Missing, program, version};
 use crate::sources::{sources, texts};
 
 /// Checks that Node.js and npm are installed.
@@ -46,7 +46,7 @@ pub fn installed(package: &Path) -> Result<PathBuf> {
 /// The folder that contains `node_modules`, without the packages that only linters need.
 fn packages(name: &str, package: &Path) -> Result<PathBuf> {
     let lists = sources(&[package.to_owned()], &["package.json", "package-lock.json"])?;
-    let version = said("node", &["--version"])?;
+    let version = version("node", "--version")?;
     made_once(name, &texts(&lists, &[&version]), |folder| {
         for list in &lists {
             let place = folder.join(list.path.file_name().context("a file has a name")?);

@@ -1,11 +1,13 @@
 //! What a test needs besides the broker, and how it behaves if that is missing.
 
+use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Result, bail};
 use libtest_mimic::Completion;
 
-use crate::process::spawn;
+use crate::process::{said, spawn};
 
 /// A toolchain or broker that a test needs is missing.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -44,4 +46,19 @@ pub fn program(name: &str, version_option: &str, needed_by: &str) -> Result<(), 
         Ok(status) if status.success() => Ok(()),
         _ => Err(Missing(format!("{name}, needed by {needed_by}"))),
     }
+}
+
+/// What a program prints about its version. It is asked only once, because version managers such as pyenv make each call slow.
+///
+/// # Errors
+/// The program fails.
+pub(crate) fn version(name: &'static str, version_option: &str) -> Result<String> {
+    static KNOWN: Mutex<BTreeMap<&str, String>> = Mutex::new(BTreeMap::new());
+    let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(version) = known.get(name) {
+        return Ok(version.clone());
+    }
+    let version = said(name, &[version_option])?;
+    known.insert(name, version.clone());
+    Ok(version)
 }

@@ -8,8 +8,8 @@ use anyhow::Result;
 
 use super::clients;
 use crate::cache::made_once;
-use crate::process::{run_to_end, said};
-use crate::requirement::{Missing, program};
+use crate::process::run_to_end;
+use crate::requirement::{Missing, program, version};
 use crate::sources::{sources, texts};
 
 /// One library.
@@ -29,7 +29,7 @@ impl Library {
         let module = clients("go");
         let folders = [module.clone(), module.join("driver"), module.join(self.folder)];
         let sources = sources(&folders, &[".go", "go.mod", "go.sum"])?;
-        let version = said("go", &["version"])?;
+        let version = version("go", "version")?;
         let made = made_once(&format!("go-{}", self.folder), &texts(&sources, &[&version]), |folder| {
             let mut go = Command::new("go");
             go.current_dir(&module).env("CGO_ENABLED", "0");

@@ -9,8 +9,8 @@ use anyhow::Result;
 
 use super::clients;
 use crate::cache::made_once;
-use crate::process::{run_to_end, said};
-use crate::requirement::{Missing, program};
+use crate::process::run_to_end;
+use crate::requirement::{Missing, program, version};
 use crate::sources::{sources, texts};
 
 /// One library.
@@ -40,7 +40,7 @@ impl Library {
     /// The virtual environment with its packages. The drivers themselves need no build step.
     fn environment(&self) -> Result<PathBuf> {
         let requirements = sources(&[self.folder()], &["requirements.txt"])?;
-        let version = said("python3", &["--version"])?;
+        let version = version("python3", "--version")?;
         made_once(&format!("python-{}", self.folder), &texts(&requirements, &[&version]), |folder| {
             let mut python = Command::new("python3");
             python.args(["-m", "venv"]).arg(folder);

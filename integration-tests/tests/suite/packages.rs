@@ -32,8 +32,8 @@ fn install_and_serve() -> Result<()> {
     let folder = TempDir::with_prefix("dohle-test-")?;
     let packages = folder.path().join("packages");
     let mut pack = Command::new(package_folder().join("../scripts/package"));
-    // The best compression takes a minute.
-    pack.arg(binary()?).arg(&packages).env("DPKG_DEB_COMPRESSOR_LEVEL", "0");
+    // Compression takes a minute.
+    pack.arg(binary()?).arg(&packages).env("DPKG_DEB_COMPRESSOR_TYPE", "none");
     run_to_end(pack)?;
     later_glibc_is_refused(&folder.path().join("refused"))?;
     static_cpp_library_needs_no_later_glibc(&folder.path().join("libraries")).context("the C++ library")?;
