@@ -35,6 +35,9 @@ FILTER ?=
 # The client families of `make test`: names with commas, or `all`. Without it, librdkafka and the newest Java client play, or
 # all families in CI and with a FILTER.
 FAMILIES ?=
+# With LONG=1, `make test` includes the tests in integration-tests/long-tests.tsv. So it does in CI, with FAMILIES=all and with a FILTER.
+LONG ?=
+SELECTION = $(if $(FAMILIES),DOHLE_FAMILIES='$(FAMILIES)') $(if $(LONG),DOHLE_LONG_TESTS='$(LONG)')
 # Options of `make simulate` and `make simulate-quorum`: the number of seeds and the first of them, or the only one. For
 # `make upgrade`, FROM is the earlier build: the path of a binary, or a commit.
 SEEDS ?= 100
@@ -91,12 +94,12 @@ compile-release: setup
 compile-tests: setup-clients
 	scripts/test --no-run
 
-test: setup-clients quick ## Run the tests, with librdkafka and the newest Java client (FAMILIES=all adds the other clients; FILTER=name)
-	DOHLE_BIN=$${DOHLE_BIN:-$(DOHLE)} $(if $(FAMILIES),DOHLE_FAMILIES='$(FAMILIES)') scripts/test $(FILTER)
+test: setup-clients quick ## Run the tests, with librdkafka and the newest Java client (LONG=1 adds the long tests, FAMILIES=all also the other clients; FILTER=name)
+	DOHLE_BIN=$${DOHLE_BIN:-$(DOHLE)} $(SELECTION) scripts/test $(FILTER)
 
-test-checked: setup-clients ## Run the tests with a broker and tools that check for overflows and debug assertions (FILTER, FAMILIES)
+test-checked: setup-clients ## Run the tests with a broker and tools that check for overflows and debug assertions (FILTER, LONG, FAMILIES)
 	CARGO_BUILD_BUILD_DIR=$(CARGO_TARGET_DIR) cargo build $(FOR_TESTS) --bin dohle --target-dir $(CARGO_TARGET_DIR)/checked
-	DOHLE_BIN=$(CARGO_TARGET_DIR)/checked/release/dohle $(if $(FAMILIES),DOHLE_FAMILIES='$(FAMILIES)') scripts/test $(FILTER)
+	DOHLE_BIN=$(CARGO_TARGET_DIR)/checked/release/dohle $(SELECTION) scripts/test $(FILTER)
 
 simulate: setup ## Simulate clusters under random faults (SEEDS=500 runs so many; SEED=17 runs one; PLAN=file a scenario; SECURED=1 secures all clusters, not only those of odd seeds; DOHLE_LOG=info prints logs)
 	PLAN=$(abspath $(PLAN)) SEED=$(SEED) SEEDS=$(SEEDS) FROM=$(FROM) cargo test $(FOR_TESTS) --config .cargo/simulation.toml \
@@ -118,7 +121,8 @@ lint: setup-clients ## Check formatting, lints, types and documentation
 	@scripts/setup linters
 	scripts/lint
 
-verify: lint test ## Run lint and test, which every change must pass
+verify: LONG = 1
+verify: lint test ## Run lint, and test with the long tests, which every change must pass
 
 fix: setup-clients ## Format the code, and apply automatic fixes of the linter
 	cargo fmt --all

@@ -48,8 +48,8 @@ impl Scene<'_> {
     }
 }
 
-/// The families that normal test runs play on three brokers, too. For the others, these tests are ignored unless
-/// requested, because they take as long as all others together.
+/// The families that CI plays on three brokers, too. For the others, these tests are ignored unless requested, because they take
+/// as long as all others together.
 const ON_THREE_BROKERS: [&str; 2] = ["librdkafka", "java-4.4.0"];
 
 /// Normal test runs play these scenarios through secured listeners, and all of them with [`ALWAYS_SECURED_FAMILY`]. The other
