@@ -18,6 +18,7 @@ use crate::frames::requests::{self, FetchLimits};
 use crate::load::drive::{Closed, Ending, Outcome, Scheduled};
 use crate::load::exchange::{AtEnd, Consume, Exchange, Produce};
 use crate::load::meter::Window;
+use crate::machine::idle::wait_until_idle;
 
 const MIB: i32 = 1 << 20;
 const HOT_BYTES: u64 = 256 << 20;
@@ -121,6 +122,8 @@ struct Cold;
 const UNHURT: &str = "producer_p99_over_quiet";
 const UNHURT_999: &str = "producer_p999_over_quiet";
 const BOTH_CPU: &str = "cpu_ms";
+/// The longest wait for the work that the writing of the old log leaves behind, such as that of a JVM's compiler.
+const SETTLING_SECONDS: f64 = 5.0;
 
 impl Case for Cold {
     fn spec(&self) -> Spec {
@@ -153,6 +156,7 @@ impl Case for Cold {
             context.with_topic("fetch-cold-live", 1, &[], |live| {
                 // This comes first, because the machine is not quiet while it writes the log to the disk.
                 evict(&context.partition_folder(cold, 0)?)?;
+                wait_until_idle(context.seconds(SETTLING_SECONDS))?;
                 let quiet = producing(context, live, None, u64::MAX)?;
                 let limits = FetchLimits { max_bytes: MIB, max_wait_ms: 500 };
                 let mut reader = Consume::new(cold, 0, limits, &batch, 0, AtEnd::Wait);
