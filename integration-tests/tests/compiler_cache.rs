@@ -292,3 +292,13 @@ fn rustdoc_checks_again_what_was_saved_during_its_check() {
     assert!(!machine.document("a", &[("SAVE", save)]).0);
     assert_eq!(machine.document("a", &[]), (true, "program".into()));
 }
+
+#[test]
+fn rustdoc_checks_documentation_from_outside_the_package_every_time() {
+    let machine = Machine::new();
+    machine.write("a/base/src/lib.rs", &format!("#![doc = include_str!(\"../../page.md\")]\n{}", PROJECT[3].1));
+    machine.write("a/page.md", "A page.");
+    assert!(!machine.document("a", &[]).0);
+    machine.write("a/page.md", "A [missing] link.");
+    assert!(machine.document("a", &[]).0);
+}
