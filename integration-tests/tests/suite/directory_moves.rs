@@ -26,7 +26,7 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
         let _permits = family.permits(2);
         with_tools(|tools| {
             let mut moving = Moving::start(tools)?;
-            let played = play(&mut moving, family, true, 2, Protocol::Classic);
+            let played = play(&mut moving, family, 2, Protocol::Classic);
             played.with_context(|| format!("the broker's log ends with:\n{}", moving.broker.last_words()))
         })
     })]

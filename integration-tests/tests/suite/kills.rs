@@ -10,6 +10,7 @@ use dohle_integration_tests::families::Family;
 use dohle_integration_tests::nodes::{Nodes, sample_cluster};
 use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::process::Running;
+use dohle_integration_tests::scenarios::scenarios;
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
 
 use crate::group_protocol::Protocol;
@@ -46,7 +47,7 @@ pub(crate) fn produce_through_kills(
         Protocol::Classic if family.name() == "librdkafka" => KILLS,
         Protocol::Classic => KILLS_FOR_OTHERS,
     };
-    play(&mut broker, family, !leaves_out.contains("order"), kills, protocol)
+    play(&mut broker, family, kills, protocol)
         .with_context(|| format!("the broker's log ends with:\n{}", broker.last_words()))
 }
 
@@ -54,7 +55,7 @@ pub(crate) fn produce_through_kills(
 pub(crate) fn produce_through_failovers(family: &Family, login: Option<Login>, protocol: Protocol) -> Result<()> {
     let _permits = family.permits(2);
     let mut cluster = start_with_access(sample_cluster()?, login)?;
-    play(&mut cluster, family, true, KILLS_FOR_OTHERS, protocol)
+    play(&mut cluster, family, KILLS_FOR_OTHERS, protocol)
         .with_context(|| format!("the logs end with:\n{}", cluster.0.last_words()))
 }
 
@@ -113,14 +114,16 @@ impl Brokers for (Nodes, Access) {
     }
 }
 
-/// `keeps_order`: whether the non-idempotent producer preserves order when it retries.
-pub(crate) fn play(
-    brokers: &mut dyn Brokers,
-    family: &Family,
-    keeps_order: bool,
-    kills: usize,
-    protocol: Protocol,
-) -> Result<()> {
+/// Whether the family's producer preserves the order without idempotence when it retries. That depends on the client alone:
+/// librdkafka queues its next request while one is in flight, and sends it before the retry.
+fn keeps_order(family: &Family) -> Result<bool> {
+    let scenario = scenarios()?.into_iter().find(|scenario| scenario.id == "produce-through-kills");
+    let leaves_out = scenario.context("scenarios.yaml lacks produce-through-kills")?.leaves_out;
+    Ok(!leaves_out.get(family.name()).is_some_and(|parts| parts.contains_key("order")))
+}
+
+/// Interrupts the brokers `kills` times under two producers and a group, and checks what these have written and read.
+pub(crate) fn play(brokers: &mut dyn Brokers, family: &Family, kills: usize, protocol: Protocol) -> Result<()> {
     let access = brokers.access();
     let start =
         |scenario, topic, parameters: &[(&str, String)]| access.start(family, scenario, (topic, GROUP), parameters);
@@ -171,7 +174,7 @@ pub(crate) fn play(
     for partition in 0..2 {
         let values = values(&plain, partition)?;
         let falls = values.windows(2).find(|pair| pair[0] > pair[1]);
-        ensure!(falls.is_none() || !keeps_order, "plain, partition {partition}: out of order: {falls:?}");
+        ensure!(falls.is_none() || !keeps_order(family)?, "plain, partition {partition}: out of order: {falls:?}");
     }
     Ok(())
 }
