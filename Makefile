@@ -36,7 +36,7 @@ FILTER ?=
 # all families in CI and with a FILTER.
 FAMILIES ?=
 # With LONG=1, `make test` includes the tests in integration-tests/long-tests.tsv. So it does in CI, with FAMILIES=all and with a FILTER.
-LONG ?=
+LONG ?= $(if $(filter verify,$(MAKECMDGOALS)),1)
 SELECTION = $(if $(FAMILIES),DOHLE_FAMILIES='$(FAMILIES)') $(if $(LONG),DOHLE_LONG_TESTS='$(LONG)')
 # Options of `make simulate` and `make simulate-quorum`: the number of seeds and the first of them, or the only one. For
 # `make upgrade`, FROM is the earlier build: the path of a binary, or a commit.
@@ -98,7 +98,8 @@ test: setup-clients quick ## Run the tests, with librdkafka and the newest Java 
 	DOHLE_BIN=$${DOHLE_BIN:-$(DOHLE)} $(SELECTION) scripts/test $(FILTER)
 
 test-checked: setup-clients ## Run the tests with a broker and tools that check for overflows and debug assertions (FILTER, LONG, FAMILIES)
-	CARGO_BUILD_BUILD_DIR=$(CARGO_TARGET_DIR) cargo build $(FOR_TESTS) --bin dohle --target-dir $(CARGO_TARGET_DIR)/checked
+	CARGO_INCREMENTAL=$${CARGO_INCREMENTAL:-0} CARGO_BUILD_BUILD_DIR=$(CARGO_TARGET_DIR) \
+		cargo build $(FOR_TESTS) --bin dohle --target-dir $(CARGO_TARGET_DIR)/checked
 	DOHLE_BIN=$(CARGO_TARGET_DIR)/checked/release/dohle $(SELECTION) scripts/test $(FILTER)
 
 simulate: setup ## Simulate clusters under random faults (SEEDS=500 runs so many; SEED=17 runs one; PLAN=file a scenario; SECURED=1 secures all clusters, not only those of odd seeds; DOHLE_LOG=info prints logs)
@@ -121,7 +122,6 @@ lint: setup-clients ## Check formatting, lints, types and documentation
 	@scripts/setup linters
 	scripts/lint
 
-verify: LONG = 1
 verify: lint test ## Run lint, and test with the long tests, which every change must pass
 
 fix: setup-clients ## Format the code, and apply automatic fixes of the linter
