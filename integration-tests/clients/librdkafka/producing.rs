@@ -60,8 +60,8 @@ fn idempotent_in_batches(play: &Play, batch_size: &str) -> Result<()> {
     sender.finish()
 }
 
-/// Sends to two partitions in turn until standard input ends. Without idempotence, only one request is in flight, which
-/// preserves the order.
+/// Sends to two partitions in turn until standard input ends. Without idempotence, only one request is in flight, but
+/// the next one may still overtake its retry.
 pub(crate) fn until_told(play: &Play) -> Result<()> {
     let told = told_to_end();
     let is_idempotent = play.text("idempotent")?;

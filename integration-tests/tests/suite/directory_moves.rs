@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::group_protocol::Protocol;
-use crate::kills::{Brokers, play};
+use crate::kills::{Brokers, keeps_order, play};
 use crate::stage::{Suite, trial_with_brokers, with_tools};
 
 pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
@@ -26,7 +26,7 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
         let _permits = family.permits(2);
         with_tools(|tools| {
             let mut moving = Moving::start(tools)?;
-            let played = play(&mut moving, family, 2, Protocol::Classic);
+            let played = play(&mut moving, family, keeps_order(family)?, 2, Protocol::Classic);
             played.with_context(|| format!("the broker's log ends with:\n{}", moving.broker.last_words()))
         })
     })]

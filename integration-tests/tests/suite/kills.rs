@@ -47,7 +47,7 @@ pub(crate) fn produce_through_kills(
         Protocol::Classic if family.name() == "librdkafka" => KILLS,
         Protocol::Classic => KILLS_FOR_OTHERS,
     };
-    play(&mut broker, family, kills, protocol)
+    play(&mut broker, family, !leaves_out.contains("order"), kills, protocol)
         .with_context(|| format!("the broker's log ends with:\n{}", broker.last_words()))
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn produce_through_kills(
 pub(crate) fn produce_through_failovers(family: &Family, login: Option<Login>, protocol: Protocol) -> Result<()> {
     let _permits = family.permits(2);
     let mut cluster = start_with_access(sample_cluster()?, login)?;
-    play(&mut cluster, family, KILLS_FOR_OTHERS, protocol)
+    play(&mut cluster, family, keeps_order(family)?, KILLS_FOR_OTHERS, protocol)
         .with_context(|| format!("the logs end with:\n{}", cluster.0.last_words()))
 }
 
@@ -116,14 +116,20 @@ impl Brokers for (Nodes, Access) {
 
 /// Whether the family's producer preserves the order without idempotence when it retries. That depends on the client alone:
 /// librdkafka queues its next request while one is in flight, and sends it before the retry.
-fn keeps_order(family: &Family) -> Result<bool> {
+pub(crate) fn keeps_order(family: &Family) -> Result<bool> {
     let scenario = scenarios()?.into_iter().find(|scenario| scenario.id == "produce-through-kills");
     let leaves_out = scenario.context("scenarios.yaml lacks produce-through-kills")?.leaves_out;
     Ok(!leaves_out.get(family.name()).is_some_and(|parts| parts.contains_key("order")))
 }
 
-/// Interrupts the brokers `kills` times under two producers and a group, and checks what these have written and read.
-pub(crate) fn play(brokers: &mut dyn Brokers, family: &Family, kills: usize, protocol: Protocol) -> Result<()> {
+/// `keeps_order`: whether the non-idempotent producer preserves order when it retries.
+pub(crate) fn play(
+    brokers: &mut dyn Brokers,
+    family: &Family,
+    keeps_order: bool,
+    kills: usize,
+    protocol: Protocol,
+) -> Result<()> {
     let access = brokers.access();
     let start =
         |scenario, topic, parameters: &[(&str, String)]| access.start(family, scenario, (topic, GROUP), parameters);
@@ -174,7 +180,7 @@ pub(crate) fn play(brokers: &mut dyn Brokers, family: &Family, kills: usize, pro
     for partition in 0..2 {
         let values = values(&plain, partition)?;
         let falls = values.windows(2).find(|pair| pair[0] > pair[1]);
-        ensure!(falls.is_none() || !keeps_order(family)?, "plain, partition {partition}: out of order: {falls:?}");
+        ensure!(falls.is_none() || !keeps_order, "plain, partition {partition}: out of order: {falls:?}");
     }
     Ok(())
 }

@@ -50,7 +50,7 @@ def until_told(play):
             "enable.idempotence": is_idempotent,
             "acks": "all",
             "batch.num.messages": 20,
-            # Without idempotence, only a single request in flight preserves the order.
+            # Without idempotence, one request is in flight, but the next one may still overtake its retry.
             "max.in.flight.requests.per.connection": 5 if is_idempotent else 1,
             "reconnect.backoff.max.ms": 200,
             # The broker is unavailable at times.
