@@ -36,7 +36,10 @@ FILTER ?=
 # all families in CI and with a FILTER.
 FAMILIES ?=
 # With LONG=1, `make test` includes the tests in integration-tests/long-tests.tsv. So it does in CI, with FAMILIES=all and with a FILTER.
-LONG ?= $(if $(filter verify,$(MAKECMDGOALS)),1)
+LONG ?=
+ifneq ($(filter verify,$(MAKECMDGOALS)),)
+LONG = 1
+endif
 SELECTION = $(if $(FAMILIES),DOHLE_FAMILIES='$(FAMILIES)') $(if $(LONG),DOHLE_LONG_TESTS='$(LONG)')
 # Options of `make simulate` and `make simulate-quorum`: the number of seeds and the first of them, or the only one. For
 # `make upgrade`, FROM is the earlier build: the path of a binary, or a commit.
