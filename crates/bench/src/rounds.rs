@@ -7,8 +7,9 @@ use crate::statistics::ENOUGH_ROUNDS;
 
 /// The limit for cases with a line in the README. Two more rounds outweigh a disturbance that has spoiled two of five.
 const HEADLINE_ROUNDS_MAX: usize = 7;
-/// A round that is merely wanted must leave this share of the planned time for cases that turn out unstable.
-const RESERVE: f64 = 0.5;
+/// A round that is merely wanted must leave this share of the planned time for cases that turn out unstable. Three more rounds of
+/// every case outside the README's rows take about this much.
+const RESERVE: f64 = 0.8;
 
 /// How much a case needs another round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
