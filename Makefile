@@ -35,10 +35,10 @@ FILTER ?=
 # The client families of `make test`: names with commas, or `all`. Without it, librdkafka and the newest Java client play, or
 # all families in CI and with a FILTER.
 FAMILIES ?=
-# With LONG=1, `make test` includes the tests in integration-tests/long-tests.tsv. So it does in CI, with FAMILIES=all and with a FILTER.
+# With LONG=1, `make test` includes the long tests (CONTRIBUTING.md). So it does in CI, with FAMILIES=all and with a FILTER.
 LONG ?=
 ifneq ($(filter verify,$(MAKECMDGOALS)),)
-LONG = 1
+override LONG = 1
 endif
 SELECTION = $(if $(FAMILIES),DOHLE_FAMILIES='$(FAMILIES)') $(if $(LONG),DOHLE_LONG_TESTS='$(LONG)')
 # Options of `make simulate` and `make simulate-quorum`: the number of seeds and the first of them, or the only one. For

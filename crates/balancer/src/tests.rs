@@ -140,7 +140,7 @@ fn can_be_drained(cluster: &Cluster, partition: &Partition) -> bool {
     )
 }
 
-/// The same clusters each time, because sizes can be so unlucky that no plan meets a limit. `PROPTEST_CASES` asks for more.
+/// The same clusters each time, because sizes can be so unlucky that no plan meets a limit. `PROPTEST_CASES` sets their number.
 fn fixed_cases() -> ProptestConfig {
     let rng_seed = proptest::test_runner::RngSeed::Fixed(1);
     ProptestConfig { rng_seed, failure_persistence: None, max_shrink_iters: 0, ..ProptestConfig::default() }

@@ -122,7 +122,8 @@ pub(crate) fn keeps_order(family: &Family) -> Result<bool> {
     Ok(!leaves_out.get(family.name()).is_some_and(|parts| parts.contains_key("order")))
 }
 
-/// `keeps_order`: whether the non-idempotent producer preserves order when it retries.
+/// Interrupts the brokers `kills` times under two producers and a group, and checks what these have written and read. `keeps_order` says
+/// whether the non-idempotent producer preserves the order when it retries.
 pub(crate) fn play(
     brokers: &mut dyn Brokers,
     family: &Family,

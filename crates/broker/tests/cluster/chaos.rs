@@ -19,8 +19,9 @@ use crate::shrinking::shrink;
 
 /// How much of a reason the file of a failed scenario contains.
 const REASON_LINES_MAX: usize = 20;
-/// The number of seeds in normal test runs.
-const QUICK_SEEDS: u64 = 10;
+/// The number of seeds in every run of the tests, and the number that the long tests add.
+const QUICK_SEEDS: u64 = 2;
+const FURTHER_SEEDS: u64 = 8;
 
 thread_local! {
     /// The first panic of the run on this thread. Others follow from it.
@@ -161,6 +162,11 @@ fn run_files(files: &[PathBuf]) {
 #[test]
 fn cluster_survives_random_faults() {
     run_seeds(0, QUICK_SEEDS, gentle_scenario);
+}
+
+#[test]
+fn cluster_survives_random_faults_with_further_seeds() {
+    run_seeds(QUICK_SEEDS, FURTHER_SEEDS, gentle_scenario);
 }
 
 /// The comment of each scenario says what it is for. Most have shown a fault.

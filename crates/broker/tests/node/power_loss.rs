@@ -90,12 +90,21 @@ async fn live_and_die(mut world: World) {
     world.note("stopped");
 }
 
-#[test]
-fn acknowledged_and_flushed_records_survive() {
-    for seed in 0..20 {
+fn survive(seeds: std::ops::Range<u64>) {
+    for seed in seeds {
         let trace = simulate(seed, live_and_die);
         assert!(trace.contains("stopped"), "seed {seed}:\n{trace}");
     }
+}
+
+#[test]
+fn acknowledged_and_flushed_records_survive() {
+    survive(0..4);
+}
+
+#[test]
+fn acknowledged_and_flushed_records_survive_with_further_seeds() {
+    survive(4..20);
 }
 
 #[test]
