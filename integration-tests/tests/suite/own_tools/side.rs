@@ -9,7 +9,7 @@ use dohle_integration_tests::process::{Finished, Running, said};
 use dohle_integration_tests::waiting::PATIENCE;
 
 use super::Step;
-use super::outcome::{Outcome, option_of, with_sorted_list, without_numbers};
+use super::outcome::{Outcome, is_logger_of_module, option_of, with_sorted_list, without_numbers};
 use crate::tool_cluster::{Server, ToolCluster, until};
 
 pub(super) struct Side {
@@ -126,6 +126,7 @@ impl Side {
         };
         // Records in the notation of Kafka's Java classes, which `kafka-storage format` shows first.
         let output = output.iter().filter(|line| !line.starts_with("Bootstrap metadata: "));
+        let output = output.filter(|line| !is_logger_of_module(line));
         // In a list, Kafka begins the line of the first one with a blank, whichever it is.
         let output = output.map(|line| {
             plain(&line.strip_prefix(' ').filter(|rest| rest.starts_with('\t')).unwrap_or(line).to_owned())
