@@ -12,7 +12,7 @@ use dohle_fuzzing::mutation::Mutator;
 use dohle_fuzzing::{TARGETS, Target};
 use dohle_integration_tests::checkout::package_folder;
 
-/// Takes about half a minute for all targets together.
+/// Takes about half a minute of a core for all targets together.
 const RUNS: usize = 60_000;
 const SEED: u64 = 1;
 /// The approximate maximum number of truncations per seed.
