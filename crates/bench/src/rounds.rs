@@ -16,9 +16,9 @@ const RESERVE: f64 = 0.8;
 pub(crate) enum Need {
     /// It has not had its minimum. No time limit takes these rounds away.
     Required,
-    /// Its figures are unstable, and it has had fewer than five rounds, or than seven if the README shows it.
+    /// Its figures are unstable, and it has had fewer than five rounds.
     Unstable,
-    /// It has had fewer rounds than its definition asks for.
+    /// It has had fewer rounds than its definition asks for, or it is an unstable line of the README with fewer than seven.
     Wanted,
     /// It has had enough.
     None,
@@ -64,12 +64,13 @@ pub(crate) fn need(case: &CaseResult, servers: &[&str]) -> Need {
     let is_unstable = spec.decisive_metrics().any(|metric| {
         servers.iter().filter_map(|server| case.figures(metric, server)).any(|figures| figures.is_unstable())
     });
-    let most = if HEADLINES.iter().any(|line| line.case == spec.name) { HEADLINE_ROUNDS_MAX } else { ENOUGH_ROUNDS };
+    let is_in_readme = HEADLINES.iter().any(|line| line.case == spec.name);
+    let wanted = if is_unstable && is_in_readme { HEADLINE_ROUNDS_MAX } else { spec.rounds };
     if done < required(spec) {
         Need::Required
-    } else if is_unstable && done < most {
+    } else if is_unstable && done < ENOUGH_ROUNDS {
         Need::Unstable
-    } else if done < spec.rounds {
+    } else if done < wanted {
         Need::Wanted
     } else {
         Need::None
@@ -101,13 +102,13 @@ mod tests {
     }
 
     #[test]
-    fn unstable_line_of_the_readme_gets_seven_rounds() {
+    fn unstable_line_of_the_readme_gets_seven_rounds_if_time_is_ample() {
         let needs = [5, 6, 7].map(|rounds| {
             let mut case = case(&[5.0, 9.0, 5.0, 9.0, 7.0, 5.0, 9.0][..rounds]);
             case.spec.name = HEADLINES[0].case.into();
             need(&case, &BOTH)
         });
-        assert_eq!(needs, [Need::Unstable, Need::Unstable, Need::None]);
+        assert_eq!(needs, [Need::Wanted, Need::Wanted, Need::None]);
     }
 
     #[test]

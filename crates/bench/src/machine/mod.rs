@@ -2,6 +2,7 @@
 
 pub(crate) mod disk;
 pub(crate) mod facts;
+pub(crate) mod folders;
 pub(crate) mod idle;
 pub(crate) mod memory;
 pub(crate) mod network;

@@ -6,8 +6,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -24,6 +23,7 @@ use crate::interrupt::wait_for;
 use crate::load::drive::{Closed, Ending, Plan};
 use crate::load::exchange::{AtEnd, Consume, Produce};
 use crate::load::meter::Window;
+use crate::machine::folders::copy;
 use crate::server::Running;
 
 const RESTART: &str = "restart_ms";
@@ -148,16 +148,6 @@ impl Case for Recovery {
 /// The folder that keeps the files of the killed server.
 fn killed_folder(context: &Context<'_>) -> PathBuf {
     context.work.join("killed")
-}
-
-/// Copies a folder through the page cache. The copy is then in memory and not yet on the disk, like the records of a server that was
-/// just killed. Kafka's indexes keep their holes.
-fn copy(from: &Path, to: &Path) -> Result<()> {
-    let mut cp = Command::new("cp");
-    cp.args(["--archive", "--no-target-directory", "--reflink=never"]).arg(from).arg(to);
-    let output = cp.output().context("start cp")?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    Ok(())
 }
 
 /// Produces about `bytes` to all partitions, but at least one batch to each. Returns the number of acknowledged

@@ -29,9 +29,9 @@ struct Queue {
     workers: usize,
 }
 
-/// The cases.
+/// The cases. The one with many workers comes first and warms Kafka for the other, each of whose passes waits 5 s for a heartbeat.
 pub(super) fn cases() -> Vec<Box<dyn Case>> {
-    vec![Box::new(Queue { name: "share-1", workers: 1 }), Box::new(Queue { name: "share-100", workers: 100 })]
+    vec![Box::new(Queue { name: "share-100", workers: 100 }), Box::new(Queue { name: "share-1", workers: 1 })]
 }
 
 fn batches(context: &Context<'_>) -> u64 {
@@ -79,7 +79,7 @@ impl Case for Queue {
             self.workers,
             if self.workers > 1 { "s" } else { "" }
         );
-        let (seconds, warming_seconds) = if self.workers == 1 { (6.0, 35.0) } else { (4.0, 25.0) };
+        let (seconds, warming_seconds) = if self.workers == 1 { (6.0, 25.0) } else { (4.0, 35.0) };
         Spec { goals, floor: false, seconds, warming_seconds, ..Spec::new(31, self.name, about, metrics) }
     }
 

@@ -4,11 +4,14 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf, absolute};
 use std::process::{Command, Stdio};
+use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, Result, ensure};
 use dohle_nodes::{Builder, Program, Roles};
+use tempfile::TempDir;
 
 use super::{COMMON_SETTINGS, Launcher, Role, Running, common_settings};
+use crate::machine::folders::copy;
 
 /// The release to compare with, unless a distribution is given.
 const VERSION: &str = "4.3.1";
@@ -31,6 +34,8 @@ const STOCK_JVM: [&str; 8] = [
 pub(crate) struct Kafka {
     jars: PathBuf,
     version: String,
+    /// The data of a single node as the storage tool left it, which takes seconds. It contains neither paths nor addresses.
+    formatted: Arc<OnceLock<TempDir>>,
 }
 
 impl Kafka {
@@ -45,7 +50,7 @@ impl Kafka {
             Some(home) => home.join("libs"),
             None => fetched_jars()?,
         };
-        Ok(Self { version: version_in(&jars)?, jars: absolute(jars)? })
+        Ok(Self { version: version_in(&jars)?, jars: absolute(jars)?, formatted: Arc::default() })
     }
 
     /// A command that starts Java with Kafka's jars.
@@ -75,7 +80,14 @@ impl Launcher for Kafka {
     }
 
     fn format(&self, folder: &Path, address: SocketAddr) -> Result<()> {
-        self.single(folder, address)?.format().map(drop)
+        if let Some(formatted) = self.formatted.get() {
+            return copy(formatted.path(), &self.data(folder));
+        }
+        self.single(folder, address)?.format()?;
+        let formatted = TempDir::with_prefix("dohle-bench-").context("create a temporary folder")?;
+        copy(&self.data(folder), formatted.path())?;
+        self.formatted.get_or_init(|| formatted);
+        Ok(())
     }
 
     fn start(&self, folder: &Path, address: SocketAddr) -> Result<Running> {
