@@ -68,7 +68,7 @@ pub(crate) struct RunOptions {
     /// Time limit for the full form in minutes. If the run would exceed it, stable rows lose their third round, and the
     /// README's their sixth and seventh. Next, unstable ones get fewer than five rounds and less warming, which the results
     /// then say. Rows with real clients, start and failover always get five rounds and the others two, even beyond the limit.
-    #[arg(long, value_name = "MINUTES", default_value_t = 60)]
+    #[arg(long, value_name = "MINUTES", default_value_t = 59)]
     pub(crate) minutes: u64,
     /// Shortens and shrinks all measurements by this factor. A factor below 1 checks that everything works, but its
     /// figures mean little.

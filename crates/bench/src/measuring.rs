@@ -15,7 +15,7 @@ use crate::session::{Conditions, Slot, mixed_load_seconds};
 use crate::steadiness::{WarmUp, count_first_round_as_warming, passes_min, still_warming};
 
 const FAILURES_MAX: usize = 2;
-/// Approximate time to format Kafka's folder and to start it.
+/// Approximate time to start Kafka on a new folder.
 const START_SECONDS: f64 = 12.0;
 /// Warming is given up after this many times its usual duration, so that a run always ends.
 const WARMING_PATIENCE: f64 = 4.0;
@@ -23,8 +23,6 @@ const WARMING_PATIENCE: f64 = 4.0;
 const PATIENCE_SECONDS_MIN: f64 = 120.0;
 /// The most rounds of a case that are repeated because the cost was still falling.
 const REPEATED_ROUNDS_MAX: usize = 10;
-/// The plan ends this long before the time limit, because the last steps may take longer than estimated.
-const MARGIN_SECONDS: f64 = 30.0;
 
 /// The servers of a run, and its time.
 pub(crate) struct Measuring<'a> {
@@ -175,7 +173,7 @@ impl<'a> Measuring<'a> {
     }
 
     fn time_left(&self) -> TimeLeft {
-        let until_limit = self.time_max.as_secs_f64() - MARGIN_SECONDS - self.progress.elapsed().as_secs_f64();
+        let until_limit = self.time_max.as_secs_f64() - self.progress.elapsed().as_secs_f64();
         TimeLeft { until_limit, planned: self.progress.left().as_secs_f64() }
     }
 

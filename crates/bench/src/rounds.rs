@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn unstable_line_of_the_readme_gets_seven_rounds_if_time_is_ample() {
+    fn unstable_line_of_the_readme_wants_seven_rounds() {
         let needs = [5, 6, 7].map(|rounds| {
             let mut case = case(&[5.0, 9.0, 5.0, 9.0, 7.0, 5.0, 9.0][..rounds]);
             case.spec.name = HEADLINES[0].case.into();

@@ -4,7 +4,6 @@ use super::figures::{self, number};
 use crate::results::{CaseResult, Results};
 use crate::rounds::{Need, need};
 use crate::server::Role;
-use crate::statistics::ENOUGH_ROUNDS;
 use crate::verdict::{Judged, Verdict};
 
 /// A line for each case and other broker that is ahead in some metric, whether that has a goal or not. Unstable figures
@@ -82,7 +81,7 @@ pub(super) fn doubts(results: &Results) -> Vec<String> {
         }
         let measured =
             results.servers.iter().map(|server| server.name.as_str()).filter(|name| case.rounds_of(name) > 0);
-        if need(case, &measured.collect::<Vec<_>>()) == Need::Unstable && case.rounds.len() < ENOUGH_ROUNDS {
+        if need(case, &measured.collect::<Vec<_>>()) == Need::Unstable {
             let name = &case.spec.name;
             lines.push(format!(
                 "{}: it is unstable and had fewer than five rounds. `--rows {name}` repeats it.",

@@ -4,11 +4,9 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf, absolute};
 use std::process::{Command, Stdio};
-use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, Result, ensure};
 use dohle_nodes::{Builder, Program, Roles};
-use tempfile::TempDir;
 
 use super::{COMMON_SETTINGS, Launcher, Role, Running, common_settings};
 use crate::machine::folders::copy;
@@ -34,8 +32,6 @@ const STOCK_JVM: [&str; 8] = [
 pub(crate) struct Kafka {
     jars: PathBuf,
     version: String,
-    /// The data of a single node as the storage tool left it, which takes seconds. It contains neither paths nor addresses.
-    formatted: Arc<OnceLock<TempDir>>,
 }
 
 impl Kafka {
@@ -50,7 +46,7 @@ impl Kafka {
             Some(home) => home.join("libs"),
             None => fetched_jars()?,
         };
-        Ok(Self { version: version_in(&jars)?, jars: absolute(jars)?, formatted: Arc::default() })
+        Ok(Self { version: version_in(&jars)?, jars: absolute(jars)? })
     }
 
     /// A command that starts Java with Kafka's jars.
@@ -80,14 +76,13 @@ impl Launcher for Kafka {
     }
 
     fn format(&self, folder: &Path, address: SocketAddr) -> Result<()> {
-        if let Some(formatted) = self.formatted.get() {
-            return copy(formatted.path(), &self.data(folder));
+        // The storage tool takes seconds, and writes neither paths nor addresses. So neighboring folders get copies of one result.
+        let formatted = folder.with_file_name("formatted");
+        if !formatted.exists() {
+            self.single(folder, address)?.format()?;
+            std::fs::rename(self.data(folder), &formatted)?;
         }
-        self.single(folder, address)?.format()?;
-        let formatted = TempDir::with_prefix("dohle-bench-").context("create a temporary folder")?;
-        copy(&self.data(folder), formatted.path())?;
-        self.formatted.get_or_init(|| formatted);
-        Ok(())
+        copy(&formatted, &self.data(folder))
     }
 
     fn start(&self, folder: &Path, address: SocketAddr) -> Result<Running> {
