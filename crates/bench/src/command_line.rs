@@ -65,9 +65,10 @@ pub(crate) struct RunOptions {
     /// Exact number of rounds, instead of as many as each row needs.
     #[arg(long, value_name = "COUNT")]
     pub(crate) rounds: Option<NonZeroUsize>,
-    /// Time limit for the full form in minutes. If the run would exceed it, stable rows lose their third round, and the
-    /// README's their sixth and seventh. Next, unstable ones get fewer than five rounds and less warming, which the results
-    /// then say. Rows with real clients, start and failover always get five rounds and the others two, even beyond the limit.
+    /// Time limit for the full form in minutes. Unless time is ample, stable rows lose their third round, and the
+    /// README's their sixth and seventh. If the run would still exceed the limit, unstable ones get fewer than five rounds
+    /// and less warming, which the results then say. Rows with real clients, start and failover always get five rounds
+    /// and the others two, even beyond the limit.
     #[arg(long, value_name = "MINUTES", default_value_t = 59)]
     pub(crate) minutes: u64,
     /// Shortens and shrinks all measurements by this factor. A factor below 1 checks that everything works, but its
