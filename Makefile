@@ -7,7 +7,7 @@ export CARGO_TARGET_DIR ?= $(XDG_CACHE_HOME)/dohle/target
 # The compiler flags are in .cargo/config.toml. Flags in the environment would replace them and rebuild RocksDB.
 unexport RUSTFLAGS
 
-# RocksDB is compiled once for all profiles (scripts/rocksdb), unless the environment names a library.
+# scripts/rocksdb compiles RocksDB, once for the packages and once for everything else, unless the environment names a library.
 ifeq ($(shell uname -s)$(ROCKSDB_LIB_DIR),Linux)
 ROCKSDB := $(CARGO_TARGET_DIR)/rocksdb
 export ROCKSDB_LIB_DIR := $(ROCKSDB)
@@ -20,8 +20,13 @@ ifeq ($(shell { b2sum && find . -maxdepth 0 -printf ''; } </dev/null >/dev/null 
 export RUSTC_WRAPPER ?= $(CURDIR)/scripts/compiler-cache
 endif
 
-# The broker that `make run` starts and that tests use.
+# The broker that `make run` starts and that tests use, and the options of cargo for it.
 DOHLE := $(CARGO_TARGET_DIR)/release/dohle
+QUICK := --release --config .cargo/quick.toml
+# Cargo enables the features of dependencies that the selected packages ask for, so all builds of these two programs select both.
+BUILD := cargo build $(QUICK) --locked --package dohle --package dohle-bench
+# Together with their dependencies, these are nearly all crates of the broker that can be compiled without RocksDB.
+LIBRARIES := --lib $(addprefix --package dohle-,broker certificates console storage tools)
 # The broker of the packages, which takes longer to build because it is optimised across crates.
 DIST := $(CARGO_TARGET_DIR)/dist/dohle
 # Options of cargo for tests and the programs that come with them.
@@ -59,27 +64,33 @@ TURN ?= $(shell git rev-list --count HEAD)
 MINUTES ?= 10
 
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-clients build quick run cluster compile-release compile-tests test test-checked simulate simulate-quorum lint verify fix conformance conformance-slice ledger \
+# Both `setup` and `quick` may compile RocksDB.
+.NOTPARALLEL:
+.PHONY: help prerequisites setup setup-clients build quick run cluster compile-release compile-tests test test-checked simulate simulate-quorum lint verify fix conformance conformance-slice ledger \
 	differential failover upgrade chart kubernetes endurance bench bench-quick bench-report figures console-figures package
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-setup: ## Check what a build requires, install missing packages if possible, and compile RocksDB
+prerequisites:
 	@scripts/setup
-	$(if $(ROCKSDB),@scripts/rocksdb "$(ROCKSDB)")
 ifneq ($(filter %/scripts/compiler-cache,$(RUSTC_WRAPPER)),)
 	@scripts/compiler-cache --distrust "$(CARGO_TARGET_DIR)" dohle $(notdir $(wildcard stand-ins/*))
 endif
 
+setup: prerequisites ## Check what a build requires, install missing packages if possible, and compile RocksDB
+	$(if $(ROCKSDB),@scripts/rocksdb "$(ROCKSDB)" g)
+
 setup-clients: setup
 	@scripts/setup clients
 
-build: setup ## Build the broker as packages contain it, with link-time optimisation
-	scripts/build
+build: prerequisites ## Build the broker as packages contain it, with link-time optimisation
+	$(if $(ROCKSDB),@scripts/rocksdb "$(ROCKSDB)-dist" 1)
+	$(if $(ROCKSDB),ROCKSDB_LIB_DIR="$(ROCKSDB)-dist") scripts/build
 
-quick: setup ## Build the broker of `make run` without starting it
-	cargo build --release --locked --bin dohle
+quick: prerequisites ## Build the broker of `make run` without starting it
+	$(if $(ROCKSDB),@scripts/rocksdb "$(ROCKSDB)" g $(BUILD) $(LIBRARIES))
+	$(BUILD) --bin dohle
 
 run: quick ## Start a broker on localhost:9092 with its data in ./data
 	exec "$(DOHLE)" server $(ARGS)
@@ -92,7 +103,7 @@ cluster: quick ## Start three brokers on localhost:9092, 9192 and 9292, with the
 
 # The last crates of the broker leave a core idle, which compiles the benchmark.
 compile-release: setup
-	cargo build --release --locked --bin dohle --bin dohle-bench
+	$(BUILD) --bin dohle --bin dohle-bench
 
 compile-tests: setup-clients
 	scripts/test --no-run
@@ -119,9 +130,9 @@ equal-meaning: setup ## Administer Kafka 3.9, 4.3 and 4.4 at random, and compare
 
 lint: setup-clients ## Check formatting, lints, types and documentation
 	cargo fmt --all --check
-	cargo clippy --release --locked --workspace --all-targets -- --deny warnings
+	cargo clippy $(QUICK) --locked --workspace --all-targets -- --deny warnings
 	RUSTDOC="$(CURDIR)/scripts/rustdoc" RUSTDOCFLAGS="--deny warnings" \
-		cargo doc --release --locked --workspace --no-deps --document-private-items
+		cargo doc $(QUICK) --locked --workspace --no-deps --document-private-items
 	@scripts/setup linters
 	scripts/lint
 
@@ -129,7 +140,7 @@ verify: lint test ## Run lint, and test with the long tests, which every change 
 
 fix: setup-clients ## Format the code, and apply automatic fixes of the linter
 	cargo fmt --all
-	cargo clippy --release --workspace --all-targets --fix --allow-dirty --allow-staged
+	cargo clippy $(QUICK) --workspace --all-targets --fix --allow-dirty --allow-staged
 
 conformance: $(if $(DOHLE_BIN)$(filter kafka,$(PEER)),,quick) ## Run Kafka's own tests (filters: MODULE, CLASS, METHOD; PEER=kafka tests an Apache Kafka)
 	DOHLE_BIN=$${DOHLE_BIN:-$(DOHLE)} scripts/conformance run $(if $(PEER),--peer $(PEER)) $(if $(MODULE),--module $(MODULE)) \
@@ -168,7 +179,7 @@ kubernetes: quick ## Install, roll, grow and shrink the Helm chart's cluster und
 	scripts/kubernetes cluster $(CARGO_TARGET_DIR)/kubernetes/container/root $(ARGS)
 
 endurance: quick ## Commit 100 million offsets and compact 10 million keys; continues an interrupted run (ARGS="--keys ...")
-	cargo build --release --locked --bin dohle-bench
+	$(BUILD) --bin dohle-bench
 	$(BENCH) endurance --dohle $(DOHLE) --data $(CARGO_TARGET_DIR)/endurance $(ARGS)
 
 bench: setup-clients build ## Benchmark Dohle, Apache Kafka and the floor (ARGS="--part clients" or "--rows 1-7 --without-kafka", see --help)
@@ -176,7 +187,7 @@ bench: setup-clients build ## Benchmark Dohle, Apache Kafka and the floor (ARGS=
 	$(BENCH) run --dohle $(DIST) --out $(BENCH_OUT) $(ARGS)
 
 bench-quick: quick ## Check the ratios to the floor with six rows, in two minutes
-	cargo build --release --locked --bin dohle-bench
+	$(BUILD) --bin dohle-bench
 	$(BENCH) run --dohle $(DOHLE) --out $(BENCH_OUT)-quick --quick $(ARGS)
 
 bench-report: ## Generate docs/benchmarks.md, its charts and the table of the README from the last `make bench` (ARGS="--add FILE" adds rows of another run)
