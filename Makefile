@@ -7,10 +7,10 @@ export CARGO_TARGET_DIR ?= $(XDG_CACHE_HOME)/dohle/target
 # The compiler flags are in .cargo/config.toml. Flags in the environment would replace them and rebuild RocksDB.
 unexport RUSTFLAGS
 
-# scripts/rocksdb compiles RocksDB, once for the packages and once for everything else, unless the environment names a library.
-ifeq ($(shell uname -s)$(ROCKSDB_LIB_DIR),Linux)
+# scripts/rocksdb compiles RocksDB, once for the packages and once for everything else, unless the environment names another library.
+ifeq ($(shell uname -s)$(subst $(CARGO_TARGET_DIR)/rocksdb,,$(ROCKSDB_LIB_DIR:%-quick=%)),Linux)
 ROCKSDB := $(CARGO_TARGET_DIR)/rocksdb
-export ROCKSDB_LIB_DIR := $(ROCKSDB)
+export ROCKSDB_LIB_DIR := $(ROCKSDB)-quick
 export ROCKSDB_STATIC := 1
 endif
 
@@ -79,17 +79,17 @@ ifneq ($(filter %/scripts/compiler-cache,$(RUSTC_WRAPPER)),)
 endif
 
 setup: prerequisites ## Check what a build requires, install missing packages if possible, and compile RocksDB
-	$(if $(ROCKSDB),@scripts/rocksdb "$(ROCKSDB)" g)
+	$(if $(ROCKSDB),@scripts/rocksdb "$(ROCKSDB)-quick" g)
 
 setup-clients: setup
 	@scripts/setup clients
 
 build: prerequisites ## Build the broker as packages contain it, with link-time optimisation
-	$(if $(ROCKSDB),@scripts/rocksdb "$(ROCKSDB)-dist" 1)
-	$(if $(ROCKSDB),ROCKSDB_LIB_DIR="$(ROCKSDB)-dist") scripts/build
+	$(if $(ROCKSDB),@scripts/rocksdb "$(ROCKSDB)" 1)
+	$(if $(ROCKSDB),ROCKSDB_LIB_DIR="$(ROCKSDB)") scripts/build
 
 quick: prerequisites ## Build the broker of `make run` without starting it
-	$(if $(ROCKSDB),@scripts/rocksdb "$(ROCKSDB)" g $(BUILD) $(LIBRARIES))
+	$(if $(ROCKSDB),@scripts/rocksdb "$(ROCKSDB)-quick" g $(BUILD) $(LIBRARIES))
 	$(BUILD) --bin dohle
 
 run: quick ## Start a broker on localhost:9092 with its data in ./data
@@ -182,7 +182,9 @@ endurance: quick ## Commit 100 million offsets and compact 10 million keys; cont
 	$(BUILD) --bin dohle-bench
 	$(BENCH) endurance --dohle $(DOHLE) --data $(CARGO_TARGET_DIR)/endurance $(ARGS)
 
-bench: setup-clients build ## Benchmark Dohle, Apache Kafka and the floor (ARGS="--part clients" or "--rows 1-7 --without-kafka", see --help)
+# The load generator and the floor are fully optimised here, like the broker.
+bench: build ## Benchmark Dohle, Apache Kafka and the floor (ARGS="--part clients" or "--rows 1-7 --without-kafka", see --help)
+	@scripts/setup clients
 	cargo build --release --locked --bin dohle-bench --bin dohle-bench-librdkafka --features dohle-bench/librdkafka
 	$(BENCH) run --dohle $(DIST) --out $(BENCH_OUT) $(ARGS)
 
