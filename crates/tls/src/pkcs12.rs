@@ -18,7 +18,9 @@ fn open(bytes: &[u8], password: Option<&str>, key_password: Option<&str>) -> Res
     read(bytes, password.unwrap_or_default(), key_password).map_err(|error| match error {
         Error::MacError(_) if password.is_none() => Pkcs12Error::NoPassword.into(),
         Error::MacError(_) => StoreError::WrongPassword,
-        Error::Pkcs5Error(_) | Error::UnpadError => Pkcs12Error::Decryption(error.into()).into(),
+        Error::Pkcs5Error(_) | Error::UnpadError | Error::InvalidPrivateKey => {
+            Pkcs12Error::Decryption(error.into()).into()
+        }
         Error::UnsupportedEncryptionScheme | Error::UnsupportedMacAlgorithm => Pkcs12Error::UnsupportedAlgorithm.into(),
         error => Pkcs12Error::Malformed(error.into()).into(),
     })
@@ -29,8 +31,9 @@ fn open(bytes: &[u8], password: Option<&str>, key_password: Option<&str>) -> Res
 fn read(bytes: &[u8], password: &str, key_password: Option<&str>) -> Result<Pkcs12Archive, Error> {
     let store = ber::to_der(bytes, Data::Kept).ok_or(Error::InvalidData)?;
     match Pkcs12Archive::from_pkcs12(&store, password) {
-        // Only these two things can cause such an error before the MAC has been verified.
-        Err(Error::DerError(_) | Error::Pkcs5Error(_) | Error::UnpadError)
+        // Only these two things can cause such an error before the MAC has been verified. For one key in 256, a wrong password
+        // gives a valid padding, and so an invalid key.
+        Err(Error::DerError(_) | Error::Pkcs5Error(_) | Error::UnpadError | Error::InvalidPrivateKey)
             if Pfx::from_der(&store).is_ok() && BmpString::from_utf8(password).is_ok() => {}
         result => return result,
     }

@@ -32,6 +32,14 @@ impl Content {
         Pfx::from_der(&store.writer(password).encryption_iterations(2).mac_iterations(2).write().unwrap()).unwrap()
     }
 
+    /// The store has the password `of-store`, and its key `of-key`. Each call uses another salt.
+    fn store_with_two_passwords(&self) -> Vec<u8> {
+        let store = self.store("of-store");
+        let certificates = parts(&store).into_iter().filter(|part| part.content_type != DATA);
+        let keys = parts(&self.store("of-key")).into_iter().filter(|part| part.content_type == DATA);
+        refilled(store, &certificates.chain(keys).collect::<Vec<_>>().to_der().unwrap(), "of-store")
+    }
+
     fn is_in(&self, store: &[u8], password: &str, key_password: Option<&str>) -> Result<bool, String> {
         let entry =
             crate::pkcs12::keys(store, Some(password), key_password).map_err(|error| error.to_string())?.remove(0);
@@ -99,11 +107,21 @@ fn a_store_in_ber_is_read_and_its_mac_still_counts() {
 #[test]
 fn a_key_may_have_a_password_of_its_own() {
     let content = Content::new();
-    let store = content.store("of-store");
-    let certificates = parts(&store).into_iter().filter(|part| part.content_type != DATA);
-    let keys = parts(&content.store("of-key")).into_iter().filter(|part| part.content_type == DATA);
-    let bytes = refilled(store, &certificates.chain(keys).collect::<Vec<_>>().to_der().unwrap(), "of-store");
+    let bytes = content.store_with_two_passwords();
     assert_eq!(content.is_in(&bytes, "of-store", Some("of-key")), Ok(true));
     assert!(content.is_in(&bytes, "of-store", None).is_err());
     assert!(content.is_in(&bytes, "wrong", Some("of-key")).is_err());
+}
+
+#[test]
+fn a_key_is_read_if_the_password_of_the_store_happens_to_give_it_a_valid_padding() {
+    let content = Content::new();
+    let is_such = |bytes: &Vec<u8>| {
+        let read = p12_keystore::Pkcs12Archive::from_pkcs12(bytes, "of-store");
+        matches!(read, Err(p12_keystore::error::Error::InvalidPrivateKey))
+    };
+    let bytes = (0..10_000).map(|_| content.store_with_two_passwords()).find(is_such).unwrap();
+    assert_eq!(content.is_in(&bytes, "of-store", Some("of-key")), Ok(true));
+    let error = content.is_in(&bytes, "of-store", None).unwrap_err();
+    assert!(error.contains("the password of the store or of its key may be wrong"), "{error}");
 }
