@@ -233,6 +233,16 @@ mod tests {
     }
 
     #[test]
+    fn headline_case_with_too_few_rounds_is_a_gap_although_it_is_stable() {
+        let is_gap = |rounds, headline| {
+            let mut results = results(&vec![(1.0, 1.0, 9.0); rounds]);
+            results.cases[0].spec.headline = headline;
+            details(&results, &[]).contains("- Row 1, case: it had fewer than the five rounds that its verdicts need.")
+        };
+        assert_eq!([is_gap(3, true), is_gap(5, true), is_gap(1, false)], [true, false, false]);
+    }
+
+    #[test]
     fn figure_that_was_measured_once_has_no_spread_and_no_ratio() {
         let mut results = results(&[(1.0, 1.0, 9.0); 5]);
         let case = &mut results.cases[0];

@@ -69,8 +69,8 @@ pub(super) fn missed(results: &Results) -> Vec<String> {
     lines
 }
 
-/// A line for each failure, each broker that did not become steady, each unstable case with too few rounds, and each case that was
-/// not measured.
+/// A line for each failure, each broker that did not become steady, each case with too few rounds for a verdict, and each case
+/// that was not measured.
 pub(super) fn doubts(results: &Results) -> Vec<String> {
     let mut lines = Vec::new();
     for case in &results.cases {
@@ -81,13 +81,12 @@ pub(super) fn doubts(results: &Results) -> Vec<String> {
         }
         let measured =
             results.servers.iter().map(|server| server.name.as_str()).filter(|name| case.rounds_of(name) > 0);
-        if need(case, &measured.collect::<Vec<_>>()) == Need::Unstable {
-            let name = &case.spec.name;
-            lines.push(format!(
-                "{}: it is unstable and had fewer than five rounds. `--rows {name}` repeats it.",
-                title(case)
-            ));
-        }
+        let gap = match need(case, &measured.collect::<Vec<_>>()) {
+            Need::Unstable => "it is unstable and had fewer than five rounds",
+            Need::Required if case.spec.headline => "it had fewer than the five rounds that its verdicts need",
+            Need::Required | Need::Wanted | Need::None => continue,
+        };
+        lines.push(format!("{}: {gap}. `--rows {}` repeats it.", title(case), case.spec.name));
     }
     lines.extend(results.left_out.iter().map(|left_out| format!("Row {}: {}.", left_out.row, left_out.reason)));
     lines
