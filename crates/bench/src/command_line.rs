@@ -42,7 +42,7 @@ pub(crate) struct RunOptions {
     #[arg(long, value_name = "FILE")]
     pub(crate) dohle: PathBuf,
     /// Run the short form: six rows with three rounds each, for Dohle and the floor server only. Fails if a ratio to
-    /// the floor exceeds its limit twice.
+    /// the floor exceeds its limit eight times in a row.
     #[arg(long)]
     pub(crate) quick: bool,
     /// Skip Apache Kafka and show its recorded ratios to the floor instead.

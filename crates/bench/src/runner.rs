@@ -28,6 +28,9 @@ use crate::session::{Conditions, Slot};
 use crate::{guard, interrupt, report};
 
 const QUICK_ROUNDS: usize = 3;
+/// How often the short form measures a case again while it exceeds its limit. If the host of a virtual machine takes a third of the
+/// processor time away, most measurements of row 1 exceed it.
+const QUICK_REPETITIONS_MAX: usize = 7;
 /// This is long enough for a broker to delete the topic of the previous measurement.
 const IDLE_WAIT: Duration = Duration::from_secs(2);
 const QUICK_IDLE_WAIT: Duration = Duration::from_secs(1);
@@ -103,13 +106,18 @@ pub(crate) fn run(options: &RunOptions) -> Result<ExitCode> {
         measuring.progress().note(warning);
     }
     measure(&mut measuring, &cases, &mut results, &saved)?;
-    if options.quick {
-        // If a change is why a case exceeds its limit, it does so again. Interference from other load on the machine is
-        // usually gone by then.
+    let repetitions = if options.quick { QUICK_REPETITIONS_MAX } else { 0 };
+    for _ in 0..repetitions {
+        // A change that puts a case well above its limit does so every time, while interference from other load comes and goes.
+        // A case in which a server has failed is not repeated, because that would erase the failure.
         cases.retain(|case| {
-            let found = results.case(&case.spec().name).and_then(|case| guard::crossed_by(&results, case));
+            let measured = results.case(&case.spec().name).filter(|case| case.failures.is_empty());
+            let found = measured.and_then(|case| guard::crossed_by(&results, case));
             found.inspect(|what| measuring.progress().note(&format!("measuring again: {what}"))).is_some()
         });
+        if cases.is_empty() {
+            break;
+        }
         measure(&mut measuring, &cases, &mut results, &saved)?;
     }
     let progress = measuring.finish();
