@@ -9,8 +9,13 @@ pub(crate) fn crossed(results: &Results) -> Vec<String> {
     results.cases.iter().filter_map(|case| crossed_by(results, case)).collect()
 }
 
+/// Returns why a case should be measured again. A case in which a server has failed is not, because that would erase the failure.
+pub(crate) fn reason_to_repeat(results: &Results, case: &CaseResult) -> Option<String> {
+    crossed_by(results, case).filter(|_| case.failures.is_empty())
+}
+
 /// Returns the message for a single case, if there is one.
-pub(crate) fn crossed_by(results: &Results, case: &CaseResult) -> Option<String> {
+fn crossed_by(results: &Results, case: &CaseResult) -> Option<String> {
     let guard = case.spec.guard.as_ref()?;
     let metric = case.spec.metric(&guard.metric)?;
     let name = &case.spec.name;
@@ -42,5 +47,17 @@ mod tests {
         assert_eq!(crossed(&results), ["case: CPU is 2.50 times that of the floor, the limit is 2.4"]);
         results.cases[0].rounds.clear();
         assert_eq!(crossed(&results), ["case: CPU was not measured"]);
+    }
+
+    #[test]
+    fn a_case_above_its_limit_is_repeated_unless_a_server_has_failed() {
+        let mut results = results(&[(1.0, 2.6, 9.0)]);
+        results.cases[0].spec.guard = Some(Guard { metric: "cpu".into(), ratio_max: 3.0 });
+        assert_eq!(reason_to_repeat(&results, &results.cases[0]), None);
+        results.cases[0].spec.guard = Some(Guard { metric: "cpu".into(), ratio_max: 2.0 });
+        assert!(reason_to_repeat(&results, &results.cases[0]).is_some());
+        results.cases[0].failures.insert("dohle".into(), "the server has exited".into());
+        assert_eq!(reason_to_repeat(&results, &results.cases[0]), None);
+        assert_eq!(crossed(&results).len(), 1);
     }
 }

@@ -109,10 +109,8 @@ pub(crate) fn run(options: &RunOptions) -> Result<ExitCode> {
     let repetitions = if options.quick { QUICK_REPETITIONS_MAX } else { 0 };
     for _ in 0..repetitions {
         // A change that puts a case well above its limit does so every time, while interference from other load comes and goes.
-        // A case in which a server has failed is not repeated, because that would erase the failure.
         cases.retain(|case| {
-            let measured = results.case(&case.spec().name).filter(|case| case.failures.is_empty());
-            let found = measured.and_then(|case| guard::crossed_by(&results, case));
+            let found = results.case(&case.spec().name).and_then(|case| guard::reason_to_repeat(&results, case));
             found.inspect(|what| measuring.progress().note(&format!("measuring again: {what}"))).is_some()
         });
         if cases.is_empty() {
