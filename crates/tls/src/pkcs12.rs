@@ -40,9 +40,15 @@ fn read(bytes: &[u8], password: &str, key_password: Option<&str>) -> Result<Pkcs
     let store = Pfx::from_der(&ber::to_der(&store, Data::Rewritten).ok_or(Error::InvalidData)?)?;
     let mut archive = Pkcs12Archive::default();
     for part in Vec::<ContentInfo>::from_der(store.auth_safe.content.value())? {
+        let is_encrypted = part.content_type != ber::DATA;
         let part = store_of(part)?;
         let part = Pkcs12Archive::from_pkcs12(&part, password)
-            .or_else(|error| Pkcs12Archive::from_pkcs12(&part, key_password.ok_or(error)?))?;
+            .or_else(|error| Pkcs12Archive::from_pkcs12(&part, key_password.ok_or(error)?))
+            .map_err(|error| match error {
+                // A wrong password that happens to give a valid padding gives malformed content.
+                Error::DerError(cause) if is_encrypted => Error::Pkcs5Error(cause.to_string()),
+                error => error,
+            })?;
         archive.keys.extend(part.keys);
         archive.certs.extend(part.certs);
     }

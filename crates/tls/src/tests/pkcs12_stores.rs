@@ -125,3 +125,17 @@ fn a_key_is_read_if_the_password_of_the_store_happens_to_give_it_a_valid_padding
     let error = content.is_in(&bytes, "of-store", None).unwrap_err();
     assert!(error.contains("the password of the store or of its key may be wrong"), "{error}");
 }
+
+#[test]
+fn a_wrong_password_is_named_if_it_happens_to_give_the_certificates_a_valid_padding() {
+    let content = Content::new();
+    let without_mac = || Pfx { mac_data: None, ..content.store("secret") }.to_der().unwrap();
+    let is_such = |bytes: &Vec<u8>| {
+        let read = p12_keystore::Pkcs12Archive::from_pkcs12(bytes, "wrong");
+        matches!(read, Err(p12_keystore::error::Error::DerError(_)))
+    };
+    let bytes = (0..10_000).map(|_| without_mac()).find(is_such).unwrap();
+    assert_eq!(content.is_in(&bytes, "secret", None), Ok(true));
+    let error = content.is_in(&bytes, "wrong", None).unwrap_err();
+    assert!(error.contains("the password of the store or of its key may be wrong"), "{error}");
+}
