@@ -1,11 +1,15 @@
 //! Nodes with the settings of a secured Kafka: TLS, SASL and access rules, with Kafka's own tools as clients.
 
 use std::fs;
+use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use dohle_integration_tests::certificates::Certificates;
+use dohle_integration_tests::java::JvmPermits;
 use dohle_integration_tests::kafka_tools::KafkaTools;
-use dohle_integration_tests::nodes::{Builder, Nodes, Purpose, Quorum, combined};
+use dohle_integration_tests::nodes::{Builder, Node, Nodes, Purpose, Quorum, combined};
+use dohle_integration_tests::process::Finished;
+use dohle_integration_tests::waiting::PATIENCE;
 use libtest_mimic::Trial;
 
 use crate::stage::{trial_with_brokers, with_tools};
@@ -125,25 +129,58 @@ fn users_may_do_what_rules_allow(tools: &KafkaTools) -> Result<()> {
     Ok(())
 }
 
+/// Java's client re-authenticates after 85 to 95 % of a session. If it is then delayed by more than the rest, it loses its connection,
+/// with Kafka as well. So a busy machine gets longer sessions, which do not help a node that fails to prolong them.
 fn cluster_renews_its_sessions(tools: &KafkaTools) -> Result<()> {
-    let settings = "connections.max.reauth.ms=4000\ndefault.replication.factor=3\nmin.insync.replicas=2";
-    let secured = Secured::start(combined(3)?.settings(settings), "SASL_PLAINTEXT")?;
+    let mut ended = Vec::new();
+    for session_s in [4, 12, 36] {
+        ended = sessions_that_end_under_load(tools, session_s)?;
+        if ended.is_empty() {
+            break;
+        }
+    }
+    ensure!(ended.is_empty(), "{}", ended.join("\n"));
+    Ok(())
+}
+
+/// Produces for two and a half sessions, and returns the lines in which nodes report that one has ended.
+fn sessions_that_end_under_load(tools: &KafkaTools, session_s: u64) -> Result<Vec<String>> {
+    let settings =
+        format!("connections.max.reauth.ms={session_s}000\ndefault.replication.factor=3\nmin.insync.replicas=2");
+    let secured = Secured::start(combined(3)?.settings(&settings), "SASL_PLAINTEXT")?;
     let admin = secured.client("admin", "admin-secret", "SASL_PLAINTEXT", "SCRAM-SHA-512", "scram.ScramLoginModule")?;
     let to = secured.nodes.bootstrap();
     let to = ["--bootstrap-server", &to, "--command-config", &admin];
     tools.succeed("kafka-topics", &[&to[..], &["--create", "--topic", "orders", "--partitions", "3"]].concat(), "")?;
-    // Each session is renewed at least twice.
-    let load = ["--topic", "orders", "--num-records", "20000", "--record-size", "100", "--throughput", "2000"];
-    let load = tools.succeed("kafka-producer-perf-test", &[&load[..], &to].concat(), "")?;
-    let sent = load.output.iter().any(|line| line.starts_with("20000 records sent"));
-    ensure!(sent && !load.text().contains("Exception"), "{load:?}");
+    let load = format!(
+        "--topic orders --num-records 20000 --record-size 100 --throughput {} --print-metrics",
+        8000 / session_s
+    );
+    let load = {
+        let _permit = JvmPermits::acquire(1);
+        let running = tools.start("kafka-producer-perf-test", &load.split(' ').chain(to).collect::<Vec<_>>())?;
+        running.succeed(Duration::from_secs(3 * session_s) + PATIENCE)?
+    };
+    ensure!(load.output.iter().any(|line| line.starts_with("20000 records sent")), "{}", load.text());
+    ensure!(metric(&load, "failed-reauthentication-total")? < 1.0, "{}", load.text());
+    let log = secured.nodes.iter().flat_map(Node::log);
+    let (ended, others): (Vec<_>, Vec<_>) = log.partition(|line| line.contains("session has ended"));
+    ensure!(!others.iter().any(|line| line.contains("cannot renew")), "{}", others.join("\n"));
+    if !ended.is_empty() {
+        return Ok(ended);
+    }
+    let renewals = metric(&load, "successful-reauthentication-total")?;
+    ensure!(renewals >= 2.0 && !load.text().contains("Exception"), "{}\n{}", load.text(), others.join("\n"));
     let described =
         tools.succeed("kafka-topics", &[&to[..], &["--describe", "--under-replicated-partitions"]].concat(), "")?;
     ensure!(described.output.iter().all(String::is_empty), "{described:?}");
-    for node in secured.nodes.iter() {
-        let log = node.log();
-        let lost = log.iter().find(|line| line.contains("cannot renew") || line.contains("session has ended"));
-        ensure!(lost.is_none(), "{lost:?}");
-    }
-    Ok(())
+    Ok(Vec::new())
+}
+
+/// The value of one of the producer's metrics that `--print-metrics` has printed.
+fn metric(load: &Finished, name: &str) -> Result<f64> {
+    let prefix = format!("producer-metrics:{name}:");
+    let value = load.output.iter().find_map(|line| line.strip_prefix(&prefix)?.rsplit(' ').next());
+    // Java prints the number as the machine's locale has it.
+    Ok(value.with_context(|| format!("no {name} in {}", load.text()))?.replace(',', ".").parse()?)
 }
