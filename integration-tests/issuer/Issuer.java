@@ -21,7 +21,6 @@ import org.jose4j.jwk.EcJwkGenerator;
 import org.jose4j.jwk.JsonWebKeySet;
 import org.jose4j.jwk.OkpJwkGenerator;
 import org.jose4j.jwk.PublicJsonWebKey;
-import org.jose4j.jwk.RsaJwkGenerator;
 import org.jose4j.jws.JsonWebSignature;
 import org.jose4j.jwt.JwtClaims;
 import org.jose4j.jwt.NumericDate;
@@ -35,7 +34,8 @@ import org.jose4j.lang.JoseException;
  *
  * <p>The secret of each client is its id with "-secret". Instead, a client may sign an assertion for the audience "issuer" with
  * RS256.pem or ES256.pem, which the service writes to the folder in its second argument. The scope selects the algorithm, or
- * "rotating" a new key for each token. After a path on standard input, requests for it get no answer any more.
+ * "rotating" a new key for each token. The service listens after a first line on standard input. Each further line is a path
+ * whose requests get no answer any more. The third argument is the folder that {@link RsaKeys} has filled.
  */
 public final class Issuer {
     private static final int LIFETIME_SECONDS = 8;
@@ -44,30 +44,38 @@ public final class Issuer {
     private static final Map<String, PublicJsonWebKey> CLIENT_KEYS = new HashMap<>();
 
     public static void main(String[] arguments) throws Exception {
-        CLIENT_KEYS.put("RS256", RsaJwkGenerator.generateJwk(2048));
+        CLIENT_KEYS.put("RS256", read(Path.of(arguments[2], "client.json")));
         CLIENT_KEYS.put("ES256", EcJwkGenerator.generateJwk(EllipticCurves.P256));
         for (var entry : CLIENT_KEYS.entrySet()) {
             String key = Base64.getMimeEncoder().encodeToString(entry.getValue().getPrivateKey().getEncoded());
             String pem = "-----BEGIN PRIVATE KEY-----\n" + key + "\n-----END PRIVATE KEY-----\n";
             Files.writeString(Path.of(arguments[1], entry.getKey() + ".pem"), pem);
         }
-        publish(RsaJwkGenerator.generateJwk(2048));
+        publish(read(Path.of(arguments[2], "issuer.json")));
         publish(EcJwkGenerator.generateJwk(EllipticCurves.P256));
         publish(EcJwkGenerator.generateJwk(EllipticCurves.P384));
         publish(OkpJwkGenerator.generateJwk("Ed25519"));
+        var configurator = new HttpsConfigurator(SSLContext.getDefault());
+        var input = new Scanner(System.in);
+        System.out.println("prepared");
+        input.nextLine();
         var address = new InetSocketAddress(InetAddress.getLoopbackAddress(), Integer.parseInt(arguments[0]));
         var server = HttpsServer.create(address, 0);
-        server.setHttpsConfigurator(new HttpsConfigurator(SSLContext.getDefault()));
+        server.setHttpsConfigurator(configurator);
         server.setExecutor(Executors.newCachedThreadPool());
         server.createContext("/keys", exchange -> answer(exchange, 200, new JsonWebKeySet(KEYS).toJson()));
         server.createContext("/token", Issuer::grant);
         server.start();
         System.out.println("ready");
-        new Scanner(System.in).forEachRemaining(path -> {
+        input.forEachRemaining(path -> {
             SILENT.add(path);
             System.out.println("silent " + path);
         });
         System.exit(0);
+    }
+
+    private static PublicJsonWebKey read(Path file) throws IOException, JoseException {
+        return PublicJsonWebKey.Factory.newPublicJwk(Files.readString(file));
     }
 
     private static PublicJsonWebKey publish(PublicJsonWebKey key) {

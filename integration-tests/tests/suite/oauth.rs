@@ -5,13 +5,14 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use dohle_integration_tests::broker::binary;
+use dohle_integration_tests::cache::made_once;
 use dohle_integration_tests::certificates::Certificates;
 use dohle_integration_tests::checkout::package_folder;
-use dohle_integration_tests::java::{JvmPermits, java};
+use dohle_integration_tests::java::{JvmPermits, classes, java};
 use dohle_integration_tests::kafka_tools::{kafka_jars, main_class};
 use dohle_integration_tests::nodes::{Node, Nodes, combined};
 use dohle_integration_tests::ports::free_port;
-use dohle_integration_tests::process::Running;
+use dohle_integration_tests::process::{Running, run_to_end};
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
 use libtest_mimic::Trial;
 
@@ -44,10 +45,17 @@ impl Realm {
         });
         let (certificates, port) = (Certificates::make(builder.folder(), &[], "unused")?, free_port());
         let password = fs::read_to_string(certificates.path("localhost/password"))?;
-        let mut issuer = java(&[kafka_jars()?.join("*")]);
+        let jars = kafka_jars()?;
+        let class_path = [classes("issuer", &[package_folder().join("issuer")], &jars)?, jars.join("*")];
+        let rsa_keys = made_once("issuer-keys", &[&class_path[0].display().to_string()], |folder| {
+            let mut generator = java(&class_path);
+            generator.arg("RsaKeys").arg(folder);
+            run_to_end(generator)
+        })?;
+        let mut issuer = java(&class_path);
         issuer.arg(format!("-Djavax.net.ssl.keyStore={}", certificates.path("localhost/node.p12")));
         issuer.arg(format!("-Djavax.net.ssl.keyStorePassword={}", password.trim()));
-        issuer.arg(package_folder().join("issuer/Issuer.java")).arg(port.to_string()).arg(builder.folder());
+        issuer.arg("Issuer").arg(port.to_string()).arg(builder.folder()).arg(rsa_keys);
         let (issuer, url) = (Running::start("issuer", issuer)?, format!("https://localhost:{port}"));
         let nodes = builder.protocol("CLIENTS", "SASL_PLAINTEXT").protocol("CONTROLLER", "SASL_PLAINTEXT").build();
         let mut realm = Self { issuer, url, nodes };
@@ -56,9 +64,15 @@ impl Realm {
             realm.nodes[id].set(&settings);
             realm.nodes.format(id)?;
         }
-        // The nodes are faster than the issuer, and have to wait for it.
-        realm.nodes.start_all()?;
+        // Nodes give up after a minute without tokens, and that time must not include the start of the issuer's JVM.
+        realm.issuer.wait_for_line("prepared", PATIENCE)?;
+        for id in 1..=3 {
+            realm.nodes.spawn(id)?;
+            realm.nodes[id].wait_for_log(&["cannot get the keys"])?;
+        }
+        realm.issuer.write("listen\n")?;
         realm.issuer.wait_for_line("ready", PATIENCE)?;
+        realm.nodes.iter_mut().try_for_each(Node::wait_until_listening)?;
         Ok(realm)
     }
 
@@ -150,7 +164,7 @@ fn play(realm: &mut Realm) -> Result<()> {
     let mut load = java(&[kafka_jars()?.join("*")]);
     load.arg(format!("-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={}/token", realm.url));
     load.arg(main_class("kafka-producer-perf-test")?).args(realm.client("load", "rotating", "")?);
-    load.args(["--topic", "admin-RS256", "--num-records", "6000", "--record-size", "100", "--throughput", "500"]);
+    load.args(["--topic", "admin-RS256", "--num-records", "1200", "--record-size", "100", "--throughput", "100"]);
     let load = Running::start("load", load)?;
     for algorithm in ["RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA"] {
         realm.expect("admin", algorithm, "", "Created topic")?;
@@ -172,7 +186,7 @@ fn play(realm: &mut Realm) -> Result<()> {
         "401 Unauthorized (invalid_client)",
     )?;
     let load = load.succeed(PATIENCE)?.text();
-    ensure!(load.contains("6000 records sent") && !load.contains("AuthenticationException"), "{load}");
+    ensure!(load.contains("1200 records sent") && !load.contains("AuthenticationException"), "{load}");
     ensure!(realm.issuer.count_lines("token load") > 1, "the key of the load has not changed");
 
     wait_for("a session to end with its token", PATIENCE, || guest.call(&metadata_request("any")).err())?;
