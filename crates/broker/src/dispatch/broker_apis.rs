@@ -14,6 +14,7 @@ use crate::authorization::access::Access;
 use crate::dispatch::dispatcher::{Apis, Request};
 use crate::handlers::produce::{self, ProduceTurn};
 use crate::handlers::{self, fetch, share_fetch};
+use crate::outbound::suspected_brokers::{DECISION_MAX, HOLD_MAX};
 use crate::request::admission::Admission;
 use crate::request::context::RequestContext;
 use crate::request::metering::Meter;
@@ -135,6 +136,9 @@ fn has_peers(context: &RequestContext<'_>) -> bool {
 /// When a process dies, the system closes its connections one after the other, so a client may notice the death before this
 /// broker does. Such a client interrupts its Produce or Fetch requests to ask for other leaders, and only that request waits for a
 /// first sign. Clients that bootstrap, admin clients and tools are answered at once, and so is a client that asks again.
+///
+/// A Metadata request that interrupts no records waits for as long as the decision may take. If librdkafka learns that a partition
+/// which it neither reads nor writes has no leader, its queries for offsets fail until it refreshes the metadata minutes later.
 async fn dispatch_after_election(
     context: &RequestContext<'_>,
     key: ApiKey,
@@ -142,10 +146,12 @@ async fn dispatch_after_election(
 ) -> Result<Outcome, DecodeError> {
     let broker = context.broker;
     let previous = context.connection.previous_api_key().and_then(ApiKey::from_code);
-    if broker.suspected.is_empty() && matches!(previous, Some(ApiKey::Produce | ApiKey::Fetch | ApiKey::ShareFetch)) {
+    let interrupts_records = matches!(previous, Some(ApiKey::Produce | ApiKey::Fetch | ApiKey::ShareFetch));
+    if broker.suspected.is_empty() && interrupts_records {
         sleep(FIRST_SIGN_MAX).await;
     }
-    broker.suspected.settled(&broker.image, broker.published.clone()).await;
+    let age_max = if key == ApiKey::Metadata && !interrupts_records { DECISION_MAX } else { HOLD_MAX };
+    broker.suspected.settled(&broker.image, broker.published.clone(), age_max).await;
     let (access, meter) = (context.access.clone(), context.meter.clone());
     let context = RequestContext { image: broker.image.load_full(), access, meter, ..*context };
     handlers::handle(&context, key, body).await

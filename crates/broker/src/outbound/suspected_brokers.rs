@@ -2,8 +2,8 @@
 //!
 //! Clients of a dead leader request metadata within milliseconds, before the controller has elected another one. If the
 //! response named the dead leader again, their back-off would take longer than the election. So such responses wait for
-//! the decision, but only briefly. Then they name no leader, so that clients ask again, until the controller must have decided:
-//! whatever this broker cannot reach, clients may. The controller decides who leads.
+//! the decision. Those that may wait only briefly then name no leader, so that producers and consumers ask again, until the controller
+//! must have decided: whatever this broker cannot reach, clients may. The controller decides who leads.
 //!
 //! Only a broker that has accepted a connection from this one can be suspected. An address that always refuses them belongs to a
 //! broker behind a firewall.
@@ -16,14 +16,14 @@ use arc_swap::ArcSwap;
 use dohle_metadata::{BrokerImage, Image};
 use dohle_model::{BrokerEpoch, BrokerId};
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// How long responses wait for the controller's decision about a broker.
-const HOLD_MAX: Duration = Duration::from_millis(250);
+/// How long responses that may hold up records wait for the controller's decision about a broker.
+pub(crate) const HOLD_MAX: Duration = Duration::from_millis(250);
 /// How long a decision may take, including the election of another controller if the active one has died with the broker. After
 /// that, a suspected broker counts as alive.
-const DECISION_MAX: Duration = Duration::from_secs(2);
+pub(crate) const DECISION_MAX: Duration = Duration::from_secs(2);
 /// How long this broker waits at first before it tries again to connect to a suspected one.
 const CHECK_FIRST: Duration = Duration::from_millis(100);
 /// The longest time between such attempts.
@@ -44,13 +44,17 @@ pub(crate) struct SuspectedBrokers {
     reached: Mutex<BTreeMap<BrokerId, BrokerEpoch>>,
     /// The size of the map, for requests that only need to know that there are none.
     count: AtomicUsize,
+    /// Wakes the waiting responses when a suspicion ends.
+    ended: Notify,
 }
 
 impl SuspectedBrokers {
     fn change(&self, change: impl FnOnce(&mut BTreeMap<BrokerId, Suspicion>)) {
         let mut by_id = self.by_id.lock();
         change(&mut by_id);
-        self.count.store(by_id.len(), Ordering::Release);
+        if self.count.swap(by_id.len(), Ordering::Release) > by_id.len() {
+            self.ended.notify_waiters();
+        }
     }
 
     /// A broker has closed a connection, or refuses them. The time counts from the first sign. Returns whether this is the
@@ -114,9 +118,10 @@ impl SuspectedBrokers {
         !self.is_empty() && !broker.fenced && self.by_id.lock().get(&broker.id).is_some_and(is_open)
     }
 
-    /// Waits until the published metadata has settled all suspicions, or until they are too old to wait for.
-    pub(crate) async fn settled(&self, image: &ArcSwap<Image>, mut published: watch::Receiver<i64>) {
+    /// Waits until each suspicion has ended, is settled by the published metadata, or is older than `age_max`.
+    pub(crate) async fn settled(&self, image: &ArcSwap<Image>, mut published: watch::Receiver<i64>, age_max: Duration) {
         loop {
+            let ended = self.ended.notified();
             published.mark_unchanged();
             let current = image.load_full();
             self.change(|by_id| {
@@ -126,11 +131,18 @@ impl SuspectedBrokers {
             });
             let oldest_deadline = |now: Instant| {
                 let by_id = self.by_id.lock();
-                by_id.values().map(|suspicion| suspicion.since + HOLD_MAX).filter(|deadline| *deadline > now).min()
+                by_id.values().map(|suspicion| suspicion.since + age_max).filter(|deadline| *deadline > now).min()
             };
             let Some(deadline) = oldest_deadline(Instant::now()) else { return };
-            // Either the metadata has changed, or the oldest suspicion no longer counts.
-            let _ = timeout_at(deadline, published.changed()).await;
+            let news = async {
+                tokio::select! {
+                    biased;
+                    () = ended => {}
+                    Ok(()) = published.changed() => {}
+                }
+            };
+            // Without news, the oldest suspicion no longer counts.
+            let _ = timeout_at(deadline, news).await;
         }
     }
 }
@@ -159,7 +171,7 @@ mod tests {
         suspected.accepts(broker);
         suspected.suspect(broker);
         let started = Instant::now();
-        suspected.settled(&current, published.clone()).await;
+        suspected.settled(&current, published.clone(), HOLD_MAX).await;
         assert_eq!(started.elapsed(), HOLD_MAX, "the controller has not decided");
         assert!(suspected.contains(broker));
 
@@ -171,9 +183,25 @@ mod tests {
             publish.send_replace(2);
         };
         let started = Instant::now();
-        tokio::join!(suspected.settled(&current, published), decide);
+        tokio::join!(suspected.settled(&current, published, HOLD_MAX), decide);
         assert_eq!(started.elapsed(), Duration::from_millis(20));
         assert!(suspected.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn responses_wait_no_longer_for_a_broker_that_accepts_connections_again() {
+        let (suspected, current) = (SuspectedBrokers::default(), ArcSwap::new(image(false)));
+        let broker = current.load().broker(ID).unwrap().clone();
+        let (_publish, published) = watch::channel(1);
+        suspected.accepts(&broker);
+        suspected.suspect(&broker);
+        let accept = async {
+            sleep(Duration::from_millis(3)).await;
+            suspected.accepts(&broker);
+        };
+        let started = Instant::now();
+        tokio::join!(suspected.settled(&current, published, DECISION_MAX), accept);
+        assert_eq!(started.elapsed(), Duration::from_millis(3));
     }
 
     #[tokio::test(start_paused = true)]

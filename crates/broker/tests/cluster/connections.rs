@@ -8,7 +8,7 @@ use dohle_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use dohle_protocol::{ApiKey, ErrorCode};
 use tokio::time::{Instant, sleep};
 
-use crate::replication::{TOPIC, leaders};
+use crate::replication::{TOPIC, cluster_heals, create_topic, leaders};
 use crate::world::{Cluster, connect};
 
 const CONTROLLERS: [u8; 3] = [1, 2, 3];
@@ -106,4 +106,36 @@ fn only_a_request_that_interrupts_records_waits_for_signs_of_a_death() {
         assert!(interrupting >= WAIT, "{interrupting:?}");
         assert!(repeated < WAIT && coordinator < WAIT, "{repeated:?}, {coordinator:?}");
     });
+}
+
+#[test]
+fn only_a_request_that_interrupts_records_is_told_of_no_leader_while_a_controller_is_elected() {
+    let mut answers_without_leader = 0;
+    // One of them is the active controller.
+    for dead in CONTROLLERS {
+        let mut cluster = Cluster::with_controllers(4, 3, 3, "");
+        cluster.start(&CONTROLLERS);
+        let network = Arc::clone(&cluster.network);
+        cluster.run(async move { create_topic(&network).await });
+        cluster_heals(&mut cluster);
+        // The followers connect to their leaders meanwhile.
+        cluster.run_for(Duration::from_secs(1));
+        cluster.kill(dead);
+        cluster.run_for(Duration::from_millis(20));
+        let network = Arc::clone(&cluster.network);
+        let (of_producer, of_newcomer) = cluster.run(async move {
+            let ask = async |produces: bool| {
+                let mut client = connect(&network, dead % 3 + 1).await.unwrap();
+                if produces {
+                    let _ = client.produce("unknown", 0, &["value".to_owned()]).await.unwrap();
+                }
+                leaders(&client.metadata().await.unwrap()).into_values().map(|(leader, _)| leader).collect::<Vec<_>>()
+            };
+            tokio::join!(ask(true), ask(false))
+        });
+        let is_living = |leader: &i32| *leader > 0 && *leader != i32::from(dead);
+        assert!(of_newcomer.len() == 3 && of_newcomer.iter().all(is_living), "node {dead}: {of_newcomer:?}");
+        answers_without_leader += usize::from(of_producer.contains(&-1));
+    }
+    assert_eq!(answers_without_leader, 1, "the producer's other partitions must not wait for the election");
 }
