@@ -1,7 +1,7 @@
 //! Stores in the PKCS12 format, which Java's tools write since Java 9.
 
 use der::asn1::{BmpString, ObjectIdentifier, OctetString};
-use der::{Any, Decode, Encode};
+use der::{Any, Decode, Encode, ErrorKind};
 use p12_keystore::error::Error;
 use p12_keystore::{CertificateBag, Pkcs12Archive};
 use pkcs12::cms::content_info::ContentInfo;
@@ -45,8 +45,10 @@ fn read(bytes: &[u8], password: &str, key_password: Option<&str>) -> Result<Pkcs
         let part = Pkcs12Archive::from_pkcs12(&part, password)
             .or_else(|error| Pkcs12Archive::from_pkcs12(&part, key_password.ok_or(error)?))
             .map_err(|error| match error {
-                // A wrong password that happens to give a valid padding gives malformed content.
-                Error::DerError(cause) if is_encrypted => Error::Pkcs5Error(cause.to_string()),
+                // A wrong password that happens to give a valid padding gives malformed content. An unknown OID is a cipher's.
+                Error::DerError(cause) if is_encrypted && !matches!(cause.kind(), ErrorKind::OidUnknown { .. }) => {
+                    Error::Pkcs5Error(cause.to_string())
+                }
                 error => error,
             })?;
         archive.keys.extend(part.keys);

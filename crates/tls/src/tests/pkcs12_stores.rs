@@ -139,3 +139,16 @@ fn a_wrong_password_is_named_if_it_happens_to_give_the_certificates_a_valid_padd
     let error = content.is_in(&bytes, "wrong", None).unwrap_err();
     assert!(error.contains("the password of the store or of its key may be wrong"), "{error}");
 }
+
+#[test]
+fn the_password_is_not_blamed_for_an_unknown_cipher() {
+    const AES_256_CBC: &[u8] = &[0x60, 0x86, 0x48, 0x01, 0x65, 0x03, 0x04, 0x01, 0x2a];
+    let content = Content::new();
+    let mut parts = parts(&content.store("secret"));
+    parts.retain(|part| part.content_type != DATA);
+    let mut inner = parts.to_der().unwrap();
+    let at = inner.windows(AES_256_CBC.len()).position(|bytes| bytes == AES_256_CBC).unwrap();
+    inner[at + AES_256_CBC.len() - 1] = 0x7f;
+    let error = content.is_in(&refilled(content.store("secret"), &inner, "secret"), "secret", None).unwrap_err();
+    assert!(error.contains("unsupported OID") && !error.contains("password"), "{error}");
+}
