@@ -13,7 +13,7 @@
       <artifactId>checkstyle</artifactId>
       <version>12.3.1</version>
     </dependency>
-    <!-- For issuer/Issuer.java. -->
+    <!-- For the programs in issuer/. -->
     <dependency>
       <groupId>org.bitbucket.b_c</groupId>
       <artifactId>jose4j</artifactId>

@@ -131,6 +131,7 @@ fn users_may_do_what_rules_allow(tools: &KafkaTools) -> Result<()> {
 
 /// Java's client re-authenticates after 85 to 95 % of a session. If it is then delayed by more than the rest, it loses its connection,
 /// with Kafka as well. So a busy machine gets longer sessions, which do not help a node that fails to prolong them.
+/// The broker's own tests check the exact end of a session, with a simulated clock.
 fn cluster_renews_its_sessions(tools: &KafkaTools) -> Result<()> {
     let mut ended = Vec::new();
     for session_s in [4, 12, 36] {
@@ -138,6 +139,7 @@ fn cluster_renews_its_sessions(tools: &KafkaTools) -> Result<()> {
         if ended.is_empty() {
             break;
         }
+        eprintln!("Sessions of {session_s} s have ended before their renewal: {}", ended[0]);
     }
     ensure!(ended.is_empty(), "{}", ended.join("\n"));
     Ok(())
