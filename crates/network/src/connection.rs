@@ -2,9 +2,10 @@
 
 use std::any::{Any, TypeId};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicI16, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use dohle_protocol::ApiKey;
 use dohle_security::Session;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -24,8 +25,8 @@ pub struct Connection {
     memory: OnceLock<Box<dyn Any + Send + Sync>>,
     /// Counts the frames that had to wait behind others. Created by the first request that wants to know.
     waiting_frames: OnceLock<watch::Sender<u64>>,
-    /// Negative before the first request.
-    previous_api_key: AtomicI16,
+    follows_records: AtomicBool,
+    has_carried_records: AtomicBool,
     /// One value of each type. There are few.
     kept: Mutex<Vec<(TypeId, Box<dyn Any + Send>)>>,
     /// The unread responses of all connections, if the memory of the node is limited.
@@ -43,7 +44,8 @@ impl Connection {
             local_address,
             memory: OnceLock::new(),
             waiting_frames: OnceLock::new(),
-            previous_api_key: AtomicI16::new(-1),
+            follows_records: AtomicBool::new(false),
+            has_carried_records: AtomicBool::new(false),
             kept: Mutex::default(),
             unsent: None,
         }
@@ -106,15 +108,26 @@ impl Connection {
         }
     }
 
-    /// The API key of the request before the one that is in its first stage. `None` for the first request.
+    /// Whether the request that is in its first stage directly follows a Produce, Fetch or ShareFetch request.
     #[must_use]
-    pub fn previous_api_key(&self) -> Option<i16> {
-        Some(self.previous_api_key.load(Ordering::Relaxed)).filter(|key| *key >= 0)
+    pub fn follows_records(&self) -> bool {
+        self.follows_records.load(Ordering::Relaxed)
+    }
+
+    /// Whether any earlier request was a Produce, Fetch or ShareFetch request.
+    #[must_use]
+    pub fn has_carried_records(&self) -> bool {
+        self.has_carried_records.load(Ordering::Relaxed)
     }
 
     /// Reports that the first stage of a request has ended.
     pub(crate) fn request_started(&self, api_key: Option<i16>) {
-        self.previous_api_key.store(api_key.unwrap_or(-1), Ordering::Relaxed);
+        const FOR_RECORDS: [i16; 3] = [ApiKey::Produce.code(), ApiKey::Fetch.code(), ApiKey::ShareFetch.code()];
+        let is_for_records = api_key.is_some_and(|key| FOR_RECORDS.contains(&key));
+        self.follows_records.store(is_for_records, Ordering::Relaxed);
+        if is_for_records {
+            self.has_carried_records.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Keeps a value until the connection has ended, whatever ends it. A service that must know of the end keeps a value

@@ -135,9 +135,9 @@ fn has_peers(context: &RequestContext<'_>) -> bool {
 ///
 /// When a process dies, the system closes its connections one after the other, so a client may notice the death before this
 /// broker does. Such a client interrupts its Produce or Fetch requests to ask for other leaders, and only that request waits for a
-/// first sign. Clients that bootstrap, admin clients and tools are answered at once, and so is a client that asks again.
+/// first sign. Without a sign, all other requests are answered at once.
 ///
-/// A Metadata request that interrupts no records waits for as long as the decision may take. If librdkafka learns that a partition
+/// On a connection without records, a Metadata request waits for as long as the decision may take. If librdkafka learns that a partition
 /// which it neither reads nor writes has no leader, its queries for offsets fail until it refreshes the metadata minutes later.
 async fn dispatch_after_election(
     context: &RequestContext<'_>,
@@ -145,12 +145,11 @@ async fn dispatch_after_election(
     body: &Bytes,
 ) -> Result<Outcome, DecodeError> {
     let broker = context.broker;
-    let previous = context.connection.previous_api_key().and_then(ApiKey::from_code);
-    let interrupts_records = matches!(previous, Some(ApiKey::Produce | ApiKey::Fetch | ApiKey::ShareFetch));
-    if broker.suspected.is_empty() && interrupts_records {
+    if broker.suspected.is_empty() && context.connection.follows_records() {
         sleep(FIRST_SIGN_MAX).await;
     }
-    let age_max = if key == ApiKey::Metadata && !interrupts_records { DECISION_MAX } else { HOLD_MAX };
+    let may_wait_long = key == ApiKey::Metadata && !context.connection.has_carried_records();
+    let age_max = if may_wait_long { DECISION_MAX } else { HOLD_MAX };
     broker.suspected.settled(&broker.image, broker.published.clone(), age_max).await;
     let (access, meter) = (context.access.clone(), context.meter.clone());
     let context = RequestContext { image: broker.image.load_full(), access, meter, ..*context };

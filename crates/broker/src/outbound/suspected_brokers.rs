@@ -74,7 +74,7 @@ impl SuspectedBrokers {
         is_new
     }
 
-    /// Connects to a suspected registration of a broker until it accepts, or until the metadata in `image` says that it is gone.
+    /// Connects to a suspected registration of a broker until it accepts twice in a row, or until the metadata in `image` says that it is gone.
     /// Then the suspicion ends: this broker may have no other reason to connect to it again, and the controller may unfence
     /// the same registration.
     pub(crate) async fn check<F: Future<Output = bool>>(
@@ -86,9 +86,16 @@ impl SuspectedBrokers {
     ) {
         let is_suspected = || self.by_id.lock().get(&broker).is_some_and(|suspicion| suspicion.epoch == epoch);
         let is_alive = || image.load().broker(broker).is_some_and(|known| known.epoch == epoch && !known.fenced);
+        // The system may close the listener of a dying process after its connections.
+        let keeps_accepting = || async {
+            accepts().await && {
+                sleep(CHECK_FIRST).await;
+                accepts().await
+            }
+        };
         let mut pause = CHECK_FIRST;
         while is_suspected() {
-            if !is_alive() || accepts().await {
+            if !is_alive() || keeps_accepting().await {
                 self.change(|by_id| by_id.retain(|id, suspicion| *id != broker || suspicion.epoch != epoch));
                 return;
             }
@@ -118,8 +125,10 @@ impl SuspectedBrokers {
         !self.is_empty() && !broker.fenced && self.by_id.lock().get(&broker.id).is_some_and(is_open)
     }
 
-    /// Waits until each suspicion has ended, is settled by the published metadata, or is older than `age_max`.
+    /// Waits until each suspicion has ended, is settled by the published metadata, or is older than `age_max`. The call itself
+    /// takes no longer than that either.
     pub(crate) async fn settled(&self, image: &ArcSwap<Image>, mut published: watch::Receiver<i64>, age_max: Duration) {
+        let end = Instant::now() + age_max;
         loop {
             let ended = self.ended.notified();
             published.mark_unchanged();
@@ -131,7 +140,8 @@ impl SuspectedBrokers {
             });
             let oldest_deadline = |now: Instant| {
                 let by_id = self.by_id.lock();
-                by_id.values().map(|suspicion| suspicion.since + age_max).filter(|deadline| *deadline > now).min()
+                let deadlines = by_id.values().map(|suspicion| end.min(suspicion.since + age_max));
+                deadlines.filter(|deadline| *deadline > now).min()
             };
             let Some(deadline) = oldest_deadline(Instant::now()) else { return };
             let news = async {
@@ -202,6 +212,37 @@ mod tests {
         let started = Instant::now();
         tokio::join!(suspected.settled(&current, published, DECISION_MAX), accept);
         assert_eq!(started.elapsed(), Duration::from_millis(3));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_second_suspicion_does_not_prolong_a_wait_beyond_its_limit() {
+        let register =
+            |id| RegisterBrokerRecord { broker_id: id, broker_epoch: id.into(), fenced: false, ..Default::default() };
+        let image = Arc::new(Image::from_records(1, &[register(2).into(), register(3).into()]).unwrap());
+        let (suspected, current) = (SuspectedBrokers::default(), ArcSwap::new(Arc::clone(&image)));
+        let (_publish, published) = watch::channel(1);
+        image.brokers().for_each(|broker| suspected.accepts(broker));
+        suspected.suspect(image.broker(ID).unwrap());
+        let second = async {
+            sleep(DECISION_MAX / 2).await;
+            assert!(suspected.suspect(image.broker(BrokerId(3)).unwrap()));
+        };
+        let started = Instant::now();
+        tokio::join!(suspected.settled(&current, published, DECISION_MAX), second);
+        assert_eq!(started.elapsed(), DECISION_MAX);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_listener_that_closes_after_the_connections_does_not_end_the_suspicion() {
+        let (suspected, current) = (SuspectedBrokers::default(), ArcSwap::new(image(false)));
+        let broker = current.load().broker(ID).unwrap().clone();
+        suspected.accepts(&broker);
+        suspected.suspect(&broker);
+        let started = Instant::now();
+        let is_listening = || async { started.elapsed() < CHECK_FIRST / 2 };
+        let checking = suspected.check(ID, broker.epoch, &current, is_listening);
+        assert!(timeout_at(started + DECISION_MAX / 2, checking).await.is_err());
+        assert!(suspected.contains(&broker));
     }
 
     #[tokio::test(start_paused = true)]

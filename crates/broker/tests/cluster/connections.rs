@@ -109,7 +109,7 @@ fn only_a_request_that_interrupts_records_waits_for_signs_of_a_death() {
 }
 
 #[test]
-fn only_a_request_that_interrupts_records_is_told_of_no_leader_while_a_controller_is_elected() {
+fn only_a_connection_with_records_is_told_of_no_leader_while_a_controller_is_elected() {
     let mut answers_without_leader = 0;
     // One of them is the active controller.
     for dead in CONTROLLERS {
@@ -128,6 +128,8 @@ fn only_a_request_that_interrupts_records_is_told_of_no_leader_while_a_controlle
                 let mut client = connect(&network, dead % 3 + 1).await.unwrap();
                 if produces {
                     let _ = client.produce("unknown", 0, &["value".to_owned()]).await.unwrap();
+                    // A producer that is told of no leader asks again.
+                    client.metadata().await.unwrap();
                 }
                 leaders(&client.metadata().await.unwrap()).into_values().map(|(leader, _)| leader).collect::<Vec<_>>()
             };
