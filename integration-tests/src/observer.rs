@@ -303,7 +303,12 @@ impl Observer {
             entry.set_offset(Offset::Offset(*offset))?;
             entry.set_metadata(*metadata);
         }
-        consumer.commit(&list, rdkafka::consumer::CommitMode::Sync).with_context(|| format!("commit for {group}"))
+        let what = format!("commit for {group}");
+        // librdkafka gives up after two retries. As in Kafka, a broker names itself as coordinator before it has opened the logs.
+        wait_for(&what, PATIENCE, || match consumer.commit(&list, rdkafka::consumer::CommitMode::Sync) {
+            Err(error) if is_transient(&error) => None,
+            answer => Some(answer.with_context(|| what.clone())),
+        })?
     }
 
     /// A group's committed offsets for a topic: partition to offset and metadata.
