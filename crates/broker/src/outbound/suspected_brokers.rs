@@ -2,8 +2,8 @@
 //!
 //! Clients of a dead leader request metadata within milliseconds, before the controller has elected another one. If the
 //! response named the dead leader again, their back-off would take longer than the election. So such responses wait for
-//! the decision. Those that may wait only briefly then name no leader, so that producers and consumers ask again, until the controller
-//! must have decided: whatever this broker cannot reach, clients may. The controller decides who leads.
+//! the decision. On a connection with records, they stop waiting early and name no leader, so that the client asks again. Once the
+//! controller has had time to decide, they name the suspected broker again, because clients may reach a broker that this one cannot.
 //!
 //! Only a broker that has accepted a connection from this one can be suspected. An address that always refuses them belongs to a
 //! broker behind a firewall.
