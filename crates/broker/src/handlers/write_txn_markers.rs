@@ -49,15 +49,31 @@ pub(crate) async fn handle(
     markers.iter_mut().for_each(|marker| marker.topics.retain(|topic| !topic.partition_indexes.is_empty()));
     markers.retain(|marker| !marker.topics.is_empty());
     Answer::Later(Box::pin(async move {
-        let mut by_producer: BTreeMap<i64, BTreeMap<String, WritableTxnMarkerTopicResult>> = BTreeMap::new();
-        for result in transaction_markers::write_here(&broker, markers).await {
-            let topics = result.topics.into_iter().map(|topic| (topic.name.clone(), topic));
-            by_producer.entry(result.producer_id).or_default().extend(topics);
-        }
-        let results = by_producer.into_iter().map(|(producer_id, topics)| WritableTxnMarkerResult {
-            producer_id,
-            topics: topics.into_values().collect(),
-        });
-        WriteTxnMarkersResponse { markers: results.collect() }
+        let epochs: Vec<_> = markers.iter().map(|marker| (marker.producer_epoch, marker.coordinator_epoch)).collect();
+        let results = transaction_markers::write_here(&broker, markers).await;
+        // The refusal of an outdated marker must not make the coordinator give up the current one.
+        let mut results: Vec<_> = epochs.into_iter().zip(results).collect();
+        results.sort_by_key(|(epochs, _)| *epochs);
+        WriteTxnMarkersResponse { markers: merge(results.into_iter().map(|(_, result)| result)) }
     }))
+}
+
+/// Keeps the last result of each producer and partition. Kafka's coordinator repeats the markers of a transaction in
+/// one entry for each former leader, but reads only one result per producer, and forgets partitions that this lacks.
+fn merge(results: impl Iterator<Item = WritableTxnMarkerResult>) -> Vec<WritableTxnMarkerResult> {
+    let mut by_producer = BTreeMap::<i64, BTreeMap<String, BTreeMap<i32, _>>>::new();
+    for WritableTxnMarkerResult { producer_id, topics } in results {
+        for topic in topics {
+            let partitions = by_producer.entry(producer_id).or_default().entry(topic.name).or_default();
+            partitions.extend(topic.partitions.into_iter().map(|result| (result.partition_index, result)));
+        }
+    }
+    let results = by_producer.into_iter().map(|(producer_id, topics)| {
+        let topics = topics.into_iter().map(|(name, partitions)| WritableTxnMarkerTopicResult {
+            name,
+            partitions: partitions.into_values().collect(),
+        });
+        WritableTxnMarkerResult { producer_id, topics: topics.collect() }
+    });
+    results.collect()
 }

@@ -89,11 +89,16 @@ impl GroupCoordinator {
     /// Ends a transaction in a partition of `__consumer_offsets`, so that its offsets take effect or are discarded.
     ///
     /// # Errors
-    /// The error code for the partition.
+    /// The log's refusal of a fenced producer or coordinator, or else `NOT_LEADER_OR_FOLLOWER`, after which the marker
+    /// is sent again. Kafka's transaction coordinator gives up for good at the errors that a group's clients get.
     pub async fn end_transaction(&self, partition: i32, ended: EndedTransaction) -> Result<(), ErrorCode> {
         self.0.runtime.end_transaction(partition, ended).await.map_err(|error| match error {
-            CoordinatorError::NotCoordinator => ErrorCode::NotLeaderOrFollower,
-            other => other.error_code(),
+            CoordinatorError::Refused(code) => code,
+            CoordinatorError::NotCoordinator
+            | CoordinatorError::LoadInProgress
+            | CoordinatorError::NotAvailable
+            | CoordinatorError::RecordsTooLarge
+            | CoordinatorError::ShuttingDown => ErrorCode::NotLeaderOrFollower,
         })
     }
 
