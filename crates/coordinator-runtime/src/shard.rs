@@ -23,8 +23,8 @@ use crate::{
     LogAccessError, Now, PartitionLogs, RecordPosition, Responder, TransactionalProducer,
 };
 
-/// The sequence number of batches that are not sent again.
-const NO_SEQUENCE: i32 = -1;
+/// The base sequence of every batch in a transaction, as in Kafka, whose cleaner fails at a negative one.
+const BASE_SEQUENCE: i32 = 0;
 
 /// The pause before a log that could not be read is loaded again. It doubles with each attempt up to the maximum.
 const RELOAD_PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -121,7 +121,7 @@ impl<C: Coordinator> Turn<C> {
     fn new(codec: Compression, transaction: Option<TransactionalProducer>) -> Self {
         let mut batch = BatchBuilder::new(codec);
         if let Some(producer) = transaction {
-            batch = batch.producer(producer.producer_id, producer.producer_epoch, NO_SEQUENCE).transactional();
+            batch = batch.producer(producer.producer_id, producer.producer_epoch, BASE_SEQUENCE).transactional();
         }
         Self { batch, records: Vec::new(), waiting: Vec::new(), transaction }
     }

@@ -304,7 +304,8 @@ impl ProducerStates {
         } else {
             entry.set_epoch(epoch);
             entry.push(BatchMetadata {
-                last_sequence: header.last_sequence(),
+                // A coordinator's batch is checked without a sequence, but followers and the next start find 0 in it.
+                last_sequence: if header.base_sequence < 0 { header.last_offset_delta } else { header.last_sequence() },
                 last_offset: Offset(header.last_offset()),
                 offset_delta: header.last_offset_delta,
                 timestamp: header.max_timestamp,

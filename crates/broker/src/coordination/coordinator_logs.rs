@@ -164,7 +164,10 @@ impl PartitionLogs for CoordinatorLogs {
             }
             // The batch was just built by the coordinator, so only its header is checked.
             let batch = ValidatedBatch::own(batch, transaction);
-            let batch = batch.map_err(|error| LogAccessError::Storage(error.to_string()))?;
+            let mut batch = batch.map_err(|error| LogAccessError::Storage(error.to_string()))?;
+            // All of a coordinator's batches in transactions are stored with the sequence 0. The log's checks must not
+            // see it, or they would take the second batch for a repetition of the first.
+            batch.header.base_sequence = -1;
             let completion = AppendCompletion::new(1);
             let epoch = LeaderEpoch(led.leader_epoch);
             partition.enqueue_append(batch, RequiredAcks::AllToldEarly, &completion, 0, Some(epoch));

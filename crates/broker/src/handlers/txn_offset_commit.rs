@@ -106,7 +106,8 @@ async fn verify_transaction(
         return Ok(TransactionCheck::IsOpen);
     };
     if check == TransactionCheck::Nothing {
-        return Ok(check);
+        // No coordinator vouches for the producer. Kafka can neither build nor compact a batch without a valid one.
+        return if producer.id < 0 || producer.epoch < 0 { Err(ErrorCode::UnknownServerError) } else { Ok(check) };
     }
     let asked = [TopicPartition { topic: CONSUMER_OFFSETS.into(), partition: index }];
     let errors = transaction_verification::ask(broker, &request.transactional_id, producer, &asked, client).await;
