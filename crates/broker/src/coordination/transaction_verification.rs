@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use dohle_model::{BrokerId, PartitionIndex, TopicName, TopicPartition};
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::AddPartitionsToTxnRequest;
 use dohle_protocol::messages::add_partitions_to_txn_request::{AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction};
 use dohle_protocol::messages::add_partitions_to_txn_response::AddPartitionsToTxnResult;
+use dohle_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::transactions::TransactionCheck;
-use dohle_replication::Partition;
+use dohle_replication::{Partition, PeerError};
 use dohle_seams::OffloadExt;
 use dohle_transaction_coordinator::{Partitions, ProducerIdAndEpoch};
 use futures_util::future::BoxFuture;
@@ -115,18 +115,11 @@ impl TransactionVerifier {
     /// `runtime` runs the background work.
     pub(crate) fn new(peers: Arc<BrokerConnections>, runtime: Handle) -> Self {
         let send = move |coordinator, transactions| -> BoxFuture<'static, _> {
-            let peers = Arc::clone(&peers);
-            Box::pin(async move {
-                let request = AddPartitionsToTxnRequest { transactions, ..Default::default() };
-                let deadline = Instant::now() + REQUEST_TIMEOUT;
-                match peers.add_partitions_to_transactions(coordinator, &request, deadline).await {
-                    Ok(response) => response.results_by_transaction,
-                    Err(error) => {
-                        tracing::debug!(%coordinator, %error, "cannot ask a transaction coordinator");
-                        Vec::new()
-                    }
-                }
-            })
+            let (peers, deadline) = (Arc::clone(&peers), Instant::now() + REQUEST_TIMEOUT);
+            Box::pin(send_all(coordinator, transactions, move |request| {
+                let peers = Arc::clone(&peers);
+                async move { peers.add_partitions_to_transactions(coordinator, &request, deadline).await }
+            }))
         };
         Self(GatheredCalls::new(runtime, send))
     }
@@ -163,6 +156,49 @@ impl TransactionVerifier {
     }
 }
 
+/// Sends transactions with `send`, and returns their results in order. A result without topics means no answer.
+///
+/// Kafka answers transactions in the order in which it completes them, and mixes up the partitions of entries with the
+/// same transactional id. So results are found by their ids, and an id that repeats waits for the next request.
+async fn send_all<F>(
+    coordinator: BrokerId,
+    transactions: Vec<AddPartitionsToTxnTransaction>,
+    send: impl Fn(AddPartitionsToTxnRequest) -> F,
+) -> Vec<AddPartitionsToTxnResult>
+where
+    F: Future<Output = Result<AddPartitionsToTxnResponse, PeerError>>,
+{
+    let mut results = vec![AddPartitionsToTxnResult::default(); transactions.len()];
+    let mut waiting: Vec<_> = transactions.into_iter().enumerate().collect();
+    while !waiting.is_empty() {
+        let mut positions = BTreeMap::new();
+        let transactions = waiting
+            .extract_if(.., |(position, it)| {
+                *positions.entry(it.transactional_id.clone()).or_insert(*position) == *position
+            })
+            .map(|(_, transaction)| transaction)
+            .collect();
+        let response = match send(AddPartitionsToTxnRequest { transactions, ..Default::default() }).await {
+            Ok(response) => response,
+            Err(error) => {
+                tracing::debug!(%coordinator, %error, "cannot ask a transaction coordinator");
+                break;
+            }
+        };
+        if response.error_code != ErrorCode::None.code() {
+            let error = ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
+            tracing::warn!(%coordinator, ?error, "a transaction coordinator refuses this broker's requests");
+            break;
+        }
+        for result in response.results_by_transaction {
+            if let Some(position) = positions.get(&result.transactional_id) {
+                results[*position] = result;
+            }
+        }
+    }
+    results
+}
+
 /// Translates a coordinator's error for a client that only talks to the leader of a partition.
 fn for_client(error: ErrorCode, client: ClientKind) -> ErrorCode {
     match error {
@@ -176,5 +212,36 @@ fn for_client(error: ErrorCode, client: ClientKind) -> ErrorCode {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
         ErrorCode::TransactionAbortable if client == ClientKind::Old => ErrorCode::InvalidTxnState,
         other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dohle_protocol::messages::add_partitions_to_txn_response::AddPartitionsToTxnTopicResult;
+
+    use super::*;
+
+    /// Answers as Kafka may: in another order, and with the topics of the first entry that has the transactional id.
+    fn answer_like_kafka(request: &AddPartitionsToTxnRequest) -> AddPartitionsToTxnResponse {
+        let results = request.transactions.iter().rev().map(|asked| {
+            let first = request.transactions.iter().find(|it| it.transactional_id == asked.transactional_id).unwrap();
+            let topic = AddPartitionsToTxnTopicResult { name: first.topics[0].name.clone(), ..Default::default() };
+            AddPartitionsToTxnResult { transactional_id: asked.transactional_id.clone(), topic_results: vec![topic] }
+        });
+        AddPartitionsToTxnResponse { results_by_transaction: results.collect(), ..Default::default() }
+    }
+
+    #[tokio::test]
+    async fn each_transaction_gets_its_own_result_from_kafka() {
+        let asked = [("a", "orders"), ("b", "orders"), ("a", "payments"), ("c", "refunds")];
+        let transactions = asked.map(|(id, topic)| AddPartitionsToTxnTransaction {
+            transactional_id: id.to_owned(),
+            topics: vec![AddPartitionsToTxnTopic { name: topic.to_owned(), partitions: vec![0] }],
+            ..Default::default()
+        });
+        let send = |request| std::future::ready(Ok(answer_like_kafka(&request)));
+        let results = send_all(BrokerId(1), transactions.into(), send).await;
+        let answered: Vec<_> = results.iter().map(|it| (&*it.transactional_id, &*it.topic_results[0].name)).collect();
+        assert_eq!(answered, asked);
     }
 }

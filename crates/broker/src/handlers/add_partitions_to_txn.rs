@@ -115,10 +115,12 @@ async fn add(
         if exists { Ok(()) } else { Err(ErrorCode::UnknownTopicOrPartition) }
     };
     let all_valid = topics.iter().all(|topic| topic.partitions.iter().all(|index| check(topic, *index).is_ok()));
-    let partitions = || -> Partitions {
-        let topics =
-            topics.iter().map(|topic| (topic.name.as_str().into(), topic.partitions.iter().copied().collect()));
-        topics.collect()
+    let partitions = || {
+        let mut partitions = Partitions::new();
+        for topic in &topics {
+            partitions.entry(topic.name.as_str().into()).or_default().extend(&topic.partitions);
+        }
+        partitions
     };
     let coordinator = &context.broker.coordinators.transactions;
     let missing = if !all_valid {
