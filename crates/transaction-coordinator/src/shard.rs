@@ -124,6 +124,9 @@ pub(crate) struct TransactionShard {
     /// The requests that wait for the end of a transaction, or of a write.
     waiting: BTreeMap<Arc<str>, Vec<OperationRequest>>,
     pending_completions: BTreeMap<Arc<str>, PendingCompletion>,
+    /// When a check of the timeouts first saw each open transaction, by its producer id and start time. The start time
+    /// alone says too little if it comes from a clock that was ahead.
+    watched_since: BTreeMap<(i64, i64), Now>,
 }
 
 impl TransactionShard {
@@ -144,6 +147,7 @@ impl TransactionShard {
             last_write: LOADED,
             waiting: BTreeMap::new(),
             pending_completions: BTreeMap::new(),
+            watched_since: BTreeMap::new(),
         }
     }
 
@@ -314,21 +318,32 @@ impl TransactionShard {
         }
     }
 
+    /// Aborts the transactions that have outlived their timeouts.
+    fn abort_overdue(&mut self, now: Now, effects: &mut TransactionEffects) {
+        let watched_before = std::mem::take(&mut self.watched_since);
+        let mut overdue = Vec::new();
+        for (id, open) in self.transactions.iter().filter(|(_, known)| known.state == TransactionState::Ongoing) {
+            let key = (open.producer.id, open.started_ms);
+            let since = watched_before.get(&key).copied().unwrap_or(now);
+            self.watched_since.insert(key, since);
+            if open.is_overdue(now.wall_ms, now.instant - since.instant) && !self.writing.contains_key(id) {
+                overdue.push((Arc::clone(id), open.fenced((self.version)(), now.wall_ms)));
+            }
+        }
+        // After an outage, there may be more than one batch can hold.
+        effects.allow_split();
+        for (id, fenced) in overdue {
+            tracing::info!(transactional_id = &*id, "aborting a transaction that takes too long");
+            self.write(&id, Some(fenced), effects);
+        }
+    }
+
     fn timer_expired(&mut self, timer: TransactionTimer, now: Now, effects: &mut TransactionEffects) {
         match timer {
             TransactionTimer::WaitTimeout(id) => self.fail_waiting(&id, effects),
             TransactionTimer::Resume(id) => self.resume(&id, now, effects),
             TransactionTimer::Timeouts => {
-                let overdue = self.transactions.iter().filter(|(_, transaction)| transaction.is_overdue(now.wall_ms));
-                let feature_level = (self.version)();
-                let fenced = |known: &TransactionMetadata| known.fenced(feature_level, now.wall_ms);
-                let overdue: Vec<_> = overdue.map(|(id, known)| (Arc::clone(id), fenced(known))).collect();
-                for (id, fenced) in overdue {
-                    if !self.writing.contains_key(&id) {
-                        tracing::info!(transactional_id = &*id, "aborting a transaction that takes too long");
-                        self.write(&id, Some(fenced), effects);
-                    }
-                }
+                self.abort_overdue(now, effects);
                 effects.set_timer(TransactionTimer::Timeouts, now.instant + self.config.timeout_check_interval);
             }
             TransactionTimer::Expiry => {

@@ -1,6 +1,7 @@
 //! The state of one transactional id, and the steps that it can take.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use dohle_model::TopicName;
 
@@ -224,10 +225,11 @@ impl TransactionMetadata {
         }
     }
 
-    /// Whether the open transaction has lasted too long. As in Kafka, the longest timeout stands for none.
-    pub(crate) fn is_overdue(&self, now_ms: i64) -> bool {
-        self.state == TransactionState::Ongoing
-            && self.timeout_ms != i32::MAX
-            && self.started_ms.saturating_add(i64::from(self.timeout_ms)) < now_ms
+    /// Whether the open transaction has lasted too long, by the wall clock or by the time for which this coordinator has
+    /// `watched` it. As in Kafka, the longest timeout stands for none.
+    pub(crate) fn is_overdue(&self, now_ms: i64, watched: Duration) -> bool {
+        let watched_ms = i64::try_from(watched.as_millis()).unwrap_or(i64::MAX);
+        let open_ms = now_ms.saturating_sub(self.started_ms).max(watched_ms);
+        self.timeout_ms != i32::MAX && open_ms > i64::from(self.timeout_ms)
     }
 }

@@ -215,3 +215,26 @@ fn only_the_current_coordinator_completes_a_transaction_with_its_markers() {
         "they were the markers of the transaction before"
     );
 }
+
+#[test]
+fn transaction_that_began_while_the_clock_was_ahead_ends_after_its_timeout() {
+    for changes_leader in [false, true] {
+        let mut machine = Machine::new();
+        machine.now.wall_ms += 86_400_000;
+        let producer = machine.begin(None).unwrap().unwrap();
+        machine.add(producer, 0, 0).unwrap().unwrap();
+        machine.advance(Duration::from_secs(50));
+        machine.end(producer, true, 0).unwrap().unwrap();
+        machine.write_markers();
+
+        machine.add(producer, 0, 0).unwrap().unwrap();
+        machine.now.wall_ms -= 86_400_000;
+        if changes_leader {
+            machine.change_leader();
+        }
+        machine.advance(Duration::from_secs(60));
+        assert_eq!(machine.state(), Some(TransactionState::Ongoing), "the transaction before does not count");
+        machine.advance(Duration::from_secs(20));
+        assert_eq!(machine.state(), Some(TransactionState::PrepareAbort));
+    }
+}
