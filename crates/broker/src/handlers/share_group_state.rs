@@ -37,7 +37,8 @@ pub(super) enum EmptyTopics {
 }
 
 /// Does the operation of each partition, and responds once all are committed. As in Kafka, the response to a request that is refused
-/// or has no group is empty, and a partition that is named twice has the result of its last operation.
+/// or has no group is empty, and a partition that is named twice has one result: that of its last operation, unless an
+/// earlier one has failed. Kafka's brokers send several writes to a partition at once, and take it for all.
 pub(super) fn handle<O: StateOperation>(
     context: &RequestContext<'_>,
     mut request: O::Request,
@@ -66,7 +67,10 @@ pub(super) fn handle<O: StateOperation>(
         let outputs = join_all(started).await;
         let mut by_topic = BTreeMap::<_, BTreeMap<_, _>>::new();
         for ((topic_id, index), output) in partitions.into_iter().zip(outputs) {
-            by_topic.entry(topic_id).or_default().insert(index, output.map(O::output_to_result));
+            let results = by_topic.entry(topic_id).or_default();
+            if !matches!(results.get(&index), Some(Err(_))) {
+                results.insert(index, output.map(O::output_to_result));
+            }
         }
         let results = by_topic.into_iter().map(|(topic_id, partitions)| (topic_id, partitions.into_iter().collect()));
         O::Request::response(results.collect())
