@@ -3,7 +3,9 @@
 #![expect(clippy::unwrap_used, reason = "errors fail the test")]
 
 mod admin;
+mod aged_coordinators;
 mod authorization;
+mod beside_kafka;
 mod clients_and_traffic;
 mod cluster_administration;
 mod consumer_groups;

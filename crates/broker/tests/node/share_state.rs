@@ -5,13 +5,16 @@ use std::time::Duration;
 use dohle_model::Uuid;
 use dohle_protocol::messages::initialize_share_group_state_request::{self, InitializeStateData};
 use dohle_protocol::messages::read_share_group_state_summary_request::{self, ReadStateSummaryData};
+use dohle_protocol::messages::write_share_group_state_request::{self, WriteStateData};
 use dohle_protocol::messages::{
     FindCoordinatorRequest, FindCoordinatorResponse, InitializeShareGroupStateRequest,
     InitializeShareGroupStateResponse, ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse,
+    WriteShareGroupStateRequest, WriteShareGroupStateResponse,
 };
 use dohle_protocol::{ApiKey, ErrorCode};
 use tokio::time::sleep;
 
+use crate::aged_coordinators::replace_log;
 use crate::simulation::{Client, simulate};
 
 const GROUP: &str = "workers";
@@ -83,4 +86,57 @@ fn power_loss_after_pruning_keeps_the_snapshot_that_replaced_the_others() {
             assert_eq!(start_offset(&mut world.connect(), topic_id).await, 7);
         });
     }
+}
+
+/// Creates a topic, and waits for the share coordinator of its partition.
+async fn prepare(client: &mut Client) -> Uuid {
+    client.create_topic("jobs", 1, &[]).await.unwrap();
+    let topic_id = client.metadata().await.unwrap().topics[0].topic_id;
+    find_coordinator(client, format!("{GROUP}:{topic_id}:0")).await;
+    start_offset(client, topic_id).await;
+    topic_id
+}
+
+#[test]
+fn failed_write_is_not_hidden_by_a_later_one_in_the_same_request() {
+    simulate(1, |mut world| async move {
+        world.configure(SETTINGS);
+        let _node = world.start().await;
+        let mut client = world.connect();
+        let topic_id = prepare(&mut client).await;
+        initialize(&mut client, topic_id, 0).await;
+        let write = |state_epoch| write_share_group_state_request::PartitionData { state_epoch, ..Default::default() };
+        let topics = vec![WriteStateData { topic_id, partitions: vec![write(0), write(1)] }];
+        let request = WriteShareGroupStateRequest { group_id: GROUP.to_owned(), topics };
+        let response: WriteShareGroupStateResponse =
+            client.call(ApiKey::WriteShareGroupState, 1, &request).await.unwrap();
+        assert_eq!(response.results[0].partitions[0].error_code, ErrorCode::FencedStateEpoch.code());
+    });
+}
+
+#[test]
+fn state_is_stored_and_pruned_beyond_32_bit_offsets() {
+    simulate(1, |mut world| async move {
+        world.configure(SETTINGS);
+        let node = world.start().await;
+        let topic_id = prepare(&mut world.connect()).await;
+        node.shutdown().await;
+        replace_log(&world, STATE_TOPIC, &[]);
+
+        let node = world.start().await;
+        let mut client = world.connect();
+        start_offset(&mut client, topic_id).await;
+        for shift in 30..=40 {
+            initialize(&mut client, topic_id, 1 << shift).await;
+        }
+        assert!(client.latest_offset(STATE_TOPIC, 0, -1).await.unwrap().unwrap() > 1 << 32);
+        // On the simulated clock, this is time for the pruning.
+        sleep(Duration::from_secs(5)).await;
+        let pruned = client.fetch(STATE_TOPIC, 0, 1 << 32, -1).await.unwrap();
+        assert_eq!(pruned.error_code, ErrorCode::OffsetOutOfRange.code());
+        node.shutdown().await;
+
+        let _node = world.start().await;
+        assert_eq!(start_offset(&mut world.connect(), topic_id).await, 1 << 40);
+    });
 }

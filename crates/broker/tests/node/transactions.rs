@@ -8,7 +8,7 @@ use tokio::time::sleep;
 use crate::simulation::transactions::{Committed, Producer, Versions};
 use crate::simulation::{Client, World, simulate};
 
-const TOPIC: &str = "orders";
+pub(crate) const TOPIC: &str = "orders";
 const GROUP: &str = "group";
 /// The requests of clients through the years.
 const GENERATIONS: [Versions; 7] = [
@@ -41,7 +41,7 @@ fn is_temporary(error: i16) -> bool {
 }
 
 /// Waits until no transaction is open in a partition.
-async fn settled(client: &mut Client, partition: i32) -> Committed {
+pub(crate) async fn settled(client: &mut Client, partition: i32) -> Committed {
     loop {
         let committed = client.read_committed(TOPIC, partition, 0).await.unwrap().unwrap();
         if committed.last_stable_offset == client.latest_offset(TOPIC, partition, -1).await.unwrap().unwrap() {

@@ -190,6 +190,10 @@ impl World {
         self.trace.note(self.started, what);
     }
 
+    pub fn log_directory(&self) -> &Path {
+        &self.config.log_dirs[0]
+    }
+
     /// Whether the log directory contains the marker of a clean shutdown.
     pub fn was_stopped_in_order(&self) -> bool {
         let mark = self.config.log_dirs[0].join(".kafka_cleanshutdown");
