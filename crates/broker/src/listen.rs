@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,12 +21,6 @@ pub trait Listen: Connect + Debug {
     /// # Errors
     /// Returns the network's error, such as `AddrInUse` or a host without an address.
     fn listen<'a>(&'a self, listener: &'a Listener) -> BoxFuture<'a, io::Result<Vec<Box<dyn Acceptor>>>>;
-
-    /// Resolves the addresses of a host.
-    ///
-    /// # Errors
-    /// Returns the network's error, or an error if the host has no address.
-    fn resolve<'a>(&'a self, host: &'a str) -> BoxFuture<'a, io::Result<Vec<IpAddr>>>;
 
     /// The name of this machine, with its domain if that is known. `None` if it has none.
     fn host_name(&self) -> BoxFuture<'_, Option<String>> {
@@ -59,6 +53,9 @@ pub trait Listen: Connect + Debug {
 pub(crate) async fn addresses_of(host: &str, network: &dyn Listen) -> Vec<IpAddr> {
     match host.trim_start_matches('[').trim_end_matches(']').parse() {
         Ok(address) => vec![address],
-        Err(_) => timeout(RESOLUTION_MAX, network.resolve(host)).await.ok().and_then(Result::ok).unwrap_or_default(),
+        Err(_) => {
+            let found = timeout(RESOLUTION_MAX, network.resolve(host, 0)).await;
+            found.iter().flatten().flatten().map(SocketAddr::ip).collect()
+        }
     }
 }

@@ -205,11 +205,16 @@ impl MetadataFetcher {
             None => {
                 let client_id = format!("controller-{}", self.config.node_id);
                 let runtime = &self.environment.control_runtime;
-                self.dialer.dial(Destination::Controller, (host, *port), &client_id, runtime).await?
+                // A voter that two names lead to must not count twice among the empty ones.
+                let voter = self.newest.controller.voters().into_iter().find(|(_, Endpoints(endpoints))| {
+                    endpoints.iter().any(|endpoint| endpoint.host == *host && endpoint.port == *port)
+                });
+                let destination = voter.map_or(Destination::Controller, |(id, _)| Destination::Replica(id));
+                self.dialer.dial(destination, (host, *port), &client_id, runtime).await?
             }
         };
         if client.is_kafkas_controller() {
-            *connection = Some(client);
+            *connection = Some(client).filter(|client| !self.dialer.on_refusal(host, client));
             return Err(FetchError::Unavailable("it runs Apache Kafka".to_owned()));
         }
         let (known, point) = self.newest.image_with_point();
@@ -225,7 +230,8 @@ impl MetadataFetcher {
         let answer = client.request(&request, Instant::now() + ANSWER_MAX).await;
         // Controllers of earlier releases answer only while they are active.
         if matches!(answer, Ok(_) | Err(CallError::Redirected(_))) {
-            *connection = Some(client);
+            let is_served = answer.as_ref().is_ok_and(|answer| answer.error_code == ErrorCode::None.code());
+            *connection = Some(client).filter(|client| is_served || !self.dialer.on_refusal(host, client));
         }
         self.take(known, answer.map_err(|error| FetchError::Unavailable(error.to_string()))?).await
     }

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use dohle_network::ExpectedNode;
+use dohle_network::tcp::Tcp;
+use dohle_network::{Connector, ExpectedNode};
 use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
 use dohle_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse, MetadataRequest, MetadataResponse};
 use dohle_protocol::{ErrorCode, Message, Request};
@@ -141,11 +142,15 @@ impl Cluster {
         // A warning may explain an error that follows.
         warnings(kind, properties).iter().for_each(|text| report(text));
         let (endpoint, bootstrap) = properties.bootstrap(kind)?;
+        let size = |name| properties.number(name, -1i32).map(|size| u32::try_from(size).ok());
+        let tcp =
+            Tcp { send_buffer_bytes: size("send.buffer.bytes")?, receive_buffer_bytes: size("receive.buffer.bytes")? };
         let options = ConnectionOptions {
             client_id: properties.get("client.id").filter(|id| !id.is_empty()).unwrap_or(client_id).to_owned(),
             request_timeout: properties.milliseconds("request.timeout.ms", 30_000)?,
             connect_timeout: properties.milliseconds("socket.connection.setup.timeout.ms", 10_000)?,
             security: Security::new(properties, report)?,
+            connector: Arc::new(Connector::new(Arc::new(tcp))),
         };
         let api_timeout = match properties.get("default.api.timeout.ms") {
             Some(_) => properties.milliseconds("default.api.timeout.ms", 0)?,
@@ -472,7 +477,9 @@ impl Cluster {
         (host, port): (&str, u16),
         expected: Option<ExpectedNode>,
     ) -> Result<Connection, ClientError> {
-        match within(time, Box::pin(Connection::open((host, port), expected, &self.shared.options))).await {
+        let deadline = time.map(|time| Instant::now() + time.max(REQUEST_TIME_MIN));
+        // Connecting ends first, so that its error can name the cause.
+        match within(time, Box::pin(Connection::open((host, port), expected, deadline, &self.shared.options))).await {
             Some(Err(error)) if error.code() == Some(ErrorCode::RebootstrapRequired) => {
                 self.rebootstrap();
                 // Callers that look for leaders or coordinators again would end with a timeout that names no cause.
@@ -486,7 +493,7 @@ impl Cluster {
         }
     }
 
-    /// What the broker with this id must confirm when a connection opens (KIP-1242).
+    /// What the node with this id must confirm when a connection opens (KIP-1242).
     fn expected_node(&self, node_id: i32) -> Option<ExpectedNode> {
         let cluster_id = self.state().cluster_id.clone().filter(|_| self.shared.checks_brokers)?;
         Some(ExpectedNode { cluster_id, node_id })
@@ -560,7 +567,11 @@ impl Cluster {
         let described = described.ok_or_else(|| no_answer(first.address()))??;
         let active = self.described_nodes(&described)?.into_iter().find(|node| node.id == described.controller_id);
         let active = active.ok_or_else(|| ClientError::Disconnected("no controller is active".to_owned()))?;
-        if first.leads_to(&active) { Ok(first) } else { self.open_address(&active.host, active.port).await }
+        if first.leads_to(&active) {
+            Ok(first)
+        } else {
+            self.open_within(self.remaining(), (&active.host, active.port), self.expected_node(active.id)).await
+        }
     }
 
     /// The node with this id, if a response has named it.
@@ -738,7 +749,7 @@ mod tests {
         next_connection(&mut broker, Some("cluster"), 1).await.answer(&refusal);
 
         let text = opening.await.unwrap().unwrap_err().message();
-        assert!(text.contains("leads to another broker than broker 1 of cluster cluster"), "{text}");
+        assert!(text.contains("leads to another node than node 1 of cluster cluster"), "{text}");
         assert_eq!(cluster.state().reported, BTreeSet::from([text]));
     }
 

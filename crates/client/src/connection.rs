@@ -1,13 +1,16 @@
 //! A connection to one broker or controller, with the timeouts and the errors of the Java client.
 
 use std::io::ErrorKind;
+use std::sync::Arc;
 use std::time::Duration;
 
-use dohle_network::{Call, CallError, Client, ClientOptions, ExpectedNode, PendingClientResponse};
+use dohle_network::{
+    ByteStream, Call, CallError, Client, ClientOptions, ConnectError, Connector, ExpectedNode, PendingClientResponse,
+};
 use dohle_protocol::messages::ApiVersionsResponse;
 use dohle_protocol::{ErrorCode, Message, Request};
 use tokio::runtime::Handle;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::cluster::Node;
 use crate::errors::ClientError;
@@ -24,40 +27,77 @@ pub(crate) struct ConnectionOptions {
     pub(crate) request_timeout: Duration,
     pub(crate) connect_timeout: Duration,
     pub(crate) security: Security,
+    pub(crate) connector: Arc<Connector>,
 }
 
 /// A connection to a node.
 #[derive(Debug)]
 pub struct Connection {
     client: Client,
+    host: String,
     address: String,
     options: ConnectionOptions,
     /// Whether the node has answered more than the question for its versions, which it answers without a login, too.
     has_answered: bool,
     /// The end of the last `throttle_time_ms`. The node reads no request until then, so one that is sent earlier could time out.
     throttled_until: Option<Instant>,
+    /// Whether the answers suggest that the name has led to another broker.
+    is_misrouted: bool,
 }
 
 impl Connection {
     /// Connects, asks for the versions, and logs in if the properties say so. Fails with `REBOOTSTRAP_REQUIRED` if the address leads to
-    /// another broker than `expected_node`.
+    /// another node than `expected_node`. A `deadline` shortens `socket.connection.setup.timeout.ms`.
     pub(crate) async fn open(
         (host, port): (&str, u16),
         expected_node: Option<ExpectedNode>,
+        deadline: Option<Instant>,
         options: &ConnectionOptions,
     ) -> Result<Self, ClientError> {
-        let ConnectionOptions { client_id, request_timeout, connect_timeout, security } = options;
+        let limit = Instant::now() + options.connect_timeout;
+        let deadline = deadline.map_or(limit, |deadline| deadline.min(limit));
+        let expected_node = expected_node.as_ref();
+        let handshakes = |stream| async move {
+            match Self::shake_hands(stream, (host, port), expected_node.cloned(), deadline, options).await {
+                // The node would refuse the account at its other addresses, too.
+                Err(error) if error.code() == Some(ErrorCode::SaslAuthenticationFailed) => Ok(Err(error)),
+                outcome => outcome.map(Ok),
+            }
+        };
+        options.connector.connect((host, port), deadline, handshakes).await.map_err(|error| match error {
+            ConnectError::Handshake(error) => error,
+            ConnectError::Unreachable { error, .. } if error.kind() == ErrorKind::TimedOut => {
+                no_answer(&format!("{host}:{port}"))
+            }
+            error => ClientError::Disconnected(format!("cannot connect to {host}:{port}: {error}")),
+        })?
+    }
+
+    /// Does the rest of [`open`](Self::open) at one address. The `deadline` is that of the TLS handshake.
+    async fn shake_hands(
+        stream: Box<dyn ByteStream>,
+        (host, port): (&str, u16),
+        expected_node: Option<ExpectedNode>,
+        deadline: Instant,
+        options: &ConnectionOptions,
+    ) -> Result<Self, ClientError> {
+        let ConnectionOptions { client_id, request_timeout, security, .. } = options;
         let address = format!("{host}:{port}");
-        let stream = timeout(*connect_timeout, security.connect(host, port)).await.unwrap_or_else(|_| {
-            Err(ClientError::Disconnected(format!("cannot connect to {address}: no answer in time")))
-        })?;
+        let stream =
+            timeout_at(deadline, security.encrypt((host, port), stream)).await.map_err(|_| no_answer(&address))??;
         let credentials = security.login().map(|login| login.at(host));
         let has_login = credentials.is_some();
         let who = ClientOptions { client_id: client_id.clone(), is_node: false, credentials, expected_node };
         match Client::open(stream, who, &Handle::current(), Instant::now() + *request_timeout).await {
-            Ok(client) => {
-                Ok(Self { client, address, options: options.clone(), has_answered: has_login, throttled_until: None })
-            }
+            Ok(client) => Ok(Self {
+                client,
+                host: host.to_owned(),
+                address,
+                options: options.clone(),
+                has_answered: has_login,
+                throttled_until: None,
+                is_misrouted: false,
+            }),
             // With TLS 1.3, a server refuses the certificate of a client only after the handshake.
             Err(CallError::Closed(error)) if error.kind() == ErrorKind::InvalidData => Err(match security.has_tls() {
                 true => security.refusal(&address, &error.to_string()),
@@ -86,9 +126,9 @@ impl Connection {
         self.address == node.address()
     }
 
-    /// Whether the connection is known to be closed, as brokers do with idle ones.
+    /// Whether the connection is known to be closed, as brokers do with idle ones, or is to be replaced.
     pub(crate) fn has_ended(&self) -> bool {
-        self.client.has_ended()
+        self.client.has_ended() || self.is_misrouted
     }
 
     /// The time before which no request leaves, if the node has ever throttled the connection.
@@ -158,6 +198,8 @@ impl Connection {
         let answer = pending.wait().await.map_err(|error| self.error(error))?;
         self.has_answered = true;
         let mut response: R = answer.decode()?;
+        self.is_misrouted |=
+            self.client.may_be_another_broker(&response) && self.options.connector.on_refusal(&self.host, &self.client);
         if let Some(&mut throttle_time_ms) = response.throttle_time_ms_mut().filter(|time_ms| **time_ms > 0) {
             self.throttled_until = self.throttled_until.max(Some(Instant::now() + throttle_time(throttle_time_ms)));
         }

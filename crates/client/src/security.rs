@@ -4,9 +4,7 @@ use std::future::poll_fn;
 use std::io;
 
 use dohle_network::ByteStream;
-use dohle_network::tcp::TcpByteStream;
 use dohle_tls::ClientTls;
-use tokio::net::{TcpSocket, TcpStream, lookup_host};
 
 use crate::errors::ClientError;
 use crate::login::Login;
@@ -22,14 +20,6 @@ pub(crate) struct Security {
     login: Option<Login>,
     /// Whether the client has a certificate of its own.
     has_keys: bool,
-    buffers: SocketBuffers,
-}
-
-/// The sizes of a socket's buffers in bytes. The system adapts those that are `None` to the connection.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct SocketBuffers {
-    send: Option<u32>,
-    receive: Option<u32>,
 }
 
 /// Whether `security.protocol` has TLS, and whether it has a login.
@@ -57,12 +47,10 @@ impl Security {
     /// If a property or a store cannot be used, or needs something that this release does not support.
     pub(crate) fn new(properties: &Properties, report: fn(&str)) -> Result<Self, PropertyError> {
         let (has_tls, has_login) = protocol(properties)?;
-        let size = |name| properties.number(name, -1i32).map(|size| u32::try_from(size).ok());
-        let buffers = SocketBuffers { send: size("send.buffer.bytes")?, receive: size("receive.buffer.bytes")? };
         // The account first: mistakes in it are found without reading a store.
         let login = has_login.then(|| Login::new(properties, &Machine)).transpose()?;
         let tls = has_tls.then(|| tls_properties::client(properties, &Machine, &report)).transpose()?;
-        Ok(Self { tls, login, has_keys: tls_properties::has_keys(properties), buffers })
+        Ok(Self { tls, login, has_keys: tls_properties::has_keys(properties) })
     }
 
     /// The account, if the protocol has one.
@@ -84,13 +72,15 @@ impl Security {
         ClientError::Handshake(format!("SSL handshake failed for {address}: {reason}{hint}"))
     }
 
-    /// Connects to a node, up to the end of the TLS handshake if there is one.
+    /// Carries out the TLS handshake with a node, if there is one.
     ///
     /// # Errors
-    /// [`ClientError::Disconnected`] if the node cannot be reached, [`ClientError::Handshake`] if the two sides do not agree on TLS.
-    pub(crate) async fn connect(&self, host: &str, port: u16) -> Result<Box<dyn ByteStream>, ClientError> {
-        let failed = |error: io::Error| ClientError::Disconnected(format!("cannot connect to {host}:{port}: {error}"));
-        let stream = open(host, port, self.buffers).await.map_err(failed)?;
+    /// [`ClientError::Disconnected`] if the connection ends, [`ClientError::Handshake`] if the two sides do not agree on TLS.
+    pub(crate) async fn encrypt(
+        &self,
+        (host, port): (&str, u16),
+        stream: Box<dyn ByteStream>,
+    ) -> Result<Box<dyn ByteStream>, ClientError> {
         let Some(tls) = &self.tls else { return Ok(stream) };
         let refused = |reason: String| self.refusal(&format!("{host}:{port}"), &reason);
         let mut stream = tls.connect(host, stream).map_err(|error| refused(error.to_string()))?;
@@ -104,26 +94,6 @@ impl Security {
             ))),
         }
     }
-}
-
-/// Opens a connection without any protection, to the first address of the host that accepts it.
-pub(crate) async fn open(host: &str, port: u16, buffers: SocketBuffers) -> io::Result<Box<dyn ByteStream>> {
-    let mut connected: io::Result<TcpStream> = Err(io::Error::other("the host has no address"));
-    for address in lookup_host((host, port)).await? {
-        let attempt = async {
-            let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-            buffers.send.map(|size| socket.set_send_buffer_size(size)).transpose()?;
-            buffers.receive.map(|size| socket.set_recv_buffer_size(size)).transpose()?;
-            socket.connect(address).await
-        };
-        connected = attempt.await;
-        if connected.is_ok() {
-            break;
-        }
-    }
-    let stream = connected?;
-    let peer_address = stream.peer_addr()?;
-    Ok(Box::new(TcpByteStream::new(stream, peer_address)?))
 }
 
 #[cfg(test)]

@@ -233,7 +233,7 @@ pub(crate) mod tests {
     struct NoNetwork;
 
     impl Connect for NoNetwork {
-        fn connect<'a>(&'a self, _: &'a str, _: u16) -> BoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
+        fn connect(&self, _: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn ByteStream>>> {
             Box::pin(async { Err(io::ErrorKind::NetworkDown.into()) })
         }
     }

@@ -5,6 +5,7 @@
 //! needs. `dohle_broker::Node` implements starting, serving and shutting down. This crate makes no decisions about the
 //! cluster.
 
+mod advertised_names;
 mod allocator;
 mod cgroup;
 mod check_join;
@@ -17,6 +18,7 @@ mod jaas_file;
 mod log_levels;
 mod log_queue;
 mod logging;
+mod machine;
 mod monitoring;
 mod process_metrics;
 mod server;

@@ -26,7 +26,7 @@ use crate::console::in_node::PendingConsole;
 use crate::monitoring::Monitoring;
 use crate::signals::Signals;
 use crate::tcp_network::TcpNetwork;
-use crate::{allocator, configuration, empty_directories, log_queue, logging, tcp_network};
+use crate::{advertised_names, allocator, configuration, empty_directories, log_queue, logging, tcp_network};
 
 /// How long the process waits for blocked threads after the node has shut down.
 const THREADS_END: Duration = Duration::from_secs(1);
@@ -54,7 +54,7 @@ pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<E
     if let Err(error) = small_pages {
         tracing::debug!(%error, "cannot disable huge pages");
     }
-    let (config, warnings) = configuration::load(&LiveDisk, options)?;
+    let (mut config, warnings) = configuration::load(&LiveDisk, options)?;
     for warning in warnings {
         tracing::warn!("{warning}");
     }
@@ -68,6 +68,7 @@ pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<E
     let signals = control.block_on(async { Signals::listen(&LiveDisk) })?;
     let environment = Environment::live(data.handle().clone(), control.handle().clone());
     let environment = Environment { workers: Arc::clone(data.workers()), ..environment };
+    advertised_names::apply(&mut config, &LiveDisk);
     let has_file = options.config.is_some();
     let console = PendingConsole::new(&config, has_file, &environment)?;
     empty_directories::format(&LiveDisk, &config, options.config.as_ref())?;

@@ -2,18 +2,17 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::Path;
 use std::sync::Arc;
 
 use dohle_broker::Listen;
 use dohle_config::{ConfigSource, Listener, ServerConfig};
-use dohle_network::tcp::{TcpAcceptor, TcpByteStream, TcpOptions};
-use dohle_network::{Acceptor, ByteStream, Connect};
+use dohle_network::tcp::{Tcp, TcpAcceptor, TcpOptions};
+use dohle_network::{Acceptor, ByteStream, Connect, look_up};
 use dohle_seams::{Environment, OffloadExt};
 use dohle_tls::TlsAcceptor;
 use futures_util::future::BoxFuture;
-use tokio::net::TcpStream;
 
+use crate::machine;
 use crate::tls_stores::TlsStores;
 
 /// Opens listeners with the socket options of a node.
@@ -71,54 +70,32 @@ fn is_missing(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::AddrNotAvailable || error.raw_os_error() == Some(no_family)
 }
 
-async fn addresses_of(host: &str) -> io::Result<Vec<IpAddr>> {
-    if let Ok(address) = host.parse() {
-        return Ok(vec![address]);
-    }
-    if host.eq_ignore_ascii_case("localhost") {
-        return Ok(vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]);
-    }
-    let mut addresses = Vec::new();
-    for address in tokio::net::lookup_host((host, 0)).await? {
-        if !addresses.contains(&address.ip()) {
-            addresses.push(address.ip());
-        }
-    }
-    Ok(addresses)
-}
-
-/// The first name in the line of `/etc/hosts` that has `name`, if it adds a domain. Otherwise `name`.
-fn with_domain<'a>(name: &'a str, hosts: &'a str) -> &'a str {
-    let names = |line: &'a str| line.split('#').next().unwrap_or_default().split_whitespace().skip(1);
-    let canonical = hosts.lines().find(|line| names(line).any(|it| it == name)).and_then(|line| names(line).next());
-    canonical.filter(|it| it.strip_prefix(name).is_some_and(|domain| domain.starts_with('.'))).unwrap_or(name)
-}
-
-/// Connects to the first address of a host that accepts the connection.
-async fn connect(host: &str, port: u16) -> io::Result<Box<dyn ByteStream>> {
-    let mut last = io::Error::new(io::ErrorKind::AddrNotAvailable, "the host has no address");
-    for address in addresses_of(host).await? {
-        match TcpStream::connect((address, port)).await {
-            Ok(stream) => return Ok(Box::new(TcpByteStream::new(stream, SocketAddr::new(address, port))?)),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
-}
-
 /// Opens connections without the settings of a node.
 #[derive(Debug)]
 pub(crate) struct TcpConnector;
 
 impl Connect for TcpConnector {
-    fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
-        Box::pin(connect(host, port))
+    fn resolve<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+        Box::pin(async move {
+            match host.eq_ignore_ascii_case("localhost") {
+                true => Ok(vec![(Ipv4Addr::LOCALHOST, port).into(), (Ipv6Addr::LOCALHOST, port).into()]),
+                false => look_up(host, port).await,
+            }
+        })
+    }
+
+    fn connect(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn ByteStream>>> {
+        Box::pin(async move { Tcp::default().connect(address).await })
     }
 }
 
 impl Connect for TcpNetwork {
-    fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
-        Box::pin(connect(host, port))
+    fn resolve<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+        TcpConnector.resolve(host, port)
+    }
+
+    fn connect(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn ByteStream>>> {
+        TcpConnector.connect(address)
     }
 
     fn encrypt<'a>(
@@ -142,7 +119,9 @@ impl Listen for TcpNetwork {
                 false => None,
             };
             let acceptors = match &listener.host {
-                Some(host) => self.bind(addresses_of(host).await?, listener.port),
+                Some(host) => {
+                    self.bind(self.resolve(host, 0).await?.iter().map(SocketAddr::ip).collect(), listener.port)
+                }
                 // The unspecified IPv6 address also accepts IPv4 connections.
                 None => match self.bind(vec![Ipv6Addr::UNSPECIFIED.into()], listener.port) {
                     Err(error) if is_missing(&error) => self.bind(vec![Ipv4Addr::UNSPECIFIED.into()], listener.port),
@@ -157,17 +136,9 @@ impl Listen for TcpNetwork {
         })
     }
 
-    fn resolve<'a>(&'a self, host: &'a str) -> BoxFuture<'a, io::Result<Vec<IpAddr>>> {
-        Box::pin(addresses_of(host))
-    }
-
     fn host_name(&self) -> BoxFuture<'_, Option<String>> {
         let disk = Arc::clone(&self.environment.disk);
-        Box::pin(self.environment.offload.run(move || {
-            let name = rustix::system::uname().nodename().to_str().ok().filter(|name| !name.is_empty())?.to_owned();
-            let hosts = disk.read_to_end(Path::new("/etc/hosts")).unwrap_or_default();
-            Some(with_domain(&name, &String::from_utf8_lossy(&hosts)).to_owned())
-        }))
+        Box::pin(self.environment.offload.run(move || machine::name(&*disk)))
     }
 
     fn check_stores(&self, config: ServerConfig) -> BoxFuture<'_, Result<(), String>> {
@@ -206,12 +177,6 @@ mod tests {
             port: 0,
             advertised: AdvertisedAddress::LocalAddress { port: 0 },
         }
-    }
-
-    #[test]
-    fn host_name_gets_its_domain() {
-        let hosts = "# 10.0.0.9 b1.old b1\n127.0.0.1 localhost b2\n10.0.0.1\tb1.kafka.example b1 # pod\n";
-        assert_eq!(["b1", "b2", "b3"].map(|name| with_domain(name, hosts)), ["b1.kafka.example", "b2", "b3"]);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The message of a login with OAuth, the header and claims of its token, and the keys of the issuer.
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -25,11 +26,7 @@ const STRANGER: u8 = 2;
 struct NoNetwork;
 
 impl Connect for NoNetwork {
-    fn connect<'a>(
-        &'a self,
-        _: &'a str,
-        _: u16,
-    ) -> Pin<Box<dyn Future<Output = io::Result<Box<dyn ByteStream>>> + Send + 'a>> {
+    fn connect(&self, _: SocketAddr) -> Pin<Box<dyn Future<Output = io::Result<Box<dyn ByteStream>>> + Send + '_>> {
         Box::pin(std::future::ready(Err(io::ErrorKind::NetworkUnreachable.into())))
     }
 }

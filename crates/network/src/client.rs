@@ -11,7 +11,6 @@ mod session;
 mod task;
 mod versions;
 
-use std::fmt::Debug;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,8 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dohle_protocol::header::{ActiveController, ForwardedClient};
 use dohle_protocol::messages::ApiVersionsResponse;
-use dohle_protocol::{ApiKey, DecodeError, Message, Reader, Request, VersionRange, Writer};
-use futures_util::future::BoxFuture;
+use dohle_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, Request, VersionRange, Writer};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -31,29 +29,6 @@ pub use self::session::{Credentials, LoginError};
 use self::task::{Queue, QueuedRequest};
 pub use self::versions::{CLIENT_SOFTWARE_NAME, ExpectedNode};
 use crate::byte_stream::ByteStream;
-
-/// Opens outbound streams.
-pub trait Connect: Send + Sync + Debug {
-    /// Connects to a host by name or address.
-    ///
-    /// # Errors
-    /// The network's error, for example `ConnectionRefused`.
-    fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn ByteStream>>>;
-
-    /// Encrypts a stream to `host` with the settings that this node has for `listener`.
-    ///
-    /// # Errors
-    /// If the settings cannot be used, or the network has no encryption.
-    fn encrypt<'a>(
-        &'a self,
-        listener: &'a str,
-        host: &'a str,
-        stream: Box<dyn ByteStream>,
-    ) -> BoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
-        let _ = (listener, host, stream);
-        Box::pin(async { Err(io::Error::new(io::ErrorKind::Unsupported, "this network has no encryption")) })
-    }
-}
 
 /// Why a request has no response. The peer may have executed it nevertheless.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -67,12 +42,8 @@ pub enum CallError {
     /// The peer is not the active controller, and names the one that is, if it knows.
     #[error("the peer is not the active controller")]
     Redirected(ActiveController),
-    /// The address leads to another broker than the expected one (KIP-1242). Nothing was sent but the request for its versions.
-    #[error(
-        "the address leads to another broker than broker {} of cluster {}; check advertised.listeners",
-        .0.node_id,
-        .0.cluster_id
-    )]
+    /// The address leads to another node than the expected one (KIP-1242). Nothing was sent but the request for its versions.
+    #[error("{}", .0.describe_mismatch())]
     Misrouted(ExpectedNode),
     /// The peer does not have the API, or no version of it that this side can send. Nothing was sent.
     #[error("{0}")]
@@ -95,7 +66,7 @@ pub struct ClientOptions {
     pub is_node: bool,
     /// The account, if the listener requires SASL.
     pub credentials: Option<Arc<dyn Credentials>>,
-    /// The broker that the address should lead to, if the metadata has named it.
+    /// The node that the address should lead to, if that is known.
     pub expected_node: Option<ExpectedNode>,
 }
 
@@ -179,6 +150,9 @@ pub struct Client {
     /// Whether requests are marked as those of a node.
     is_node: bool,
     peer_address: SocketAddr,
+    opened: Instant,
+    /// Whether a certain node was expected, and the peer may not have checked that.
+    is_unconfirmed: bool,
     versions: Arc<ApiVersionsResponse>,
     session: Option<Arc<Session>>,
 }
@@ -196,11 +170,14 @@ impl Client {
     ) -> Result<Self, CallError> {
         let ClientOptions { client_id, is_node, credentials, expected_node } = options;
         let mut client = Self::start(stream, client_id, is_node, runtime);
+        let has_expectation = expected_node.is_some();
         client.versions = Arc::new(versions::negotiate(&client, expected_node, deadline).await?);
+        client.is_unconfirmed = has_expectation && !versions::checks_expected_broker(&client.versions);
         client.is_node &= !client.is_kafkas_controller();
         if let Some(credentials) = credentials {
             client.session = Session::begin(&client, credentials, runtime, deadline).await?;
         }
+        client.opened = Instant::now();
         Ok(client)
     }
 
@@ -213,13 +190,43 @@ impl Client {
     fn start(stream: Box<dyn ByteStream>, client_id: String, is_node: bool, runtime: &Handle) -> Self {
         let peer_address = stream.peer_address();
         let queue = task::spawn(stream, client_id, runtime);
-        Self { queue, is_node, peer_address, versions: Arc::default(), session: None }
+        Self {
+            queue,
+            is_node,
+            peer_address,
+            opened: Instant::now(),
+            is_unconfirmed: false,
+            versions: Arc::default(),
+            session: None,
+        }
     }
 
     /// The address of the peer.
     #[must_use]
     pub fn peer_address(&self) -> SocketAddr {
         self.peer_address
+    }
+
+    /// The time since the end of the handshakes.
+    pub(crate) fn age(&self) -> Duration {
+        self.opened.elapsed()
+    }
+
+    /// Whether the peer has not confirmed that it is the expected broker, and answers as another one would. Report that to
+    /// [`Connector::on_refusal`](crate::Connector::on_refusal).
+    #[must_use]
+    pub fn may_be_another_broker(&self, response: &impl Message) -> bool {
+        const ELSEWHERE: [ErrorCode; 4] = [
+            ErrorCode::NotLeaderOrFollower,
+            ErrorCode::NotCoordinator,
+            ErrorCode::UnknownTopicOrPartition,
+            ErrorCode::UnknownTopicId,
+        ];
+        let mut is_elsewhere = false;
+        if self.is_unconfirmed {
+            response.visit_errors(&mut |code| is_elsewhere |= ELSEWHERE.iter().any(|error| error.code() == code));
+        }
+        is_elsewhere
     }
 
     /// The peer's response to ApiVersions, ordered by key.

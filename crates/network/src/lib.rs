@@ -15,7 +15,8 @@
 //!
 //! The streams themselves are behind [`ByteStream`] and [`Acceptor`]: [`tcp`] is the live implementation,
 //! [`simulated`] runs under a seed. A server interprets nothing after the size prefix except the API key and the
-//! version, which decide about overlapping and are counted. [`Client`] is the other end, for nodes and tools.
+//! version, which decide about overlapping and are counted. [`Client`] is the other end, for nodes and tools, and a
+//! [`Connector`] finds its address.
 
 mod address_rates;
 mod byte_stream;
@@ -25,9 +26,11 @@ mod connection_control;
 mod connection_limits;
 mod connection_log;
 mod connection_task;
+mod connector;
 mod creation_rate;
 mod frame_buffer;
 mod held_memory;
+mod lookup;
 mod output;
 mod peer;
 mod recent_events;
@@ -45,12 +48,14 @@ mod tests;
 
 pub use byte_stream::{Acceptor, ByteStream, SocketBuffer, WriteHint};
 pub use client::{
-    CLIENT_SOFTWARE_NAME, Call, CallError, Client, ClientOptions, ClientResponse, Connect, Credentials, ExpectedNode,
+    CLIENT_SOFTWARE_NAME, Call, CallError, Client, ClientOptions, ClientResponse, Credentials, ExpectedNode,
     LoginError, PendingClientResponse,
 };
 pub use connection::Connection;
 pub use connection_limits::{ConnectionLimits, ListenerLimits};
 pub use connection_task::RESPONSE_MEMORY_WAIT;
+pub use connector::{Connect, ConnectError, Connector, is_name};
+pub use lookup::look_up;
 pub use peer::ClientSoftware;
 pub use recent_events::{Occurrences, RecentEvents, shortened};
 pub use request_times::{RequestKind, RequestStatistics};

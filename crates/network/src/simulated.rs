@@ -240,6 +240,26 @@ impl SimulatedNetwork {
     }
 }
 
+/// Gives every name an address of its own, for tests whose servers go by name.
+#[derive(Debug, Default)]
+pub struct SimulatedHosts(Mutex<BTreeMap<String, IpAddr>>);
+
+impl SimulatedHosts {
+    /// The address of a name.
+    #[must_use]
+    pub fn address_of(&self, host: &str, port: u16) -> SocketAddr {
+        let mut hosts = self.0.lock();
+        let unused = IpAddr::from((hosts.len() as u128).to_be_bytes());
+        SocketAddr::new(*hosts.entry(host.to_owned()).or_insert(unused), port)
+    }
+
+    /// The name that has this address, if any.
+    #[must_use]
+    pub fn host_at(&self, address: SocketAddr) -> Option<String> {
+        self.0.lock().iter().find(|(_, own)| **own == address.ip()).map(|(host, _)| host.clone())
+    }
+}
+
 /// A listener of a simulated network.
 #[derive(Debug)]
 pub struct SimulatedAcceptor {

@@ -10,11 +10,14 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{BufMut, BytesMut};
 use dohle_seams::DiskFile;
+use futures_util::future::BoxFuture;
 use rustix::net::{SendAncillaryBuffer, SendFlags, sockopt};
 use tokio::io::{AsyncReadExt, Interest};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use crate::byte_stream::{Acceptor, ByteStream, SocketBuffer, WriteHint};
+use crate::connector::Connect;
+use crate::lookup::look_up;
 
 /// The system reduces this to its own maximum.
 const BACKLOG_MAX: u32 = i32::MAX as u32;
@@ -103,6 +106,30 @@ impl Acceptor for TcpAcceptor {
         };
         let (stream, peer_address) = ready!(listener.poll_accept(context))?;
         Poll::Ready(TcpByteStream::new(stream, peer_address).map(|stream| Box::new(stream) as Box<dyn ByteStream>))
+    }
+}
+
+/// Opens TCP connections. The kernel adapts a buffer whose size is `None` to each connection.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Tcp {
+    /// `SO_RCVBUF` in bytes.
+    pub receive_buffer_bytes: Option<u32>,
+    /// `SO_SNDBUF` in bytes.
+    pub send_buffer_bytes: Option<u32>,
+}
+
+impl Connect for Tcp {
+    fn resolve<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+        Box::pin(look_up(host, port))
+    }
+
+    fn connect(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn ByteStream>>> {
+        Box::pin(async move {
+            let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+            self.receive_buffer_bytes.map(|size| socket.set_recv_buffer_size(size)).transpose()?;
+            self.send_buffer_bytes.map(|size| socket.set_send_buffer_size(size)).transpose()?;
+            Ok(Box::new(TcpByteStream::new(socket.connect(address).await?, address)?) as Box<dyn ByteStream>)
+        })
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_network::{ByteStream, Connect};
+use dohle_network::{ByteStream, Connect, ConnectError, Connector};
 use dohle_seams::{Environment, OffloadExt as _};
 use dohle_security::jaas::JavaOptions;
 use dohle_tls::{ClientTls, TlsOptions};
@@ -18,7 +18,7 @@ use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use iri_string::types::{UriAbsoluteStr, UriReferenceStr};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::error::{FetchError, SettingsError};
 use crate::http;
@@ -238,17 +238,34 @@ impl Service {
             .body(Full::new(body.unwrap_or_default()))
             .map_err(io::Error::other)?;
         request.headers_mut().extend(headers);
-        let stream = timeout(self.timeouts.connect, self.connect(oauth, url, proxy)).await??;
+        let stream = self.connect(oauth, url, proxy).await?;
         timeout(self.timeouts.read, http::exchange(stream, request)).await?
     }
 
     async fn connect(&self, oauth: &OAuthContext, url: &Uri, proxy: Option<&Proxy>) -> io::Result<Box<dyn ByteStream>> {
         let host = url.host().unwrap_or_default();
-        let mut stream = match proxy {
-            None => oauth.network.connect(host.trim_matches(['[', ']']), port(url)).await?,
-            Some(Proxy { host, port, .. }) => (oauth.network.connect(host, *port).await)
-                .map_err(|error| io::Error::other(format!("cannot reach the proxy {host}:{port}: {error}")))?,
-        };
+        let address =
+            proxy.map_or((host.trim_matches(['[', ']']), port(url)), |proxy| (proxy.host.as_str(), proxy.port));
+        let deadline = Instant::now() + self.timeouts.connect;
+        let handshakes = |stream| async move { timeout_at(deadline, self.secure(oauth, url, proxy, stream)).await? };
+        let connected = Connector::new(Arc::clone(&oauth.network)).connect(address, deadline, handshakes).await;
+        connected.map_err(|error| match (error, proxy) {
+            (error @ ConnectError::Handshake(_), _) | (error, None) => io::Error::from(error),
+            (error, Some(Proxy { host, port, .. })) => {
+                io::Error::other(format!("cannot reach the proxy {host}:{port}: {error}"))
+            }
+        })
+    }
+
+    /// Encrypts a stream if the service has TLS.
+    async fn secure(
+        &self,
+        oauth: &OAuthContext,
+        url: &Uri,
+        proxy: Option<&Proxy>,
+        mut stream: Box<dyn ByteStream>,
+    ) -> io::Result<Box<dyn ByteStream>> {
+        let host = url.host().unwrap_or_default();
         if let Some(options) = self.tls.clone() {
             if proxy.is_some() {
                 stream = http::tunnel(stream, &format!("{host}:{}", port(url))).await?;

@@ -2,13 +2,14 @@
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, mpsc};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::BytesMut;
-use dohle_network::simulated::SimulatedNetwork;
+use dohle_network::simulated::{SimulatedHosts, SimulatedNetwork};
 use dohle_network::{Acceptor as _, ByteStream, Connect, WriteHint};
 use dohle_seams::simulated::{SimulatedDisk, world};
 use dohle_security::jaas::{JavaOptions, parse_module};
@@ -24,17 +25,26 @@ use crate::{OAuthContext, Settings};
 /// Plays every server and proxy. The path `/STATUS?LOCATION` is answered with a redirection, and any other with `found`.
 #[derive(Debug)]
 struct Servers {
+    hosts: SimulatedHosts,
     tls: ServerTls,
     /// The server, the method and the target of each request.
     requests: mpsc::Sender<String>,
 }
 
 impl Connect for Servers {
-    fn connect<'a>(
+    fn resolve<'a>(
         &'a self,
         host: &'a str,
         port: u16,
-    ) -> Pin<Box<dyn Future<Output = io::Result<Box<dyn ByteStream>>> + Send + 'a>> {
+    ) -> Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'a>> {
+        Box::pin(std::future::ready(Ok(vec![self.hosts.address_of(host, port)])))
+    }
+
+    fn connect(
+        &self,
+        address: SocketAddr,
+    ) -> Pin<Box<dyn Future<Output = io::Result<Box<dyn ByteStream>>> + Send + '_>> {
+        let (host, port) = (self.hosts.host_at(address).unwrap(), address.port());
         Box::pin(async move {
             let network = SimulatedNetwork::new(1);
             let mut acceptor = network.listen("HTTP", "127.0.0.1:80".parse().unwrap())?;
@@ -88,7 +98,7 @@ async fn fetch(url: &str, java_options: &str, has_form: bool) -> String {
     let module = format!("Module required ssl.truststore.certificates=\"{}\";", certificates.replace('\n', " "));
     let tls = ServerTls::new(&TlsOptions { keys: Some(Store::Pem { certificates, key }), ..TlsOptions::default() });
     let (requests, received) = mpsc::channel();
-    let network = Arc::new(Servers { tls: tls.unwrap(), requests });
+    let network = Arc::new(Servers { hosts: SimulatedHosts::default(), tls: tls.unwrap(), requests });
     let oauth = OAuthContext { network, environment: world(1, SimulatedDisk::new(1)) };
     let property = |name: &str| (name == "url").then(|| url.to_owned());
     let settings = Settings { property: &property, module: &parse_module(&module).unwrap() };

@@ -1,6 +1,7 @@
 //! Logins with keys and tokens in simulated files, and with a service that never answers. The integration tests have real services.
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -29,11 +30,15 @@ const KEYS_IN_FILE: &str = "oauthbearer.jwks.endpoint.url=file:///etc/the%20keys
 struct Silence;
 
 impl Connect for Silence {
-    fn connect<'a>(
+    fn resolve<'a>(
         &'a self,
         _: &'a str,
-        _: u16,
-    ) -> Pin<Box<dyn Future<Output = io::Result<Box<dyn ByteStream>>> + Send + 'a>> {
+        port: u16,
+    ) -> Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'a>> {
+        Box::pin(std::future::ready(Ok(vec![SocketAddr::from(([127, 0, 0, 1], port))])))
+    }
+
+    fn connect(&self, _: SocketAddr) -> Pin<Box<dyn Future<Output = io::Result<Box<dyn ByteStream>>> + Send + '_>> {
         Box::pin(std::future::pending())
     }
 }

@@ -150,6 +150,10 @@ pub trait ControllerLink: Send + Sync + Debug {
     /// as the leader, and `None` if it does not lead and knows no other that does.
     fn on_kafka_response(&self, _asked: &(String, u16), _leader: Option<(String, u16)>) {}
 
+    /// Reports that the controller which has answered as the active one belongs to another cluster. Those of earlier releases do not
+    /// tell when a connection opens.
+    fn on_other_cluster(&self) {}
+
     /// Adds the hosts and ports of other voters to the places where the active controller is looked for. They replace those
     /// of the last call.
     fn set_voters(&self, _addresses: Vec<(String, u16)>) {}

@@ -237,6 +237,10 @@ impl FollowerTask {
             Some(METADATA_LOST) => {
                 return Err(format!("{reason}. Start this broker again to continue with the controller's metadata"));
             }
+            Some(ErrorCode::InconsistentClusterId) => {
+                self.link.on_other_cluster();
+                return Ok(Outcome::NoController(reason.to_owned()));
+            }
             error => return Ok(Outcome::NoController(format!("{error:?}: {reason}"))),
         }
         self.kafka_quorum.send_replace(None);

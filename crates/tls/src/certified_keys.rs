@@ -39,7 +39,7 @@ impl CertifiedKeys {
     }
 
     /// The own certificate of each key.
-    fn own(&self) -> impl Iterator<Item = X509Certificate<'_>> {
+    pub(crate) fn own(&self) -> impl Iterator<Item = X509Certificate<'_>> {
         let certificates = self.0.iter().filter_map(|key| key.cert.first());
         certificates.filter_map(|certificate| trust::parse(certificate).ok())
     }

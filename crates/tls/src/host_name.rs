@@ -10,31 +10,41 @@ use crate::distinguished_name;
 
 /// An error if a certificate belongs to other hosts. It contains their names.
 pub(crate) fn check(certificate: &X509Certificate<'_>, host: &ServerName<'_>) -> Result<(), Vec<String>> {
-    let alternatives = alternatives(certificate);
     let (is_named, presented) = match host {
         ServerName::IpAddress(address) => {
             let address = IpAddr::from(*address);
-            let presented: Vec<_> = alternatives.iter().filter_map(address_of).collect();
+            let presented = addresses(certificate);
             (presented.contains(&address), presented.iter().map(IpAddr::to_string).collect())
         }
         ServerName::DnsName(name) => {
-            let mut presented: Vec<_> = alternatives
-                .iter()
-                .filter_map(|name| match name {
-                    GeneralName::DNSName(name) => Some((*name).to_owned()),
-                    _ => None,
-                })
-                .collect();
-            if presented.is_empty() {
-                // The most specific one.
-                let common_name = certificate.subject().iter_common_name().last();
-                presented.extend(common_name.and_then(distinguished_name::decoded));
-            }
+            let presented = names(certificate);
             (presented.iter().any(|pattern| covers(pattern, name.as_ref())), presented)
         }
         _ => (false, Vec::new()),
     };
     if is_named { Ok(()) } else { Err(presented) }
+}
+
+/// The host names in a certificate.
+pub(crate) fn names(certificate: &X509Certificate<'_>) -> Vec<String> {
+    let mut names: Vec<_> = alternatives(certificate)
+        .iter()
+        .filter_map(|name| match name {
+            GeneralName::DNSName(name) => Some((*name).to_owned()),
+            _ => None,
+        })
+        .collect();
+    if names.is_empty() {
+        // The most specific one.
+        let common_name = certificate.subject().iter_common_name().last();
+        names.extend(common_name.and_then(distinguished_name::decoded));
+    }
+    names
+}
+
+/// The IP addresses in a certificate.
+pub(crate) fn addresses(certificate: &X509Certificate<'_>) -> Vec<IpAddr> {
+    alternatives(certificate).iter().filter_map(address_of).collect()
 }
 
 /// The alternative names in a certificate, of all kinds.
@@ -49,7 +59,7 @@ fn address_of(name: &GeneralName<'_>) -> Option<IpAddr> {
 }
 
 /// Whether a name in a certificate covers a host. An asterisk stands for any characters within one label, but not in the last.
-fn covers(pattern: &str, host: &str) -> bool {
+pub(crate) fn covers(pattern: &str, host: &str) -> bool {
     let (pattern, host) = (pattern.to_ascii_lowercase(), host.to_ascii_lowercase());
     let host = host.strip_suffix('.').unwrap_or(&host);
     if pattern.rsplit('.').next().is_some_and(|last| last.contains('*')) {

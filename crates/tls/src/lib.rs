@@ -12,6 +12,7 @@
 
 mod acceptor;
 mod ber;
+mod certified_hosts;
 mod certified_keys;
 mod cipher_suites;
 mod client_options;
@@ -38,6 +39,7 @@ mod trust;
 mod verifiers;
 
 pub use acceptor::TlsAcceptor;
+pub use certified_hosts::CertifiedHosts;
 pub use endpoint::{ClientTls, ServerTls, check_client_certificate, check_server_certificate, try_handshake};
 pub use error::TlsError;
 pub use java_pattern::PatternError;

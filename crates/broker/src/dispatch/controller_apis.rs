@@ -4,21 +4,21 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
 use dohle_controller::Requester;
-use dohle_network::{CLIENT_SOFTWARE_NAME, Connection, Outcome};
+use dohle_network::{CLIENT_SOFTWARE_NAME, Connection, ExpectedNode, Outcome};
 use dohle_protocol::header::{RequestHeader, Sender};
 use dohle_protocol::messages::{
     AddRaftVoterRequest, AdmitStopRequest, AllocateProducerIdsRequest, AlterClientQuotasRequest, AlterConfigsRequest,
     AlterPartitionReassignmentsRequest, AlterPartitionRequest, AlterUserScramCredentialsRequest, ApiVersionsRequest,
-    AssignReplicasToDirsRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest, ConsensusRequest,
-    ControllerRegistrationRequest, CreateAclsRequest, CreateDelegationTokenRequest, CreatePartitionsRequest,
-    CreateTopicsRequest, DeleteAclsRequest, DeleteTopicsRequest, DescribeAclsRequest, DescribeClusterRequest,
-    DescribeConfigsRequest, DescribeDelegationTokenRequest, DescribeQuorumRequest, ElectLeadersRequest,
-    ExpireDelegationTokenRequest, FollowMetadataRequest, IncrementalAlterConfigsRequest,
+    ApiVersionsResponse, AssignReplicasToDirsRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest,
+    ConsensusRequest, ControllerRegistrationRequest, CreateAclsRequest, CreateDelegationTokenRequest,
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest, DeleteTopicsRequest, DescribeAclsRequest,
+    DescribeClusterRequest, DescribeConfigsRequest, DescribeDelegationTokenRequest, DescribeQuorumRequest,
+    ElectLeadersRequest, ExpireDelegationTokenRequest, FollowMetadataRequest, IncrementalAlterConfigsRequest,
     ListPartitionReassignmentsRequest, RemoveRaftVoterRequest, RenewDelegationTokenRequest, ReportLoadRequest,
     SaslAuthenticateRequest, SaslHandshakeRequest, UnregisterBrokerRequest, UnregisterControllerRequest,
     UpdateFeaturesRequest, UpdateRaftVoterRequest,
 };
-use dohle_protocol::{ApiKey, DecodeError, Message, Reader, Request as _, VersionRange};
+use dohle_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, Request as _, VersionRange};
 use dohle_security::{InvalidIdentity, Operation};
 
 use crate::authorization::access::Access;
@@ -181,9 +181,18 @@ fn requester(
 
 async fn describe_apis(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
     let image = context.state.controller.image();
+    let request = ApiVersionsRequest::decode(&mut Reader::new(&context.body), context.version).unwrap_or_default();
+    let is_own_client = request.client_software_name == CLIENT_SOFTWARE_NAME;
+    // Kafka's controllers do not check whom a client expects (KIP-1242), so only our own nodes and tools are told.
+    let is_meant = request.cluster_id.is_none_or(|cluster_id| {
+        cluster_id == context.state.cluster_id
+            && [context.state.config.node_id.0, ExpectedNode::ANY_CONTROLLER].contains(&request.node_id)
+    });
+    if is_own_client && !is_meant {
+        let error_code = ErrorCode::RebootstrapRequired.code();
+        return Ok(context.answer_now(ApiVersionsResponse { error_code, ..ApiVersionsResponse::default() }));
+    }
     // Messages of our own are between our own nodes, which take the two oldest for granted.
-    let request = ApiVersionsRequest::decode(&mut Reader::new(&context.body), context.version);
-    let is_own_client = request.is_ok_and(|request| request.client_software_name == CLIENT_SOFTWARE_NAME);
     let is_hidden =
         |key: ApiKey| matches!(key, ApiKey::FollowMetadata | ApiKey::Consensus) || (key.is_own() && !is_own_client);
     let mut apis = SERVED.clone();

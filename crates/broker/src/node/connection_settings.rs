@@ -100,7 +100,10 @@ async fn per_ip_overrides(text: &str, network: &dyn Listen) -> Result<BTreeMap<s
         let host = host.trim().trim_start_matches('[').trim_end_matches(']');
         let addresses = match host.parse() {
             Ok(address) => vec![address],
-            Err(_) => network.resolve(host).await.map_err(|cause| error(format!("'{host}': {cause}")))?,
+            Err(_) => {
+                let found = network.resolve(host, 0).await.map_err(|cause| error(format!("'{host}': {cause}")))?;
+                found.iter().map(|address| address.ip()).collect()
+            }
         };
         overrides.extend(addresses.into_iter().map(|address| (address, count)));
     }

@@ -87,7 +87,7 @@ impl ControllerRole {
     pub(crate) async fn start(context: &NodeContext, options: ControllerOptions) -> Result<Self, ControllerError> {
         let NodeContext { environment, config, cluster_id, .. } = context;
         let ControllerOptions { directory_id, listeners, open_store, replicas, controllers } = options;
-        let configured_host = own_host(config);
+        let configured_host = voter_host(config);
         let registration =
             registration(config.node_id.0, &*environment.randomness, &listeners.registered(&configured_host));
         let own_endpoints = listeners.registered(&configured_host).into_iter().map(|listener| Endpoint {
@@ -210,7 +210,8 @@ fn serve(
 
 /// The host at which other controllers reach this one, where `advertised.listeners` names none: that of its entry in the
 /// configuration. Empty if that is not clear.
-fn own_host(config: &ServerConfig) -> String {
+#[must_use]
+pub fn voter_host(config: &ServerConfig) -> String {
     let founders = config.founders();
     let voter = config.static_voters.iter().chain(&founders).find(|(id, ..)| *id == config.node_id.0);
     match (voter, &config.controller_addresses[..]) {

@@ -65,11 +65,11 @@ impl<P: Copy + Ord> ConnectionPool<P> {
     }
 
     /// Begins to connect, unless a connection is open or on its way.
-    pub(crate) fn prepare(&self, address: &Address, purpose: P) {
-        self.outcome(address, purpose);
+    pub(crate) fn prepare(&self, destination: Destination, address: &Address, purpose: P) {
+        self.outcome(destination, address, purpose);
     }
 
-    fn outcome(&self, address: &Address, purpose: P) -> watch::Receiver<ConnectResult> {
+    fn outcome(&self, destination: Destination, address: &Address, purpose: P) -> watch::Receiver<ConnectResult> {
         let key = (address.clone(), purpose);
         let mut entries = self.entries.lock();
         if let Some(entry) = entries.get(&key).filter(|entry| !entry.has_failed()) {
@@ -79,7 +79,7 @@ impl<P: Copy + Ord> ConnectionPool<P> {
         let (dialer, client_id, runtime) = (self.dialer.clone(), self.client_id.clone(), self.runtime.clone());
         let (host, port) = address.clone();
         let connecting = self.runtime.spawn(rescuable(async move {
-            let client = dialer.dial(Destination::Controller, (&host, port), &client_id, &runtime).await;
+            let client = dialer.dial(destination, (&host, port), &client_id, &runtime).await;
             done.send_replace(Some(client.map_err(Arc::new)));
         }));
         entries.insert(
@@ -98,8 +98,13 @@ impl<P: Copy + Ord> ConnectionPool<P> {
     ///
     /// # Errors
     /// Those of [`Dialer::dial`], or that the connection was closed meanwhile.
-    pub(crate) async fn client(&self, address: &Address, purpose: P) -> Result<Client, Arc<io::Error>> {
-        let mut outcome = self.outcome(address, purpose);
+    pub(crate) async fn client(
+        &self,
+        destination: Destination,
+        address: &Address,
+        purpose: P,
+    ) -> Result<Client, Arc<io::Error>> {
+        let mut outcome = self.outcome(destination, address, purpose);
         let outcome = outcome.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
         outcome.unwrap_or_else(|| Err(Arc::new(io::Error::other("the connection is no longer needed"))))
     }
@@ -133,6 +138,16 @@ impl<P: Copy + Ord> ConnectionPool<P> {
         let is_dead = *entry.first_timeout.get_or_insert_with(Instant::now) <= sent;
         entries.retain(|_, entry| !is_dead || !entry.holds(client));
         is_dead
+    }
+
+    /// Records that a connection has delivered a refusal which another node than the intended one would give. It is closed in time,
+    /// because its host may have another address by now.
+    pub(crate) fn on_refusal(&self, address: &Address, purpose: P) {
+        let (key, mut entries) = ((address.clone(), purpose), self.entries.lock());
+        let client = entries.get(&key).and_then(|entry| entry.outcome.borrow().clone()?.ok());
+        if client.is_some_and(|client| self.dialer.on_refusal(&address.0, &client)) {
+            entries.remove(&key);
+        }
     }
 
     /// Closes a connection once the requests that use it have ended.

@@ -30,7 +30,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::outbound::connection_pool::{Address, ConnectionPool};
-use crate::outbound::dialer::Dialer;
+use crate::outbound::dialer::{Destination, Dialer};
 use crate::outbound::kafka_controllers;
 
 /// After this time without a connection, the next address is tried as well. A process that hangs still accepts connections.
@@ -204,8 +204,9 @@ impl ControllerConnections {
             loop {
                 let next = candidates.next();
                 let is_last = next.is_none();
-                attempts
-                    .extend(next.map(|address| async move { (self.pool.client(&address, purpose).await, address) }));
+                attempts.extend(next.map(|address| async move {
+                    (self.pool.client(Destination::Controller, &address, purpose).await, address)
+                }));
                 match timeout(UNTIL_NEXT_ADDRESS, attempts.next()).await {
                     _ if self.location.borrow().changes != known.changes => continue 'again,
                     Ok(Some((Ok(client), address))) => {
@@ -402,6 +403,7 @@ impl ControllerConnections {
             let substitute = for_kafka.filter(|_| is_kafkas && self.may_ask_kafka);
             if is_kafkas && substitute.is_none() && !self.may_send_to_kafka(&route) {
                 redirections += 1;
+                self.pool.on_refusal(&route.address, connection);
                 wait_or(self.without_kafkas_leader()).await?;
                 continue;
             }
@@ -425,6 +427,7 @@ impl ControllerConnections {
                     // During an election, controllers do not know the active one, or name each other.
                     let must_wait = active.is_none() || redirections > 1;
                     self.pool.on_response(&route.client);
+                    self.pool.on_refusal(&route.address, connection);
                     self.on_redirection(&route, active);
                     if must_wait {
                         wait_or(QuorumError::NotController { leader: None }).await?;
@@ -440,6 +443,7 @@ impl ControllerConnections {
                 }
                 Err(CallError::Unsupported(reason)) => {
                     tracing::warn!(controller = %route.client.peer_address(), reason, "cannot send a request to a controller");
+                    self.pool.on_refusal(&route.address, connection);
                     return Err(QuorumError::EarlierRelease(reason));
                 }
                 Err(error) => {
@@ -487,9 +491,20 @@ impl ControllerLink for ControllerConnections {
                 location.confirm(asked, true);
                 return true;
             }
+            self.pool.on_refusal(asked, Purpose::Metadata);
             // A voter that has lost its majority may go on naming its last leader.
             let is_news = location.active.as_ref() == Some(asked) || (leader.is_some() && !location.is_confirmed);
             is_news && location.set_active(leader)
+        });
+    }
+
+    fn on_other_cluster(&self) {
+        self.location.send_modify(|location| {
+            let Some(active) = location.active.clone() else { return };
+            self.pool.on_refusal(&active, Purpose::Metadata);
+            self.pool.retain(|address| *address != active);
+            location.avoided = Some(active);
+            location.set_active(None);
         });
     }
 

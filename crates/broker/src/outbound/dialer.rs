@@ -3,40 +3,39 @@
 
 use std::fmt;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use dohle_config::{SecurityProtocol, ServerConfig};
+use dohle_metadata::BrokerEndpoint;
 use dohle_model::BrokerId;
-use dohle_network::{ByteStream, CallError, Client, ClientOptions, Connect, ExpectedNode};
+use dohle_network::{ByteStream, CallError, Client, ClientOptions, Connect, ConnectError, Connector, ExpectedNode};
 use dohle_oauth::OAuthContext;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use tokio::runtime::Handle;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use crate::authentication::SaslConfigError;
 use crate::outbound::login::Login;
 use crate::outbound::setup_timeouts::SetupTimeouts;
 
-const UNTIL_NEXT_ATTEMPT: Duration = Duration::from_secs(1);
-
-/// The kind of listener at the other end.
+/// The node and the kind of listener at the other end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Destination {
     /// The listener that brokers have for each other, on the broker with this id.
     Broker(BrokerId),
     /// The same on a broker of Apache Kafka.
     KafkaBroker(BrokerId),
-    /// A listener of controllers.
+    /// A listener of any controller of this cluster.
     Controller,
+    /// The same on the controller with this `node.id`.
+    Replica(i32),
 }
 
 impl fmt::Display for Destination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Broker(_) | Self::KafkaBroker(_) => "broker",
-            Self::Controller => "controller",
+            Self::Controller | Self::Replica(_) => "controller",
         })
     }
 }
@@ -46,6 +45,7 @@ impl fmt::Display for Destination {
 pub(crate) struct Dialer {
     cluster_id: Arc<str>,
     network: Arc<dyn Connect>,
+    connector: Arc<Connector>,
     oauth: OAuthContext,
     /// `None` without the broker role: a controller only probes brokers, and so needs no account for them.
     to_brokers: Option<Arc<ListenerSecurity>>,
@@ -74,6 +74,11 @@ impl ListenerSecurity {
         let login = protocol.has_sasl().then(|| Login::new(config, listener, mechanism, oauth)).transpose()?;
         Ok(Arc::new(Self { listener: listener.to_owned(), protocol, login }))
     }
+
+    /// The listener whose settings encrypt the connections, if they are encrypted.
+    fn tls_listener(&self) -> Option<&str> {
+        self.protocol.has_tls().then_some(self.listener.as_str())
+    }
 }
 
 impl Dialer {
@@ -90,6 +95,7 @@ impl Dialer {
         Ok(Self {
             cluster_id: cluster_id.into(),
             network: Arc::clone(&oauth.network),
+            connector: Arc::new(Connector::new(Arc::clone(&oauth.network)).with_log()),
             oauth,
             to_brokers,
             to_controllers,
@@ -119,61 +125,94 @@ impl Dialer {
         client_id: &str,
         runtime: &Handle,
     ) -> io::Result<Client> {
-        let address = (host.to_owned(), port);
-        let limit = self.setup_timeouts.of(&address);
-        let deadline = Instant::now() + limit;
-        let (security, expected_node) = match destination {
+        let (security, node_id) = match destination {
             Destination::Broker(BrokerId(node_id)) | Destination::KafkaBroker(BrokerId(node_id)) => {
-                let security = self.to_brokers.as_ref().ok_or_else(|| io::Error::other("this node is no broker"))?;
-                (security, Some(ExpectedNode { cluster_id: self.cluster_id.to_string(), node_id }))
+                (self.to_brokers.as_ref().ok_or_else(|| io::Error::other("this node is no broker"))?, node_id)
             }
-            Destination::Controller => (&self.to_controllers, None),
+            Destination::Controller => (&self.to_controllers, ExpectedNode::ANY_CONTROLLER),
+            Destination::Replica(node_id) => (&self.to_controllers, node_id),
         };
-        let connecting = async {
-            let mut stream = self.connect(host, port).await?;
-            if security.protocol.has_tls() {
-                stream = self.network.encrypt(&security.listener, host, stream).await?;
-            }
-            let credentials = security.login.as_ref().map(|login| login.at(host));
-            let is_node = !matches!(destination, Destination::KafkaBroker(_));
-            let options = ClientOptions { client_id: client_id.to_owned(), is_node, credentials, expected_node };
-            Client::open(stream, options, runtime, deadline).await.map_err(|error| match error {
-                CallError::TimedOut => io::ErrorKind::TimedOut.into(),
-                CallError::Login(error) => io::Error::new(io::ErrorKind::PermissionDenied, error),
-                CallError::Closed(error) => io::Error::new(error.kind(), error),
-                other => io::Error::other(other),
-            })
+        let options = ClientOptions {
+            client_id: client_id.to_owned(),
+            is_node: !matches!(destination, Destination::KafkaBroker(_)),
+            credentials: security.login.as_ref().map(|login| login.at(host)),
+            expected_node: Some(ExpectedNode { cluster_id: self.cluster_id.to_string(), node_id }),
         };
-        let connected = timeout_at(deadline, connecting).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        match connected.as_ref().map_err(io::Error::kind) {
-            Ok(_) => self.setup_timeouts.on_connected(&address),
-            Err(io::ErrorKind::TimedOut) => self.setup_timeouts.on_timeout(address, limit),
-            Err(_) => {}
-        }
-        connected.map_err(|error| {
+        self.open((host, port), security.tls_listener(), &options, runtime).await.map_err(|error| {
             io::Error::new(error.kind(), format!("cannot connect to the {destination} at {host}:{port}: {error}"))
         })
     }
 
-    /// Opens a stream. An attempt without an answer goes on beside the next one: the system repeats its packets ever more rarely, so
-    /// that a new attempt succeeds sooner after an outage.
-    async fn connect(&self, host: &str, port: u16) -> io::Result<Box<dyn ByteStream>> {
-        let mut attempts = FuturesUnordered::new();
-        loop {
-            attempts.push(self.network.connect(host, port));
-            if let Ok(Some(outcome)) = timeout(UNTIL_NEXT_ATTEMPT, attempts.next()).await {
-                return outcome;
-            }
-        }
+    /// Whether this node has the settings to [`identify`](Self::identify) the broker at an endpoint.
+    pub(crate) fn can_identify(&self, endpoint: &BrokerEndpoint) -> bool {
+        let is_plain = |it: &SecurityProtocol| it.code() == endpoint.security_protocol && !it.has_tls();
+        self.to_brokers.is_some() || SecurityProtocol::ALL.iter().any(is_plain)
     }
 
-    /// Finds out whether an address accepts connections. Nothing is sent, so that a node that is slow to answer, or refuses this one,
-    /// still counts as alive.
+    /// Returns an address of an endpoint that does not lead to another node than `broker`. That needs no login.
     ///
     /// # Errors
-    /// The network's error, or `TimedOut` at the deadline.
-    pub(crate) async fn probe(&self, (host, port): (&str, u16), deadline: Instant) -> io::Result<()> {
-        let connecting = timeout_at(deadline, self.network.connect(host, port)).await;
-        connecting.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map(drop)
+    /// See [`dial`](Self::dial).
+    pub(crate) async fn identify(
+        &self,
+        broker: BrokerId,
+        endpoint: &BrokerEndpoint,
+        client_id: String,
+    ) -> io::Result<SocketAddr> {
+        let expected_node = Some(ExpectedNode { cluster_id: self.cluster_id.to_string(), node_id: broker.0 });
+        let options = ClientOptions { client_id, is_node: false, credentials: None, expected_node };
+        let tls_listener = self.to_brokers.as_ref().and_then(|security| security.tls_listener());
+        Ok(self.open((&endpoint.host, endpoint.port), tls_listener, &options, &Handle::current()).await?.peer_address())
+    }
+
+    async fn open(
+        &self,
+        (host, port): (&str, u16),
+        tls_listener: Option<&str>,
+        options: &ClientOptions,
+        runtime: &Handle,
+    ) -> io::Result<Client> {
+        let address = (host.to_owned(), port);
+        let limit = self.setup_timeouts.of(&address);
+        let deadline = Instant::now() + limit;
+        let handshakes = |mut stream: Box<dyn ByteStream>| async move {
+            let opening = async move {
+                if let Some(listener) = tls_listener {
+                    stream = self.network.encrypt(listener, host, stream).await?;
+                }
+                Client::open(stream, options.clone(), runtime, deadline).await.map_err(|error| match error {
+                    CallError::TimedOut => io::ErrorKind::TimedOut.into(),
+                    CallError::Login(error) => io::Error::new(io::ErrorKind::PermissionDenied, error),
+                    CallError::Closed(error) => io::Error::new(error.kind(), error),
+                    other => io::Error::other(other),
+                })
+            };
+            timeout_at(deadline, opening).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+        };
+        let connected = self.connector.connect((host, port), deadline, handshakes).await.map_err(io::Error::from);
+        match connected {
+            Ok(_) => self.setup_timeouts.on_connected(&address),
+            Err(_) if Instant::now() >= deadline => self.setup_timeouts.on_timeout(address, limit),
+            Err(_) => {}
+        }
+        connected
+    }
+
+    /// See [`Connector::on_refusal`].
+    pub(crate) fn on_refusal(&self, host: &str, client: &Client) -> bool {
+        self.connector.on_refusal(host, client)
+    }
+
+    /// Returns an address of a host that accepts connections. Nothing is sent, so that a node that is slow to answer, or refuses this
+    /// one, still counts as alive.
+    ///
+    /// # Errors
+    /// If there is none by the deadline.
+    pub(crate) async fn probe(
+        &self,
+        address: (&str, u16),
+        deadline: Instant,
+    ) -> Result<SocketAddr, ConnectError<io::Error>> {
+        self.connector.connect(address, deadline, |stream| std::future::ready(Ok(stream.peer_address()))).await
     }
 }

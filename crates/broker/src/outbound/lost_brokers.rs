@@ -7,7 +7,7 @@
 //! (`reachable_brokers.rs`). A broker fenced by mistake is unfenced at its next heartbeat.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -152,12 +152,10 @@ impl LostBrokers {
     ///
     /// On a busy machine, the system may take a second to close the listener of a dead process.
     async fn proves_dead(&self, broker: BrokerId, epoch: BrokerEpoch, is_back: impl Fn() -> bool + Send) -> bool {
-        if !self.reachable.contains(broker, epoch) {
-            return false;
-        }
+        let Some(address) = self.reachable.address_of(broker, epoch) else { return false };
         let mut pause = BETWEEN_ATTEMPTS;
         loop {
-            let is_refused = self.refuses(broker).await;
+            let is_refused = self.refuses(broker, address).await;
             let is_in_session = |broker: &BrokerImage| broker.epoch == epoch && !broker.fenced;
             if is_back() || !self.controller.image().broker(broker).is_some_and(is_in_session) {
                 return false;
@@ -172,23 +170,16 @@ impl LostBrokers {
 
     /// Whether the broker refuses connections, several in a row. The system closes the sockets of a dead process one after the
     /// other, the listener possibly last.
-    async fn refuses(&self, broker: BrokerId) -> bool {
+    async fn refuses(&self, broker: BrokerId, address: SocketAddr) -> bool {
+        let Some(broker) = self.controller.image().broker(broker).cloned() else { return false };
         let mut refused = 0;
         for _ in 0..ATTEMPTS_MAX {
-            refused = match self.attempt(broker).await {
-                Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => refused + 1,
-                _ => 0,
-            };
+            refused = if self.reachable.refuses_at(&broker, address).await { refused + 1 } else { 0 };
             if refused == REFUSALS {
                 return true;
             }
             sleep(BETWEEN_ATTEMPTS).await;
         }
         false
-    }
-
-    async fn attempt(&self, broker: BrokerId) -> io::Result<()> {
-        let image = self.controller.image();
-        self.reachable.attempt(image.broker(broker).ok_or(io::ErrorKind::AddrNotAvailable)?).await
     }
 }

@@ -156,7 +156,14 @@ impl BrokerConnections {
         // which would delay the response to the next one.
         match client.request(request, deadline).await {
             Ok(answer) => {
-                self.open.lock().put(target, client);
+                let is_misrouted = client.may_be_another_broker(&answer)
+                    && self
+                        .routes
+                        .address_of(broker)
+                        .is_ok_and(|(host, _)| self.routes.dialer.on_refusal(&host, &client));
+                if !is_misrouted {
+                    self.open.lock().put(target, client);
+                }
                 Ok(answer)
             }
             Err(error) => {

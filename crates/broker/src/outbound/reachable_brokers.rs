@@ -3,14 +3,18 @@
 //! A refused connection proves the death of a process only if its address has accepted one before: a firewall refuses connections,
 //! too, and brokers need none from controllers. Every controller connects once to each broker that registers, whether it is active
 //! or not, because the next active one has no other time to find out.
+//!
+//! A name may lead elsewhere at either time. So the broker has to confirm its id at first, and later only a refusal of that very address
+//! counts, and only if no other address of the name accepts.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_metadata::{BrokerEndpoint, BrokerImage, Image};
 use dohle_model::{BrokerEpoch, BrokerId};
+use dohle_network::{ConnectError, is_name};
 use dohle_quorum::DeltaSubscription;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -28,7 +32,8 @@ const ATTEMPT_MAX: Duration = Duration::from_millis(500);
 #[derive(Clone, Copy, Debug)]
 struct Registration {
     epoch: BrokerEpoch,
-    is_reachable: bool,
+    /// The address at which it has accepted a connection.
+    address: Option<SocketAddr>,
 }
 
 /// Connects to the brokers that register, and remembers which of them accept.
@@ -48,9 +53,9 @@ impl ReachableBrokers {
         Self { own, dialer, listener_name, runtime, registrations: Mutex::default() }
     }
 
-    /// Whether this registration of a broker has accepted a connection.
-    pub(crate) fn contains(&self, broker: BrokerId, epoch: BrokerEpoch) -> bool {
-        self.registrations.lock().get(&broker).is_some_and(|known| known.epoch == epoch && known.is_reachable)
+    /// The address at which this registration of a broker has accepted a connection.
+    pub(crate) fn address_of(&self, broker: BrokerId, epoch: BrokerEpoch) -> Option<SocketAddr> {
+        self.registrations.lock().get(&broker).filter(|known| known.epoch == epoch)?.address
     }
 
     /// Connects to all brokers of the metadata, and to those that it gets, until the quorum stops.
@@ -74,7 +79,7 @@ impl ReachableBrokers {
             !broker.fenced && broker.id != self.own && !registrations.contains_key(&broker.id)
         };
         let new: Vec<BrokerImage> = image.brokers().filter(is_new).cloned().collect();
-        let unknown = |broker: &BrokerImage| (broker.id, Registration { epoch: broker.epoch, is_reachable: false });
+        let unknown = |broker: &BrokerImage| (broker.id, Registration { epoch: broker.epoch, address: None });
         registrations.extend(new.iter().map(unknown));
         new
     }
@@ -83,12 +88,12 @@ impl ReachableBrokers {
     async fn reach(self: Arc<Self>, broker: BrokerImage) {
         let mut pause = RETRY_FIRST;
         loop {
-            let is_reachable = self.attempt(&broker).await.is_ok();
+            let address = self.find(&broker).await;
             match self.registrations.lock().get_mut(&broker.id).filter(|known| known.epoch == broker.epoch) {
-                Some(known) => known.is_reachable = is_reachable,
+                Some(known) => known.address = address,
                 None => return,
             }
-            if is_reachable {
+            if address.is_some() {
                 return;
             }
             sleep(pause).await;
@@ -96,11 +101,23 @@ impl ReachableBrokers {
         }
     }
 
-    /// Connects to a broker, then closes the connection.
-    pub(crate) async fn attempt(&self, broker: &BrokerImage) -> io::Result<()> {
-        let is_for_brokers =
-            |endpoint: &&BrokerEndpoint| endpoint.name == self.listener_name && !endpoint.host.is_empty();
-        let endpoint = broker.endpoints.iter().find(is_for_brokers).ok_or(io::ErrorKind::AddrNotAvailable)?;
-        self.dialer.probe((&endpoint.host, endpoint.port), Instant::now() + ATTEMPT_MAX).await
+    /// Connects to a broker, closes the connection, and returns its address.
+    async fn find(&self, broker: &BrokerImage) -> Option<SocketAddr> {
+        let endpoint = self.endpoint_of(broker)?;
+        if is_name(&endpoint.host) && self.dialer.can_identify(endpoint) {
+            return self.dialer.identify(broker.id, endpoint, format!("controller-{}", self.own)).await.ok();
+        }
+        self.dialer.probe((&endpoint.host, endpoint.port), Instant::now() + ATTEMPT_MAX).await.ok()
+    }
+
+    /// Whether a broker refuses a connection at `address`, and accepts none at the other addresses of its name.
+    pub(crate) async fn refuses_at(&self, broker: &BrokerImage, address: SocketAddr) -> bool {
+        let Some(endpoint) = self.endpoint_of(broker) else { return false };
+        let outcome = self.dialer.probe((&endpoint.host, endpoint.port), Instant::now() + ATTEMPT_MAX).await;
+        matches!(outcome, Err(ConnectError::Unreachable { refusing, .. }) if refusing.contains(&address))
+    }
+
+    fn endpoint_of<'a>(&self, broker: &'a BrokerImage) -> Option<&'a BrokerEndpoint> {
+        broker.endpoints.iter().find(|endpoint| endpoint.name == self.listener_name && !endpoint.host.is_empty())
     }
 }

@@ -6,15 +6,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use dohle_network::{Call, CallError};
-use dohle_protocol::Message;
 use dohle_protocol::messages::{ConsensusRequest, ConsensusResponse, FetchRequest, FetchResponse};
+use dohle_protocol::{ErrorCode, Message};
 use dohle_quorum::{Endpoint, Lane, QuorumError, ReplicaLink};
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
 
 use crate::outbound::connection_pool::ConnectionPool;
-use crate::outbound::dialer::Dialer;
+use crate::outbound::dialer::{Destination, Dialer};
+
+/// The errors with which a controller may answer a message for another one.
+const MISROUTED: [ErrorCode; 4] = [
+    ErrorCode::InvalidVoterKey,
+    ErrorCode::InconsistentClusterId,
+    ErrorCode::InvalidRequest,
+    ErrorCode::ClusterAuthorizationFailed,
+];
 
 /// The messages exchanged with other replicas since the start.
 #[derive(Debug, Default)]
@@ -53,15 +61,20 @@ impl ReplicaLink for ReplicaConnections {
     ) -> BoxFuture<'_, Result<ConsensusResponse, QuorumError>> {
         Box::pin(async move {
             let address = (to.host, to.port);
+            let destination = match message.receiver_id {
+                ..0 => Destination::Controller,
+                id => Destination::Replica(id),
+            };
             if lane == Lane::Votes {
                 // The winner must be heard before the voters give up on it, which leaves no time for handshakes.
-                self.pool.prepare(&address, Lane::Heartbeats);
-                self.pool.prepare(&address, Lane::Entries);
+                self.pool.prepare(destination, &address, Lane::Heartbeats);
+                self.pool.prepare(destination, &address, Lane::Entries);
             }
             let unreachable = |error: &dyn Display| QuorumError::Unreachable(error.to_string());
-            let client = timeout_at(deadline, self.pool.client(&address, lane)).await;
+            let client = timeout_at(deadline, self.pool.client(destination, &address, lane)).await;
             let client = client.map_err(|_| QuorumError::TimedOut)?.map_err(|error| unreachable(&error))?;
             if client.is_kafkas_controller() {
+                self.pool.on_refusal(&address, lane);
                 return Err(unreachable(&format!("the voter at {}:{} still runs Apache Kafka", address.0, address.1)));
             }
             let call = Call::new(&message, ConsensusRequest::MAX_VERSION);
@@ -78,7 +91,12 @@ impl ReplicaLink for ReplicaConnections {
             self.pool.on_response(&client);
             count(&self.traffic.responses, 1);
             count(&self.traffic.received_bytes, answer.body.len() as u64);
-            answer.decode().map_err(|error| unreachable(&error))
+            let response: ConsensusResponse = answer.decode().map_err(|error| unreachable(&error))?;
+            // A controller of an earlier release tells only now that it is another one.
+            if MISROUTED.iter().any(|error| error.code() == response.error_code) {
+                self.pool.on_refusal(&address, lane);
+            }
+            Ok(response)
         })
     }
 
@@ -90,7 +108,10 @@ impl ReplicaLink for ReplicaConnections {
     ) -> BoxFuture<'_, Option<FetchResponse>> {
         Box::pin(async move {
             let address = (of.host, of.port);
-            let client = timeout_at(deadline, self.pool.client(&address, Lane::Votes)).await.ok()?.ok()?;
+            let client = timeout_at(deadline, self.pool.client(Destination::Controller, &address, Lane::Votes))
+                .await
+                .ok()?
+                .ok()?;
             if !client.is_kafkas_controller() {
                 return None;
             }
@@ -110,7 +131,10 @@ impl ReplicaLink for ReplicaConnections {
         Box::pin(async move {
             // Every connection begins with ApiVersions.
             let address = (of.host, of.port);
-            let client = timeout_at(deadline, self.pool.client(&address, Lane::Heartbeats)).await.ok()?.ok()?;
+            let client = timeout_at(deadline, self.pool.client(Destination::Controller, &address, Lane::Heartbeats))
+                .await
+                .ok()?
+                .ok()?;
             let supported = &client.versions().supported_features;
             Some(supported.iter().map(|feature| (feature.name.clone(), feature.max_version)).collect())
         })

@@ -41,10 +41,9 @@ const PORT: u16 = 9093;
 struct BrokerNetwork(Arc<SimulatedNetwork>);
 
 impl Connect for BrokerNetwork {
-    fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
+    fn connect(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn ByteStream>>> {
         Box::pin(async move {
-            let stream =
-                self.0.reach(IpAddr::from([10, 0, 0, 9]), SocketAddr::new(host.parse().unwrap(), port)).await?;
+            let stream = self.0.reach(IpAddr::from([10, 0, 0, 9]), address).await?;
             Ok(Box::new(stream) as Box<dyn ByteStream>)
         })
     }

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crate::moves::Operator;
+use crate::name_server::NameFault;
 use crate::scenario::Scenario;
 use crate::slow_disks::{FolderCopy, Pace};
 use crate::world::{CLIENTS, Cluster};
@@ -50,6 +51,8 @@ pub(crate) enum Fault {
     Move { topic: String, partition: i32, replicas: Vec<i32> },
     /// The preferred leaders are elected.
     Elect,
+    /// Names are wrong, or cannot be looked up. Only in a scenario with such a fault do the nodes have names.
+    Names(NameFault),
 }
 
 /// Something that only one fault can affect at a time.
@@ -93,7 +96,7 @@ impl Fault {
             Self::SlowDisk { node, .. } | Self::StuckDisk(node) | Self::StalledDisk(node) => vec![Target::Pace(node)],
             Self::FullDisk { node, .. } => vec![Target::Capacity(node)],
             Self::Move { ref topic, partition, .. } => vec![Target::Partition(topic, partition)],
-            Self::Elect => Vec::new(),
+            Self::Elect | Self::Names(_) => Vec::new(),
         }
     }
 }
@@ -145,6 +148,7 @@ impl Ongoing<'_> {
                 let (operator, is_over) = (self.operator.clone(), Arc::clone(&self.is_over));
                 cluster.spawn(operator.move_away(topic.clone(), partition, replicas.clone(), is_over));
             }
+            Fault::Names(fault) => fault.begin(cluster),
             Fault::Elect => cluster.spawn(self.operator.clone().elect(Arc::clone(&self.is_over))),
         }
     }
@@ -175,6 +179,7 @@ impl Ongoing<'_> {
                 self.copy.take().expect("the fault has begun").restore(cluster.disk(node));
                 cluster.begin(node);
             }
+            Fault::Names(fault) => cluster.names.remove(fault),
             Fault::Move { .. } | Fault::Elect => self.is_over.store(true, Ordering::Relaxed),
         }
     }
@@ -210,6 +215,7 @@ impl fmt::Display for Fault {
                 write!(f, "move {topic} {partition} {}", replicas.join(","))
             }
             Self::Elect => write!(f, "elect"),
+            Self::Names(fault) => write!(f, "names {fault}"),
         }
     }
 }
@@ -245,6 +251,7 @@ impl FromStr for Fault {
                 replicas: words.get(3).ok_or(())?.split(',').map(|id| number(Some(&id))).collect::<Result<_, _>>()?,
             },
             "elect" => Self::Elect,
+            "names" => Self::Names(words[1..].join(" ").parse()?),
             _ => return Err(()),
         })
     }

@@ -8,6 +8,7 @@ use dohle_seams::simulated::SeededRandomness;
 
 use crate::faults::Fault;
 use crate::ledger::LEDGER;
+use crate::name_server::{Elsewhere, NameFault};
 use crate::scenario::{Clients, Planned, Scenario, Values};
 use crate::transactions::COPIES;
 use crate::workload::TOPIC;
@@ -222,6 +223,25 @@ impl Generator {
         planned
     }
 
+    /// Adds up to four faults of names.
+    fn add_name_faults(&self, planned: &mut Vec<Planned>) {
+        for _ in 0..=self.below(4) {
+            let (node, elsewhere) = (self.node(), self.one_of(&Elsewhere::ALL));
+            let fault = Fault::Names(match self.below(4) {
+                0 => NameFault::Stale(node, elsewhere),
+                1 => NameFault::Swapped(node, node % self.nodes + 1),
+                2 => NameFault::Several(node, elsewhere),
+                _ => self.one_of(&[NameFault::Unknown, NameFault::Unanswered]),
+            });
+            let begins = self.duration(PERIOD);
+            let next = Planned { begins, ends: begins + Duration::from_millis(1) + self.duration(PERIOD), fault };
+            if fits(&next, planned) {
+                planned.push(next);
+            }
+        }
+        planned.sort_by_key(|planned| planned.begins);
+    }
+
     /// Adds a restart of all nodes, as soon after a random time as the other faults allow.
     fn add_restart_of_all(&self, planned: &mut Vec<Planned>, earliest: Duration) {
         let first = earliest.max(self.duration(PERIOD));
@@ -312,6 +332,13 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
         // A lone fault has to stay alone.
         let earliest = if is_alone { faults[0].ends } else { Duration::ZERO };
         generator.add_restart_of_all(&mut faults, earliest);
+    }
+    if !is_alone && generator.below(3) == 0 {
+        // Without slow disks and moves, the cluster has to heal sooner.
+        if generator.below(2) == 0 {
+            faults.retain(|planned| matches!(planned.fault, Fault::Kill(_)));
+        }
+        generator.add_name_faults(&mut faults);
     }
     Scenario {
         nodes: generator.nodes,

@@ -28,6 +28,8 @@ mod ledger;
 mod logs;
 mod mixed_group;
 mod moves;
+mod name_server;
+mod names;
 mod node_rights;
 mod open_transactions;
 mod out_of_sync_replicas;

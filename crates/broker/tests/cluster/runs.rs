@@ -9,7 +9,7 @@ use dohle_protocol::messages::MetadataResponse;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::auto_balance::wait_for_rest;
-use crate::faults::carry_out;
+use crate::faults::{Fault, carry_out};
 use crate::invariants::check_replicas_are_equal;
 use crate::ledger::{self, LEDGER, Ledger};
 use crate::mixed_group::{self, MixedGroup};
@@ -23,6 +23,8 @@ use crate::world::{Cluster, connect};
 
 /// All ISRs must be whole this long after the last fault.
 const HEALING_MAX: Duration = Duration::from_secs(30);
+/// The same after faults of names.
+pub(crate) const HEALING_OF_NAMES_MAX: Duration = Duration::from_secs(10);
 /// In addition, at a distance: a follower may need a round trip for each small segment or response.
 const HEALING_ROUND_TRIPS: u32 = 300;
 /// What a distance adds to a gap in the service: for an election of leaders, new connections and a rebalance.
@@ -68,7 +70,7 @@ fn described(metadata: &MetadataResponse) -> (Vec<String>, bool) {
 
 /// Returns `None` once all nodes have the same metadata, with a leader and a whole ISR for each partition. Otherwise
 /// returns the reason.
-fn why_not_whole(cluster: &mut Cluster, nodes: u8) -> Option<String> {
+pub(crate) fn why_not_whole(cluster: &mut Cluster, nodes: u8) -> Option<String> {
     // It is about to be started again, and its broker may still answer.
     if let Some((node, failure)) = (1..=nodes).find_map(|node| Some((node, cluster.failure(node)?))) {
         return Some(format!("node {node} has failed: {failure}"));
@@ -244,6 +246,16 @@ impl Crowd {
     }
 }
 
+/// How long the cluster may take after the last fault until it is whole.
+fn healing_max(scenario: &Scenario) -> Duration {
+    let faults = || scenario.faults.iter().map(|planned| &planned.fault);
+    // Automatic moves take their own time.
+    let is_about_names = faults().any(|fault| matches!(fault, Fault::Names(_)))
+        && faults().all(|fault| matches!(fault, Fault::Names(_) | Fault::Kill(_)))
+        && !scenario.properties.contains_key("auto.balance.enable");
+    HEALING_ROUND_TRIPS * scenario.round_trip + if is_about_names { HEALING_OF_NAMES_MAX } else { HEALING_MAX }
+}
+
 /// Runs a scenario. Panics at the first violation.
 pub(crate) fn run(scenario: &Scenario) -> Report {
     let Scenario { nodes, randomness, controllers, .. } = *scenario;
@@ -253,6 +265,9 @@ pub(crate) fn run(scenario: &Scenario) -> Report {
     if scenario.is_secured {
         cluster.secure();
     }
+    if scenario.faults.iter().any(|planned| matches!(planned.fault, Fault::Names(_))) {
+        cluster.use_names();
+    }
     cluster.set_round_trip(scenario.round_trip);
     cluster.start(&(1..=nodes).collect::<Vec<_>>());
     let crowd = Crowd::start(scenario, &mut cluster);
@@ -261,10 +276,7 @@ pub(crate) fn run(scenario: &Scenario) -> Report {
 
     let healing = cluster.time();
     while let Some(reason) = why_not_whole(&mut cluster, nodes) {
-        assert!(
-            cluster.time() - healing < HEALING_MAX + HEALING_ROUND_TRIPS * scenario.round_trip,
-            "the cluster has not healed: {reason}"
-        );
+        assert!(cluster.time() - healing < healing_max(scenario), "the cluster has not healed: {reason}");
         cluster.run_for(Duration::from_millis(100));
     }
     let healing = cluster.time() - healing;

@@ -25,6 +25,7 @@ use tokio::runtime::{Builder, RngSeed, Runtime, UnhandledPanic};
 
 use crate::client::Client;
 use crate::logs;
+use crate::name_server::{Elsewhere, NameServer, listen_elsewhere};
 use crate::slow_disks::{Pace, PacedDisk, PacedOffload, SharedPace};
 
 pub(crate) const CLUSTER_ID: &str = "simulated-cluster-0001";
@@ -38,12 +39,12 @@ const TIME_SLICE: Duration = Duration::from_millis(10);
 /// The number in the address of all clients.
 pub(crate) const CLIENTS: u8 = 200;
 
-fn address_of(node: u8) -> IpAddr {
+pub(crate) fn address_of(node: u8) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, 0, node))
 }
 
 /// The address of a node's controller. It differs from that of the broker, so that links to controllers can fail alone.
-fn controller_address(node: u8) -> IpAddr {
+pub(crate) fn controller_address(node: u8) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, 1, node))
 }
 
@@ -51,16 +52,23 @@ fn controller_address(node: u8) -> IpAddr {
 #[derive(Debug)]
 struct NodeNetwork {
     network: Arc<SimulatedNetwork>,
+    names: Arc<NameServer>,
     node: u8,
     /// Part of the listener names, which must be unique in the network.
     life: u64,
 }
 
 impl Connect for NodeNetwork {
-    fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
+    fn resolve<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+        Box::pin(self.names.resolve(host, port))
+    }
+
+    fn connect(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn ByteStream>>> {
         Box::pin(async move {
-            let host: IpAddr = host.parse().map_err(|_| io::Error::from(io::ErrorKind::AddrNotAvailable))?;
-            let stream = self.network.reach(address_of(self.node), SocketAddr::new(host, port)).await?;
+            if address.ip() == Elsewhere::Silent.address() {
+                std::future::pending::<()>().await;
+            }
+            let stream = self.network.reach(address_of(self.node), address).await?;
             Ok(Box::new(stream) as Box<dyn ByteStream>)
         })
     }
@@ -87,11 +95,6 @@ impl Listen for NodeNetwork {
         let address = SocketAddr::new(address.unwrap_or_else(|| address_of(self.node)), listener.port);
         let acceptor = self.network.listen(&name, address);
         Box::pin(async move { Ok(vec![Box::new(acceptor?) as Box<dyn Acceptor>]) })
-    }
-
-    fn resolve<'a>(&'a self, host: &'a str) -> BoxFuture<'a, io::Result<Vec<IpAddr>>> {
-        let address = host.parse().map_err(|_| io::Error::from(io::ErrorKind::AddrNotAvailable));
-        Box::pin(async move { Ok(vec![address?]) })
     }
 }
 
@@ -201,6 +204,7 @@ pub(crate) struct Cluster {
     seed: u64,
     time: Duration,
     pub(crate) network: Arc<SimulatedNetwork>,
+    pub(crate) names: Arc<NameServer>,
     machines: Vec<Machine>,
     clients: Runtime,
 }
@@ -277,6 +281,7 @@ impl Cluster {
             seed,
             time: Duration::ZERO,
             network: SimulatedNetwork::new(seed),
+            names: Arc::default(),
             machines: (1..=count).map(|id| Machine::new(seed, id, id, CLUSTER_ID, controllers, extra)).collect(),
             clients: runtime(seed),
         }
@@ -344,6 +349,35 @@ impl Cluster {
         for machine in &mut self.machines {
             machine.properties = secured(std::mem::take(&mut machine.properties), &address_of(machine.id).to_string());
             machine.config = config(&machine.properties);
+        }
+    }
+
+    /// Lets the nodes reach each other by names, before they start and after [`secure`](Self::secure).
+    pub(crate) fn use_names(&mut self) {
+        for machine in &mut self.machines {
+            let (id, old) = (machine.id, &machine.config);
+            let brokers = old.listeners.iter().map(|it| format!("{}://broker-{id}:{}", it.name, it.port));
+            let controllers =
+                old.controller_listeners.iter().map(|it| format!("{}://controller-{id}:{}", it.name, it.port));
+            let listeners: Vec<_> = brokers.chain(controllers).collect();
+            let voters: Vec<_> =
+                old.static_voters.iter().map(|(id, _, port)| format!("{id}@controller-{id}:{port}")).collect();
+            machine.properties += &format!(
+                "\nadvertised.listeners={}\ncontroller.quorum.voters={}\n",
+                listeners.join(","),
+                voters.join(",")
+            );
+            machine.config = config(&machine.properties);
+        }
+        self.spawn(listen_elsewhere(Arc::clone(&self.network)));
+    }
+
+    /// Breaks the connections that some nodes have accepted on their listeners for other nodes.
+    pub(crate) fn reset_connections(&self, is_affected: impl Fn(u8) -> bool) {
+        for Machine { id, lives, config, .. } in self.machines.iter().filter(|machine| is_affected(machine.id)) {
+            for listener in [config.inter_broker_listener_name.as_str(), "CONTROLLER"] {
+                self.network.reset_connections(&format!("{id}/{lives}/{listener}"));
+            }
         }
     }
 
@@ -427,6 +461,7 @@ impl Cluster {
     /// Begins to start a node. The startup proceeds as simulated time passes.
     pub(crate) fn begin(&mut self, id: u8) {
         let (seed, time, network) = (self.seed, self.time, Arc::clone(&self.network));
+        let names = Arc::clone(&self.names);
         let machine = self.machine(id);
         assert!(machine.life.is_none(), "node {id} is already running");
         machine.lives += 1;
@@ -455,7 +490,7 @@ impl Cluster {
                 environment,
                 config,
                 cluster_id,
-                network: Arc::new(NodeNetwork { network, node: id, life }),
+                network: Arc::new(NodeNetwork { network, names, node: id, life }),
                 loggers: Arc::new(RememberedLevels::new(LogLevel::Info, &["dohle_broker"])),
                 open_store: Box::new(open_store),
             });

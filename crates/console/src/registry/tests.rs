@@ -2,11 +2,12 @@
 
 use std::future::poll_fn;
 use std::io::IoSlice;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use dohle_network::simulated::SimulatedNetwork;
+use dohle_network::simulated::{SimulatedHosts, SimulatedNetwork};
 use dohle_network::{Acceptor as _, ByteStream, Connect, WriteHint};
 use dohle_record_formats::{Part, Payload};
 use dohle_seams::simulated::{SimulatedDisk, world};
@@ -24,21 +25,30 @@ const ORDER_JSON: &str = r#"{"price":{"cents":42}}"#;
 /// Plays all servers. The host `down` refuses connections, and `silent` never accepts them.
 #[derive(Debug, Default)]
 struct Servers {
+    hosts: SimulatedHosts,
     tls: Option<ServerTls>,
     /// The host and the head of each request.
     requests: Arc<Mutex<Vec<String>>>,
 }
 
 impl Connect for Servers {
-    fn connect<'a>(
+    fn resolve<'a>(
         &'a self,
         host: &'a str,
-        _: u16,
-    ) -> Pin<Box<dyn Future<Output = io::Result<Box<dyn ByteStream>>> + Send + 'a>> {
+        port: u16,
+    ) -> Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'a>> {
+        Box::pin(std::future::ready(Ok(vec![self.hosts.address_of(host, port)])))
+    }
+
+    fn connect(
+        &self,
+        address: SocketAddr,
+    ) -> Pin<Box<dyn Future<Output = io::Result<Box<dyn ByteStream>>> + Send + '_>> {
+        let host = self.hosts.host_at(address).unwrap();
         Box::pin(async move {
-            match host {
+            match host.as_str() {
                 "down" => {
-                    self.requests.lock().push(host.to_owned());
+                    self.requests.lock().push(host);
                     return Err(io::ErrorKind::ConnectionRefused.into());
                 }
                 "silent" => std::future::pending().await,
@@ -51,7 +61,7 @@ impl Connect for Servers {
             if let Some(tls) = &self.tls {
                 stream = tls.accept(stream);
             }
-            tokio::spawn(serve(host.to_owned(), stream, Arc::clone(&self.requests)));
+            tokio::spawn(serve(host, stream, Arc::clone(&self.requests)));
             Ok(Box::new(client) as Box<dyn ByteStream>)
         })
     }

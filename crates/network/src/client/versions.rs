@@ -9,14 +9,41 @@ use super::{Call, CallError, Client};
 /// The name that this client sends in ApiVersions. Brokers of Dohle then list their [own APIs](ApiKey::is_own), too.
 pub const CLIENT_SOFTWARE_NAME: &str = "dohle";
 
-/// The broker that a connection is meant for. An address may have passed to another one since the metadata named it (KIP-1242).
-/// Controllers, and brokers that lack version 5 of ApiVersions, do not check it.
+/// The first version of ApiVersions that names the expected node.
+const EXPECTED_NODE_FROM: i16 = 5;
+
+/// The node that a connection is meant for. An address may have passed to another one (KIP-1242). The controllers of Apache Kafka and
+/// of earlier releases do not check it, nor do Kafka's brokers before 4.4 or on a listener with SASL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExpectedNode {
     /// The id of its cluster.
     pub cluster_id: String,
     /// Its `node.id`.
     pub node_id: i32,
+}
+
+impl ExpectedNode {
+    /// The `node.id` that stands for every controller of the cluster. Apache Kafka refuses a cluster id with the id -1.
+    pub const ANY_CONTROLLER: i32 = i32::MAX;
+
+    pub(super) fn describe_mismatch(&self) -> String {
+        match self {
+            Self { cluster_id, node_id: Self::ANY_CONTROLLER } => format!(
+                "the address leads to no controller of cluster {cluster_id}; either it is wrong, or this node's log directories \
+                 were formatted for another cluster"
+            ),
+            Self { cluster_id, node_id } => format!(
+                "the address leads to another node than node {node_id} of cluster {cluster_id}; check the lookup of its name, and \
+                 advertised.listeners"
+            ),
+        }
+    }
+}
+
+/// Whether a broker is certain to have checked the [`ExpectedNode`], as those of Dohle are.
+pub(super) fn checks_expected_broker(peer: &ApiVersionsResponse) -> bool {
+    let is_dohle = peer.api_keys.iter().any(|api| ApiKey::from_code(api.api_key).is_some_and(|key| key.is_own()));
+    is_dohle && highest_common(peer, ApiKey::ApiVersions, VersionRange::new(EXPECTED_NODE_FROM, i16::MAX)).is_ok()
 }
 
 /// Asks the peer for its versions, and returns them ordered by key.

@@ -3,6 +3,7 @@
 
 mod back_pressure;
 mod client;
+mod connector;
 mod frames;
 mod limits;
 mod ordering;

@@ -58,7 +58,11 @@ fn refuse<'a>() -> BoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
 }
 
 impl Connect for SimulatedListen {
-    fn connect<'a>(&'a self, _host: &'a str, _port: u16) -> BoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
+    fn resolve<'a>(&'a self, _host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+        Box::pin(async move { Ok(vec![(Ipv4Addr::LOCALHOST, port).into()]) })
+    }
+
+    fn connect(&self, _: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn ByteStream>>> {
         refuse()
     }
 }
@@ -69,10 +73,6 @@ impl Listen for SimulatedListen {
         let acceptor = self.0.listen(&listener.name, address).map(|acceptor| Box::new(acceptor) as Box<dyn Acceptor>);
         Box::pin(async move { Ok(vec![acceptor?]) })
     }
-
-    fn resolve<'a>(&'a self, _host: &'a str) -> BoxFuture<'a, io::Result<Vec<IpAddr>>> {
-        Box::pin(async { Ok(vec![IpAddr::V4(Ipv4Addr::LOCALHOST)]) })
-    }
 }
 
 /// Fails because all addresses are in use.
@@ -80,7 +80,7 @@ impl Listen for SimulatedListen {
 struct AddressesInUse;
 
 impl Connect for AddressesInUse {
-    fn connect<'a>(&'a self, _host: &'a str, _port: u16) -> BoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
+    fn connect(&self, _: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn ByteStream>>> {
         refuse()
     }
 }
@@ -88,10 +88,6 @@ impl Connect for AddressesInUse {
 impl Listen for AddressesInUse {
     fn listen<'a>(&'a self, _listener: &'a Listener) -> BoxFuture<'a, io::Result<Vec<Box<dyn Acceptor>>>> {
         Box::pin(async { Err(io::ErrorKind::AddrInUse.into()) })
-    }
-
-    fn resolve<'a>(&'a self, _host: &'a str) -> BoxFuture<'a, io::Result<Vec<IpAddr>>> {
-        Box::pin(async { Ok(Vec::new()) })
     }
 }
 
