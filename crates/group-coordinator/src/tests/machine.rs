@@ -16,6 +16,7 @@ use dohle_protocol::{ErrorCode, Writer};
 use futures_util::FutureExt as _;
 use tokio::time::Instant;
 
+use super::kafka_loader::KafkaLoader;
 use crate::classic::group::ClassicGroup;
 use crate::classic::join::Join;
 use crate::classic::member::Protocol;
@@ -83,6 +84,8 @@ pub(crate) struct Machine {
     joins: BTreeMap<Ticket, ReplyFuture<JoinGroupResponse>>,
     syncs: BTreeMap<Ticket, ReplyFuture<SyncGroupResponse>>,
     pub(crate) log: Vec<(Bytes, Option<Bytes>)>,
+    /// Judges every record that the shard loads or writes.
+    kafka: KafkaLoader,
     /// The result of every append.
     pub(crate) append_result: Result<(), CoordinatorError>,
     /// The memory that every decision finds.
@@ -105,6 +108,7 @@ impl Machine {
             joins: BTreeMap::new(),
             syncs: BTreeMap::new(),
             log: Vec::new(),
+            kafka: KafkaLoader::default(),
             append_result: Ok(()),
             memory: Allowance::default(),
             next_ticket: 0,
@@ -124,10 +128,12 @@ impl Machine {
     /// Creates a machine that loads this one's log.
     pub(crate) fn replayed(&self) -> Self {
         let mut shard = self.shard.successor();
+        let mut kafka = KafkaLoader::default();
         for (offset, (key, value)) in (0..).zip(&self.log) {
             let position = RecordPosition { offset, transactional_producer_id: None };
             let replayed = shard.replay(position, key, value.as_ref());
             assert!(!matches!(replayed, Err(ReplayError::Malformed(_))), "{replayed:?}");
+            assert_eq!(kafka.replay(key, value.as_ref()), Ok(()), "Kafka cannot load record {offset}");
         }
         let mut machine = Self {
             shard,
@@ -137,6 +143,7 @@ impl Machine {
             joins: BTreeMap::new(),
             syncs: BTreeMap::new(),
             log: self.log.clone(),
+            kafka,
             append_result: Ok(()),
             memory: Allowance::default(),
             next_ticket: self.next_ticket,
@@ -177,7 +184,9 @@ impl Machine {
                 let (mut key, mut value) = (Writer::new(), Writer::new());
                 let has_value = GroupRecord::encode(&record, &mut key, &mut value);
                 let offset = i64::try_from(self.log.len()).unwrap();
-                self.log.push((key.into_bytes(), has_value.then(|| value.into_bytes())));
+                let (key, value) = (key.into_bytes(), has_value.then(|| value.into_bytes()));
+                assert_eq!(self.kafka.replay(&key, value.as_ref()), Ok(()), "Kafka cannot load {record:?}");
+                self.log.push((key, value));
                 let transactional_producer_id = effects.transaction.map(|producer| producer.producer_id);
                 self.shard.apply(record, RecordPosition { offset, transactional_producer_id });
             }

@@ -1,6 +1,7 @@
 //! Tests of the group rules (`machine`), of the interface to the handlers (`service`), and seeded simulations of both.
 
 mod consumer;
+mod kafka_loader;
 mod machine;
 mod membership;
 mod memory;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_coordinator_runtime::LogAccessError;
 use dohle_coordinator_runtime::memory_logs::MemoryLogs;
+use dohle_coordinator_runtime::{EndedTransaction, LogAccessError, TransactionalProducer};
 use dohle_model::{TopicId, Uuid};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::join_group_request::JoinGroupRequestProtocol;
@@ -23,6 +23,7 @@ use dohle_protocol::messages::{
     LeaveGroupRequest, ListGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest,
     OffsetFetchResponse, SyncGroupRequest,
 };
+use dohle_protocol::transactions::{TransactionCheck, TransactionMarker};
 use dohle_seams::simulated::{SimulatedDisk, world};
 
 use super::machine::subscription;
@@ -558,4 +559,28 @@ async fn member_continues_with_next_coordinator() {
     };
     assert_eq!(service.commit(9, request).await, [(0, 0)]);
     assert_eq!(service.commit(9, commit_request(&[0])).await, [(0, is(ErrorCode::UnknownMemberId))]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn markers_fail_only_with_errors_that_kafkas_coordinator_expects() {
+    const RETRIED: Result<(), ErrorCode> = Err(ErrorCode::NotLeaderOrFollower);
+    let service = Service::unelected();
+    let producer = TransactionalProducer { producer_id: 7, producer_epoch: 0, check: TransactionCheck::Nothing };
+    let marker = TransactionMarker { is_commit: true, coordinator_epoch: 0 };
+    let end = || service.groups.end_transaction(0, EndedTransaction { producer, marker });
+    assert_eq!(end().await, RETRIED, "another broker leads");
+    service.groups.elected(0, 0);
+    assert_eq!(end().await, RETRIED, "the partition is loading");
+    service.elect(1).await;
+    assert_eq!(end().await, Ok(()));
+    for error in [LogAccessError::NotEnoughReplicas, LogAccessError::TimedOut, LogAccessError::TooLarge] {
+        service.logs.fail_next_append(error);
+        assert_eq!(end().await, RETRIED);
+    }
+    service.logs.fail_next_append(LogAccessError::Refused(ErrorCode::TransactionCoordinatorFenced));
+    assert_eq!(end().await, Err(ErrorCode::TransactionCoordinatorFenced));
+    service.logs.set_commits_at_once(false);
+    assert_eq!(end().await, RETRIED, "a follower has crashed");
+    service.groups.shutdown().await;
+    assert_eq!(end().await, RETRIED, "the broker is shutting down");
 }
