@@ -38,6 +38,11 @@ struct VerificationEntries {
     count: u32,
 }
 
+/// Whether a producer has sent `sequence` before `other`. Sequences wrap around from 2^31-1 to 0.
+pub(crate) fn precedes(sequence: i32, other: i32) -> bool {
+    (1..1 << 30).contains(&(other.wrapping_sub(sequence) & i32::MAX))
+}
+
 impl VerificationStates {
     /// Begins a verification for a producer, or joins the one that is open. Returns its number.
     pub(crate) fn begin(&mut self, header: &BatchHeader, bumps_epochs: bool, now_ms: i64) -> u32 {
@@ -47,7 +52,9 @@ impl VerificationStates {
             *count = count.checked_add(1).unwrap_or(REFUSED + 1);
             VerificationStateEntry { number: *count, asked_ms: now_ms, epoch, lowest_sequence: sequence, bumps_epochs }
         });
-        if epoch > verification.epoch || (epoch == verification.epoch && sequence < verification.lowest_sequence) {
+        if epoch > verification.epoch
+            || (epoch == verification.epoch && precedes(sequence, verification.lowest_sequence))
+        {
             verification.epoch = epoch;
             verification.lowest_sequence = sequence;
         }
@@ -84,7 +91,8 @@ impl VerificationStates {
         }
         let sent = header.base_sequence;
         let skips = |verification: &VerificationStateEntry| {
-            sent > verification.lowest_sequence || (sent > 0 && verification.bumps_epochs && producers.is_new(header))
+            precedes(verification.lowest_sequence, sent)
+                || (sent > 0 && verification.bumps_epochs && producers.is_new(header))
         };
         if sent >= 0 && verification.is_some_and(skips) {
             let last_offset = producers.last_offset(producer_id);
@@ -158,6 +166,16 @@ mod tests {
         assert_eq!(verifications.check(&late, &producers), refused, "confirmed before the marker");
         verifications.begin(&late.header, false, 0);
         assert_eq!(verifications.check(&late, &producers), refused, "confirmed by an earlier verification");
+    }
+
+    #[test]
+    fn transaction_may_begin_where_the_sequences_wrap_around() {
+        let (mut verifications, producers) = (VerificationStates::default(), ProducerStates::default());
+        let number = verifications.begin(&batch(0, i32::MAX, TransactionCheck::IsOpen).header, false, 0);
+        verifications.begin(&batch(0, 0, TransactionCheck::IsOpen).header, false, 0);
+        let is_next =
+            |sequence| verifications.check(&batch(0, sequence, TransactionCheck::Verified(number)), &producers).is_ok();
+        assert!(is_next(i32::MAX) && !is_next(0));
     }
 
     #[test]
