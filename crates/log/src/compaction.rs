@@ -158,6 +158,7 @@ impl PartitionLog {
             reader: Arc::clone(&self.reader),
             config: Arc::clone(&self.config),
             start,
+            expiry_end: start,
             delay_ms: self.overdue_ms(&segments[first_dirty..], now_ms)?,
             segments,
             last_batches: self.producers.last_batches(),
@@ -252,6 +253,9 @@ pub struct Compaction {
     config: Arc<TopicConfig>,
     /// The first offset that was not compacted yet.
     start: Offset,
+    /// Tombstones and markers expire only before this offset. It is never above `start`, although a batch that was copied from a
+    /// leader may have a delete horizon there: a reader that has just got a value must still find its tombstone.
+    expiry_end: Offset,
     delay_ms: i64,
     segments: Vec<Arc<Segment>>,
     last_batches: BTreeMap<ProducerId, LastBatch>,
@@ -283,6 +287,12 @@ impl Compaction {
     pub fn delay_ms(&self) -> i64 {
         self.delay_ms
     }
+
+    /// Keeps the tombstones and markers from `offset` on, even if their time is up.
+    pub fn retain_deletes_from(&mut self, offset: Offset) {
+        self.expiry_end = self.expiry_end.min(offset);
+    }
+
     /// Reads the keys of the records that were not compacted yet, as many as fit in `memory`. Blocks.
     ///
     /// # Errors
@@ -444,6 +454,12 @@ impl Compaction {
         self.now_ms.saturating_add(self.config.delete_retention_ms)
     }
 
+    /// Whether the tombstones or the marker in a batch may be removed.
+    fn has_expired(&self, header: &BatchHeader) -> bool {
+        header.last_offset() < self.expiry_end.0
+            && header.delete_horizon_ms().is_some_and(|horizon| horizon <= self.now_ms)
+    }
+
     /// A marker stays as long as its transaction has batches, and then as long as a tombstone.
     fn retain_marker(
         &self,
@@ -456,7 +472,7 @@ impl Compaction {
         }
         match header.delete_horizon_ms() {
             None if !has_batches => PlainBatch::new(batch)?.with_delete_horizon(self.delete_horizon_ms()),
-            Some(horizon) if !has_batches && horizon <= self.now_ms => Ok(RetainedRecords::None),
+            _ if !has_batches && self.has_expired(header) => Ok(RetainedRecords::None),
             _ => Ok(RetainedRecords::All),
         }
     }
@@ -466,7 +482,7 @@ impl Compaction {
             // Not read yet, as its keys did not fit.
             return Ok(RetainedRecords::All);
         }
-        let tombstones_expire = header.delete_horizon_ms().is_some_and(|horizon| horizon <= self.now_ms);
+        let tombstones_expire = self.has_expired(header);
         PlainBatch::new(batch)?.retain(self.delete_horizon_ms(), |record| {
             record.key.is_some_and(|key| {
                 let latest = keys.offsets.latest(key);

@@ -20,7 +20,7 @@ pub(crate) const DELETED_SUFFIX: &str = ".deleted";
 pub(crate) const CLEANED_SUFFIX: &str = ".cleaned";
 /// Appended to the names of files that replace those of the log: a start completes the replacement.
 pub(crate) const SWAP_SUFFIX: &str = ".swap";
-/// Appended to the names of files with data that a recovery has removed from the log, although valid batches follow the damage.
+/// Appended to the names of files with data that a recovery has removed from the log.
 /// They are neither read nor deleted, except together with the partition. Kafka ignores them.
 pub(crate) const DAMAGED_SUFFIX: &str = ".damaged";
 

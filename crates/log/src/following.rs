@@ -10,10 +10,11 @@ use dohle_protocol::record_batch::{BatchHeader, crc_is_right};
 use dohle_protocol::transactions::TransactionMarker;
 use dohle_seams::Fault;
 
+use crate::gaps::batch_headers;
 use crate::leader_epochs::LeaderEpochs;
 use crate::partition_log::{PartitionLog, segment_bytes};
 use crate::producer_state::ProducerStates;
-use crate::segment::{BatchPosition, NextBatch, PendingBatches, RollReason, Segment};
+use crate::segment::{BatchPosition, NextBatch, PendingBatches, RELATIVE_MAX, RollReason, Segment};
 
 /// Why batches from a leader could not be appended. The batches before the rejected one are in the log.
 #[derive(Debug, thiserror::Error)]
@@ -73,7 +74,7 @@ impl PartitionLog {
         }
         let mut region = Region::default();
         let mut next_offset = self.reader.log_end_offset();
-        while let Some(header) = next_batch(records, region.end) {
+        for header in batch_headers(records) {
             let batch = &records[region.end..region.end + header.size_bytes()];
             if header.partition_leader_epoch > followed.0 {
                 break;
@@ -128,25 +129,17 @@ impl PartitionLog {
             let limits = self.roll_limits(&active);
             let Some(reason) = active.must_roll_before(region.gathered(), next, &limits, now_ms) else { return Ok(()) };
             self.write_region(records, region)?;
-            if reason != RollReason::IndexMayBeFull {
-                if reason == RollReason::Offsets {
-                    if active.size_bytes() == 0 && self.reader.segments.load().len() == 1 {
-                        // An empty log need not begin so far before its first batch.
-                        return self.restart_at(Offset(header.base_offset), now_ms);
-                    }
-                    self.advance_to(Offset(header.base_offset));
-                }
+            if reason == RollReason::IndexMayBeFull {
+                continue;
+            }
+            // The new segment continues the old one without a gap, if its index can reach the batch from there.
+            let end = self.reader.log_end_offset();
+            if header.last_offset() - end.0 <= RELATIVE_MAX {
                 // An empty segment takes the batch, even if `segment.index.bytes` has no room for a single entry.
                 return self.roll(now_ms);
             }
+            return self.roll_to(Offset(header.base_offset), now_ms);
         }
-    }
-
-    /// Skips offsets that the leader no longer has, so that the next segment starts at the offset of its first batch.
-    fn advance_to(&mut self, offset: Offset) {
-        // A segment extends to the base offset of the next one, where its snapshot is.
-        self.active().set_next_offset(offset);
-        self.reader.log_end_offset.fetch_max(offset.0, Ordering::AcqRel);
     }
 
     fn write_region(&mut self, records: &Bytes, region: &mut Region) -> io::Result<()> {
@@ -236,9 +229,4 @@ impl PartitionLog {
     fn create_segment(&self, offset: Offset, now_ms: i64) -> io::Result<Segment> {
         Segment::create(&self.folder, offset, self.index_bytes(), self.reserve_bytes(), now_ms)
     }
-}
-
-/// The header of the batch at `position`, if the batch is complete.
-fn next_batch(records: &Bytes, position: usize) -> Option<BatchHeader> {
-    BatchHeader::decode_complete(records.get(position..)?).ok()?
 }

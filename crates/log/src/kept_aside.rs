@@ -1,16 +1,15 @@
-//! Keeps data that a recovery removes from a log, although it contains valid batches.
+//! Keeps the data that a recovery removes from a log.
 //!
-//! After a crash, only the last writes are incomplete, and nothing follows them. If valid batches follow the damage, the disk has
-//! failed, or a power failure has kept later writes but lost earlier ones. The log must still end at the damage, because offsets
-//! without records cannot be told apart from lost ones. The rest is kept in files that nothing reads: an operator can search
-//! them for records that no other replica has.
+//! A log must end at the first damage, because offsets without records cannot be told apart from lost ones. After a crash, that is
+//! usually an incomplete last write. But a failing disk may have damaged an acknowledged batch, and a power failure may have kept
+//! later writes. So the rest goes to files that nothing reads: an operator can search them for records that no other replica has.
 
 use std::io::{self, IoSlice};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use dohle_model::{Offset, TopicPartition};
-use dohle_seams::{DiskFile, OpenMode};
+use dohle_seams::{DiskFile, Fault, OpenMode};
 
 use crate::batch_search::BatchSearch;
 use crate::batch_walk::SWEEP_BYTES;
@@ -23,30 +22,39 @@ pub(crate) struct QuarantinedData {
     size_bytes: u64,
     batch_count: u64,
     /// The offsets of the valid batches, both inclusive.
-    first_offset: Offset,
-    last_offset: Offset,
+    offsets: Option<(i64, i64)>,
 }
 
 impl QuarantinedData {
+    /// Whether the recovery goes on although the data could not be kept, with a warning. A full disk is a common cause of an
+    /// incomplete write, and the node has to start to make room.
+    fn may_be_discarded_after(&self, error: &io::Error) -> bool {
+        let is_discarded = self.batch_count == 0 && Fault::of(error) == Fault::Shortage;
+        if is_discarded {
+            tracing::warn!(path = %self.path.display(), %error, "cannot set aside an incomplete batch; discarding it");
+        }
+        is_discarded
+    }
+
     pub(crate) fn report(&self, topic_partition: &TopicPartition) {
         tracing::warn!(
             %topic_partition,
             path = %self.path.display(),
             size_bytes = self.size_bytes,
             valid_batches = self.batch_count,
-            first_offset = self.first_offset.0,
-            last_offset = self.last_offset.0,
-            "kept data that follows damage in a log; it is no longer part of the log, and can be deleted if other replicas have it"
+            first_offset = self.offsets.map(|(first, _)| first),
+            last_offset = self.offsets.map(|(_, last)| last),
+            "set aside what recovery has cut from a log; the file can be deleted if other replicas have the records"
         );
     }
 }
 
-/// Copies the end of a segment's file from `position` on, if it contains valid batches, and syncs the copy.
+/// Copies the end of a segment's file from `position` on, unless it is all zeros, and syncs the copy.
 /// `base_offset` is that of the segment, and `offset` the new end of the log. The caller
 /// may then truncate the file.
 ///
 /// # Errors
-/// Returns the disk's error, for example if there is no space for the copy. The file must then not be truncated.
+/// Returns the disk's error, for example if there is no space for the copy of valid batches. The file must then not be truncated.
 pub(crate) fn copy_end(
     folder: &Folder,
     file: &Arc<dyn DiskFile>,
@@ -61,6 +69,9 @@ pub(crate) fn copy_end(
     if let Err(error) = copied {
         // An incomplete copy is of no use, and the next attempt would choose another name.
         let _ = folder.remove_if_there(&kept.path);
+        if kept.may_be_discarded_after(&error) {
+            return Ok(None);
+        }
         let message = format!("cannot keep {} bytes that follow damage at byte {position}: {error}", size - position);
         return Err(io::Error::new(error.kind(), message));
     }
@@ -83,14 +94,16 @@ fn copy(folder: &Folder, file: &Arc<dyn DiskFile>, from: u64, to: u64, kept: &Qu
     folder.sync()
 }
 
-/// Renames the `.log` file of a segment if it contains valid batches. The caller removes the other files, and syncs the folder.
+/// Renames the `.log` file of a segment unless it is empty or all zeros. The caller removes the other files, and syncs the folder.
 pub(crate) fn rename_segment(folder: &Folder, base_offset: Offset) -> io::Result<Option<QuarantinedData>> {
     let path = folder.file(base_offset, "log");
     let file = folder.disk.open(&path, OpenMode::Read)?;
     let Some(mut kept) = look_for_batches(&file, 0, file.size_bytes()?, base_offset)? else { return Ok(None) };
     kept.path = unused_path(folder, base_offset)?;
-    folder.disk.rename(&path, &kept.path)?;
-    Ok(Some(kept))
+    match folder.disk.rename(&path, &kept.path) {
+        Err(error) if kept.may_be_discarded_after(&error) => Ok(None),
+        renamed => renamed.map(|()| Some(kept)),
+    }
 }
 
 fn look_for_batches(
@@ -100,19 +113,19 @@ fn look_for_batches(
     offset: Offset,
 ) -> io::Result<Option<QuarantinedData>> {
     let mut search = BatchSearch::new(Arc::clone(file), from..to, offset..Offset(i64::MAX));
-    let Some(first) = search.next_batch()? else { return Ok(None) };
-    let (mut last, mut batch_count) = (first, 1);
+    let mut kept = QuarantinedData { path: PathBuf::new(), size_bytes: to - from, batch_count: 0, offsets: None };
     while let Some(found) = search.next_batch()? {
-        last = found;
-        batch_count += 1;
+        let first = kept.offsets.map_or(found.header.base_offset, |(first, _)| first);
+        kept.offsets = Some((first, found.header.last_offset()));
+        kept.batch_count += 1;
     }
-    Ok(Some(QuarantinedData {
-        path: PathBuf::new(),
-        size_bytes: to - from,
-        batch_count,
-        first_offset: Offset(first.header.base_offset),
-        last_offset: Offset(last.header.last_offset()),
-    }))
+    // Zeros are space that was reserved, or never written.
+    for position in (from..to).step_by(SWEEP_BYTES) {
+        if file.read_region(position, SWEEP_BYTES)?.iter().any(|byte| *byte != 0) {
+            return Ok(Some(kept));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns a path that no earlier recovery has used.

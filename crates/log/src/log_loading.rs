@@ -9,18 +9,22 @@ use std::io;
 use std::sync::Arc;
 
 use dohle_model::{LeaderEpoch, Offset};
+use dohle_protocol::record_batch::crc_is_right;
 use dohle_seams::OpenMode;
 
-use crate::batch_walk::{BatchWalk, SWEEP_BYTES};
+use crate::batch_walk::{BatchWalk, LOOKUP_BYTES, SWEEP_BYTES};
 use crate::flush::files_of_sealed;
 use crate::folder::{CLEANED_SUFFIX, COMPACTED_SUFFIXES, DELETED_SUFFIX, Folder, SWAP_SUFFIX, base_offset_of};
+use crate::gaps::GapAfterSegment;
 use crate::kept_aside;
 use crate::leader_epochs::LeaderEpochs;
 use crate::open_options::OpenOptions;
 use crate::producer_account::ProducerAccount;
 use crate::producer_recovery;
 use crate::producer_state::ProducerStates;
-use crate::segment::Segment;
+use crate::replacement::RESYNC_FOLDER;
+use crate::segment::{RELATIVE_MAX, RecoveryResult, Segment};
+use crate::segment_index::SegmentIndex;
 
 /// A loaded log, ready for appends.
 #[derive(Debug)]
@@ -58,10 +62,8 @@ pub(crate) fn load(
     if segments.last().is_none_or(|last| last.next_offset() < options.log_start_offset) {
         // The log is empty, or ends before the first readable offset. Start at that offset.
         for segment in segments.drain(..) {
-            // A log that was closed cleanly never ends there, so the checkpoint or the log is damaged.
-            if options.clean_shutdown
-                && let Some(kept) = kept_aside::rename_segment(folder, segment.base_offset())?
-            {
+            // These records count as deleted, but the checkpoint may be what is damaged.
+            if let Some(kept) = kept_aside::rename_segment(folder, segment.base_offset())? {
                 kept.report(&options.topic_partition);
             }
             loading.remove_segment(segment.base_offset())?;
@@ -130,6 +132,8 @@ impl LogLoader<'_> {
         for entry in &entries {
             if entry.name.ends_with(DELETED_SUFFIX) || entry.name.ends_with(CLEANED_SUFFIX) {
                 self.remove_named(&entry.name)?;
+            } else if entry.is_directory && entry.name == RESYNC_FOLDER {
+                self.folder.disk.remove_directory_all(&self.folder.path.join(RESYNC_FOLDER))?;
             } else if let Some(name) = entry.name.strip_suffix(SWAP_SUFFIX) {
                 swaps.push(name);
             } else if let Some(base) = base_offset_of(&entry.name, "log") {
@@ -224,14 +228,19 @@ impl LogLoader<'_> {
                 segments.push(Arc::new(segment));
                 continue;
             }
-            let (segment, cut_bytes) = self.recover(base, trusted)?;
+            let base = self.rename_if_overflowed(base, next_base)?;
+            if let Some(before) = segments.last() {
+                before.set_next_offset(base);
+            }
+            let indexed_end = if next_base.is_some() { self.indexed_end(base)? } else { None };
+            let (segment, RecoveryResult { cut_bytes, has_gaps, .. }) = self.recover(base, trusted)?;
+            let end = segment.next_offset();
             // Damage to data that was once durable does not affect later segments.
-            let end = segment.next_offset().max(self.options.recovery_point);
-            let is_incomplete = next_base.is_some_and(|next| end < next);
-            // Complete batches may be missing, too. In a range that Kafka has compacted, a gap does not indicate missing
-            // data. This broker's compaction leaves none at the end of a segment.
-            let is_compacted = segment.next_offset() < self.options.cleaned_end;
-            cut = !trusted && is_incomplete && (cut_bytes > 0 || !is_compacted);
+            let next_after_gap = next_base.filter(|next| !trusted && end.max(self.options.recovery_point) < *next);
+            cut = next_after_gap.is_some_and(|next_base_offset| {
+                let gap = GapAfterSegment { base_offset: base, end, next_base_offset, indexed_end, has_gaps };
+                cut_bytes > 0 || !gap.is_legitimate(self.options.cleaned_end)
+            });
             if let Some(next_base) = next_base.filter(|_| !cut) {
                 segment.set_next_offset(next_base);
                 segment.seal()?;
@@ -252,6 +261,38 @@ impl LogLoader<'_> {
         Ok(segments)
     }
 
+    /// Reads [`GapAfterSegment::indexed_end`], before a recovery replaces the index.
+    fn indexed_end(&self, base: Offset) -> io::Result<Option<Offset>> {
+        let index = SegmentIndex::open_sealed(self.folder, base, u64::MAX)?;
+        Ok(index.and_then(|index| index.last_time()).map(|(_, relative)| base.plus(i64::from(relative) + 1)))
+    }
+
+    /// Names a segment after its only batch if the index cannot reach that batch, and returns the segment's base offset. Followers
+    /// of earlier releases have written such segments when a gap followed a segment that was full or old.
+    fn rename_if_overflowed(&mut self, base: Offset, next_base: Option<Offset>) -> io::Result<Offset> {
+        let path = self.folder.file(base, "log");
+        let file = self.folder.disk.open(&path, OpenMode::Read)?;
+        let size = file.size_bytes()?;
+        let mut walk = BatchWalk::new(file, 0, size, LOOKUP_BYTES);
+        let Some(header) = walk.header()? else { return Ok(base) };
+        let (first, last) = (Offset(header.base_offset), Offset(header.last_offset()));
+        // The checksum does not cover the offset, which may be damaged instead.
+        let is_plausible = next_base.map_or(self.options.config.cleanup_policy.compact, |next| last < next);
+        let is_overflowed = first > base && last.0 - base.0 > RELATIVE_MAX && header.size_bytes() as u64 == size;
+        if !(is_overflowed && is_plausible && walk.batch(&header)?.is_some_and(crc_is_right)) {
+            return Ok(base);
+        }
+        self.folder.disk.rename(&path, &self.folder.file(first, "log"))?;
+        let snapshot = self.folder.file(base, "snapshot");
+        if self.folder.disk.facts(&snapshot)?.is_some() {
+            self.folder.disk.rename(&snapshot, &self.folder.file(first, "snapshot"))?;
+        }
+        self.remove_segment(base)?;
+        let topic_partition = &self.options.topic_partition;
+        tracing::info!(%topic_partition, from = base.0, to = first.0, "renamed a segment whose offsets overflow its index");
+        Ok(first)
+    }
+
     fn open_trusted(&self, base: Offset, next_base: Option<Offset>) -> io::Result<Option<Segment>> {
         let has_aborted = self.with_aborted.contains(&base);
         let opened = Segment::open_sealed(self.folder, base, next_base, has_aborted, self.options.now_ms)?;
@@ -264,8 +305,8 @@ impl LogLoader<'_> {
         Ok(Some(segment))
     }
 
-    /// Returns the unsealed segment, and the number of bytes truncated from its end.
-    fn recover(&mut self, base: Offset, trusted: bool) -> io::Result<(Segment, u64)> {
+    /// Returns the unsealed segment, and what was found in it.
+    fn recover(&mut self, base: Offset, trusted: bool) -> io::Result<(Segment, RecoveryResult)> {
         if trusted {
             self.repaired.insert(base);
         }
@@ -301,8 +342,8 @@ impl LogLoader<'_> {
                 "truncated a segment after its last valid batch"
             );
         }
-        self.recovered_epochs.extend(recovered.epochs);
-        Ok((segment, recovered.cut_bytes))
+        self.recovered_epochs.extend(&recovered.epochs);
+        Ok((segment, recovered))
     }
 
     fn load_epochs(&self, segments: &[Arc<Segment>], start: Offset, end: Offset) -> io::Result<LeaderEpochs> {

@@ -12,8 +12,9 @@ use dohle_protocol::transactions::TransactionCheck;
 use dohle_seams::OpenMode;
 
 use crate::error::LogError;
-use crate::flush::{FlushResult, FlushWork, files_of_sealed};
+use crate::flush::{FlushResult, FlushWork, files_of_sealed, lost};
 use crate::folder::{COMPACTED_SUFFIXES, Folder};
+use crate::gaps::is_beyond_index;
 use crate::leader_epochs::LeaderEpochs;
 use crate::log_loading::{LoadedLog, load};
 use crate::log_reader::LogReader;
@@ -26,7 +27,6 @@ use crate::producer_state::{ProducerState, ProducerStates};
 use crate::segment::{RollLimits, Segment};
 use crate::transaction_index::AbortedTransaction;
 use crate::transaction_verification::{REFUSED, VerificationStates};
-use crate::waiting::Waiting;
 
 pub(crate) fn index_bytes(config: &TopicConfig) -> usize {
     usize::try_from(config.segment_index_bytes).unwrap_or(0)
@@ -229,11 +229,16 @@ impl PartitionLog {
     /// # Errors
     /// Returns the disk's error. The old segment then remains active.
     pub fn roll(&mut self, now_ms: i64) -> io::Result<()> {
-        let end = self.reader.log_end_offset();
+        self.roll_to(self.reader.log_end_offset(), now_ms)
+    }
+
+    /// Like [`Self::roll`], but the new segment begins at `end`, which may be beyond the end of the log.
+    pub(crate) fn roll_to(&mut self, end: Offset, now_ms: i64) -> io::Result<()> {
         let active = self.active();
         if active.base_offset() == end {
             return Ok(());
         }
+        self.sync_before_distant_segment(end)?;
         self.names_changed = true;
         let sealed = active.seal().and_then(|()| self.write_snapshot(end)).and_then(|()| {
             let config = &self.config;
@@ -254,10 +259,24 @@ impl PartitionLog {
                 return Err(error);
             }
         };
+        // A segment extends to the base offset of the next one, where its snapshot is.
+        active.set_next_offset(end);
         let mut segments = Vec::clone(&self.reader.segments.load());
         segments.push(Arc::new(fresh));
         self.reader.segments.store(Arc::new(segments));
+        self.reader.log_end_offset.store(end.0, Ordering::Release);
         self.rolled = true;
+        Ok(())
+    }
+
+    /// Recovery accepts a gap between segments that are as far apart as an index reaches. So no power failure may leave one.
+    fn sync_before_distant_segment(&self, base_offset: Offset) -> io::Result<()> {
+        let segments = self.reader.segments.load();
+        let mut unsynced = segments.iter().filter(|segment| !segment.is_durable()).peekable();
+        if unsynced.peek().is_some_and(|oldest| is_beyond_index(oldest.base_offset(), base_offset)) {
+            unsynced.try_for_each(|segment| segment.file()?.sync().map_err(lost))?;
+            self.folder.sync()?;
+        }
         Ok(())
     }
 
@@ -386,6 +405,11 @@ impl PartitionLog {
         Ok(())
     }
 
+    /// Closes the file that is kept open for appends. Another append would open it again.
+    pub fn release_file(&self) {
+        drop(self.active().release_file());
+    }
+
     /// Sets `producer.id.expiration.ms`.
     pub fn set_producer_id_expiration(&mut self, milliseconds: i64) {
         self.producer_id_expiration_ms = milliseconds;
@@ -422,13 +446,13 @@ impl PartitionLog {
         if !gone.is_empty() && active.unseal(index_bytes(&self.config))?.is_none() {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "a segment does not match its indexes"));
         }
-        let end = active.find(offset, Waiting::ForDisk)?.map_or(active.next_offset(), |batch| batch.base_offset);
+        let end = active.end_before(offset)?;
         self.recovery_point = self.recovery_point.min(end);
         self.reader.cleaned_end.fetch_min(end.0, Ordering::AcqRel);
         self.reader.log_end_offset.store(end.0, Ordering::Release);
         self.reader.log_start_offset.fetch_min(end.0, Ordering::AcqRel);
         self.reader.segments.store(Arc::new(segments));
-        active.truncate_to(offset)?;
+        active.truncate_to(end)?;
         for segment in &gone {
             // The snapshot at the new end stays: if the log was compacted up to there, its batches do not tell the state.
             for suffix in COMPACTED_SUFFIXES {

@@ -86,6 +86,10 @@ impl ProducerAccount {
         }
     }
 
+    pub(crate) fn budget(&self) -> Arc<ProducerBudget> {
+        Arc::clone(&self.budget)
+    }
+
     /// Brings the node's count up to date. Writes to it only if something has changed.
     fn count(&mut self, producers: &ProducerStates, verifications: usize) {
         let count = producers.entries().len();

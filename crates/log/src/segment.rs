@@ -18,6 +18,7 @@ use dohle_protocol::record_batch::BatchHeader;
 use dohle_seams::{DiskFile, Fault, OpenMode};
 use parking_lot::RwLock;
 
+pub(crate) use self::recovery::RecoveryResult;
 use crate::folder::{COMPACTED_SUFFIXES, FileRole, Folder};
 use crate::segment_index::SegmentIndex;
 use crate::transaction_index::{AbortedTransaction, TransactionIndex};

@@ -205,7 +205,7 @@ impl Segment {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => 0,
             Err(error) => return Err(error),
         };
-        self.sweep(position, |header, walk| {
+        self.sweep(position..self.size_bytes(), |header, walk| {
             if header.last_offset() < offset.0 {
                 return Ok(());
             }

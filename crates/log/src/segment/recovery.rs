@@ -13,6 +13,7 @@ use super::{BatchPosition, RELATIVE_MAX, Segment, invalid_batch};
 use crate::batch_search::find_valid_batch;
 use crate::batch_walk::{BatchWalk, LOOKUP_BYTES, SWEEP_BYTES};
 use crate::folder::{FileRole, Folder};
+use crate::gaps::follows_gap;
 use crate::kept_aside::{self, QuarantinedData};
 use crate::segment_index::SegmentIndex;
 use crate::transaction_index::TransactionIndex;
@@ -22,13 +23,15 @@ use crate::waiting::Waiting;
 const REBUILT_INTERVAL_BYTES: usize = 4096;
 
 /// The result of recovering a segment.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct RecoveryResult {
     /// The leader epoch and base offset of each batch that starts an epoch.
     pub(crate) epochs: Vec<(i32, i64)>,
     /// The number of bytes truncated after the last valid batch.
     pub(crate) cut_bytes: u64,
-    /// Where these bytes are, if valid batches follow the damage.
+    /// Whether compaction has removed records from the segment.
+    pub(crate) has_gaps: bool,
+    /// Where the truncated bytes are, unless they were all zero.
     pub(crate) kept: Option<QuarantinedData>,
     /// Damaged places that were once durable. The batches after them remain in the log.
     pub(crate) damaged: Vec<CorruptRange>,
@@ -147,7 +150,7 @@ impl Segment {
         let index = SegmentIndex::create(folder, base_offset, index_size_bytes, FileRole::Current)?;
         folder.remove_if_there(&folder.file(base_offset, "txnindex"))?;
         let segment = Self::new(folder, base_offset, index, now_ms);
-        let mut recovered = RecoveryResult { epochs: Vec::new(), cut_bytes: 0, kept: None, damaged: Vec::new() };
+        let mut recovered = RecoveryResult::default();
         let mut walk = BatchWalk::new(Arc::clone(&file), 0, size, SWEEP_BYTES);
         let mut next_offset = base_offset.0;
         loop {
@@ -174,6 +177,7 @@ impl Segment {
                 continue;
             };
             segment.append(&[batch], index_interval_bytes);
+            recovered.has_gaps |= follows_gap(&header, Offset(next_offset));
             if header.is_control() && header.has_producer_id() {
                 // Which transaction the marker ends depends on the batches before this segment.
                 segment.inner.write().transactions = None;
@@ -253,20 +257,20 @@ impl Segment {
 
     /// Calls `see` with the position of every batch. Skips damaged ones.
     fn for_each_position(&self, mut see: impl FnMut(BatchPosition)) -> io::Result<()> {
-        self.sweep(0, |header, walk| {
+        self.sweep(0..self.size_bytes(), |header, walk| {
             see(BatchPosition::new(header, walk.position()));
             Ok(())
         })
     }
 
-    /// Calls `see` with the header of every batch from `position` on, and the walk that is at this batch. Skips damaged ones.
+    /// Calls `see` with the header of every batch in a range of bytes, and the walk that is at this batch. Skips damaged ones.
     pub(super) fn sweep(
         &self,
-        position: u64,
+        Range { start, end }: Range<u64>,
         mut see: impl FnMut(&BatchHeader, &mut BatchWalk) -> io::Result<()>,
     ) -> io::Result<()> {
-        let (file, end) = (self.file()?, self.size_bytes());
-        let mut walk = BatchWalk::new(Arc::clone(&file), position, end, SWEEP_BYTES);
+        let file = self.file()?;
+        let mut walk = BatchWalk::new(Arc::clone(&file), start, end, SWEEP_BYTES);
         let mut next_offset = self.base_offset;
         loop {
             if let Some(header) = walk.header()? {
@@ -290,7 +294,21 @@ impl Segment {
         }
     }
 
-    /// Removes the batch that contains `offset` and everything after it. The segment must be unsealed.
+    /// Returns the end of the last batch that lies wholly before `offset`, or the base offset if there is none. Blocks.
+    pub(crate) fn end_before(&self, offset: Offset) -> io::Result<Offset> {
+        let last = offset.0.saturating_sub(self.base_offset.0).saturating_sub(1).clamp(0, RELATIVE_MAX);
+        let last = u32::try_from(last).expect("31 bits fit");
+        let (from, _) = self.inner.read().index.positions_around(last, Waiting::ForDisk)?;
+        let to = self.find(offset, Waiting::ForDisk)?.map_or(self.size_bytes(), |batch| batch.position);
+        let mut end = self.base_offset;
+        self.sweep(u64::from(from)..to, |header, _| {
+            end = Offset(header.last_offset() + 1);
+            Ok(())
+        })?;
+        Ok(end)
+    }
+
+    /// Removes everything from `offset` on, which is a result of [`Self::end_before`]. The segment must be unsealed.
     pub(crate) fn truncate_to(&self, offset: Offset) -> io::Result<()> {
         let Some(batch) = self.find(offset, Waiting::ForDisk)? else { return Ok(()) };
         let (Some(relative), Ok(position)) = (self.relative(batch.base_offset), u32::try_from(batch.position)) else {
@@ -299,7 +317,7 @@ impl Segment {
         let file = self.open_for_writing()?;
         // First hide the data from readers.
         self.publish(batch.position);
-        self.next_offset.store(batch.base_offset.0, Ordering::Release);
+        self.next_offset.store(offset.0, Ordering::Release);
         let mut inner = self.inner.write();
         file.set_size(batch.position)?;
         inner.tail.retain(|kept| kept.position < batch.position);

@@ -18,6 +18,7 @@ use super::{CheckContext, CheckedAmount, Finding, StoredLog};
 use crate::batch_search::{FoundBatch, SMALL_BYTES, find_valid_batch, has_right_crc};
 use crate::batch_walk::{BatchWalk, SWEEP_BYTES};
 use crate::folder::{base_offset_of, is_kept_aside};
+use crate::gaps::{follows_gap, is_beyond_index};
 use crate::leader_epochs::LeaderEpochs;
 use crate::partition_metadata;
 use crate::producer_snapshot;
@@ -364,8 +365,7 @@ impl SegmentScan<'_> {
             let finding = found(error.to_string(), cannot_be_read(&(first..last.plus(1))));
             self.report(finding);
         }
-        self.sofar.has_gaps |=
-            first > expected || i64::from(header.record_count) <= i64::from(header.last_offset_delta);
+        self.sofar.has_gaps |= follows_gap(header, expected);
         self.sofar.next_offset = last.plus(1).min(self.offsets.end).max(self.offsets.start);
         self.sofar.verified.batches += 1;
         self.sofar.verified.records += u64::try_from(header.record_count).unwrap_or(0);
@@ -444,6 +444,7 @@ impl SegmentScan<'_> {
     fn note_end(&mut self, next_base: Option<Offset>) {
         let end = self.sofar.next_offset;
         if let Some(next_base) = next_base.filter(|next| *next > end) {
+            self.sofar.has_gaps |= is_beyond_index(self.offsets.start, next_base);
             self.sofar.gap_between.get_or_insert_with(|| (self.path.clone(), end..next_base));
             self.sofar.transactions.forget();
         }

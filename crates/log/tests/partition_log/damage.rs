@@ -354,9 +354,7 @@ fn damage_segment(original: &Original, path: &Path, damage: Damage, is_clean: bo
         let may_be_cut = !is_clean && batch.offsets.end > original.recovery_point;
         ensure(is_there || hides_others || (may_be_cut && is_kept()), || format!("{:?} is lost", batch.offsets))?;
     }
-    let is_last = original.paths(".log").last().is_some_and(|last| *last == path);
-    let is_torn = is_last && matches!(damage, Damage::Cut(_) | Damage::Zeros(_));
-    ensure(kept.is_empty() || !is_torn, || "a torn end is normal, but was kept".to_owned())?;
+    ensure(kept.iter().all(|kept| kept.iter().any(|byte| *byte != 0)), || "only zeros were kept".to_owned())?;
     original.continue_after(&disk, opened)
 }
 

@@ -6,6 +6,7 @@ mod compaction;
 mod cutting;
 mod damage;
 mod files;
+mod gaps;
 mod listing;
 mod lives;
 mod producer_budget;
