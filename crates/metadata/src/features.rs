@@ -108,6 +108,9 @@ pub const SUPPORTED: [(&str, FeatureRange); 7] = [
 /// ACLs, credentials, quotas and delegation tokens. Clients never see it.
 pub const READABLE_RECORDS: (&str, FeatureRange) = ("dohle.readable.records", FeatureRange { min: 0, max: 1 });
 
+/// Marks the registration of a broker that, as a leader, retains tombstones and transaction markers for followers that are catching up.
+pub const RETAINS_DELETES: (&str, FeatureRange) = ("dohle.retains.deletes", FeatureRange { min: 0, max: 1 });
+
 /// Marks the registration of a controller that was adopted from Apache Kafka and can still return to it. Its other ranges are those
 /// of that Apache Kafka.
 pub const WAY_BACK: (&str, FeatureRange) = ("dohle.way.back", FeatureRange { min: 0, max: 1 });

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
-use dohle_log::{CompactedTransactions, Compaction, CompactionError, KeyMemory};
+use dohle_log::{CompactedTransactions, Compaction, CompactionError, KeyMemory, PartitionLog};
 use dohle_model::{TopicId, TopicPartition};
 use dohle_seams::{Fault, Offload, OffloadExt};
 use futures_util::future::join_all;
@@ -221,7 +221,8 @@ impl ReplicaManager {
     fn logs_to_compact_in(&self, directory: &Arc<HostedDirectory>) -> Vec<(f64, Arc<Partition>)> {
         let now_ms = self.environment().clock.now_ms();
         let mut waiting = Vec::new();
-        let compacted = |partition: &Arc<Partition>| partition.config().cleanup_policy.compact;
+        let compacted =
+            |partition: &Arc<Partition>| partition.config().cleanup_policy.compact && !partition.is_resyncing();
         for partition in self.partitions_in(directory).into_iter().filter(compacted) {
             if self.compactor().uncleanable.lock().contains(&identity(&partition)) {
                 continue;
@@ -269,11 +270,7 @@ impl ReplicaManager {
     }
 
     fn try_to_compact(&self, partition: &Arc<Partition>, buffer_bytes: usize) -> Result<bool, CompactionError> {
-        let environment = self.environment();
-        let (now_ms, stable_end) = (environment.clock.now_ms(), partition.last_stable_offset());
-        partition.flush_log()?;
-        let chosen = partition.with_open_log(|log| log.compaction(stable_end, now_ms)).transpose()?;
-        let Some(compaction) = chosen.flatten() else { return Ok(false) };
+        let Some(compaction) = partition.choose_compaction()? else { return Ok(false) };
         let rewritten = self.rewrite(partition, &compaction, buffer_bytes);
         match rewritten {
             // The files are gone, and so is the reason for an error.
@@ -343,6 +340,21 @@ impl ReplicaManager {
             "compacted a log"
         );
         Ok(true)
+    }
+}
+
+impl Partition {
+    /// Flushes the log, and chooses the segments to compact. Returns `None` if there is nothing to do. Blocks.
+    pub(crate) fn choose_compaction(&self) -> std::io::Result<Option<Compaction>> {
+        let (now_ms, stable_end) = (self.environment.clock.now_ms(), self.last_stable_offset());
+        self.flush_log()?;
+        let choose =
+            |log: &mut PartitionLog| if self.is_resyncing() { Ok(None) } else { log.compaction(stable_end, now_ms) };
+        let Some(mut compaction) = self.with_open_log(choose).transpose()?.flatten() else { return Ok(None) };
+        if let Some(offset) = self.role.read().leader().and_then(|leader| leader.deletes_needed_from(Instant::now())) {
+            compaction.retain_deletes_from(offset);
+        }
+        Ok(Some(compaction))
     }
 }
 

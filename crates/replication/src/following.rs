@@ -3,13 +3,16 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_log::{FollowError, PartitionLog};
+use dohle_log::{FollowError, PartitionLog, batch_headers, has_gap};
 use dohle_model::{BrokerId, LeaderEpoch, Offset};
 use dohle_seams::Fault;
+use tokio::time::Instant;
 
 use crate::partition::{Partition, Role};
+use crate::resync::{DeleteRetention, FetchRound, GapLease, Resync};
 use crate::traffic::TopicCount;
 
 /// The leader that a partition follows.
@@ -19,6 +22,22 @@ pub struct FollowedLeader {
     pub leader: BrokerId,
     /// The epoch in which it leads.
     pub leader_epoch: LeaderEpoch,
+    /// Whether it retains tombstones and markers for followers that are catching up. Apache Kafka and earlier releases do not.
+    pub retains_deletes: bool,
+}
+
+/// The state of a follower, for one leader epoch.
+#[derive(Debug)]
+pub(crate) struct FollowerState {
+    pub(crate) followed: FollowedLeader,
+    pub(crate) lease: GapLease,
+    pub(crate) resync: Option<Arc<Resync>>,
+}
+
+impl FollowerState {
+    pub(crate) fn new(followed: FollowedLeader) -> Self {
+        Self { followed, lease: GapLease::default(), resync: None }
+    }
 }
 
 /// The state of a follower that its fetch requests report.
@@ -31,6 +50,8 @@ pub(crate) struct FollowerPosition {
     /// The epoch of its last record, which lets the leader detect that the two logs have diverged.
     pub(crate) last_fetched_epoch: Option<LeaderEpoch>,
     pub(crate) high_watermark: Offset,
+    /// Whether `offset` is the position of a resync instead.
+    pub(crate) is_resyncing: bool,
 }
 
 /// Why a follower could not apply a response of its leader.
@@ -42,6 +63,18 @@ pub(crate) enum FollowingError {
     /// The log could not be changed.
     #[error(transparent)]
     Append(#[from] FollowError),
+    /// The log is unchanged, and [`Partition::refetch_last_batch`] has to follow.
+    #[error("the leader may not have the last batch of this log")]
+    UnconfirmedEnd,
+    /// The disk cannot hold the old log and its new copy.
+    #[error("the compacted partition has to be copied anew, for which the disk lacks {missing_bytes} bytes")]
+    NoRoomForResync { missing_bytes: u64 },
+}
+
+impl From<io::Error> for FollowingError {
+    fn from(error: io::Error) -> Self {
+        Self::Append(error.into())
+    }
 }
 
 /// The error of a change that may have stopped halfway. The partition must not continue before its log is reopened, even if the
@@ -60,16 +93,34 @@ pub(crate) struct LeaderBounds {
     pub(crate) log_start_offset: Offset,
 }
 
+/// The answer of a leader for one partition, without an error.
+#[derive(Clone, Debug)]
+pub(crate) struct FetchedRecords {
+    pub(crate) leader_epoch: LeaderEpoch,
+    /// The offset in the request.
+    pub(crate) offset: Offset,
+    /// When the request was sent.
+    pub(crate) sent_at: Instant,
+    pub(crate) records: Bytes,
+    pub(crate) bounds: LeaderBounds,
+}
+
 impl Partition {
     /// The position of this replica, or `None` if it is not a follower.
     pub(crate) fn follower_position(&self) -> Option<FollowerPosition> {
-        let Role::Follower(following) = *self.role.read() else { return None };
+        let (leader_epoch, resync_offset) = {
+            let role = self.role.read();
+            let FollowerState { followed, resync, .. } = role.follower()?;
+            (followed.leader_epoch, resync.as_ref().map(|resync| resync.progress.lock().fetch_offset()))
+        };
         Some(FollowerPosition {
-            leader_epoch: following.leader_epoch,
-            offset: self.reader().log_end_offset(),
+            leader_epoch,
+            offset: resync_offset.unwrap_or_else(|| self.reader().log_end_offset()),
             log_start_offset: self.reader().log_start_offset(),
-            last_fetched_epoch: self.reader().latest_epoch(),
+            // A copy from one leader in one epoch cannot diverge.
+            last_fetched_epoch: self.reader().latest_epoch().filter(|_| resync_offset.is_none()),
             high_watermark: self.high_watermark(),
+            is_resyncing: resync_offset.is_some(),
         })
     }
 
@@ -79,41 +130,48 @@ impl Partition {
     }
 
     /// Runs `act` on the log if this replica still follows in `leader_epoch`.
-    fn as_follower<T>(
+    pub(crate) fn as_follower<T>(
         &self,
         leader_epoch: LeaderEpoch,
-        act: impl FnOnce(&mut PartitionLog) -> Result<T, FollowError>,
+        act: impl FnOnce(&mut PartitionLog) -> Result<T, FollowingError>,
     ) -> Result<T, FollowingError> {
         let mut log = self.lock_log();
         // The log's lock keeps this replica from leading or following another leader until `act` has finished.
-        if !matches!(&*self.role.read(), Role::Follower(following) if following.leader_epoch == leader_epoch) {
+        if self.role.read().follower().is_none_or(|follower| follower.followed.leader_epoch != leader_epoch) {
             return Err(FollowingError::Overtaken);
         }
         let result = act(&mut log);
-        if let Err(FollowError::Storage(error)) = &result {
+        if let Err(FollowingError::Append(FollowError::Storage(error))) = &result {
             self.fail(error);
         }
-        Ok(result?)
+        result
     }
 
     /// Appends records from the leader. Also adopts the leader's log start offset, and its high watermark up to the end
     /// of this log. If the topic requires the records to be on disk, [`Self::awaits_flush`] holds until they are.
-    pub(crate) fn append_as_follower(
-        &self,
-        leader_epoch: LeaderEpoch,
-        records: &Bytes,
-        bounds: LeaderBounds,
-    ) -> Result<(), FollowingError> {
+    /// Begins a resync instead if the records show that this log may have missed a tombstone or a marker.
+    pub(crate) fn append_as_follower(&self, fetched: &FetchedRecords) -> Result<(), FollowingError> {
+        let FetchedRecords { leader_epoch, ref records, bounds, .. } = *fetched;
         let now_ms = self.environment.clock.now_ms();
         let has_moved = self.as_follower(leader_epoch, |log| {
             // A response without records usually writes nothing, and must not pass for progress of the disk.
             let _operation = (!records.is_empty()).then(|| self.directory().operation());
             let start = self.reader().log_end_offset();
-            let appended =
-                if records.is_empty() { Ok(()) } else { log.append_as_follower(records, leader_epoch, now_ms) };
-            if !records.is_empty() {
-                log.limit_followed_producers(start, bounds.high_watermark, now_ms);
+            if !self.may_append(fetched) {
+                self.lags.store(true, Ordering::Relaxed);
+                self.begin_resync(log, bounds.log_start_offset, "the leader has compacted records that this log lacks");
+                return Ok(false);
             }
+            if bounds.high_watermark > start && self.has_uncommitted_compacted_end() {
+                // A leader that has copied a compacted log takes an epoch to begin at its first remaining batch. So it does not
+                // notice a log that has diverged within the gap before that batch.
+                match batch_headers(records).next().map(|first| LeaderEpoch(first.partition_leader_epoch)) {
+                    None => return Ok(false),
+                    epoch if epoch > self.reader().latest_epoch() => return Err(FollowingError::UnconfirmedEnd),
+                    Some(_) => {}
+                }
+            }
+            let appended = self.append_fetched(log, fetched, now_ms);
             // Also if some of them were refused.
             let needs_flush = log.needs_flush(now_ms);
             if needs_flush {
@@ -127,7 +185,6 @@ impl Partition {
                 self.high_watermark.fetch_min(self.reader().log_end_offset().0, Ordering::SeqCst);
             }
             appended?;
-            self.traffic().add(TopicCount::ReplicationBytesIn, records.len());
             log.raise_log_start_offset(bounds.log_start_offset)?;
             Ok(self.follow_high_watermark(bounds.high_watermark))
         })?;
@@ -137,6 +194,63 @@ impl Partition {
             self.wake_watchers();
         }
         Ok(())
+    }
+
+    /// Appends the records to the log of this partition, or to its new copy.
+    pub(crate) fn append_fetched(
+        &self,
+        log: &mut PartitionLog,
+        fetched: &FetchedRecords,
+        now_ms: i64,
+    ) -> Result<(), FollowError> {
+        if fetched.records.is_empty() {
+            return Ok(());
+        }
+        let appended = log.append_as_follower(&fetched.records, fetched.leader_epoch, now_ms);
+        log.limit_followed_producers(fetched.offset, fetched.bounds.high_watermark, now_ms);
+        appended.inspect(|()| self.traffic().add(TopicCount::ReplicationBytesIn, fetched.records.len()))
+    }
+
+    /// Whether the records have no gap, or one that cannot hide anything that this log needs. Updates the [`GapLease`].
+    fn may_append(&self, fetched: &FetchedRecords) -> bool {
+        let (reader, end) = (self.reader(), self.reader().log_end_offset());
+        let has_gap = has_gap(&fetched.records, end);
+        if !has_gap && fetched.bounds.high_watermark <= end {
+            // This is the path of every follower that is in sync.
+            return true;
+        }
+        let has_open_transaction = reader.last_stable_offset(Offset(i64::MAX)) <= end;
+        let is_empty = reader.log_start_offset() == end && !has_open_transaction;
+        let mut role = self.role.write();
+        let Role::Follower(follower) = &mut *role else { return !has_gap };
+        let round = self.round(follower.followed, fetched);
+        follower.lease = if is_empty { GapLease::begin(round) } else { follower.lease.after(round) };
+        !has_gap || is_empty || follower.lease.is_valid()
+    }
+
+    pub(crate) fn round(&self, followed: FollowedLeader, fetched: &FetchedRecords) -> FetchRound {
+        let fixed = Duration::from_millis(u64::try_from(self.config().delete_retention_ms).unwrap_or(0));
+        FetchRound {
+            retention: if followed.retains_deletes {
+                DeleteRetention::WhileFetching
+            } else {
+                DeleteRetention::Fixed(fixed)
+            },
+            sent_at: fetched.sent_at,
+            now: Instant::now(),
+            is_catching_up: fetched.offset < fetched.bounds.high_watermark,
+        }
+    }
+
+    /// Whether the topic is compacted, and this replica does not know that its last batch was committed.
+    fn has_uncommitted_compacted_end(&self) -> bool {
+        let committed_end = self.high_watermark().max(self.reader().cleaned_end());
+        committed_end < self.reader().log_end_offset() && self.config().cleanup_policy.compact
+    }
+
+    /// Removes the last batch of a replica that is out of sync. The next fetch returns it again, or shows a gap. Blocks.
+    pub(crate) fn refetch_last_batch(&self, leader_epoch: LeaderEpoch) -> Result<(), FollowingError> {
+        self.as_follower(leader_epoch, |log| self.truncate(log, self.reader().log_end_offset().plus(-1)))
     }
 
     /// Removes the records that the leader does not have, given that `epoch` ends at `end` in the leader's log. Blocks.
@@ -171,12 +285,21 @@ impl Partition {
                     "truncating records that the leader does not have"
                 );
             }
-            log.truncate_to(end).map_err(halfway)?;
-            // Under the log's lock, so that no other change of the log finds a high watermark beyond its end.
-            self.high_watermark.fetch_min(self.reader().log_end_offset().0, Ordering::SeqCst);
-            self.flushes.on_truncated(self.reader().log_end_offset());
-            Ok(())
+            self.truncate(log, end)
         })
+    }
+
+    fn truncate(&self, log: &mut PartitionLog, end: Offset) -> Result<(), FollowingError> {
+        let was_compacted = end < self.reader().cleaned_end();
+        log.truncate_to(end).map_err(halfway)?;
+        // Under the log's lock, so that no other change of the log finds a high watermark beyond its end.
+        self.high_watermark.fetch_min(self.reader().log_end_offset().0, Ordering::SeqCst);
+        self.flushes.on_truncated(self.reader().log_end_offset());
+        let start = self.reader().log_start_offset();
+        if was_compacted && start < self.reader().log_end_offset() {
+            self.begin_resync(log, start, "truncated records had replaced earlier ones");
+        }
+        Ok(())
     }
 
     /// Replaces the log with an empty one at `start`, the start of the leader's log, which is beyond the end of this
@@ -195,6 +318,7 @@ impl Partition {
                 to = start.0,
                 "the leader has deleted records that this log lacks; restarting at the start of the leader's log"
             );
+            self.cancel_resync(leader_epoch);
             log.restart_at(start, now_ms).map_err(halfway)?;
             self.high_watermark.store(start.0, Ordering::SeqCst);
             self.flushes.on_truncated(Offset(0));

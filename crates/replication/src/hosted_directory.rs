@@ -259,14 +259,33 @@ impl HostedDirectory {
         checkpoint: Checkpoint,
         offsets: impl FnOnce() -> CheckpointOffsets,
     ) -> io::Result<()> {
+        self.change_checkpoint(checkpoint, |_| offsets())
+    }
+
+    /// Removes a partition from the checkpoint of compaction, because its log is going to be replaced. Blocks.
+    pub(crate) fn forget_cleaned_end(&self, topic_partition: &TopicPartition) -> io::Result<()> {
+        self.change_checkpoint(Checkpoint::CleanedEnds, |last| {
+            let found = || self.log_directory.found_cleaned_ends().clone().into_iter().collect();
+            let mut offsets = last.cloned().unwrap_or_else(found);
+            offsets.retain(|(partition, _)| partition != topic_partition);
+            offsets
+        })
+    }
+
+    /// `offsets` receives what this process has last written.
+    fn change_checkpoint(
+        &self,
+        checkpoint: Checkpoint,
+        offsets: impl FnOnce(Option<&CheckpointOffsets>) -> CheckpointOffsets,
+    ) -> io::Result<()> {
         let mut written = self.written.lock();
-        let offsets = offsets();
         let last = match checkpoint {
             Checkpoint::RecoveryPoints => &mut written.recovery_points,
             Checkpoint::LogStartOffsets => &mut written.log_start_offsets,
             Checkpoint::HighWatermarks => &mut written.high_watermarks,
             Checkpoint::CleanedEnds => &mut written.cleaned_ends,
         };
+        let offsets = offsets(last.as_ref());
         if last.as_ref() == Some(&offsets) {
             return Ok(());
         }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_config::TopicConfig;
+use dohle_metadata::features::RETAINS_DELETES;
 use dohle_metadata::{Delta, Image, PartitionImage, TopicImage};
 use dohle_model::{PartitionIndex, TopicId, TopicName, TopicPartition};
 use futures_util::future::BoxFuture;
@@ -378,12 +379,14 @@ impl ReplicaManager {
             *configs = Configs { image: Arc::clone(image), resolved: BTreeMap::new() };
         }
         let config = configs.resolved.entry(topic.id).or_insert_with(|| Arc::new(self.config_of(image, topic)));
+        let leader = partition.leader.and_then(|leader| image.broker(leader));
         Some(Placement {
             is_new: false,
             topic_partition: wanted.clone(),
             topic: Arc::clone(topic),
             config: Arc::clone(config),
             metadata_offset: image.metadata_offset(),
+            leader_retains_deletes: leader.is_some_and(|leader| leader.features.contains_key(RETAINS_DELETES.0)),
         })
     }
 

@@ -51,11 +51,22 @@ struct Follower {
     /// Whether the follower is outside the ISR, but active and fast enough to join it. The high watermark then waits
     /// for it: under constant load it would otherwise always be slightly ahead, and the follower could never join.
     is_joining: bool,
+    /// The time of its last fetch from outside the ISR.
+    catching_up_at: Option<Instant>,
 }
 
 impl Follower {
     fn new(id: BrokerId, caught_up_at: Option<Instant>) -> Self {
-        Self { id, end: None, log_start: None, broker_epoch: None, caught_up_at, last_fetch: None, is_joining: false }
+        Self {
+            id,
+            end: None,
+            log_start: None,
+            broker_epoch: None,
+            caught_up_at,
+            last_fetch: None,
+            is_joining: false,
+            catching_up_at: None,
+        }
     }
 
     fn is_caught_up(&self, leader_end: Offset, now: Instant, lag_max: Duration) -> bool {
@@ -74,6 +85,10 @@ pub struct FollowerLag {
     /// The time since its last fetch.
     pub since_fetch: Duration,
 }
+
+/// For how long after its last fetch from outside the ISR a follower keeps tombstones and markers from expiring. The followers of
+/// other releases rely on this time, so it must not become shorter.
+pub(crate) const DELETES_RETAINED_FOR: Duration = Duration::from_secs(600);
 
 /// How long after the start of a leadership requests may arrive that were sent before it.
 const UNDER_WAY_MAX: Duration = Duration::from_secs(2);
@@ -312,6 +327,9 @@ impl LeaderState {
         }
         follower.last_fetch = Some((now, log_end_offset));
         follower.end = Some(fetch.offset);
+        if !is_in_isr {
+            follower.catching_up_at = Some(now);
+        }
         follower.is_joining = !is_in_isr && fetch.is_eligible && follower.is_caught_up(log_end_offset, now, lag_max);
         match fetch.log_start_offset {
             Some(start) => follower.log_start.replace(start) != Some(start),
@@ -396,6 +414,12 @@ impl LeaderState {
     pub fn low_watermark(&self, own_log_start: Offset, is_live: impl Fn(BrokerId) -> bool) -> Option<Offset> {
         let live = self.followers.iter().filter(|follower| is_live(follower.id));
         live.map(|follower| follower.log_start).try_fold(own_log_start, |lowest, start| Some(lowest.min(start?)))
+    }
+
+    /// The first offset that a follower that is catching up has yet to copy. Tombstones and markers from there on must stay.
+    pub(crate) fn deletes_needed_from(&self, now: Instant) -> Option<Offset> {
+        let is_recent = |at: Instant| now.duration_since(at) < DELETES_RETAINED_FOR;
+        self.followers.iter().filter(|it| it.catching_up_at.is_some_and(is_recent)).filter_map(|it| it.end).min()
     }
 
     /// Applies a change of the topic's `min.insync.replicas`.

@@ -34,6 +34,7 @@ mod record_deletion;
 mod replica_fetcher;
 mod replica_manager;
 mod reported_directories;
+mod resync;
 mod spare_space;
 mod throttle;
 mod traffic;

@@ -27,6 +27,8 @@ pub(crate) struct Placement {
     pub(crate) config: Arc<TopicConfig>,
     /// Of the image that places it here.
     pub(crate) metadata_offset: i64,
+    /// See [`FollowedLeader::retains_deletes`](crate::FollowedLeader::retains_deletes).
+    pub(crate) leader_retains_deletes: bool,
 }
 
 impl Placement {

@@ -95,6 +95,9 @@ impl ReplicaManager {
             None if partition.lags() && limits(self.follower_throttle(), partition) => {
                 (OutOfSyncCause::Throttled, None)
             }
+            None if partition.is_resyncing() => {
+                (OutOfSyncCause::CatchingUp, Some("it copies the compacted partition anew".to_owned()))
+            }
             None if awaits_disk(partition) => (OutOfSyncCause::DiskBusy, None),
             None => (OutOfSyncCause::Unknown, None),
         }

@@ -27,7 +27,7 @@ use crate::append_queue::{AbortedAppends, AppendQueue};
 use crate::current_directory::{self, ChosenDirectory, Directories};
 use crate::fetch_waiters::{FetchWaiter, FetchWaiters};
 use crate::flushing::Flushes;
-use crate::following::FollowedLeader;
+use crate::following::{FollowedLeader, FollowerState};
 use crate::hosted_directory::HostedDirectory;
 use crate::leader_state::LeaderState;
 use crate::replica_fetcher::LogChanges;
@@ -104,7 +104,7 @@ pub(crate) enum Role {
     /// Accepts appends, and determines which records are committed.
     Leader(LeaderState),
     /// Replicates the log of another broker.
-    Follower(FollowedLeader),
+    Follower(FollowerState),
 }
 
 impl Role {
@@ -112,6 +112,13 @@ impl Role {
         match self {
             Self::Leader(state) => Some(state),
             Self::Idle | Self::Follower(_) => None,
+        }
+    }
+
+    pub(crate) fn follower(&self) -> Option<&FollowerState> {
+        match self {
+            Self::Follower(state) => Some(state),
+            Self::Idle | Self::Leader(_) => None,
         }
     }
 
@@ -141,7 +148,7 @@ pub struct Partition {
     pub(crate) is_drain_queued: AtomicBool,
     pub(crate) log_changes: LogChanges,
     pub(crate) flushes: Flushes,
-    /// Held while files are synced, only by threads that may block.
+    /// Held while files are synced or a resync writes them, only by threads that may block.
     pub(crate) flushing: Mutex<()>,
     pub(crate) role: RwLock<Role>,
     pub(crate) high_watermark: AtomicI64,
@@ -317,8 +324,9 @@ impl Partition {
     pub fn check_readable(&self, requested: Option<LeaderEpoch>) -> Result<LeaderEpoch, PartitionError> {
         let current = match &*self.role.read() {
             Role::Leader(state) => Some(state.leader_epoch()),
-            Role::Follower(following) => Some(following.leader_epoch),
-            Role::Idle => None,
+            // A consumer that read the old log of a resync would miss the same tombstones.
+            Role::Follower(follower) if follower.resync.is_none() => Some(follower.followed.leader_epoch),
+            Role::Follower(_) | Role::Idle => None,
         };
         self.check_epoch(current, requested)
     }
@@ -397,7 +405,7 @@ impl Partition {
                 return;
             }
             self.lags.store(true, Ordering::Relaxed);
-            self.change_role(&mut role, Role::Follower(following))
+            self.change_role(&mut role, Role::Follower(FollowerState::new(following)))
         };
         if let Some(dismissed) = dismissed {
             self.dismiss(dismissed);
@@ -434,7 +442,9 @@ impl Partition {
             next.continue_after(before);
         }
         let (before, after) = (before.map(LeaderState::leading_since), next.leader().map(LeaderState::leading_since));
-        *role = next;
+        if let Role::Follower(FollowerState { resync: Some(resync), .. }) = std::mem::replace(role, next) {
+            self.remove_copy_in_background(resync);
+        }
         if before == after {
             return None;
         }
@@ -546,10 +556,11 @@ impl Partition {
         self.lock_log().close_reporting(|| operation.advance())
     }
 
-    /// Waits until no thread uses the files of a closed partition. Blocks.
-    pub(crate) fn wait_until_unused(&self) {
+    /// Waits until no thread uses the files of a closed partition, and closes them: an idle fetcher or fetch session may refer to the
+    /// partition for much longer. Blocks.
+    pub(crate) fn release_files(&self) {
         drop(self.flushing.lock());
-        drop(self.lock_log());
+        self.lock_log().release_file();
     }
 
     /// Runs `act` on the log, then writes the appends queued in the meantime. Returns `None` if the partition is

@@ -33,7 +33,7 @@ pub(crate) use log_changes::LogChanges;
 
 use crate::fetch_session::{FetchSession, PartitionKey};
 use crate::fetch_waiters::{AwaitedEnd, FetchWaiter};
-use crate::following::{FollowerPosition, LeaderBounds};
+use crate::following::{FetchedRecords, FollowerPosition, LeaderBounds};
 use crate::partition::Partition;
 use crate::peers::{PeerError, Peers};
 use crate::throttle::Throttle;
@@ -434,7 +434,8 @@ impl FetcherTask {
             ..FetchRequest::default()
         };
         self.session.fill(&mut request, wanted, settings.partition_max_bytes);
-        let deadline = Instant::now() + settings.wait_max + settings.request_timeout;
+        let sent_at = Instant::now();
+        let deadline = sent_at + settings.wait_max + settings.request_timeout;
         let response = tokio::select! {
             response = self.peers.fetch(self.leader, self.number, request, deadline) => response?,
             () = self.urgently_needed(due.next_urgent) => {
@@ -458,7 +459,7 @@ impl FetcherTask {
                     if self.throttle.is_limited() && self.throttle.covers(partition) {
                         self.throttle.record(answer.records.as_ref().map_or(0, Bytes::len));
                     }
-                    let next = self.take(partition, position, &answer).await;
+                    let next = self.take(partition, position, sent_at, &answer).await;
                     self.schedule(key, partition, next);
                     if self.is_replaced {
                         return Ok(());
@@ -502,7 +503,8 @@ impl FetcherTask {
                 }
                 // Only committed records are deleted.
                 let bounds = LeaderBounds { high_watermark: start, log_start_offset: start };
-                partition.append_as_follower(epoch, &Bytes::new(), bounds)
+                let (offset, sent_at, records) = (position.offset, Instant::now(), Bytes::new());
+                partition.append_as_follower(&FetchedRecords { leader_epoch: epoch, offset, sent_at, records, bounds })
             };
             self.change_in(&*partition.directory().pools().upkeep, partition, adopt);
         }
@@ -544,7 +546,13 @@ impl FetcherTask {
     }
 
     /// Applies the leader's response for one partition.
-    async fn take(&self, partition: &Arc<Partition>, position: &FollowerPosition, answer: &PartitionData) -> NextStep {
+    async fn take(
+        &self,
+        partition: &Arc<Partition>,
+        position: &FollowerPosition,
+        sent_at: Instant,
+        answer: &PartitionData,
+    ) -> NextStep {
         let epoch = position.leader_epoch;
         match ErrorCode::from_code(answer.error_code) {
             Some(ErrorCode::None) if answer.diverging_epoch.epoch >= 0 => {
@@ -558,7 +566,16 @@ impl FetcherTask {
                     high_watermark: Offset(answer.high_watermark),
                     log_start_offset: Offset(answer.log_start_offset),
                 };
-                self.append(partition, epoch, records, bounds)
+                let fetched = FetchedRecords { leader_epoch: epoch, offset: position.offset, sent_at, records, bounds };
+                if position.is_resyncing {
+                    let store = move |partition: &Partition| partition.continue_resync(&fetched);
+                    return self.change_in(&*partition.directory().pools().flushes, partition, store);
+                }
+                self.append(partition, fetched)
+            }
+            Some(ErrorCode::OffsetOutOfRange) if position.is_resyncing => {
+                partition.cancel_resync(epoch);
+                NextStep::Fetch
             }
             Some(ErrorCode::OffsetOutOfRange) => {
                 self.find_range(partition, epoch).await.unwrap_or_else(|error| NextStep::Later(error.0))

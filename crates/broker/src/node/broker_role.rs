@@ -456,7 +456,8 @@ fn registration(context: &NodeContext, options: &BrokerOptions) -> BrokerRegistr
         min_supported_version: range.min,
         max_supported_version: range.max,
     };
-    let own_features = [features::READABLE_RECORDS].into_iter().chain(partition_budget_feature(config));
+    let own_features =
+        [features::READABLE_RECORDS, features::RETAINS_DELETES].into_iter().chain(partition_budget_feature(config));
     // Only known if the same broker epoch cleanly closed all directories.
     let mut epochs = logs.iter().map(LogDirectory::clean_broker_epoch);
     let first = epochs.next().flatten();

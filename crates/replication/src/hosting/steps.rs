@@ -16,7 +16,7 @@ use crate::following::FollowedLeader;
 use crate::hosted_directory::HostedDirectory;
 use crate::leader_state::{LeaderState, Leadership};
 use crate::log_opening::{OpenResult, Placement};
-use crate::partition::{CloseReason, Partition, Role};
+use crate::partition::{CloseReason, Partition};
 use crate::replica_manager::{ReplicaManager, SHORTAGE_PAUSE, StartError};
 
 /// How long a log directory may take to tell which partitions it has. Otherwise it gets no new ones.
@@ -77,7 +77,8 @@ impl ReplicaManager {
         }
         match image.leader.filter(|_| !is_tiered) {
             Some(leader) if leader != self.node_id() => {
-                partition.follow(FollowedLeader { leader, leader_epoch: image.leader_epoch });
+                let retains_deletes = placement.leader_retains_deletes;
+                partition.follow(FollowedLeader { leader, leader_epoch: image.leader_epoch, retains_deletes });
                 self.replicate(partition, Some(leader));
             }
             Some(_) => {
@@ -104,8 +105,8 @@ impl ReplicaManager {
     pub(super) fn follow_at_once(&self, partition: &Partition, image: &PartitionImage) -> bool {
         match image.leader.filter(|_| !partition.config().remote_storage_enable) {
             Some(leader) if leader != self.node_id() => {
-                let following = FollowedLeader { leader, leader_epoch: image.leader_epoch };
-                matches!(&*partition.role.read(), Role::Follower(current) if *current == following)
+                let followed = partition.role.read().follower().map(|follower| follower.followed);
+                followed.is_some_and(|it| (it.leader, it.leader_epoch) == (leader, image.leader_epoch))
             }
             Some(_) if partition.leader_epoch() == Some(image.leader_epoch) => {
                 partition.update_replicas(image.partition_epoch, &image.replicas, &image.isr);
@@ -142,7 +143,7 @@ impl ReplicaManager {
         let mut set_aside: BTreeMap<i64, Vec<PathBuf>> = BTreeMap::new();
         let mut changed = vec![directory];
         for partition in gone {
-            partition.wait_until_unused();
+            partition.release_files();
             let directory = partition.directory();
             if directory.failure().is_some() {
                 continue;

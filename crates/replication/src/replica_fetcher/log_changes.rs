@@ -6,13 +6,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
-use bytes::Bytes;
 use dohle_log::FollowError;
-use dohle_model::LeaderEpoch;
 use dohle_seams::{Fault, Offload};
 
 use super::{FetcherTask, NextStep};
-use crate::following::{FollowingError, LeaderBounds};
+use crate::following::{FetchedRecords, FollowingError};
 use crate::partition::Partition;
 
 /// The changes that lanes have begun on the log of one partition.
@@ -47,25 +45,25 @@ impl Partition {
 }
 
 impl FetcherTask {
-    pub(super) fn append(
-        &self,
-        partition: &Arc<Partition>,
-        epoch: LeaderEpoch,
-        records: Bytes,
-        bounds: LeaderBounds,
-    ) -> NextStep {
+    pub(super) fn append(&self, partition: &Arc<Partition>, fetched: FetchedRecords) -> NextStep {
         partition.begin_log_change();
         self.lane.appending.store(self.task, Ordering::SeqCst);
-        let done = partition.try_disk(|| partition.append_as_follower(epoch, &records, bounds));
+        let done = partition.try_disk(|| partition.append_as_follower(&fetched));
         let is_replaced =
             self.lane.appending.compare_exchange(self.task, 0, Ordering::SeqCst, Ordering::SeqCst).is_err();
         partition.end_log_change();
         match done {
             _ if is_replaced => NextStep::Replaced,
+            // A truncation waits for the disk, so it is not for this thread either.
+            None | Some(Err(FollowingError::UnconfirmedEnd)) => {
+                self.change_in(&*partition.directory().pools().appends, partition, move |partition| {
+                    match partition.environment.workers.measure(|| partition.append_as_follower(&fetched)) {
+                        Err(FollowingError::UnconfirmedEnd) => partition.refetch_last_batch(fetched.leader_epoch),
+                        done => done,
+                    }
+                })
+            }
             Some(done) => next_after(partition, done),
-            None => self.change_in(&*partition.directory().pools().appends, partition, move |partition| {
-                partition.environment.workers.measure(|| partition.append_as_follower(epoch, &records, bounds))
-            }),
         }
     }
 
@@ -91,6 +89,9 @@ fn next_after(partition: &Partition, done: Result<(), FollowingError>) -> NextSt
     match done {
         // A partition that was overtaken may already follow the same leader in a new epoch.
         Ok(()) | Err(FollowingError::Overtaken) => NextStep::Fetch,
+        Err(error @ (FollowingError::UnconfirmedEnd | FollowingError::NoRoomForResync { .. })) => {
+            NextStep::Later(error.to_string())
+        }
         // Already reported for the whole log directory.
         Err(FollowingError::Append(FollowError::Storage(error))) if Fault::of(&error) == Fault::Shortage => {
             NextStep::Later(error.to_string())

@@ -31,7 +31,7 @@ use crate::traffic::TopicTraffic;
 const LEADER: BrokerId = BrokerId(2);
 
 /// A fetch that the test answers.
-type Asked = (FetchRequest, oneshot::Sender<FetchResponse>);
+pub(super) type Asked = (FetchRequest, oneshot::Sender<FetchResponse>);
 
 /// Passes fetches to the test.
 #[derive(Debug)]
@@ -69,7 +69,7 @@ impl Peers for Leader {
 }
 
 /// The fetchers of broker 1, and the requests that they send.
-fn fetchers(fixture: &Fixture) -> (ReplicaFetchers, mpsc::UnboundedReceiver<Asked>) {
+pub(super) fn fetchers(fixture: &Fixture) -> (ReplicaFetchers, mpsc::UnboundedReceiver<Asked>) {
     let (sender, requests) = mpsc::unbounded_channel();
     let settings = FetcherSettings {
         lanes: 1,
@@ -87,7 +87,7 @@ fn fetchers(fixture: &Fixture) -> (ReplicaFetchers, mpsc::UnboundedReceiver<Aske
 }
 
 /// A response for the partition, with these records.
-fn response(partition: &Partition, records: Option<Bytes>) -> FetchResponse {
+pub(super) fn response(partition: &Partition, records: Option<Bytes>) -> FetchResponse {
     let partitions = vec![PartitionData { records, ..PartitionData::default() }];
     let topic_id = partition.topic_id().0;
     let responses = vec![FetchableTopicResponse { topic_id, partitions, ..Default::default() }];

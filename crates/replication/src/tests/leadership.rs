@@ -17,7 +17,7 @@ use super::{append, batch, end, fetched, fixture, lead, start_append};
 use crate::append_completion::{AppendCompletion, AppendResult, ProduceError};
 use crate::append_queue::RequiredAcks;
 use crate::fetch_waiters::{AwaitedEnd, FetchWaiter};
-use crate::following::{FollowedLeader, LeaderBounds};
+use crate::following::{FetchedRecords, FollowedLeader, LeaderBounds};
 use crate::leader_state::FollowerFetch;
 use crate::partition::{CloseReason, Partition, PartitionError};
 
@@ -29,7 +29,22 @@ pub(super) fn copied(offset: i64, leader_epoch: i32, value: &str) -> Bytes {
 }
 
 pub(super) fn follow(partition: &Partition, leader_epoch: i32) {
-    partition.follow(FollowedLeader { leader: BrokerId(2), leader_epoch: LeaderEpoch(leader_epoch) });
+    partition.follow(FollowedLeader {
+        leader: BrokerId(2),
+        leader_epoch: LeaderEpoch(leader_epoch),
+        retains_deletes: true,
+    });
+}
+
+fn first_record(leader_epoch: i32, value: &str, bounds: LeaderBounds) -> FetchedRecords {
+    let records = copied(0, leader_epoch, value);
+    FetchedRecords {
+        leader_epoch: LeaderEpoch(leader_epoch),
+        offset: Offset(0),
+        sent_at: tokio::time::Instant::now(),
+        records,
+        bounds,
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -106,7 +121,7 @@ fn replace_first_record(partition: &Partition, leader_epoch: i32) {
     follow(partition, leader_epoch);
     partition.truncate_as_follower(LeaderEpoch(leader_epoch), || Offset(0)).unwrap();
     let bounds = LeaderBounds { high_watermark: Offset(1), log_start_offset: Offset(0) };
-    partition.append_as_follower(LeaderEpoch(leader_epoch), &copied(0, leader_epoch, "b"), bounds).unwrap();
+    partition.append_as_follower(&first_record(leader_epoch, "b", bounds)).unwrap();
     assert_eq!(partition.high_watermark(), Offset(1));
 }
 
@@ -136,7 +151,7 @@ async fn records_copied_as_a_follower_are_on_disk_before_a_leader_commits_more()
     let partition = &fixture.partition;
     follow(partition, 1);
     let bounds = LeaderBounds { high_watermark: Offset(0), log_start_offset: Offset(0) };
-    partition.append_as_follower(LeaderEpoch(1), &copied(0, 1, "a"), bounds).unwrap();
+    partition.append_as_follower(&first_record(1, "a", bounds)).unwrap();
     assert!(partition.awaits_flush());
     lead(partition, &[1], &[1], 2);
     assert_eq!((partition.high_watermark(), partition.recovery_point()), (Offset(0), Offset(0)));

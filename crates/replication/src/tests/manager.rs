@@ -525,6 +525,19 @@ async fn files_of_expired_segments_are_deleted_after_a_delay() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn segment_of_a_deleted_topic_is_closed_although_its_partition_is_still_referenced() {
+    let (disk, environment) = new_world(&["/a"]);
+    let mut metadata = Metadata(Arc::default());
+    let manager = start(&environment, &["/a"], &metadata.0).await;
+    manager.apply(&metadata.change(&topic("orders", 1, 1)), || ()).await;
+    let partition = manager.topic("orders").unwrap().partition(PartitionIndex(0)).unwrap().clone();
+    append(&partition, "a", RequiredAcks::All).await.unwrap();
+    assert_eq!(disk.open_files(), 1);
+    manager.apply(&metadata.change(&[RemoveTopicRecord { topic_id: id(1).0 }.into()]), || ()).await;
+    assert_eq!(disk.open_files(), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn checkpoints_are_written_periodically() {
     let (disk, environment) = new_world(&["/a"]);
     let mut metadata = Metadata(Arc::default());

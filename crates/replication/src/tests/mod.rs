@@ -9,6 +9,7 @@ mod leadership;
 mod manager;
 mod producer_budget;
 mod record_deletion;
+mod resync;
 mod storage;
 
 use std::path::Path;
