@@ -189,10 +189,14 @@ impl Generator {
         }
     }
 
+    /// Any node but a single controller.
+    fn replaceable_node(&self) -> u8 {
+        if self.controllers == 1 { 2 + self.node() % (self.nodes - 1) } else { self.node() }
+    }
+
     /// A long fault of one node, which the others can make up for.
     fn lone_fault(&self) -> Planned {
-        // A single controller cannot be replaced.
-        let node = if self.controllers == 1 { 2 + self.node() % (self.nodes - 1) } else { self.node() };
+        let node = self.replaceable_node();
         let fault = match self.below(8) {
             0 => Fault::Kill(node),
             1 if self.below(2) == 0 => Fault::Starve { node, pause_ms: 180 },
@@ -345,6 +349,7 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
         controllers: generator.controllers,
         is_secured: seed % 2 == 1,
         round_trip,
+        aged_without: (generator.below(3) == 0).then(|| generator.replaceable_node()),
         randomness: seed,
         clients,
         properties,

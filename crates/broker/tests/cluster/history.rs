@@ -70,10 +70,10 @@ impl History {
     }
 
     /// Compares the final content of a partition with all observations.
-    pub(crate) fn check(&self, partition: i32, content: &[(i64, String)]) {
+    pub(crate) fn check(&self, partition: i32, offsets: impl Iterator<Item = i64>, content: &[(i64, String)]) {
         self.with(partition, |observed| {
             let mut values = BTreeSet::new();
-            for (expected, (offset, value)) in (0..).zip(content) {
+            for (expected, (offset, value)) in offsets.zip(content) {
                 assert_eq!(*offset, expected, "partition {partition}: offsets have a gap");
                 assert!(observed.sent.contains(value), "partition {partition}: {value} was never sent");
                 assert!(values.insert(value), "partition {partition}: {value} at offset {offset} is a duplicate");

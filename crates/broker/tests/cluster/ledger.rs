@@ -1,9 +1,8 @@
-//! Producers that write keyed values in transactions to a compacted topic. Its committed view must equal a model.
+//! Producers that write and delete keys in transactions to a compacted topic. The committed view of each replica must equal a model.
 //!
 //! Each producer is the only one with its transactional id, so it must never be told that another one has replaced it.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -17,10 +16,12 @@ use tokio::time::sleep;
 use crate::client::Client;
 use crate::finding::{Finder, REQUEST_TIMEOUT, RETRY, Role};
 use crate::transactional::{Producer, Versions};
+use crate::world::connect;
 
 pub(crate) const LEDGER: &str = "ledger";
 /// One producer writes to each partition.
 pub(crate) const PARTITIONS: i32 = 2;
+/// The keys that are written again and again. All others are written once, so that nothing hides a missed tombstone or marker.
 const KEYS: u64 = 6;
 const BATCHES_MAX: u64 = 3;
 const RECORDS_MAX: u64 = 3;
@@ -59,11 +60,13 @@ macro_rules! insist {
 
 pub(crate) struct Ledger {
     partition: i32,
+    network: Arc<SimulatedNetwork>,
     finder: Finder,
     /// The latest committed value of each key.
     model: Mutex<BTreeMap<String, String>>,
     /// Whether the producer has its id. A request for one that is delivered late would replace the producer.
     has_begun: AtomicBool,
+    is_about_to_abort: AtomicBool,
     is_over: AtomicBool,
     has_ended: AtomicBool,
 }
@@ -73,9 +76,11 @@ impl Ledger {
         let finder = Finder::new(seed ^ (0x1ed9 + u64::from(partition.unsigned_abs())), nodes, network);
         Arc::new(Self {
             partition,
+            network: Arc::clone(network),
             finder,
             model: Mutex::default(),
             has_begun: AtomicBool::new(false),
+            is_about_to_abort: AtomicBool::new(false),
             is_over: AtomicBool::new(false),
             has_ended: AtomicBool::new(false),
         })
@@ -83,6 +88,18 @@ impl Ledger {
 
     fn id(&self) -> String {
         format!("{LEDGER}-{}", self.partition)
+    }
+
+    /// Adds a record of the old log to the model, and returns its key and value.
+    pub(crate) fn old_record(&self, offset: i64) -> (String, String) {
+        let (key, value) = (format!("old-{offset}"), format!("committed old-{offset}"));
+        self.model.lock().insert(key.clone(), value.clone());
+        (key, value)
+    }
+
+    /// Whether the replicas have the records of a transaction whose abort has not been confirmed yet.
+    pub(crate) fn is_about_to_abort(&self) -> bool {
+        self.is_about_to_abort.load(Ordering::Relaxed)
     }
 
     /// Lets the producer finish its transaction.
@@ -114,15 +131,46 @@ impl Ledger {
         }
     }
 
-    /// Writes transactions until the end of the workload.
-    pub(crate) async fn produce(self: Arc<Self>) {
+    /// Makes the coordinator store the transactional id of the present.
+    pub(crate) async fn register(&self) {
+        self.begin(&self.id()).await;
+    }
+
+    async fn begin(&self, id: &str) -> Producer {
         let versions = if self.partition % 2 == 0 { Versions::NEWEST } else { Versions::LIBRDKAFKA };
-        let (id, randomness) = (self.id(), &self.finder.randomness);
+        insist!(self, &mut None, Role::TransactionCoordinator(id), async |client: &mut Client| {
+            Producer::begin(client, id, versions).await
+        })
+    }
+
+    /// Writes transactions until [`Self::end`], with a clock that is `ago_ms` before the present.
+    pub(crate) fn produce(self: &Arc<Self>, ago_ms: i64) -> impl Future<Output = ()> + use<> {
+        [&self.has_begun, &self.is_over, &self.has_ended].iter().for_each(|it| it.store(false, Ordering::Relaxed));
+        Arc::clone(self).write_transactions(ago_ms)
+    }
+
+    /// A random record. `unique` tells it from all others.
+    fn record(&self, kind: &str, unique: &str) -> (String, Option<String>) {
+        let randomness = &self.finder.randomness;
+        let model = self.model.lock();
+        let key = match randomness.below(4) {
+            0 if !model.is_empty() => {
+                let at = usize::try_from(randomness.below(model.len() as u64)).unwrap();
+                return (model.keys().nth(at).unwrap().clone(), None);
+            }
+            1 => format!("once-{unique}"),
+            _ => format!("key-{}", randomness.below(KEYS)),
+        };
+        (key.clone(), Some(format!("{kind} {key} {unique}")))
+    }
+
+    async fn write_transactions(self: Arc<Self>, ago_ms: i64) {
+        let id = if ago_ms == 0 { self.id() } else { format!("{}-{ago_ms}", self.id()) };
+        let randomness = &self.finder.randomness;
         let (mut coordinator, mut leader) = (None, None);
         let coordinated = Role::TransactionCoordinator(&id);
-        let mut producer = insist!(self, &mut coordinator, coordinated, async |client: &mut Client| {
-            Producer::begin(client, &id, versions).await
-        });
+        let mut producer = self.begin(&id).await;
+        producer.timestamp_ms -= ago_ms;
         self.has_begun.store(true, Ordering::Relaxed);
         for number in 0.. {
             if self.is_over.load(Ordering::Relaxed) {
@@ -135,11 +183,8 @@ impl Ledger {
                 producer.add(client, LEDGER, self.partition).await
             });
             for batch in 0..=randomness.below(BATCHES_MAX) {
-                let records: Vec<(String, String)> = (0..=randomness.below(RECORDS_MAX))
-                    .map(|record| {
-                        let key = format!("key-{}", randomness.below(KEYS));
-                        (key.clone(), format!("{kind} {key} {number}.{batch}.{record}"))
-                    })
+                let records: Vec<_> = (0..=randomness.below(RECORDS_MAX))
+                    .map(|record| self.record(kind, &format!("{}.{number}.{batch}.{record}", producer.id)))
                     .collect();
                 let role = Role::Leader(LEDGER, self.partition);
                 insist!(self, &mut leader, role, async |client: &mut Client| {
@@ -147,42 +192,62 @@ impl Ledger {
                 });
                 written.extend(records);
             }
+            self.is_about_to_abort.store(!is_committed, Ordering::Relaxed);
             insist!(self, &mut coordinator, coordinated, async |client: &mut Client| {
                 producer.end(client, is_committed).await
             });
+            self.is_about_to_abort.store(false, Ordering::Relaxed);
             if is_committed {
-                self.model.lock().extend(written);
+                apply(&mut self.model.lock(), written);
             }
             sleep(Duration::from_millis(randomness.below(PAUSE_MAX_MS))).await;
         }
         self.has_ended.store(true, Ordering::Relaxed);
     }
 
-    /// Reads the committed view again and again. Must be called when all nodes work and the producer has ended.
+    /// Compares the committed view of each replica with the model. Must be called when all nodes work and the producer has ended.
     pub(crate) async fn check(&self) {
-        let partition = self.partition;
-        let mut leader = None;
-        loop {
-            let role = Role::Leader(LEDGER, partition);
-            let (end, read) = insist!(self, &mut leader, role, async |client: &mut Client| {
-                let end = client.latest_offset(LEDGER, partition, -1).await?;
-                let read = client.read_committed(LEDGER, partition, 0).await?;
-                Ok::<_, io::Error>(end.and_then(|end| read.map(|read| (end, read))))
-            });
-            assert!(
-                !read.values.iter().any(|value| value.starts_with(ABORTED)),
-                "{LEDGER}-{partition}: consumers of committed records see an aborted one: {:?}",
-                read.values
-            );
-            if read.last_stable_offset < end {
-                // The last markers may be on their way. The caller limits the time.
+        let (partition, role) = (self.partition, Role::Leader(LEDGER, self.partition));
+        let metadata = self.finder.any().await.unwrap().metadata().await.unwrap();
+        let topic = metadata.topics.iter().find(|topic| topic.name.as_deref() == Some(LEDGER)).unwrap();
+        let placed = topic.partitions.iter().find(|placed| placed.partition_index == partition).unwrap();
+        for &node in &placed.isr_nodes {
+            let mut replica = connect(&self.network, u8::try_from(node).unwrap()).await.unwrap();
+            let mut before = None;
+            // The last markers may be on their way, and compaction may overtake a reader. The caller limits the time.
+            let values = loop {
+                let end = insist!(self, &mut None, role, async |client: &mut Client| {
+                    client.latest_offset(LEDGER, partition, -1).await
+                });
+                let read = replica.read_committed(LEDGER, partition, 0).await.unwrap();
+                let values = read.ok().filter(|read| read.last_stable_offset >= end).map(|read| read.values);
+                match values {
+                    Some(values) if before.as_ref() == Some(&values) => break values,
+                    other => before = other,
+                }
                 sleep(RETRY).await;
-                continue;
-            }
-            let key = |value: String| (value.split(' ').nth(1).unwrap_or_default().to_owned(), value);
-            let found: BTreeMap<String, String> = read.values.into_iter().map(key).collect();
-            assert_eq!(found, *self.model.lock(), "{LEDGER}-{partition}: the committed view differs from the model");
-            return;
+            };
+            let aborted: Vec<_> = values.iter().filter(|value| value.starts_with(ABORTED)).collect();
+            assert!(aborted.is_empty(), "{LEDGER}-{partition}: node {node} serves {aborted:?} as committed");
+            let record = |value: String| {
+                (value.split(' ').nth(1).unwrap().to_owned(), Some(value).filter(|value| !value.starts_with("deleted")))
+            };
+            let mut view = BTreeMap::new();
+            apply(&mut view, values.into_iter().map(record));
+            assert_eq!(
+                view,
+                *self.model.lock(),
+                "{LEDGER}-{partition}: the view of node {node} differs from the model"
+            );
         }
+    }
+}
+
+fn apply(view: &mut BTreeMap<String, String>, records: impl IntoIterator<Item = (String, Option<String>)>) {
+    for (key, value) in records {
+        match value {
+            Some(value) => view.insert(key, value),
+            None => view.remove(&key),
+        };
     }
 }

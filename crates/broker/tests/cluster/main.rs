@@ -1,6 +1,7 @@
 //! Runs the production code of a whole cluster on a simulated network and simulated disks, driven by one seed.
 #![expect(clippy::unwrap_used, reason = "errors fail the test")]
 
+mod aging;
 mod auto_balance;
 mod bad_days;
 mod blocking;

@@ -180,8 +180,8 @@ impl Queue {
         };
         let mut dead = BTreeSet::new();
         for letter in letters.iter().filter(|it| dead_letter_header(it, "partition") == partition.to_string()) {
-            let offset: usize = dead_letter_header(letter, "offset").parse().unwrap();
-            let (offset, value) = &content[offset];
+            let offset: i64 = dead_letter_header(letter, "offset").parse().unwrap();
+            let (offset, value) = content.iter().find(|(known, _)| *known == offset).unwrap();
             // A leader that is replaced while it writes a letter can no longer read the record.
             let is_copy = letter.value.as_ref().is_none_or(|copy| copy == value.as_bytes());
             assert!(is_copy, "partition {partition}: {letter:?} is not a copy of {value}");

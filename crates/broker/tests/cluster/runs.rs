@@ -8,6 +8,7 @@ use std::time::Duration;
 use dohle_protocol::messages::MetadataResponse;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::aging;
 use crate::auto_balance::wait_for_rest;
 use crate::faults::{Fault, carry_out};
 use crate::invariants::check_replicas_are_equal;
@@ -96,6 +97,16 @@ pub(crate) fn why_not_whole(cluster: &mut Cluster, nodes: u8) -> Option<String> 
     })
 }
 
+/// Returns how long it took.
+fn wait_until_whole(scenario: &Scenario, cluster: &mut Cluster) -> Duration {
+    let started = cluster.time();
+    while let Some(reason) = why_not_whole(cluster, scenario.nodes) {
+        assert!(cluster.time() - started < healing_max(scenario), "the cluster has not healed: {reason}");
+        cluster.run_for(Duration::from_millis(100));
+    }
+    cluster.time() - started
+}
+
 /// Checks that each partition takes records and is read, until `is_over`.
 async fn watch(gap_max: Duration, workload: Arc<Workload>, readers: Option<Arc<Readers>>, is_over: Arc<AtomicBool>) {
     let started = Instant::now();
@@ -135,9 +146,19 @@ impl Crowd {
                 let settings = described.topic(topic);
                 client.create_replicated_topic(topic, partitions, REPLICAS as i16, &settings).await.unwrap();
             }
-            Workload::new(randomness, nodes, network)
+            Workload::new(randomness, nodes, network, described.aged_without.is_some())
         });
         let has = |clients| scenario.clients.contains(&clients);
+        let ledgers = (0..ledger::PARTITIONS).filter(|_| has(Clients::Ledger));
+        let ledgers: Vec<_> =
+            ledgers.map(|partition| Ledger::new(randomness, nodes, &cluster.network, partition)).collect();
+        if let Some(absent) = scenario.aged_without {
+            aging::age(cluster, scenario, &ledgers, absent);
+            // Otherwise the faults strike while that node catches up.
+            if scenario.gap_max.is_some() {
+                wait_until_whole(scenario, cluster);
+            }
+        }
         if has(Clients::Orders) {
             for partition in 0..PARTITIONS {
                 cluster.spawn(Arc::clone(&workload).produce(partition));
@@ -155,11 +176,8 @@ impl Crowd {
                 copiers_done.fetch_add(1, Ordering::Relaxed);
             });
         }
-        let ledgers = (0..ledger::PARTITIONS).filter(|_| has(Clients::Ledger));
-        let ledgers: Vec<_> =
-            ledgers.map(|partition| Ledger::new(randomness, nodes, &cluster.network, partition)).collect();
         for ledger in &ledgers {
-            cluster.spawn(Arc::clone(ledger).produce());
+            cluster.spawn(ledger.produce(0));
         }
         cluster.wait_until("producers have their ids", |_| ledgers.iter().all(|ledger| ledger.has_begun()));
         let readers = has(Clients::Readers)
@@ -227,7 +245,7 @@ impl Crowd {
                 let workload = Arc::clone(workload);
                 cluster.run(async move { workload.read_all(partition).await })
             };
-            workload.history.check(partition, &content);
+            workload.history.check(partition, workload.offsets_from(0), &content);
             if let Some(queue) = self.queue.clone() {
                 cluster.run(async move { queue.check(partition, &content).await });
             }
@@ -260,7 +278,10 @@ fn healing_max(scenario: &Scenario) -> Duration {
 pub(crate) fn run(scenario: &Scenario) -> Report {
     let Scenario { nodes, randomness, controllers, .. } = *scenario;
     let of_clients = [readers::PROPERTIES, mixed_group::PROPERTIES, queue::PROPERTIES].concat();
-    let properties = of_clients + &scenario.property_lines();
+    let properties = match scenario.aged_without {
+        Some(_) => of_clients + aging::PROPERTIES + &scenario.property_lines() + aging::WITHOUT_SNAPSHOTS,
+        None => of_clients + &scenario.property_lines(),
+    };
     let mut cluster = Cluster::with_controllers(randomness, nodes, controllers, &properties);
     if scenario.is_secured {
         cluster.secure();
@@ -268,18 +289,15 @@ pub(crate) fn run(scenario: &Scenario) -> Report {
     if scenario.faults.iter().any(|planned| matches!(planned.fault, Fault::Names(_))) {
         cluster.use_names();
     }
-    cluster.set_round_trip(scenario.round_trip);
+    if scenario.aged_without.is_none() {
+        cluster.set_round_trip(scenario.round_trip);
+    }
     cluster.start(&(1..=nodes).collect::<Vec<_>>());
     let crowd = Crowd::start(scenario, &mut cluster);
     carry_out(scenario, &mut cluster);
     crowd.faults_are_over.store(true, Ordering::Relaxed);
 
-    let healing = cluster.time();
-    while let Some(reason) = why_not_whole(&mut cluster, nodes) {
-        assert!(cluster.time() - healing < healing_max(scenario), "the cluster has not healed: {reason}");
-        cluster.run_for(Duration::from_millis(100));
-    }
-    let healing = cluster.time() - healing;
+    let healing = wait_until_whole(scenario, &mut cluster);
     // From now on, a node that fails is a violation again.
     (1..=nodes).for_each(|node| cluster.may_fail(node, false));
     if scenario.properties.contains_key("auto.balance.enable") {

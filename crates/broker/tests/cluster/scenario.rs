@@ -61,6 +61,8 @@ pub(crate) struct Scenario {
     pub(crate) is_secured: bool,
     /// The time of a round trip between two nodes.
     pub(crate) round_trip: Duration,
+    /// In an aged cluster, the node that has been away for months (`aging.rs`).
+    pub(crate) aged_without: Option<u8>,
     /// The seed of latencies, schedulers, disks and clients.
     pub(crate) randomness: u64,
     pub(crate) clients: BTreeSet<Clients>,
@@ -82,6 +84,7 @@ impl Default for Scenario {
             controllers: 1,
             is_secured: false,
             round_trip: Duration::ZERO,
+            aged_without: None,
             randomness: 0,
             clients: Clients::ALL.iter().map(|(clients, _)| *clients).filter(|it| *it != Clients::Queue).collect(),
             gap_max: None,
@@ -111,6 +114,9 @@ impl fmt::Display for Scenario {
         writeln!(f, "secured {}\nround-trip {}", self.is_secured, self.round_trip.as_millis())?;
         let clients = Clients::ALL.iter().filter(|(clients, _)| self.clients.contains(clients));
         writeln!(f, "clients {}", clients.map(|(_, name)| *name).collect::<Vec<_>>().join(" "))?;
+        if let Some(node) = self.aged_without {
+            writeln!(f, "aged-without {node}")?;
+        }
         if let Some(gap_max) = self.gap_max {
             writeln!(f, "serves {}", gap_max.as_millis())?;
         }
@@ -155,6 +161,7 @@ impl Scenario {
                 let named = |name: &str| Clients::ALL.iter().find(|(_, known)| *known == name).map(|(it, _)| *it);
                 self.clients = rest.split_whitespace().map(named).collect::<Option<_>>()?;
             }
+            "aged-without" => self.aged_without = Some(rest.parse().ok()?),
             "serves" => self.gap_max = Some(Duration::from_millis(rest.parse().ok()?)),
             "set" => self.properties.extend([setting(rest)?]),
             "topic" => {

@@ -15,6 +15,7 @@ use dohle_seams::simulated::SeededRandomness;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::aging::{FIRST_SEQUENCE, LOG_END, old_offsets};
 use crate::client::Client;
 use crate::finding::FINDING_MAX;
 use crate::history::History;
@@ -41,6 +42,7 @@ struct Leader {
 pub(crate) struct Workload {
     network: Arc<SimulatedNetwork>,
     nodes: u8,
+    is_aged: bool,
     pub(crate) history: Arc<History>,
     randomness: SeededRandomness,
     started: Instant,
@@ -50,16 +52,30 @@ pub(crate) struct Workload {
 }
 
 impl Workload {
-    pub(crate) fn new(seed: u64, nodes: u8, network: Arc<SimulatedNetwork>) -> Arc<Self> {
+    pub(crate) fn new(seed: u64, nodes: u8, network: Arc<SimulatedNetwork>, is_aged: bool) -> Arc<Self> {
+        let history = Arc::<History>::default();
+        for partition in (0..PARTITIONS).filter(|_| is_aged) {
+            for offset in old_offsets() {
+                history.sent(partition, &offset.to_string());
+                history.acknowledged(partition, offset, &offset.to_string());
+            }
+        }
         Arc::new(Self {
             network,
             nodes,
-            history: Arc::default(),
+            is_aged,
+            history,
             randomness: SeededRandomness::new(!seed),
             started: Instant::now(),
             appends: Mutex::default(),
             is_over: AtomicBool::new(false),
         })
+    }
+
+    /// The offsets at which a partition has values, or will have them.
+    pub(crate) fn offsets_from(&self, position: i64) -> impl Iterator<Item = i64> + use<> {
+        let old_end = if self.is_aged { LOG_END } else { 0 };
+        old_offsets().filter(move |offset| (position..old_end).contains(offset)).chain(position.max(old_end)..)
     }
 
     /// Copies a partition in transactions.
@@ -182,7 +198,8 @@ impl Workload {
         };
         // Clients ignore leaders that are older than one that they know.
         let mut newest_epoch = 0;
-        for sequence in 0.. {
+        let first_sequence = if self.is_aged { FIRST_SEQUENCE } else { 0 };
+        for sequence in (first_sequence..=i32::MAX).chain(0..) {
             if !self.goes_on() {
                 return;
             }
@@ -254,7 +271,7 @@ impl Workload {
                     code != ErrorCode::OffsetOutOfRange.code() || leader_epoch < latest.0,
                     "partition {partition}: the committed offset {position} is out of range in epoch {leader_epoch}"
                 );
-                for (expected, (offset, value)) in (position..).zip(&fetched.values) {
+                for (expected, (offset, value)) in self.offsets_from(position).zip(&fetched.values) {
                     assert_eq!(*offset, expected, "partition {partition}: consumers miss a record");
                     self.history.read(partition, *offset, value);
                 }

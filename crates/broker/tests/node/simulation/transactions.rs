@@ -24,6 +24,8 @@ use dohle_protocol::{ApiKey, ErrorCode};
 
 use super::client::{Client, next_batch};
 
+/// The wall-clock time at the start of a simulation.
+pub const START_MS: i64 = 1_767_225_600_000;
 const TIMEOUT_MS: i32 = 60_000;
 const TRANSACTION: i8 = 1;
 const READ_COMMITTED: i8 = 1;
@@ -59,7 +61,7 @@ pub struct Producer {
     versions: Versions,
     sequences: BTreeMap<(String, i32), i32>,
     /// The timestamp of the last batch.
-    timestamp_ms: i64,
+    pub timestamp_ms: i64,
 }
 
 /// Between the timestamps of two batches.
@@ -87,7 +89,7 @@ impl Producer {
             epoch: response.producer_epoch,
             versions,
             sequences: BTreeMap::new(),
-            timestamp_ms: 1_767_225_600_000,
+            timestamp_ms: START_MS,
         }))
     }
 
@@ -114,18 +116,18 @@ impl Producer {
         partition: i32,
         values: &[String],
     ) -> io::Result<Result<i64, i16>> {
-        self.produce_batch(leader, topic, partition, values.iter().map(|value| (None, value.as_str()))).await
+        self.produce_batch(leader, topic, partition, values.iter().map(|value| (None, Some(value.as_str())))).await
     }
 
-    /// Writes one batch of keys with values. Returns the offset of its first record.
+    /// Writes one batch of keys with values, or tombstones. Returns the offset of its first record.
     pub async fn produce_records(
         &mut self,
         leader: &mut Client,
         topic: &str,
         partition: i32,
-        records: &[(String, String)],
+        records: &[(String, Option<String>)],
     ) -> io::Result<Result<i64, i16>> {
-        let records = records.iter().map(|(key, value)| (Some(key.as_str()), value.as_str()));
+        let records = records.iter().map(|(key, value)| (Some(key.as_str()), value.as_deref()));
         self.produce_batch(leader, topic, partition, records).await
     }
 
@@ -134,14 +136,14 @@ impl Producer {
         leader: &mut Client,
         topic: &str,
         partition: i32,
-        records: impl ExactSizeIterator<Item = (Option<&str>, &str)>,
+        records: impl ExactSizeIterator<Item = (Option<&str>, Option<&str>)>,
     ) -> io::Result<Result<i64, i16>> {
         let sequence = self.sequences.entry((topic.to_owned(), partition)).or_default();
         let mut batch = BatchBuilder::new(Compression::None).producer(self.id, self.epoch, *sequence).transactional();
         let count = i32::try_from(records.len()).unwrap();
         self.timestamp_ms += BATCH_INTERVAL_MS;
         for (key, value) in records {
-            batch.record(self.timestamp_ms, key.map(str::as_bytes), Some(value.as_bytes()), &[]);
+            batch.record(self.timestamp_ms, key.map(str::as_bytes), value.map(str::as_bytes), &[]);
         }
         let partition_data = vec![PartitionProduceData { index: partition, records: Some(batch.build()) }];
         let request = ProduceRequest {
@@ -230,6 +232,7 @@ impl Producer {
 #[derive(Debug, Default)]
 pub struct Committed {
     pub last_stable_offset: i64,
+    /// A tombstone appears as `deleted KEY`.
     pub values: Vec<String>,
 }
 
@@ -319,7 +322,10 @@ fn values_of(mut bytes: Bytes, position: i64, aborted: Vec<(i64, i64)>, values: 
             }
         } else if !header.is_transactional() || !dropped.contains(&header.producer_id) {
             let new = records(&batch).unwrap().into_iter().filter(|record| record.offset >= position);
-            values.extend(new.map(|record| String::from_utf8(record.value.unwrap().to_vec()).unwrap()));
+            values.extend(new.map(|record| match record.value {
+                Some(value) => String::from_utf8(value.to_vec()).unwrap(),
+                None => format!("deleted {}", String::from_utf8_lossy(&record.key.unwrap())),
+            }));
         }
     }
     end
