@@ -288,10 +288,10 @@ impl FetchOperation {
             }));
         }
         let reads_committed = self.limits.read_committed && self.limits.follower.is_none();
-        // Read before the records: concurrent appends belong to the next response.
-        let high_watermark = partition.high_watermark();
         let reader = partition.reader();
         let log_start_offset = reader.log_start_offset();
+        // Read before the records: concurrent appends belong to the next response.
+        let high_watermark = partition.high_watermark();
         let mut result = ReadResult {
             head: FetchPartitionHead {
                 high_watermark: high_watermark.0,
@@ -325,6 +325,11 @@ impl FetchOperation {
             result.head.preferred_read_replica = Some(replica.0);
             result.is_urgent = true;
             return Ok(result);
+        }
+        // Also if nothing is read: Kafka's follower gives up on a partition whose start lies beyond its own end, or beyond
+        // the high watermark, unless it gets this error.
+        if offset < log_start_offset {
+            return Err(out_of_range(offset, log_start_offset, end));
         }
         if self.is_throttled(partition) {
             // The high watermark alone is no reason to respond: a follower that lags would ask again at once, without end.

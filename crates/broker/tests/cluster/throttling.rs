@@ -4,14 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_network::simulated::SimulatedNetwork;
-use dohle_protocol::ApiKey;
 use dohle_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+use dohle_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use dohle_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use dohle_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use dohle_protocol::messages::{
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, FetchRequest, FetchResponse,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, DeleteRecordsRequest,
+    DeleteRecordsResponse, FetchRequest, FetchResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse,
 };
+use dohle_protocol::{ApiKey, ErrorCode};
 use tokio::time::{Instant, sleep};
 
 use crate::client::Client;
@@ -53,9 +55,9 @@ pub(crate) async fn reassign(client: &mut Client, topic: &str, replicas: Vec<i32
     assert_eq!(response.responses[0].partitions[0].error_code, 0);
 }
 
-/// Fetches from the start of the partition like a replica that knows no high watermark. Returns the size of the records and
-/// how long the response takes.
-async fn fetch_as_follower(client: &mut Client, follower: i32) -> (usize, Duration) {
+/// Fetches from the start of the partition like a replica that knows no high watermark. Returns the size of the records,
+/// how long the response takes, and the error code.
+async fn fetch_as_follower(client: &mut Client, follower: i32) -> (usize, Duration, i16) {
     let metadata = client.metadata().await.unwrap();
     let topic_id = metadata.topics.iter().find(|topic| topic.name.as_deref() == Some(TOPIC)).unwrap().topic_id;
     let partition = FetchPartition {
@@ -78,7 +80,7 @@ async fn fetch_as_follower(client: &mut Client, follower: i32) -> (usize, Durati
     let response: FetchResponse = client.call(ApiKey::Fetch, 18, &request).await.unwrap();
     assert_eq!(response.error_code, 0);
     let records = response.responses.iter().flat_map(|topic| &topic.partitions).filter_map(|it| it.records.as_ref());
-    (records.map(|records| records.len()).sum(), started.elapsed())
+    (records.map(|records| records.len()).sum(), started.elapsed(), response.responses[0].partitions[0].error_code)
 }
 
 async fn isr(client: &mut Client) -> (i32, Vec<i32>) {
@@ -107,7 +109,7 @@ async fn catch_up(network: &Arc<SimulatedNetwork>, side: Option<&str>) -> Durati
     if side == Some("leader") {
         let mut empty = 0;
         for _ in 0..5 {
-            let (records_bytes, waited) = fetch_as_follower(&mut client, new).await;
+            let (records_bytes, waited, _) = fetch_as_follower(&mut client, new).await;
             assert!(
                 records_bytes > 0 || waited >= Duration::from_millis(500),
                 "answered after {waited:?}, without records"
@@ -147,4 +149,33 @@ fn new_replicas_are_filled_at_the_throttled_rate() {
             ),
         }
     }
+}
+
+/// Kafka's follower would fail at a log start offset beyond its own end, and not fetch again in this leader epoch.
+#[test]
+fn throttled_follower_is_told_that_its_offset_is_out_of_range() {
+    let mut cluster = Cluster::with_settings(8, 2, &format!("{ONE_SECOND}replica.fetch.max.bytes=10200\n"));
+    cluster.start(&[1, 2]);
+    let network = Arc::clone(&cluster.network);
+    cluster.run(async move {
+        let mut client = connect(&network, 1).await.unwrap();
+        client.create_topic(TOPIC, 1, &[]).await.unwrap();
+        let leader = isr(&mut client).await.0;
+        let (node, new) = (u8::try_from(leader).unwrap(), 3 - leader);
+        let mut client = connect(&network, node).await.unwrap();
+        for _ in 0..BATCHES {
+            client.produce(TOPIC, 0, &["x".repeat(BATCH_BYTES)]).await.unwrap().unwrap();
+        }
+        let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 1 }];
+        let topics = vec![DeleteRecordsTopic { name: TOPIC.to_owned(), partitions }];
+        let request = DeleteRecordsRequest { topics, timeout_ms: 10_000 };
+        let _: DeleteRecordsResponse = client.call(ApiKey::DeleteRecords, 2, &request).await.unwrap();
+        throttle(&network, node, "leader").await;
+        reassign(&mut client, TOPIC, vec![leader, new]).await;
+        // The real follower uses up the rate meanwhile.
+        while isr(&mut client).await.1.len() < 2 {
+            sleep(Duration::from_millis(300)).await;
+            assert_eq!(fetch_as_follower(&mut client, new).await.2, ErrorCode::OffsetOutOfRange.code());
+        }
+    });
 }
