@@ -327,7 +327,7 @@ impl LogDirectory {
         Ok(())
     }
 
-    /// Lists the folders named `TOPIC-P.<32 hexadecimal digits>-SUFFIX`, except those whose names had to be cut.
+    /// Lists the folders named `TOPIC-P.<32 hexadecimal digits>-SUFFIX`. A long topic name may have been cut.
     ///
     /// # Errors
     /// Returns the disk's error.
@@ -439,8 +439,9 @@ impl LogDirectory {
     /// Returns the disk's error.
     pub fn set_aside(&self, partition: &TopicPartition, unique: &str, suffix: &str) -> io::Result<PathBuf> {
         const NAME_BYTES_MAX: usize = 255;
-        let ending = format!(".{unique}-{suffix}");
-        let mut name = partition.to_string();
+        // Only the topic's name is cut: Kafka does not start beside a folder without the number of a partition.
+        let ending = format!("-{}.{unique}-{suffix}", partition.partition);
+        let mut name = partition.topic.to_string();
         name.truncate(NAME_BYTES_MAX - ending.len());
         let to = self.path.join(name + &ending);
         self.disk.rename(&self.partition_path(partition), &to)?;

@@ -202,6 +202,7 @@ fn folders_of_deleted_partitions_are_renamed_and_later_removed() {
     assert_eq!(set_aside, Path::new(ROOT).join(format!("orders-0.{unique}-delete")));
     let stray = directory.set_aside(&long, unique, "stray").unwrap();
     assert_eq!(stray.file_name().unwrap().len(), 255);
+    assert!(stray.to_str().unwrap().ends_with(&format!("x-12345.{unique}-stray")), "Kafka parses the partition");
     assert_eq!(directory.partitions().unwrap(), [partition("orders-2", 0)]);
     assert!(!directory.has_partition(&partition("orders", 0)).unwrap());
     directory.remove_leftovers(|_| false).unwrap();
