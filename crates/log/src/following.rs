@@ -15,6 +15,7 @@ use crate::leader_epochs::LeaderEpochs;
 use crate::partition_log::{PartitionLog, segment_bytes};
 use crate::producer_state::ProducerStates;
 use crate::segment::{BatchPosition, NextBatch, PendingBatches, RELATIVE_MAX, RollReason, Segment};
+use crate::sequence_repair;
 
 /// Why batches from a leader could not be appended. The batches before the rejected one are in the log.
 #[derive(Debug, thiserror::Error)]
@@ -68,6 +69,7 @@ impl PartitionLog {
         followed: LeaderEpoch,
         now_ms: i64,
     ) -> Result<(), FollowError> {
+        let records = &*sequence_repair::repair_fetched(&self.topic_partition, records);
         self.verifications.forget();
         if self.unflushed_records == 0 {
             self.unflushed_since_ms = now_ms;

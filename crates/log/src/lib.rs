@@ -38,6 +38,7 @@ mod retention;
 mod segment;
 mod segment_index;
 mod segment_writer;
+mod sequence_repair;
 mod transaction_index;
 mod transaction_verification;
 mod verification;

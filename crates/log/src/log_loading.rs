@@ -25,6 +25,7 @@ use crate::producer_state::ProducerStates;
 use crate::replacement::RESYNC_FOLDER;
 use crate::segment::{RELATIVE_MAX, RecoveryResult, Segment};
 use crate::segment_index::SegmentIndex;
+use crate::sequence_repair;
 
 /// A loaded log, ready for appends.
 #[derive(Debug)]
@@ -57,6 +58,7 @@ pub(crate) fn load(
         with_aborted: BTreeSet::new(),
     };
     loading.tidy()?;
+    sequence_repair::repair_log(&options.topic_partition, folder)?;
     let mut segments = loading.open_segments()?;
     let mut created = false;
     if segments.last().is_none_or(|last| last.next_offset() < options.log_start_offset) {
@@ -129,7 +131,7 @@ impl LogLoader<'_> {
         let mut swaps = Vec::new();
         let mut with_log = Vec::new();
         self.with_aborted = entries.iter().filter_map(|entry| base_offset_of(&entry.name, "txnindex")).collect();
-        for entry in &entries {
+        for entry in entries.iter().filter(|entry| entry.name != sequence_repair::REPAIRED_FILE) {
             if entry.name.ends_with(DELETED_SUFFIX) || entry.name.ends_with(CLEANED_SUFFIX) {
                 self.remove_named(&entry.name)?;
             } else if entry.is_directory && entry.name == RESYNC_FOLDER {

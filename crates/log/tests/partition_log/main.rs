@@ -13,6 +13,7 @@ mod producer_budget;
 mod reading;
 mod recovery;
 mod retention;
+mod sequence_repair;
 mod support;
 mod transactions;
 mod verification;
