@@ -8,6 +8,7 @@ mod append;
 mod batch_search;
 mod batch_walk;
 mod checkpoint;
+mod checkpoint_copies;
 mod compacted_transactions;
 mod compaction;
 mod error;

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::checkpoint;
+use crate::checkpoint_copies::{self, copy_of};
 use crate::error::LogError;
 use crate::folder::base_offset_of;
 use crate::move_record::MoveRecord;
@@ -112,6 +113,19 @@ pub struct SuffixedFolder {
 
 pub(crate) type Offsets = BTreeMap<TopicPartition, Offset>;
 
+/// The state of the [copies of the checkpoints](checkpoint_copies).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Copies {
+    /// Another program has used the logs last, or none has.
+    Unmarked,
+    /// They are current, unless a crash has interrupted a write.
+    Marked,
+    /// They were read in place of the checkpoints, which an Apache Kafka has emptied.
+    Needed,
+    /// This process keeps them equal to the checkpoints.
+    Maintained,
+}
+
 /// An opened and locked log directory.
 #[derive(Debug)]
 pub struct LogDirectory {
@@ -123,6 +137,7 @@ pub struct LogDirectory {
     log_start_offsets: Offsets,
     high_watermarks: Offsets,
     cleaned_ends: Offsets,
+    copies: Mutex<Copies>,
     _lock: Mutex<Box<dyn DiskLock>>,
 }
 
@@ -225,32 +240,41 @@ impl LogDirectory {
             Err(error) => return Err(storage(error)),
         };
         // As in Kafka, a damaged file is treated as empty.
-        let read_or_reset = |name: &str, consequence: &str| {
-            let path = path.join(name);
-            match read_offsets(&*disk, &path, consequence) {
-                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                    tracing::warn!(%error, consequence, "a checkpoint file is damaged and treated as empty");
-                    Ok(Offsets::new())
-                }
-                other => other.map_err(storage),
+        let read_or_reset = |file: &Path, consequence: &str| match read_offsets(&*disk, file, consequence) {
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                tracing::warn!(%error, consequence, "a checkpoint file is damaged and treated as empty");
+                Ok(Offsets::new())
             }
+            other => other.map_err(storage),
         };
         let file = path.join(HIGH_WATERMARKS);
-        let high_watermarks = match read_offsets(&*disk, &file, "high watermarks are determined again") {
+        let mut high_watermarks = match read_offsets(&*disk, &file, "high watermarks are determined again") {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 let reason = "the file is damaged. Restore it, or delete it: high watermarks are then determined again";
                 return Err(LogDirectoryError::Malformed { path: file, reason: reason.to_owned() });
             }
             other => other.map_err(storage)?,
         };
+        let files = [RECOVERY_POINTS, LOG_START_OFFSETS].map(|name| path.join(name));
+        let copies = match high_watermarks.remove(&checkpoint_copies::mark()) {
+            None => Copies::Unmarked,
+            Some(_) if checkpoint_copies::are_emptied(&*disk, &files).map_err(storage)? => Copies::Needed,
+            Some(_) => Copies::Marked,
+        };
+        let [recovery_points, log_start_offsets] =
+            files.map(|file| if copies == Copies::Needed { copy_of(&file) } else { file });
         Ok(Self {
             path: path.to_owned(),
             meta,
             clean_broker_epoch,
-            recovery_points: read_or_reset(RECOVERY_POINTS, "all batches are verified")?,
-            log_start_offsets: read_or_reset(LOG_START_OFFSETS, "deleted records may be readable again")?,
+            recovery_points: read_or_reset(&recovery_points, "all batches are verified")?,
+            log_start_offsets: read_or_reset(&log_start_offsets, "deleted records may be readable again")?,
             high_watermarks,
-            cleaned_ends: read_or_reset(CLEANED_ENDS, "compacted logs are compacted from their start again")?,
+            cleaned_ends: read_or_reset(
+                &path.join(CLEANED_ENDS),
+                "compacted logs are compacted from their start again",
+            )?,
+            copies: Mutex::new(copies),
             _lock: Mutex::new(lock),
             disk,
         })
@@ -501,7 +525,7 @@ impl LogDirectory {
     /// # Errors
     /// Returns the disk's error.
     pub fn write_recovery_points(&self, offsets: &[(TopicPartition, Offset)]) -> io::Result<()> {
-        self.write(RECOVERY_POINTS, offsets)
+        self.write_with_copy(RECOVERY_POINTS, offsets)
     }
 
     /// Writes all log start offsets. Blocks.
@@ -509,7 +533,7 @@ impl LogDirectory {
     /// # Errors
     /// Returns the disk's error.
     pub fn write_log_start_offsets(&self, offsets: &[(TopicPartition, Offset)]) -> io::Result<()> {
-        self.write(LOG_START_OFFSETS, offsets)
+        self.write_with_copy(LOG_START_OFFSETS, offsets)
     }
 
     /// Writes all high watermarks. Blocks.
@@ -517,7 +541,8 @@ impl LogDirectory {
     /// # Errors
     /// Returns the disk's error.
     pub fn write_high_watermarks(&self, offsets: &[(TopicPartition, Offset)]) -> io::Result<()> {
-        self.write(HIGH_WATERMARKS, offsets)
+        self.protect_checkpoints()?;
+        self.write_marked_high_watermarks(lines(pairs(offsets)))
     }
 
     /// Writes the ends of the compacted parts of all logs. Blocks.
@@ -525,15 +550,53 @@ impl LogDirectory {
     /// # Errors
     /// Returns the disk's error.
     pub fn write_cleaned_ends(&self, offsets: &[(TopicPartition, Offset)]) -> io::Result<()> {
-        self.write(CLEANED_ENDS, offsets)
+        self.write(&self.path.join(CLEANED_ENDS), &lines(pairs(offsets)))
     }
 
-    fn write(&self, name: &str, offsets: &[(TopicPartition, Offset)]) -> io::Result<()> {
-        let lines: Vec<String> = offsets
-            .iter()
-            .map(|(partition, offset)| format!("{} {} {offset}", partition.topic, partition.partition))
-            .collect();
-        self.disk.replace_file(&self.path.join(name), &checkpoint::encode(&lines))
+    /// Restores the checkpoints that an Apache Kafka has emptied, and makes the copies that the next restoration needs.
+    /// The first write of a checkpoint does this, too. Blocks.
+    ///
+    /// # Errors
+    /// Returns the disk's error.
+    pub fn protect_checkpoints(&self) -> io::Result<()> {
+        let mut copies = self.copies.lock();
+        if *copies == Copies::Maintained {
+            return Ok(());
+        }
+        // After a crash between the two, the second is not restored. Missing recovery points only cost time.
+        let found = [(LOG_START_OFFSETS, &self.log_start_offsets), (RECOVERY_POINTS, &self.recovery_points)];
+        for (name, offsets) in found {
+            let file = self.path.join(name);
+            if *copies == Copies::Needed {
+                self.write(&file, &lines(offsets))?;
+                tracing::warn!(path = %file.display(), "restored a checkpoint that a start of Apache Kafka had emptied");
+            } else if !read_offsets(&*self.disk, &copy_of(&file), "none").is_ok_and(|copied| copied == *offsets) {
+                self.write(&copy_of(&file), &lines(offsets))?;
+            }
+        }
+        // A new directory gets the mark with its first high watermarks.
+        if *copies == Copies::Unmarked && found.iter().any(|(_, offsets)| !offsets.is_empty()) {
+            self.write_marked_high_watermarks(lines(&self.high_watermarks))?;
+        }
+        *copies = Copies::Maintained;
+        Ok(())
+    }
+
+    fn write_marked_high_watermarks(&self, mut entries: Vec<String>) -> io::Result<()> {
+        entries.extend(lines([(&checkpoint_copies::mark(), &Offset(0))]));
+        self.write(&self.path.join(HIGH_WATERMARKS), &entries)
+    }
+
+    fn write_with_copy(&self, name: &str, offsets: &[(TopicPartition, Offset)]) -> io::Result<()> {
+        self.protect_checkpoints()?;
+        let (file, entries) = (self.path.join(name), lines(pairs(offsets)));
+        // The copy comes first, so that it never brings back an entry that was removed on purpose.
+        self.write(&copy_of(&file), &entries)?;
+        self.write(&file, &entries)
+    }
+
+    fn write(&self, file: &Path, entries: &[String]) -> io::Result<()> {
+        self.disk.replace_file(file, &checkpoint::encode(entries))
     }
 
     /// Removes the clean shutdown marker. Must be called before the first log is opened, so that the next start
@@ -574,6 +637,14 @@ pub(crate) fn lock(disk: &dyn Disk, path: &Path) -> Result<Box<dyn DiskLock>, Lo
         io::ErrorKind::WouldBlock => LogDirectoryError::Locked(path.to_owned()),
         _ => LogDirectoryError::NoLock { path: file, source },
     })
+}
+
+fn pairs(offsets: &[(TopicPartition, Offset)]) -> impl Iterator<Item = (&TopicPartition, &Offset)> {
+    offsets.iter().map(|(partition, offset)| (partition, offset))
+}
+
+fn lines<'a>(offsets: impl IntoIterator<Item = (&'a TopicPartition, &'a Offset)>) -> Vec<String> {
+    offsets.into_iter().map(|(it, offset)| format!("{} {} {offset}", it.topic, it.partition)).collect()
 }
 
 pub(crate) fn read_offsets(disk: &dyn Disk, path: &Path, consequence: &str) -> io::Result<Offsets> {

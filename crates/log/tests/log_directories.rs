@@ -120,6 +120,60 @@ fn checkpoints_are_stored_per_partition() {
     assert_eq!(text, b"0\n2\norders 0 5\nweb-clicks.eu 11 6\n");
 }
 
+/// Writes the recovery points, the log start offsets and the high watermarks, or the first of them, as Kafka would.
+fn write_as_kafka(disk: &SimulatedDisk, texts: &[&str]) {
+    for (name, text) in ["recovery-point", "log-start", "replication"].iter().zip(texts) {
+        disk.replace_file(&Path::new(ROOT).join(format!("{name}-offset-checkpoint")), text.as_bytes()).unwrap();
+    }
+}
+
+const NO_ENTRIES: &str = "0\n0\n";
+const ORDERS_AT_60: &str = "0\n1\norders 0 60\n";
+
+fn taken_over_from_kafka() -> Arc<SimulatedDisk> {
+    let disk = formatted(1);
+    write_as_kafka(&disk, &[ORDERS_AT_60; 3]);
+    open(&disk).unwrap().protect_checkpoints().unwrap();
+    disk.power_loss();
+    disk
+}
+
+fn offsets_of_orders(disk: &Arc<SimulatedDisk>) -> [i64; 3] {
+    let (directory, orders) = (open(disk).unwrap(), partition("orders", 0));
+    assert_eq!(directory.found_high_watermarks().len(), 1);
+    [directory.recovery_point(&orders).0, directory.log_start_offset(&orders).0, directory.high_watermark(&orders).0]
+}
+
+#[test]
+fn checkpoints_that_kafka_has_emptied_are_restored() {
+    let disk = taken_over_from_kafka();
+    write_as_kafka(&disk, &[NO_ENTRIES; 2]);
+    assert_eq!(offsets_of_orders(&disk), [60; 3]);
+    open(&disk).unwrap().write_recovery_points(&[(partition("orders", 0), Offset(70))]).unwrap();
+    disk.power_loss();
+    let for_kafka = disk.read_to_end(&Path::new(ROOT).join("log-start-offset-checkpoint")).unwrap();
+    assert_eq!(for_kafka, ORDERS_AT_60.as_bytes());
+    write_as_kafka(&disk, &[NO_ENTRIES; 2]);
+    assert_eq!(offsets_of_orders(&disk), [70, 60, 60]);
+}
+
+#[test]
+fn copies_do_not_count_after_another_program_has_used_the_logs() {
+    let disk = taken_over_from_kafka();
+    // The topic was created anew under Kafka, which then failed to start.
+    write_as_kafka(&disk, &[NO_ENTRIES, NO_ENTRIES, "0\n1\norders 0 7\n"]);
+    assert_eq!(offsets_of_orders(&disk), [0, 0, 7]);
+    open(&disk).unwrap().write_high_watermarks(&[(partition("orders", 0), Offset(8))]).unwrap();
+    assert_eq!(offsets_of_orders(&disk), [0, 0, 8]);
+}
+
+#[test]
+fn operator_can_remove_the_only_log_start_offset() {
+    let disk = taken_over_from_kafka();
+    write_as_kafka(&disk, &[ORDERS_AT_60, NO_ENTRIES]);
+    assert_eq!(offsets_of_orders(&disk), [60, 0, 60]);
+}
+
 #[test]
 fn only_damaged_high_watermarks_prevent_the_start() {
     let checkpoints =

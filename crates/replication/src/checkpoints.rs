@@ -45,11 +45,16 @@ impl ReplicaManager {
     }
 
     /// Rewrites checkpoints with offsets beyond the current logs. Such entries belong to logs that were set aside, and
-    /// must not apply to later partitions with the same names.
+    /// must not apply to later partitions with the same names. Those that an Apache Kafka has emptied are restored first.
     pub(crate) async fn replace_stale_checkpoints(self: &Arc<Self>) {
         let manager = Arc::clone(self);
         let replace = move || {
             for directory in manager.directories() {
+                if directory.failure().is_none()
+                    && let Err(error) = directory.log_directory().protect_checkpoints()
+                {
+                    directory.fail(&error);
+                }
                 for checkpoint in Checkpoint::ALL {
                     if directory.failure().is_none() && manager.is_stale(directory, checkpoint) {
                         // Already reported: a failure has taken the directory offline.

@@ -1,0 +1,45 @@
+//! Copies of the two checkpoints that an Apache Kafka empties when it ends before it has loaded the logs.
+//!
+//! Kafka does that whenever it is started under Dohle's controllers. It cannot be locked out of a broker's directories,
+//! because the controllers may return to Kafka while the broker is down.
+//!
+//! A copy is outdated once Kafka or an earlier release has used the logs, and could then hide the records of a newer
+//! topic with the same name. So the copies count only while the high watermarks have an entry that [`mark`]s them. Both
+//! programs ignore that entry, and write the file without it as soon as they have loaded the logs.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use dohle_model::{PartitionIndex, TopicPartition};
+use dohle_seams::Disk;
+
+use crate::checkpoint;
+
+/// The entry among the high watermarks that says that the copies are current. No topic can have its name.
+pub(crate) fn mark() -> TopicPartition {
+    TopicPartition { topic: "dohle:copies".into(), partition: PartitionIndex(0) }
+}
+
+/// The path of the copy of a checkpoint.
+pub(crate) fn copy_of(checkpoint: &Path) -> PathBuf {
+    checkpoint.with_extension("copy")
+}
+
+/// Whether all of these checkpoints are intact and without entries, although one of their copies is not.
+///
+/// # Errors
+/// Returns the disk's error.
+pub(crate) fn are_emptied(disk: &dyn Disk, checkpoints: &[PathBuf]) -> io::Result<bool> {
+    let is_empty = |path: &Path| match disk.read_to_end(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        bytes => bytes.map(|bytes| Some(bytes == checkpoint::encode(&[]))),
+    };
+    let mut had_entries = false;
+    for path in checkpoints {
+        if is_empty(path)? != Some(true) {
+            return Ok(false);
+        }
+        had_entries |= is_empty(&copy_of(path))? == Some(false);
+    }
+    Ok(had_entries)
+}
