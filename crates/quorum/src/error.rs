@@ -54,8 +54,10 @@ pub enum QuorumError {
     },
     /// The folder holds the metadata log of an Apache Kafka.
     #[error(
-        "{path} holds the metadata of an Apache Kafka. Nothing was changed. To continue with its topics, run \
-         `dohle storage adopt --config FILE`; to leave them to Apache Kafka, set log.dirs to other folders"
+        "{path} holds the metadata of an Apache Kafka. Nothing was changed. If this node is broker and controller in a \
+         cluster of several nodes, run `dohle storage split --config FILE --metadata-dir FOLDER`. If it is the only node, \
+         or only a controller, run `dohle storage adopt --config FILE`. To leave the topics \
+         to Apache Kafka, set log.dirs to other folders"
     )]
     KafkasLog {
         /// The folder.

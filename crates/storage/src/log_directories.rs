@@ -312,6 +312,7 @@ mod tests {
             let formatted = run_format(&disk, config, &format!("-t {CLUSTER} -s -g"));
             for error in [settled.unwrap_err().to_string(), formatted.unwrap_err()] {
                 assert!(error.contains("holds the metadata of an Apache Kafka"), "{error}");
+                assert!(error.contains("a cluster of several nodes, run `dohle storage split"), "{error}");
             }
             assert_eq!(files(&disk, Path::new("/")), before);
             disk.remove_directory_all(&folder).unwrap();
