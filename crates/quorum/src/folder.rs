@@ -94,6 +94,15 @@ pub fn has_metadata_log(disk: &dyn Disk, metadata_directory: &Path) -> Result<bo
     }
 }
 
+/// Makes an Apache Kafka refuse the metadata folder of a running controller, as it refuses one that was adopted. Blocks.
+///
+/// # Errors
+/// The disk's error.
+pub fn lock_kafka_out(disk: &dyn Disk, metadata_directory: &Path) -> io::Result<()> {
+    let vote = metadata_directory.join(METADATA_FOLDER).join(KAFKAS_VOTE);
+    if disk.facts(&vote)?.is_none() { disk.replace_file(&vote, OWNED) } else { Ok(()) }
+}
+
 /// The entries of a folder; none where there is no folder.
 pub(crate) fn list(disk: &dyn Disk, folder: &Path) -> io::Result<Vec<DirectoryEntry>> {
     match disk.list(folder) {

@@ -64,7 +64,7 @@ pub use decisions::DecisionStatistics;
 pub use error::{QuorumError, QuorumFailure};
 pub use feed::MetadataFeed;
 pub use file_store::FileStore;
-pub use folder::{METADATA_FOLDER, has_metadata_log};
+pub use folder::{METADATA_FOLDER, has_metadata_log, lock_kafka_out};
 pub use follower::{MetadataFollower, replay_response};
 pub use network::{Lane, ReplicaLink, StandaloneLink};
 pub use new_cluster::NewCluster;

@@ -13,7 +13,9 @@ use dohle_protocol::messages::ElectLeadersRequest;
 use dohle_protocol::messages::elect_leaders_request::TopicPartitions;
 use dohle_quorum::{
     ControllerHandle, ControllerLink, Endpoint, Endpoints, OpenStore, Quorum, QuorumError, QuorumOptions,
+    lock_kafka_out,
 };
+use dohle_seams::OffloadExt;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -129,6 +131,10 @@ impl ControllerRole {
         let mut tasks = JoinSet::new();
         let server = (!addresses.is_empty()).then(|| serve(context, &quorum, listeners, &mut tasks)).transpose()?;
         quorum.wait_for_leader().await?;
+        let (disk, directory) = (Arc::clone(&environment.disk), config.metadata_log_dir.clone());
+        if let Err(error) = environment.offload.run(move || lock_kafka_out(&*disk, &directory)).await {
+            tracing::warn!(%error, "cannot write quorum-state, which keeps Apache Kafka out of the metadata");
+        }
         let runtime = &environment.control_runtime;
         let registration = with_way_back(registration, quorum.service().way_back(), config.roles.broker);
         let incarnation_id = registration.incarnation_id;

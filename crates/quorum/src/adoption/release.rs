@@ -197,7 +197,7 @@ impl Release {
             None => copy_files(&**disk, &self.folder.join(KEPT_FOLDER), &release)?,
         }
         disk.replace_file(&release.join(KAFKAS_VOTE), &found.vote)?;
-        // Without this mark, which a cluster that was not adopted lacks, nothing would tell that the next step was interrupted.
+        // Without this mark, which earlier releases wrote only at an adoption, nothing would tell that the next step was interrupted.
         disk.replace_file(&self.folder.join(KAFKAS_VOTE), OWNED)?;
         disk.sync_directory(&self.folder)
     }
