@@ -159,6 +159,14 @@ pub(crate) struct StatusOptions {
     #[arg(long, short, value_name = "FILE", global = true)]
     pub(crate) command_config: Option<PathBuf>,
 
+    /// Wait until the cluster answers and has no problems, and until the next step of a migration is safe
+    #[arg(long)]
+    pub(crate) wait: bool,
+
+    /// Stop waiting after this time, and fail [default: no limit]
+    #[arg(long, value_name = "SECONDS", requires = "wait")]
+    pub(crate) timeout: Option<u64>,
+
     /// What to explain instead of showing the state of the cluster
     #[command(subcommand)]
     pub(crate) subject: Option<crate::status::Subject>,

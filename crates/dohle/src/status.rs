@@ -3,21 +3,23 @@
 
 mod explanations;
 mod migration;
+mod overview;
 mod report;
 mod steps;
 mod text;
 
 use std::io::Write;
 use std::process::ExitCode;
+use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, ensure};
 use clap::Subcommand;
 use dohle_client::{Admin, ClientError, Cluster, Properties};
 use dohle_protocol::ErrorCode;
 use tokio::runtime::Builder;
 
 use crate::command_line::StatusOptions;
-use report::report;
+use overview::Overview;
 pub(crate) use text::printable;
 
 /// How long a broker may take to connect, and to answer each request, unless the properties say otherwise.
@@ -49,10 +51,11 @@ pub(crate) enum Subject {
 
 /// Prints the state of the cluster, and fails if something is wrong with it. With a subject, it fails only if the answer is incomplete.
 pub(crate) fn run(options: &StatusOptions, out: &mut dyn Write) -> anyhow::Result<ExitCode> {
+    ensure!(!options.wait || options.subject.is_none(), "--wait cannot be used with a subcommand");
     let runtime = Builder::new_current_thread().enable_all().build().context("cannot start")?;
     let cluster =
         Cluster::new(&properties(options)?, "dohle-status", warn).map_err(|error| anyhow!(error.message()))?;
-    let answer = runtime.block_on(ask(&Admin::new(cluster), options.subject.as_ref()));
+    let answer = runtime.block_on(ask(&Admin::new(cluster), options));
     let (text, is_success) = answer.map_err(|error| anyhow!(message(&error, options.subject.as_ref())))?;
     // Ignore errors such as a closed pipe.
     let _ = out.write_all(text.as_bytes());
@@ -60,9 +63,10 @@ pub(crate) fn run(options: &StatusOptions, out: &mut dyn Write) -> anyhow::Resul
 }
 
 /// Returns the text to print, and whether the command succeeds.
-async fn ask(admin: &Admin, subject: Option<&Subject>) -> Result<(String, bool), ClientError> {
-    match subject {
-        None => overview(admin).await,
+async fn ask(admin: &Admin, options: &StatusOptions) -> Result<(String, bool), ClientError> {
+    match &options.subject {
+        None if options.wait => overview::wait(admin, options.timeout.map(Duration::from_secs)).await,
+        None => Ok(Overview::ask(admin).await?.shown()),
         Some(Subject::Rebalances { group }) => explanations::rebalances(admin, group.as_deref()).await,
         Some(Subject::Transactions { transactional_id }) => {
             explanations::transactions(admin, transactional_id.as_deref()).await
@@ -70,17 +74,6 @@ async fn ask(admin: &Admin, subject: Option<&Subject>) -> Result<(String, bool),
         Some(Subject::Replicas { topic }) => explanations::replicas(admin, topic.as_deref()).await,
         Some(Subject::Clients) => explanations::clients(admin).await,
     }
-}
-
-/// The state of the cluster, and that of its migration from Apache Kafka if there is one.
-async fn overview(admin: &Admin) -> Result<(String, bool), ClientError> {
-    let health = admin.describe_health().await?;
-    let Some(migration) = migration::observe(&health, &admin.describe_programs(&health).await) else {
-        return Ok(report(&health, &[]));
-    };
-    let (text, is_healthy) = report(&health, &migration::waiting(&migration));
-    let (section, may_go_on) = migration::section(&migration, &health);
-    Ok((text + &section, is_healthy && may_go_on))
 }
 
 /// Replaces the broker's message where that would not name the cause.

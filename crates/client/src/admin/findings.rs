@@ -1,4 +1,4 @@
-//! Decides what is wrong with a cluster, and says what to do. The console and `dohle status` show the same findings.
+//! Decides what is wrong with a cluster, and says what to do. The console and `dohle status` share these findings.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,10 +6,13 @@ use std::time::Duration;
 
 use dohle_seams::reserve_bytes;
 
-use super::{BrokerRequirement, ClusterHealth, HiddenPart, LogDirDescription, PartitionHealth, QuorumInfo, counted};
+use super::{
+    BrokerRequirement, ClusterHealth, HiddenPart, LogDirDescription, OpenTransaction, PartitionHealth, QuorumInfo,
+    counted,
+};
 use crate::fetcher::PartitionName;
 
-/// The number of partitions that a finding names.
+/// The number of partitions or transactions that a finding names.
 const NAMED_MAX: usize = 5;
 /// A controller that has been silent for longer is reported. It normally answers many times a second.
 const SILENT_MAX: Duration = Duration::from_secs(2);
@@ -51,6 +54,8 @@ pub enum Finding {
     UnderMinIsr(AffectedPartitions),
     /// These partitions have enough in-sync replicas, but not all.
     UnderReplicated(AffectedPartitions),
+    /// The coordinators of these transactions cannot finish their commit or abort.
+    TransactionsStuck(Vec<OpenTransaction>),
     /// Something needs more brokers than are up.
     TooFewBrokers {
         /// What needs them.
@@ -115,6 +120,7 @@ impl Finding {
             | Self::NoActiveController { .. }
             | Self::NoLeader(_)
             | Self::UnderMinIsr(_)
+            | Self::TransactionsStuck(_)
             | Self::TooFewBrokers { .. } => Severity::Critical,
         }
     }
@@ -141,6 +147,10 @@ impl Finding {
                 "Bring the other replicas back in sync. Lowering min.insync.replicas risks records."
             }
             Self::UnderReplicated(_) => "Stop no other broker until these replicas have caught up.",
+            Self::TransactionsStuck(_) => {
+                "`dohle status transactions` names the partitions. If they are all in sync, restart the coordinator, \
+                 which then sends the markers again."
+            }
             Self::TooFewBrokers { .. } => "Start more brokers, or lower the property.",
         }
     }
@@ -165,6 +175,19 @@ impl fmt::Display for Finding {
             Self::NoLeader(partitions) => write!(f, "no leader for {partitions}"),
             Self::UnderMinIsr(partitions) => write!(f, "too few in-sync replicas for acks=all in {partitions}"),
             Self::UnderReplicated(partitions) => write!(f, "replicas out of sync in {partitions}"),
+            Self::TransactionsStuck(transactions) => {
+                let named = transactions.iter().take(NAMED_MAX).map(|OpenTransaction { id, description, .. }| {
+                    let end = if description.state == "PrepareCommit" { "commit" } else { "abort" };
+                    format!("{id} in its {end} at coordinator {}", description.coordinator)
+                });
+                let more = if transactions.len() > NAMED_MAX { ", ..." } else { "" };
+                write!(
+                    f,
+                    "{}: {}{more}",
+                    counted(transactions.len(), "stuck transaction"),
+                    Vec::from_iter(named).join(", ")
+                )
+            }
             Self::TooFewBrokers { requirement: BrokerRequirement { consequence, property, brokers }, up } => {
                 let verb = if *up == 1 { "is" } else { "are" };
                 write!(f, "{consequence}: {property} is {brokers}, and {} {verb} up", counted(*up, "broker"))
@@ -229,7 +252,8 @@ impl LogDirDescription {
 }
 
 impl ClusterHealth {
-    /// What is wrong, as far as the client may see it: first with brokers, then with controllers, partitions and settings.
+    /// What is wrong, as far as the client may see it: first with brokers, then with controllers, partitions, transactions
+    /// and settings.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
         let mut findings = self.findings_of_brokers();
@@ -250,6 +274,9 @@ impl ClusterHealth {
         let under_replicated =
             self.affected(|it| it.leader.is_some() && (it.min_isr..it.replicas.len()).contains(&it.isr.len()));
         findings.extend(under_replicated.map(Finding::UnderReplicated));
+        if !self.stuck_transactions.is_empty() {
+            findings.push(Finding::TransactionsStuck(self.stuck_transactions.clone()));
+        }
         let up = self.brokers.iter().filter(|broker| broker.state.is_ok()).count();
         let unmet = self.requirements.iter().filter(|requirement| requirement.brokers > up);
         findings.extend(unmet.map(|requirement| Finding::TooFewBrokers { requirement: requirement.clone(), up }));

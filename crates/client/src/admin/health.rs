@@ -7,8 +7,8 @@ use dohle_protocol::messages::describe_share_group_health_response::ShareGroupHe
 use futures_util::future::{join, join_all};
 
 use super::{
-    Admin, ConfigEntry, ConfigResourceType, DescribeConfigsOptions, LogDirDescription, NotReadyCause, QuorumInfo,
-    TopicDescription, only,
+    Admin, ConfigEntry, ConfigResourceType, DescribeConfigsOptions, LogDirDescription, NotReadyCause, OpenTransaction,
+    QuorumInfo, TopicDescription, UnansweredBrokers, only,
 };
 use crate::cluster::{Node, Route};
 use crate::errors::ClientError;
@@ -46,6 +46,10 @@ pub struct ClusterHealth {
     pub silent_on_share_groups: Vec<i32>,
     /// The streams groups that are not ready and that the client may describe, by id.
     pub waiting_streams_groups: BTreeMap<String, NotReadyCause>,
+    /// The transactions that have not finished their commit or abort within five seconds, and that the client may describe.
+    pub stuck_transactions: Vec<OpenTransaction>,
+    /// The brokers that are up, but have not reported on their transactions.
+    pub silent_on_transactions: UnansweredBrokers,
     /// What needs a certain number of brokers and has not been done yet.
     pub requirements: BTreeSet<BrokerRequirement>,
     /// What the client may not see.
@@ -131,14 +135,16 @@ enum Detail {
 }
 
 impl Admin {
-    /// Asks each broker once, with three requests, and one more each for share groups and for streams groups that are not ready.
+    /// Asks each broker once, with four requests, and one more each for share groups and for streams groups that are not ready.
+    /// Watches the transactions that are ending for up to five seconds.
     /// Reports the brokers that do not answer, and fails only if the first one does not.
     pub async fn describe_health(&self) -> Result<ClusterHealth, ClientError> {
         self.examine_cluster(Detail::Full).await
     }
 
-    /// Like [`describe_health`](Self::describe_health) and with the same [findings](ClusterHealth::findings), but much faster in a
-    /// large cluster. The log directories list no replicas, `min_isr` is 1 in topics whose replicas are all in sync, and no
+    /// Like [`describe_health`](Self::describe_health) but much faster in a large cluster. Its
+    /// [findings](ClusterHealth::findings) lack only the stuck transactions.
+    /// The log directories list no replicas, `min_isr` is 1 in topics whose replicas are all in sync, and no
     /// streams group is described.
     pub async fn describe_health_briefly(&self) -> Result<ClusterHealth, ClientError> {
         self.examine_cluster(Detail::Brief).await
@@ -191,6 +197,8 @@ impl Admin {
             share_groups: BTreeMap::new(),
             silent_on_share_groups: Vec::new(),
             waiting_streams_groups: BTreeMap::new(),
+            stuck_transactions: Vec::new(),
+            silent_on_transactions: Vec::new(),
             requirements,
             hidden,
         };
@@ -200,7 +208,21 @@ impl Admin {
         if detail == Detail::Full && !waiting.is_empty() {
             admin.examine_streams_groups(&waiting, &mut health).await;
         }
+        if detail == Detail::Full {
+            admin.examine_transactions(&mut health).await;
+        }
         Ok(health)
+    }
+
+    async fn examine_transactions(&self, health: &mut ClusterHealth) {
+        let up = health.brokers.iter().filter(|broker| broker.state.is_ok()).map(|broker| broker.node.id);
+        let answers = up.map(|id| async move { (id, self.stuck_transactions_of(id).await) });
+        for (id, answer) in join_all(answers).await {
+            match answer {
+                Ok(stuck) => health.stuck_transactions.extend(stuck),
+                Err(error) => health.silent_on_transactions.push((id, error)),
+            }
+        }
     }
 
     /// A group that cannot be described still counts among those of its state.

@@ -40,6 +40,7 @@ mod scram;
 mod share_deliveries;
 mod share_groups;
 mod streams_groups;
+mod stuck_transactions;
 #[cfg(test)]
 mod tests;
 mod throttles;

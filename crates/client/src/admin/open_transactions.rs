@@ -138,7 +138,8 @@ impl Admin {
                 Ok((transactions.collect(), usize::try_from(response.open_count).unwrap_or(0)))
             }
             Err(ClientError::Unsupported(_)) => {
-                let transactions = self.list_and_describe(broker, request.transactional_id.as_deref()).await?;
+                let is_wanted = |id: &str| request.transactional_id.as_ref().is_none_or(|only| only == id);
+                let transactions = self.list_and_describe(broker, &OPEN_STATES, is_wanted).await?;
                 let count = transactions.len();
                 Ok((transactions, count))
             }
@@ -146,23 +147,28 @@ impl Admin {
         }
     }
 
-    /// The open transactions of a coordinator, from Kafka's requests.
-    async fn list_and_describe(&self, broker: i32, only: Option<&str>) -> Result<Vec<OpenTransaction>, ClientError> {
+    /// The transactions of a coordinator with one of these states and a wanted id, from Kafka's requests.
+    pub(super) async fn list_and_describe(
+        &self,
+        broker: i32,
+        states: &[&str],
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<Vec<OpenTransaction>, ClientError> {
         let cluster = self.cluster.without_retries().operation("listTransactions");
         let request = ListTransactionsRequest {
-            state_filters: OPEN_STATES.map(str::to_owned).to_vec(),
+            state_filters: states.iter().map(|state| (*state).to_owned()).collect(),
             duration_filter: -1,
             ..Default::default()
         };
         let listed = cluster.ask(Route::Node(broker), &request, |it| ClientError::check(it.error_code, None)).await?;
         let ids = listed.transaction_states.into_iter().map(|it| it.transactional_id);
-        let ids: Vec<String> = ids.filter(|id| only.is_none_or(|only| only == id)).collect();
+        let ids: Vec<String> = ids.filter(|id| is_wanted(id)).collect();
         let described = self.describe_transactions(&ids).await;
         let now_ms = LiveClock.now_ms();
         let mut open = Vec::new();
         for (id, description) in described {
             match description {
-                Ok(description) if OPEN_STATES.contains(&description.state.as_str()) => {
+                Ok(description) if states.contains(&description.state.as_str()) => {
                     let open_for = description.start_time_ms.and_then(|start| time_in(now_ms - start));
                     open.push(OpenTransaction {
                         id,

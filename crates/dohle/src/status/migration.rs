@@ -7,6 +7,7 @@ use dohle_client::admin::{
     ClusterHealth, ClusterPrograms, ControllerProgram, ControllerState, Finding, HiddenPart, Program, counted,
 };
 
+use super::report::unknown_transactions;
 use super::steps::{Action, Member, Migration, State, Step, Verdict};
 use super::text::{printable, table};
 
@@ -40,17 +41,18 @@ pub(super) fn observe(health: &ClusterHealth, programs: &ClusterPrograms) -> Opt
         state: if is_up(id) { State::Up } else { State::Down },
     });
     let voters = voters(health, programs, has_kafka);
-    let is_out_of_sync = |it: &Finding| {
+    let is_hazard = |it: &Finding| {
         matches!(
             it,
             Finding::NoLeader(_)
                 | Finding::UnderMinIsr(_)
                 | Finding::UnderReplicated(_)
                 | Finding::DirectoryFailed { .. }
+                | Finding::TransactionsStuck(_)
         )
     };
-    let mut hazards: Vec<String> =
-        health.findings().into_iter().filter(is_out_of_sync).map(|it| it.to_string()).collect();
+    let mut hazards: Vec<String> = health.findings().into_iter().filter(is_hazard).map(|it| it.to_string()).collect();
+    hazards.extend(unknown_transactions(health));
     if health.hidden.contains(&HiddenPart::Controllers) {
         hazards.push("this user cannot see the controllers, which needs Describe on the cluster".to_owned());
     } else if voters.is_empty() {
@@ -121,6 +123,16 @@ pub(super) fn section(migration: &Migration, health: &ClusterHealth) -> (String,
     // As elsewhere in the report, a missing permission is no failure.
     let is_hidden = health.hidden.contains(&HiddenPart::Controllers);
     (text, is_hidden || forward.is_none_or(|step| step.verdict == Verdict::Safe))
+}
+
+/// The first reason why the next step may not be taken yet.
+pub(super) fn obstacle(migration: &Migration) -> Option<String> {
+    let step = migration.forward()?;
+    match step.verdict {
+        Verdict::Safe => None,
+        Verdict::UnderWay => Some(format!("node {} is down", step.node)),
+        Verdict::NotSafe(reasons) => reasons.into_iter().next(),
+    }
 }
 
 fn cell(member: Option<&Member>) -> String {
@@ -332,6 +344,14 @@ way back: return controller 2 to Kafka
             assert!(text.contains("way back: closed, because controller 7"), "{text}");
             assert_eq!([text.contains("not voters"), text.contains("unless it has been removed")], [is_doubted; 2]);
         }
+    }
+
+    #[test]
+    fn no_step_is_safe_while_a_coordinator_may_have_stuck_transactions() {
+        let silent_on_transactions = vec![(2, ClientError::TimedOut("late".to_owned()))];
+        let health = ClusterHealth { silent_on_transactions, ..healthy() };
+        let reason = obstacle(&observe(&health, &programs(Program::Kafka, None)).unwrap()).unwrap();
+        assert!(reason.starts_with("broker 2 does not report on transactions"), "{reason}");
     }
 
     #[test]

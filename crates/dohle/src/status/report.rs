@@ -16,8 +16,7 @@ const STREAMS_GROUPS_MAX: usize = 10;
 
 /// Returns the report, and whether all is well. The `waiting` voters are silent as a migration intends.
 pub(super) fn report(cluster: &ClusterHealth, waiting: &[i32]) -> (String, bool) {
-    let mut findings = cluster.findings();
-    findings.retain(|finding| !matches!(finding, Finding::ControllerSilent(voter) if waiting.contains(&voter.id)));
+    let findings = findings(cluster, waiting);
     let mut text = format!("cluster {}\n\n", cluster.id);
     text.push_str(&table(&brokers(cluster)));
     if let Some(Ok(quorum)) = &cluster.quorum {
@@ -41,6 +40,7 @@ pub(super) fn report(cluster: &ClusterHealth, waiting: &[i32]) -> (String, bool)
     };
     text.push_str(&streams_groups(cluster));
     text.push_str(&share_groups(cluster));
+    unknown_transactions(cluster).for_each(|line| text.push_str(&format!("{}\n", printable(&line))));
     if findings.is_empty() {
         text.push_str(if cluster.hidden.is_empty() { "\nno problems\n" } else { "\nno visible problems\n" });
     } else {
@@ -52,6 +52,19 @@ pub(super) fn report(cluster: &ClusterHealth, waiting: &[i32]) -> (String, bool)
         text.push_str("- topics and groups, if there are any without the permission Describe\n");
     }
     (text, findings.is_empty())
+}
+
+/// What is wrong, apart from the silence of the `waiting` voters.
+pub(super) fn findings(cluster: &ClusterHealth, waiting: &[i32]) -> Vec<Finding> {
+    let mut findings = cluster.findings();
+    findings.retain(|finding| !matches!(finding, Finding::ControllerSilent(voter) if waiting.contains(&voter.id)));
+    findings
+}
+
+/// A line for each broker that may have stuck transactions which the findings lack.
+pub(super) fn unknown_transactions(cluster: &ClusterHealth) -> impl Iterator<Item = String> {
+    let silent = cluster.silent_on_transactions.iter();
+    silent.map(|(broker, error)| format!("broker {broker} does not report on transactions: {}", error.message()))
 }
 
 fn brokers(cluster: &ClusterHealth) -> Vec<Vec<String>> {
@@ -220,6 +233,8 @@ pub(super) mod tests {
             share_groups: BTreeMap::new(),
             silent_on_share_groups: Vec::new(),
             waiting_streams_groups: BTreeMap::new(),
+            stuck_transactions: Vec::new(),
+            silent_on_transactions: Vec::new(),
             requirements: [BrokerRequirement { consequence: "transactions cannot begin", property, brokers: 3 }].into(),
             hidden: BTreeSet::new(),
         }

@@ -55,6 +55,7 @@ fn details(request: &Request, finding: &Finding) -> Markup {
         Finding::BrokerDown { .. }
         | Finding::NoActiveController { .. }
         | Finding::ControllerSilent(_)
+        | Finding::TransactionsStuck(_)
         | Finding::TooFewBrokers { .. } => html! {},
     }
 }

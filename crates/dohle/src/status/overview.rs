@@ -1,0 +1,79 @@
+//! Asks for the state of a cluster: once, or until it allows an operator's next step.
+
+use std::io::Write;
+use std::time::Duration;
+
+use dohle_client::admin::{ClusterHealth, HiddenPart};
+use dohle_client::{Admin, ClientError};
+use tokio::time::{Instant, sleep};
+
+use super::migration;
+use super::report::{findings, report};
+use super::steps::Migration;
+use super::text::printable;
+
+/// The time between two examinations of the cluster.
+const WAIT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The state of a cluster, and that of its migration from Apache Kafka if there is one.
+pub(super) struct Overview {
+    health: ClusterHealth,
+    migration: Option<Migration>,
+}
+
+impl Overview {
+    pub(super) async fn ask(admin: &Admin) -> Result<Self, ClientError> {
+        let health = admin.describe_health().await?;
+        let migration = migration::observe(&health, &admin.describe_programs(&health).await);
+        Ok(Self { health, migration })
+    }
+
+    /// Returns the text to print, and whether all is well as far as the user may see.
+    pub(super) fn shown(&self) -> (String, bool) {
+        let (text, is_healthy) = report(&self.health, &self.waiting_voters());
+        let Some(migration) = &self.migration else { return (text, is_healthy) };
+        let (section, may_go_on) = migration::section(migration, &self.health);
+        (text + &section, is_healthy && may_go_on)
+    }
+
+    fn waiting_voters(&self) -> Vec<i32> {
+        self.migration.as_ref().map(migration::waiting).unwrap_or_default()
+    }
+
+    /// The first reason to wait.
+    fn obstacle(&self) -> Option<String> {
+        let finding = findings(&self.health, &self.waiting_voters()).first().map(ToString::to_string);
+        finding.or_else(|| migration::obstacle(self.migration.as_ref()?))
+    }
+}
+
+/// Returns the last report, and whether the next step is safe. Says on standard error what it waits for.
+pub(super) async fn wait(admin: &Admin, limit: Option<Duration>) -> Result<(String, bool), ClientError> {
+    let (begun, mut told) = (Instant::now(), String::new());
+    loop {
+        let answer = Overview::ask(admin).await;
+        let is_late = limit.is_some_and(|limit| begun.elapsed() >= limit);
+        let reason = match answer {
+            Err(error) if is_late || !error.is_temporary() => return Err(error),
+            Err(error) => error.message(),
+            Ok(overview) if overview.health.hidden.contains(&HiddenPart::Controllers) => {
+                tell("--wait needs the permission Describe on the cluster, to see the controllers");
+                return Ok((overview.shown().0, false));
+            }
+            Ok(overview) => match overview.obstacle() {
+                Some(reason) if !is_late => reason,
+                obstacle => return Ok((overview.shown().0, obstacle.is_none())),
+            },
+        };
+        if reason != told {
+            tell(&format!("waiting: {reason}"));
+            told = reason;
+        }
+        sleep(WAIT_INTERVAL).await;
+    }
+}
+
+fn tell(text: &str) {
+    // There is nobody left to report an error to.
+    let _ = writeln!(std::io::stderr(), "{}", printable(text));
+}
