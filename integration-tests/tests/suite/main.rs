@@ -33,6 +33,7 @@ mod guides;
 mod hostile_bytes;
 mod joining_brokers;
 mod joining_commands;
+mod joining_mistakes;
 mod journeys;
 mod kerberos;
 mod kills;
@@ -112,6 +113,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(own_tools::trials());
     trials.extend(security::trials());
     trials.extend(oauth::trials());
+    trials.extend(joining_mistakes::trials());
     trials.extend(joining_brokers::trials(&suite));
     trials.extend(kerberos::trials());
     trials.extend(delegation_tokens::trials());
