@@ -3,18 +3,23 @@
 //! Each journey takes minutes, so `make test` ignores them. `make journeys` runs them, and prints the pauses of each step.
 
 mod cluster;
+mod compacted;
 mod companions;
 mod copier;
 mod evidence;
+mod history;
 mod ledger;
 mod load;
 mod security;
 mod traveller;
 
+use std::time::{Duration, Instant};
+
 use anyhow::{Context, Result, anyhow};
 use dohle_integration_tests::java::JvmPermits;
 use dohle_integration_tests::nodes::Roles::{Broker, Combined, Controller};
 use dohle_integration_tests::nodes::{Builder, Quorum, Roles, folder_in_memory, kafka_release};
+use dohle_integration_tests::waiting::PATIENCE;
 use libtest_mimic::Trial;
 
 use self::cluster::{Cluster, Ending};
@@ -100,10 +105,14 @@ const PLANS: [Plan; 11] = [
 /// Few threads and partitions, short waits, and a snapshot of the metadata every few steps.
 const SETTINGS: &str = "monitoring.listener=\nnum.io.threads=2\nnum.network.threads=1\nbackground.threads=2
 log.cleaner.dedupe.buffer.size=2000000\nmetadata.log.max.record.bytes.between.snapshots=10000
+log.cleaner.backoff.ms=1000\nlog.initial.task.delay.ms=1000\noffset.metadata.max.bytes=32000
 broker.heartbeat.interval.ms=500\nbroker.session.timeout.ms=4000\nreplica.fetch.backoff.ms=200
 offsets.topic.num.partitions=3\ntransaction.state.log.num.partitions=3\nshare.coordinator.state.topic.num.partitions=1
 group.initial.rebalance.delay.ms=0\ngroup.consumer.min.heartbeat.interval.ms=500\ngroup.consumer.heartbeat.interval.ms=500
 group.share.min.heartbeat.interval.ms=200\ngroup.share.heartbeat.interval.ms=200\ngroup.share.assignment.interval.ms=0";
+
+/// The time between two calls of a tool that waits for a state. Each costs Kafka a new connection.
+const ASKING_INTERVAL: Duration = Duration::from_millis(300);
 
 pub(crate) fn trials() -> Vec<Trial> {
     let trial = |plan: Plan| {
@@ -146,10 +155,30 @@ fn format(plan: &Plan) -> Result<Cluster> {
         builder = builder.settings(&crate::streams_groups::QUICK_STREAMS.join("\n"));
     }
     let nodes = if plan.is_secured { secure(builder)? } else { builder }.build();
-    for (id, _) in plan.nodes {
+    side_by_side(plan.nodes, |(id, _)| {
         // The commands of the page format a new broker, so it only needs its file of settings.
-        if *id == NEW_BROKER { nodes.command(*id).map(drop) } else { nodes.format(*id) }.context("format")?;
-    }
+        if *id == NEW_BROKER { nodes.command(*id).map(drop) } else { nodes.format(*id) }.context("format")
+    })?;
     let entrance = Entrance::new(&nodes, plan.is_secured);
     Ok(Cluster::new(nodes, entrance, kafka))
+}
+
+/// Repeats an attempt until it succeeds. If it does not in time, this returns its last error.
+fn ask<T>(what: &str, attempt: impl Fn() -> Result<T>) -> Result<T> {
+    let begun = Instant::now();
+    loop {
+        match attempt() {
+            Err(_) if begun.elapsed() < PATIENCE => std::thread::sleep(ASKING_INTERVAL),
+            result => return result.with_context(|| format!("timed out, waiting for {what}")),
+        }
+    }
+}
+
+/// Works on each item in a thread of its own.
+fn side_by_side<T: Send>(items: impl IntoIterator<Item = T>, work: impl Fn(T) -> Result<()> + Sync) -> Result<()> {
+    let work = &work;
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = items.into_iter().map(|item| scope.spawn(move || work(item))).collect();
+        threads.into_iter().try_for_each(|thread| thread.join().map_err(|_| anyhow!("a thread has panicked"))?)
+    })
 }

@@ -60,9 +60,8 @@ impl Companions {
 
     /// Every broker accepts the token, and forwards a guest's request with the guest's rights.
     fn check_rights(&self) -> Result<()> {
-        for address in self.entrance.bootstrap.split(',').filter(|_| self.entrance.is_secured) {
-            let mut broker = self.entrance.clone();
-            broker.bootstrap = address.to_owned();
+        for broker in self.entrance.single_brokers().filter(|_| self.entrance.is_secured) {
+            let address = &broker.bootstrap;
             let listed = broker.run_as(HOLDER, "kafka-topics --list")?;
             ensure!(listed.output.iter().any(|topic| topic == "orders"), "the token at {address}: {}", listed.text());
             let denied = broker.run_as(GUEST, "kafka-topics --create --topic forbidden")?;

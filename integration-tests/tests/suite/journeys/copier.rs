@@ -16,6 +16,8 @@ use super::load::{Quiet, Shared, entry, poll};
 pub(super) const COPIERS: usize = 2;
 /// One of so many transactions is aborted on purpose.
 const ABORT_PERIOD: usize = 3;
+/// One of so many commits includes an offset that the next ones do not replace. A cleaner then keeps a part of its batch.
+const EXTRA_OFFSET_PERIOD: usize = 10;
 /// How long a copier collects records for a transaction.
 const COLLECTING: Duration = Duration::from_millis(200);
 
@@ -37,6 +39,8 @@ pub(super) fn run(index: usize, settings: &mut ClientConfig, ledger: &Shared) ->
     // state. With fresh metadata and connections to all brokers, the return of the old one causes that.
     settings.set("enable.sparse.connections", "false").set("topic.metadata.refresh.interval.ms", "1000");
     settings.set("transactional.id", &name).set("transaction.timeout.ms", "240000");
+    // Otherwise a copier mostly waits to repeat the request that has met the markers of its last transaction.
+    settings.set("retry.backoff.ms", "10");
     let mut copier = Copier {
         index,
         ledger: ledger.clone(),
@@ -52,7 +56,7 @@ pub(super) fn run(index: usize, settings: &mut ClientConfig, ledger: &Shared) ->
     let mut transaction_count = 0;
     while !Ledger::of(ledger).is_over {
         let records = copier.collect()?;
-        while !records.is_empty() {
+        while !records.is_empty() || Ledger::of(ledger).is_hurried {
             transaction_count += 1;
             if copier.transact(&records, transaction_count % ABORT_PERIOD != 0)? {
                 break;
@@ -73,7 +77,7 @@ impl Copier {
     fn collect(&self) -> Result<Vec<(i32, Entry)>> {
         self.note("reads");
         let (begun, mut records) = (Instant::now(), Vec::new());
-        while begun.elapsed() < COLLECTING {
+        while begun.elapsed() < COLLECTING && !Ledger::of(&self.ledger).is_hurried {
             records.extend(poll(&self.consumer)?.map(|message| (message.partition(), entry(&message))));
         }
         Ok(records)
@@ -85,6 +89,10 @@ impl Copier {
         for (partition, entry) in records {
             offsets.set_partition_offset("orders", *partition, Offset::Offset(entry.offset + 1))?;
         }
+        let mut sent = offsets.clone();
+        if Ledger::of(&self.ledger).commit_counts[self.index].is_multiple_of(EXTRA_OFFSET_PERIOD) {
+            sent.add_partition_offset("copies", 0, Offset::Offset(0))?;
+        }
         let group = self.consumer.group_metadata().context("the consumer has no group")?;
         self.producer.begin_transaction().context("begin")?;
         let attempt = || {
@@ -94,7 +102,7 @@ impl Copier {
                 let _ = self.producer.send(record);
             }
             self.note("sends offsets");
-            retried(|| self.producer.send_offsets_to_transaction(&offsets, &group, PATIENCE))?;
+            retried(|| self.producer.send_offsets_to_transaction(&sent, &group, PATIENCE))?;
             self.note(if is_wanted { "commits" } else { "flushes" });
             if is_wanted {
                 retried(|| self.producer.commit_transaction(PATIENCE))
@@ -105,6 +113,7 @@ impl Copier {
         match attempt() {
             Ok(()) if is_wanted => {
                 self.committed = offsets;
+                Ledger::of(&self.ledger).commit_counts[self.index] += 1;
                 return Ok(true);
             }
             Ok(()) => {}

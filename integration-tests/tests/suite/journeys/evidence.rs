@@ -6,8 +6,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
+use super::compacted::{Record, live_records};
+use super::history::{LASTING_BYTES, OFFSETS, TRANSACTIONS};
+
 /// Warnings of Kafka that only a faulty peer causes.
-const HARMFUL: [&str; 7] = [
+const HARMFUL: [&str; 8] = [
+    "uncleanable",
     "InvalidRequestException",
     "SchemaException",
     "Unexpected api key",
@@ -54,7 +58,56 @@ pub(super) fn errors_of_dohle(log: &[String]) -> Vec<String> {
     log.iter().filter(|line| line.contains(" ERROR ") || line.contains("panicked")).cloned().collect()
 }
 
-/// Checks that all replicas of each partition have the same bytes, those of internal topics too. Returns the number of partitions.
+/// For each replica of a compacted topic, the offset up to which its cleaner can work now: the start of its last segment.
+pub(super) fn cleanable_ends(log_directories: &[PathBuf]) -> Result<BTreeMap<PathBuf, i64>> {
+    let mut ends = BTreeMap::new();
+    for directory in log_directories {
+        for replica in sorted_entries(directory)?.into_iter().filter(|path| is_compacted(path)) {
+            let end = segments(&replica)?.last().and_then(|last| last.file_stem()?.to_str()?.parse().ok());
+            ends.insert(replica, end.context("no segment")?);
+        }
+    }
+    ensure!(ends.values().any(|end| *end > 0), "there is nothing to clean");
+    Ok(ends)
+}
+
+/// Checks that the cleaners have reached these offsets, which they never do in an uncleanable partition.
+pub(super) fn check_cleaned(ends: &BTreeMap<PathBuf, i64>) -> Result<()> {
+    for (replica, end) in ends {
+        let checkpoint = fs::read_to_string(replica.with_file_name("cleaner-offset-checkpoint"))?;
+        let mut entries = checkpoint.lines().filter_map(|line| line.rsplit_once(' '));
+        let entry = entries.find(|(partition, _)| replica.ends_with(partition.replace(' ', "-")));
+        let cleaned: i64 = entry.map_or(Ok(0), |(_, offset)| offset.parse())?;
+        ensure!(cleaned >= *end, "{replica:?} is cleaned up to {cleaned} instead of {end}");
+    }
+    Ok(())
+}
+
+fn is_compacted(replica: &Path) -> bool {
+    let topic = replica.file_name().and_then(|name| name.to_str()?.rsplit_once('-'));
+    topic.is_some_and(|(topic, _)| [OFFSETS, TRANSACTIONS].contains(&topic))
+}
+
+/// Returns the size of the values that the replicas agree on, in bytes.
+fn compare_compacted(replicas: &[PathBuf]) -> Result<usize> {
+    let first = content(&replicas[0])?;
+    let expected = live_records(&first).with_context(|| format!("{:?}", replicas[0]))?;
+    let offsets = |records: &[Record<'_>]| records.iter().map(|record| record.offset).collect::<Vec<_>>();
+    for other in &replicas[1..] {
+        let bytes = content(other)?;
+        let found = live_records(&bytes).with_context(|| format!("{other:?}"))?;
+        ensure!(
+            found == expected,
+            "{other:?} has other records at {:?} than {:?}",
+            offsets(&found),
+            offsets(&expected)
+        );
+    }
+    Ok(expected.iter().filter_map(|record| record.value).map(<[u8]>::len).sum())
+}
+
+/// Checks that all replicas of each partition have the same bytes, or the same live records if they are compacted.
+/// Returns the number of partitions.
 pub(super) fn compare_replicas(log_directories: &[PathBuf]) -> Result<usize> {
     let mut partitions = BTreeMap::<_, Vec<PathBuf>>::new();
     for directory in log_directories {
@@ -63,8 +116,13 @@ pub(super) fn compare_replicas(log_directories: &[PathBuf]) -> Result<usize> {
         }
     }
     partitions.retain(|name, _| name != "__cluster_metadata-0");
+    let mut live_bytes = 0;
     for (name, replicas) in &partitions {
         ensure!(replicas.len() > 1, "{name:?} has only the replica {replicas:?}");
+        if is_compacted(&replicas[0]) {
+            live_bytes += compare_compacted(replicas)?;
+            continue;
+        }
         let first = content(&replicas[0])?;
         for other in &replicas[1..] {
             let bytes = content(other)?;
@@ -73,12 +131,16 @@ pub(super) fn compare_replicas(log_directories: &[PathBuf]) -> Result<usize> {
             ensure!(bytes == first, "{:?} and {other:?} have {sizes:?} bytes, and differ at {at:?}", replicas[0]);
         }
     }
+    ensure!(live_bytes >= LASTING_BYTES, "offsets of former groups are lost: {live_bytes} bytes are left");
     Ok(partitions.len())
 }
 
 fn content(replica: &Path) -> Result<Vec<u8>> {
-    let segments = sorted_entries(replica)?.into_iter().filter(|path| path.extension().is_some_and(|it| it == "log"));
-    Ok(segments.map(fs::read).collect::<Result<Vec<_>, _>>()?.concat())
+    Ok(segments(replica)?.iter().map(fs::read).collect::<Result<Vec<_>, _>>()?.concat())
+}
+
+fn segments(replica: &Path) -> Result<Vec<PathBuf>> {
+    Ok(sorted_entries(replica)?.into_iter().filter(|path| path.extension().is_some_and(|it| it == "log")).collect())
 }
 
 fn sorted_entries(folder: &Path) -> Result<Vec<PathBuf>> {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 
+use super::copier::COPIERS;
 use crate::stage::same;
 
 /// The number of partitions of the topics `orders` and `copies`.
@@ -35,6 +36,10 @@ pub(super) struct Pauses {
 pub(super) struct Ledger {
     pub(super) is_producer_stopped: bool,
     pub(super) is_over: bool,
+    /// Whether the copiers begin each transaction at once, with or without records.
+    pub(super) is_hurried: bool,
+    /// How many transactions each copier has committed.
+    pub(super) commit_counts: [usize; COPIERS],
     pub(super) sent_count: usize,
     pub(super) acknowledged: ByPartition,
     /// What the consumer group has read.

@@ -15,6 +15,7 @@ use rdkafka::message::{BorrowedMessage, DeliveryResult};
 use rdkafka::producer::{BaseRecord, ProducerContext, ThreadedProducer};
 use rdkafka::{ClientConfig, ClientContext, Message};
 
+use super::ask;
 use super::copier::{self, COPIERS};
 use super::ledger::{Entry, Ledger, PARTITIONS, Pauses, counts};
 use super::security::Entrance;
@@ -45,6 +46,10 @@ impl Load {
             entrance.call(&format!("kafka-topics --create --topic {topic} --partitions {partitions}"))?;
         }
         entrance.admit_load()?;
+        // The consumer may leave out a topic that its broker does not know yet.
+        for broker in entrance.single_brokers() {
+            ask("the last topic on each broker", || broker.call("kafka-topics --describe --topic probe"))?;
+        }
         let mut load = Self { ledger: Shared::default(), entrance: entrance.clone(), threads: Vec::new() };
         load.spawn("producer", produce);
         load.spawn("consumer", move |settings, ledger| consume(settings.set("group.protocol", protocol), ledger));
@@ -77,6 +82,18 @@ impl Load {
             let has_grown = |entries| counts(entries).iter().zip(before).all(|(now, before)| *now > before);
             has_grown(&ledger.orders) && has_grown(&ledger.copies) && ledger.abort_count > aborts
         })
+    }
+
+    /// Causes a fault while all copiers commit without a pause.
+    pub(super) fn during_commits(&self, fault: impl FnOnce() -> Result<()>) -> Result<()> {
+        Ledger::of(&self.ledger).is_hurried = true;
+        let before = Ledger::of(&self.ledger).commit_counts;
+        self.wait_until("commits of all copiers", |ledger| {
+            ledger.commit_counts.iter().zip(before).all(|(now, before)| *now > before + 1)
+        })?;
+        let result = fault();
+        Ledger::of(&self.ledger).is_hurried = false;
+        result
     }
 
     /// The longest pauses since the last call.
@@ -146,6 +163,7 @@ fn produce(settings: &mut ClientConfig, ledger: &Shared) -> Result<()> {
 
 fn consume(settings: &mut ClientConfig, ledger: &Shared) -> Result<()> {
     settings.set("group.id", "readers").set("auto.offset.reset", "earliest").set("auto.commit.interval.ms", "1000");
+    settings.set("topic.metadata.refresh.interval.ms", "5000");
     let consumer: BaseConsumer<Reporter> = settings.create_with_context(Reporter(Arc::clone(ledger)))?;
     consumer.subscribe(&["orders", "copies"])?;
     while !Ledger::of(ledger).is_over {

@@ -77,6 +77,11 @@ impl Entrance {
         Self { bootstrap: nodes.bootstrap(), is_secured, folder: nodes.folder().to_owned() }
     }
 
+    /// The ways through each of the brokers alone.
+    pub(super) fn single_brokers(&self) -> impl Iterator<Item = Self> {
+        self.bootstrap.split(',').map(|address| Self { bootstrap: address.to_owned(), ..self.clone() })
+    }
+
     /// The options with which a tool connects as this user.
     pub(super) fn options(&self, user: &str) -> String {
         let login = format!(" --command-config {}/{user}.properties", self.folder.display());
@@ -85,8 +90,11 @@ impl Entrance {
 
     /// Runs one of Dohle's tools as this user. `line` has its name and its options, without the address.
     pub(super) fn run_as(&self, user: &str, line: &str) -> Result<Finished> {
-        // Only this tool wants the address before its subcommand.
-        let (tool, options) = line.split_once(' ').filter(|(tool, _)| *tool == "kafka-features").unwrap_or((line, ""));
+        // Only these tools want the address before their subcommands.
+        let (tool, options) = line
+            .split_once(' ')
+            .filter(|(tool, _)| ["kafka-features", "kafka-transactions"].contains(tool))
+            .unwrap_or((line, ""));
         start(&format!("{tool} {} {options}", self.options(user)))?.finish(2 * PATIENCE)
     }
 

@@ -1,7 +1,7 @@
 //! The operator of a journey, who takes the steps of `docs/migration.md` when `dohle status` allows them, and checks the cluster after each.
 
 use std::fmt::Write;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 use dohle_integration_tests::nodes::Node;
@@ -9,10 +9,11 @@ use dohle_integration_tests::waiting::{PATIENCE, wait_for};
 
 use super::cluster::{BROKER, Block, CONTROLLER, Cluster, Ending, WHOLE};
 use super::companions::Companions;
-use super::evidence::compare_replicas;
+use super::evidence::{check_cleaned, cleanable_ends, compare_replicas};
+use super::history::{self, OFFSETS, TRANSACTIONS, field};
 use super::load::Load;
 use super::security::ADMIN;
-use super::{Goal, NEW_BROKER, Plan};
+use super::{Goal, NEW_BROKER, Plan, ask};
 
 const CHECK: Block = ("1. Check each node", 0);
 const REPLACE_BROKER: Block = ("2. Replace the brokers", 0);
@@ -26,9 +27,6 @@ const SPLIT_AGAIN: Block = ("Going back node by node", 0);
 const RELEASE: Block = ("Going back node by node", 1);
 const RETURN_BROKER: Block = ("Going back node by node", 2);
 const RETURN_COMBINED: Block = ("Going back node by node", 3);
-
-/// The time between two calls of a tool that waits for a state. Each costs Kafka a new connection.
-const ASKING_INTERVAL: Duration = Duration::from_millis(300);
 
 pub(super) struct Traveller<'a> {
     plan: &'a Plan,
@@ -53,7 +51,7 @@ pub(super) fn travel(plan: &Plan, cluster: &mut Cluster, report: &mut String) ->
     let load = Load::start(&cluster.entrance, if plan.release == "3.9" { "classic" } else { "consumer" })?;
     let companions = Companions::start(plan, &cluster.entrance)?;
     let mut traveller = Traveller { plan, cluster, load, companions, step_count: 0, report };
-    traveller.step("start", |_| Ok(()))?;
+    traveller.step("start", |this| history::commit_former_offsets(&this.cluster.entrance))?;
     match plan.goal {
         Goal::RestartKafka => traveller.restart_all()?,
         Goal::Brokers => traveller.replace_brokers().and_then(|()| traveller.return_brokers())?,
@@ -68,7 +66,30 @@ pub(super) fn travel(plan: &Plan, cluster: &mut Cluster, report: &mut String) ->
 }
 
 impl Traveller<'_> {
+    /// Lets each kind of coordinator move while the other stays, so that markers flow between all pairs of brokers.
+    fn move_leaders(&mut self) -> Result<()> {
+        self.step("move leaders back and forth", |this| {
+            let (entrance, folder) = (&this.cluster.entrance, this.cluster.nodes.folder());
+            let orders: [fn(&mut [i32]); 2] = [|it| it.rotate_left(1), |it| it.rotate_right(1)];
+            for reorder in orders {
+                for topic in [OFFSETS, TRANSACTIONS] {
+                    this.load.during_commits(|| history::move_leaders(entrance, folder, topic, reorder))?;
+                }
+            }
+            // They would have left the new coordinators little to load.
+            history::start_cleaners(entrance)
+        })
+    }
+
+    fn crash_broker(&mut self, id: i32) -> Result<()> {
+        let file = if self.cluster.nodes[id].is_controller() { BROKER } else { WHOLE };
+        self.step(&format!("kill broker {id} during commits"), |this| {
+            this.load.during_commits(|| this.cluster.restart(id, file, Ending::Kill))
+        })
+    }
+
     fn restart_all(&mut self) -> Result<()> {
+        self.move_leaders()?;
         for id in self.ids(|_| true) {
             self.step(&format!("restart node {id}"), |this| this.cluster.restart(id, WHOLE, this.plan.ending))?;
         }
@@ -79,11 +100,18 @@ impl Traveller<'_> {
         for id in self.ids(|node| node.id != NEW_BROKER) {
             self.cluster.follow(id, CHECK)?;
         }
-        for _ in self.ids(|node| node.is_broker() && node.id != NEW_BROKER) {
+        let mut of_dohle = NEW_BROKER;
+        for left in (0..self.ids(|node| node.is_broker() && node.id != NEW_BROKER).len()).rev() {
+            // Each journey has brokers of both programs at this point.
+            if left == 0 {
+                self.move_leaders()?;
+                self.crash_broker(of_dohle)?;
+            }
             let (title, id) = self.proposed("next step", "by Dohle")?;
             let is_combined = self.cluster.nodes[id].is_controller();
             let (block, file) = if is_combined { (SPLIT, BROKER) } else { (REPLACE_BROKER, WHOLE) };
             self.step(&title, |this| this.change(id, &[WHOLE], block, Some(file)))?;
+            of_dohle = id;
         }
         Ok(())
     }
@@ -158,7 +186,8 @@ impl Traveller<'_> {
     /// Ends the processes of a node, and follows a block of the page. A journey with kills then also kills the new Dohle, which runs
     /// with the file `of_dohle`, as soon as it listens.
     fn change(&mut self, id: i32, to_end: &[&str], block: Block, of_dohle: Option<&str>) -> Result<()> {
-        to_end.iter().try_for_each(|file| self.cluster.end(id, file, self.plan.ending))?;
+        let mut end = || to_end.iter().try_for_each(|file| self.cluster.end(id, file, self.plan.ending));
+        if self.plan.ending == Ending::Kill { self.load.during_commits(end) } else { end() }?;
         self.cluster.follow(id, block)?;
         let to_kill = of_dohle.filter(|_| self.plan.ending == Ending::Kill);
         to_kill.map_or(Ok(()), |file| self.cluster.restart(id, file, Ending::Kill))
@@ -180,7 +209,10 @@ impl Traveller<'_> {
     /// Takes a step, and waits until everything works again with each broker leading its share.
     fn step(&mut self, title: &str, take: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
         let begun = Instant::now();
-        take(self).and_then(|()| self.settle()).with_context(|| format!("in the step: {title}"))?;
+        take(self).and_then(|()| self.settle()).with_context(|| {
+            let status = self.cluster.entrance.run_as(ADMIN, "status").map(|it| it.text()).unwrap_or_default();
+            format!("{status}\nin the step: {title}")
+        })?;
         let pauses = self.load.take_pauses();
         let [whole, records, metadata] = [begun.elapsed(), pauses.records, pauses.metadata].map(|it| it.as_secs_f32());
         Ok(writeln!(self.report, "  {title:<50} {whole:5.1} s, records {records:5.2} s, metadata {metadata:5.2} s")?)
@@ -196,7 +228,7 @@ impl Traveller<'_> {
             let described = entrance.call("kafka-topics --describe")?;
             let unsettled: Vec<_> = described.iter().filter(|line| !is_settled(line)).collect();
             if !unsettled.is_empty() {
-                entrance.run_as(ADMIN, "kafka-leader-election --election-type preferred --all-topic-partitions")?;
+                history::elect_preferred_leaders(entrance)?;
                 bail!("{unsettled:#?}");
             }
             let topics = described.iter().filter(|line| line.starts_with("Topic: step-")).count();
@@ -209,8 +241,11 @@ impl Traveller<'_> {
 
     fn finish(mut self) -> Result<()> {
         self.companions.finish()?;
-        let summary = self.load.finish()?;
         let directories: Vec<_> = self.cluster.nodes.iter().filter(|node| node.is_broker()).map(Node::data).collect();
+        let ends = ask("closed segments", || cleanable_ends(&directories))?;
+        ask("the cleaners", || check_cleaned(&ends))?;
+        let summary = self.load.finish()?;
+        ask("the end of all transactions", || check_transactions(self.cluster))?;
         let partitions = ask("equal replicas", || compare_replicas(&directories))?;
         Ok(writeln!(self.report, "  {summary}, {partitions} partitions with equal replicas")?)
     }
@@ -233,7 +268,7 @@ fn is_combined(node: &Node) -> bool {
 
 /// Whether a line of `kafka-topics --describe` is that of a topic, or that of a partition with all replicas in sync and its first one leading.
 fn is_settled(line: &str) -> bool {
-    let field = |name| line.split_once(name).map(|(_, rest): (_, &str)| rest.split('\t').next().unwrap_or_default());
+    let field = |name| field(line, name);
     let (Some(leader), Some(replicas), Some(isr)) = (field("Leader: "), field("Replicas: "), field("Isr: ")) else {
         return line.starts_with("Topic: ");
     };
@@ -248,13 +283,12 @@ fn wait_for_brokers(cluster: &Cluster) -> Result<()> {
     })
 }
 
-/// Repeats an attempt until it succeeds. If it does not in time, this returns its last error.
-fn ask<T>(what: &str, attempt: impl Fn() -> Result<T>) -> Result<T> {
-    let begun = Instant::now();
-    loop {
-        match attempt() {
-            Err(_) if begun.elapsed() < PATIENCE => std::thread::sleep(ASKING_INTERVAL),
-            result => return result.with_context(|| format!("timed out, waiting for {what}")),
-        }
-    }
+/// No coordinator may know an unfinished transaction, and no partition may wait for a marker.
+fn check_transactions(cluster: &Cluster) -> Result<()> {
+    let open = cluster.entrance.call("status transactions")?;
+    ensure!(open == ["no transaction is open"], "{open:#?}");
+    let hanging =
+        cluster.entrance.call("kafka-transactions find-hanging --topic copies --max-transaction-timeout 0")?;
+    ensure!(hanging.len() == 1, "more than the headings: {hanging:#?}");
+    Ok(())
 }
