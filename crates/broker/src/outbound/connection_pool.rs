@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use dohle_network::Client;
@@ -36,6 +37,11 @@ struct Entry {
 impl Entry {
     fn has_failed(&self) -> bool {
         self.outcome.borrow().as_ref().is_some_and(|outcome| !outcome.as_ref().is_ok_and(|client| !client.has_ended()))
+    }
+
+    /// `None` unless connecting has succeeded.
+    fn peer_address(&self) -> Option<SocketAddr> {
+        self.outcome.borrow().as_ref().and_then(|outcome| outcome.as_ref().ok()).map(Client::peer_address)
     }
 
     fn holds(&self, client: &Client) -> bool {
@@ -148,6 +154,13 @@ impl<P: Copy + Ord> ConnectionPool<P> {
         if client.is_some_and(|client| self.dialer.on_refusal(&address.0, &client)) {
             entries.remove(&key);
         }
+    }
+
+    /// Closes the connections to `address` that have reached another IP address than the one for `purpose`.
+    pub(crate) fn close_other_peers(&self, address: &Address, purpose: P) {
+        let mut entries = self.entries.lock();
+        let Some(peer) = entries.get(&(address.clone(), purpose)).and_then(Entry::peer_address) else { return };
+        entries.retain(|(other, _), entry| other != address || entry.peer_address().is_none_or(|it| it == peer));
     }
 
     /// Closes a connection once the requests that use it have ended.

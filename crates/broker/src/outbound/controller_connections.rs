@@ -488,6 +488,10 @@ impl ControllerLink for ControllerConnections {
         self.location.send_if_modified(|location| {
             if leader.as_ref() == Some(asked) {
                 self.pool.retain(|address| address == asked);
+                if !location.has_confirmed(asked) {
+                    // Only a Fetch names the cluster. The name may have led the other connections to another one.
+                    self.pool.close_other_peers(asked, Purpose::Metadata);
+                }
                 location.confirm(asked, true);
                 return true;
             }

@@ -37,13 +37,25 @@ const FIRST: &str = "10.0.0.1";
 const SECOND: &str = "10.0.0.2";
 const PORT: u16 = 9093;
 
+/// How long names lead to [`FIRST`], before they lead to [`SECOND`].
+const STALE: Duration = Duration::from_secs(1);
+
 #[derive(Debug)]
-struct BrokerNetwork(Arc<SimulatedNetwork>);
+struct BrokerNetwork {
+    network: Arc<SimulatedNetwork>,
+    began: Instant,
+}
 
 impl Connect for BrokerNetwork {
+    fn resolve<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+        let named = if self.began.elapsed() < STALE { FIRST } else { SECOND };
+        let address: IpAddr = host.parse().unwrap_or_else(|_| named.parse().unwrap());
+        Box::pin(async move { Ok(vec![SocketAddr::new(address, port)]) })
+    }
+
     fn connect(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn ByteStream>>> {
         Box::pin(async move {
-            let stream = self.0.reach(IpAddr::from([10, 0, 0, 9]), address).await?;
+            let stream = self.network.reach(IpAddr::from([10, 0, 0, 9]), address).await?;
             Ok(Box::new(stream) as Box<dyn ByteStream>)
         })
     }
@@ -145,7 +157,7 @@ fn dialer(network: &Arc<SimulatedNetwork>, extra: &str) -> Dialer {
     );
     let settings = Settings::from_properties("s.properties", properties.as_bytes()).unwrap();
     let oauth = OAuthContext {
-        network: Arc::new(BrokerNetwork(Arc::clone(network))),
+        network: Arc::new(BrokerNetwork { network: Arc::clone(network), began: Instant::now() }),
         environment: world(1, SimulatedDisk::new(1)),
     };
     Dialer::new(oauth, &ServerConfig::resolve(&settings).unwrap().0, "cluster").unwrap()
@@ -205,6 +217,28 @@ async fn only_the_known_leader_of_kafka_gets_requests_and_none_that_harms_it() {
         assert!(matches!(send(harmful).await, Err(QuorumError::EarlierRelease(_))));
     }
     assert_eq!([at_first, at_second].map(|requests| requests.load(Ordering::Relaxed)), [0, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_go_to_the_controller_of_kafka_that_has_served_the_metadata() {
+    let network = SimulatedNetwork::new(1);
+    let [(_first, at_first), (_second, at_second)] = [FIRST, SECOND].map(|host| {
+        let requests = Arc::<AtomicUsize>::default();
+        (serve(listen(&network, host), KafkaController { requests: Arc::clone(&requests) }), requests)
+    });
+    let name = ("controller".to_owned(), PORT);
+    let link =
+        ControllerConnections::new(dialer(&network, ""), vec![name.clone()], "broker".to_owned(), Handle::current());
+    let registration = || ControllerCall::new(BrokerRegistrationRequest::default(), None);
+    let soon = || Instant::now() + STALE / 2;
+    link.send(registration(), soon()).await.unwrap_err();
+    sleep(STALE).await;
+    // A registration stands in for the Fetch, which these controllers do not answer.
+    let dohle = ControllerCall::new(FollowMetadataRequest::default(), None);
+    link.send_either(EitherCall { dohle, kafka: registration(), turn: 0 }, soon()).await.unwrap();
+    link.on_kafka_response(&name, Some(name.clone()));
+    link.send(registration(), soon()).await.unwrap();
+    assert_eq!([at_first, at_second].map(|requests| requests.load(Ordering::Relaxed)), [0, 2]);
 }
 
 #[tokio::test(start_paused = true)]
