@@ -72,7 +72,8 @@ async fn examine(broker: &BrokerState, controller: &ControllerImage) -> Controll
         return unreachable("it has registered no address for this broker's controller listener".to_owned());
     };
     let peers = &broker.peers;
-    let dialing = peers.routes.dialer.dial(Destination::Controller, (host, port), &peers.client_id, &peers.runtime);
+    let destination = Destination::Replica(controller.id);
+    let dialing = peers.routes.dialer.dial(destination, (host, port), &peers.client_id, &peers.runtime);
     match timeout(ANSWER_MAX, dialing).await {
         Ok(Ok(client)) => {
             // A voter cannot be finalized before it has registered as Dohle's.
