@@ -36,7 +36,7 @@ pub use listen::Listen;
 pub use loggers::{LogLevel, Loggers, ROOT, RememberedLevels};
 pub use node::broker_role::BrokerError;
 pub use node::connection_settings::SettingError;
-pub use node::controller_role::{ControllerError, voter_host};
+pub use node::controller_role::ControllerError;
 pub use node::directories::DirectoriesError;
 pub use node::failure::NodeFailure;
 pub use node::lifecycle::RegistrationError;

@@ -21,6 +21,8 @@ struct Identity {
     certified: CertifiedHosts,
     /// The host in its principal, or [`ANY_PRINCIPAL`]. `None` without Kerberos.
     kerberos_host: Option<String>,
+    /// Whether the other brokers connect to it, and accept it under any host.
+    is_unchecked: bool,
 }
 
 impl Identity {
@@ -31,13 +33,15 @@ impl Identity {
             return kerberos_host.is_some().then_some(Self { kerberos_host, ..Self::default() });
         }
         let options = tls_settings::options(config, &listener.name, &HostSource(disk)).ok()?;
-        Some(Self { certified: CertifiedHosts::load(&options).ok()?, kerberos_host })
+        let is_unchecked =
+            listener.name == config.inter_broker_listener_name && !options.checks_host_name && kerberos_host.is_none();
+        Some(Self { certified: CertifiedHosts::load(&options).ok()?, kerberos_host, is_unchecked })
     }
 
     /// Chooses what to advertise. `voter` is this node's host in the quorum, and may be empty. `is_here` tells whether a name or an
     /// address leads to this machine.
     fn choose(&self, voter: &str, machine: &str, is_here: impl Fn(&str) -> bool) -> Choice {
-        let Self { certified, kerberos_host } = self;
+        let Self { certified, kerberos_host, is_unchecked } = self;
         let has_address = certified.addresses.iter().any(|it| !it.is_loopback() && is_here(&it.to_string()));
         let fits = |name: &str| match kerberos_host.as_deref() {
             Some(_) if has_address && !certified.covers(name) => false,
@@ -55,6 +59,7 @@ impl Identity {
         let has_loopback = certified.addresses.iter().any(|address| address.is_loopback());
         let mut names = known.chain(unsure).filter(|(name, _)| is_name(name) && name != "localhost" && fits(name));
         match names.find(|(name, is_known)| (*is_known && !has_loopback) || is_here(name)) {
+            Some((name, _)) if *is_unchecked && name != voter => Choice::Unchecked,
             Some((name, _)) => Choice::Name(name),
             None if kerberos_host.is_none() && (has_address || has_loopback) => Choice::Address,
             None => Choice::NothingFits,
@@ -67,6 +72,8 @@ enum Choice {
     Name(String),
     /// The certificate is for an address of this machine.
     Address,
+    /// The brokers replicate by addresses, and would stop if they could not look up the name.
+    Unchecked,
     NothingFits,
 }
 
@@ -82,13 +89,17 @@ fn kerberos_host(listener: &Listener, config: &ServerConfig) -> Option<String> {
 
 /// Changes the advertised addresses of the listeners that need a name. Blocks.
 pub(crate) fn apply(config: &mut ServerConfig, disk: &dyn Disk) {
-    let voter = if config.roles.controller { dohle_broker::voter_host(config) } else { String::new() };
+    // A bootstrap server does not count: it may be another node, or a name that all controllers share.
+    let mut voters = config.static_voters.clone();
+    voters.extend(config.founders());
+    let voter =
+        voters.into_iter().find(|(id, ..)| *id == config.node_id.0).map(|(_, host, _)| host).unwrap_or_default();
     let named = |listeners: &[Listener], config: &ServerConfig| -> Vec<Listener> {
         listeners.iter().map(|it| with_name(it, &voter, config, disk).unwrap_or_else(|| it.clone())).collect()
     };
     config.listeners = named(&config.listeners, config);
     // Otherwise the settings of the quorum say where this controller is.
-    if voter.is_empty() && !config.controller_addresses.is_empty() {
+    if voter.is_empty() && config.controller_addresses.len() > 1 {
         config.controller_listeners = named(&config.controller_listeners, config);
     }
 }
@@ -101,6 +112,14 @@ fn with_name(listener: &Listener, voter: &str, config: &ServerConfig, disk: &dyn
             Some(Listener { advertised: AdvertisedAddress::Address { host, port }, ..listener.clone() })
         }
         Choice::Address => None,
+        Choice::Unchecked => {
+            tracing::warn!(
+                listener = listener.name,
+                "the listener has no host, and advertises addresses because ssl.endpoint.identification.algorithm is empty. If \
+                 clients check the name in its certificate, set advertised.listeners"
+            );
+            None
+        }
         Choice::NothingFits => {
             tracing::warn!(
                 listener = listener.name,
@@ -129,7 +148,7 @@ mod tests {
         let names = certified.iter().filter(|host| is_name(host)).map(ToString::to_string).collect();
         let certified =
             CertifiedHosts { names, addresses: certified.iter().filter_map(|it| it.parse().ok()).collect() };
-        let identity = Identity { certified, kerberos_host: kerberos_host.map(str::to_owned) };
+        let identity = Identity { certified, kerberos_host: kerberos_host.map(str::to_owned), is_unchecked: false };
         identity.choose(voter, machine, |host| here.contains(&host))
     }
 
@@ -158,6 +177,26 @@ mod tests {
         assert_eq!(choose(&["10.0.0.1"], Some(FULL), ("", FULL), &[FULL, "10.0.0.1"]), Choice::NothingFits);
         assert_eq!(choose(&["kafka"], None, ("", FULL), &[FULL]), Choice::NothingFits);
         assert_eq!(choose(&["*.example.test"], None, ("", "container"), &["container"]), Choice::NothingFits);
+    }
+
+    #[test]
+    fn brokers_that_check_no_names_get_only_one_that_they_already_use() {
+        let certified = CertifiedHosts { names: vec![FULL.to_owned()], addresses: Vec::new() };
+        let identity = Identity { certified, kerberos_host: None, is_unchecked: true };
+        assert_eq!(identity.choose("10.0.0.1", FULL, |_| true), Choice::Unchecked);
+        assert_eq!(identity.choose(FULL, FULL, |_| true), Choice::Name(FULL.to_owned()));
+    }
+
+    #[test]
+    fn bootstrap_server_is_not_taken_for_this_machine() {
+        let lines = "node.id=2\nprocess.roles=broker,controller\ncontroller.quorum.bootstrap.servers=b1.example.test:4\n\
+            controller.listener.names=CONTROLLER\nlisteners=TICKETS://:1,PLAINTEXT://:3,CONTROLLER://:4\n\
+            listener.security.protocol.map=TICKETS:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
+            listener.name.tickets.gssapi.sasl.jaas.config=a.Krb5LoginModule required principal=\"*\";";
+        let settings = dohle_config::Settings::from_properties("s.properties", lines.as_bytes()).unwrap();
+        let mut config = ServerConfig::resolve(&settings).unwrap().0;
+        apply(&mut config, &dohle_seams::live::LiveDisk);
+        assert_ne!(config.listeners[0].advertised, AdvertisedAddress::Address { host: FULL.to_owned(), port: 1 });
     }
 
     #[test]

@@ -216,8 +216,7 @@ fn serve(
 
 /// The host at which other controllers reach this one, where `advertised.listeners` names none: that of its entry in the
 /// configuration. Empty if that is not clear.
-#[must_use]
-pub fn voter_host(config: &ServerConfig) -> String {
+fn voter_host(config: &ServerConfig) -> String {
     let founders = config.founders();
     let voter = config.static_voters.iter().chain(&founders).find(|(id, ..)| *id == config.node_id.0);
     match (voter, &config.controller_addresses[..]) {
