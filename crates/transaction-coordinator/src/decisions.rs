@@ -93,6 +93,15 @@ pub(crate) fn check(
     producer: ProducerIdAndEpoch,
 ) -> Result<&TransactionMetadata, ErrorCode> {
     match known {
+        // It has timed out in its last epoch. It can abort and continue, but would give up at an unknown id.
+        Some(known)
+            if known.state == TransactionState::CompleteAbort
+                && known.previous_producer_id == producer.id
+                && known.producer.id != producer.id
+                && producer.is_exhausted() =>
+        {
+            Err(ErrorCode::ProducerFenced)
+        }
         Some(known) if known.producer.id != producer.id => Err(ErrorCode::InvalidProducerIdMapping),
         Some(known) if known.producer.epoch != producer.epoch => Err(ErrorCode::ProducerFenced),
         Some(known) => Ok(known),

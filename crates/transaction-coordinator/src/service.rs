@@ -285,7 +285,7 @@ impl TransactionCoordinator {
             let (transactional_id, lease) = (Arc::clone(&markers.transactional_id), markers.lease.clone());
             let request = |responder| TransactionRequest::MarkersWritten { transactional_id, lease, responder };
             match self.0.runtime.request(markers.coordinator_partition, request).await {
-                Ok(()) => return,
+                Ok(()) => return self.replace_exhausted_id(markers).await,
                 // The partition sends markers before it accepts requests, and nothing else would complete the transaction.
                 Err(CoordinatorError::LoadInProgress | CoordinatorError::NotAvailable) => {
                     sleep(COMPLETE_AGAIN_AFTER).await;
@@ -295,6 +295,21 @@ impl TransactionCoordinator {
                     return;
                 }
             }
+        }
+    }
+
+    /// Repeats an abort in the name of a producer that was fenced in its last epoch, which stores its next id. If Kafka
+    /// took over without that, it would give the producer the reserved epoch, in which it cannot commit.
+    async fn replace_exhausted_id(&self, markers: &OutgoingMarkers) {
+        let client_version = i16::from(markers.transaction_version);
+        if !markers.producer.is_reserved() || markers.marker.is_commit || client_version < EPOCH_PER_TRANSACTION {
+            return;
+        }
+        let producer = ProducerIdAndEpoch { epoch: markers.producer.epoch - 1, ..markers.producer };
+        let abort = |new_producer_id| Operation::EndTxn { producer, is_commit: false, client_version, new_producer_id };
+        if let Err(error) = self.operate(&markers.transactional_id, None, abort).await {
+            // A producer has continued already, or gets the new id with its next request.
+            tracing::debug!(?error, "did not replace a producer id without further epochs");
         }
     }
 

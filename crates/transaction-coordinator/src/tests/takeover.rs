@@ -5,8 +5,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dohle_coordinator_runtime::memory_logs::MemoryLogs;
-use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{DescribeTransactionsRequest, EndTxnRequest, InitProducerIdRequest};
+use dohle_protocol::record_batch::BatchBuilder;
+use dohle_protocol::{ErrorCode, Writer};
 use dohle_seams::simulated::{SimulatedDisk, world};
 use dohle_security::{ClientIdentity, Principal};
 use futures_util::FutureExt;
@@ -14,6 +15,8 @@ use futures_util::future::BoxFuture;
 use tokio::time::{sleep, timeout};
 
 use super::machine::{ID, Outbox, partitions};
+use crate::records::TransactionRecord;
+use crate::transaction::TransactionMetadata;
 use crate::{
     MarkerOutbox, OutgoingMarkers, ProducerIdAndEpoch, ProducerIdSource, TransactionCoordinator,
     TransactionCoordinatorConfig, TransactionDependencies,
@@ -139,4 +142,30 @@ async fn coordinator_that_returns_writes_the_markers_again() {
     coordinator.markers_written(&new).await;
     assert_eq!(state(&coordinator).await, "CompleteCommit");
     assert!(!new.lease.is_valid());
+}
+
+/// Kafka answers the producer's abort with the id and epoch that it has loaded.
+#[tokio::test(start_paused = true)]
+async fn timeout_in_the_last_epoch_leaves_a_new_producer_id() {
+    let (logs, outbox) = (Arc::<MemoryLogs>::default(), Arc::<Outbox>::default());
+    let mut open = TransactionMetadata::new(3, 1000, 0).with_partitions(&partitions(&[0]), 2, 0);
+    open.producer.epoch = i16::MAX - 1;
+    let record = TransactionRecord { transactional_id: ID.into(), transaction: Some(open), version: 1 };
+    let (mut key, mut value) = (Writer::new(), Writer::new());
+    assert!(record.encode(&mut key, &mut value));
+    let mut batch = BatchBuilder::default();
+    batch.record(0, Some(&key.into_bytes()), Some(&value.into_bytes()), &[]);
+    logs.append_now(0, &batch.build());
+
+    let coordinator = coordinator(&logs, Arc::clone(&outbox) as _);
+    coordinator.elected(0, 0);
+    let markers = sent(&outbox).await;
+    assert_eq!(markers.producer, ProducerIdAndEpoch { id: 3, epoch: i16::MAX });
+    coordinator.markers_written(&markers).await;
+    let asked = DescribeTransactionsRequest { transactional_ids: vec![ID.to_owned()] };
+    let described = coordinator.describe(asked).await.transaction_states.remove(0);
+    assert_eq!(described.transaction_state, "CompleteAbort");
+    assert_eq!((described.producer_id, described.producer_epoch), (7, 0));
+    let late = ProducerIdAndEpoch { id: 3, epoch: i16::MAX - 1 };
+    assert_eq!(coordinator.add_partitions(ID, late, &partitions(&[1]), true).await, Err(ErrorCode::ProducerFenced));
 }
