@@ -8,7 +8,7 @@ use dohle_client::{Admin, ClientError};
 use tokio::time::{Instant, sleep};
 
 use super::migration;
-use super::report::{findings, report};
+use super::report::{findings, report, unknown_transactions};
 use super::steps::Migration;
 use super::text::printable;
 
@@ -43,7 +43,9 @@ impl Overview {
     /// The first reason to wait.
     fn obstacle(&self) -> Option<String> {
         let finding = findings(&self.health, &self.waiting_voters()).first().map(ToString::to_string);
-        finding.or_else(|| migration::obstacle(self.migration.as_ref()?))
+        finding
+            .or_else(|| migration::obstacle(self.migration.as_ref()?))
+            .or_else(|| unknown_transactions(&self.health).next())
     }
 }
 
@@ -76,4 +78,19 @@ pub(super) async fn wait(admin: &Admin, limit: Option<Duration>) -> Result<(Stri
 fn tell(text: &str) {
     // There is nobody left to report an error to.
     let _ = writeln!(std::io::stderr(), "{}", printable(text));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::status::report::tests::healthy;
+
+    #[test]
+    fn coordinator_that_does_not_report_is_waited_for_without_a_migration() {
+        let mut overview = Overview { health: healthy(), migration: None };
+        assert_eq!(overview.obstacle(), None);
+        overview.health.silent_on_transactions.push((2, ClientError::TimedOut("late".to_owned())));
+        let reason = overview.obstacle().unwrap();
+        assert!(reason.starts_with("broker 2 does not report on transactions"), "{reason}");
+    }
 }
