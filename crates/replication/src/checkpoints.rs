@@ -94,7 +94,9 @@ impl ReplicaManager {
         };
         // A replica that is about to arrive is listed before it counts: a crash may follow. Determined first, so that a replica
         // that arrives meanwhile is not missed.
-        let arriving = self.moves().arriving_in(directory);
+        // Kafka's cleaner stops at a partition that two directories list, and a missing entry only repeats a compaction.
+        let arriving =
+            if checkpoint == Checkpoint::CleanedEnds { Vec::new() } else { self.moves().arriving_in(directory) };
         let hosted = self.partitions_in(directory);
         let entry = |partition: &Arc<Partition>| Some((partition.topic_partition().clone(), offset(partition)?));
         if arriving.is_empty() {

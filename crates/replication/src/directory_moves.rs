@@ -432,6 +432,9 @@ impl ReplicaManager {
                 let _ = self.write_checkpoint(&from, checkpoint);
             }
         }
+        if target.failure().is_none() {
+            let _ = self.write_checkpoint(target, Checkpoint::CleanedEnds);
+        }
         self.remove_folders_later(
             &from,
             vec![old_folder],

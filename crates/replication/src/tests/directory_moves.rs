@@ -138,7 +138,10 @@ async fn interrupt_move(changes: u64, loses_power: bool) -> bool {
     let metadata = orders();
     let manager = start(&environment, &FOLDERS, &metadata.0).await;
     let before = partition(&manager);
+    // Such a log counts as compacted up to its start.
+    before.lock_log().restart_at(Offset(7), 0).unwrap();
     let mut acknowledged = fill(&before, 5).await;
+    manager.write_all_checkpoints(before.directory());
     disk.fail_after(Some(changes));
     request(&manager, &before, "/b").await;
     let mut all_succeeded = true;
@@ -159,6 +162,9 @@ async fn interrupt_move(changes: u64, loses_power: bool) -> bool {
     // Work that had begun comes to its end.
     sleep(Duration::from_secs(5)).await;
     disk.fail_after(None);
+    let checkpoints = FOLDERS.map(|folder| disk.read_to_end(&Path::new(folder).join("cleaner-offset-checkpoint")));
+    let entries = checkpoints.iter().flatten().filter(|bytes| bytes.ends_with(b"orders 0 7\n")).count();
+    assert!(entries <= 1, "{case}: Kafka's cleaner would stop");
 
     let manager = start(&environment, &FOLDERS, &metadata.0).await;
     let after = partition(&manager);
