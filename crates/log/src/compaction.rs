@@ -187,7 +187,10 @@ impl PartitionLog {
                 && self.truncations == compacted.truncations
                 && found.iter().zip(old).all(|(found, old)| Arc::ptr_eq(found, old))
         });
-        let Some(range) = range else { return Ok(None) };
+        let Some(range) = range else {
+            remove_cleaned(&self.folder, old[0].base_offset());
+            return Ok(None);
+        };
         let new = &compacted.segment;
         assert_eq!(new.next_offset(), old[old.len() - 1].next_offset(), "{}: no offsets vanish", self.topic_partition);
         new.rename(FileRole::Swap)?;
@@ -372,10 +375,7 @@ impl Compaction {
         let base_offset = replaced[0].base_offset();
         let written = self.write_segment(&replaced, keys, transactions, goes_on);
         if written.is_err() {
-            for suffix in COMPACTED_SUFFIXES {
-                // The next start removes the files that cannot be removed now.
-                drop(self.folder.remove_if_there(&self.folder.file_as(base_offset, suffix, FileRole::Cleaned)));
-            }
+            remove_cleaned(&self.folder, base_offset);
         }
         Ok(CompactedSegment { segment: Arc::new(written?), replaced, truncations: self.truncations })
     }
@@ -489,6 +489,14 @@ impl Compaction {
                 latest.is_none_or(|latest| latest.0 <= record.offset) && (record.has_value || !tombstones_expire)
             })
         })
+    }
+}
+
+/// Removes the files of a new segment that will not become part of the log.
+fn remove_cleaned(folder: &Folder, base_offset: Offset) {
+    for suffix in COMPACTED_SUFFIXES {
+        // The next start removes the files that cannot be removed now.
+        drop(folder.remove_if_there(&folder.file_as(base_offset, suffix, FileRole::Cleaned)));
     }
 }
 

@@ -9,13 +9,14 @@ use std::io;
 use std::sync::Arc;
 
 use dohle_model::{LeaderEpoch, Offset};
-use dohle_protocol::record_batch::crc_is_right;
+use dohle_protocol::record_batch::{BatchHeader, crc_is_right};
+use dohle_protocol::record_filter::without_records;
 use dohle_seams::OpenMode;
 
 use crate::batch_walk::{BatchWalk, LOOKUP_BYTES, SWEEP_BYTES};
 use crate::flush::files_of_sealed;
 use crate::folder::{CLEANED_SUFFIX, COMPACTED_SUFFIXES, DELETED_SUFFIX, Folder, SWAP_SUFFIX, base_offset_of};
-use crate::gaps::GapAfterSegment;
+use crate::gaps::{GapAfterSegment, is_beyond_index};
 use crate::kept_aside;
 use crate::leader_epochs::LeaderEpochs;
 use crate::open_options::OpenOptions;
@@ -280,9 +281,25 @@ impl LogLoader<'_> {
         let (first, last) = (Offset(header.base_offset), Offset(header.last_offset()));
         // The checksum does not cover the offset, which may be damaged instead.
         let is_plausible = next_base.map_or(self.options.config.cleanup_policy.compact, |next| last < next);
-        let is_overflowed = first > base && last.0 - base.0 > RELATIVE_MAX && header.size_bytes() as u64 == size;
+        let is_alone = size <= (header.size_bytes() + BatchHeader::SIZE_BYTES) as u64;
+        let is_overflowed = first > base && last.0 - base.0 > RELATIVE_MAX && is_alone;
         if !(is_overflowed && is_plausible && walk.batch(&header)?.is_some_and(crc_is_right)) {
             return Ok(base);
+        }
+        // Under its new name, a short gap after the segment would look like a loss. So it ends as compaction would leave it.
+        if let Some(next) = next_base.filter(|next| last.plus(1) < *next && !is_beyond_index(first, *next)) {
+            let empty = BatchHeader {
+                base_offset: next.0 - 1,
+                last_offset_delta: 0,
+                attributes: 0,
+                producer_id: -1,
+                producer_epoch: -1,
+                base_sequence: -1,
+                ..header
+            };
+            let file = self.folder.disk.open(&path, OpenMode::ReadWrite)?;
+            file.write_vectored_at(&[io::IoSlice::new(&without_records(&empty))], header.size_bytes() as u64)?;
+            file.sync()?;
         }
         self.folder.disk.rename(&path, &self.folder.file(first, "log"))?;
         let snapshot = self.folder.file(base, "snapshot");

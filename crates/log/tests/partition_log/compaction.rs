@@ -402,3 +402,18 @@ fn truncation_in_the_meantime_discards_the_new_segment() {
     assert_eq!(content(&log).1, [(0, (1, Some(1)))]);
     assert_eq!(log.reader().cleaned_end(), Offset(0));
 }
+
+#[test]
+fn overtaken_compaction_leaves_no_files() {
+    let disk = disk(1);
+    let mut log = PartitionLog::open(options(&disk, compacted())).unwrap();
+    append_all(&mut log, &[batch(&[(1, Some(1))], Compression::None, None)]);
+    log.roll(NOW).unwrap();
+    flush(&mut log);
+    let (before, compaction) = (names(&disk), log.compaction(Offset(1), NOW).unwrap().unwrap());
+    let keys = compaction.read_keys(&memory(BUFFER_BYTES), &|_| true).unwrap();
+    let segment = compaction.rewrite(0..1, &keys, &mut CompactedTransactions::default(), &|_| true).unwrap();
+    log.forget_compaction();
+    assert_eq!(log.replace_segments(&segment).unwrap(), None);
+    assert_eq!(names(&disk), before);
+}

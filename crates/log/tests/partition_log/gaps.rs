@@ -100,10 +100,11 @@ proptest! {
 #[test]
 fn gaps_that_earlier_releases_have_left_cost_no_record() {
     const FAR: i64 = 5_000_000_000;
-    let layouts: [&[(i64, &[i64])]; 3] = [
+    let layouts: [&[(i64, &[i64])]; 4] = [
         &[(0, &[0, 1]), (FAR, &[FAR, FAR + 1])],
         // After a full segment, the batch went into one whose index cannot reach it.
         &[(0, &[0, 1]), (2, &[FAR]), (FAR + 1, &[FAR + 1])],
+        &[(0, &[0, 1]), (2, &[FAR]), (FAR + 5, &[FAR + 5])],
         &[(0, &[0, 1]), (2, &[FAR])],
     ];
     for (layout, is_clean) in layouts.into_iter().flat_map(|layout| [(layout, false), (layout, true)]) {

@@ -180,9 +180,9 @@ pub(crate) fn all_records(log: &PartitionLog) -> Vec<(i64, u32, i64)> {
                 if record.offset >= offset.0 {
                     let value = record.value.unwrap();
                     found.push((record.offset, u32::from_be_bytes(value[..4].try_into().unwrap()), record.timestamp));
-                    offset = Offset(record.offset + 1);
                 }
             }
+            offset = Offset(BatchHeader::decode(&batch).unwrap().last_offset() + 1);
         }
     }
     found
