@@ -301,7 +301,7 @@ impl ReplicaManager {
         buffer_bytes: usize,
     ) -> Result<bool, CompactionError> {
         let started = Instant::now();
-        let goes_on = |size_bytes: usize| self.pace(partition, size_bytes);
+        let goes_on = |size_bytes: usize| self.pace(partition, size_bytes) && !partition.is_resyncing();
         let mut seed = [0; 8];
         self.environment().randomness.fill(&mut seed);
         let fill_max = self.compactor().settings().buffer_fill_max;

@@ -27,7 +27,7 @@ const WRITTEN_BYTES_PER_MS_MAX: u64 = 4 * 1024 * 1024;
 
 /// The number of free bytes from which producers may continue. More than the reserve, so that each deletion does not let in
 /// a few records at a time.
-fn resume_bytes(total_bytes: u64) -> u64 {
+pub(crate) fn resume_bytes(total_bytes: u64) -> u64 {
     let reserve = reserve_bytes(total_bytes);
     reserve + reserve / 2
 }
@@ -121,7 +121,9 @@ impl HostedDirectory {
         let folder = self.log_directory().partition_path(topic_partition);
         let remove = || {
             // If the process ends meanwhile, the next start needs this file to explain the folder.
-            for entry in disk.list(&folder)?.iter().filter(|entry| entry.name != "partition.metadata") {
+            for entry in
+                disk.list(&folder)?.iter().filter(|entry| !entry.is_directory && entry.name != "partition.metadata")
+            {
                 disk.remove_file(&folder.join(&entry.name))?;
             }
             disk.remove_directory_all(&folder)

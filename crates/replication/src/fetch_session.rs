@@ -110,7 +110,7 @@ mod tests {
             log_start_offset: Offset(0),
             last_fetched_epoch: None,
             high_watermark: Offset(0),
-            is_resyncing: false,
+            destination: crate::following::Destination::Log,
         };
         partitions.iter().map(|(index, at)| ((TopicId(Uuid([1; 16])), PartitionIndex(*index)), position(*at))).collect()
     }

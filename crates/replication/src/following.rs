@@ -50,8 +50,17 @@ pub(crate) struct FollowerPosition {
     /// The epoch of its last record, which lets the leader detect that the two logs have diverged.
     pub(crate) last_fetched_epoch: Option<LeaderEpoch>,
     pub(crate) high_watermark: Offset,
-    /// Whether `offset` is the position of a resync instead.
-    pub(crate) is_resyncing: bool,
+    pub(crate) destination: Destination,
+}
+
+/// Where fetched records go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Destination {
+    Log,
+    /// Into a new copy of the log.
+    Resync,
+    /// That copy waits for disk space. The follower does not fetch, or its leader would retain all tombstones meanwhile.
+    NoRoom,
 }
 
 /// Why a follower could not apply a response of its leader.
@@ -67,8 +76,8 @@ pub(crate) enum FollowingError {
     #[error("the leader may not have the last batch of this log")]
     UnconfirmedEnd,
     /// The disk cannot hold the old log and its new copy.
-    #[error("the compacted partition has to be copied anew, for which the disk lacks {missing_bytes} bytes")]
-    NoRoomForResync { missing_bytes: u64 },
+    #[error("the compacted partition has to be copied anew, which needs at least {needed_bytes} free bytes")]
+    NoRoomForResync { needed_bytes: u64 },
 }
 
 impl From<io::Error> for FollowingError {
@@ -108,20 +117,16 @@ pub(crate) struct FetchedRecords {
 impl Partition {
     /// The position of this replica, or `None` if it is not a follower.
     pub(crate) fn follower_position(&self) -> Option<FollowerPosition> {
-        let (leader_epoch, resync_offset) = {
-            let role = self.role.read();
-            let FollowerState { followed, resync, .. } = role.follower()?;
-            (followed.leader_epoch, resync.as_ref().map(|resync| resync.progress.lock().fetch_offset()))
-        };
-        Some(FollowerPosition {
-            leader_epoch,
-            offset: resync_offset.unwrap_or_else(|| self.reader().log_end_offset()),
+        let (followed, resync) = self.role.read().follower().map(|it| (it.followed, it.resync.clone()))?;
+        let position = FollowerPosition {
+            leader_epoch: followed.leader_epoch,
+            offset: self.reader().log_end_offset(),
             log_start_offset: self.reader().log_start_offset(),
-            // A copy from one leader in one epoch cannot diverge.
-            last_fetched_epoch: self.reader().latest_epoch().filter(|_| resync_offset.is_none()),
+            last_fetched_epoch: self.reader().latest_epoch(),
             high_watermark: self.high_watermark(),
-            is_resyncing: resync_offset.is_some(),
-        })
+            destination: Destination::Log,
+        };
+        Some(resync.map_or(position, |resync| resync.position(position, self.directory().recent_space().usable_bytes)))
     }
 
     /// Whether the leader has committed records that this follower lacks, as far as it knows.
@@ -159,7 +164,8 @@ impl Partition {
             let start = self.reader().log_end_offset();
             if !self.may_append(fetched) {
                 self.lags.store(true, Ordering::Relaxed);
-                self.begin_resync(log, bounds.log_start_offset, "the leader has compacted records that this log lacks");
+                let offsets = bounds.log_start_offset..start.plus(1);
+                self.begin_resync(log, offsets, "the leader has compacted records that this log lacks");
                 return Ok(false);
             }
             if bounds.high_watermark > start && self.has_uncommitted_compacted_end() {
@@ -224,7 +230,11 @@ impl Partition {
         let mut role = self.role.write();
         let Role::Follower(follower) = &mut *role else { return !has_gap };
         let round = self.round(follower.followed, fetched);
-        follower.lease = if is_empty { GapLease::begin(round) } else { follower.lease.after(round) };
+        follower.lease = if is_empty && follower.followed.retains_deletes {
+            GapLease::begin(round)
+        } else {
+            follower.lease.after(round)
+        };
         !has_gap || is_empty || follower.lease.is_valid()
     }
 
@@ -238,7 +248,7 @@ impl Partition {
             },
             sent_at: fetched.sent_at,
             now: Instant::now(),
-            is_catching_up: fetched.offset < fetched.bounds.high_watermark,
+            is_catching_up: fetched.offset < fetched.bounds.high_watermark || has_gap(&fetched.records, fetched.offset),
         }
     }
 
@@ -297,7 +307,7 @@ impl Partition {
         self.flushes.on_truncated(self.reader().log_end_offset());
         let start = self.reader().log_start_offset();
         if was_compacted && start < self.reader().log_end_offset() {
-            self.begin_resync(log, start, "truncated records had replaced earlier ones");
+            self.begin_resync(log, start..start, "truncated records had replaced earlier ones");
         }
         Ok(())
     }

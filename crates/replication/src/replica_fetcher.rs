@@ -33,7 +33,7 @@ pub(crate) use log_changes::LogChanges;
 
 use crate::fetch_session::{FetchSession, PartitionKey};
 use crate::fetch_waiters::{AwaitedEnd, FetchWaiter};
-use crate::following::{FetchedRecords, FollowerPosition, LeaderBounds};
+use crate::following::{Destination, FetchedRecords, FollowerPosition, LeaderBounds};
 use crate::partition::Partition;
 use crate::peers::{PeerError, Peers};
 use crate::throttle::Throttle;
@@ -401,6 +401,11 @@ impl FetcherTask {
                     if let Some(flush) = AwaitedFlush::new(&copied.partition, &self.flushed) {
                         due.flushing.push(flush);
                     } else if let Some(position) = copied.partition.follower_position() {
+                        if position.destination == Destination::NoRoom {
+                            due.without_room.push(Arc::clone(&copied.partition));
+                            due.next = earliest(due.next, now + self.settings.backoff);
+                            continue;
+                        }
                         due.wanted.insert(*key, position);
                         due.partitions.insert(*key, Arc::clone(&copied.partition));
                     }
@@ -567,13 +572,13 @@ impl FetcherTask {
                     log_start_offset: Offset(answer.log_start_offset),
                 };
                 let fetched = FetchedRecords { leader_epoch: epoch, offset: position.offset, sent_at, records, bounds };
-                if position.is_resyncing {
+                if position.destination == Destination::Resync {
                     let store = move |partition: &Partition| partition.continue_resync(&fetched);
                     return self.change_in(&*partition.directory().pools().flushes, partition, store);
                 }
                 self.append(partition, fetched)
             }
-            Some(ErrorCode::OffsetOutOfRange) if position.is_resyncing => {
+            Some(ErrorCode::OffsetOutOfRange) if position.destination == Destination::Resync => {
                 partition.cancel_resync(epoch);
                 NextStep::Fetch
             }

@@ -2,36 +2,69 @@
 //!
 //! The follower fetches from the start of the leader's log into a second log, so that the leader sees an ordinary follower that is far
 //! behind. The old log stays unchanged until the copy has all committed records, and is what an unclean election finds. A resync
-//! belongs to one leader epoch and is not stored: the old log ends before the gap, and meets it again after a restart.
+//! belongs to one leader epoch and is not stored: the old log ends before the gap, and meets it again after a restart. Only one that
+//! follows the truncation of compacted records, as after an unclean election, is then forgotten.
 
 mod progress;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use dohle_log::{FollowError, PartitionLog, ReplacementFolder, batch_headers};
 use dohle_model::{LeaderEpoch, Offset};
-use dohle_seams::{RandomnessExt, reserve_bytes};
+use dohle_seams::RandomnessExt;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 pub(crate) use self::progress::{DeleteRetention, FetchRound, GapLease};
 use self::progress::{Outcome, ResyncProgress};
-use crate::following::{FetchedRecords, FollowingError, halfway};
+use crate::disk_reserve::resume_bytes;
+use crate::following::{Destination, FetchedRecords, FollowerPosition, FollowingError, halfway};
 use crate::partition::{Partition, Role};
+
+/// A copy that has run out of room begins again after this time at the latest, because the leader's log may have shrunk.
+const ROOM_WAIT_MAX: Duration = Duration::from_secs(3600);
 
 /// A running resync.
 #[derive(Debug)]
 pub(crate) struct Resync {
+    /// The copy has to reach this offset, even if the leader's high watermark is lower, as it may be after a crash.
+    end_min: Offset,
     /// Never locked while a disk is used.
-    pub(crate) progress: Mutex<ResyncProgress>,
+    state: Mutex<ResyncState>,
     /// Only used under [`Partition::flushing`], which keeps the partition's folder in its place.
-    files: Mutex<ResyncFiles>,
+    copy: Mutex<Option<(ReplacementFolder, PartitionLog)>>,
 }
 
-#[derive(Debug, Default)]
-struct ResyncFiles {
-    copy: Option<(ReplacementFolder, PartitionLog)>,
-    has_reported_no_room: bool,
+#[derive(Debug)]
+struct ResyncState {
+    progress: ResyncProgress,
+    leader_start: Offset,
+    /// The free bytes with which the next copy begins, and when the last one ran out of room.
+    awaited_room: Option<(u64, Instant)>,
+}
+
+impl Resync {
+    /// What the follower reports instead of the position of its old log, with so many free bytes on its disk.
+    pub(crate) fn position(&self, old: FollowerPosition, usable_bytes: u64) -> FollowerPosition {
+        let state = self.state.lock();
+        let lacks_room = |(needed, since): (u64, Instant)| usable_bytes < needed && since.elapsed() < ROOM_WAIT_MAX;
+        FollowerPosition {
+            offset: state.progress.fetch_offset(),
+            // DeleteRecords waits for all live replicas.
+            log_start_offset: old.log_start_offset.max(state.leader_start),
+            // A copy from one leader in one epoch cannot diverge.
+            last_fetched_epoch: None,
+            destination: if state.awaited_room.is_some_and(lacks_room) {
+                Destination::NoRoom
+            } else {
+                Destination::Resync
+            },
+            ..old
+        }
+    }
 }
 
 impl Partition {
@@ -40,14 +73,15 @@ impl Partition {
         self.role.read().follower().is_some_and(|follower| follower.resync.is_some())
     }
 
-    /// Makes this follower copy its leader's log anew, from `start` on.
-    pub(crate) fn begin_resync(&self, log: &mut PartitionLog, start: Offset, reason: &str) {
+    /// Makes this follower copy its leader's log anew, at least the given `offsets`.
+    pub(crate) fn begin_resync(&self, log: &mut PartitionLog, offsets: Range<Offset>, reason: &str) {
         let (topic_partition, log_end_offset) = (self.topic_partition(), self.reader().log_end_offset().0);
         tracing::info!(%topic_partition, log_end_offset, reason, "copying a compacted partition anew from its leader");
         log.forget_compaction();
         if let Role::Follower(follower) = &mut *self.role.write() {
-            let progress = Mutex::new(ResyncProgress::new(start));
-            follower.resync = Some(Arc::new(Resync { progress, files: Mutex::default() }));
+            let progress = ResyncProgress::new(offsets.start);
+            let state = Mutex::new(ResyncState { progress, leader_start: offsets.start, awaited_room: None });
+            follower.resync = Some(Arc::new(Resync { end_min: offsets.end, state, copy: Mutex::default() }));
         }
     }
 
@@ -68,7 +102,7 @@ impl Partition {
         self.directory().pools().deletions.spawn(Box::new(move || {
             let _flushing = this.flushing.lock();
             // A later resync uses the same folder, and clears it itself.
-            if let Some((folder, _)) = resync.files.lock().copy.take()
+            if let Some((folder, _)) = resync.copy.lock().take()
                 && !this.is_resyncing()
                 && !this.is_closed()
                 && let Err(error) = folder.remove()
@@ -84,30 +118,29 @@ impl Partition {
         let _flushing = self.flushing.lock();
         let now_ms = self.environment.clock.now_ms();
         let folder = self.as_follower(fetched.leader_epoch, |log| {
-            // DeleteRecords waits for all live replicas.
             log.raise_log_start_offset(fetched.bounds.log_start_offset)?;
             self.high_watermark.fetch_max(self.reader().log_start_offset().0, Ordering::SeqCst);
             Ok(log.replacement_folder(self.topic_id(), now_ms))
         })?;
         let current = self.role.read().follower().and_then(|it| Some((it.followed, it.resync.clone()?)));
         let (followed, resync) = current.ok_or(FollowingError::Overtaken)?;
-        let mut progress = *resync.progress.lock();
+        let mut progress = resync.state.lock().progress;
         let has_later_epoch = followed.leader_epoch > fetched.leader_epoch
             || batch_headers(&fetched.records).any(|header| header.partition_leader_epoch > fetched.leader_epoch.0);
         if has_later_epoch || progress.fetch_offset() != fetched.offset {
             return Err(FollowingError::Overtaken);
         }
-        let mut files = resync.files.lock();
-        let stored = self.store_in_copy(&mut files, &folder, fetched, progress.is_copying());
-        let required_end = fetched.bounds.high_watermark.max(self.reader().log_end_offset());
+        let (mut copy, leader_start) = (resync.copy.lock(), fetched.bounds.log_start_offset);
+        let stored = self.store_in_copy(&mut copy, &folder, fetched, progress.is_copying());
+        let required_end = fetched.bounds.high_watermark.max(self.reader().log_end_offset()).max(resync.end_min);
         let outcome = stored.map(|()| progress.advance(&fetched.records, self.round(followed, fetched), required_end));
         let result = match outcome {
             Ok(Outcome::Incomplete) => {
-                *resync.progress.lock() = progress;
+                *resync.state.lock() = ResyncState { progress, leader_start, awaited_room: None };
                 return Ok(());
             }
             Ok(Outcome::Complete) => {
-                let (_, copy) = files.copy.take().expect("the records were stored");
+                let (_, copy) = copy.take().expect("the records were stored");
                 self.complete_resync(copy, fetched, progress.lease())
             }
             Ok(Outcome::Outdated) => {
@@ -121,8 +154,12 @@ impl Partition {
             Err(error) => Err(error),
         };
         // Unless the copy has replaced the log, the next fetch begins another one.
-        *resync.progress.lock() = ResyncProgress::new(fetched.bounds.log_start_offset);
-        files.copy = None;
+        let awaited_room = match result {
+            Err(FollowingError::NoRoomForResync { needed_bytes }) => Some((needed_bytes, Instant::now())),
+            _ => None,
+        };
+        *resync.state.lock() = ResyncState { progress: progress.restart_at(leader_start), leader_start, awaited_room };
+        *copy = None;
         let result = result.and(folder.remove().map_err(FollowingError::from));
         if let Err(FollowingError::Append(FollowError::Storage(error))) = &result {
             self.fail(error);
@@ -133,13 +170,14 @@ impl Partition {
     /// Creates the copy if necessary, and appends the records to it if they are new.
     fn store_in_copy(
         &self,
-        files: &mut ResyncFiles,
+        copy: &mut Option<(ReplacementFolder, PartitionLog)>,
         folder: &ReplacementFolder,
         fetched: &FetchedRecords,
         are_new: bool,
     ) -> Result<(), FollowingError> {
-        self.check_room_for_copy(files)?;
-        let (known, copy) = match &mut files.copy {
+        let copied_bytes = copy.as_ref().map_or(0, |(_, copy)| copy.reader().size_bytes());
+        self.check_room_for_copy(copied_bytes, fetched.records.len() as u64)?;
+        let (known, copy) = match copy {
             Some(copy) => copy,
             none => {
                 self.directory().forget_cleaned_end(self.topic_partition())?;
@@ -160,21 +198,17 @@ impl Partition {
         Ok(())
     }
 
-    /// Checks that the rest of the copy leaves room for producers, if it becomes as large as the old log. Where several copies compete
-    /// for a disk, those with the largest rest thus give way.
-    fn check_room_for_copy(&self, files: &mut ResyncFiles) -> Result<(), FollowingError> {
-        let copied_bytes = files.copy.as_ref().map_or(0, |(_, copy)| copy.reader().size_bytes());
+    /// Checks that the copy leaves room for producers. Its final size is unknown, so it gives way only when it gets there.
+    fn check_room_for_copy(&self, copied_bytes: u64, new_bytes: u64) -> Result<(), FollowingError> {
         let space = self.environment.disk.space(self.directory().path())?;
-        let rest_bytes = self.reader().size_bytes().saturating_sub(copied_bytes);
-        let needed_bytes = rest_bytes + reserve_bytes(space.total_bytes) * 3 / 2;
-        if space.usable_bytes >= needed_bytes {
+        let required_bytes = resume_bytes(space.total_bytes) + new_bytes;
+        if space.usable_bytes >= required_bytes {
             return Ok(());
         }
-        let error = FollowingError::NoRoomForResync { missing_bytes: needed_bytes - space.usable_bytes };
-        if !std::mem::replace(&mut files.has_reported_no_room, true) {
-            let (topic_partition, directory) = (self.topic_partition(), self.directory().path().display());
-            tracing::warn!(%topic_partition, %directory, %error, "a replica stays out of sync until its disk has room");
-        }
+        // The next attempt must get clearly further.
+        let error = FollowingError::NoRoomForResync { needed_bytes: required_bytes + copied_bytes + copied_bytes / 4 };
+        let (topic_partition, directory) = (self.topic_partition(), self.directory().path().display());
+        tracing::warn!(%topic_partition, %directory, %error, "a replica stays out of sync until its disk has room");
         Err(error)
     }
 

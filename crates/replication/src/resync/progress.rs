@@ -6,8 +6,9 @@
 //! and in one of three cases:
 //!
 //! - The leader retains tombstones and markers for followers that are catching up, as Dohle does.
-//! - The leader only goes by `delete.retention.ms`, as Apache Kafka does, and the copy has taken less than half of that time.
 //! - A second reading shows that the leader still has every record that was copied before the gap.
+//! - Such a reading has shown that the leader has compacted its log, and the next copy takes less than half of `delete.retention.ms`.
+//!   Before that compaction, Apache Kafka may hold a value together with a copied tombstone whose time is up, and remove both at once.
 
 use std::time::Duration;
 
@@ -33,7 +34,7 @@ pub(crate) struct FetchRound {
     /// When the request was sent.
     pub(crate) sent_at: Instant,
     pub(crate) now: Instant,
-    /// Whether the fetch offset was below the high watermark, so that the follower cannot be in the ISR.
+    /// Whether the follower lacked committed or compacted records, so that it cannot be in the ISR.
     pub(crate) is_catching_up: bool,
 }
 
@@ -53,8 +54,10 @@ impl GapLease {
     pub(crate) fn after(self, round: FetchRound) -> Self {
         let within = |time: Duration| self.since.filter(|since| round.now.duration_since(*since) < time / 2);
         match round.retention {
-            DeleteRetention::WhileFetching if within(DELETES_RETAINED_FOR).is_some() => Self::begin(round),
-            DeleteRetention::WhileFetching => Self::default(),
+            DeleteRetention::WhileFetching => {
+                let renew = |since| if round.is_catching_up { round.sent_at } else { since };
+                Self { since: within(DELETES_RETAINED_FOR).map(renew) }
+            }
             DeleteRetention::Fixed(time) => Self { since: within(time) },
         }
     }
@@ -104,13 +107,20 @@ pub(crate) struct ResyncProgress {
     unverified: Option<Prefix>,
     /// How far that has been read for the second time. `None` until all committed records are copied.
     reread: Option<Prefix>,
+    /// Whether a second reading has shown a compaction.
+    has_leader_compacted: bool,
 }
 
 impl ResyncProgress {
     /// A resync of a log that begins at `start`.
     pub(super) fn new(start: Offset) -> Self {
         let copied = Prefix { end: start, count: 0 };
-        Self { start, copied, lease: GapLease::default(), unverified: None, reread: None }
+        Self { start, copied, lease: GapLease::default(), unverified: None, reread: None, has_leader_compacted: false }
+    }
+
+    /// Another copy from the same leader.
+    pub(super) fn restart_at(self, start: Offset) -> Self {
+        Self { has_leader_compacted: self.has_leader_compacted, ..Self::new(start) }
     }
 
     pub(crate) fn fetch_offset(&self) -> Offset {
@@ -130,16 +140,19 @@ impl ResyncProgress {
     pub(super) fn advance(&mut self, records: &[u8], round: FetchRound, required_end: Offset) -> Outcome {
         if let (Some(reread), Some(unverified)) = (&mut self.reread, self.unverified) {
             reread.extend(records, unverified.end);
-            return match reread.end >= unverified.end {
-                true if reread.count == unverified.count => Outcome::Complete,
-                true => Outcome::Outdated,
-                false => Outcome::Incomplete,
-            };
+            if reread.end < unverified.end {
+                return Outcome::Incomplete;
+            }
+            let is_outdated = reread.count != unverified.count;
+            self.has_leader_compacted |= is_outdated;
+            return if is_outdated { Outcome::Outdated } else { Outcome::Complete };
         }
         // One response comes from one segment, which compaction replaces as a whole.
         let is_first = self.copied.count == 0;
         self.lease = if is_first { GapLease::begin(round) } else { self.lease.after(round) };
-        if !is_first && !self.lease.is_valid() && has_gap(records, self.copied.end) {
+        let is_reliable = self.has_leader_compacted || matches!(round.retention, DeleteRetention::WhileFetching);
+        let is_covered = is_first || (is_reliable && self.lease.is_valid());
+        if !is_covered && has_gap(records, self.copied.end) {
             self.unverified = Some(self.copied);
         }
         self.copied.extend(records, Offset(i64::MAX));

@@ -57,7 +57,7 @@ impl Peers for Leader {
         _request: ListOffsetsRequest,
         _deadline: Instant,
     ) -> BoxFuture<'_, Result<ListOffsetsResponse, PeerError>> {
-        unreachable!("the logs are equal")
+        Box::pin(async { Err(PeerError("this leader only answers fetches".to_owned())) })
     }
 
     fn alter_partition(

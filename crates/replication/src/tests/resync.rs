@@ -102,6 +102,8 @@ async fn expire_tombstones(partition: &Partition) {
 struct Pair {
     leader: Arc<Partition>,
     program: Program,
+    /// The leader reports no higher high watermark.
+    high_watermark_max: i64,
     follower: Fixture,
     _fetchers: ReplicaFetchers,
     requests: UnboundedReceiver<Asked>,
@@ -115,7 +117,14 @@ impl Pair {
         follower.partition.follow(FollowedLeader { leader: BrokerId(2), leader_epoch, retains_deletes });
         let (fetchers, requests) = fetchers(&follower);
         fetchers.assign(&follower.partition, Some(BrokerId(2)));
-        Self { leader: Arc::clone(leader), program, follower, _fetchers: fetchers, requests }
+        Self {
+            leader: Arc::clone(leader),
+            program,
+            high_watermark_max: i64::MAX,
+            follower,
+            _fetchers: fetchers,
+            requests,
+        }
     }
 
     /// The follower has the keys `a`, `b` and `c`, and has missed the tombstone of `a`.
@@ -144,7 +153,8 @@ impl Pair {
             }
             let mut answer = response(&self.leader, Some(read(&self.leader, offset)));
             let data = &mut answer.responses[0].partitions[0];
-            (data.high_watermark, data.log_start_offset) = (self.leader.high_watermark().0, 0);
+            (data.high_watermark, data.log_start_offset) =
+                (self.leader.high_watermark().0.min(self.high_watermark_max), 0);
             sender.send(answer).unwrap();
             offsets.push(offset);
         }
@@ -165,7 +175,7 @@ async fn follower_that_has_missed_a_tombstone_keeps_its_log_until_it_has_a_new_o
         assert_eq!(pair.answer(4).await, [3, 0, 2, 3]);
         assert_eq!(keys(&pair.follower.partition), "a b c");
         assert!(pair.follower.partition.check_readable(None).is_err(), "consumers go to the leader");
-        assert_eq!(pair.answer(99).await, [5]);
+        assert_eq!(pair.answer(99).await, if program == Program::Dohle { &[5][..] } else { &[5, 0, 2, 3] });
         assert_eq!(keys(&pair.follower.partition), "b c d z");
         let folders = pair.follower.disk.list(Path::new("/data")).unwrap();
         assert_eq!(folders.iter().filter(|entry| entry.is_directory).count(), 1, "{folders:?}");
@@ -205,19 +215,29 @@ async fn failure_at_any_point_of_a_resync_leaves_the_old_log_or_the_new_one() {
 #[tokio::test(start_paused = true)]
 async fn resync_waits_for_room_instead_of_filling_the_disk() {
     let mut pair = Pair::after_absence(Program::Dohle, 1).await;
-    pair.follower.disk.set_capacity_bytes(Some(pair.follower.disk.used_bytes() + 150));
-    assert_eq!(pair.answer(4).await, [3, 0, 0, 0]);
+    pair.follower.disk.set_capacity_bytes(Some(pair.follower.disk.used_bytes() + 50));
+    assert_eq!(pair.answer(4).await, [3, 0], "further fetches would make the leader retain its tombstones");
     assert!(!pair.has_copy());
     pair.follower.disk.set_capacity_bytes(None);
+    pair.follower.directory.on_space(pair.follower.disk.space(Path::new("/data")).unwrap(), || true);
     pair.answer(99).await;
     assert_eq!(keys(&pair.follower.partition), "b c d z");
 }
 
 #[tokio::test(start_paused = true)]
 async fn new_replica_copies_a_compacted_log_once() {
+    let leader = Pair::after_absence(Program::Dohle, 1).await.leader;
+    assert_eq!(Pair::new(&leader, Program::Dohle, fixture(config())).answer(99).await, [0, 2, 3, 5]);
+}
+
+/// After a crash, the high watermark stays at its checkpoint until enough replicas are in sync.
+#[tokio::test(start_paused = true)]
+async fn resync_ends_although_the_high_watermark_is_below_the_gap() {
     for program in [Program::Dohle, Program::Kafka] {
-        let leader = Pair::after_absence(program, 1).await.leader;
-        assert_eq!(Pair::new(&leader, program, fixture(config())).answer(99).await, [0, 2, 3, 5]);
+        let mut pair = Pair::after_absence(program, 1).await;
+        pair.high_watermark_max = 1;
+        assert!(pair.answer(99).await.len() < 10);
+        assert_eq!(keys(&pair.follower.partition), "b c d z");
     }
 }
 
@@ -236,19 +256,17 @@ async fn leader_retains_tombstones_for_a_slow_follower_but_not_for_a_dead_one() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn slow_copy_from_kafka_is_read_again_and_repeated_if_it_has_changed() {
-    let mut pair = Pair::after_absence(Program::Kafka, 1).await;
-    pair.answer(2).await;
-    sleep(RETENTION).await;
-    assert_eq!(pair.answer(99).await, [2, 3, 5, 0, 2, 3]);
-    assert_eq!(keys(&pair.follower.partition), "b c d z");
-
-    let mut pair = Pair::after_absence(Program::Kafka, 1).await;
-    pair.answer(2).await;
-    write(&pair.leader, "-b");
-    expire_tombstones(&pair.leader).await;
-    pair.answer(99).await;
-    assert_eq!(keys(&pair.follower.partition), "c d z");
+async fn copy_from_kafka_is_repeated_if_it_was_compacted_meanwhile_and_then_only_verified_if_it_is_slow() {
+    for (pause, rest) in [(Duration::ZERO, &[3, 5][..]), (RETENTION, &[3, 5, 0, 3])] {
+        let mut pair = Pair::after_absence(Program::Kafka, 1).await;
+        pair.answer(2).await;
+        write(&pair.leader, "-b");
+        expire_tombstones(&pair.leader).await;
+        assert_eq!(pair.answer(6).await, [2, 3, 5, 0, 3, 0]);
+        sleep(pause).await;
+        assert_eq!(pair.answer(99).await, rest);
+        assert_eq!(keys(&pair.follower.partition), "c d z");
+    }
 }
 
 #[tokio::test(start_paused = true)]
