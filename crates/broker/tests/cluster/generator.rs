@@ -344,12 +344,17 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
         }
         generator.add_name_faults(&mut faults);
     }
+    let aged_without = (generator.below(3) == 0).then(|| generator.replaceable_node());
+    if aged_without.is_some() {
+        // The cleaner has to do the work of months in seconds.
+        properties.remove("log.cleaner.io.max.bytes.per.second");
+    }
     Scenario {
         nodes: generator.nodes,
         controllers: generator.controllers,
         is_secured: seed % 2 == 1,
         round_trip,
-        aged_without: (generator.below(3) == 0).then(|| generator.replaceable_node()),
+        aged_without,
         randomness: seed,
         clients,
         properties,

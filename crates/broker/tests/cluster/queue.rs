@@ -20,7 +20,7 @@ use crate::client::Client;
 use crate::finding::{FINDING_MAX, Finder, REQUEST_TIMEOUT, RETRY, Role, error};
 use crate::history::History;
 use crate::runs::REPLICAS;
-use crate::share_consumer::{ACCEPT, Delivery, REJECT, RELEASE, ShareSession, dead_letter_header};
+use crate::share_consumer::{ACCEPT, Delivery, GAP, REJECT, RELEASE, ShareSession, dead_letter_header};
 use crate::workload::{PARTITIONS, TOPIC};
 use crate::world::connect;
 
@@ -181,7 +181,11 @@ impl Queue {
         let mut dead = BTreeSet::new();
         for letter in letters.iter().filter(|it| dead_letter_header(it, "partition") == partition.to_string()) {
             let offset: i64 = dead_letter_header(letter, "offset").parse().unwrap();
-            let (offset, value) = content.iter().find(|(known, _)| *known == offset).unwrap();
+            let Some((offset, value)) = content.iter().find(|(known, _)| *known == offset) else {
+                // An offset that compaction has emptied is acquired like a record, and its deliveries can fail, too.
+                assert!(letter.value.is_none() && offset < content.last().unwrap().0, "{letter:?} has no record");
+                continue;
+            };
             // A leader that is replaced while it writes a letter can no longer read the record.
             let is_copy = letter.value.as_ref().is_none_or(|copy| copy == value.as_bytes());
             assert!(is_copy, "partition {partition}: {letter:?} is not a copy of {value}");
@@ -295,7 +299,7 @@ impl Worker<'_> {
         let fetched =
             timeout(REQUEST_TIMEOUT, session.requests.fetch(&mut session.leader, WAIT_MS)).await.ok()?.ok()?;
         let deliveries = fetched.map_err(check_fetch_error).ok()?;
-        if deliveries.is_empty() {
+        if deliveries.is_empty() && session.requests.gaps.is_empty() {
             return Some(());
         }
         queue.delivered(&self.id, session, sent, &deliveries);
@@ -307,8 +311,10 @@ impl Worker<'_> {
         }
 
         let choose = || [(5, RELEASE), (30, REJECT)].into_iter().find(|(one_in, _)| queue.happens(*one_in));
-        let acknowledgements: Vec<_> =
+        let mut acknowledgements: Vec<_> =
             deliveries.iter().map(|delivery| (delivery.offset, choose().map_or(ACCEPT, |(_, kind)| kind))).collect();
+        acknowledgements.extend(session.requests.gaps.iter().map(|offset| (*offset, GAP)));
+        acknowledgements.sort_unstable();
         let with_fates = |change: &dyn Fn(&mut Fate, i8)| {
             let mut fates = queue.fates.lock();
             acknowledgements

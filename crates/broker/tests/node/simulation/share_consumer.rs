@@ -18,6 +18,7 @@ use dohle_protocol::{ApiKey, ErrorCode};
 
 use super::client::{Client, next_batch};
 
+pub const GAP: i8 = 0;
 pub const ACCEPT: i8 = 1;
 pub const RELEASE: i8 = 2;
 pub const REJECT: i8 = 3;
@@ -73,12 +74,14 @@ pub struct ShareSession {
     pub max_records: i32,
     /// Their `ShareAcquireMode`.
     pub acquire_mode: i8,
+    /// The offsets without a record that the last fetch has acquired.
+    pub gaps: Vec<i64>,
 }
 
 impl ShareSession {
     pub fn new(group_id: &str, member_id: &str, topic_id: Uuid, partition: i32) -> Self {
         let (group_id, member_id) = (group_id.to_owned(), member_id.to_owned());
-        Self { group_id, member_id, topic_id, partition, epoch: 0, max_records: 500, acquire_mode: 0 }
+        Self { group_id, member_id, topic_id, partition, epoch: 0, max_records: 500, acquire_mode: 0, gaps: Vec::new() }
     }
 
     fn next_epoch(&mut self) -> i32 {
@@ -118,7 +121,12 @@ impl ShareSession {
         let response: ShareFetchResponse = leader.call(ApiKey::ShareFetch, 2, &request).await?;
         let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
         let checked = result(response.error_code).and_then(|()| partitions.try_for_each(|it| result(it.error_code)));
-        Ok(checked.map(|()| deliveries(&response)))
+        let deliveries = deliveries(&response);
+        let ranges = response.responses.iter().flat_map(|topic| &topic.partitions).flat_map(|it| &it.acquired_records);
+        let acquired = ranges.flat_map(|range| range.first_offset..=range.last_offset);
+        self.gaps =
+            acquired.filter(|offset| deliveries.binary_search_by_key(offset, |it| it.offset).is_err()).collect();
+        Ok(checked.map(|()| deliveries))
     }
 
     /// The next ShareAcknowledge of the session. `acknowledgements` are offsets in ascending order, with their types.
