@@ -4,6 +4,7 @@
 //! would block them, too. The simulation takes the place of the watchdog and notices that in advance, so a task that still writes
 //! fails the test.
 
+use std::cell::Cell;
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
@@ -229,6 +230,11 @@ pub(crate) struct PacedOffload {
     is_killed: Arc<AtomicBool>,
 }
 
+thread_local! {
+    /// Whether the current work has tried to pause. It does so through any pool, not through its own.
+    static HAS_PAUSED: Cell<bool> = const { Cell::new(false) };
+}
+
 impl PacedOffload {
     /// To be called in the runtime of the process.
     pub(crate) fn new(seed: u64, pace: SharedPace) -> Self {
@@ -251,7 +257,9 @@ impl Offload for PacedOffload {
             tokio::time::sleep(delay).await;
             let _thread = pool.threads.acquire().await;
             if pool.pace.get() == Pace::default() && !pool.pauses.load(Ordering::Relaxed) {
-                return work();
+                HAS_PAUSED.set(false);
+                work();
+                return pool.pauses.store(HAS_PAUSED.get(), Ordering::Relaxed);
             }
             let mut work = BlockingWork::start(Handle::current(), Arc::clone(&pool.is_killed), work);
             while let Some(time) = work.proceed() {
@@ -266,7 +274,7 @@ impl Offload for PacedOffload {
     }
 
     fn pause(&self, time: Duration) {
-        self.pauses.store(true, Ordering::Relaxed);
+        HAS_PAUSED.set(true);
         blocking::sleep(time);
     }
 }
