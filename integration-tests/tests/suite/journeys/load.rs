@@ -50,6 +50,8 @@ impl Load {
         for broker in entrance.single_brokers() {
             ask("the last topic on each broker", || broker.call("kafka-topics --describe --topic probe"))?;
         }
+        // This keeps the brokers too busy to answer a new consumer in time, so it comes first.
+        super::history::commit_former_offsets(entrance)?;
         let mut load = Self { ledger: Shared::default(), entrance: entrance.clone(), threads: Vec::new() };
         load.spawn("producer", produce);
         load.spawn("consumer", move |settings, ledger| consume(settings.set("group.protocol", protocol), ledger));
@@ -177,9 +179,9 @@ fn consume(settings: &mut ClientConfig, ledger: &Shared) -> Result<()> {
 
 /// The next record, if one arrives soon.
 pub(super) fn poll<C: ConsumerContext>(consumer: &BaseConsumer<C>) -> Result<Option<BorrowedMessage<'_>>> {
-    use RDKafkaErrorCode::{AllBrokersDown, BrokerTransportFailure, OperationTimedOut, SSL};
-    // The library only informs about a lost connection, and connects again by itself.
-    let notices = [AllBrokersDown, BrokerTransportFailure, OperationTimedOut, SSL];
+    use RDKafkaErrorCode::{AllBrokersDown, BrokerTransportFailure, OperationTimedOut, SSL, TimedOutQueue};
+    // The library only informs about a lost or slow connection, and tries again by itself.
+    let notices = [AllBrokersDown, BrokerTransportFailure, OperationTimedOut, SSL, TimedOutQueue];
     match consumer.poll(POLL).transpose() {
         Err(error) if error.rdkafka_error_code().is_some_and(|code| notices.contains(&code)) => Ok(None),
         polled => Ok(polled?),

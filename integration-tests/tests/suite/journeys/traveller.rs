@@ -51,7 +51,7 @@ pub(super) fn travel(plan: &Plan, cluster: &mut Cluster, report: &mut String) ->
     let load = Load::start(&cluster.entrance, if plan.release == "3.9" { "classic" } else { "consumer" })?;
     let companions = Companions::start(plan, &cluster.entrance)?;
     let mut traveller = Traveller { plan, cluster, load, companions, step_count: 0, report };
-    traveller.step("start", |this| history::commit_former_offsets(&this.cluster.entrance))?;
+    traveller.step("start", |_| Ok(()))?;
     match plan.goal {
         Goal::RestartKafka => traveller.restart_all()?,
         Goal::Brokers => traveller.replace_brokers().and_then(|()| traveller.return_brokers())?,
