@@ -22,9 +22,11 @@ const HARMFUL: [&str; 8] = [
 ];
 
 /// Errors that come from stopping and starting nodes, whichever program they run.
-const USUAL: [&str; 8] = [
+const USUAL: [&str; 9] = [
     // An active controller is stopped.
     "because the event queue is now closed",
+    // ApiVersions reaches a controller of 3.9 that is shutting down.
+    "ControllerServer.featuresPublisher()",
     // A forwarded request reaches a controller that has not loaded its ACLs yet.
     "AuthorizerNotReadyException",
     // A broker becomes the leader between two requests of a producer, which then repeats both. If a broker had really lost a

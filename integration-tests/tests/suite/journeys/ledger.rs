@@ -5,6 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
+use rdkafka::Offset;
 
 use super::copier::COPIERS;
 use crate::stage::same;
@@ -84,7 +85,14 @@ impl Ledger {
         ensure!(counts(&self.acknowledged).iter().sum::<usize>() == self.sent_count, "{}", self.progress());
         let values = |entries: &[Entry]| entries.iter().map(|entry| entry.value.clone()).collect::<Vec<_>>();
         for (partition, acknowledged) in self.acknowledged.iter().enumerate() {
-            same(&format!("orders-{partition}"), acknowledged, &self.orders[partition])?;
+            // If only the response for a later batch arrives, librdkafka acknowledges a record without an offset.
+            let mut expected = acknowledged.clone();
+            for (entry, read) in expected.iter_mut().zip(&self.orders[partition]) {
+                if Offset::from_raw(entry.offset) == Offset::Invalid {
+                    entry.offset = read.offset;
+                }
+            }
+            same(&format!("orders-{partition}"), &expected, &self.orders[partition])?;
             same(&format!("copies-{partition}"), &values(acknowledged), &values(&self.copies[partition]))?;
         }
         Ok(())
