@@ -129,7 +129,10 @@ impl Copier {
     fn check_offsets(&self) -> Result<()> {
         self.note("fetches its offsets");
         let fetch = || self.consumer.committed_offsets(self.committed.clone(), PATIENCE).ok();
-        let is_complete = |list: &TopicPartitionList| list.elements().iter().all(|it| it.error().is_ok());
+        // A coordinator of Kafka that has just moved may answer without offsets for a moment.
+        let is_complete = |list: &TopicPartitionList| {
+            list.elements().iter().all(|it| it.error().is_ok() && it.offset() != Offset::Invalid)
+        };
         let found = wait_for("the offsets of the group", PATIENCE, || fetch().filter(is_complete))?;
         ensure!(found == self.committed, "the group has {found:?} instead of {:?}", self.committed);
         Ok(())

@@ -22,11 +22,13 @@ const HARMFUL: [&str; 8] = [
 ];
 
 /// Errors that come from stopping and starting nodes, whichever program they run.
-const USUAL: [&str; 9] = [
+const USUAL: [&str; 10] = [
     // An active controller is stopped.
     "because the event queue is now closed",
     // ApiVersions reaches a controller of 3.9 that is shutting down.
     "ControllerServer.featuresPublisher()",
+    // A coordinator writes just as its partition gets another leader.
+    "NotLeaderOrFollowerException",
     // A forwarded request reaches a controller that has not loaded its ACLs yet.
     "AuthorizerNotReadyException",
     // A broker becomes the leader between two requests of a producer, which then repeats both. If a broker had really lost a
