@@ -22,13 +22,15 @@ const HARMFUL: [&str; 8] = [
 ];
 
 /// Errors that come from stopping and starting nodes, whichever program they run.
-const USUAL: [&str; 10] = [
+const USUAL: [&str; 11] = [
     // An active controller is stopped.
     "because the event queue is now closed",
     // ApiVersions reaches a controller of 3.9 that is shutting down.
     "ControllerServer.featuresPublisher()",
     // A coordinator writes just as its partition gets another leader.
     "NotLeaderOrFollowerException",
+    // A coordinator that has just loaded handles an outdated notice from its own log.
+    "Execution of HighWatermarkUpdate failed due to New committed offset",
     // A forwarded request reaches a controller that has not loaded its ACLs yet.
     "AuthorizerNotReadyException",
     // A broker becomes the leader between two requests of a producer, which then repeats both. If a broker had really lost a
@@ -132,7 +134,10 @@ pub(super) fn compare_replicas(log_directories: &[PathBuf]) -> Result<usize> {
             let bytes = content(other)?;
             let at = first.iter().zip(&bytes).position(|(one, other)| one != other);
             let sizes = (first.len(), bytes.len());
-            ensure!(bytes == first, "{:?} and {other:?} have {sizes:?} bytes, and differ at {at:?}", replicas[0]);
+            // Kafka Streams deletes the records that it has repartitioned, and each replica removes their segments in its own time.
+            let is_purged = name.to_string_lossy().contains("-repartition-");
+            let is_equal = if is_purged { bytes.ends_with(&first) || first.ends_with(&bytes) } else { bytes == first };
+            ensure!(is_equal, "{:?} and {other:?} have {sizes:?} bytes, and differ at {at:?}", replicas[0]);
         }
     }
     ensure!(live_bytes >= LASTING_BYTES, "offsets of former groups are lost: {live_bytes} bytes are left");
