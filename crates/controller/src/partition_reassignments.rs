@@ -123,7 +123,7 @@ fn replication_factor(partition: &PartitionImage) -> usize {
 }
 
 /// Restores the replicas from before the reassignment.
-pub(crate) fn cancel(
+fn cancel(
     context: &Context<'_>,
     topic: &TopicImage,
     index: PartitionIndex,

@@ -36,6 +36,7 @@ pub(crate) fn trials() -> Vec<Trial> {
             automatic_plan().map(completed)
         }),
         trial_with_brokers("balancing::cordoned_disk_is_emptied", move || cordoned_disk().map(completed)),
+        trial_with_brokers("balancing::move_with_the_last_copy_is_not_cancelled", move || last_copy().map(completed)),
         // It starts six JVMs: `make test FILTER="balancing::apache_kafka --include-ignored"`.
         trial_with_brokers("balancing::apache_kafka", move || {
             fill_and_drain(Server::Kafka).and_then(|()| interruptions(Server::Kafka)).map(completed)
@@ -325,6 +326,28 @@ fn users_reassignment_is_left_alone(mut scene: Scene) -> Result<()> {
     ensure!(scene.replicas("uneven")?.contains(&"2".to_owned()) && scene.moving("own")? == 1);
     scene.refuses("secure", "drain 3 --execute --timeout 1", "not come closer to their end for 1 s: own-0.")?;
     ensure!(scene.moving("own")? == 1);
+    Ok(())
+}
+
+/// A killed run has left a move to two brokers, of which one is down. The other has become the only one in sync.
+fn last_copy() -> Result<()> {
+    let mut scene = Scene::new(Server::Dohle, &["unclean.leader.election.enable=true"])?;
+    scene.create("orders", "2")?;
+    scene.fill("orders", 0)?;
+    let file = scene.nodes().folder().join("move.json");
+    fs::write(&file, r#"{"version": 1, "partitions": [{"topic": "orders", "partition": 0, "replicas": [1, 3]}]}"#)?;
+    // The tool names no broker that is down, so a throttle keeps this one out of sync until it has stopped.
+    scene.call("kafka-configs --alter --broker 3 --add-config follower.replication.throttled.rate=1")?;
+    scene.call("kafka-configs --alter --topic orders --add-config follower.replication.throttled.replicas=0:3")?;
+    scene.call(&format!("kafka-reassign-partitions --execute --reassignment-json-file {}", file.display()))?;
+    scene.cluster.nodes[3].stop()?;
+    let journal = "--metrics run/1/1//,move/orders/0/0/2/1+3/// --match client_source_port=none";
+    scene.call(&format!("kafka-client-metrics --alter --name dohle-rebalance {journal}"))?;
+    scene.says("kafka-topics --describe --topic orders", "Isr: 2,1")?;
+    scene.cluster.nodes[2].stop()?;
+    scene.says("kafka-topics --describe --topic orders", "Isr: 1\t")?;
+    scene.refuses("secure", "rebalance --cancel", "orders-0: Only its new replicas are in sync")?;
+    ensure!(scene.moving("orders")? == 1 && scene.observer.records("orders")?.len() == 200);
     Ok(())
 }
 

@@ -54,6 +54,8 @@ struct ActiveState {
     total: usize,
     /// The replicas that the last step has asked for.
     requested: BTreeMap<PartitionKey, Vec<BrokerId>>,
+    /// The moves that it has cancelled.
+    cancelled: BTreeMap<PartitionKey, Move>,
     /// The moves that were in progress at the last check.
     moving: BTreeSet<PartitionKey>,
     arrivals: Arrivals,
@@ -154,8 +156,8 @@ impl Balancer {
                 "automatic balancing is copying partitions"
             );
         }
-        let undone = step.cancelled.iter().map(|key| (*key, run.moves[key].from.clone()));
-        state.requested = step.started.iter().map(|(key, own)| (*key, own.to.clone())).chain(undone).collect();
+        state.cancelled = step.cancelled.iter().map(|key| (*key, run.moves[key].clone())).collect();
+        state.requested = step.started.iter().map(|(key, own)| (*key, own.to.clone())).collect();
         state.moving = run.moves.keys().chain(step.started.iter().map(|(key, _)| key)).copied().collect();
         if !step.cancelled.is_empty() {
             (state.queue, state.next_repair) = (None, now);
@@ -178,11 +180,13 @@ impl Balancer {
             state
         });
         let mover = |key: PartitionKey, partition: &PartitionImage| {
-            // A cancellation does not restore the order of the replicas.
-            let is_undone = |from: &[BrokerId]| {
-                partition.replicas.len() == from.len() && from.iter().all(|id| partition.replicas.contains(id))
+            // A cancellation may keep some of the new replicas.
+            let is_end_of = |own: &Move| {
+                let is_known = |id| own.from.contains(id) || own.to.contains(id);
+                !is_in_progress(partition) && partition.replicas.iter().all(is_known)
             };
-            let is_own = state.requested.get(&key).is_some_and(|to| heads_for(partition, to) || is_undone(to));
+            let is_own = state.requested.get(&key).is_some_and(|to| heads_for(partition, to))
+                || state.cancelled.get(&key).is_some_and(is_end_of);
             if is_own { Mover::Balancer } else { Mover::User }
         };
         let changes = self.history.observe(image, run, &mover, now);

@@ -8,7 +8,7 @@ use dohle_metadata::dohle_state::BalanceRun;
 
 use super::history::History;
 use super::step::BalanceStep;
-use super::{PartitionKey, copying, find, names};
+use super::{PartitionKey, copying, names};
 use crate::own_settings::BalanceSettings;
 
 /// The moves that have taken too long.
@@ -45,12 +45,8 @@ impl Deadlines {
         self.unthrottled.retain(|key| run.moves.contains_key(key));
         let mut cancelled = Vec::new();
         for (key, own) in copying(image, run).filter(|(key, _)| history.has_moved_for(**key, timeout, now)) {
-            let isr = find(image, *key).map_or(&[][..], |(_, it)| &it.isr[..]);
-            // Cancelling deletes the new replicas. One that is in sync may go only if all former ones are, too.
-            let can_return = !isr.is_empty()
-                && (isr.iter().all(|id| own.from.contains(id)) || own.from.iter().all(|id| isr.contains(id)));
             let is_repair = own.from.iter().any(|id| lost.contains(id));
-            if can_return && (!is_repair || history.has_moved_for(*key, 2 * timeout, now)) {
+            if !is_repair || history.has_moved_for(*key, 2 * timeout, now) {
                 cancelled.push(*key);
             } else if self.unthrottled.insert(*key) {
                 step.unthrottled.push(*key);

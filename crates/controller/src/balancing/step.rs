@@ -11,7 +11,7 @@ use super::{Move, PartitionKey, find, heads_for, is_being_copied, is_exempt, is_
 use crate::Controller;
 use crate::decision::Context;
 use crate::partition_change::{Assignment, Election, PartitionChange};
-use crate::partition_reassignments::{cancel, is_in_progress};
+use crate::partition_reassignments::is_in_progress;
 
 const LEADER_RATE: &str = "leader.replication.throttled.rate";
 const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
@@ -128,15 +128,29 @@ fn start(
     Some(records)
 }
 
+/// Ends a move at once. A user's cancellation would delete all new replicas, even if they are the last that are in
+/// sync. Here, one that is in sync takes the place of a leaving one that is not.
 fn cancellation(context: &Context<'_>, key: PartitionKey, own: &Move) -> Option<MetadataRecord> {
-    let (topic, partition) = find(context.image, key).filter(|(_, partition)| heads_for(partition, &own.to))?;
-    let change = cancel(context, topic, key.1, partition).ok()??;
+    let image = context.image;
+    let (topic, partition) =
+        find(image, key).filter(|(_, it)| heads_for(it, &own.to) && is_being_copied(image, key))?;
+    let mut lagging = partition.removing_replicas.clone();
+    lagging.retain(|id| !partition.isr.contains(id));
+    // The replica of a broker that runs may catch up again.
+    lagging.sort_by_key(|id| image.is_active(*id));
+    let kept: Vec<_> = lagging.into_iter().zip(own.added().filter(|id| partition.isr.contains(id))).collect();
+    let successor = |id: &BrokerId| kept.iter().find(|(former, _)| former == id).map_or(*id, |(_, new)| *new);
+    let replicas: Vec<BrokerId> = own.from.iter().map(successor).collect();
+    let isr = partition.isr.iter().copied().filter(|id| replicas.contains(id)).collect();
     tracing::info!(
         topic = %topic.name,
         partition = %key.1,
+        replicas = ?replicas.iter().map(|id| id.0).collect::<Vec<_>>(),
         "automatic balancing cancels a move: its new broker is away, cordoned or full, or has lost the disk, or it takes too long, or a repair goes first"
     );
-    Some(change.into())
+    let assignment = Assignment { replicas, adding: Vec::new(), removing: Vec::new() };
+    let change = PartitionChange::new(context, topic, partition).in_sync(isr).assign(assignment);
+    Some(change.record(topic.id, key.1)?.into())
 }
 
 /// Ends the throttling of a partition, and lets its new preferred replica lead.

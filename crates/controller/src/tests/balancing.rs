@@ -9,12 +9,13 @@ use dohle_metadata::config_resource_type::CLIENT_METRICS;
 use dohle_metadata::dohle_state::{BALANCE_RUN_BROKER_ID, BalanceRun, Trigger};
 use dohle_model::BrokerId;
 use dohle_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+use dohle_protocol::messages::create_topics_request::CreatableReplicaAssignment;
 use dohle_protocol::messages::report_load_request::PartitionLoad;
 use dohle_protocol::messages::{AlterPartitionReassignmentsRequest, BrokerRegistrationRequest, ReportLoadRequest};
 use dohle_protocol::records::metadata::{BrokerRegistrationChangeRecord, ConfigRecord, MetadataRecord};
 use proptest::prelude::*;
 
-use super::cluster::{Cluster, directory, new_topic, registration};
+use super::cluster::{Cluster, directory, new_topic, registration, with_configs};
 use crate::partition_change::PartitionChange;
 use crate::partition_reassignments::is_in_progress;
 use crate::{BalanceSettings, Balancer};
@@ -622,25 +623,66 @@ fn repairs_that_do_not_end_lose_their_throttle_and_then_go_last() {
     it.assert_nothing_is_left();
 }
 
-#[test]
-fn repair_that_does_not_end_keeps_its_new_replica_that_is_in_sync() {
+/// The only partition of `v` had the brokers 1, 4 and 5, and is getting 2 and 3 for the last two, which are lost. Only
+/// 1 and 2 are in sync. The topic allows unclean elections.
+fn half_repaired() -> Balanced {
     let mut it = Balanced::new();
     it.cluster.join(4);
     it.cluster.join(5);
-    it.cluster.create_assigned("v", &[&[1, 4, 5]]);
+    let mut topic = with_configs(new_topic("v", -1, -1), &[("unclean.leader.election.enable", Some("true"))]);
+    topic.assignments = vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![1, 4, 5] }];
+    it.cluster.create(vec![topic]);
     it.lose(4);
     it.lose(5);
     it.wait(15);
     assert_eq!(it.cluster.partition("v", 0).adding_replicas.len(), 2);
-    let isr = vec![BrokerId(1), BrokerId(2)];
+    set_in_sync(&mut it, &[1, 2]);
+    it
+}
+
+fn set_in_sync(it: &mut Balanced, isr: &[i32]) {
     it.cluster.controller.change(|context| {
         let (topic, index, partition) = context.image.partitions().find(|(it, ..)| it.name.as_str() == "v").unwrap();
-        let change = PartitionChange::new(context, topic, partition).in_sync(isr.clone());
-        vec![change.record(topic.id, index).unwrap().into()]
+        let isr = isr.iter().copied().map(BrokerId).collect();
+        vec![PartitionChange::new(context, topic, partition).in_sync(isr).record(topic.id, index).unwrap().into()]
     });
     it.cluster.commit();
+}
+
+#[test]
+fn repair_that_does_not_end_keeps_its_new_replica_that_is_in_sync() {
+    let mut it = half_repaired();
     it.wait(120);
-    assert_eq!(it.cluster.partition("v", 0).isr, isr);
+    let partition = it.cluster.partition("v", 0);
+    assert_eq!(partition.isr, [BrokerId(1), BrokerId(2)]);
+    // The first move has ended, and the next one has begun without the pause after a user's change.
+    assert_eq!(partition.adding_replicas, [BrokerId(3)]);
+}
+
+#[test]
+fn repair_whose_other_broker_fills_up_keeps_its_new_replica_that_is_in_sync() {
+    for isr in [&[1, 2][..], &[2]] {
+        let mut it = half_repaired();
+        if isr == [2] {
+            set_in_sync(&mut it, isr);
+        }
+        it.capacities.insert(3, 0);
+        it.wait(2);
+        let partition = it.cluster.partition("v", 0);
+        assert_eq!(partition.replicas, [1, 2, 5].map(BrokerId));
+        assert!(partition.isr.iter().map(|id| &id.0).eq(isr), "{partition:?}");
+        assert_eq!(partition.leader, Some(BrokerId(isr[0])));
+    }
+}
+
+#[test]
+fn cancelled_moves_restore_the_preferred_leaders() {
+    let mut it = Balanced::new();
+    let before = it.assignment();
+    it.begin_to_fill();
+    it.lose(4);
+    it.wait(5);
+    assert_eq!(it.assignment(), before);
 }
 
 #[test]

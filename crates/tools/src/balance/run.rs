@@ -462,9 +462,20 @@ impl<'a> Run<'a> {
     async fn take_back(&self, moves: &Moves) -> Result<usize, Failure> {
         let running = self.admin.describe_moves(&moves.keys().cloned().collect()).await?.moves;
         let both = || moves.iter().filter_map(|(name, ours)| Some((name, running.get(name)?, ours)));
-        let reassigned: BTreeSet<_> =
+        let mut reassigned: BTreeSet<_> =
             both().filter(|(_, it, ours)| is_reassignment_of(it, ours)).map(|it| it.0.clone()).collect();
         let (mut orders, mut refusal) = (Replicas::new(), None);
+        let refuse = |(topic, index): &PartitionName, reason: &str| {
+            Some(format!(
+                "Cannot cancel the move of {topic}-{index}: {reason} The throttles stay. Once its brokers are up, run \
+                 the command again, or with --cancel."
+            ))
+        };
+        // The controller refuses this only if the topic allows no unclean election. Otherwise, it gives up the records.
+        for partition in self.held_by_new_replicas(moves, &reassigned).await? {
+            reassigned.remove(&partition);
+            refusal = refuse(&partition, "Only its new replicas are in sync.");
+        }
         if !reassigned.is_empty() {
             for (partition, result) in self.admin.cancel_partition_reassignments(&reassigned).await? {
                 let (left, before) = (&running[&partition].from, &node_ids(&moves[&partition].from));
@@ -473,13 +484,7 @@ impl<'a> Run<'a> {
                         orders.insert(partition, before.clone());
                     }
                     Err(error) if error.code() == Some(ErrorCode::InvalidReplicaAssignment) => {
-                        refusal = Some(format!(
-                            "The controller cannot cancel the move of {}-{}: {} The throttles stay. Once its brokers are up, run the \
-                             command again, or with --cancel.",
-                            partition.0,
-                            partition.1,
-                            error.message()
-                        ));
+                        refusal = refuse(&partition, &error.message());
                     }
                     Err(error)
                         if !matches!(
@@ -510,6 +515,31 @@ impl<'a> Run<'a> {
         }
         let count = both().filter(|(_, it, ours)| is_reassignment_of(it, ours) || changes_disk_of(it, ours)).count();
         refusal.map_or(Ok(count), |text| Err(Failure::text(text)))
+    }
+
+    /// Those of these partitions whose in-sync replicas are all new ones of their moves.
+    async fn held_by_new_replicas(
+        &self,
+        moves: &Moves,
+        partitions: &BTreeSet<PartitionName>,
+    ) -> Result<Vec<PartitionName>, ClientError> {
+        let topics: BTreeSet<String> = partitions.iter().map(|(topic, _)| topic.clone()).collect();
+        let mut found = Vec::new();
+        if topics.is_empty() {
+            return Ok(found);
+        }
+        for (topic, described) in self.admin.describe_topics(&Vec::from_iter(topics)).await {
+            if described.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition)) {
+                continue;
+            }
+            for it in described?.partitions.into_iter().filter(|it| !it.isr.is_empty()) {
+                let name = (topic.clone(), it.index);
+                if partitions.contains(&name) && !moves[&name].from.iter().any(|id| it.isr.contains(&id.0)) {
+                    found.push(name);
+                }
+            }
+        }
+        Ok(found)
     }
 
     /// Restores the throttles, and deletes the journal.
