@@ -30,8 +30,8 @@ const GZIP_LEVEL: i32 = 1;
 pub(crate) enum ExportError {
     /// It has taken the request, but objects to some of its metrics. These must not be sent again.
     Partial { rejected_data_points: u64, reason: String },
-    /// The same request may succeed later, but not before `retry_after`.
-    Transient { reason: String, retry_after: Duration },
+    /// The same request may succeed later, but not before `retry_after`. `is_over_limit` stands for the status 429.
+    Transient { reason: String, retry_after: Duration, is_over_limit: bool },
     /// The request is too long. It must not be sent again, but later ones should be shorter.
     TooLarge(String),
     /// The request must not be sent again, not even in parts: the collector may have stored some of it.
@@ -89,7 +89,7 @@ impl Collector for HttpCollector {
 }
 
 fn transient(error: impl std::fmt::Display) -> ExportError {
-    ExportError::Transient { reason: error.to_string(), retry_after: Duration::ZERO }
+    ExportError::Transient { reason: error.to_string(), retry_after: Duration::ZERO, is_over_limit: false }
 }
 
 /// OTLP permits a retry after four statuses only. The body is `None` if it could not be read.
@@ -125,7 +125,8 @@ fn outcome(response: &Response<Option<Bytes>>, now_ms: i64) -> Result<(), Export
         | StatusCode::BAD_GATEWAY
         | StatusCode::SERVICE_UNAVAILABLE
         | StatusCode::GATEWAY_TIMEOUT => {
-            ExportError::Transient { reason, retry_after: pause(header(RETRY_AFTER), now_ms).unwrap_or_default() }
+            let retry_after = pause(header(RETRY_AFTER), now_ms).unwrap_or_default();
+            ExportError::Transient { reason, retry_after, is_over_limit: status == StatusCode::TOO_MANY_REQUESTS }
         }
         StatusCode::PAYLOAD_TOO_LARGE => ExportError::TooLarge(reason),
         _ => ExportError::Permanent(reason),
@@ -182,7 +183,8 @@ mod tests {
             [("7", 7), ("Thu, 01 Jan 1970 00:01:09 GMT", 9), ("Thu, 01 Jan 1970 00:00:09 GMT", 0), ("soon", 0)]
         {
             let (reason, retry_after) = ("it answers 429 Too Many Requests".to_owned(), Duration::from_secs(seconds));
-            assert_eq!(answer(429, ("retry-after", text), None), Err(ExportError::Transient { reason, retry_after }));
+            let expected = ExportError::Transient { reason, retry_after, is_over_limit: true };
+            assert_eq!(answer(429, ("retry-after", text), None), Err(expected));
         }
     }
 

@@ -23,6 +23,9 @@ const BACKOFF_MIN: Duration = Duration::from_millis(500);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// A collector cannot ask for a longer pause.
 const RETRY_AFTER_MAX: Duration = Duration::from_hours(1);
+/// How often a request may be answered with 429. Mimir also gives that answer to a request that will never be within
+/// its limits, such as one with only new series, which would hold up all others for ever.
+const OVER_LIMIT_MAX: usize = 10;
 const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 
 struct QueuedPush {
@@ -137,12 +140,12 @@ impl<C: Collector> Exporter<C> {
     }
 
     async fn export(&mut self, batch: Vec<QueuedPush>) {
-        let (count, mut backoff) = (batch.len() as u64, BACKOFF_MIN);
+        let (count, mut backoff, mut over_limit) = (batch.len() as u64, BACKOFF_MIN, 0);
         let result = loop {
             let request = batch.iter().map(|push| &*push.metrics).collect::<Vec<_>>().concat();
             let result = self.collector.export(request).await;
             self.warn_of_overflow();
-            let Err(ExportError::Transient { reason, retry_after }) = result else { break result };
+            let Err(ExportError::Transient { reason, retry_after, is_over_limit }) = result else { break result };
             if self.is_warning_due(Problem::Outage) {
                 tracing::warn!(reason, "cannot export client metrics to the collector; trying again");
             }
@@ -150,6 +153,11 @@ impl<C: Collector> Exporter<C> {
             let jitter = backoff * u32::try_from(self.randomness.below(100)).unwrap_or(0) / 200;
             sleep(retry_after.clamp(backoff, RETRY_AFTER_MAX) + jitter).await;
             backoff = BACKOFF_MAX.min(backoff * 2);
+            // After the pause, because the collector has asked it of the next request, too.
+            over_limit += usize::from(is_over_limit);
+            if over_limit == OVER_LIMIT_MAX {
+                break Err(ExportError::Permanent(reason));
+            }
         };
         if matches!(result, Err(ExportError::TooLarge(_))) && count > 1 {
             self.batch_bytes = self.batch_bytes.min(batch.iter().map(|push| push.metrics.len()).sum()) / 2;
@@ -250,7 +258,8 @@ mod tests {
     }
 
     fn transient(retry_after_seconds: u64) -> ExportError {
-        ExportError::Transient { reason: String::new(), retry_after: Duration::from_secs(retry_after_seconds) }
+        let retry_after = Duration::from_secs(retry_after_seconds);
+        ExportError::Transient { reason: String::new(), retry_after, is_over_limit: false }
     }
 
     #[tokio::test(start_paused = true)]
@@ -289,6 +298,21 @@ mod tests {
             _ => Ok(()),
         });
         assert_eq!(export(&queue, &recorder, &["a"]).await, ("a@200 a@7200 a@3607200".to_owned(), 1, 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn request_that_stays_over_a_limit_makes_way_but_one_that_waits_for_an_outage_does_not() {
+        let (queue, recorder) = start(4, |text, time| match text {
+            "a" => {
+                Err(ExportError::Transient { reason: String::new(), retry_after: Duration::ZERO, is_over_limit: true })
+            }
+            _ if time < Duration::from_hours(1) => Err(transient(0)),
+            _ => Ok(()),
+        });
+        queue.add("a".into(), false).unwrap();
+        sleep(Duration::from_secs(1)).await;
+        let (requests, exported, dropped) = export(&queue, &recorder, &["b"]).await;
+        assert_eq!((requests.matches('a').count(), exported, dropped), (OVER_LIMIT_MAX, 1, 1));
     }
 
     #[tokio::test(start_paused = true)]
