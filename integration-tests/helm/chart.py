@@ -7,7 +7,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from control_plane import NAMESPACE, ControlPlane
+from control_plane import NAMESPACE, ControlPlane, definition
 from programs import CHART, CHECKOUT, Failure, check, confine, refused, require, run
 
 EXAMPLES = sorted((CHART / "examples").glob("*.yaml"))
@@ -149,27 +149,9 @@ def check_reused_values(folder: Path) -> None:
 
 
 def define_add_ons(api: ControlPlane) -> None:
-    """Makes the kinds known. Their fields are not checked, because their real schemas are not at hand."""
-    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
     for group, kinds in ADD_ONS.items():
         for kind in kinds:
-            plural = kind.lower() + "s"
-            api.call(
-                "POST",
-                "/apis/apiextensions.k8s.io/v1/customresourcedefinitions",
-                {
-                    "metadata": {
-                        "name": f"{plural}.{group}",
-                        "annotations": {"api-approved.kubernetes.io": "unapproved"},
-                    },
-                    "spec": {
-                        "group": group,
-                        "scope": "Namespaced",
-                        "names": {"kind": kind, "plural": plural},
-                        "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}],
-                    },
-                },
-            )
+            api.call("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition(group, "v1", kind))
     run("kubectl", "wait", "--for=condition=Established", "--all", "customresourcedefinitions")
 
 

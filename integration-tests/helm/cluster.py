@@ -19,6 +19,7 @@ from functools import partial
 from pathlib import Path
 from urllib.request import urlopen
 
+from argo_cd import PROGRAMS
 from control_plane import CORE, NAMESPACE, ControlPlane
 from installations import INSTALLATIONS
 from kubelet import Kubelet
@@ -430,6 +431,8 @@ def main() -> None:
     )
     if "sasl" in (arguments.steps or names):
         require("krb5kdc", "kadmin.local")
+    if "argo-cd" in (arguments.steps or names):
+        require("git", *(str(PROGRAMS / it) for it in ("argocd", "helm", "redis-server")))
     confine()
     folder = Path(tempfile.mkdtemp(prefix="dohle-kubernetes-"))
     try:

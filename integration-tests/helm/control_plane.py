@@ -22,6 +22,23 @@ CONTROLLERS = (
 )
 
 
+def definition(group: str, version: str, kind: str) -> Object:
+    """Makes a kind known. Its fields are not checked, because its real schema is not at hand."""
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    plural = kind.lower() + "s"
+    return {
+        "apiVersion": "apiextensions.k8s.io/v1",
+        "kind": "CustomResourceDefinition",
+        "metadata": {"name": f"{plural}.{group}", "annotations": {"api-approved.kubernetes.io": "unapproved"}},
+        "spec": {
+            "group": group,
+            "scope": "Namespaced",
+            "names": {"kind": kind, "plural": plural},
+            "versions": [{"name": version, "served": True, "storage": True, "schema": schema}],
+        },
+    }
+
+
 class ControlPlane:
     """Starts the API server, and points kubectl and Helm to it. Its namespace `kafka` admits only `restricted` pods."""
 

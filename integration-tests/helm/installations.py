@@ -12,11 +12,12 @@ from functools import partial
 from pathlib import Path
 from urllib.parse import urlencode
 
+from argo_cd import ArgoCd
 from identities import PROVIDER, REALM, start_provider, start_realm
 from kubelet import SMALL_DISK, Kubelet
 from network import SUFFIX
 from pod import Pod
-from programs import CHART, PATIENCE_SECONDS, attempt, check, refused, run, shell, wait_for
+from programs import CHART, PATIENCE_SECONDS, check, refused, run, shell, wait_for
 
 TIMEOUT = f"--timeout={PATIENCE_SECONDS}s"
 CA = "certificates/trust/ca.pem"
@@ -24,11 +25,13 @@ MODULES = "org.apache.kafka.common.security"
 ODD_PASSWORD = 'x" "user_dohle"="added";\n\'${dir:/etc/dohle/admin:password}\\'
 
 
-def values(*examples: str, **more: object) -> list[str]:
+def value_files(*examples: str, **more: object) -> list[str]:
     Path("more.json").write_text(json.dumps(more))
-    return [
-        f"--values={it}" for it in ("my-values.yaml", *(CHART / f"examples/{it}.yaml" for it in examples), "more.json")
-    ]
+    return ["my-values.yaml", *(f"{CHART}/examples/{it}.yaml" for it in examples), "more.json"]
+
+
+def values(*examples: str, **more: object) -> list[str]:
+    return [f"--values={it}" for it in value_files(*examples, **more)]
 
 
 def install(*options: str) -> None:
@@ -136,7 +139,8 @@ def log_in_with_every_mechanism(kubelet: Kubelet) -> None:
     refused("SCRAM-SHA-512", *tool(*logins[0]))
 
 
-def lower_the_retention_of_full_disks(kubelet: Kubelet) -> None:
+def lower_the_retention_of_full_disks(full: int, restarted: int, kubelet: Kubelet) -> None:
+    """The disks of the first `full` pods fill up. The first `restarted` ones restart before the upgrade."""
     config = {
         "safe.shutdown.timeout.ms": 5000,
         "log.retention.check.interval.ms": 1000,
@@ -146,7 +150,7 @@ def lower_the_retention_of_full_disks(kubelet: Kubelet) -> None:
     install(*options)
     admin("kafka-topics", "--create", "--topic=orders", "--partitions=6")
     admin("kafka-console-producer", "--topic=orders", stdin=("x" * 50_000 + "\n") * 600)
-    for number in range(3):
+    for number in range(full):
         disk = kubelet.pod(f"dohle-combined-{number}").folder / "volumes/disk-0"
         space = shutil.disk_usage(disk)
         # A broker keeps 5 % free.
@@ -157,9 +161,9 @@ def lower_the_retention_of_full_disks(kubelet: Kubelet) -> None:
         lists = re.findall(r"\tIsr: (\S+)", admin("kafka-topics", "--describe", "--topic=orders"))
         return {len(it.split(",")) for it in lists}
 
-    wait_for("the withdrawal of the replicas", lambda: in_sync() == {1})
+    wait_for("the withdrawal of the replicas", lambda: in_sync() == {max(1, 3 - full)})
     # The Service leads only to ready pods.
-    for number in range(3):
+    for number in range(restarted):
         former = kubelet.pod(f"dohle-combined-{number}")
         run("kubectl", "delete", "pod", former.name)
         wait_for(f"{former.name} with a full disk", partial(is_replaced, kubelet, former))
@@ -177,28 +181,7 @@ def is_replaced(kubelet: Kubelet, former: Pod) -> bool:
     return pod is not former and pod.is_ready
 
 
-def sync(*options: str) -> None:
-    """Does what Argo CD documents: it only renders the chart, and runs the hooks of an upgrade in every sync."""
-    manifests = run("helm", "template", "dohle", CHART, "--namespace=kafka", *options).split("\n---\n")
-
-    def run_hooks(event: str) -> None:
-        hooks = [it for it in manifests if re.search(f"helm.sh/hook: .*{event}", it)]
-        for hook in sorted(hooks, key=lambda it: int(re.findall(r'hook-weight: "(.*)"', it)[0])):
-            run("kubectl", "delete", "--ignore-not-found", "--filename=-", stdin=hook)
-            run("kubectl", "apply", "--filename=-", stdin=hook)
-            run("kubectl", "wait", "--for=condition=Complete", TIMEOUT, "--filename=-", stdin=hook)
-
-    run_hooks("pre-upgrade")
-    objects = "\n---\n".join(it for it in manifests if "helm.sh/hook:" not in it)
-    pruned = ["--prune", "--selector=app.kubernetes.io/managed-by=Helm", "--prune-allowlist=apps/v1/StatefulSet"]
-    run("kubectl", "apply", *pruned, "--filename=-", stdin=objects)
-    run("kubectl", "rollout", "status", "statefulsets,deployments", TIMEOUT)
-    run_hooks("post-upgrade")
-    drift = attempt("kubectl", "diff", "--filename=-", stdin=objects)
-    check(drift.returncode == 0, f"the application is out of sync:\n{drift.stdout}{drift.stderr}")
-
-
-def sync_as_argo_cd(kubelet: Kubelet) -> None:
+def sync_with_argo_cd(kubelet: Kubelet) -> None:
     """Also serves the console for clients with certificates. Helm cannot uninstall the result."""
     host = f"dohle-console.{SUFFIX}"
     shell(f"""
@@ -206,15 +189,26 @@ def sync_as_argo_cd(kubelet: Kubelet) -> None:
         kubectl create secret tls viewer --cert certificates/viewer/node.pem --key certificates/viewer/node.key""")
     clients = {"authentication": "certificate", "superUsers": ["viewer"]}
     console = {"enabled": True, "existingSecret": "viewer"}
-    sync(*values("one-node", clients=clients, console=console), "--set=pools.broker.replicas=1")
+    pools = {"broker": {"replicas": 1}}
+    argo = ArgoCd()
+    argo.sync(value_files("one-node", clients=clients, console=console, pools=pools))
     check("http://127.0.0.1:9480" in console_pod(kubelet).log.read_text(), "other pods reach the console without TLS")
     admin("kafka-topics", "--create", "--topic=orders", "--replica-assignment=200")
+    admin("kafka-topics", "--create", "--topic=pairs", "--replica-assignment=0:200")
+
+    # Self-healing runs no Jobs, so it must not finish what they have refused.
+    state = argo.commit(value_files("one-node", clients=clients, console=console))
+    check(state["phase"] == "Failed", f"a broker leaves although too few remain: {state}")
+    argo.refresh()
+    check(argo.status()["operationState"] == state and kubelet.pod("dohle-broker-0").is_ready, "the broker is removed")
+    admin("kafka-topics", "--delete", "--topic=pairs")
 
     console["config"] = {"console.ssl.keystore.location": "/etc/dohle/certificate", "console.hosts": host}
-    sync(*values("one-node", clients=clients, console=console, networkPolicy={"enabled": False}))
+    argo.sync(value_files("one-node", clients=clients, console=console, networkPolicy={"enabled": False}))
     check("Replicas: 0\t" in admin("kafka-topics", "--describe", "--topic=orders"), "the broker was not drained")
     brokers = admin("kafka-cluster", "list-endpoints", "--include-fenced-brokers")
     check(brokers.count(SUFFIX) == 1, f"the removed broker is still registered:\n{brokers}")
+    run("kubectl", "get", "persistentvolumeclaim", "disk-0-dohle-broker-0")
     path = re.findall(r"/login\?token=\S+", console_pod(kubelet).log.read_text())[0]
     connection = http.client.HTTPSConnection(host, 9480, timeout=60, context=ssl.create_default_context(cafile=CA))
     check("dohle-combined-0" in log_in(connection, host, "GET", path), "the console shows no broker")
@@ -223,6 +217,8 @@ def sync_as_argo_cd(kubelet: Kubelet) -> None:
 INSTALLATIONS: dict[str, Callable[[Kubelet], None]] = {
     **{name: partial(try_example, name) for name in ("separate-roles", "pool-per-zone", "one-node")},
     "sasl": log_in_with_every_mechanism,
-    "full-disks": lower_the_retention_of_full_disks,
-    "argo-cd": sync_as_argo_cd,
+    "full-disks": partial(lower_the_retention_of_full_disks, 3, 3),
+    "full-disks-without-restart": partial(lower_the_retention_of_full_disks, 3, 0),
+    "one-full-disk": partial(lower_the_retention_of_full_disks, 1, 0),
+    "argo-cd": sync_with_argo_cd,
 }
