@@ -39,6 +39,20 @@ pub struct StateUpdate {
     pub state_batches: Vec<StateBatch>,
 }
 
+impl StateUpdate {
+    /// An update that leaves the state as it is. It is still fenced and committed like any other.
+    #[must_use]
+    pub fn empty(state_epoch: i32, leader_epoch: LeaderEpoch) -> Self {
+        Self {
+            state_epoch,
+            leader_epoch,
+            start_offset: UNINITIALIZED_START_OFFSET,
+            delivery_complete_count: UNINITIALIZED_DELIVERY_COMPLETE_COUNT,
+            state_batches: Vec::new(),
+        }
+    }
+}
+
 /// The stored state of a share partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShareState {

@@ -1,8 +1,9 @@
 //! For how long a leader may act on a window without asking the share coordinator.
 //!
 //! A window goes stale without a sign if another broker has become the leader, or if the group's offsets are altered or
-//! deleted. So it delivers and writes only shortly after a read or a write has shown that the stored state is its own.
-//! A busy window renews its lease with the writes that it needs anyway.
+//! deleted. So it writes only shortly after a read or a write has shown that the stored state is its own. It delivers
+//! only shortly after a write, because a coordinator that was replaced still answers reads. A busy window renews its
+//! lease with the writes that it needs anyway.
 
 use std::time::Duration;
 
@@ -39,19 +40,29 @@ impl Lease {
     }
 
     /// How long fetches wait for a renewal. If they never saw one arrive, they would serve only other partitions.
+    /// It takes a read and a write.
     pub(super) fn wait_max(&self) -> Duration {
-        (2 * self.round_trip).clamp(WAIT_MIN, WAIT_MAX)
+        (3 * self.round_trip).clamp(WAIT_MIN, WAIT_MAX)
     }
 
-    /// Notes the answer to a request from the time `sent`. Returns whether it was awaited.
+    /// Notes the answer to a read from the time `sent`.
+    pub(super) fn allow_writes(&mut self, sent: Duration) {
+        self.writes_until = sent + LEASE;
+    }
+
+    /// Notes the answer to a write from the time `sent`. Returns whether it was awaited.
     pub(super) fn renew(&mut self, sent: Duration, now: Duration) -> bool {
         // One late answer may be due to a pause of this process. A coordinator that is always slow must not stop the
         // group.
         let round_trip = now.saturating_sub(sent);
         let usual = round_trip.min(std::mem::replace(&mut self.round_trip, round_trip));
         self.until = sent + LEASE.max(2 * usual);
-        self.writes_until = sent + LEASE;
+        self.allow_writes(sent);
         self.awaited.take().is_some()
+    }
+
+    pub(super) fn is_awaited(&self) -> bool {
+        self.awaited.is_some()
     }
 
     /// Notes that records wait for a renewal, and returns since when they do.
@@ -63,7 +74,8 @@ impl Lease {
     /// group only change while it has no members, so that is mostly after a gap between fetches.
     pub(super) fn visit(&mut self, now: Duration) -> bool {
         let gap = now.saturating_sub(std::mem::replace(&mut self.visited, now));
-        !self.is_valid(now) && (gap >= LEASE || now >= self.until + IDLE_INTERVAL)
+        let verified_until = self.until.max(self.writes_until);
+        now >= verified_until && (gap >= LEASE || now >= verified_until + IDLE_INTERVAL)
     }
 }
 
@@ -83,9 +95,16 @@ mod tests {
     }
 
     #[test]
+    fn read_allows_writes_but_no_deliveries() {
+        let mut lease = Lease::default();
+        lease.allow_writes(LEASE);
+        assert!(lease.allows_writes(LEASE) && !lease.is_valid(LEASE) && !lease.visit(LEASE));
+    }
+
+    #[test]
     fn fetches_wait_longer_for_a_distant_coordinator() {
         let mut lease = Lease::default();
-        for (round_trip_ms, wait_ms) in [(1, 250), (300, 600), (60_000, 3000)] {
+        for (round_trip_ms, wait_ms) in [(1, 250), (300, 900), (60_000, 3000)] {
             lease.renew(Duration::ZERO, Duration::from_millis(round_trip_ms));
             assert_eq!(lease.wait_max(), Duration::from_millis(wait_ms));
         }

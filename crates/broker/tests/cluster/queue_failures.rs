@@ -3,8 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_model::Uuid;
 use dohle_protocol::ApiKey;
-use dohle_protocol::messages::ShareFetchResponse;
+use dohle_protocol::messages::initialize_share_group_state_request::{self, InitializeStateData};
+use dohle_protocol::messages::write_share_group_state_request::{self, StateBatch, WriteStateData};
+use dohle_protocol::messages::{
+    InitializeShareGroupStateRequest, InitializeShareGroupStateResponse, ShareFetchResponse,
+    WriteShareGroupStateRequest, WriteShareGroupStateResponse,
+};
 use tokio::time::sleep;
 
 use crate::client::Client;
@@ -15,6 +21,7 @@ use crate::world::{Cluster, connect};
 
 const TOPIC: &str = "jobs";
 const DEAD_LETTERS: &str = "dlq.jobs";
+const STATE: &str = "__share_group_state";
 const GROUP: &str = "workers";
 const SETTINGS: &str = "auto.leader.rebalance.enable=false\nmin.insync.replicas=1\nunclean.leader.election.enable=true\n\
     share.coordinator.state.topic.num.partitions=1\nshare.coordinator.state.topic.min.isr=1\n\
@@ -51,7 +58,7 @@ fn cluster() -> Cluster {
             }
             sleep(RETRY).await;
         }
-        place(&mut client, "__share_group_state", &[4]).await;
+        place(&mut client, STATE, &[4]).await;
         place(&mut client, DEAD_LETTERS, &[1]).await;
         place(&mut client, TOPIC, &[2, 3]).await;
     });
@@ -69,6 +76,15 @@ fn produce(cluster: &mut Cluster, leader: u8, values: &'static [&str]) {
     });
 }
 
+fn place_state(cluster: &mut Cluster, brokers: &'static [i32]) {
+    with_client(cluster, 1, move |mut client| async move { place(&mut client, STATE, brokers).await });
+}
+
+async fn topic_id(client: &mut Client) -> Uuid {
+    let topics = client.metadata().await.unwrap().topics;
+    topics.iter().find(|topic| topic.name.as_deref() == Some(TOPIC)).unwrap().topic_id
+}
+
 struct Worker {
     leader: Client,
     session: ShareSession,
@@ -76,8 +92,7 @@ struct Worker {
 
 impl Worker {
     async fn new(mut leader: Client, id: &str) -> Self {
-        let topics = leader.metadata().await.unwrap().topics;
-        let topic_id = topics.iter().find(|topic| topic.name.as_deref() == Some(TOPIC)).unwrap().topic_id;
+        let topic_id = topic_id(&mut leader).await;
         Self { leader, session: ShareSession::new(GROUP, id, topic_id, 0) }
     }
 
@@ -99,22 +114,40 @@ fn work(cluster: &mut Cluster, leader: u8) -> Vec<String> {
 
 #[test]
 fn deposed_leader_delivers_no_jobs_that_its_successor_has_confirmed() {
-    let mut cluster = cluster();
-    produce(&mut cluster, 2, &["a", "b"]);
-    let mut late = with_client(&mut cluster, 2, |client| async {
-        let mut worker = Worker::new(client, "late").await;
-        worker.session.max_records = 1;
-        assert_eq!(worker.work(ACCEPT).await, ["a"]);
-        worker
-    });
-    // It never learns of its successor from the metadata.
-    cluster.cut_controllers(2);
-    cluster.pause(2);
-    cluster.run_for(Duration::from_secs(5));
-    assert_eq!(work(&mut cluster, 3), ["b"]);
-    cluster.resume(2);
-    let fetched = cluster.run(async move { late.session.fetch(&mut late.leader, 500).await.unwrap() });
-    assert_eq!(fetched.unwrap_or_default(), []);
+    // In the last two cases it is also the share coordinator, and in the last one it has to load the window again.
+    for (state, keeps_session) in [(&[4][..], true), (&[2, 3], true), (&[2, 3], false)] {
+        let mut cluster = cluster();
+        place_state(&mut cluster, state);
+        produce(&mut cluster, 2, &["a", "b"]);
+        let mut late = with_client(&mut cluster, 2, move |client| async move {
+            let mut worker = Worker::new(client, "late").await;
+            worker.session.max_records = 1;
+            assert_eq!(worker.work(ACCEPT).await, ["a"]);
+            if keeps_session {
+                return worker;
+            }
+            worker.session.close(&mut worker.leader).await.unwrap().unwrap();
+            Worker::new(worker.leader, "later").await
+        });
+        // It never learns of its successor from the metadata.
+        cluster.cut_controllers(2);
+        cluster.pause(2);
+        cluster.run_for(Duration::from_secs(5));
+        assert_eq!(work(&mut cluster, 3), ["b"]);
+        cluster.resume(2);
+        let fetched = cluster.run(async move { late.session.fetch(&mut late.leader, 500).await.unwrap() });
+        assert_eq!(fetched.unwrap_or_default(), [], "the state is on {state:?}");
+    }
+}
+
+/// Lets the group finish three records, of which node 3 has only the first when it becomes the leader.
+fn lose_two_records(cluster: &mut Cluster) {
+    produce(cluster, 2, &["kept"]);
+    cluster.stop(3);
+    produce(cluster, 2, &["lost", "lost"]);
+    assert_eq!(work(cluster, 2).len(), 3);
+    cluster.kill(2);
+    cluster.start(&[3]);
 }
 
 #[test]
@@ -122,17 +155,73 @@ fn group_beyond_the_end_of_a_shortened_log_continues_at_the_first_new_record() {
     // The log stays shorter than it was, or grows beyond that before a worker asks.
     for new in [&["x"][..], &["x", "y", "z"]] {
         let mut cluster = cluster();
-        produce(&mut cluster, 2, &["kept"]);
-        cluster.stop(3);
-        produce(&mut cluster, 2, &["lost", "lost"]);
-        assert_eq!(work(&mut cluster, 2).len(), 3);
-        cluster.kill(2);
-        cluster.start(&[3]);
+        lose_two_records(&mut cluster);
         produce(&mut cluster, 3, new);
         let log = capture(|| assert_eq!(work(&mut cluster, 3), new));
         assert!(log.contains("beyond the end of a log") && log.contains("reached=3 first_new=1"), "{log}");
         assert_eq!(work(&mut cluster, 3), [""; 0], "the acknowledgements of the new jobs are stored");
     }
+}
+
+#[test]
+fn shortened_log_is_noticed_although_the_coordinator_fails_during_the_check() {
+    const ROUND_TRIP: Duration = Duration::from_millis(100);
+    // The coordinator dies one request later each time, until the check has ended before that.
+    for requests in 1.. {
+        let mut cluster = cluster();
+        lose_two_records(&mut cluster);
+        produce(&mut cluster, 3, &["x", "y", "z"]);
+        cluster.set_round_trip(ROUND_TRIP);
+        let mut early = with_client(&mut cluster, 3, |client| Worker::new(client, "early"));
+        let log = capture(|| {
+            cluster.spawn(async move {
+                early.session.fetch(&mut early.leader, 2000).await.unwrap().unwrap();
+                // The leader keeps the window for as long as the session lasts.
+                sleep(Duration::from_secs(20)).await;
+            });
+            cluster.run_for(ROUND_TRIP * requests);
+            cluster.kill(4);
+            cluster.run_for(Duration::from_secs(21));
+        });
+        cluster.start(&[4]);
+        assert_eq!(work(&mut cluster, 3), ["x", "y", "z"], "after {requests} requests:\n{log}");
+        if !log.contains("cannot read the state of a share partition") {
+            assert!(requests > 3, "the check has too few steps to fail in between");
+            break;
+        }
+    }
+}
+
+#[test]
+fn epoch_0_that_kafkas_coordinator_keeps_after_a_reset_is_not_taken_for_a_loss_of_records() {
+    let mut cluster = cluster();
+    produce(&mut cluster, 2, &["a"]);
+    cluster.stop(2);
+    produce(&mut cluster, 3, &["b"]);
+    assert_eq!(work(&mut cluster, 3), ["a", "b"]);
+    // Without a read in between, these requests leave the state that Kafka's coordinator has in any case.
+    with_client(&mut cluster, 4, |mut coordinator| async move {
+        let (topic_id, group_id, state_epoch) = (topic_id(&mut coordinator).await, GROUP.to_owned(), 1000);
+        let partitions =
+            vec![initialize_share_group_state_request::PartitionData { partition: 0, state_epoch, start_offset: 0 }];
+        let topics = vec![InitializeStateData { topic_id, partitions }];
+        let request = InitializeShareGroupStateRequest { group_id: group_id.clone(), topics };
+        let response: InitializeShareGroupStateResponse =
+            coordinator.call(ApiKey::InitializeShareGroupState, 0, &request).await.unwrap();
+        assert_eq!(response.results[0].partitions[0].error_code, 0);
+        let partitions = vec![write_share_group_state_request::PartitionData {
+            state_epoch,
+            leader_epoch: i32::MAX,
+            state_batches: vec![StateBatch { first_offset: 0, last_offset: 1, delivery_state: 2, delivery_count: 1 }],
+            ..Default::default()
+        }];
+        let request = WriteShareGroupStateRequest { group_id, topics: vec![WriteStateData { topic_id, partitions }] };
+        let response: WriteShareGroupStateResponse =
+            coordinator.call(ApiKey::WriteShareGroupState, 1, &request).await.unwrap();
+        assert_eq!(response.results[0].partitions[0].error_code, 0);
+    });
+    produce(&mut cluster, 3, &["c"]);
+    assert_eq!(work(&mut cluster, 3), ["c"]);
 }
 
 #[test]

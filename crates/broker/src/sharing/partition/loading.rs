@@ -40,41 +40,70 @@ impl SharePartition {
     async fn load(&self, latest: Offset) -> Result<(i32, Window), Option<ErrorCode>> {
         let (persister, key, leader_epoch) = (&self.services.persister, &self.key, self.state.lock().leader_epoch);
         let failed = |error| self.load_error(error);
-        // The read replaces the epoch of the leader that has written the state.
         let written_in = persister.read_summary(key).await.map_err(failed)?.leader_epoch;
-        let stored = persister.read(key, leader_epoch).await.map_err(failed)?;
-        let (state_epoch, settings) = (stored.state_epoch, self.state.lock().settings);
-        let Some((start_offset, batches)) = decode(&stored) else {
-            tracing::error!(share_partition = %key, "the state of a share partition has an unknown delivery state");
-            return Err(Some(ErrorCode::UnknownServerError));
-        };
-        let Some(start_offset) = start_offset else {
-            return Ok((state_epoch, Window::new(self.reset_offset(settings.auto_offset_reset, latest).await?)));
-        };
-        let mut window = Window::restore(start_offset, &batches, &settings.window);
-        let reached = StateBatch::end_of(start_offset, &batches);
-        let mut first_new = self.first_new_offset(reached, (!batches.is_empty()).then_some(written_in));
-        // After an initialization, Kafka's coordinator keeps the epoch 0 for as long as the same leader reads and
+        // A read with this leader's epoch replaces the earlier one, which alone shows where the log has lost records.
+        // So that read must wait until the state has been corrected.
+        let mut read_in = if written_in < self.leading_since { written_in } else { leader_epoch };
+        let mut read = persister.read(key, read_in).await;
+        // After an initialization, Kafka's coordinator reports the epoch 0 for as long as the same leader reads and
         // writes. That epoch then says nothing about the deliveries.
-        if first_new.is_some() && persister.read_summary(key).await.map_err(failed)?.leader_epoch != leader_epoch {
-            first_new = self.first_new_offset(reached, None);
+        if read_in < leader_epoch && read.as_ref().is_err_and(|error| error.code == ErrorCode::FencedLeaderEpoch) {
+            (read_in, read) = (leader_epoch, persister.read(key, leader_epoch).await);
         }
-        if let Some(first_new) = first_new {
-            tracing::warn!(
-                group = %key.group_id(), partition = %self.log.topic_partition(), %reached, %first_new,
-                "a share group had gone beyond the end of a log that has lost records; it continues at the first new one"
-            );
-            window.truncate(first_new);
-            let initial = InitialState { state_epoch, start_offset: window.start_offset().0 };
-            persister.initialize(key, initial).await.map_err(failed)?;
-            // The initialization has reset the leader epoch.
-            persister.read(key, leader_epoch).await.map_err(failed)?;
-        }
+        let (mut stored, delivered_in) = (read.map_err(failed)?, (read_in < self.leading_since).then_some(read_in));
+        let window = loop {
+            let (window, is_initialized) = self.restore(&stored, delivered_in).await?;
+            if read_in == leader_epoch && !is_initialized {
+                break window;
+            }
+            if let Some(window) = window.as_ref().filter(|_| is_initialized) {
+                stored = ShareState { start_offset: window.start_offset().0, state_batches: Vec::new(), ..stored };
+            }
+            let fenced = persister.read(key, leader_epoch).await.map_err(failed)?;
+            // Until now, the earlier leader could still write.
+            if fenced == stored {
+                break window;
+            }
+            (stored, read_in) = (fenced, leader_epoch);
+        };
+        let settings = self.state.lock().settings;
+        let mut window = match window {
+            Some(window) => window,
+            None => Window::new(self.reset_offset(settings.auto_offset_reset, latest).await?),
+        };
         // Within one leadership, a window has lasted until its pauses were over.
         if written_in < self.leading_since {
             window.restart_pauses(self.now(), &settings.window);
         }
-        Ok((state_epoch, window))
+        Ok((stored.state_epoch, window))
+    }
+
+    /// The window for a stored state, if that has a start offset. Also returns whether the state was initialized again,
+    /// because it had gone beyond the end of a shortened log.
+    async fn restore(
+        &self,
+        stored: &ShareState,
+        delivered_in: Option<LeaderEpoch>,
+    ) -> Result<(Option<Window>, bool), Option<ErrorCode>> {
+        let (key, settings) = (&self.key, self.state.lock().settings.window);
+        let Some((start_offset, batches)) = decode(stored) else {
+            tracing::error!(share_partition = %key, "the state of a share partition has an unknown delivery state");
+            return Err(Some(ErrorCode::UnknownServerError));
+        };
+        let Some(start_offset) = start_offset else { return Ok((None, false)) };
+        let mut window = Window::restore(start_offset, &batches, &settings);
+        let reached = StateBatch::end_of(start_offset, &batches);
+        let Some(first_new) = self.first_new_offset(reached, delivered_in.filter(|_| !batches.is_empty())) else {
+            return Ok((Some(window), false));
+        };
+        tracing::warn!(
+            group = %key.group_id(), partition = %self.log.topic_partition(), %reached, %first_new,
+            "a share group had gone beyond the end of a log that has lost records; it continues at the first new one"
+        );
+        window.truncate(first_new);
+        let initial = InitialState { state_epoch: stored.state_epoch, start_offset: window.start_offset().0 };
+        self.services.persister.initialize(key, initial).await.map_err(|error| self.load_error(error))?;
+        Ok((Some(window), true))
     }
 
     fn load_error(&self, error: ShareStateError) -> Option<ErrorCode> {
@@ -89,13 +118,13 @@ impl SharePartition {
     }
 
     /// The offset from which on the log has other records than the group knows, if it was shortened below `reached`.
-    /// `delivered_in` is the epoch of the stored deliveries. Without any, an operator may have set the offset at any
-    /// time.
+    /// `delivered_in` is the epoch of the stored deliveries, if they are those of an earlier leadership. Without any,
+    /// an operator may have set the offset at any time.
     fn first_new_offset(&self, reached: Offset, delivered_in: Option<LeaderEpoch>) -> Option<Offset> {
         let reader = self.log.reader();
         let end_of = |epoch| reader.end_offset_for_epoch(epoch).map(|(_, end)| end);
         let inherited_end = (self.leading_since.0 > 0).then(|| end_of(LeaderEpoch(self.leading_since.0 - 1)))??;
-        match delivered_in.filter(|epoch| *epoch < self.leading_since) {
+        match delivered_in {
             // The end of that epoch alone proves nothing: a leader may keep the epoch of its read while it leads.
             Some(epoch) => end_of(epoch).filter(|_| reached > inherited_end),
             None => (reached > reader.log_end_offset()).then_some(inherited_end),
@@ -126,7 +155,8 @@ impl SharePartition {
             return;
         }
         (state.phase, state.state_epoch, state.window) = (Phase::Active, Some(state_epoch), window);
-        self.renew_lease(state, began);
+        state.lease.allow_writes(began);
+        state.wants_verification = state.lease.is_awaited();
         self.plan_expiry(state);
         self.write_if_due(state);
         self.send_dead_letters(state);

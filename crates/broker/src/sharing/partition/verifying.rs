@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::ErrorCode;
-use dohle_share_coordinator::ShareStateError;
+use dohle_share_coordinator::{ShareStateError, StateUpdate};
 use dohle_share_partitions::Window;
 use tokio::time::timeout_at;
 
@@ -58,7 +58,7 @@ impl SharePartition {
         }
     }
 
-    /// Notes that the coordinator has confirmed the window, in a request from the time `sent`.
+    /// Notes that the coordinator has confirmed the window, in a write from the time `sent`.
     pub(super) fn renew_lease(&self, state: &mut State, sent: Duration) {
         if state.lease.renew(sent, self.now()) {
             self.renewed.notify_waiters();
@@ -75,8 +75,7 @@ impl SharePartition {
         if state.state_epoch == Some(stored.state_epoch)
             && decode(&stored).is_some_and(|(start, batches)| state.window.is_stored_as(start, &batches))
         {
-            self.renew_lease(state, sent);
-            self.wake_next(state);
+            state.lease.allow_writes(sent);
             return Ok(());
         }
         tracing::info!(share_partition = %self.key, "the offsets of a share partition were altered or deleted");
@@ -88,6 +87,23 @@ impl SharePartition {
             state.phase = Phase::Loading;
             self.start_loading();
         }
+        Ok(())
+    }
+
+    /// Renews the lease with a write that changes nothing, if records wait for that. A coordinator that was replaced
+    /// cannot commit it.
+    pub(super) async fn write_nothing(&self) -> Result<(), ShareStateError> {
+        let update = {
+            let state = self.state.lock();
+            let is_needed = state.phase == Phase::Active && state.lease.is_awaited();
+            let Some(state_epoch) = state.state_epoch.filter(|_| is_needed) else { return Ok(()) };
+            StateUpdate::empty(state_epoch, state.leader_epoch)
+        };
+        let sent = self.now();
+        self.services.persister.write(&self.key, update).await?;
+        let state = &mut *self.state.lock();
+        self.renew_lease(state, sent);
+        self.wake_next(state);
         Ok(())
     }
 

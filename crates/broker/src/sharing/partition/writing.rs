@@ -53,7 +53,14 @@ impl SharePartition {
             // The coordinator would take a write of a deleted group's window for one of its successor.
             let verified = if is_verified { Ok(()) } else { self.read_again().await };
             let verified = verified.inspect_err(|error| self.note_failure(error));
-            let Some((update, acknowledgements)) = self.begin_write() else { continue };
+            let Some((update, acknowledgements)) = self.begin_write() else {
+                if verified.is_ok()
+                    && let Err(error) = self.write_nothing().await
+                {
+                    self.note_failure(&error);
+                }
+                continue;
+            };
             let sent = self.now();
             let result = match verified {
                 Ok(()) => {
