@@ -38,6 +38,7 @@ mod open_transactions;
 mod out_of_sync_replicas;
 mod queue;
 mod queue_failures;
+mod queue_resets;
 mod readers;
 mod replication;
 mod runs;

@@ -25,7 +25,7 @@ use crate::workload::{PARTITIONS, TOPIC};
 use crate::world::connect;
 
 const GROUP: &str = "queue";
-const DEAD_LETTERS: &str = "dlq.orders";
+pub(crate) const DEAD_LETTERS: &str = "dlq.orders";
 /// There are more workers than partitions, so that they compete.
 pub(crate) const WORKERS: usize = 6;
 const LOCK: Duration = Duration::from_secs(2);
@@ -60,7 +60,7 @@ struct Fate {
 
 /// The state that all workers share.
 pub(crate) struct Queue {
-    finder: Finder,
+    pub(crate) finder: Finder,
     network: Arc<SimulatedNetwork>,
     history: Arc<History>,
     /// By partition and offset.
@@ -98,7 +98,7 @@ impl Queue {
     }
 
     /// True once in so many calls, unless the workers are calm.
-    fn happens(&self, one_in: u64) -> bool {
+    pub(crate) fn happens(&self, one_in: u64) -> bool {
         !self.is_calm.load(Ordering::Relaxed) && self.finder.randomness.below(one_in) == 0
     }
 
@@ -190,7 +190,8 @@ impl Queue {
             }
         };
         let mut dead = BTreeSet::new();
-        for letter in letters.iter().filter(|it| dead_letter_header(it, "partition") == partition.to_string()) {
+        let own = letters.iter().filter(|it| dead_letter_header(it, "group") == GROUP);
+        for letter in own.filter(|it| dead_letter_header(it, "partition") == partition.to_string()) {
             let offset: i64 = dead_letter_header(letter, "offset").parse().unwrap();
             let Some((offset, value)) = content.iter().find(|(known, _)| *known == offset) else {
                 // An offset that compaction has emptied is acquired like a record, and its deliveries can fail, too.

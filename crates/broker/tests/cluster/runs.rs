@@ -17,6 +17,7 @@ use crate::invariants::check_replicas_are_equal;
 use crate::ledger::{self, LEDGER, Ledger};
 use crate::mixed_group::{self, MixedGroup};
 use crate::queue::{self, Queue};
+use crate::queue_resets::RewoundGroup;
 use crate::readers::{self, Readers};
 use crate::scenario::{Clients, Scenario};
 use crate::topics;
@@ -133,6 +134,7 @@ struct Crowd {
     readers: Option<Arc<Readers>>,
     mixed: Option<Arc<MixedGroup>>,
     queue: Option<Arc<Queue>>,
+    rewound: Option<Arc<RewoundGroup>>,
     faults_are_over: Arc<AtomicBool>,
     copiers_done: Arc<AtomicI32>,
     copiers_may_end: Arc<AtomicBool>,
@@ -200,6 +202,11 @@ impl Crowd {
             cluster.run(async move { prepared.prepare().await });
             (0..queue::WORKERS).for_each(|_| cluster.spawn(Arc::clone(queue).run()));
         }
+        let rewound = queue.as_ref().map(RewoundGroup::new);
+        if let Some(rewound) = &rewound {
+            cluster.spawn(Arc::clone(rewound).run());
+            cluster.spawn(Arc::clone(rewound).disturb_state());
+        }
         let faults_are_over = Arc::new(AtomicBool::new(false));
         if has(Clients::Topics) {
             let network = Arc::clone(&cluster.network);
@@ -213,7 +220,18 @@ impl Crowd {
             let gap_max = gap_max + GAP_ROUND_TRIPS * scenario.round_trip;
             cluster.spawn(watch(gap_max, Arc::clone(&workload), readers.clone(), Arc::clone(&faults_are_over)));
         }
-        Self { workload, ledgers, readers, mixed, queue, faults_are_over, copiers_done, copiers_may_end, copiers }
+        Self {
+            workload,
+            ledgers,
+            readers,
+            mixed,
+            queue,
+            rewound,
+            faults_are_over,
+            copiers_done,
+            copiers_may_end,
+            copiers,
+        }
     }
 
     /// Waits until the members of each group share all partitions.
@@ -265,6 +283,10 @@ impl Crowd {
                 cluster.run(async move { workload.read_all(partition).await })
             };
             workload.history.check(partition, workload.offsets_from(0), &content);
+            if let Some(rewound) = self.rewound.clone().filter(|_| partition == 0) {
+                let content = content.clone();
+                cluster.run(async move { rewound.check(&content).await });
+            }
             if let Some(queue) = self.queue.clone() {
                 cluster.run(async move { queue.check(partition, &content).await });
             }

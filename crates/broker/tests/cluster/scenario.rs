@@ -34,7 +34,7 @@ pub(crate) enum Clients {
     Mixed,
     /// Creates and deletes topics (`topics.rs`).
     Topics,
-    /// The workers of a share group (`queue.rs`). They only run in scenarios that name them.
+    /// The workers of share groups (`queue.rs`, `queue_resets.rs`). They only run in scenarios that name them.
     Queue,
     /// A consumer with fetch sessions (`fetch_sessions.rs`). It only runs in scenarios that name it.
     Sessions,

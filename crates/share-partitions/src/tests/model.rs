@@ -5,6 +5,9 @@
 //! lost, be with two members under valid locks, exceed the delivery limit, or come again after its end was confirmed.
 //! One that was accepted becomes no dead letter of the same leader, whatever happens to the write. Half of the groups
 //! have pauses: no record comes before its pause is over, and none that is paused keeps a fetch from new records.
+//!
+//! The topics of the state and of the dead letters are down at times, and letters are given up. Groups are reset and
+//! deleted behind the back of their window, which must notice that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -20,7 +23,7 @@ use crate::{
     DeliveryState, LogBatch, Settings, StateBatch, StateWrite, Window,
 };
 
-const SEEDS: u64 = 300;
+const SEEDS: u64 = 500;
 const STEPS: usize = 400;
 const BATCH_RECORDS_MAX: i64 = 8;
 const MEMBERS: [&str; 3] = ["a", "b", "c"];
@@ -46,13 +49,13 @@ fn pause(settings: &Settings, count: i16) -> Duration {
 /// The state that a share coordinator keeps.
 #[derive(Debug, Default)]
 struct Coordinator {
-    start_offset: Offset,
+    start_offset: Option<Offset>,
     states: BTreeMap<i64, (i16, DeliveryState)>,
 }
 
 impl Coordinator {
     fn apply(&mut self, write: &StateWrite) {
-        self.start_offset = self.start_offset.max(write.start_offset);
+        self.start_offset = self.start_offset.max(Some(write.start_offset));
         for batch in &write.batches {
             for offset in batch.first_offset.0..=batch.last_offset.0 {
                 let written = (batch.delivery_count, batch.state);
@@ -63,7 +66,7 @@ impl Coordinator {
 
     fn batches(&self) -> Vec<StateBatch> {
         let mut batches: Vec<StateBatch> = Vec::new();
-        for (&offset, &(delivery_count, state)) in self.states.range(self.start_offset.0..) {
+        for (&offset, &(delivery_count, state)) in self.states.range(self.start_offset.unwrap_or_default().0..) {
             let offset = Offset(offset);
             match batches.last_mut() {
                 Some(last)
@@ -91,6 +94,12 @@ struct History {
     write: Option<StateWrite>,
     sending: Vec<DeadLetterRange>,
     coordinator: Coordinator,
+    is_state_topic_down: bool,
+    is_dead_letter_topic_down: bool,
+    /// Where the group has begun, after its last reset or deletion.
+    first_offset: i64,
+    /// How many resets and deletions the window has noticed.
+    noticed_changes: usize,
     deliveries: BTreeMap<i64, Delivery>,
     /// The latest delivery count under the current leader.
     counts: BTreeMap<i64, i16>,
@@ -106,6 +115,7 @@ struct History {
     last_accepted: BTreeSet<i64>,
     /// The offsets that were rejected, or delivered for the last time.
     discarded: BTreeSet<i64>,
+    /// The offsets whose letters were written or given up.
     dead_letters: BTreeSet<i64>,
 }
 
@@ -130,7 +140,11 @@ impl History {
             window: Window::restore(Offset(0), &[], &settings),
             write: None,
             sending: Vec::new(),
-            coordinator: Coordinator::default(),
+            coordinator: Coordinator { start_offset: Some(Offset(0)), ..Coordinator::default() },
+            is_state_topic_down: false,
+            is_dead_letter_topic_down: false,
+            first_offset: 0,
+            noticed_changes: 0,
             deliveries: BTreeMap::new(),
             counts: BTreeMap::new(),
             pauses: BTreeMap::new(),
@@ -153,7 +167,7 @@ impl History {
 
     fn step(&mut self) {
         let member = self.pick(&MEMBERS);
-        match self.below(100) {
+        match self.below(103) {
             0..12 => self.produce(),
             12..37 => self.fetch(member),
             37..60 => self.acknowledge_own(member),
@@ -161,11 +175,18 @@ impl History {
                 let first = self.window.start_offset().0 + self.below(20);
                 self.acknowledge(member, first..=first + self.below(3), &[Accept]);
             }
-            63..84 => self.write(self.below(8)),
+            63..84 => self.write(self.below(if self.is_state_topic_down { 2 } else { 8 })),
             84..90 => self.pass(Duration::from_secs(self.below(25).unsigned_abs())),
+            90..95 if self.is_dead_letter_topic_down => self.sending.extend(self.window.begin_dead_letters()),
             90..95 => self.send_dead_letters(),
             95 | 96 => self.close_session(member),
             97 => self.change_leader(),
+            100 => self.is_state_topic_down = self.below(4) == 0,
+            101 => self.is_dead_letter_topic_down = self.below(3) == 0,
+            102 if self.below(3) == 0 => self.replace_state(None),
+            102 => self.replace_state(Some(Offset(
+                (self.window.start_offset().0 + self.below(20) - 12).clamp(0, self.log_end),
+            ))),
             // Compaction keeps the last batch.
             98 if self.log.len() > 1 => drop(self.log.remove(self.below(self.log.len() as i64 - 1) as usize)),
             _ => self.log_start = self.log_end.min(self.log_start + self.below(25)),
@@ -310,7 +331,7 @@ impl History {
         }
         let is_written = fate > 1;
         self.window.end_write(is_written, self.now, &self.settings);
-        let is_own = self.window.is_stored_as(Some(self.coordinator.start_offset), &self.coordinator.batches());
+        let is_own = self.window.is_stored_as(self.coordinator.start_offset, &self.coordinator.batches());
         assert!(is_own, "seed {}: the window does not know its stored state", self.seed);
         self.deliveries.retain(|offset, delivery| {
             let Some((kind, _)) = delivery.acknowledged.take_if(|(_, is_writing)| *is_writing) else { return true };
@@ -346,11 +367,35 @@ impl History {
         }
     }
 
+    /// Resets the group to an offset, or deletes it, after which it begins at the start of the log. The state epoch
+    /// may be the same afterwards, so the window has only the stored state to go by.
+    fn replace_state(&mut self, start_offset: Option<Offset>) {
+        if self.write.is_some() {
+            self.write(self.below(8));
+        }
+        let first_offset = start_offset.map_or(self.log_start, |offset| offset.0);
+        self.coordinator = Coordinator { start_offset, ..Coordinator::default() };
+        if self.window.is_stored_as(start_offset, &[]) {
+            let withheld = self.confirmed.range(first_offset.max(self.log_start)..).next();
+            assert_eq!(withheld, None, "seed {}: the window misses a reset to {start_offset:?}", self.seed);
+            self.first_offset = self.first_offset.max(first_offset);
+            return;
+        }
+        (self.first_offset, self.noticed_changes) = (first_offset, self.noticed_changes + 1);
+        for offsets in [&mut self.confirmed, &mut self.accepted, &mut self.discarded, &mut self.dead_letters] {
+            offsets.retain(|offset| *offset < first_offset);
+        }
+        self.change_leader();
+    }
+
     fn change_leader(&mut self) {
         if self.write.is_some() {
             self.write(self.below(2));
         }
-        self.window = Window::restore(self.coordinator.start_offset, &self.coordinator.batches(), &self.settings);
+        self.window = match self.coordinator.start_offset {
+            Some(start_offset) => Window::restore(start_offset, &self.coordinator.batches(), &self.settings),
+            None => Window::new(Offset(self.first_offset)),
+        };
         self.window.restart_pauses(self.now, &self.settings);
         let stored = self.coordinator.states.iter().filter(|(_, (count, _))| *count > 0);
         self.pauses = stored.map(|(offset, (count, _))| (*offset, self.now + pause(&self.settings, *count))).collect();
@@ -380,7 +425,7 @@ impl History {
         let seed = self.seed;
         assert_eq!((self.window.start_offset().0, self.window.span_count()), (self.log_end, 0), "seed {seed}");
         let discarded = if self.settings.has_dead_letter_queue { &self.dead_letters } else { &self.discarded };
-        for offset in self.log_start..self.log_end {
+        for offset in self.log_start.max(self.first_offset)..self.log_end {
             let is_record = self.batch_of(offset).is_some_and(|batch| !batch.is_aborted && batch.has_data);
             let has_ended = self.accepted.contains(&offset) || discarded.contains(&offset);
             assert!(!is_record || has_ended, "seed {seed}: {offset} is lost");
@@ -390,14 +435,18 @@ impl History {
 
 #[test]
 fn every_record_is_delivered_to_one_member_at_a_time_until_it_ends() {
-    let (mut confirmed, mut dead_letters) = (0, 0);
+    let (mut confirmed, mut dead_letters, mut changes) = (0, 0, 0);
     for seed in 0..SEEDS {
         let mut history = History::new(seed);
         for _ in 0..STEPS {
             history.step();
         }
         (confirmed, dead_letters) = (confirmed + history.confirmed.len(), dead_letters + history.dead_letters.len());
+        changes += history.noticed_changes;
         history.finish();
     }
-    assert!(confirmed > 5000 && dead_letters > 500, "too little has happened: {confirmed}, {dead_letters}");
+    assert!(
+        confirmed > 5000 && dead_letters > 500 && changes > 500,
+        "too little has happened: {confirmed}, {dead_letters}, {changes}"
+    );
 }
