@@ -30,6 +30,8 @@ pub(crate) enum Command {
     Rebalance(dohle_tools::RebalanceOptions),
     /// Move all replicas off brokers that are to leave
     Drain(dohle_tools::DrainOptions),
+    /// List the dead letters of a share group, and send their records again
+    DeadLetters(dohle_tools::DeadLettersOptions),
     /// Serve the web console for a cluster of Dohle or Apache Kafka
     #[command(long_about = None, after_help = CONSOLE_HELP)]
     Console(ConsoleOptions),

@@ -78,6 +78,7 @@ pub fn main(commit: &'static str) -> ExitCode {
         Command::CheckJoin(options) => check_join::run(options, &mut std::io::stdout().lock()),
         Command::Rebalance(options) => Ok(dohle_tools::rebalance(options)),
         Command::Drain(options) => Ok(dohle_tools::drain(options)),
+        Command::DeadLetters(options) => Ok(dohle_tools::dead_letters(options)),
         Command::Console(options) => console::run(options),
         Command::Certificates(options) => {
             dohle_certificates::run(options, LiveClock.now_ms(), &mut std::io::stdout().lock())

@@ -36,6 +36,7 @@ use key_hash::partition_of;
 use partition::{Partition, ProducerIdAndEpoch};
 use sender::Channel;
 use settings::{Partitioner, Settings};
+pub(crate) use single_record::produce_batch;
 pub use single_record::{ProduceError, RecordMetadata, produce_record};
 
 /// The most that the length, attributes, timestamp and offset of a record take.

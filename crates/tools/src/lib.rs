@@ -9,6 +9,7 @@ mod commands;
 mod completion;
 mod console;
 mod consumer;
+mod dead_letters;
 mod files;
 mod formatter;
 mod group_reset;
@@ -75,6 +76,7 @@ use tool::{Ended, Output, end};
 pub use balance::{DrainOptions, RebalanceOptions, drain, rebalance};
 pub use clap_complete::Shell;
 pub use completion::completion_script;
+pub use dead_letters::{DeadLettersOptions, dead_letters};
 pub use kafka_run_class::{RunClassError, command_of_class};
 pub use tool::KAFKA_VERSION;
 

@@ -52,6 +52,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial_with_brokers("console::open", || run("open", open)),
         trial_with_brokers("console::secured", || run("secured", secured)),
         trial_with_brokers("console::balance", || run("balance", two_brokers)),
+        trial_with_brokers("console::dead_letters", || run("dead-letters", one_node)),
         trial_with_brokers("console::apache_kafka", || match java::check_toolchain(NEEDED_BY) {
             Ok(()) => run("apache-kafka", apache_kafka),
             Err(missing) => skip(&missing),
@@ -80,6 +81,10 @@ fn two_brokers() -> Result<Cluster> {
     let nodes = describe(&dohle()?, &[(1, Roles::Combined), (2, Roles::Broker)])?.settings(OF_DOHLE).start()?;
     console_of(&nodes, 2)?;
     Ok(Cluster { nodes, _jvm: None })
+}
+
+fn one_node() -> Result<Cluster> {
+    Ok(Cluster { nodes: describe(&dohle()?, &[(1, Roles::Combined)])?.settings(OF_DOHLE).start()?, _jvm: None })
 }
 
 fn secured() -> Result<Cluster> {

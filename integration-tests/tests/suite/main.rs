@@ -17,6 +17,7 @@ mod containers;
 mod damaged_files;
 mod dashboards;
 mod data_tools;
+mod dead_letters;
 mod delegation_tokens;
 mod directory_moves;
 mod distance;
@@ -107,6 +108,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(scale::trials(&suite));
     trials.extend(failures::trials(&suite));
     trials.extend(failover::trials(&suite));
+    trials.extend(dead_letters::trials());
     trials.extend(distance::trials());
     trials.extend(command_line::trials(&suite));
     trials.extend(joining_commands::trials(&suite));

@@ -12,6 +12,7 @@ pub mod balance;
 mod clients;
 mod cluster;
 mod configs;
+mod dead_letters;
 mod delegation_tokens;
 mod elections;
 mod estimated_lag;
@@ -58,6 +59,10 @@ pub use self::clients::{ClusterClients, ConnectedClient, Denial, FailedLogin, Th
 pub use self::cluster::{ApiVersion, ClusterDescription};
 pub use self::configs::{
     ConfigChanges, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource, ConfigSynonym, DescribeConfigsOptions,
+};
+pub use self::dead_letters::{
+    DeadLetter, DeadLetterLimits, DeadLetters, InvalidRecordName, LetterContent, LetterState, RecordName, Resent,
+    SkippedLetter,
 };
 pub use self::delegation_tokens::{DelegationToken, NewDelegationToken};
 pub use self::elections::ElectionType;

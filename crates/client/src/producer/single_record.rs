@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::compression::Compression;
 use dohle_protocol::messages::ProduceRequest;
@@ -51,19 +52,31 @@ pub async fn produce_record(
 ) -> Result<RecordMetadata, ProduceError> {
     let described = TopicReader::open(cluster, topic, patience).await?;
     let index = partition.or_else(|| choose_partition(&described, record.key.as_deref())).ok_or_else(no_leader)?;
+    let headers: Vec<_> = record.headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
+    let mut builder = BatchBuilder::new(Compression::None);
+    builder.record(record.timestamp_ms, record.key.as_deref(), record.value.as_deref(), &headers);
+    produce_batch(cluster, &described, index, builder.build(), patience).await
+}
+
+/// Like [`produce_record`], for a whole batch and a topic that was looked up.
+pub(crate) async fn produce_batch(
+    cluster: &Cluster,
+    described: &TopicReader,
+    index: i32,
+    batch: Bytes,
+    patience: Duration,
+) -> Result<RecordMetadata, ProduceError> {
     let route = Route::Node(described.leader(index)?);
     let cluster = cluster.operation_within("produce", patience);
     // This connects, so that a leader that cannot be reached leaves no doubt about the record.
     cluster.version_of::<ProduceRequest>(route).await?;
-    let headers: Vec<_> = record.headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
-    let mut builder = BatchBuilder::new(Compression::None);
-    builder.record(record.timestamp_ms, record.key.as_deref(), record.value.as_deref(), &headers);
-    let partition_data = vec![PartitionProduceData { index, records: Some(builder.build()) }];
+    let (name, topic_id) = (described.topic().to_owned(), described.topic_id());
+    let partition_data = vec![PartitionProduceData { index, records: Some(batch) }];
     let request = ProduceRequest {
         transactional_id: None,
         acks: -1,
         timeout_ms: cluster.remaining_ms(),
-        topic_data: vec![TopicProduceData { name: topic.to_owned(), topic_id: described.topic_id(), partition_data }],
+        topic_data: vec![TopicProduceData { name, topic_id, partition_data }],
     };
     let response = cluster.call_once(route, i16::MAX, &request).await.map_err(ProduceError::OutcomeUnknown)?;
     let answer = response.responses.into_iter().flat_map(|topic| topic.partition_responses).next();

@@ -1,5 +1,6 @@
 //! Groups of all types. This file has what their pages share: the frame of one group, and the cells of states and lags.
 
+mod dead_letters;
 mod deletion;
 mod lag;
 mod list;
@@ -31,6 +32,9 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/groups/{group}/members", members::show),
         Route::get("/groups/{group}/topology", streams::topology),
         Route::get("/groups/{group}/rebalances", rebalances::show),
+        Route::get("/groups/{group}/dead-letters", dead_letters::show),
+        Route::get("/groups/{group}/dead-letters/resend", dead_letters::confirm),
+        Route::post("/groups/{group}/dead-letters/resend", dead_letters::apply),
         Route::get("/groups/{group}/reset", reset::preview),
         Route::post("/groups/{group}/reset", reset::apply),
         Route::get("/groups/{group}/delete", deletion::confirm),
@@ -192,6 +196,9 @@ impl<'a> Group<'a> {
             .tab("Members", self.url().join("members"), tab == "members");
         if self.is_streams_group() {
             page = page.tab("Topology", self.url().join("topology"), tab == "topology");
+        }
+        if self.lag.is_share_group() {
+            page = page.tab("Dead letters", self.url().join("dead-letters"), tab == "dead-letters");
         }
         if self.has_history() {
             page = page.tab("Rebalances", self.url().join("rebalances"), tab == "rebalances");

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_client::FetchedPartition;
+use dohle_client::admin::DeadLetterLimits;
 use dohle_config::MemoryBudget;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -73,6 +74,15 @@ impl ReadingBudget {
             fetching: Semaphore::new(1),
         };
         Self { jobs: jobs.map(Semaphore::new).map(Arc::new), unpacked_bytes_max, limited: Some(limited) }
+    }
+
+    /// The limits of a job that lists dead letters. One of them takes up to 500 bytes, with its copy in a selection.
+    pub(crate) fn dead_letter_limits(&self) -> DeadLetterLimits {
+        let (letters_max, unpacked_bytes_max) = match &self.limited {
+            Some(limited) => (limited.record_bytes_max / 500, limited.record_bytes_max),
+            None => (100_000, self.unpacked_bytes_max),
+        };
+        DeadLetterLimits { letters_max, unpacked_bytes_max }
     }
 
     /// Waits for a permit if a job has recently fetched a large batch. The permit should outlast the batches of the

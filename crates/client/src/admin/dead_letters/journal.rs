@@ -1,0 +1,197 @@
+//! Which letters were sent again, derived from the entries of a topic with one partition.
+//!
+//! An entry announces each batch before it is sent, and another one ends it. The first announcement of a letter counts,
+//! so commands that run at the same time agree on who sends it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use super::letter::{DeadLetter, is_same_record};
+
+/// Whether the record of a letter was sent again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LetterState {
+    /// It was not.
+    Waiting,
+    /// A command is sending it, or was interrupted. It may have arrived.
+    Sending,
+    /// It was.
+    Sent,
+}
+
+impl fmt::Display for LetterState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Waiting => "waiting",
+            Self::Sending => "being sent",
+            Self::Sent => "sent",
+        })
+    }
+}
+
+/// A letter within a partition: the offset and the checksum of its record.
+pub(super) type LetterId = (i64, Option<u32>);
+
+pub(super) fn id_of(letter: &DeadLetter) -> LetterId {
+    (letter.record.offset, letter.checksum)
+}
+
+/// A batch that is about to be sent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Announcement {
+    /// No other batch has this producer id.
+    pub(super) producer_id: i64,
+    pub(super) topic: String,
+    pub(super) partition: i32,
+    /// The batch cannot be below this offset.
+    pub(super) end_offset: i64,
+    pub(super) letters: Vec<LetterId>,
+}
+
+/// The value of a record in the journal. Its key is the group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Entry {
+    /// `sending PRODUCER_ID TOPIC PARTITION END_OFFSET LETTER...`, where a letter is `OFFSET` or `OFFSET/CHECKSUM`.
+    Sending(Announcement),
+    /// `ended PRODUCER_ID LETTER...`, with the letters that were not sent after all.
+    Ended(i64, Vec<LetterId>),
+}
+
+impl Entry {
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let letter = |word: &&str| match word.split_once('/') {
+            Some((offset, checksum)) => Some((offset.parse().ok()?, Some(checksum.parse().ok()?))),
+            None => Some((word.parse().ok()?, None)),
+        };
+        match &text.split(' ').collect::<Vec<_>>()[..] {
+            ["sending", producer_id, topic, partition, end_offset, letters @ ..] => Some(Self::Sending(Announcement {
+                producer_id: producer_id.parse().ok()?,
+                topic: (*topic).to_owned(),
+                partition: partition.parse().ok()?,
+                end_offset: end_offset.parse().ok()?,
+                letters: letters.iter().map(letter).collect::<Option<_>>()?,
+            })),
+            ["ended", producer_id, letters @ ..] => {
+                Some(Self::Ended(producer_id.parse().ok()?, letters.iter().map(letter).collect::<Option<_>>()?))
+            }
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Entry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let letters = match self {
+            Self::Sending(Announcement { producer_id, topic, partition, end_offset, letters }) => {
+                write!(f, "sending {producer_id} {topic} {partition} {end_offset}").map(|()| letters)
+            }
+            Self::Ended(producer_id, letters) => write!(f, "ended {producer_id}").map(|()| letters),
+        };
+        letters?.iter().try_for_each(|letter| match letter {
+            (offset, Some(checksum)) => write!(f, " {offset}/{checksum}"),
+            (offset, None) => write!(f, " {offset}"),
+        })
+    }
+}
+
+/// The producer id of the batch that has each letter of a partition.
+type Claims = BTreeMap<LetterId, i64>;
+
+/// The entries of one group.
+#[derive(Debug, Default)]
+pub(super) struct Journal {
+    claims: BTreeMap<String, BTreeMap<i32, Claims>>,
+    /// The announcements that count and have not ended, by their producer ids.
+    open: BTreeMap<i64, Announcement>,
+    /// The producer ids of all announcements. One is written twice if its response is lost.
+    announced: BTreeSet<i64>,
+}
+
+fn claim_of(claims: &Claims, (offset, checksum): LetterId) -> Option<i64> {
+    let mut at_offset = claims.range((offset, None)..=(offset, Some(u32::MAX)));
+    at_offset.find(|((_, other), _)| is_same_record(checksum, *other)).map(|(_, producer_id)| *producer_id)
+}
+
+impl Journal {
+    pub(super) fn apply(&mut self, entry: Entry) {
+        match entry {
+            Entry::Sending(batch) if self.announced.insert(batch.producer_id) => {
+                let claims = self.claims.entry(batch.topic.clone()).or_default().entry(batch.partition).or_default();
+                if batch.letters.iter().all(|letter| claim_of(claims, *letter).is_none()) {
+                    claims.extend(batch.letters.iter().map(|letter| (*letter, batch.producer_id)));
+                    self.open.insert(batch.producer_id, batch);
+                }
+            }
+            Entry::Sending(_) => {}
+            Entry::Ended(producer_id, unsent) => {
+                let Some(batch) = self.open.remove(&producer_id) else { return };
+                let claims = self.claims.entry(batch.topic).or_default().entry(batch.partition).or_default();
+                for letter in batch.letters.iter().filter(|letter| unsent.contains(letter)) {
+                    claims.remove(letter);
+                }
+            }
+        }
+    }
+
+    fn producer_of(&self, letter: &DeadLetter) -> Option<i64> {
+        claim_of(self.claims.get(&letter.record.topic)?.get(&letter.record.partition)?, id_of(letter))
+    }
+
+    pub(super) fn state(&self, letter: &DeadLetter) -> LetterState {
+        match self.producer_of(letter) {
+            None => LetterState::Waiting,
+            Some(producer_id) if self.open.contains_key(&producer_id) => LetterState::Sending,
+            Some(_) => LetterState::Sent,
+        }
+    }
+
+    /// The announcement of a letter that is being sent.
+    pub(super) fn announcement_of(&self, letter: &DeadLetter) -> Option<&Announcement> {
+        self.open.get(&self.producer_of(letter)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::letter::tests::letter;
+    use super::LetterState::{Sending, Sent, Waiting};
+    use super::*;
+
+    /// The states of the offsets 1 to 3 after some entries.
+    fn states(entries: &[&str]) -> [LetterState; 3] {
+        let mut journal = Journal::default();
+        entries.iter().for_each(|entry| journal.apply(Entry::parse(entry).unwrap()));
+        [1, 2, 3].map(|offset| journal.state(&letter(offset, None)))
+    }
+
+    #[test]
+    fn entries_are_read_as_they_were_written() {
+        for text in ["sending 7 jobs 0 10 1 2/99", "ended 7", "ended 7 2/99"] {
+            assert_eq!(Entry::parse(text).unwrap().to_string(), text);
+        }
+        assert_eq!(["", "job 7", "ended", "ended 7 x", "sending 7 jobs 0"].map(Entry::parse), [const { None }; 5]);
+    }
+
+    #[test]
+    fn first_announcement_of_a_letter_counts_and_voids_all_of_a_later_one() {
+        let both = ["sending 7 jobs 0 10 1 2", "sending 8 jobs 0 10 2 3"];
+        assert_eq!(states(&both), [Sending, Sending, Waiting]);
+        assert_eq!(states(&[both[0], both[1], "ended 8 2", "ended 7"]), [Sent, Sent, Waiting]);
+        assert_eq!(states(&["sending 7 jobs 1 10 1", "sending 8 other 0 10 2"]), [Waiting; 3]);
+    }
+
+    #[test]
+    fn letter_that_was_left_out_waits_again_whatever_is_repeated() {
+        let announcement = "sending 7 jobs 0 10 1 2";
+        assert_eq!(states(&[announcement, "ended 7 2", announcement, "ended 7 1"]), [Sent, Waiting, Waiting]);
+        assert_eq!(states(&[announcement, "ended 7 1 2", announcement]), [Waiting; 3]);
+    }
+
+    #[test]
+    fn other_record_at_the_offset_of_a_sent_one_waits() {
+        let (mut journal, sent) = (Journal::default(), letter(1, Some("old")));
+        journal.apply(Entry::parse(&format!("sending 7 jobs 0 10 1/{}", sent.checksum.unwrap())).unwrap());
+        let states = [sent, letter(1, None), letter(1, Some("new"))].map(|letter| journal.state(&letter));
+        assert_eq!(states, [Sending, Sending, Waiting]);
+    }
+}

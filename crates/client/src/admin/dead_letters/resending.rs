@@ -1,0 +1,312 @@
+//! Sends the records of dead letters back to their partitions, each once.
+//!
+//! A transaction would not do, because most share groups also receive the records of aborted ones. Instead, each batch
+//! has a producer id of its own, which the [journal](super::journal) knows before the batch leaves. Whoever finds an
+//! announcement without an end looks for that id in the partition, and otherwise sends the batch with the same id. If
+//! the first one was still on its way, the leader recognizes the duplicate.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use dohle_protocol::ErrorCode;
+use dohle_protocol::compression::Compression;
+use dohle_protocol::messages::InitProducerIdRequest;
+use dohle_protocol::record_batch::{BatchBuilder, Record};
+use dohle_seams::WallClock;
+use dohle_seams::live::LiveClock;
+
+use super::journal::{Announcement, Entry, LetterId, id_of};
+use super::letter::is_same_record;
+use super::topic_log::TopicLog;
+use super::{DeadLetter, DeadLetters, LetterContent, LetterState, RecordName};
+use crate::admin::{Execution, NewTopic, counted, only};
+use crate::cluster::{Cluster, Route};
+use crate::errors::ClientError;
+use crate::fetcher::TopicReader;
+use crate::leaders::unanswered;
+use crate::producer::{ProduceError, produce_batch};
+
+/// Workers acquire whole batches, and these records have failed before.
+const BATCH_RECORDS_MAX: usize = 100;
+/// A batch takes no further record from this size on.
+const BATCH_BYTES: usize = 256 << 10;
+
+/// A letter whose record cannot be sent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SkippedLetter {
+    /// The record.
+    pub record: RecordName,
+    /// Why not, as a sentence.
+    pub reason: String,
+}
+
+/// What [`DeadLetters::resend`] has done.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Resent {
+    /// The number of records that it has sent.
+    pub sent: usize,
+    /// How many of them were copies, and so lacked their headers.
+    pub without_headers: usize,
+    /// The number of records that an earlier command had sent.
+    pub sent_before: usize,
+    /// The letters that still wait.
+    pub skipped: Vec<SkippedLetter>,
+}
+
+impl Resent {
+    /// The sentences that say so, without the names of the skipped letters.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        let mut text = format!("Sent {} again.", counted(self.sent, "record"));
+        if self.without_headers > 0 {
+            text += &format!(" For {}, only the copy without headers was left.", self.without_headers);
+        }
+        if self.sent_before > 0 {
+            text += &format!(" An earlier command had sent {}.", counted(self.sent_before, "record"));
+        }
+        if !self.skipped.is_empty() {
+            text += &format!(" Skipped {}.", counted(self.skipped.len(), "letter"));
+        }
+        text
+    }
+}
+
+/// A record on its way back.
+struct Outgoing {
+    letter: DeadLetter,
+    record: Record,
+    is_copy: bool,
+}
+
+/// One call of [`DeadLetters::resend`].
+struct Progress<'a> {
+    resent: &'a mut Resent,
+    /// The places of the letters that `resent` counts.
+    counted: BTreeSet<(i32, i64)>,
+    /// The limit of the next batch, which shrinks while the topic refuses batches.
+    records_max: usize,
+}
+
+impl Progress<'_> {
+    fn is_counted(&self, letter: &DeadLetter) -> bool {
+        self.counted.contains(&letter.place)
+    }
+
+    fn skip(&mut self, letter: &DeadLetter, reason: &str) {
+        if self.counted.insert(letter.place) {
+            self.resent.skipped.push(SkippedLetter { record: letter.record.clone(), reason: reason.to_owned() });
+        }
+    }
+}
+
+impl DeadLetters {
+    /// Sends the records of `letters` to the partitions that they came from, unless they were sent before. They keep
+    /// their keys, values and headers, and get the current time. It also completes the batches that an interrupted call
+    /// has announced for any of them. May be cancelled at any time, and may run on several machines at once.
+    ///
+    /// # Errors
+    /// If a topic cannot be read or written. `resent` then has what was done so far.
+    pub async fn resend(&mut self, letters: &[DeadLetter], resent: &mut Resent) -> Result<(), ClientError> {
+        let progress = &mut Progress { resent, counted: BTreeSet::new(), records_max: BATCH_RECORDS_MAX };
+        for (at, letter) in letters.iter().enumerate() {
+            while !progress.is_counted(letter) {
+                if self.state(letter) == LetterState::Sent {
+                    progress.counted.insert(letter.place);
+                    progress.resent.sent_before += 1;
+                } else if self.source_of(&letter.record).await?.is_none() {
+                    progress.skip(letter, "Its topic or its partition no longer exists.");
+                } else if let Some(announcement) = self.journal.announcement_of(letter).cloned() {
+                    self.resume(&announcement, &letter.record, progress).await?;
+                } else {
+                    self.begin(&letters[at..], progress).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Announces and sends a batch with the first of `letters`, and with further ones of its partition.
+    async fn begin(&mut self, letters: &[DeadLetter], progress: &mut Progress<'_>) -> Result<(), ClientError> {
+        let RecordName { topic, partition, .. } = letters[0].record.clone();
+        let (mut batch, mut size_bytes) = (Vec::new(), 0);
+        for letter in letters {
+            let is_full = batch.len() >= progress.records_max || size_bytes >= BATCH_BYTES;
+            if is_full || letter.record.topic != topic || letter.record.partition != partition {
+                break;
+            }
+            if self.state(letter) == LetterState::Waiting
+                && !progress.is_counted(letter)
+                && let Some(outgoing) = self.load(letter, progress).await?
+            {
+                let Record { key, value, headers, .. } = &outgoing.record;
+                let parts = [key, value].into_iter().chain(headers.iter().map(|(_, value)| value));
+                size_bytes += parts.flatten().map(Bytes::len).sum::<usize>();
+                batch.push(outgoing);
+            }
+        }
+        let Some(first) = batch.first() else { return Ok(()) };
+        let source = self.source_of(&first.letter.record).await?.ok_or_else(unanswered)?;
+        let end_offset = source.offsets(partition).await?.end;
+        let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
+        let cluster = self.admin.cluster.operation("initProducerId");
+        let producer = cluster.ask(Route::Any, &request, |it| ClientError::check(it.error_code, None)).await?;
+        let letters = batch.iter().map(|outgoing| id_of(&outgoing.letter)).collect();
+        let announcement = Announcement { producer_id: producer.producer_id, topic, partition, end_offset, letters };
+        self.add_to_journal(Entry::Sending(announcement.clone())).await?;
+        // Otherwise another command has announced one of the letters first.
+        if self.journal.announcement_of(&first.letter) == Some(&announcement) {
+            self.send(&announcement, &batch, progress).await?;
+        }
+        Ok(())
+    }
+
+    /// Completes the batch of another call. `record` is one of its records.
+    async fn resume(
+        &mut self,
+        announcement: &Announcement,
+        record: &RecordName,
+        progress: &mut Progress<'_>,
+    ) -> Result<(), ClientError> {
+        let Announcement { producer_id, partition, end_offset, .. } = *announcement;
+        let source = self.source_of(record).await?.ok_or_else(unanswered)?;
+        // The leader alone would not do: it forgets a producer after `producer.id.expiration.ms`.
+        let mut rest = end_offset..source.offsets(partition).await?.end;
+        while let Some((_, batch)) = source.next_batch(partition, &mut rest).await? {
+            if batch.header.producer_id == producer_id {
+                return self.add_to_journal(Entry::Ended(producer_id, Vec::new())).await;
+            }
+        }
+        let mut batch = Vec::new();
+        for &(offset, checksum) in &announcement.letters {
+            let name = RecordName { offset, ..record.clone() };
+            let from = &self.letters[self.letters.partition_point(|letter| letter.record < name)..];
+            let found = from.iter().take_while(|it| it.record == name).find(|it| is_same_record(it.checksum, checksum));
+            if let Some(letter) = found.cloned() {
+                let loaded = self.load(&letter, progress).await?;
+                batch.extend(loaded.map(|it| Outgoing { letter: DeadLetter { checksum, ..it.letter }, ..it }));
+            }
+        }
+        self.send(announcement, &batch, progress).await
+    }
+
+    async fn load(
+        &mut self,
+        letter: &DeadLetter,
+        progress: &mut Progress<'_>,
+    ) -> Result<Option<Outgoing>, ClientError> {
+        let (record, is_copy) = match self.content(letter).await? {
+            LetterContent::Original(record) => (record, false),
+            LetterContent::Copy(record) => (record, true),
+            LetterContent::Gone => {
+                progress.skip(letter, "The record is gone, and its letter has no copy.");
+                return Ok(None);
+            }
+        };
+        Ok(Some(Outgoing { letter: letter.clone(), record: detached(record), is_copy }))
+    }
+
+    /// Sends an announced batch, and notes its end.
+    async fn send(
+        &mut self,
+        announcement: &Announcement,
+        batch: &[Outgoing],
+        progress: &mut Progress<'_>,
+    ) -> Result<(), ClientError> {
+        let Announcement { producer_id, ref topic, partition, .. } = *announcement;
+        let append =
+            |compression| append(&self.admin.cluster, topic, partition, encode(producer_id, batch, compression));
+        let mut result = if batch.is_empty() { Ok(()) } else { append(Compression::None).await };
+        if batch.len() == 1 && result.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::MessageTooLarge)) {
+            // Its producer may have compressed it.
+            result = append(Compression::Gzip).await;
+        }
+        let sent = match result {
+            Ok(()) => batch,
+            // The leader has a batch of this producer that has other records than are left now.
+            Err(error) if error.code() == Some(ErrorCode::OutOfOrderSequenceNumber) => {
+                return self.add_to_journal(Entry::Ended(producer_id, Vec::new())).await;
+            }
+            Err(error) if is_due_to_records(&error) => {
+                if let [outgoing] = batch {
+                    progress.skip(&outgoing.letter, &error.message());
+                }
+                &[]
+            }
+            Err(error) => return Err(error),
+        };
+        let records_max = if sent.len() < batch.len() { batch.len() / 2 } else { 2 * progress.records_max };
+        progress.records_max = records_max.clamp(1, BATCH_RECORDS_MAX);
+        for outgoing in sent {
+            progress.counted.insert(outgoing.letter.place);
+            progress.resent.sent += 1;
+            progress.resent.without_headers += usize::from(outgoing.is_copy);
+        }
+        let is_unsent = |id: &LetterId| sent.iter().all(|outgoing| id_of(&outgoing.letter) != *id);
+        let unsent = announcement.letters.iter().copied().filter(is_unsent).collect();
+        self.add_to_journal(Entry::Ended(producer_id, unsent)).await
+    }
+
+    /// Appends an entry, and reads the journal at least up to it. Creates its topic if necessary.
+    async fn add_to_journal(&mut self, entry: Entry) -> Result<(), ClientError> {
+        let (cluster, topic) = (self.admin.cluster.operation("createTopics"), self.journal_topic());
+        if self.journal_log.is_none() {
+            // A letter would be sent a second time if it outlasted its entry.
+            let configs = [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
+            let configs = configs.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
+            let new = NewTopic { name: topic.clone(), partitions: Some(1), configs, ..NewTopic::default() };
+            match only(self.admin.create_topics(&[new], Execution::Apply).await) {
+                Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => return Err(error),
+                _ => {}
+            }
+        }
+        let mut batch = BatchBuilder::default();
+        batch.record(LiveClock.now_ms(), Some(self.group.as_bytes()), Some(entry.to_string().as_bytes()), &[]);
+        append(&cluster, &topic, 0, batch.build()).await?;
+        while self.journal_log.is_none() {
+            self.journal_log = TopicLog::open(&cluster, &topic, self.limits.unpacked_bytes_max).await?;
+            if self.journal_log.is_none() {
+                cluster.wait_after(&unanswered()).await?;
+            }
+        }
+        self.read_journal().await
+    }
+}
+
+/// A record that keeps no response and no other record in memory.
+fn detached(record: Record) -> Record {
+    let copy = |bytes: Option<Bytes>| bytes.map(|bytes| Bytes::copy_from_slice(&bytes));
+    let headers = record.headers.into_iter().map(|(name, value)| (name, copy(value))).collect();
+    Record { key: copy(record.key), value: copy(record.value), headers, ..record }
+}
+
+fn encode(producer_id: i64, batch: &[Outgoing], compression: Compression) -> Bytes {
+    // A producer without a transactional id begins with the epoch 0.
+    let (mut builder, now_ms) = (BatchBuilder::new(compression).producer(producer_id, 0, 0), LiveClock.now_ms());
+    for Outgoing { record, .. } in batch {
+        let headers: Vec<_> = record.headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
+        builder.record(now_ms, record.key.as_deref(), record.value.as_deref(), &headers);
+    }
+    builder.build()
+}
+
+/// Whether the topic would refuse these records from anybody.
+fn is_due_to_records(error: &ClientError) -> bool {
+    matches!(error.code(), Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge | ErrorCode::InvalidRecord))
+}
+
+/// Sends a batch until it is committed. It must do no harm if it arrives twice.
+async fn append(cluster: &Cluster, topic: &str, partition: i32, batch: Bytes) -> Result<(), ClientError> {
+    let (cluster, patience) = (cluster.operation("produce"), cluster.api_timeout());
+    loop {
+        let result = match TopicReader::open(&cluster, topic, patience).await {
+            Ok(described) => produce_batch(&cluster, &described, partition, batch.clone(), patience).await,
+            Err(error) => Err(error.into()),
+        };
+        let Err(ProduceError::NotWritten(error) | ProduceError::OutcomeUnknown(error)) = result else { return Ok(()) };
+        match error.code() {
+            Some(ErrorCode::DuplicateSequenceNumber) => return Ok(()),
+            _ if error.is_transient() => cluster.wait_after(&error).await?,
+            _ => return Err(error),
+        }
+    }
+}

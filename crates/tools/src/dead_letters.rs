@@ -1,0 +1,221 @@
+//! `dohle dead-letters`: lists the dead letters of a share group, and sends their records again. It is Dohle's own, and
+//! works on Apache Kafka, too.
+
+use std::io::{BufWriter, Write};
+use std::process::ExitCode;
+
+use bytes::Bytes;
+use clap::Args;
+use dohle_client::Admin;
+use dohle_client::admin::{
+    DeadLetter, DeadLetterLimits, DeadLetters, LetterContent, LetterState, RecordName, Resent, counted,
+};
+
+use crate::times::DateFormat;
+use crate::tool::{Ended, Failure, Output, block_on, end, optional_properties, prepare};
+
+const HELP: &str = "\
+Each record is sent once, also if the command is interrupted and repeated. The topic DEAD_LETTER_TOPIC.resent remembers
+which ones were sent. The command fails if it has skipped a letter.
+
+Examples:
+  dohle dead-letters --group workers                              list the letters that wait
+  dohle dead-letters --group workers jobs:0:6                     show one with its whole record
+  dohle dead-letters --group workers --resend                     say what would be sent, and who would receive it
+  dohle dead-letters --group workers --resend --execute jobs:0:6  send one record again";
+
+/// A list shows so many bytes of a key, a value or a header.
+const SHOWN_BYTES_MAX: usize = 200;
+const LIMITS: DeadLetterLimits = DeadLetterLimits { letters_max: usize::MAX, unpacked_bytes_max: 1 << 30 };
+
+/// The options of `dohle dead-letters`.
+#[derive(Debug, Args)]
+#[command(after_help = HELP)]
+pub struct DeadLettersOptions {
+    /// The records whose letters are meant [default: all that wait]
+    #[arg(value_name = "TOPIC:PARTITION:OFFSET")]
+    records: Vec<RecordName>,
+
+    /// The share group
+    #[arg(long, value_name = "GROUP")]
+    group: String,
+
+    /// Address of a broker, or of several, separated by commas [default: that of the client's file, or localhost:9092]
+    #[arg(long, short, value_name = "HOST:PORT")]
+    bootstrap_server: Option<String>,
+
+    /// File with properties of a Java client, for clusters with TLS or SASL
+    #[arg(long, short, value_name = "FILE")]
+    command_config: Option<String>,
+
+    /// The topic with the letters [default: the group's errors.deadletterqueue.topic.name]
+    #[arg(long, value_name = "TOPIC")]
+    dead_letter_topic: Option<String>,
+
+    /// Also list the letters whose records were sent again
+    #[arg(long, conflicts_with_all = ["resend", "records"])]
+    all: bool,
+
+    /// Send the records back to their topic; without --execute, only say what that would do
+    #[arg(long)]
+    resend: bool,
+
+    /// Do send them
+    #[arg(long, requires = "resend")]
+    execute: bool,
+}
+
+/// Runs `dohle dead-letters`, and returns its exit status.
+#[must_use]
+pub fn dead_letters(options: &DeadLettersOptions) -> ExitCode {
+    let output = &mut Output { out: &mut BufWriter::new(std::io::stdout()), err: &mut std::io::stderr() };
+    let ended = block_on(run(options, output)).and_then(|code| Ok(output.out.flush().map(|()| code)?));
+    let ended = ended.map_err(|failure| match failure {
+        Failure::Client(error) if error.is_authorization_failure() => Failure::text(format!(
+            "{} Listing needs DescribeConfigs on the group, and Read on its topics, on the dead-letter topic and on that \
+             with the suffix .resent. Sending also needs Write on the group's topics, and Create and Write on the last one.",
+            error.message()
+        )),
+        Failure::Client(error) => Failure::text(error.message()),
+        other => other,
+    });
+    end(ended, output)
+}
+
+async fn run(options: &DeadLettersOptions, output: &mut Output<'_>) -> Ended {
+    let mut properties = optional_properties(options.command_config.as_deref())?;
+    match &options.bootstrap_server {
+        Some(servers) => properties.set("bootstrap.servers", servers),
+        None => properties.set_default("bootstrap.servers", "localhost:9092"),
+    }
+    let (admin, group) = (Admin::new(prepare(&properties, "dohle-dead-letters")?), &options.group);
+    let topic = match &options.dead_letter_topic {
+        Some(topic) => topic.clone(),
+        None => admin.dead_letter_topic(group).await?.ok_or_else(|| {
+            Failure::text(format!(
+                "The group {group} has no errors.deadletterqueue.topic.name. Name an earlier one with --dead-letter-topic."
+            ))
+        })?,
+    };
+    let mut listed = admin.list_dead_letters(group, &topic, LIMITS).await?;
+    if listed.other_record_count > 0 {
+        writeln!(
+            output.err,
+            "Warning: {topic} has {} without the headers of a letter.",
+            counted(listed.other_record_count, "record")
+        )?;
+    }
+    let unknown = |name| Failure::text(format!("The group {group} has no letter for {name} in {topic}."));
+    let mut letters = listed.select(&options.records).map_err(unknown)?;
+    let is_unsent = |letter: &DeadLetter| listed.state(letter) != LetterState::Sent;
+    let unsent: Vec<_> = letters.iter().filter(|letter| is_unsent(letter)).cloned().collect();
+    if options.resend {
+        for warning in admin.warn_of_other_readers(group, &unsent).await {
+            writeln!(output.err, "Warning: {}", printable(warning.as_bytes()))?;
+        }
+    }
+    if options.execute {
+        return resend(&mut listed, &letters, output).await;
+    }
+    let sent_count = letters.len() - unsent.len();
+    if options.records.is_empty() && !options.all {
+        letters.clone_from(&unsent);
+    }
+    let bytes_max = if options.records.is_empty() { SHOWN_BYTES_MAX } else { usize::MAX };
+    let code = list(&mut listed, &letters, bytes_max, output.out).await?;
+    writeln!(output.out, "{} waiting, {sent_count} sent again.", counted(unsent.len(), "letter"))?;
+    if options.resend {
+        writeln!(output.out, "Nothing was sent. Add --execute to send the records of the waiting letters.")?;
+    }
+    Ok(code)
+}
+
+async fn resend(listed: &mut DeadLetters, letters: &[DeadLetter], output: &mut Output<'_>) -> Ended {
+    let mut resent = Resent::default();
+    let result = listed.resend(letters, &mut resent).await;
+    for skipped in &resent.skipped {
+        writeln!(output.out, "Skipped {}: {}", skipped.record, skipped.reason)?;
+    }
+    writeln!(output.out, "{}", resent.summary())?;
+    if result.is_err() {
+        writeln!(output.out, "The command has not finished. Repeat it to send the rest.")?;
+    }
+    result?;
+    Ok(if resent.skipped.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Prints letters with their records. Fails in the end if one of these could not be read.
+async fn list(listed: &mut DeadLetters, letters: &[DeadLetter], bytes_max: usize, out: &mut dyn Write) -> Ended {
+    let times = DateFormat::new("yyyy-MM-dd HH:mm:ss")?;
+    // Each further letter of a partition without a leader would wait as long as the first.
+    let mut failed: Option<(&RecordName, String)> = None;
+    for letter in letters {
+        let (name, state, time) = (&letter.record, listed.state(letter), times.format(letter.timestamp_ms));
+        let deliveries = letter.delivery_count.map_or_else(String::new, |count| format!("  delivery {count}"));
+        writeln!(out, "{name}  {state}  {time} UTC{deliveries}  {}", printable(letter.cause.as_bytes()))?;
+        let content = match failed.as_ref().filter(|(it, _)| it.topic == name.topic && it.partition == name.partition) {
+            Some((_, message)) => Err(message.clone()),
+            None => listed.content(letter).await.map_err(|error| error.message()),
+        };
+        let record = match content {
+            Ok(LetterContent::Original(record)) => record,
+            Ok(LetterContent::Copy(record)) => {
+                writeln!(out, "  The record is gone. This is its copy, which has no headers.")?;
+                record
+            }
+            Ok(LetterContent::Gone) => {
+                writeln!(out, "  The record is gone, and its letter has no copy.")?;
+                continue;
+            }
+            Err(message) => {
+                writeln!(out, "  The record was not read: {message}")?;
+                failed = Some((name, message));
+                continue;
+            }
+        };
+        for (header, value) in &record.headers {
+            writeln!(out, "  header {}: {}", printable(header.as_bytes()), shown(value.as_ref(), bytes_max))?;
+        }
+        if record.key.is_some() {
+            writeln!(out, "  key: {}", shown(record.key.as_ref(), bytes_max))?;
+        }
+        writeln!(out, "  value: {}", shown(record.value.as_ref(), bytes_max))?;
+    }
+    Ok(if failed.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn shown(bytes: Option<&Bytes>, bytes_max: usize) -> String {
+    match bytes {
+        None => "null".to_owned(),
+        Some(bytes) if bytes.len() > bytes_max => {
+            format!("{}... ({} bytes)", printable(&bytes[..bytes_max]), bytes.len())
+        }
+        Some(bytes) => printable(bytes),
+    }
+}
+
+/// Text on one line that cannot control a terminal. Other bytes are written as in `\x00`.
+fn printable(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        for character in chunk.valid().chars() {
+            match character {
+                '"' | '\'' => text.push(character),
+                _ => text.extend(character.escape_debug()),
+            }
+        }
+        text.extend(chunk.invalid().escape_ascii().map(char::from));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn record_stays_on_its_line_and_controls_no_terminal() {
+        assert_eq!(printable(b"{\"\xc3\xa4\"}\n\x1b[2J\xff"), "{\"ä\"}\\n\\u{1b}[2J\\xff");
+        assert_eq!(shown(Some(&Bytes::from("abcdef")), 3), "abc... (6 bytes)");
+    }
+}
