@@ -23,6 +23,7 @@ mod directory_moves;
 mod distance;
 mod dump_log;
 mod example;
+mod failing_jobs;
 mod failover;
 mod failures;
 mod family_selection;
@@ -108,6 +109,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(scale::trials(&suite));
     trials.extend(failures::trials(&suite));
     trials.extend(failover::trials(&suite));
+    trials.extend(failing_jobs::trials(&suite));
     trials.extend(dead_letters::trials());
     trials.extend(distance::trials());
     trials.extend(command_line::trials(&suite));

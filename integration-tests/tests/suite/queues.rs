@@ -16,12 +16,12 @@ use crate::command_line::dohle;
 const TOPIC: &str = "jobs";
 const DEAD_LETTERS: &str = "dlq.jobs";
 const GROUP: &str = "workers";
-const PARTITIONS: i32 = 3;
+pub(crate) const PARTITIONS: i32 = 3;
 /// The number of records that each partition gets at a time.
 const RECORDS: usize = 50;
 
 /// A killed worker keeps its partitions until its session ends, so sessions are short.
-const PROPERTIES: &str = "group.share.min.session.timeout.ms=2500
+pub(crate) const PROPERTIES: &str = "group.share.min.session.timeout.ms=2500
 group.share.session.timeout.ms=2500
 group.share.min.heartbeat.interval.ms=500
 group.share.heartbeat.interval.ms=500
@@ -39,7 +39,10 @@ pub(crate) fn queue_through_kills(family: &Family, leaves_out: &BTreeSet<String>
 fn play(nodes: &mut Nodes, access: &Access, family: &Family) -> Result<()> {
     let observer = Observer::new(&nodes.bootstrap())?;
     prepare(&observer, &nodes.bootstrap())?;
-    let start = |holds: bool| access.start(family, "share-worker", (TOPIC, GROUP), &[("holds", holds.to_string())]);
+    let start = |holds: bool| {
+        let options = [("holds", holds.to_string()), ("work_ms", 0.to_string())];
+        access.start(family, "share-worker", (TOPIC, GROUP), &options)
+    };
 
     let first = send(&observer, "first")?;
     let mut holder = start(true)?;

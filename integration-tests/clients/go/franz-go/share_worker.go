@@ -16,6 +16,10 @@ import (
 // shareWorker is a member of a share group that runs until standard input ends.
 func shareWorker(play *driver.Play) error {
 	told := driver.ToldToEnd()
+	work, err := time.ParseDuration(play.Text("work_ms") + "ms")
+	if err != nil {
+		return err
+	}
 	// The results name no offsets, so a failure counts against all records of a poll.
 	var hasFailed atomic.Bool
 	consumer, err := newClient(play,
@@ -51,6 +55,13 @@ func shareWorker(play *driver.Play) error {
 		if fetches.NumRecords() > 0 && play.Text("holds") == "true" {
 			<-told
 		}
+		accepted := 0
+		fetches.EachRecord(func(record *kgo.Record) {
+			if acknowledgeType(record) == kgo.AckAccept {
+				accepted++
+			}
+		})
+		time.Sleep(time.Duration(accepted) * work)
 		hasFailed.Store(false)
 		fetches.EachRecord(func(record *kgo.Record) { record.Ack(acknowledgeType(record)) })
 		if err := consumer.FlushAcks(ctx); err != nil {
@@ -71,6 +82,11 @@ func acknowledgeType(record *kgo.Record) kgo.AckStatus {
 		return kgo.AckReject
 	case "release":
 		return kgo.AckRelease
+	case "twice":
+		if record.DeliveryCount() <= 2 {
+			return kgo.AckRelease
+		}
+		return kgo.AckAccept
 	default:
 		return kgo.AckAccept
 	}

@@ -22,6 +22,7 @@ final class ShareWorker {
                 play, "group.id", play.group, "share.acknowledgement.mode", "explicit",
                 "metadata.max.age.ms", "1000", "reconnect.backoff.max.ms", "200");
         boolean holds = Boolean.parseBoolean(play.text("holds"));
+        long workMs = Long.parseLong(play.text("work_ms"));
         try (KafkaShareConsumer<String, String> consumer =
                 new KafkaShareConsumer<>(settings, new StringDeserializer(), new StringDeserializer())) {
             consumer.subscribe(List.of(play.topic));
@@ -34,9 +35,18 @@ final class ShareWorker {
                 while (holds && !toldToEnd.getAsBoolean()) {
                     Thread.sleep(100);
                 }
+                Thread.sleep(workMs * countAccepted(records));
                 acknowledge(consumer, records);
             }
         }
+    }
+
+    private static long countAccepted(ConsumerRecords<String, String> records) {
+        long count = 0;
+        for (ConsumerRecord<String, String> record : records) {
+            count += type(record) == AcknowledgeType.ACCEPT ? 1 : 0;
+        }
+        return count;
     }
 
     private static void acknowledge(KafkaShareConsumer<String, String> consumer, ConsumerRecords<String, String> records) {
@@ -58,6 +68,7 @@ final class ShareWorker {
         if (record.value().equals("reject")) {
             return AcknowledgeType.REJECT;
         }
-        return record.value().equals("release") ? AcknowledgeType.RELEASE : AcknowledgeType.ACCEPT;
+        boolean failsForNow = record.value().equals("twice") && record.deliveryCount().orElseThrow() <= 2;
+        return failsForNow || record.value().equals("release") ? AcknowledgeType.RELEASE : AcknowledgeType.ACCEPT;
     }
 }

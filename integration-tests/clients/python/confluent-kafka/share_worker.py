@@ -1,5 +1,7 @@
 """A member of a share group that runs until standard input ends."""
 
+import time
+
 from confluent_kafka import AcknowledgeType, KafkaException, Message, ShareConsumer
 
 import events
@@ -29,6 +31,8 @@ def work(play: Play) -> None:
             if messages and play.text("holds") == "true":
                 told.wait()
             if messages:
+                accepted = sum(_type(message) == AcknowledgeType.ACCEPT for message in messages)
+                time.sleep(accepted * int(play.text("work_ms")) / 1000)
                 _acknowledge(consumer, messages)
 
 
@@ -45,10 +49,16 @@ def _polled(consumer: ShareConsumer) -> list[Message]:
     return messages
 
 
+def _type(message: Message) -> AcknowledgeType:
+    if message.value() == b"twice" and message.delivery_count() <= 2:
+        return AcknowledgeType.RELEASE
+    return TYPES.get(message.value(), AcknowledgeType.ACCEPT)
+
+
 def _acknowledge(consumer: ShareConsumer, messages: list[Message]) -> None:
     for message in messages:
-        consumer.acknowledge(message, TYPES.get(message.value(), AcknowledgeType.ACCEPT))
+        consumer.acknowledge(message, _type(message))
     confirmed = {entry.partition for entry, error in consumer.commit_sync().items() if error is None}
     for message in messages:
-        if message.partition() in confirmed and TYPES.get(message.value()) != AcknowledgeType.RELEASE:
+        if message.partition() in confirmed and _type(message) != AcknowledgeType.RELEASE:
             events.committed(message.partition(), message.offset())
