@@ -82,8 +82,8 @@ pub(crate) struct ShareFetch {
     meter: Meter,
     /// When the client should ask again, if its quota had no room.
     quota_delay: Duration,
-    /// Whether it may still wait for the lease of a partition. It does so once, and also beyond its deadline, or a
-    /// client that asks seldom would never get the records of that partition.
+    /// Whether it may still wait for the leases of partitions. It does so once, and also beyond its deadline, or a
+    /// client that asks seldom would never get their records.
     may_await_lease: bool,
     /// Whether it has acquired the last delivery of a record. Other records would share its fate if it fails.
     has_last_delivery: bool,
@@ -203,19 +203,17 @@ impl ShareFetch {
             }
             limits.has_other_records = files > 0;
             let mut availability = self.claim(index, &limits);
-            if let Availability::Verifying(since) = availability
+            if let Availability::Verifying(since, _) = availability
                 && files == 0
                 && self.may_await_lease
                 && self.targets[index].share.is_lease_expected(since)
             {
-                // Other partitions must not count on this request in the meantime.
-                self.leave();
-                self.targets[index].share.wait_for_lease(since).await;
+                self.wait_for_leases(index).await;
                 (self.may_await_lease, step) = (false, step.max(Step::LookAgain));
                 availability = self.claim(index, &limits);
             }
             let fetched = match availability {
-                Availability::Loading | Availability::Verifying(_) => {
+                Availability::Loading | Availability::Verifying(..) => {
                     is_loading = true;
                     None
                 }
@@ -246,6 +244,32 @@ impl ShareFetch {
             Step::Respond
         } else {
             step
+        }
+    }
+
+    /// Waits for the leases of as many targets from `first` on as the response has room for. They are renewed side by
+    /// side, so that it has the same records as if none had lapsed.
+    async fn wait_for_leases(&mut self, first: usize) {
+        let (mut wanted, mut awaited) = (i64::from(self.limits.records.max_records), Vec::new());
+        for (index, target) in self.targets.iter().enumerate().skip(first).filter(|(_, target)| !target.is_skipped) {
+            self.visited = self.visited.max(index + 1);
+            let Acquirable { plan, end, .. } = match target.share.peek(&self.waiter, &self.limits.records) {
+                Availability::Verifying(since, acquirable) => {
+                    awaited.push((index, since));
+                    acquirable
+                }
+                Availability::Records(acquirable) => acquirable,
+                _ => continue,
+            };
+            wanted -= plan.count.min(end.0 - plan.fetch_offset.0);
+            if wanted <= 0 {
+                break;
+            }
+        }
+        // Other partitions must not count on this request in the meantime.
+        self.leave();
+        for (index, since) in awaited {
+            self.targets[index].share.wait_for_lease(since).await;
         }
     }
 

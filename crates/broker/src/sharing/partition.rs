@@ -184,7 +184,7 @@ pub(super) enum Availability<T> {
     /// The share partition is gone, with an error if the partition is, too.
     Closed(Option<ErrorCode>),
     /// There are records, but they wait for a renewal of the lease, since this time.
-    Verifying(Duration),
+    Verifying(Duration, Acquirable),
     /// The window has no room.
     Full,
     /// There are no records, or another fetch is taking them.
@@ -478,11 +478,12 @@ impl SharePartition {
         if state.is_claimed || plan.fetch_offset >= end || state.empty_range == Some((plan.fetch_offset, end)) {
             return Availability::Empty;
         }
+        let acquirable = Acquirable { plan, end, reads_committed };
         if !self.has_lease(&state, now) {
             self.start_verifying(&mut state);
-            return Availability::Verifying(state.lease.await_renewal(now));
+            return Availability::Verifying(state.lease.await_renewal(now), acquirable);
         }
-        Availability::Records(found(&mut state, Acquirable { plan, end, reads_committed }))
+        Availability::Records(found(&mut state, acquirable))
     }
 
     /// Ends the wait of a fetch.

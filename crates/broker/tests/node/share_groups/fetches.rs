@@ -55,6 +55,25 @@ fn one_batch_reaches_as_many_waiting_workers_as_it_has_records() {
 }
 
 #[test]
+fn fetch_after_a_quiet_time_has_the_records_of_all_its_partitions() {
+    simulate(1, |mut world| async move {
+        let _node = world.start().await;
+        let mut client = world.connect();
+        client.create_topic(TOPIC, 3, &[]).await.unwrap();
+        let mut worker = Worker::join(&world, "one").await;
+        let ask_for_all = |request: &mut ShareFetchRequest| {
+            let partition = |partition_index| FetchPartition { partition_index, ..Default::default() };
+            request.topics[0].partitions = (0..3).map(partition).collect();
+        };
+        assert_eq!(offsets(&fetch_with(&mut worker, ask_for_all).await), [0; 0]);
+        for partition in 0..3 {
+            client.produce(TOPIC, partition, &["job".to_owned()]).await.unwrap().unwrap();
+        }
+        assert_eq!(offsets(&fetch_with(&mut worker, ask_for_all).await), [0; 3]);
+    });
+}
+
+#[test]
 fn fetch_that_waits_for_more_bytes_leaves_records_to_others_until_it_has_enough() {
     simulate(2, |mut world| async move {
         let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
