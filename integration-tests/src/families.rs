@@ -11,6 +11,7 @@ use std::process::Command;
 
 use anyhow::Result;
 
+pub use self::python::environment as python_environment;
 use crate::checkout::package_folder;
 use crate::java::JvmPermits;
 use crate::partitioners::Partitioner::{self, Crc32, Fnv1a, Murmur2, Murmur2Unsigned};

@@ -221,17 +221,36 @@ fn protobuf_follows_its_specification() {
           extensions 100 to max;
         }"#;
     let cases: [(&[u8], &str); 9] = [
-        (b"\0\x0a\0", r#"{"flags":{"false":{}}}"#),
+        (b"\0\x0a\0", r#"{"flags":{"false":{"flags":{},"part":[],"numbers":[]}},"part":[],"numbers":[]}"#),
         (b"\x04\0\0\x08\x07", r#"{"n":7}"#),
-        (b"\0\x13\x0a\x01x\x14", r#"{"part":[{"s":"x"}]}"#),
-        (b"\0\x1a\x04\x20\x01\x28\x02\x1a\x02\x20\x03", r#"{"m":{"a":3,"b":2}}"#),
-        (b"\0\x32\x02\x08\x01\x3d\0\0\x80\x3f", r#"{"missing":{"1":1},"7":{"fixed32":1065353216,"float":1.0}}"#),
-        (b"\0\x40\x01\x42\x02\x02\x03", r#"{"numbers":[-1,1,-2]}"#),
-        (b"\0\x4a\x05\x0a\x01\xfb\x18\x01", r#"{"price":-0.5}"#),
+        (b"\0\x13\x0a\x01x\x14", r#"{"flags":{},"part":[{"s":"x"}],"numbers":[]}"#),
+        (
+            b"\0\x1a\x04\x20\x01\x28\x02\x1a\x02\x20\x03",
+            r#"{"flags":{},"part":[],"m":{"flags":{},"part":[],"a":3,"b":2,"numbers":[]},"numbers":[]}"#,
+        ),
+        (
+            b"\0\x32\x02\x08\x01\x3d\0\0\x80\x3f",
+            r#"{"flags":{},"part":[],"missing":{"1":1},"7":{"fixed32":1065353216,"float":1.0},"numbers":[]}"#,
+        ),
+        (b"\0\x40\x01\x42\x02\x02\x03", r#"{"flags":{},"part":[],"numbers":["-1","1","-2"]}"#),
+        (b"\0\x4a\x05\x0a\x01\xfb\x18\x01", r#"{"flags":{},"part":[],"numbers":[],"price":-0.5}"#),
         (b"\0\x22\0", "Cannot be read as Protobuf, schema 1: a field does not have the type that the schema gives it."),
         (b"\x02\x02", "Cannot be read as Protobuf, schema 1: the schema has no message with this index."),
     ];
     for (body, text) in cases {
         assert_eq!(shown(with_schema(SchemaType::Protobuf, schema, body)), text);
     }
+}
+
+#[test]
+fn protobuf_has_the_defaults_that_its_serializers_leave_out() {
+    let schema = r#"syntax = "proto3";
+        message Order {
+          enum Status { NEW = 0; }
+          bool paid = 1; Status status = 2; optional int32 stock = 3; Order next = 4; oneof o { string a = 5; }
+          google.protobuf.Any detail = 6;
+        }"#;
+    assert_eq!(shown(with_schema(SchemaType::Protobuf, schema, b"\0")), r#"{"paid":false,"status":"NEW"}"#);
+    let of_unknown_type = shown(with_schema(SchemaType::Protobuf, schema, b"\0\x32\x09\x0a\x03a/B\x12\x02\x08\x07"));
+    assert_eq!(of_unknown_type, r#"{"paid":false,"status":"NEW","detail":{"@type":"a/B","value":{"1":7}}}"#);
 }

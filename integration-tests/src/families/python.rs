@@ -29,30 +29,30 @@ pub(super) fn toolchain() -> Result<(), Missing> {
 
 impl Library {
     pub(super) fn driver(&self) -> Result<Command> {
-        let environment = self.environment()?;
+        let environment = environment(self.folder)?;
         let mut command = Command::new(environment.join("bin").join("python"));
         let imported = std::iter::once("shared").chain(self.shares_with).map(|folder| clients("python").join(folder));
         command.env("PYTHONPATH", std::env::join_paths(imported)?);
-        command.arg("-B").arg(self.folder().join("driver.py"));
+        command.arg("-B").arg(clients("python").join(self.folder).join("driver.py"));
         Ok(command)
     }
+}
 
-    /// The virtual environment with its packages. The drivers themselves need no build step.
-    fn environment(&self) -> Result<PathBuf> {
-        let requirements = sources(&[self.folder()], &["requirements.txt"])?;
-        let version = version("python3", "--version")?;
-        made_once(&format!("python-{}", self.folder), &texts(&requirements, &[&version]), |folder| {
-            let mut python = Command::new("python3");
-            python.args(["-m", "venv"]).arg(folder);
-            run_to_end(python)?;
-            let mut pip = Command::new(folder.join("bin").join("python"));
-            pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-deps"]);
-            pip.args(["--only-binary", ":all:", "--requirement"]).arg(self.folder().join("requirements.txt"));
-            run_to_end(pip)
-        })
-    }
-
-    fn folder(&self) -> PathBuf {
-        clients("python").join(self.folder)
-    }
+/// The virtual environment with the packages of a folder in `clients/python`. Its programs need no build step.
+///
+/// # Errors
+/// If the packages cannot be installed.
+pub fn environment(name: &str) -> Result<PathBuf> {
+    let requirements = sources(&[clients("python").join(name)], &["requirements.txt"])?;
+    let version = version("python3", "--version")?;
+    made_once(&format!("python-{name}"), &texts(&requirements, &[&version]), |folder| {
+        let mut python = Command::new("python3");
+        python.args(["-m", "venv"]).arg(folder);
+        run_to_end(python)?;
+        let mut pip = Command::new(folder.join("bin").join("python"));
+        pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-deps"]);
+        pip.args(["--only-binary", ":all:", "--requirement"])
+            .arg(clients("python").join(name).join("requirements.txt"));
+        run_to_end(pip)
+    })
 }

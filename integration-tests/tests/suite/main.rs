@@ -18,6 +18,7 @@ mod damaged_files;
 mod dashboards;
 mod data_tools;
 mod dead_letters;
+mod decoders;
 mod delegation_tokens;
 mod directory_moves;
 mod distance;
@@ -137,6 +138,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(streams_groups::trials());
     trials.extend(console_access::trials());
     trials.extend(dashboards::trials());
+    trials.extend(decoders::trials());
     trials.extend(guides::trials());
     trials.extend(released_data::trials()?);
     let trials = family_selection::apply(trials, &suite.families, &arguments)?;

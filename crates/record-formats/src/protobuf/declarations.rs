@@ -9,6 +9,8 @@ pub(super) struct Scope {
     pub(super) messages: Vec<Scope>,
     pub(super) enums: Vec<Enum>,
     pub(super) is_map_entry: bool,
+    /// Whether the serializers of this file leave out a single field that has its default value, as in proto3.
+    pub(super) has_implicit_presence: bool,
 }
 
 #[derive(Default)]
@@ -18,6 +20,8 @@ pub(super) struct Field {
     /// The name of a scalar type, or the relative or absolute name of a message or an enum.
     pub(super) type_name: String,
     pub(super) is_repeated: bool,
+    /// Takes the place of the file's setting.
+    pub(super) has_implicit_presence: Option<bool>,
 }
 
 #[derive(Default)]

@@ -9,6 +9,10 @@ use crate::output::deeper;
 
 const LABEL_REPEATED: u64 = 3;
 const OPTION_MAP_ENTRY: u64 = 7;
+/// The numbers of `features` in the options of a file and of a field.
+const FILE_FEATURES: u64 = 50;
+const FIELD_FEATURES: u64 = 21;
+const PRESENCE_IMPLICIT: u64 = 2;
 
 pub(super) fn parse(bytes: &[u8]) -> Result<Scope, FormatError> {
     let mut file = Scope::default();
@@ -17,6 +21,8 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Scope, FormatError> {
             (2, Value::Bytes(package)) => file.name = text(package)?,
             (4, Value::Bytes(bytes)) => file.messages.push(message(bytes, deeper(0)?)?),
             (5, Value::Bytes(bytes)) => file.enums.push(enumeration(bytes)?),
+            (8, Value::Bytes(options)) => file.has_implicit_presence |= presence(options, FILE_FEATURES)? == Some(true),
+            (12, Value::Bytes(syntax)) => file.has_implicit_presence |= syntax == b"proto3",
             _ => {}
         }
     }
@@ -54,10 +60,29 @@ fn field(bytes: &[u8]) -> Result<Field, FormatError> {
                 }
             }
             (6, Value::Bytes(name)) => field.type_name = text(name)?,
+            (8, Value::Bytes(options)) => {
+                field.has_implicit_presence = field.has_implicit_presence.or(presence(options, FIELD_FEATURES)?);
+            }
+            // The field is in a oneof, which is also how `optional` is stored.
+            (9, Value::Varint(_)) => field.has_implicit_presence = Some(false),
             _ => {}
         }
     }
     Ok(field)
+}
+
+/// Whether the features in these options make the presence of fields implicit, if they mention it.
+fn presence(options: &[u8], features_number: u64) -> Result<Option<bool>, FormatError> {
+    let mut is_implicit = None;
+    for entry in entries(options)? {
+        let (true, Value::Bytes(features)) = (entry.0 == features_number, entry.1) else { continue };
+        for feature in entries(features)? {
+            if let (1, Value::Varint(presence)) = feature {
+                is_implicit = Some(presence == PRESENCE_IMPLICIT);
+            }
+        }
+    }
+    Ok(is_implicit)
 }
 
 fn enumeration(bytes: &[u8]) -> Result<Enum, FormatError> {

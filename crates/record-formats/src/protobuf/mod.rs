@@ -1,8 +1,9 @@
 //! Reads Protobuf messages, with a schema or without one.
 //!
-//! Unlike a compiler of schemas, this module needs only the names, numbers and types of fields. So it accepts every
-//! edition and option, and does without imports that a registry leaves out.
+//! Unlike a compiler of schemas, this module needs only the names, numbers, types and presence of fields. So it
+//! accepts every edition and option, and does without imports that a registry leaves out.
 
+mod built_in;
 mod declarations;
 mod descriptor;
 mod schema;

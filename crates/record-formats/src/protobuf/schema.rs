@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::declarations::{self, Scope};
-use super::{descriptor, source};
+use super::{built_in, descriptor, source};
 use crate::error::SchemaError;
 use crate::schema::{DECLARATIONS_MAX, NAME_BYTES_MAX};
 
@@ -15,50 +15,18 @@ pub(super) const SCALARS: [(&str, u64, Type); 15] = [
     ("double", 1, Type::Double),
     ("float", 2, Type::Float),
     ("int64", 3, Type::Int64),
-    ("uint64", 4, Type::Uint),
+    ("uint64", 4, Type::Uint64),
     ("int32", 5, Type::Int32),
     ("fixed64", 6, Type::Fixed64),
     ("fixed32", 7, Type::Fixed32),
     ("bool", 8, Type::Bool),
     ("string", 9, Type::String),
     ("bytes", 12, Type::Bytes),
-    ("uint32", 13, Type::Uint),
+    ("uint32", 13, Type::Uint32),
     ("sfixed32", 15, Type::Sfixed32),
     ("sfixed64", 16, Type::Sfixed64),
-    ("sint32", 17, Type::Sint),
-    ("sint64", 18, Type::Sint),
-];
-
-/// The common types that registries do not list among the references of a schema.
-const BUILT_IN: [&str; 3] = [
-    "package google.protobuf;
-     message Any { string type_url = 1; bytes value = 2; }
-     message Duration { int64 seconds = 1; int32 nanos = 2; }
-     message Empty {}
-     message FieldMask { repeated string paths = 1; }
-     message Timestamp { int64 seconds = 1; int32 nanos = 2; }
-     message BoolValue { bool value = 1; }
-     message BytesValue { bytes value = 1; }
-     message DoubleValue { double value = 1; }
-     message FloatValue { float value = 1; }
-     message Int32Value { int32 value = 1; }
-     message Int64Value { int64 value = 1; }
-     message StringValue { string value = 1; }
-     message UInt32Value { uint32 value = 1; }
-     message UInt64Value { uint64 value = 1; }
-     message Struct { map<string, Value> fields = 1; }
-     message ListValue { repeated Value values = 1; }
-     message Value { double number_value = 2; string string_value = 3; bool bool_value = 4;
-                     Struct struct_value = 5; ListValue list_value = 6; NullValue null_value = 1; }
-     enum NullValue { NULL_VALUE = 0; }",
-    "package google.type;
-     message Date { int32 year = 1; int32 month = 2; int32 day = 3; }
-     message Decimal { string value = 1; }
-     message LatLng { double latitude = 1; double longitude = 2; }
-     message Money { string currency_code = 1; int64 units = 2; int32 nanos = 3; }
-     message TimeOfDay { int32 hours = 1; int32 minutes = 2; int32 seconds = 3; int32 nanos = 4; }",
-    "package confluent.type;
-     message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }",
+    ("sint32", 17, Type::Sint32),
+    ("sint64", 18, Type::Sint64),
 ];
 
 /// A name is looked up once for each part of its scope.
@@ -70,11 +38,15 @@ pub(crate) struct Schema {
     pub(super) enums: Vec<BTreeMap<i64, String>>,
     /// The top-level messages of the schema's own file.
     roots: Vec<usize>,
+    /// By full names, which begin with a dot. The first declaration of a name counts.
+    types: HashMap<String, Type>,
 }
 
 #[derive(Debug)]
 pub(super) struct Message {
     pub(super) fields: BTreeMap<u64, Field>,
+    /// The numbers of the fields that have a value even if a message leaves them out, in ascending order.
+    pub(super) defaults: Vec<u64>,
     pub(super) shape: Shape,
     nested: Vec<usize>,
 }
@@ -84,6 +56,7 @@ pub(super) struct Field {
     pub(super) name: String,
     pub(super) kind: Type,
     pub(super) is_repeated: bool,
+    has_default: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,8 +65,10 @@ pub(super) enum Type {
     Float,
     Int32,
     Int64,
-    Uint,
-    Sint,
+    Uint32,
+    Uint64,
+    Sint32,
+    Sint64,
     Fixed32,
     Fixed64,
     Sfixed32,
@@ -114,6 +89,9 @@ pub(super) enum Type {
 pub(super) enum Shape {
     Object,
     MapEntry,
+    Any,
+    Duration,
+    FieldMask,
     Timestamp,
     Decimal,
     /// The value of its only field, or this JSON if it is empty.
@@ -123,11 +101,15 @@ pub(super) enum Shape {
 impl Shape {
     fn of(full_name: &str) -> Self {
         match full_name.strip_prefix(".google.protobuf.") {
+            Some("Any") => Self::Any,
+            Some("Duration") => Self::Duration,
+            Some("FieldMask") => Self::FieldMask,
             Some("Timestamp") => Self::Timestamp,
             Some("BoolValue") => Self::Wrapper("false"),
             Some("BytesValue" | "StringValue") => Self::Wrapper("\"\""),
             Some("DoubleValue" | "FloatValue") => Self::Wrapper("0.0"),
-            Some("Int32Value" | "Int64Value" | "UInt32Value" | "UInt64Value") => Self::Wrapper("0"),
+            Some("Int32Value" | "UInt32Value") => Self::Wrapper("0"),
+            Some("Int64Value" | "UInt64Value") => Self::Wrapper("\"0\""),
             Some("Struct") => Self::Wrapper("{}"),
             Some("ListValue") => Self::Wrapper("[]"),
             Some("Value") => Self::Wrapper("null"),
@@ -141,10 +123,18 @@ impl Schema {
     pub(crate) fn parse(text: &str, references: &[String]) -> Result<Self, SchemaError> {
         let mut linker = Linker::default();
         linker.schema.roots = linker.add_file(text)?;
-        for file in references.iter().map(String::as_str).chain(BUILT_IN) {
+        for file in references.iter().map(String::as_str).chain(built_in::FILES) {
             linker.add_file(file)?;
         }
         Ok(linker.link())
+    }
+
+    /// The message that the URL in an `Any` names.
+    pub(super) fn message_named(&self, url: &str) -> Option<&Message> {
+        match self.types.get(&format!(".{}", url.rsplit('/').next()?))? {
+            Type::Message(index) => Some(&self.messages[*index]),
+            _ => None,
+        }
     }
 
     /// The message at a path of message indexes.
@@ -158,8 +148,8 @@ impl Schema {
 #[derive(Default)]
 struct Linker {
     schema: Schema,
-    /// By full names, which begin with a dot. The first declaration of a name counts.
-    types: HashMap<String, Type>,
+    /// That of the file which is being added.
+    has_implicit_presence: bool,
     /// The full name and the fields of each message.
     unresolved: Vec<(String, Vec<declarations::Field>)>,
     declaration_count: usize,
@@ -173,6 +163,7 @@ impl Linker {
             Ok(bytes) => descriptor::parse(&bytes)?,
             Err(_) => source::parse(text)?,
         };
+        self.has_implicit_presence = file.has_implicit_presence;
         let package = if file.name.is_empty() { String::new() } else { full_name("", &file.name)? };
         self.add_nested(&package, file.messages, file.enums)
     }
@@ -188,21 +179,24 @@ impl Linker {
             let name = full_name(scope, &declared.name)?;
             let kind =
                 if name == ".google.protobuf.NullValue" { Type::Null } else { Type::Enum(self.schema.enums.len()) };
-            self.types.entry(name).or_insert(kind);
+            self.schema.types.entry(name).or_insert(kind);
             // Of the aliases of a number, the first is its name.
             self.schema.enums.push(declared.values.into_iter().rev().collect());
         }
         messages.into_iter().map(|message| self.add_message(scope, message)).collect()
     }
 
-    fn add_message(&mut self, scope: &str, message: Scope) -> Result<usize, SchemaError> {
+    fn add_message(&mut self, scope: &str, mut message: Scope) -> Result<usize, SchemaError> {
         self.count(1 + message.fields.len())?;
         let name = full_name(scope, &message.name)?;
         let nested = self.add_nested(&name, message.messages, message.enums)?;
         let shape = if message.is_map_entry { Shape::MapEntry } else { Shape::of(&name) };
         let index = self.schema.messages.len();
-        self.schema.messages.push(Message { fields: BTreeMap::new(), shape, nested });
-        self.types.entry(name.clone()).or_insert(Type::Message(index));
+        self.schema.messages.push(Message { fields: BTreeMap::new(), defaults: Vec::new(), shape, nested });
+        self.schema.types.entry(name.clone()).or_insert(Type::Message(index));
+        for field in &mut message.fields {
+            field.has_implicit_presence.get_or_insert(self.has_implicit_presence);
+        }
         self.unresolved.push((name, message.fields));
         Ok(index)
     }
@@ -217,10 +211,15 @@ impl Linker {
 
     fn link(mut self) -> Schema {
         for (message, (scope, fields)) in self.schema.messages.iter_mut().zip(self.unresolved) {
-            for declarations::Field { name, number, type_name, is_repeated } in fields {
-                let kind = resolve(&self.types, &scope, &type_name);
-                message.fields.insert(number, Field { name, kind, is_repeated });
+            for declarations::Field { name, number, type_name, is_repeated, has_implicit_presence } in fields {
+                let kind = resolve(&self.schema.types, &scope, &type_name);
+                // A type that is not declared may be a message, and those have no default.
+                let is_scalar = !matches!(kind, Type::Message(_) | Type::Unknown);
+                let has_default = is_repeated || (is_scalar && has_implicit_presence == Some(true));
+                message.fields.insert(number, Field { name, kind, is_repeated, has_default });
             }
+            message.defaults =
+                message.fields.iter().filter(|(_, it)| it.has_default).map(|(number, _)| *number).collect();
         }
         self.schema
     }

@@ -38,14 +38,21 @@ impl<'a> Parser<'a> {
                 "oneof" if !is_file => {
                     self.word("the name of a oneof")?;
                     self.expect("{")?;
+                    let first = scope.fields.len();
                     self.statements(scope, deeper(depth)?)?;
+                    scope.fields[first..].iter_mut().for_each(|field| field.has_implicit_presence = Some(false));
                 }
                 "option" => {
                     let mut ahead = *self;
                     scope.is_map_entry |= [ahead.token(), ahead.token(), ahead.token()] == ["map_entry", "=", "true"];
+                    scope.has_implicit_presence |= self.presence_in_statement()? == Some(true);
+                }
+                "syntax" if is_file => {
+                    self.expect("=")?;
+                    scope.has_implicit_presence = self.peek().trim_matches(['"', '\'']) == "proto3";
                     self.skip_statement()?;
                 }
-                "syntax" | "edition" | "import" | "service" if is_file => self.skip_statement()?,
+                "edition" | "import" | "service" if is_file => self.skip_statement()?,
                 "extend" | "extensions" | "reserved" => self.skip_statement()?,
                 first if !is_file && is_word(first) => self.field(first, scope, depth)?,
                 _ => return Err(self.error(if is_file { "a declaration" } else { "a field or }" })),
@@ -72,7 +79,9 @@ impl<'a> Parser<'a> {
             scope.messages.push(entry);
         }
         self.word("the name of a field")?.clone_into(&mut field.name);
-        field.number = self.assigned_number()?.try_into().map_err(|_| self.error("a positive number"))?;
+        let (number, is_implicit) = self.assigned_number()?;
+        field.number = number.try_into().map_err(|_| self.error("a positive number"))?;
+        field.has_implicit_presence = if has_label { Some(false) } else { is_implicit };
         if type_name == "group" && self.accept("{") {
             scope.messages.push(self.message(&field.name, depth)?);
             field.type_name = field.name.clone();
@@ -90,7 +99,7 @@ impl<'a> Parser<'a> {
         for (name, number, end) in [("key", 1, ","), ("value", 2, ">")] {
             let type_name = self.word("a type")?.to_owned();
             self.expect(end)?;
-            fields.push(Field { name: name.to_owned(), number, type_name, is_repeated: false });
+            fields.push(Field { name: name.to_owned(), number, type_name, ..Field::default() });
         }
         Ok(Scope { name, fields, is_map_entry: true, ..Scope::default() })
     }
@@ -104,14 +113,14 @@ impl<'a> Parser<'a> {
                 "}" => return Ok(Enum { name, values }),
                 ";" => {}
                 "option" | "reserved" => self.skip_statement()?,
-                value if is_word(value) => values.push((self.assigned_number()?, value.to_owned())),
+                value if is_word(value) => values.push((self.assigned_number()?.0, value.to_owned())),
                 _ => return Err(self.error("a value or }")),
             }
         }
     }
 
-    /// Reads `= number`, and skips the options after it.
-    fn assigned_number(&mut self) -> Result<i64, SchemaError> {
+    /// Reads `= number`, and what the options after it say about presence.
+    fn assigned_number(&mut self) -> Result<(i64, Option<bool>), SchemaError> {
         self.expect("=")?;
         let sign = if self.accept("-") { -1 } else { 1 };
         let digits = self.word("a number")?;
@@ -120,10 +129,22 @@ impl<'a> Parser<'a> {
             None => u32::from_str_radix(digits, if digits.starts_with('0') { 8 } else { 10 }),
         };
         let number = number.map_err(|_| self.error("a number"))?;
-        if self.peek() == "[" {
-            self.skip_statement()?;
+        let is_implicit = if self.peek() == "[" { self.presence_in_statement()? } else { None };
+        Ok((sign * i64::from(number), is_implicit))
+    }
+
+    /// Skips options, and returns whether they make the presence of fields implicit, if they mention it.
+    fn presence_in_statement(&mut self) -> Result<Option<bool>, SchemaError> {
+        let mut within = *self;
+        self.skip_statement()?;
+        while within.rest.len() > self.rest.len() {
+            if matches!(within.token(), "features.field_presence" | "field_presence")
+                && matches!(within.token(), "=" | ":")
+            {
+                return Ok(Some(within.token() == "IMPLICIT"));
+            }
         }
-        Ok(sign * i64::from(number))
+        Ok(None)
     }
 
     /// Skips up to a semicolon, or up to the end of the first block or list.

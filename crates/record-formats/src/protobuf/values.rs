@@ -1,5 +1,5 @@
-//! Writes a Protobuf message as JSON, with its fields in the order of their numbers. A field that the schema lacks has
-//! its number for a name.
+//! Writes a Protobuf message in Protobuf's own JSON, with the options that keep the names of the schema and print
+//! default values. The fields are in the order of their numbers. One that the schema lacks has its number for a name.
 
 use chrono::{DateTime, SecondsFormat};
 
@@ -36,6 +36,28 @@ impl Writer<'_> {
     fn message(&mut self, message: &Message, entries: Vec<Entry<'_>>, depth: usize) -> Written {
         let depth = deeper(depth)?;
         match message.shape {
+            Shape::Any => {
+                if let (Some(Value::Bytes(url)), value) = (last(&entries, 1), last(&entries, 2)) {
+                    return self.any(&String::from_utf8_lossy(url), value.unwrap_or(Value::Bytes(&[])), depth);
+                }
+                if entries.is_empty() {
+                    return self.output.push("{}");
+                }
+            }
+            Shape::Duration => {
+                if let Some(text) = duration_text(integer(&entries, 1), integer(&entries, 2)) {
+                    return self.output.string(&text);
+                }
+            }
+            Shape::FieldMask => {
+                let path = |entry: &Entry<'_>| match entry {
+                    (1, Value::Bytes(path)) => Some(camel_case(&String::from_utf8_lossy(path))),
+                    _ => None,
+                };
+                if let Some(paths) = entries.iter().map(path).collect::<Option<Vec<_>>>() {
+                    return self.output.string(&paths.join(","));
+                }
+            }
             Shape::Timestamp => {
                 let nanoseconds = u32::try_from(integer(&entries, 2)).ok().filter(|it| *it < 1_000_000_000);
                 if let Some(time) = nanoseconds.and_then(|it| DateTime::from_timestamp(integer(&entries, 1), it)) {
@@ -58,11 +80,48 @@ impl Writer<'_> {
         self.object(Some(message), entries, depth)
     }
 
-    fn object(&mut self, message: Option<&Message>, mut entries: Vec<Entry<'_>>, depth: usize) -> Written {
-        entries.sort_by_key(|(number, _)| *number);
+    /// Writes the message in an `Any`. If the schema lacks its type, its fields have their numbers.
+    fn any(&mut self, url: &str, value: Value<'_>, depth: usize) -> Written {
         self.output.push("{")?;
+        self.output.name("@type")?;
+        self.output.string(url)?;
+        match self.schema.message_named(url) {
+            Some(message) if message.shape == Shape::Object => {
+                let entries = self.nested_entries(value)?;
+                self.members(Some(message), entries, depth)?;
+            }
+            Some(message) => {
+                let entries = self.nested_entries(value)?;
+                self.output.name("value")?;
+                self.message(message, entries, depth)?;
+            }
+            None => {
+                self.output.name("value")?;
+                self.unknown(value, depth)?;
+            }
+        }
+        self.output.push("}")
+    }
+
+    fn object(&mut self, message: Option<&Message>, entries: Vec<Entry<'_>>, depth: usize) -> Written {
+        self.output.push("{")?;
+        self.members(message, entries, depth)?;
+        self.output.push("}")
+    }
+
+    fn members(&mut self, message: Option<&Message>, mut entries: Vec<Entry<'_>>, depth: usize) -> Written {
+        entries.sort_by_key(|(number, _)| *number);
+        let mut defaults = message
+            .into_iter()
+            .flat_map(|it| it.defaults.iter().map(|number| (*number, &it.fields[number])))
+            .peekable();
         for values in entries.chunk_by(|left, right| left.0 == right.0) {
             let number = values[0].0;
+            while let Some((earlier, field)) = defaults.next_if(|(earlier, _)| *earlier <= number) {
+                if earlier < number {
+                    self.default(field, depth)?;
+                }
+            }
             if let Some(field) = message.and_then(|message| message.fields.get(&number)) {
                 self.output.name(&field.name)?;
                 self.field(field, values, depth)?;
@@ -74,7 +133,17 @@ impl Writer<'_> {
                 }
             }
         }
-        self.output.push("}")
+        defaults.try_for_each(|(_, field)| self.default(field, depth))
+    }
+
+    /// Writes a field that a message leaves out.
+    fn default(&mut self, field: &Field, depth: usize) -> Written {
+        self.output.name(&field.name)?;
+        if field.is_repeated {
+            self.field(field, &[], depth)
+        } else {
+            self.value(field.kind, default_value(field.kind), depth)
+        }
     }
 
     /// Writes all values that a message has for a field.
@@ -123,7 +192,7 @@ impl Writer<'_> {
     fn map(&mut self, entry: &Message, values: &[Entry<'_>], depth: usize) -> Written {
         let [key_type, value_type] = [1, 2].map(|number| entry.fields.get(&number).map_or(Type::Unknown, |it| it.kind));
         let quote = match key_type {
-            Type::String => "",
+            Type::String | Type::Int64 | Type::Uint64 | Type::Sint64 | Type::Fixed64 | Type::Sfixed64 => "",
             Type::Double | Type::Float | Type::Bytes | Type::Enum(_) | Type::Message(_) | Type::Unknown => {
                 return Err(FormatError::Malformed("the keys of a map have an invalid type"));
             }
@@ -148,13 +217,16 @@ impl Writer<'_> {
             (Type::Double, Value::Fixed64(bytes)) => output.double(f64::from_le_bytes(bytes)),
             (Type::Float, Value::Fixed32(bytes)) => output.float(f32::from_le_bytes(bytes)),
             (Type::Int32, Value::Varint(number)) => output.literal(number as i32),
-            (Type::Int64, Value::Varint(number)) => output.literal(number.cast_signed()),
-            (Type::Uint, Value::Varint(number)) => output.literal(number),
-            (Type::Sint, Value::Varint(number)) => output.literal(varint::from_zigzag(number)),
+            (Type::Uint32, Value::Varint(number)) => output.literal(number as u32),
+            (Type::Sint32, Value::Varint(number)) => output.literal(varint::from_zigzag((number as u32).into())),
             (Type::Fixed32, Value::Fixed32(bytes)) => output.literal(u32::from_le_bytes(bytes)),
-            (Type::Fixed64, Value::Fixed64(bytes)) => output.literal(u64::from_le_bytes(bytes)),
             (Type::Sfixed32, Value::Fixed32(bytes)) => output.literal(i32::from_le_bytes(bytes)),
-            (Type::Sfixed64, Value::Fixed64(bytes)) => output.literal(i64::from_le_bytes(bytes)),
+            // Many readers of JSON would round these.
+            (Type::Int64, Value::Varint(number)) => output.string(&number.cast_signed().to_string()),
+            (Type::Uint64, Value::Varint(number)) => output.string(&number.to_string()),
+            (Type::Sint64, Value::Varint(number)) => output.string(&varint::from_zigzag(number).to_string()),
+            (Type::Fixed64, Value::Fixed64(bytes)) => output.string(&u64::from_le_bytes(bytes).to_string()),
+            (Type::Sfixed64, Value::Fixed64(bytes)) => output.string(&i64::from_le_bytes(bytes).to_string()),
             (Type::Bool, Value::Varint(number)) => output.literal(number != 0),
             (Type::Null, Value::Varint(_)) => output.push("null"),
             // Only proto3 demands UTF-8.
@@ -217,11 +289,38 @@ fn default_value(kind: Type) -> Value<'static> {
     match kind {
         Type::Double | Type::Fixed64 | Type::Sfixed64 => Value::Fixed64([0; 8]),
         Type::Float | Type::Fixed32 | Type::Sfixed32 => Value::Fixed32([0; 4]),
-        Type::Int32 | Type::Int64 | Type::Uint | Type::Sint | Type::Bool | Type::Null | Type::Enum(_) => {
-            Value::Varint(0)
-        }
+        Type::Int32
+        | Type::Int64
+        | Type::Uint32
+        | Type::Uint64
+        | Type::Sint32
+        | Type::Sint64
+        | Type::Bool
+        | Type::Null
+        | Type::Enum(_) => Value::Varint(0),
         Type::String | Type::Bytes | Type::Message(_) | Type::Unknown => Value::Bytes(&[]),
     }
+}
+
+/// Seconds with 0, 3, 6 or 9 decimal places. `None` if the parts do not fit together.
+fn duration_text(seconds: i64, nanoseconds: i64) -> Option<String> {
+    if nanoseconds.unsigned_abs() >= 1_000_000_000 || seconds.signum() * nanoseconds.signum() < 0 {
+        return None;
+    }
+    let sign = if seconds < 0 || nanoseconds < 0 { "-" } else { "" };
+    let places = format!("{:09}", nanoseconds.unsigned_abs());
+    let places = places.trim_end_matches("000");
+    Some(format!("{sign}{}{}{places}s", seconds.unsigned_abs(), if places.is_empty() { "" } else { "." }))
+}
+
+fn camel_case(path: &str) -> String {
+    let mut words = path.split('_');
+    let mut text = words.next().unwrap_or_default().to_owned();
+    for mut characters in words.map(str::chars) {
+        text.extend(characters.next().map(|first| first.to_ascii_uppercase()));
+        text.push_str(characters.as_str());
+    }
+    text
 }
 
 fn last<'a>(entries: &[Entry<'a>], number: u64) -> Option<Value<'a>> {
