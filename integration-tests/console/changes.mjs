@@ -83,6 +83,23 @@ function topicChanges (cluster) {
     before: /cleanup\.policy=compact/,
     after: /^(?!.*cleanup\.policy)Topic: reset/s
   }, {
+    button: 'Delete records',
+    prepare: async isFirst => {
+      if (!isFirst) await remove('trimmed')
+      await cluster.createTopic('trimmed')
+      await cluster.produce('trimmed', [{ value: 'a' }, { value: 'b' }, { value: 'c' }])
+    },
+    review: async viewer => {
+      await viewer.open('topics/trimmed')
+      await viewer.follow('Delete records')
+      await viewer.fill({ Partition: '0', 'Before offset': '2' })
+      await viewer.submit('Review')
+      await viewer.sees('This deletes 2 records')
+    },
+    state: () => cluster.tool('kafka-get-offsets', '--topic', 'trimmed', '--time', 'earliest'),
+    before: /^trimmed:0:0$/m,
+    after: /^trimmed:0:2$/m
+  }, {
     button: 'Delete topic',
     // The tool takes the name as a pattern, which must not match the other topic.
     prepare: async isFirst => Promise.all([cluster.createTopic('old.topic'), isFirst && cluster.createTopic('old-topic')]),

@@ -11,9 +11,10 @@ export const PATIENCE_MS = 60_000
  * - `CHROMIUM`: the name of the browser's program.
  * - `BOOTSTRAP_SERVER`: the address of broker 1.
  * - `CONSOLE_URL`: the console within that broker, unless it is an Apache Kafka.
+ * - `OTHER_NODES`: the process ids of the other nodes that run, with commas between them.
  * - `SPARE_PORT`: a port that no other test takes.
  * - `CHECKOUT`: the root of the sources.
- * @param {'DOHLE_BIN' | 'CHROMIUM' | 'BOOTSTRAP_SERVER' | 'CONSOLE_URL' | 'SPARE_PORT' | 'CHECKOUT'} name
+ * @param {'DOHLE_BIN' | 'CHROMIUM' | 'BOOTSTRAP_SERVER' | 'CONSOLE_URL' | 'OTHER_NODES' | 'SPARE_PORT' | 'CHECKOUT'} name
  */
 export function variable (name) {
   const value = process.env[name]

@@ -116,6 +116,28 @@ export function testRecords (cluster, url) {
     await eventually(() => viewer.sees('in the new partition'))
   })
 
+  viewerTest('more live views than a browser has connections all get their records, and other pages load', url, async viewer => {
+    await cluster.createTopic('watched')
+    await viewer.open('topics/watched/records')
+    await viewer.follow('Live')
+    const tabs = await Promise.all(range(1, 6).map(() => viewer.context.newPage()))
+    for (const tab of tabs) await tab.goto(viewer.page.url())
+    await viewer.open('topics')
+    await cluster.produce('watched', [{ value: 'for all tabs' }])
+    for (const tab of tabs) await tab.getByText('for all tabs').first().waitFor()
+  }, {})
+
+  viewerTest('emptying a topic spares the records that arrive after the review', url, async viewer => {
+    await cluster.createTopic('emptied')
+    await cluster.produce('emptied', [{ value: 'old' }, { value: 'older' }])
+    await viewer.open('topics/emptied/delete-records')
+    await viewer.submit('Review')
+    await cluster.produce('emptied', [{ value: 'new' }])
+    await viewer.submit('Delete records')
+    await viewer.open('topics/emptied/records')
+    await showsOffsets(viewer, [2])
+  })
+
   viewerTest('a produced record, its copy and that of the command are the same', url, async viewer => {
     await cluster.createTopic('produced')
     await viewer.open('topics/produced/records')
@@ -193,6 +215,7 @@ export function testFormats (cluster, url) {
     const compact = (/** @type {string} */ text) => text.replace(/\s/g, '')
     const shown = await viewer.rows().locator('pre').allTextContents()
     assert.deepEqual(shown.map(compact), SAMPLES.records.map(({ text }) => compact(text)))
+    await viewer.finds('topics/schemas/records/0/0', 'The schema of the value', '"fields"')
   })
 
   viewerTest('a long search shows its progress, can be cancelled, and goes on where it has stopped', url, async viewer => {

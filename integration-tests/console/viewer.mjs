@@ -110,7 +110,9 @@ export class Viewer {
   async visit (path) {
     const response = await this.page.goto(new URL(path, this.url).href)
     await this.#loaded()
-    return response?.status() ?? 0
+    // A page that is late has sent its head before it knew its status.
+    const late = await this.page.evaluate(() => document.querySelector('main')?.dataset.status)
+    return late ? Number(late) : response?.status() ?? 0
   }
 
   /**

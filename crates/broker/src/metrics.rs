@@ -268,13 +268,17 @@ metrics! {
     GROUP_OFFSET = Gauge "kafka_consumergroup_current_offset" ["consumergroup", "topic", "partition"],
         "The committed offset of a group, reported by its coordinator.";
     GROUP_LAG = Gauge "kafka_consumergroup_lag" ["consumergroup", "topic", "partition"],
-        "The number of records after the committed offset.";
+        "The [lag](#consumer-lag) of a group: the offsets from the next record that it has to process to the end. Missing if it is not known.";
     GROUP_LAG_SECONDS = Gauge "kafka_consumergroup_lag_seconds" ["consumergroup", "topic", "partition"],
-        "The age of the first record after the committed offset. 0 if there is none.";
+        "The age of that record. 0 if there is none.";
+    GROUP_LAG_UNKNOWN = Gauge "dohle_group_lag_unknown_partitions" ["group", "topic", "cause"],
+        "The partitions in which the lag of a group of any type is not known: `no-answer`, `no-commit` or `beyond-end`. Missing if there are none.";
+    GROUP_DELETED_UNREAD = Gauge "dohle_group_deleted_unread_records" ["group", "topic"],
+        "The offsets that were deleted before a group of any type has reached them. Missing if there are none.";
     GROUP_REBALANCED = Gauge "dohle_consumergroup_last_rebalance_timestamp_seconds" ["consumergroup", "reason"],
         "When a group has rebalanced last, in seconds since 1970, and why.";
     GROUPS_OMITTED = Gauge "dohle_consumergroups_omitted" [],
-        "Groups without lag metrics, because this broker coordinates groups with more than 10,000 committed offsets.";
+        "Groups without lag metrics, because the groups of this broker read more than 10,000 partitions.";
 
     SHARE_BACKLOG = Gauge "dohle_sharegroup_backlog" ["group", "topic", "partition"],
         "The records that a [share group](queues.md#monitoring) has neither acknowledged nor archived, reported by its coordinator.";

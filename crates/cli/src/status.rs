@@ -36,6 +36,11 @@ pub(crate) enum Subject {
         /// hour]
         group: Option<String>,
     },
+    /// Say how far groups of all types are behind, and where that is not known
+    Lag {
+        /// Show each partition of this group [default: each topic of all groups]
+        group: Option<String>,
+    },
     /// Say which clients hold transactions open, and which groups wait for them
     Transactions {
         /// Show only the transaction of this id [default: the 100 oldest]
@@ -70,6 +75,7 @@ async fn ask(admin: &Admin, options: &StatusOptions) -> Result<(String, bool), C
         None if options.wait => overview::wait(admin, options.timeout.map(Duration::from_secs)).await,
         None => Ok(Overview::ask(admin).await?.shown()),
         Some(Subject::Rebalances { group }) => explanations::rebalances(admin, group.as_deref()).await,
+        Some(Subject::Lag { group }) => explanations::lag(admin, group.as_deref()).await,
         Some(Subject::Transactions { transactional_id }) => {
             explanations::transactions(admin, transactional_id.as_deref()).await
         }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use dohle_network::tcp::Tcp;
-use dohle_network::{Connector, ExpectedNode};
+use dohle_network::{Connect, Connector, ExpectedNode};
 use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
 use dohle_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse, MetadataRequest, MetadataResponse};
 use dohle_protocol::{ErrorCode, Message, Request};
@@ -90,6 +90,8 @@ pub struct Cluster {
     /// `None` if each request is sent once, and only `request.timeout.ms` ends it.
     deadline: Option<Instant>,
     retries: bool,
+    /// The brokers that are not asked, and the time that an operation gets instead of `default.api.timeout.ms`.
+    skipping: Option<Arc<(BTreeSet<i32>, Duration)>>,
 }
 
 #[derive(Debug)]
@@ -140,6 +142,28 @@ impl Cluster {
         client_id: &str,
         report: fn(&str),
     ) -> Result<Self, PropertyError> {
+        Self::build(kind, properties, client_id, report, None)
+    }
+
+    /// Like [`new`](Self::new), on another network than TCP, such as a simulated one.
+    ///
+    /// # Errors
+    /// See [`new`](Self::new).
+    pub fn on_network(
+        properties: &Properties,
+        client_id: &str,
+        network: Arc<dyn Connect>,
+    ) -> Result<Self, PropertyError> {
+        Self::build(ClientKind::Admin, properties, client_id, |_| {}, Some(network))
+    }
+
+    fn build(
+        kind: ClientKind,
+        properties: &Properties,
+        client_id: &str,
+        report: fn(&str),
+        network: Option<Arc<dyn Connect>>,
+    ) -> Result<Self, PropertyError> {
         // A warning may explain an error that follows.
         warnings(kind, properties).iter().for_each(|text| report(text));
         let (endpoint, bootstrap) = properties.bootstrap(kind)?;
@@ -151,7 +175,7 @@ impl Cluster {
             request_timeout: properties.milliseconds("request.timeout.ms", 30_000)?,
             connect_timeout: properties.milliseconds("socket.connection.setup.timeout.ms", 10_000)?,
             security: Security::new(properties, report)?,
-            connector: Arc::new(Connector::new(Arc::new(tcp))),
+            connector: Arc::new(Connector::new(network.unwrap_or_else(|| Arc::new(tcp)))),
         };
         let api_timeout = match properties.get("default.api.timeout.ms") {
             Some(_) => properties.milliseconds("default.api.timeout.ms", 0)?,
@@ -167,13 +191,18 @@ impl Cluster {
             report,
             state: Mutex::default(),
         };
-        Ok(Self { shared: Arc::new(shared), operation: "fetchMetadata", deadline: None, retries: true })
+        Ok(Self { shared: Arc::new(shared), operation: "fetchMetadata", deadline: None, retries: true, skipping: None })
     }
 
     /// A handle whose calls fail with their first transient error, for callers that report why a node does not answer.
     #[must_use]
     pub fn without_retries(&self) -> Self {
         Self { retries: false, ..self.clone() }
+    }
+
+    /// A handle that does not ask these brokers, and whose operations end after `time` at the latest.
+    pub(crate) fn skipping(&self, brokers: BTreeSet<i32>, time: Duration) -> Self {
+        Self { skipping: Some(Arc::new((brokers, time))), ..self.clone() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -186,9 +215,9 @@ impl Cluster {
         self.shared.endpoint
     }
 
-    /// The value of `default.api.timeout.ms`.
+    /// The value of `default.api.timeout.ms`, unless this handle has a shorter time.
     pub(crate) fn api_timeout(&self) -> Duration {
-        self.shared.api_timeout
+        self.skipping.as_ref().map_or(Duration::MAX, |skipping| skipping.1).min(self.shared.api_timeout)
     }
 
     /// A handle for an operation that runs beside others, and may take until `default.api.timeout.ms`. `name` is its
@@ -424,6 +453,11 @@ impl Cluster {
 
     /// An idle connection for a route, or else a new one.
     async fn take_connection(&self, route: Route) -> Result<Connection, ClientError> {
+        if let (Route::Node(broker), Some(skipping)) = (route, &self.skipping)
+            && skipping.0.contains(&broker)
+        {
+            return Err(ClientError::Skipped { broker });
+        }
         let idle = self.state().idle.get_mut(&route).and_then(|idle| {
             idle.retain(|connection| !connection.has_ended());
             idle.pop()
@@ -537,6 +571,18 @@ impl Cluster {
         }
     }
 
+    /// Lets [`Route::Any`] lead to one of these nodes, if there is one.
+    pub(crate) fn prefer<'a>(&self, nodes: impl Iterator<Item = &'a Node>) {
+        let (mut state, nodes) = (self.state(), Vec::from_iter(nodes));
+        let Some(first) = nodes.first() else { return };
+        if let Some(idle) = state.idle.get_mut(&Route::Any) {
+            idle.retain(|connection| nodes.iter().any(|node| connection.leads_to(node)));
+        }
+        if !nodes.iter().any(|node| state.preferred.as_ref().is_some_and(|it| it.0 == node.host && it.1 == node.port)) {
+            state.preferred = Some((first.host.clone(), first.port));
+        }
+    }
+
     async fn open_any(&self) -> Result<Connection, ClientError> {
         let (addresses, node_ids): (Vec<(String, u16)>, BTreeMap<_, _>) = {
             let state = self.state();
@@ -578,6 +624,11 @@ impl Cluster {
         } else {
             self.open_within(self.remaining(), (&active.host, active.port), self.expected_node(active.id)).await
         }
+    }
+
+    /// The ids of the nodes that responses have named.
+    pub(crate) fn known_node_ids(&self) -> Vec<i32> {
+        self.state().nodes.keys().copied().collect()
     }
 
     /// The node with this id, if a response has named it.

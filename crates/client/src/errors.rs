@@ -16,6 +16,12 @@ pub enum ClientError {
     /// No broker could be asked in time.
     #[error("org.apache.kafka.common.errors.TimeoutException: {0}")]
     TimedOut(String),
+    /// The broker was not asked, because it has just failed to answer.
+    #[error("org.apache.kafka.common.errors.TimeoutException: {}", self.message())]
+    Skipped {
+        /// Its id.
+        broker: i32,
+    },
     /// The broker does not have the API, or no version of it that this release speaks.
     #[error("org.apache.kafka.common.errors.UnsupportedVersionException: {0}")]
     Unsupported(String),
@@ -89,6 +95,7 @@ impl ClientError {
             Self::TooOld { feature, api, version } => {
                 format!("The node is too old for {feature}, which needs version {version} of {api}")
             }
+            Self::Skipped { broker } => format!("Broker {broker} does not answer."),
             Self::Malformed(error) => error.to_string(),
         }
     }
@@ -127,7 +134,7 @@ impl ClientError {
     /// time.
     #[must_use]
     pub fn is_temporary(&self) -> bool {
-        self.is_transient() || matches!(self, Self::TimedOut(_))
+        self.is_transient() || matches!(self, Self::TimedOut(_) | Self::Skipped { .. })
     }
 
     /// Whether the same call may succeed a moment later.
@@ -137,6 +144,7 @@ impl ClientError {
             Self::Disconnected(_) => true,
             Self::Refused { .. } => self.code().is_some_and(is_retriable),
             Self::TimedOut(_)
+            | Self::Skipped { .. }
             | Self::Unsupported(_)
             | Self::TooOld { .. }
             | Self::Handshake(_)

@@ -3,21 +3,21 @@
 
 const REFRESH_MS = 5000;
 const SEARCH_DELAY_MS = 250;
-/** A part that is slow to render is refreshed less often, so that an open page takes a small share of the server's time. */
-const PAUSE_PER_LOAD_TIME = 10;
+/** A part whose refresh takes longer is marked as out of date meanwhile. */
+const SLOW_MS = 4000;
 const FOCUSABLE = "a[href], button, summary, [tabindex]";
 
 /**
  * Requests markup from the console. An error of a page is markup, too.
  * @param {string} url
- * @returns {Promise<{ content: DocumentFragment, ok: boolean }>}
+ * @returns {Promise<{ content: DocumentFragment, ok: boolean, time: number }>} `time` is that of the console, in milliseconds since 1970.
  */
 async function load(url) {
   const response = await fetch(url, { headers: { "Dohle-Fragment": "1" }, redirect: "error" });
   // A template loads no images and runs no scripts.
   const template = document.createElement("template");
   template.innerHTML = await response.text();
-  return { content: template.content, ok: response.ok };
+  return { content: template.content, ok: response.ok, time: Date.parse(response.headers.get("date") ?? "") || Date.now() };
 }
 
 /**
@@ -73,6 +73,24 @@ function noteStaleness(part, isStale) {
   if (status && status.textContent !== text) status.textContent = text;
 }
 
+/**
+ * When each part that refreshes was last replaced, or `null` if it still is as the page has brought it.
+ * @type {Map<Element, number | null>}
+ */
+const times = new Map();
+
+/**
+ * Shows the time of the oldest part in the masthead.
+ * @param {Element} part
+ * @param {number} time
+ */
+function noteTime(part, time) {
+  times.set(part, time);
+  const all = [...times].filter(([other]) => other.isConnected).map(([, other]) => other ?? NaN);
+  const [oldest, label] = [Math.min(...all), document.getElementById("as-of")];
+  if (label && Number.isFinite(oldest)) label.textContent = `As of ${new Date(oldest).toISOString().slice(11, 19)} UTC`;
+}
+
 /** Completes as soon as the page is visible. */
 async function visible() {
   while (document.hidden) {
@@ -86,14 +104,17 @@ async function visible() {
  * @param {() => Promise<boolean>} refresh Returns whether it has succeeded.
  */
 async function repeat(part, refresh) {
-  for (let pause = REFRESH_MS; ; ) {
-    await new Promise((resolve) => setTimeout(resolve, pause));
+  if (!times.has(part)) times.set(part, null);
+  for (;;) {
+    await new Promise((resolve) => setTimeout(resolve, REFRESH_MS));
     await visible();
     if (!part.isConnected) break;
-    const start = performance.now();
-    noteStaleness(part, !(await refresh().catch(() => false)));
-    pause = Math.max(REFRESH_MS, (performance.now() - start) * PAUSE_PER_LOAD_TIME);
+    const slow = setTimeout(() => noteStaleness(part, true), SLOW_MS);
+    const hasSucceeded = await refresh().catch(() => false);
+    clearTimeout(slow);
+    noteStaleness(part, !hasSucceeded);
   }
+  times.delete(part);
   noteStaleness(part, false);
 }
 
@@ -119,8 +140,10 @@ function loadFragments(root) {
     if (!part.hasAttribute("data-repeat")) return;
     await repeat(part, async () => {
       if (isInUse(part)) return true;
-      const { content } = await load(url);
-      if (!isInUse(part)) show(content);
+      const { content, time } = await load(url);
+      if (isInUse(part)) return true;
+      show(content);
+      noteTime(part, time);
       return true;
     });
   });
@@ -131,17 +154,38 @@ function loadFragments(root) {
  * @param {Element[]} parts
  */
 async function refreshParts(parts) {
-  if (parts.every(isInUse)) return true;
   const url = location.href;
-  const { content, ok } = await load(url);
-  for (const part of ok && url === location.href ? parts : []) {
+  const { content, ok, time } = await load(url);
+  if (url !== location.href) return ok;
+  if (!ok) {
+    // The parts keep their old values, below the reason.
+    const reason = content.querySelector(".notice");
+    if (reason) document.getElementById("outage")?.replaceChildren(reason);
+    return false;
+  }
+  const isWhole = !parts.some(isInUse);
+  for (const part of [...parts, ...document.querySelectorAll("#outage, #badges")]) {
     const source = content.getElementById(part.id);
     if (source && !isInUse(part)) {
       replace(part, source);
       loadFragments(part);
     }
   }
-  return ok;
+  if (isWhole) noteTime(document.body, time);
+  return true;
+}
+
+/** Loads a page that has failed as soon as it works. */
+function retryPage() {
+  const remark = document.querySelector("[data-retry]");
+  if (!(remark instanceof HTMLElement)) return;
+  remark.hidden = false;
+  void repeat(remark, async () => {
+    const { ok, time } = await load(location.href);
+    if (ok) location.reload();
+    noteTime(remark, time);
+    return true;
+  });
 }
 
 /** Keeps the refreshing parts of the page up to date. */
@@ -207,5 +251,8 @@ document.addEventListener("click", async ({ target }) => {
   setTimeout(() => (target.textContent = "Copy"), 2000);
 });
 
+// The title of a page that was late is not in the head.
+document.title = document.querySelector("main")?.dataset.title ?? document.title;
 loadFragments(document);
 refreshPage();
+retryPage();

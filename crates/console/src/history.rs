@@ -27,6 +27,8 @@ use crate::ui::{self, Chart, Series, Unit};
 
 const IDLE_MAX: Duration = Duration::from_secs(3600);
 const PAUSE_MIN: Duration = Duration::from_secs(10);
+/// The pause after a sample with gaps, so that the overview follows a recovery.
+const PAUSE_AFTER_GAPS: Duration = Duration::from_secs(3);
 /// A chart interrupts its lines where the samples are much further apart.
 const PAUSE_MAX: Duration = Duration::from_secs(120);
 /// In a large cluster, the pause grows with the time that a sample takes.
@@ -77,22 +79,29 @@ impl History {
 
     async fn run(self: Arc<Self>, viewer: Arc<Viewer>) {
         while viewer.idle_time() < IDLE_MAX {
+            let liveness = viewer.liveness().await;
+            let admin = &liveness.map_or_else(
+                |_| Admin::new(viewer.admin().cluster().without_retries()),
+                |it| viewer.admin().in_view_of(&it),
+            );
             let start = Instant::now();
             let earlier = async {
                 let is_first = *self.phase.borrow() == Phase::Starting;
                 if is_first {
-                    self.add_earlier(viewer.admin(), None).await;
+                    self.add_earlier(admin, None).await;
                 }
             };
-            let ((), lags) = join(earlier, viewer.admin().list_group_lag(None, LagDetail::Topics)).await;
+            let ((), lags) = join(earlier, admin.list_group_lag(None, LagDetail::Topics)).await;
             self.samples().add_lags(LiveClock.now_ms(), lags);
             self.phase.send_replace(Phase::Sampled);
             let wants_end_offsets = self.samples().wants_end_offsets;
             if wants_end_offsets {
-                let offsets = end_offsets(viewer.admin()).await;
+                let offsets = end_offsets(admin).await;
                 self.samples().add_end_offsets(LiveClock.now_ms(), offsets);
             }
-            sleep((start.elapsed() * PAUSE_PER_SAMPLE_TIME).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+            let is_watched_gap = !self.samples().has_all_lags && viewer.idle_time() < PAUSE_MIN;
+            let pause = (start.elapsed() * PAUSE_PER_SAMPLE_TIME).clamp(PAUSE_MIN, PAUSE_MAX);
+            sleep(if is_watched_gap { PAUSE_AFTER_GAPS } else { pause }).await;
         }
         *self.samples() = Samples::default();
         self.phase.send_replace(Phase::Stopped);

@@ -1,7 +1,10 @@
 //! The client of a schema registry with Confluent's REST interface.
 //!
 //! Its addresses and credentials come from the console's settings alone. A record contributes only the id of a schema.
+//! As in Confluent's deserializers, a request names the subject of the topic, because each context of a registry counts
+//! its own ids.
 
+mod cache;
 mod decoder;
 mod settings;
 #[cfg(test)]
@@ -20,9 +23,11 @@ use dohle_record_formats::{Schema, SchemaError, SchemaId, SchemaType};
 use dohle_seams::Offload;
 use hyper::header::{ACCEPT, AUTHORIZATION};
 use hyper::{Request, Response, StatusCode, Uri};
+use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
+use self::cache::Cache;
 pub(crate) use self::decoder::Decoder;
 pub use self::settings::SettingsError;
 
@@ -36,11 +41,14 @@ const REFERENCES_MAX: usize = 200;
 /// The texts of a schema and all its references.
 const SCHEMA_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// A schema registry. It keeps no schemas.
+/// A schema registry, with the responses that all viewers share.
 pub(crate) struct Registry {
     servers: Vec<Server>,
     /// The index of the server that is asked first. It changes when that one fails.
     preferred: AtomicUsize,
+    cache: Mutex<Cache>,
+    /// Held during a request, so that one connection serves all, and no schema is fetched twice.
+    turn: tokio::sync::Mutex<()>,
 }
 
 struct Server {
@@ -99,6 +107,8 @@ impl LookupError {
 #[serde(rename_all = "camelCase")]
 struct RegisteredSchema {
     schema: String,
+    /// Starts with its context, such as `:.team:`, unless that is the default one.
+    subject: Option<String>,
     /// Missing for Avro.
     schema_type: Option<String>,
     references: Option<Vec<Reference>>,
@@ -110,10 +120,39 @@ struct Reference {
     version: i32,
 }
 
-/// A schema, and the size of the texts that it was made from.
-struct Fetched {
+impl RegisteredSchema {
+    /// Its references. One that names no context is in that of the schema. `asked` is the subject of the request.
+    fn references(&self, asked: &str) -> impl Iterator<Item = Reference> {
+        let subject = self.subject.as_deref().unwrap_or(asked);
+        let context = subject.strip_prefix(":.").and_then(|rest| rest.split_once(':')).map(|(name, _)| name.to_owned());
+        self.references.iter().flatten().map(move |Reference { subject, version }| {
+            let subject = match context.as_ref().filter(|name| !name.is_empty() && !subject.starts_with(":.")) {
+                Some(name) => format!(":.{name}:{subject}"),
+                None => subject.clone(),
+            };
+            Reference { subject, version: *version }
+        })
+    }
+}
+
+/// A schema, with the texts that it was made from.
+pub(crate) struct Fetched {
     schema: Schema,
+    root: Arc<RegisteredSchema>,
+    references: Vec<(Reference, Arc<RegisteredSchema>)>,
     size_bytes: usize,
+}
+
+impl Fetched {
+    /// The text of the schema as the registry has it.
+    pub(crate) fn text(&self) -> &str {
+        &self.root.schema
+    }
+
+    /// The subject, the version and the text of each direct or indirect reference.
+    pub(crate) fn references(&self) -> impl Iterator<Item = (&str, i32, &str)> {
+        self.references.iter().map(|(it, registered)| (it.subject.as_str(), it.version, registered.schema.as_str()))
+    }
 }
 
 impl Registry {
@@ -127,28 +166,33 @@ impl Registry {
         offload: &Arc<dyn Offload>,
     ) -> Result<Option<Self>, SettingsError> {
         let servers = settings::servers(property, network, offload)?;
-        Ok((!servers.is_empty()).then(|| Self { servers, preferred: AtomicUsize::new(0) }))
+        Ok((!servers.is_empty()).then(|| Self {
+            servers,
+            preferred: AtomicUsize::new(0),
+            cache: Mutex::default(),
+            turn: tokio::sync::Mutex::default(),
+        }))
     }
 
-    async fn fetch(&self, id: SchemaId) -> Result<Fetched, LookupError> {
-        let fetched = tokio::time::timeout(LOOKUP_TIMEOUT, self.fetch_with_references(id)).await;
+    async fn fetch(&self, id: SchemaId, subject: &str) -> Result<Fetched, LookupError> {
+        let fetched = tokio::time::timeout(LOOKUP_TIMEOUT, self.fetch_with_references(id, subject)).await;
         fetched.map_err(|_| LookupError::Unreachable(HttpError::TimedOut))?
     }
 
-    async fn fetch_with_references(&self, id: SchemaId) -> Result<Fetched, LookupError> {
+    async fn fetch_with_references(&self, id: SchemaId, subject: &str) -> Result<Fetched, LookupError> {
         let path = match id {
-            SchemaId::Id(_) => format!("schemas/ids/{id}"),
+            SchemaId::Id(_) => format!("schemas/ids/{id}?subject={}", utf8_percent_encode(subject, ESCAPED)),
             SchemaId::Guid(_) => format!("schemas/guids/{id}"),
         };
         let root = self.get(&path).await?.ok_or(LookupError::Unknown)?;
         let (schema_type, mut pending) = match root.schema_type.as_deref().unwrap_or("AVRO") {
-            "AVRO" => (SchemaType::Avro, root.references.unwrap_or_default()),
-            "PROTOBUF" => (SchemaType::Protobuf, root.references.unwrap_or_default()),
+            "AVRO" => (SchemaType::Avro, Vec::from_iter(root.references(subject))),
+            "PROTOBUF" => (SchemaType::Protobuf, Vec::from_iter(root.references(subject))),
             // Its payloads are readable as they are.
             "JSON" => (SchemaType::Json, Vec::new()),
             other => return Err(LookupError::UnsupportedType(other.to_owned())),
         };
-        let (mut seen, mut texts, mut size_bytes) = (HashSet::new(), Vec::new(), root.schema.len());
+        let (mut seen, mut references, mut size_bytes) = (HashSet::new(), Vec::new(), root.schema.len());
         while let Some(reference) = pending.pop() {
             if !seen.insert(reference.clone()) {
                 continue;
@@ -156,22 +200,35 @@ impl Registry {
             let subject = utf8_percent_encode(&reference.subject, ESCAPED).to_string();
             // Old records may need a version that has been deleted since.
             let path = format!("subjects/{subject}/versions/{}?deleted=true", reference.version);
-            let referenced = self.get(&path).await?.ok_or(LookupError::UnknownReference(reference))?;
+            let referenced = self.get(&path).await?.ok_or_else(|| LookupError::UnknownReference(reference.clone()))?;
             size_bytes += referenced.schema.len();
-            texts.push(referenced.schema);
-            pending.extend(referenced.references.into_iter().flatten().filter(|it| !seen.contains(it)));
-            if texts.len().max(pending.len()) > REFERENCES_MAX || size_bytes > SCHEMA_BYTES_MAX {
+            pending.extend(referenced.references(&reference.subject).filter(|it| !seen.contains(it)));
+            references.push((reference, referenced));
+            if references.len().max(pending.len()) > REFERENCES_MAX || size_bytes > SCHEMA_BYTES_MAX {
                 return Err(LookupError::TooLarge);
             }
         }
-        Ok(Fetched { schema: Schema::parse(schema_type, &root.schema, &texts)?, size_bytes })
+        let texts: Vec<String> = references.iter().map(|(_, registered)| registered.schema.clone()).collect();
+        Ok(Fetched { schema: Schema::parse(schema_type, &root.schema, &texts)?, root, references, size_bytes })
     }
 
     /// `None` if the registry has nothing at the path.
-    async fn get(&self, path: &str) -> Result<Option<RegisteredSchema>, LookupError> {
+    async fn get(&self, path: &str) -> Result<Option<Arc<RegisteredSchema>>, LookupError> {
+        let cached = || self.cache.lock().get(path);
+        if let Some(schema) = cached() {
+            return Ok(Some(schema));
+        }
+        let _turn = self.turn.lock().await;
+        if let Some(schema) = cached() {
+            return Ok(Some(schema));
+        }
         let response = self.ask_servers(path).await.map_err(LookupError::Unreachable)?;
         match response.status() {
-            StatusCode::OK => serde_json::from_slice(response.body()).map(Some).map_err(|_| LookupError::NoSchema),
+            StatusCode::OK => {
+                let schema = Arc::new(serde_json::from_slice(response.body()).map_err(|_| LookupError::NoSchema)?);
+                self.cache.lock().insert(path, Arc::clone(&schema), response.body().len());
+                Ok(Some(schema))
+            }
             StatusCode::NOT_FOUND => Ok(None),
             status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => Err(LookupError::Denied(status)),
             status => Err(LookupError::Status(status)),

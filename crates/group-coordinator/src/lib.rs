@@ -47,4 +47,4 @@ pub use share::persister::SharePersister;
 pub use stale_records::{RawRecord, StaleRecords};
 pub use streams::heartbeat::StreamsHeartbeatReply;
 pub use streams::topology::MISSING_INTERNAL_TOPICS;
-pub use summary::GroupSummary;
+pub use summary::{GroupSummary, UncommittedPartitions};

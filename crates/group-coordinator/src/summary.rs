@@ -1,6 +1,6 @@
 //! Summaries of groups, for metrics and for reports of their lag.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_model::{TopicId, TopicName};
 
@@ -27,14 +27,57 @@ pub struct GroupSummary {
     pub last_rebalance: Option<(&'static str, i64)>,
     /// The committed offsets, by topic and partition.
     pub offsets: Vec<(TopicName, i32, i64)>,
+    /// The partitions without a committed offset in the topics that members subscribe to. Empty for a share group.
+    pub uncommitted: Vec<UncommittedPartitions>,
     /// The initialized partitions of a share group, whose offsets the share coordinator has.
     pub share_partitions: Vec<(TopicId, i32)>,
+}
+
+/// The partitions of a topic in which a group has no offset, although a member reads the topic. They are counted and
+/// not listed, because thousands of groups may subscribe to a topic with thousands of partitions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UncommittedPartitions {
+    /// The topic.
+    pub topic: TopicName,
+    /// Their number, at least 1.
+    pub count: usize,
+}
+
+impl GroupSummary {
+    /// The number of partitions in which the group has a lag.
+    #[must_use]
+    pub fn partition_count(&self) -> usize {
+        self.offsets.len() + self.share_partitions.len() + self.uncommitted.iter().map(|it| it.count).sum::<usize>()
+    }
+}
+
+fn uncommitted(
+    group: &Group,
+    offsets: &[(TopicName, i32, i64)],
+    cluster: &dyn ClusterView,
+) -> Vec<UncommittedPartitions> {
+    if group.member_count() == 0 || matches!(group, Group::Share(_)) {
+        return Vec::new();
+    }
+    let mut committed = BTreeMap::<&str, usize>::new();
+    for (topic, ..) in offsets {
+        *committed.entry(topic.as_str()).or_default() += 1;
+    }
+    let missing = |name: &str| {
+        let topic = cluster.topic(name)?;
+        let count =
+            usize::try_from(topic.partition_count).ok()?.checked_sub(committed.get(name).copied().unwrap_or(0))?;
+        (count > 0).then_some(UncommittedPartitions { topic: topic.name, count })
+    };
+    BTreeSet::from_iter(group.subscribed_topics()).into_iter().filter_map(missing).collect()
 }
 
 pub(crate) fn summarize(group: &Group, offsets: &OffsetManager, cluster: &dyn ClusterView) -> GroupSummary {
     let offsets = offsets.of_existing_topics(group.id(), cluster).flat_map(|(topic, partitions)| {
         partitions.into_iter().map(|(partition, committed)| (topic.clone(), partition, committed.offset))
     });
+    // A client may commit a negative offset, which stands for none.
+    let offsets: Vec<_> = offsets.filter(|(.., offset)| *offset >= 0).collect();
     GroupSummary {
         group_id: group.id().as_ref().to_owned(),
         kind: group.group_type(),
@@ -42,7 +85,8 @@ pub(crate) fn summarize(group: &Group, offsets: &OffsetManager, cluster: &dyn Cl
         state: group.state(),
         members: group.member_count(),
         last_rebalance: group.rebalances().latest(),
-        offsets: offsets.collect(),
+        uncommitted: uncommitted(group, &offsets, cluster),
+        offsets,
         share_partitions: initialized_partitions(Some(group)).into_iter().map(|(id, index)| (id, index.0)).collect(),
     }
 }
@@ -64,6 +108,7 @@ pub(crate) fn summarize_readers(
         }
         let mut summary = summarize(group, offsets, cluster);
         summary.offsets.retain(|(topic, ..)| topics.contains(topic.as_str()));
+        summary.uncommitted.retain(|it| topics.contains(it.topic.as_str()));
         summary.share_partitions.retain(|(id, _)| ids.contains(id));
         (is_subscribed || !summary.offsets.is_empty() || !summary.share_partitions.is_empty()).then_some(summary)
     };

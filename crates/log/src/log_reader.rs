@@ -348,24 +348,6 @@ impl LogReader {
         Ok(None)
     }
 
-    /// Returns about the timestamp of the record at `offset`. It comes from the time index, which has one entry for
-    /// every `index.interval.bytes`, so no records are read. `None` if the log has no such record or no timestamps.
-    ///
-    /// # Errors
-    /// Returns the disk's error.
-    pub fn time_around(&self, offset: Offset) -> Result<Option<i64>, ReadError> {
-        Self::unless_deleted(|| {
-            let segments = self.segments.load();
-            let at = segments.partition_point(|segment| segment.base_offset() <= offset).saturating_sub(1);
-            let segment = &segments[at];
-            if offset >= segment.next_offset() {
-                return Ok(None);
-            }
-            let timestamp = segment.time_around(offset).map_err(ReadError::of(segment))?;
-            Ok((timestamp >= 0).then_some(timestamp))
-        })
-    }
-
     /// Returns the first record with the largest timestamp in the log's segments, if it is below `upper_bound`
     /// (exclusive). As in Kafka, the record may be before the start of the log if its segment still exists.
     ///

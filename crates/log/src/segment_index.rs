@@ -250,21 +250,6 @@ impl SegmentIndex {
         position.map(|position: u32| (position, entry))
     }
 
-    /// Returns the largest timestamp up to the first entry whose offset is not below `relative_offset`, if there is
-    /// one.
-    pub(crate) fn time_around(&self, relative_offset: u32) -> io::Result<Option<i64>> {
-        let is_before = |(_, offset): &TimeEntry| *offset < relative_offset;
-        let covering = match &self.entries {
-            Entries::Memory { times, .. } => times.get(times.partition_point(is_before)).copied(),
-            Entries::Files { time_count: 0, .. } => None,
-            Entries::Files { time_count, .. } => {
-                let file = self.open_existing(&self.time_path())?;
-                around(&*file, Waiting::ForDisk, *time_count, time_entry, is_before)?.1
-            }
-        };
-        Ok(covering.map(|(timestamp, _)| timestamp))
-    }
-
     fn open_existing(&self, path: &std::path::Path) -> io::Result<Arc<dyn DiskFile>> {
         self.folder.disk.open(path, OpenMode::Read)
     }

@@ -1,4 +1,4 @@
-//! Remembers when the logs grew, so that the age of a record is known without reading it.
+//! Remembers when the logs grew, so that a producer's clock cannot falsify the age of a record.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,6 +14,8 @@ use crate::partition::Partition;
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 /// Samples per partition. If there are more, every second one of the older half is dropped.
 const SAMPLES_MAX: usize = 32;
+/// A timestamp that misses the samples by less comes from a good clock, and a producer that has waited a little.
+const TIMESTAMP_ERROR_MAX: Duration = Duration::from_secs(10);
 
 /// The end of a log at one point in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,19 +50,25 @@ impl Growth {
         }
     }
 
-    /// When the record at `offset` was appended, given that the log ends at `end` now. `None` if that was before the
-    /// first sample.
-    fn time_of(&self, offset: Offset, now: Instant, end: Offset) -> Option<Instant> {
+    /// The time since the record at `offset` was appended, given that the log ends at `end` now. The age by its
+    /// timestamp is more exact than the samples, so it counts unless they contradict it.
+    fn age(&self, offset: Offset, by_timestamp: Option<Duration>, now: Instant, end: Offset) -> Option<Duration> {
         let at = self.0.partition_point(|sample| sample.end <= offset);
-        let before = self.0.get(at.checked_sub(1)?)?;
         let after = self.0.get(at).copied().unwrap_or(Sample { at: now, end });
-        let (grown, position) = (after.end.0 - before.end.0, offset.0 - before.end.0);
-        if grown <= 0 {
-            return Some(after.at);
+        let least = now.duration_since(after.at);
+        let Some(before) = at.checked_sub(1).and_then(|at| self.0.get(at)) else {
+            return by_timestamp.map(|age| age.max(least));
+        };
+        let most = now.duration_since(before.at);
+        if let Some(age) =
+            by_timestamp.filter(|age| *age + TIMESTAMP_ERROR_MAX >= least && *age <= most + TIMESTAMP_ERROR_MAX)
+        {
+            return Some(age.clamp(least, most));
         }
+        let (grown, position) = (after.end.0 - before.end.0, offset.0 - before.end.0);
         #[expect(clippy::cast_precision_loss, reason = "an estimate")]
-        let share = (position as f64 / grown as f64).clamp(0.0, 1.0);
-        Some(before.at + after.at.duration_since(before.at).mul_f64(share))
+        let share = if grown > 0 { (position as f64 / grown as f64).clamp(0.0, 1.0) } else { 1.0 };
+        Some(most.saturating_sub((most - least).mul_f64(share)))
     }
 }
 
@@ -71,23 +79,29 @@ pub(crate) struct LogEnds(Mutex<FixedHashMap<(TopicId, PartitionIndex), Growth>>
 impl LogEnds {
     /// Notes the current ends of the logs of `partitions`, and forgets logs that this broker does not lead.
     pub(crate) fn note<'a>(&self, now: Instant, partitions: impl Iterator<Item = &'a Partition>) {
-        let mut before = std::mem::take(&mut *self.0.lock());
-        let mut after = FixedHashMap::default();
+        // Whoever asks meanwhile has to wait, or would find no samples.
+        let mut all = self.0.lock();
+        let mut before = std::mem::take(&mut *all);
         for partition in partitions.filter(|partition| partition.leader_epoch().is_some()) {
             let key = (partition.topic_id(), partition.index());
             let mut growth: Growth = before.remove(&key).unwrap_or_default();
             growth.note(now, partition.reader().log_end_offset());
-            after.insert(key, growth);
+            all.insert(key, growth);
         }
-        *self.0.lock() = after;
     }
 
-    /// The time since the record at `offset` was appended. `None` if that was before the first sample.
-    pub(crate) fn age(&self, partition: &Partition, offset: Offset) -> Option<Duration> {
-        let now = Instant::now();
-        let growth = self.0.lock();
-        let growth = growth.get(&(partition.topic_id(), partition.index()))?;
-        Some(now.duration_since(growth.time_of(offset, now, partition.reader().log_end_offset())?))
+    /// The time since the record at `offset` was appended, whose timestamp gives the age `by_timestamp`. `None` if it
+    /// has none, and is older than the first sample.
+    pub(crate) fn age(
+        &self,
+        partition: &Partition,
+        offset: Offset,
+        by_timestamp: Option<Duration>,
+    ) -> Option<Duration> {
+        match self.0.lock().get(&(partition.topic_id(), partition.index())) {
+            Some(growth) => growth.age(offset, by_timestamp, Instant::now(), partition.reader().log_end_offset()),
+            None => by_timestamp,
+        }
     }
 }
 
@@ -112,7 +126,7 @@ mod tests {
         let (now, end) = (start + 1000 * SAMPLE_INTERVAL, Offset(100_000));
         for offset in [0, 55, 1234, 50_000, 99_899, 99_950, 99_999] {
             let exact = start + Duration::from_millis(u64::try_from(offset).unwrap() * 100);
-            let found = growth.time_of(Offset(offset), now, end).unwrap();
+            let found = now - growth.age(Offset(offset), None, now, end).unwrap();
             let error = found.max(exact).duration_since(found.min(exact));
             assert!(error < Duration::from_millis(1), "{offset}: {error:?}");
         }
@@ -126,10 +140,35 @@ mod tests {
             growth.note(start + step * SAMPLE_INTERVAL, Offset(if step < 50 { 7 } else { 8 }));
         }
         assert_eq!(growth.0.len(), 4);
-        let at = |offset, end| growth.time_of(Offset(offset), start + 100 * SAMPLE_INTERVAL, Offset(end));
+        let now = start + 100 * SAMPLE_INTERVAL;
+        let at = |offset, end| growth.age(Offset(offset), None, now, Offset(end)).map(|age| now - age);
         assert_eq!(at(6, 8), None, "appended before the first sample");
         assert_eq!(at(7, 8), Some(start + 49 * SAMPLE_INTERVAL));
         assert_eq!(at(8, 9), Some(start + 99 * SAMPLE_INTERVAL));
+    }
+
+    #[test]
+    fn every_record_of_a_quiet_log_has_its_own_age_although_samples_were_dropped() {
+        // One record arrives in each hour, for four days.
+        let (start, hour, mut growth) = (Instant::now(), 360 * SAMPLE_INTERVAL, Growth::default());
+        for step in 0..96 * 360 {
+            growth.note(start + step * SAMPLE_INTERVAL, Offset((step / 360).into()));
+        }
+        for offset in 0..95 {
+            let age = (95 - offset) * hour + SAMPLE_INTERVAL / 2;
+            assert_eq!(growth.age(Offset(offset.into()), Some(age), start + 96 * hour, Offset(95)), Some(age));
+        }
+    }
+
+    #[test]
+    fn timestamp_that_the_samples_contradict_does_not_count() {
+        let start = Instant::now();
+        let (growth, now) = (steady(start, 10), start + 10 * SAMPLE_INTERVAL);
+        for wrong in [Duration::ZERO, Duration::from_secs(86_400)] {
+            assert_eq!(growth.age(Offset(200), Some(wrong), now, Offset(1000)), Some(8 * SAMPLE_INTERVAL));
+        }
+        // Whatever was there at the first sample is at least as old as that.
+        assert_eq!(growth.age(Offset(-1), Some(Duration::ZERO), now, Offset(1000)), Some(10 * SAMPLE_INTERVAL));
     }
 
     #[test]
@@ -138,6 +177,6 @@ mod tests {
         let mut growth = steady(start, 10);
         growth.note(start + 10 * SAMPLE_INTERVAL, Offset(50));
         assert_eq!(growth.0.len(), 1);
-        assert_eq!(growth.time_of(Offset(10), start + 11 * SAMPLE_INTERVAL, Offset(60)), None);
+        assert_eq!(growth.age(Offset(10), None, start + 11 * SAMPLE_INTERVAL, Offset(60)), None);
     }
 }

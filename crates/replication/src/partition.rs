@@ -520,6 +520,14 @@ impl Partition {
         self.directory().notify();
     }
 
+    /// Whether the high watermark has yet to reach the records of the leaders before `leader_epoch`. Until then, it may
+    /// be lower than one that clients have seen (KIP-207).
+    #[must_use]
+    pub fn is_high_watermark_behind(&self, leader_epoch: LeaderEpoch) -> bool {
+        let epoch_start = self.reader().end_offset_for_epoch(LeaderEpoch(leader_epoch.0 - 1));
+        epoch_start.is_some_and(|(_, start)| self.high_watermark() < start)
+    }
+
     /// Handles an error of [`Self::reader`]: logs which file cannot be read, and takes the log directory offline if the
     /// disk failed. Returns the error for the client.
     pub fn read_error(&self, error: ReadError) -> PartitionError {

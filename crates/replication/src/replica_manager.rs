@@ -12,7 +12,7 @@ use arc_swap::ArcSwap;
 use dohle_config::{ServerConfig, TopicConfig};
 use dohle_log::{LogDirectory, LogError, OpenFiles, ProducerBudget};
 use dohle_metadata::Image;
-use dohle_model::{BrokerEpoch, BrokerId, DirectoryId, Offset, TopicId, TopicName, TopicPartition};
+use dohle_model::{BrokerEpoch, BrokerId, DirectoryId, TopicId, TopicName, TopicPartition};
 use dohle_seams::{Environment, Fault};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -30,7 +30,7 @@ use crate::leader_state::FollowerFetch;
 use crate::log_ends::LogEnds;
 use crate::log_opening::FoundFolders;
 use crate::maintenance::{self, MaintenanceIntervals};
-use crate::partition::{Partition, PartitionError};
+use crate::partition::Partition;
 use crate::peers::Peers;
 use crate::rate_limit::RateLimit;
 use crate::replica_fetcher::{FetcherSettings, ReplicaFetchers};
@@ -278,27 +278,14 @@ impl ReplicaManager {
         &self.traffic
     }
 
-    /// Notes the ends of all logs, for [`Self::record_age`].
+    /// Notes the ends of all logs, for [`Self::next_record`].
     pub(crate) fn note_log_ends(&self) {
         let partitions = self.partitions();
         self.log_ends.note(Instant::now(), partitions.iter().map(|partition| &**partition));
     }
 
-    /// About the time since the record at `offset` was appended. Records older than this leadership are dated by their
-    /// timestamps, from the time index. `None` if the partition has no such record, or none with a timestamp. Blocks.
-    ///
-    /// # Errors
-    /// The disk's error.
-    pub fn record_age(&self, partition: &Partition, offset: Offset) -> Result<Option<Duration>, PartitionError> {
-        if offset >= partition.reader().log_end_offset() {
-            return Ok(None);
-        }
-        if let Some(age) = self.log_ends.age(partition, offset) {
-            return Ok(Some(age));
-        }
-        let timestamp = partition.reader().time_around(offset).map_err(|error| partition.read_error(error))?;
-        let age_ms = timestamp.map(|timestamp| self.environment.clock.now_ms().saturating_sub(timestamp));
-        Ok(age_ms.map(|age_ms| Duration::from_millis(u64::try_from(age_ms).unwrap_or(0))))
+    pub(crate) fn log_ends(&self) -> &LogEnds {
+        &self.log_ends
     }
 
     /// The traffic of this broker: by hosted topic, and the sum over all topics since the start.

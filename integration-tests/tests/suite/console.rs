@@ -53,6 +53,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial_with_brokers("console::secured", || run("secured", secured)),
         trial_with_brokers("console::balance", || run("balance", two_brokers)),
         trial_with_brokers("console::dead_letters", || run("dead-letters", one_node)),
+        trial_with_brokers("console::outage", || run("outage", three_controllers)),
         trial_with_brokers("console::apache_kafka", || match java::check_toolchain(NEEDED_BY) {
             Ok(()) => run("apache-kafka", apache_kafka),
             Err(missing) => skip(&missing),
@@ -85,6 +86,11 @@ fn two_brokers() -> Result<Cluster> {
 
 fn one_node() -> Result<Cluster> {
     Ok(Cluster { nodes: describe(&dohle()?, &[(1, Roles::Combined)])?.settings(OF_DOHLE).start()?, _jvm: None })
+}
+
+fn three_controllers() -> Result<Cluster> {
+    let nodes = describe(&dohle()?, &[1, 2, 3].map(|id| (id, Roles::Combined)))?.settings(OF_DOHLE).start()?;
+    Ok(Cluster { nodes, _jvm: None })
 }
 
 fn secured() -> Result<Cluster> {
@@ -126,6 +132,8 @@ fn run(name: &str, start: fn() -> Result<Cluster>) -> Result<Completion> {
     command.arg("--test-reporter=spec").arg(file).current_dir(nodes.folder());
     command.env("DOHLE_BIN", binary()?).env("CHROMIUM", browser).env("BOOTSTRAP_SERVER", nodes[1].address());
     command.env("SPARE_PORT", free_port().to_string()).env("CHECKOUT", package_folder().join(".."));
+    let others = nodes.iter().skip(1).filter_map(|node| Some(node.process().ok()?.id().to_string()));
+    command.env("OTHER_NODES", Vec::from_iter(others).join(","));
     if matches!(nodes[1].program, Program::Dohle(_)) {
         command.env("CONSOLE_URL", console_of(nodes, 1)?);
     }

@@ -17,11 +17,9 @@ use tokio::task::coop::consume_budget;
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
 use crate::authorization::api::{Api, Authorization};
-use crate::coordination::lag::{self, PartitionLag, PartitionProgress};
+use crate::coordination::lag::{self, LagSum, PartitionProgress, REQUEST_PARTITIONS_MAX};
+use crate::request::response::milliseconds_field;
 use crate::state::BrokerState;
-
-/// The number of offsets that one request measures. Groups beyond it are described without their lag.
-const OFFSETS_MAX: usize = 200_000;
 
 impl Api for DescribeGroupLagRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeGroupLagResponse> {
@@ -79,15 +77,16 @@ async fn describe(
     groups.retain(|group| may_see(ResourceType::Group, &group.group_id));
     for group in &mut groups {
         group.offsets.retain(|(topic, ..)| is_shown(topic));
+        group.uncommitted.retain(|it| is_shown(&it.topic));
         let has_shown_name = |id: TopicId| image.topic_by_id(id).is_some_and(|topic| is_shown(&topic.name));
         group.share_partitions.retain(|(id, _)| has_shown_name(*id));
         // There may be thousands of groups, and other connections share the worker.
         consume_budget().await;
     }
 
-    let mut measured = lag::measure(&broker.lag, &Vec::from_iter(&groups), OFFSETS_MAX).await.into_iter();
-    for group in groups {
-        results.push(result(group, measured.next(), include_partitions));
+    let measured = lag::measure(&broker.lag, &Vec::from_iter(&groups), REQUEST_PARTITIONS_MAX).await;
+    for (group, partitions) in groups.into_iter().zip(measured) {
+        results.push(result(group, partitions, include_partitions));
         consume_budget().await;
     }
     Ok(results)
@@ -114,25 +113,24 @@ fn result(group: GroupSummary, partitions: Option<Vec<PartitionProgress>>, inclu
 
 /// Sums up the partitions of one topic, of which there is at least one.
 fn topic(partitions: &[PartitionProgress], include_partitions: bool) -> GroupLagTopic {
-    let lags = || partitions.iter().filter_map(|partition| partition.lag);
     let partition = |it: &PartitionProgress| GroupLagPartition {
         partition_index: it.partition,
-        committed_offset: it.offset.unwrap_or(-1),
+        committed_offset: it.offset().unwrap_or(-1),
+        log_start_offset: it.lag.map_or(-1, |lag| lag.log_start_offset),
         end_offset: it.lag.map_or(-1, |lag| lag.high_watermark),
         last_stable_offset: it.lag.map_or(-1, |lag| lag.last_stable_offset),
-        lag: it.lag.map_or(-1, |lag| lag.records),
-        age_ms: it.lag.map_or(-1, age_ms),
+        lag: it.records().unwrap_or(-1),
+        age_ms: it.age().map_or(-1, milliseconds_field),
     };
+    let (sum, count) = (LagSum::of(partitions), |count: usize| i32::try_from(count).unwrap_or(i32::MAX));
     GroupLagTopic {
         topic_name: partitions[0].topic.to_string(),
-        lag: lags().map(|lag| lag.records).reduce(i64::saturating_add).unwrap_or(-1),
-        age_ms: lags().map(age_ms).max().unwrap_or(-1),
-        unknown_partition_count: i32::try_from(partitions.len() - lags().count()).unwrap_or(i32::MAX),
+        lag: sum.records.unwrap_or(-1),
+        age_ms: sum.age.map_or(-1, milliseconds_field),
+        unknown_partition_count: count(sum.unknown()),
+        uncommitted_partition_count: count(sum.uncommitted),
+        beyond_end_partition_count: count(sum.beyond_end),
+        deleted_unread: sum.deleted_unread,
         partitions: if include_partitions { partitions.iter().map(partition).collect() } else { Vec::new() },
     }
-}
-
-/// Only a group without lag has an age of zero.
-fn age_ms(lag: PartitionLag) -> i64 {
-    lag.time.map_or(-1, |age| i64::try_from(age.as_millis()).unwrap_or(i64::MAX).max(lag.records.min(1)))
 }

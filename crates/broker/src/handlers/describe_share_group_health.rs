@@ -29,7 +29,9 @@ pub(crate) async fn handle(
     let broker = Arc::clone(context.broker);
     let blocking_records_max = usize::try_from(request.blocking_records_max).unwrap_or(0);
     Answer::Later(Box::pin(async move {
-        let groups = share_groups::health(&broker, blocking_records_max).await;
-        DescribeShareGroupHealthResponse { error_code: ErrorCode::None.code(), groups }
+        match share_groups::health(&broker, blocking_records_max, request.omits_backlog).await {
+            Ok(groups) => DescribeShareGroupHealthResponse { error_code: ErrorCode::None.code(), groups },
+            Err(code) => DescribeShareGroupHealthResponse { error_code: code.code(), groups: Vec::new() },
+        }
     }))
 }

@@ -230,10 +230,7 @@ fn check_progress(
     version: i16,
     asker: FetchIsolation,
 ) -> Result<(), ErrorCode> {
-    let before = LeaderEpoch(leader_epoch.0 - 1);
-    let epoch_start = partition.reader().end_offset_for_epoch(before).map(|(_, end)| end);
-    let is_behind = epoch_start.is_some_and(|start| partition.high_watermark() < start);
-    if !is_behind || asker == FetchIsolation::Replica {
+    if !partition.is_high_watermark_behind(leader_epoch) || asker == FetchIsolation::Replica {
         return Ok(());
     }
     Err(if version >= OFFSET_NOT_AVAILABLE_FROM {

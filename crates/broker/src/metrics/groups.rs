@@ -9,7 +9,7 @@ use futures_util::future::join;
 use tokio::time::timeout;
 
 use super::*;
-use crate::coordination::lag::{self, GroupLag};
+use crate::coordination::lag::{self, LagSum, METRICS_PARTITIONS_MAX, PartitionProgress};
 use crate::state::BrokerState;
 
 /// Without enough in-sync replicas, a coordinator cannot answer. The metrics of groups are then left out.
@@ -27,15 +27,53 @@ pub(super) async fn groups(values: &mut Values, state: &Arc<BrokerState>) {
     values.by_label(&GROUP_MEMBERS, groups.iter().map(|group| (&*group.group_id, group.members)));
     values.all(&GROUP_REBALANCED, groups.iter().filter_map(rebalance));
 
-    let (lags, backlogs) = join(lag::collect(&state.lag, &groups), lag::backlogs(&state.lag, &groups)).await;
-    share_groups::add_backlogs(values, &backlogs);
-    share_groups::add_dead_letter_topics(values, state, &backlogs.lags);
-    let lag::Lags { lags, groups_omitted } = lags;
-    let labels = |lag: &GroupLag| vec![lag.group_id.clone(), lag.topic.to_string(), lag.partition.to_string()];
-    values.all(&GROUP_OFFSET, lags.iter().map(|lag| (labels(lag), lag.offset)));
-    values.all(&GROUP_LAG, lags.iter().map(|lag| (labels(lag), lag.records)));
-    values.all(&GROUP_LAG_SECONDS, lags.iter().filter_map(|lag| Some((labels(lag), lag.time?))));
-    values.set(&GROUPS_OMITTED, groups_omitted);
+    let (sharing, committing) = groups.iter().partition(|group| group.kind == "share");
+    let (lags, backlogs) = join(Lags::measure(state, committing), Lags::measure(state, sharing)).await;
+    values.all(&GROUP_OFFSET, lags.by_partition(PartitionProgress::offset));
+    values.all(&GROUP_LAG, lags.by_partition(PartitionProgress::records));
+    values.all(&GROUP_LAG_SECONDS, lags.by_partition(PartitionProgress::age));
+    values.set(&GROUPS_OMITTED, lags.omitted);
+    values.all(&SHARE_BACKLOG, backlogs.by_partition(PartitionProgress::records));
+    values.all(&SHARE_OLDEST_AGE, backlogs.by_partition(PartitionProgress::age));
+    values.set(&SHARE_GROUPS_OMITTED, backlogs.omitted);
+    share_groups::add_dead_letter_topics(values, state, &groups);
+
+    let (mut unknown, mut deleted) = (Vec::new(), Vec::new());
+    for (group, partitions) in lags.measured.iter().chain(&backlogs.measured) {
+        for partitions in partitions.chunk_by(|left, right| left.topic == right.topic) {
+            let (sum, labels) = (LagSum::of(partitions), vec![group.group_id.clone(), partitions[0].topic.to_string()]);
+            let causes =
+                [("no-answer", sum.unanswered), ("no-commit", sum.uncommitted), ("beyond-end", sum.beyond_end)];
+            let causes = causes.into_iter().filter(|(_, count)| *count > 0);
+            unknown.extend(causes.map(|(cause, count)| ([&labels[..], &[cause.to_owned()]].concat(), count)));
+            deleted.extend((sum.deleted_unread > 0).then_some((labels, sum.deleted_unread)));
+        }
+    }
+    values.all(&GROUP_LAG_UNKNOWN, unknown);
+    values.all(&GROUP_DELETED_UNREAD, deleted);
+}
+
+/// The lag of some groups, and the number of those that are left out.
+struct Lags<'a> {
+    measured: Vec<(&'a GroupSummary, Vec<PartitionProgress>)>,
+    omitted: usize,
+}
+
+impl<'a> Lags<'a> {
+    async fn measure(state: &BrokerState, groups: Vec<&'a GroupSummary>) -> Self {
+        let measured = lag::measure(&state.lag, &groups, METRICS_PARTITIONS_MAX).await;
+        let measured: Vec<_> = groups.iter().zip(measured).filter_map(|(group, it)| Some((*group, it?))).collect();
+        Self { omitted: groups.len() - measured.len(), measured }
+    }
+
+    /// The labels and the value of each partition in which that is known.
+    fn by_partition<T>(&self, value: fn(&PartitionProgress) -> Option<T>) -> Vec<([String; 3], T)> {
+        let all = self.measured.iter().flat_map(|(group, partitions)| partitions.iter().map(move |it| (group, it)));
+        let known = all.filter_map(|(group, it)| Some((value(it)?, group, it)));
+        known
+            .map(|(value, group, it)| ([group.group_id.clone(), it.topic.to_string(), it.partition.to_string()], value))
+            .collect()
+    }
 }
 
 fn rebalance(group: &GroupSummary) -> Option<(Vec<String>, f64)> {

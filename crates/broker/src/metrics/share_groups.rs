@@ -6,12 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use dohle_group_coordinator::GroupSummary;
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_share_group_health_response::{BlockingRecord, ShareGroupHealth};
 use tokio::time::timeout;
 
 use super::groups::ANSWER_MAX;
 use super::*;
-use crate::coordination::lag::{self, GroupLag, Lags};
+use crate::coordination::lag::{self, LagSum, REQUEST_PARTITIONS_MAX};
+use crate::request::response::milliseconds_field;
 use crate::sharing::SharePartitionSnapshot;
 use crate::sharing::dead_letters::DeadLetterCounts;
 use crate::sharing::dead_letters::problems::{self, Problem};
@@ -20,24 +23,19 @@ use crate::state::BrokerState;
 /// The number of share partitions with metrics of their own. Every one costs the monitoring system several time series.
 const SHARE_PARTITIONS_MAX: usize = 10_000;
 
-pub(super) fn add_backlogs(values: &mut Values, Lags { lags, groups_omitted }: &Lags) {
-    let labels = |lag: &GroupLag| [lag.group_id.clone(), lag.topic.to_string(), lag.partition.to_string()];
-    values.all(&SHARE_BACKLOG, lags.iter().map(|lag| (labels(lag), lag.records)));
-    values.all(&SHARE_OLDEST_AGE, lags.iter().filter_map(|lag| Some((labels(lag), lag.time?))));
-    values.set(&SHARE_GROUPS_OMITTED, *groups_omitted);
-}
-
 /// Every broker finds them, but only a group's coordinator knows the topics whose records have to fit.
-fn dead_letter_problems(state: &BrokerState, backlogs: &[GroupLag]) -> Vec<(String, Problem)> {
-    let mut reads = BTreeMap::<_, BTreeSet<_>>::new();
-    for lag in backlogs {
-        reads.entry(lag.group_id.as_str()).or_default().insert(&lag.topic);
+fn dead_letter_problems(state: &BrokerState, groups: &[GroupSummary]) -> Vec<(String, Problem)> {
+    let (image, mut reads) = (state.image.load(), BTreeMap::<_, BTreeSet<_>>::new());
+    for group in groups {
+        for topic in group.share_partitions.iter().filter_map(|(id, _)| image.topic_by_id(*id)) {
+            reads.entry(group.group_id.as_str()).or_default().insert(&topic.name);
+        }
     }
-    problems::find(&state.image.load(), &state.effective.load(), &reads)
+    problems::find(&image, &state.effective.load(), &reads)
 }
 
-pub(super) fn add_dead_letter_topics(values: &mut Values, state: &BrokerState, backlogs: &[GroupLag]) {
-    let problems = dead_letter_problems(state, backlogs).into_iter();
+pub(super) fn add_dead_letter_topics(values: &mut Values, state: &BrokerState, groups: &[GroupSummary]) {
+    let problems = dead_letter_problems(state, groups).into_iter();
     values.all(&DEAD_LETTER_TOPIC_WRONG, problems.map(|(group_id, it)| ([group_id, it.cause.to_owned()], 1)));
 }
 
@@ -83,21 +81,30 @@ pub(super) fn add_deliveries(values: &mut Values, state: &BrokerState) {
 }
 
 /// Sums up this broker's metrics for each share group, with at most `blocking_records_max` of its blocking records.
-pub(crate) async fn health(state: &Arc<BrokerState>, blocking_records_max: usize) -> Vec<ShareGroupHealth> {
+///
+/// # Errors
+/// If the coordinator cannot list all its groups.
+pub(crate) async fn health(
+    state: &Arc<BrokerState>,
+    blocking_records_max: usize,
+    omits_backlog: bool,
+) -> Result<Vec<ShareGroupHealth>, ErrorCode> {
     let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-    let summaries = timeout(ANSWER_MAX, state.coordinators.groups.summaries()).await.unwrap_or_default();
-    let coordinated = summaries.iter().filter(|group| group.kind == "share");
-    let mut groups: BTreeMap<String, ShareGroupHealth> =
-        coordinated.map(|group| (group.group_id.clone(), ShareGroupHealth::default())).collect();
-    let backlogs = lag::backlogs(&state.lag, &summaries).await.lags;
-    for (group_id, problem) in dead_letter_problems(state, &backlogs) {
-        groups.entry(group_id).or_default().dead_letter_topic_problem = problem.reason;
+    let summaries = timeout(ANSWER_MAX, state.coordinators.groups.list_summaries(None)).await;
+    let summaries = summaries.map_err(|_| ErrorCode::CoordinatorNotAvailable)??;
+    let coordinated: Vec<_> = summaries.iter().filter(|group| group.kind == "share").collect();
+    let measured = lag::measure(&state.lag, &coordinated, if omits_backlog { 0 } else { REQUEST_PARTITIONS_MAX }).await;
+    let mut groups = BTreeMap::<String, ShareGroupHealth>::new();
+    for (group, partitions) in coordinated.into_iter().zip(measured) {
+        let omitted = LagSum { unanswered: group.partition_count(), ..LagSum::default() };
+        let sum = partitions.as_deref().map_or(omitted, LagSum::of);
+        let health = groups.entry(group.group_id.clone()).or_default();
+        health.backlog = if sum.unknown() == 0 { sum.records.unwrap_or(0) } else { sum.records.unwrap_or(-1) };
+        health.oldest_age_ms = sum.age.map_or(-1, milliseconds_field);
+        health.unknown_partition_count = i32::try_from(sum.unknown()).unwrap_or(i32::MAX);
     }
-    for lag in backlogs {
-        let group = groups.entry(lag.group_id).or_default();
-        group.backlog = group.backlog.max(0) + lag.records;
-        let age_ms = lag.time.map_or(-1, |age| i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
-        group.oldest_age_ms = group.oldest_age_ms.max(age_ms);
+    for (group_id, problem) in dead_letter_problems(state, &summaries) {
+        groups.entry(group_id).or_default().dead_letter_topic_problem = problem.reason;
     }
     for snapshot in state.share_partitions.snapshots() {
         let group = groups.entry(snapshot.group_id.to_string()).or_default();
@@ -112,5 +119,5 @@ pub(crate) async fn health(state: &Arc<BrokerState>, blocking_records_max: usize
         let group = groups.entry(group_id.to_string()).or_default();
         (group.dead_letters, group.dead_letters_given_up) = (signed(counts.written), signed(counts.given_up));
     }
-    groups.into_iter().map(|(group_id, group)| ShareGroupHealth { group_id, ..group }).collect()
+    Ok(groups.into_iter().map(|(group_id, group)| ShareGroupHealth { group_id, ..group }).collect())
 }

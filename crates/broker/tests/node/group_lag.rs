@@ -186,19 +186,59 @@ fn a_partition_has_the_age_of_its_lag_and_its_last_stable_offset() {
 }
 
 #[test]
-fn deleted_records_leave_the_backlog_of_a_share_group_without_members() {
+fn deleted_records_leave_the_lag_of_every_group_and_are_named() {
     simulate(3, |mut world| async move {
         let (_node, mut client) = start(&mut world).await;
-        for (offset, backlog) in [(8, "workers open=2"), (10, "workers open=0")] {
+        for (offset, lag) in [(8, 2), (10, 0)] {
             let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
             let topics = vec![DeleteRecordsTopic { name: OPEN.to_owned(), partitions }];
             let request = DeleteRecordsRequest { topics, timeout_ms: 1000 };
             let _: DeleteRecordsResponse = client.call(ApiKey::DeleteRecords, 2, &request).await.unwrap();
-            assert_eq!(
-                lags(&mut client, Some(&["readers", "workers"]), Some(&[OPEN])).await,
-                ["readers open=6", backlog]
-            );
+            let groups = describe(&mut client, Some(&["readers", "workers"]), Some(&[OPEN])).await;
+            let found: Vec<_> = groups.iter().map(|it| (it.topics[0].lag, it.topics[0].deleted_unread)).collect();
+            assert_eq!(found, [(lag, offset - 4), (lag, offset - 7)]);
         }
+    });
+}
+
+/// The lag and the age in seconds of the group "readers" in the open topic.
+async fn lag_and_age(client: &mut Client) -> (i64, i64) {
+    let topic = describe(client, Some(&["readers"]), Some(&[OPEN])).await.remove(0).topics.remove(0);
+    (topic.lag, topic.age_ms / 1000)
+}
+
+#[test]
+fn markers_and_aborted_records_are_no_lag_and_have_no_age() {
+    simulate(6, |mut world| async move {
+        let (_node, mut client) = start(&mut world).await;
+        let mut producer = begin(&mut client, "transfer", Versions::NEWEST).await;
+        for is_committed in [true, false, false] {
+            producer.produce(&mut client, OPEN, 0, &["value".to_owned()]).await.unwrap().unwrap();
+            producer.end(&mut client, is_committed).await.unwrap().unwrap();
+            sleep(Duration::from_secs(1)).await;
+        }
+        commit(&mut client, "readers", OPEN, 11).await;
+        sleep(Duration::from_secs(300)).await;
+        assert_eq!(lag_and_age(&mut client).await, (0, 0));
+
+        client.produce(OPEN, 0, &["value".to_owned()]).await.unwrap().unwrap();
+        sleep(Duration::from_secs(60)).await;
+        let (lag, age) = lag_and_age(&mut client).await;
+        assert!(lag == 1 && (60..=70).contains(&age), "{lag} records, {age} s");
+    });
+}
+
+#[test]
+fn an_offset_beyond_the_end_is_named_and_its_lag_is_unknown() {
+    simulate(7, |mut world| async move {
+        let (node, mut client) = start(&mut world).await;
+        commit(&mut client, "readers", OPEN, 11).await;
+        let topic = describe(&mut client, Some(&["readers"]), Some(&[OPEN])).await.remove(0).topics.remove(0);
+        assert_eq!((topic.lag, topic.age_ms, topic.beyond_end_partition_count), (-1, -1, 1));
+        let scraped = node.monitor().scrape().await;
+        let unknown = scraped.iter().filter(|it| it.definition.name == "dohle_group_lag_unknown_partitions");
+        let labels: Vec<_> = unknown.flat_map(|family| &family.samples).map(|it| it.labels.join(" ")).collect();
+        assert_eq!(labels, ["readers open beyond-end"]);
     });
 }
 

@@ -5,16 +5,20 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::time::Duration;
 
-use dohle_client::admin::{ClusterClients, HeldPartition, Rebalance, counted, only, rounded_time};
+use dohle_client::admin::{
+    ClusterClients, GroupLags, HeldPartition, Lag, LagDetail, Rebalance, counted, only, rounded_time,
+};
 use dohle_client::{Admin, ClientError};
 use dohle_seams::WallClock;
 use dohle_seams::live::LiveClock;
 use dohle_storage::size;
 
-use super::text::{printable, table};
+use super::text::{amount, printable, table};
 
 /// How far back the rebalances of all groups are shown.
 const REBALANCES_WITHIN: Duration = Duration::from_secs(3600);
+/// How long the active controller may take to answer.
+const PATIENCE: Duration = Duration::from_secs(3);
 /// The number of open transactions that are shown.
 const TRANSACTIONS_MAX: usize = 100;
 /// A transaction includes a partition of this topic if it commits offsets.
@@ -122,6 +126,57 @@ fn add_rebalances(output: &mut Output, group: &str, rebalances: &[Rebalance]) {
     }
 }
 
+pub(super) async fn lag(admin: &Admin, group: Option<&str>) -> Result<(String, bool), ClientError> {
+    let mut output = Output::default();
+    let (lags, leaderless) = match group {
+        Some(id) => {
+            let lag = only(admin.describe_group_lag(&[id.to_owned()], LagDetail::Partitions).await)?;
+            (GroupLags { groups: [(id.to_owned(), lag)].into(), ..GroupLags::default() }, 0)
+        }
+        None => {
+            let lags = Admin::new(admin.cluster().without_retries()).list_group_lag(None, LagDetail::Topics).await?;
+            (lags, admin.count_leaderless_partitions(CONSUMER_OFFSETS).await)
+        }
+    };
+    let mut rows = Vec::new();
+    for (id, lag) in &lags.groups {
+        let mut add = |place: String, it: Lag| {
+            let (is_partial, sign) = (it.unknown_partition_count > 0, if lag.is_age_estimated { "about " } else { "" });
+            let age =
+                it.age.map(|age| if age.is_zero() { "0 s".to_owned() } else { format!("{sign}{}", rounded_time(age)) });
+            let records = it.records.filter(|records| *records > 0 || !is_partial);
+            rows.push([id.clone(), place, amount(records, is_partial), amount(age, is_partial)]);
+        };
+        for (name, topic) in &lag.topics {
+            match group {
+                Some(_) => topic.partitions.iter().for_each(|(index, it)| add(format!("{name}-{index}"), it.lag)),
+                None => add(name.clone(), topic.lag),
+            }
+        }
+    }
+    let has_rows = !rows.is_empty();
+    output.table(["GROUP", if group.is_some() { "PARTITION" } else { "TOPIC" }, "LAG", "BEHIND"], rows.into_iter());
+    let mut is_complete = leaderless == 0;
+    for (id, lag) in &lags.groups {
+        for finding in lag.total().findings() {
+            output.paragraph();
+            output.line(format_args!("{id}: {finding}"));
+            output.line(format_args!("  {}", finding.advice()));
+        }
+        if lag.is_lag_omitted {
+            output.paragraph();
+            output.line(format_args!("{id}: not measured, because the request concerns too many partitions"));
+        }
+        is_complete &= !lag.is_lag_omitted && lag.total().unanswered_partition_count() == 0;
+    }
+    output.without_coordinator("groups", CONSUMER_OFFSETS, leaderless);
+    if !has_rows && is_complete && lags.failures.is_empty() {
+        output.line(group.map_or_else(|| "no group reads a topic".to_owned(), |id| format!("{id} reads no topic")));
+    }
+    let (text, has_all_answers) = output.finish(lags.failures);
+    Ok((text, is_complete && has_all_answers))
+}
+
 pub(super) async fn transactions(admin: &Admin, id: Option<&str>) -> Result<(String, bool), ClientError> {
     let open = admin.describe_open_transactions(id, TRANSACTIONS_MAX).await?;
     let held = admin.describe_held_partitions(&open.transactions).await;
@@ -191,6 +246,7 @@ fn held_partition(held: &HeldPartition) -> String {
 
 pub(super) async fn replicas(admin: &Admin, topic: Option<&str>) -> Result<(String, bool), ClientError> {
     let found = admin.describe_out_of_sync_replicas(topic).await?;
+    let no_controller = admin.describe_liveness(Some(PATIENCE)).await?.finding_of_quorum();
     let mut output = Output::default();
     let rows = found.replicas.iter().map(|replica| {
         let (topic, index) = &replica.partition;
@@ -206,10 +262,15 @@ pub(super) async fn replicas(admin: &Admin, topic: Option<&str>) -> Result<(Stri
         output.line("what to do");
         let advice: BTreeSet<_> = found.replicas.iter().map(|replica| (replica.broker, replica.advice())).collect();
         advice.iter().for_each(|(broker, advice)| output.line(format_args!("- broker {broker}: {advice}")));
-    } else if found.unanswered.is_empty() {
+    } else if found.unanswered.is_empty() && no_controller.is_none() {
         output.line("no replica is out of sync");
     }
-    Ok(output.finish(found.unanswered))
+    if let Some(finding) = &no_controller {
+        output.paragraph();
+        output.line(format_args!("which replicas are in sync is unknown: {finding}"));
+    }
+    let (text, has_all_answers) = output.finish(found.unanswered);
+    Ok((text, has_all_answers && no_controller.is_none()))
 }
 
 pub(super) async fn clients(admin: &Admin) -> Result<(String, bool), ClientError> {

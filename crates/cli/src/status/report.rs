@@ -4,10 +4,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use dohle_client::admin::{ClusterHealth, ControllerState, Finding, LogDirDescription, counted};
+use dohle_client::admin::{BrokerCondition, ClusterHealth, ControllerState, Finding, LogDirDescription, counted};
+use dohle_protocol::messages::describe_share_group_health_response::ShareGroupHealth;
 use dohle_storage::size;
 
-use super::text::{printable, table};
+use super::text::{amount, printable, table};
 
 /// The number of share groups that are shown.
 const SHARE_GROUPS_MAX: usize = 10;
@@ -28,6 +29,9 @@ pub(super) fn report(cluster: &ClusterHealth, builds: &BTreeMap<i32, String>, wa
     text.push_str(&brokers_by_build(builds));
     let _ = write!(text, "{}", counted(cluster.partitions.len(), "partition"));
     let _ = writeln!(text, " in {}", counted(cluster.topics, "topic"));
+    if let unknown @ 1.. = cluster.unknown_partition_count() {
+        let _ = writeln!(text, "the leaders and the in-sync replicas of {} are unknown", counted(unknown, "partition"));
+    }
     if let Some(finding) = cluster.findings().iter().find(|finding| matches!(finding, Finding::BadlySpread(_))) {
         let _ = writeln!(text, "{}\n  {}", printable(&finding.to_string()), finding.advice());
     }
@@ -42,7 +46,11 @@ pub(super) fn report(cluster: &ClusterHealth, builds: &BTreeMap<i32, String>, wa
         *groups.entry(state).or_default() += number;
     }
     let by_state: Vec<_> = groups.iter().map(|(state, number)| format!("{number} {state}")).collect();
-    let total = counted(groups.values().sum::<usize>(), "group");
+    let total = match (cluster.has_all_groups(), groups.values().sum::<usize>()) {
+        (true, count) => counted(count, "group"),
+        (false, 0) => "the groups are unknown".to_owned(),
+        (false, count) => format!("at least {}", counted(count, "group")),
+    };
     let _ = if by_state.is_empty() {
         writeln!(text, "{total}")
     } else {
@@ -54,7 +62,7 @@ pub(super) fn report(cluster: &ClusterHealth, builds: &BTreeMap<i32, String>, wa
     if findings.is_empty() {
         text.push_str(if cluster.hidden.is_empty() { "\nno problems\n" } else { "\nno visible problems\n" });
     } else {
-        text.push_str(&problems(&findings));
+        text.push_str(&problems(cluster, &findings));
     }
     if !cluster.hidden.is_empty() {
         text.push_str("\nnot visible to this user\n");
@@ -84,18 +92,19 @@ pub(super) fn unknown_transactions(cluster: &ClusterHealth) -> impl Iterator<Ite
 
 fn brokers(cluster: &ClusterHealth) -> Vec<Vec<String>> {
     let mut rows = vec![["BROKER", "ADDRESS", "STATE", "LEADS", "REPLICAS", "DATA"].map(str::to_owned).to_vec()];
-    let counts = cluster.replica_counts();
+    let (counts, liveness) = (cluster.replica_counts(), cluster.liveness());
     for broker in &cluster.brokers {
         let counts = counts.get(&broker.node.id).copied().unwrap_or_default();
         let (state, data) = match &broker.state {
             Ok(own) => ("up", own.log_dirs.iter().map(directory).collect::<Vec<_>>().join("; ")),
-            Err(_) => ("down", String::new()),
+            Err(_) if liveness.condition(broker.node.id) == BrokerCondition::Down => ("down", String::new()),
+            Err(_) => ("unknown", String::new()),
         };
         let row = [
             broker.node.id.to_string(),
             format!("{}:{}", broker.node.host, broker.node.port),
             state.to_owned(),
-            counts.leaders.to_string(),
+            amount(liveness.confirms(&[broker.node.id]).then_some(counts.leaders), false),
             counts.replicas.to_string(),
             data,
         ];
@@ -158,7 +167,10 @@ fn streams_groups(cluster: &ClusterHealth) -> String {
 /// member causes one, too.
 fn share_groups(cluster: &ClusterHealth) -> String {
     let mut groups: Vec<_> = cluster.share_groups.values().collect();
-    groups.sort_by_key(|group| (group.blocking_records.is_empty(), Reverse(group.backlog)));
+    // Without a backlog from any broker, a group either does not exist, or its coordinator has not answered.
+    let has_all = cluster.silent_on_share_groups.is_empty() && cluster.has_all_groups();
+    let is_partial = |group: &ShareGroupHealth| group.unknown_partition_count > 0 || (group.backlog < 0 && !has_all);
+    groups.sort_by_key(|group| (group.blocking_records.is_empty(), Reverse(group.backlog.max(0)), !is_partial(group)));
     let headings = ["SHARE GROUP", "BACKLOG", "OLDEST", "IN FLIGHT", "REDELIVERED", "DEAD LETTERS"];
     let (mut rows, mut notes) = (vec![headings.map(str::to_owned).to_vec()], String::new());
     for group in groups.iter().take(SHARE_GROUPS_MAX) {
@@ -166,14 +178,18 @@ fn share_groups(cluster: &ClusterHealth) -> String {
             0 => String::new(),
             number => format!(", {number} given up"),
         };
+        let (backlog, oldest) = match (group.backlog, is_partial(group)) {
+            (..0, false) => ("-".to_owned(), "-".to_owned()),
+            (0, false) => ("0".to_owned(), "-".to_owned()),
+            (backlog, is_partial) => {
+                let oldest = (group.oldest_age_ms > 0).then(|| format!("{} s", group.oldest_age_ms / 1000));
+                (amount((backlog > 0).then_some(backlog), is_partial), amount(oldest, is_partial))
+            }
+        };
         rows.push(vec![
             group.group_id.clone(),
-            if group.backlog < 0 { "-".to_owned() } else { group.backlog.to_string() },
-            if group.backlog <= 0 || group.oldest_age_ms < 0 {
-                "-".to_owned()
-            } else {
-                format!("{} s", group.oldest_age_ms / 1000)
-            },
+            backlog,
+            oldest,
             group.in_flight.to_string(),
             group.redeliveries.to_string(),
             format!("{}{given_up}", group.dead_letters),
@@ -190,6 +206,10 @@ fn share_groups(cluster: &ClusterHealth) -> String {
     if groups.len() > SHARE_GROUPS_MAX {
         let _ = writeln!(notes, "and {}", counted(groups.len() - SHARE_GROUPS_MAX, "more share group"));
     }
+    if let partial @ 1.. = groups.iter().filter(|group| is_partial(group)).count() {
+        let groups = counted(partial, "share group");
+        let _ = writeln!(notes, "the backlog of {groups} is unknown in some partitions; `dohle status lag` says why");
+    }
     for finding in cluster.findings().iter().filter(|it| matches!(it, Finding::WrongDeadLetterTopic { .. })) {
         let _ = writeln!(notes, "{}\n  {}", printable(&finding.to_string()), finding.advice());
     }
@@ -200,11 +220,17 @@ fn share_groups(cluster: &ClusterHealth) -> String {
     if text.is_empty() { text } else { format!("\n{text}") }
 }
 
-/// Lists the findings, each with its advice.
-fn problems(findings: &[Finding]) -> String {
+/// Lists the causes, each with its advice and its consequences.
+fn problems(cluster: &ClusterHealth, findings: &[Finding]) -> String {
     let mut text = "\nproblems\n".to_owned();
-    for finding in findings {
-        let _ = writeln!(text, "- {}\n  {}", printable(&finding.to_string()), finding.advice());
+    for problem in cluster.problems(findings.to_vec()) {
+        for cause in &problem.causes {
+            let _ = writeln!(text, "- {}", printable(&cause.to_string()));
+        }
+        let _ = writeln!(text, "  {}", problem.causes[0].advice());
+        for consequence in &problem.consequences {
+            let _ = writeln!(text, "  as a result, {}", printable(&consequence.to_string()));
+        }
     }
     if findings
         .iter()
@@ -226,7 +252,7 @@ pub(super) mod tests {
     };
     use dohle_client::{ClientError, Node};
     use dohle_protocol::ErrorCode;
-    use dohle_protocol::messages::describe_share_group_health_response::{BlockingRecord, ShareGroupHealth};
+    use dohle_protocol::messages::describe_share_group_health_response::BlockingRecord;
 
     use super::*;
 
@@ -255,7 +281,7 @@ pub(super) mod tests {
 
     pub(in crate::status) fn healthy() -> ClusterHealth {
         let groups = BTreeMap::from([("Stable".to_owned(), 2)]);
-        let state = BrokerState { log_dirs: vec![log_dir("/data", 53_000_000_000)], groups };
+        let state = BrokerState { log_dirs: vec![log_dir("/data", 53_000_000_000)], groups, failure: None };
         let property = "transaction.state.log.replication.factor";
         ClusterHealth {
             id: "c".to_owned(),
@@ -312,21 +338,57 @@ no problems
             vec![partition(0, Some(1), &[1]), partition(1, None, &[2]), partition(2, Some(1), &[1, 3])];
         let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
         assert!(!is_healthy);
-        let problems: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("- ")).collect();
+        let problems: Vec<_> =
+            text.lines().filter_map(|line| line.strip_prefix("- ").or(line.strip_prefix("  as a result"))).collect();
         assert_eq!(
             problems,
             [
                 "broker 2 is down: the controller receives no heartbeats from it",
+                ", no leader for 1 partition: orders-1",
+                ", replicas out of sync in 1 partition: orders-2",
+                ", transactions cannot begin: transaction.state.log.replication.factor is 3, and 2 brokers are up",
                 "broker 3: log directory /disk2 has failed",
                 "broker 3: the disk of /disk3 is almost full; producers are refused",
                 "controller 3 has been silent for 61 s",
                 "controller 4 has been silent since the active controller was elected",
-                "no leader for 1 partition: orders-1",
                 "too few in-sync replicas for acks=all in 1 partition: orders-0",
-                "replicas out of sync in 1 partition: orders-2",
-                "transactions cannot begin: transaction.state.log.replication.factor is 3, and 2 brokers are up",
             ]
         );
+    }
+
+    fn silence() -> Result<BrokerState, BrokerDown> {
+        Err(BrokerDown::Failed(ClientError::Disconnected("no answer".to_owned())))
+    }
+
+    #[test]
+    fn brokers_that_only_this_client_cannot_reach_are_unknown_and_not_down() {
+        let mut cluster = healthy();
+        (cluster.brokers[1].state, cluster.brokers[2].state) = (silence(), silence());
+        let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
+        let problems: Vec<_> = text.lines().filter(|line| line.starts_with("- ")).collect();
+        assert_eq!(problems, ["- the state of brokers 2, 3, which do not answer, is unknown: no answer"]);
+        assert!(!is_healthy && !text.contains("down") && text.contains("at least 2 groups"), "{text}");
+    }
+
+    #[test]
+    fn metadata_without_a_controller_is_not_believed() {
+        let mut cluster = ClusterHealth { quorum: Some(Err(ClientError::TimedOut("late".to_owned()))), ..healthy() };
+        cluster.brokers[1].state = silence();
+        let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
+        assert!(!is_healthy && text.contains("in-sync replicas of 1 partition are unknown"), "{text}");
+        assert!(text.contains("- broker 2 is down: no answer"), "{text}");
+    }
+
+    #[test]
+    fn share_group_that_was_not_measured_comes_before_idle_ones() {
+        let group = |index: i32| {
+            let (backlog, unknown_partition_count) = if index == 30 { (-1, 100) } else { (0, 0) };
+            let group_id = format!("g{index}");
+            (group_id.clone(), ShareGroupHealth { group_id, backlog, unknown_partition_count, ..Default::default() })
+        };
+        let cluster = ClusterHealth { share_groups: (10..=30).map(group).collect(), ..healthy() };
+        let (text, _) = report(&cluster, &BTreeMap::new(), &[]);
+        assert!(text.contains("DEAD LETTERS\ng30          unknown  unknown"), "{text}");
     }
 
     /// Brokers 1 to 3 are in rack a, and 4 to 6 in rack b. `min.insync.replicas` is 2.
@@ -371,11 +433,12 @@ no problems
             &[],
         );
         let expected = "
-SHARE GROUP  BACKLOG  OLDEST  IN FLIGHT  REDELIVERED  DEAD LETTERS
-workers      5        61 s    1          3            4, 2 given up
-mail         900      -       0          0            0
-new          -        -       0          0            0
+SHARE GROUP  BACKLOG  OLDEST   IN FLIGHT  REDELIVERED  DEAD LETTERS
+workers      5        61 s     1          3            4, 2 given up
+mail         900      unknown  0          0            0
+new          unknown  unknown  0          0            0
 workers: the record at offset 17 blocks jobs-0
+the backlog of 1 share group is unknown in some partitions; `dohle status lag` says why
 broker 3 does not report on share groups
 
 no problems

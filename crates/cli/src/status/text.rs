@@ -1,6 +1,6 @@
 //! Writes text for a terminal.
 
-use std::fmt::Write;
+use std::fmt::{Display, Write};
 
 /// Escapes the characters that a terminal would act on, or that change the direction of the text. Clients choose their
 /// own names.
@@ -14,6 +14,11 @@ pub(crate) fn printable(text: &str) -> String {
         }
     }
     escaped
+}
+
+/// A value that may be unknown, or lack some of its parts.
+pub(super) fn amount(value: Option<impl Display>, is_partial: bool) -> String {
+    value.map_or_else(|| "unknown".to_owned(), |value| format!("{}{value}", if is_partial { ">=" } else { "" }))
 }
 
 /// Aligns the columns. The cells are made [`printable`].

@@ -33,7 +33,8 @@ const MAX_TIMESTAMP: (i64, i16) = (-3, 7);
 struct GroupOffsets {
     group: GroupLag,
     partitions: BTreeMap<PartitionName, PartitionProgress>,
-    has_assigned_topic: bool,
+    /// The partitions that a member reads, and in which the group has no offset.
+    uncommitted: BTreeSet<PartitionName>,
 }
 
 /// The first record of a partition from a point in time on. Times are in milliseconds since 1970.
@@ -58,19 +59,32 @@ impl Admin {
         let topics: Option<BTreeSet<&String>> = request.topic_names.as_ref().map(|names| names.iter().collect());
         let mut groups = self.offsets_of(listed, |topic| topics.as_ref().is_none_or(|it| it.contains(topic))).await;
         if topics.is_some() {
-            groups.retain(|_, it| !it.as_ref().is_ok_and(|it| it.partitions.is_empty() && !it.has_assigned_topic));
+            groups.retain(|_, it| !it.as_ref().is_ok_and(|it| it.partitions.is_empty()));
         }
 
         // The ends are read last, so that no lag is negative.
         let partitions = groups.values().flatten().flat_map(|group| group.partitions.keys().cloned()).collect();
+        let starts = self.list_offsets(&partitions, OffsetSpec::Earliest).await?;
         let ends = self.list_offsets(&partitions, OffsetSpec::Latest).await?;
         let mut oldest = BTreeMap::<PartitionName, (i64, i64)>::new();
-        for (partition, progress) in groups.values_mut().flatten().flat_map(|group| &mut group.partitions) {
-            progress.end_offset = ends.get(partition).and_then(|end| end.as_ref().ok()).copied();
-            let (Some(offset), Some(end)) = (progress.offset, progress.end_offset) else { continue };
-            if *progress.lag.records.get_or_insert((end - offset).max(0)) > 0 {
-                let known = oldest.entry(partition.clone()).or_insert((offset, end));
-                known.0 = known.0.min(offset);
+        for GroupOffsets { partitions, uncommitted, .. } in groups.values_mut().flatten() {
+            for (partition, progress) in partitions {
+                let [start, end] = [&starts, &ends].map(|listed| listed.get(partition)?.as_ref().ok().copied());
+                // Without an offset that has been read, the end would look like that of an uncommitted partition.
+                progress.end_offset = end.filter(|_| progress.offset.is_some() || uncommitted.contains(partition));
+                let records = progress.end_offset.and_then(|end| match progress.offset {
+                    None => (start == Some(end)).then_some(0),
+                    Some(offset) if offset > end => None,
+                    Some(offset) => {
+                        let left = end - start.map_or(offset, |start| start.clamp(offset, end));
+                        Some(progress.lag.records.map_or(left, |unfinished| unfinished.clamp(0, left)))
+                    }
+                });
+                progress.lag = Lag::in_partition(progress.offset, (start, progress.end_offset), records, None);
+                if let (Some(offset), Some(end), Some(1..)) = (progress.offset, end, records) {
+                    let known = oldest.entry(partition.clone()).or_insert((offset, end));
+                    known.0 = known.0.min(offset);
+                }
             }
         }
         let now_ms = LiveClock.now_ms();
@@ -78,7 +92,6 @@ impl Admin {
 
         let complete = |GroupOffsets { mut group, partitions, .. }: GroupOffsets| {
             for (partition, mut progress) in partitions {
-                progress.lag.unknown_partition_count = usize::from(progress.lag.records.is_none());
                 progress.lag.age = match (progress.lag.records, progress.offset, dates.get(&partition)) {
                     (Some(0), ..) => Some(Duration::ZERO),
                     (Some(_), Some(offset), Some(dates)) => timestamp_at(offset, dates)
@@ -147,8 +160,9 @@ impl Admin {
                 }),
                 (None, None) => continue,
             };
-            let mut assigned = members.into_iter().flatten().flat_map(|member| &member.assignment);
-            let has_assigned_topic = assigned.any(|(topic, _)| is_wanted(topic));
+            // The assignments of other protocols have another format, and may look like partitions by chance.
+            let reads_topics = matches!(listing.protocol_type.as_str(), "" | "consumer" | "share" | "streams");
+            let assigned = members.into_iter().flatten().filter(|_| reads_topics).flat_map(|member| &member.assignment);
             // Before Kafka 3.8, all groups are classic ones.
             let group_type = if listing.group_type.is_empty() { "classic" } else { &listing.group_type };
             let group = GroupLag {
@@ -160,8 +174,10 @@ impl Admin {
                 ..GroupLag::default()
             };
             let offsets = partitions.map(|mut partitions| {
+                let uncommitted: BTreeSet<_> = assigned.filter(|it| !partitions.contains_key(*it)).cloned().collect();
+                partitions.extend(uncommitted.iter().map(|partition| (partition.clone(), progress(None, None))));
                 partitions.retain(|(topic, _), _| is_wanted(topic));
-                GroupOffsets { group, partitions, has_assigned_topic }
+                GroupOffsets { group, partitions, uncommitted }
             });
             results.insert(listing.group_id, offsets);
         }

@@ -9,8 +9,8 @@ use dohle_model::BrokerId;
 use dohle_seams::reserve_bytes;
 
 use super::{
-    BrokerRequirement, ClusterHealth, HiddenPart, LogDirDescription, OpenTransaction, PartitionHealth, QuorumInfo,
-    counted,
+    BrokerCondition, BrokerDown, BrokerRequirement, ClusterHealth, HiddenPart, Liveness, LogDirDescription,
+    OpenTransaction, PartitionHealth, QuorumInfo, counted,
 };
 use crate::cluster::Node;
 use crate::fetcher::PartitionName;
@@ -23,11 +23,25 @@ const SILENT_MAX: Duration = Duration::from_secs(2);
 /// A problem of a cluster. It is displayed as one line without a full stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// A registered broker is fenced, or does not answer.
+    /// A registered broker is fenced, or does not answer while no controller is active.
     BrokerDown {
         /// Its id.
         broker: i32,
         /// How that shows.
+        reason: String,
+    },
+    /// These brokers do not answer this client, but no controller has fenced them.
+    BrokersUnreachable {
+        /// Their ids.
+        brokers: Vec<i32>,
+        /// How that shows at the first one.
+        reason: String,
+    },
+    /// A broker is up, but has not described all its log directories, groups and settings.
+    ReportMissing {
+        /// Its id.
+        broker: i32,
+        /// The error of the request.
         reason: String,
     },
     /// A log directory is offline.
@@ -81,6 +95,8 @@ pub enum Finding {
 /// How urgent a finding is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
+    /// It is not known whether all is well.
+    Unknown,
     /// Clients still work, but the cluster survives fewer failures than planned.
     Warning,
     /// Some requests of clients fail.
@@ -125,6 +141,7 @@ impl Finding {
     #[must_use]
     pub fn severity(&self) -> Severity {
         match self {
+            Self::BrokersUnreachable { .. } | Self::ReportMissing { .. } => Severity::Unknown,
             Self::BrokerDown { .. }
             | Self::DirectoryFailed { .. }
             | Self::ControllerSilent(_)
@@ -146,6 +163,13 @@ impl Finding {
         match self {
             Self::BrokerDown { .. } => {
                 "Read its log, and start it again. If it is gone for good, move its replicas and unregister it."
+            }
+            Self::BrokersUnreachable { .. } => {
+                "The controller fences a dead broker within seconds. If this lasts, check the way from here: the \
+                 advertised address, the network, and the login, with Kerberos also each KDC."
+            }
+            Self::ReportMissing { .. } => {
+                "Its coordinators may be loading, or lack replicas. If this lasts, read its log."
             }
             Self::DirectoryFailed { .. } => "Repair or replace the disk, and restart the broker.",
             Self::DiskAlmostFull { .. } => {
@@ -179,6 +203,14 @@ impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::BrokerDown { broker, reason } => write!(f, "broker {broker} is down: {reason}"),
+            Self::BrokersUnreachable { brokers, reason } => {
+                let (noun, verb) = if brokers.len() == 1 { ("broker", "does") } else { ("brokers", "do") };
+                let ids: Vec<_> = brokers.iter().map(i32::to_string).collect();
+                write!(f, "the state of {noun} {}, which {verb} not answer, is unknown: {reason}", ids.join(", "))
+            }
+            Self::ReportMissing { broker, reason } => {
+                write!(f, "broker {broker} is up, but its groups or disks are unknown: {reason}")
+            }
             Self::DirectoryFailed { broker, path } => write!(f, "broker {broker}: log directory {path} has failed"),
             Self::DiskAlmostFull { broker, path } => {
                 write!(f, "broker {broker}: the disk of {path} is almost full; producers are refused")
@@ -279,6 +311,15 @@ pub(super) fn racks<'a>(nodes: impl Iterator<Item = &'a Node>) -> Racks<'a> {
 }
 
 impl PartitionHealth {
+    pub(super) fn is_under_min_isr(&self) -> bool {
+        self.leader.is_some() && self.isr.len() < self.min_isr
+    }
+
+    /// Whether it has enough in-sync replicas, but not all.
+    pub(super) fn is_under_replicated(&self) -> bool {
+        self.leader.is_some() && (self.min_isr..self.replicas.len()).contains(&self.isr.len())
+    }
+
     /// Whether it would take records with `acks=all` after the loss of any rack. A cluster with one rack is not meant
     /// to.
     fn survives_rack(&self, racks: &Racks<'_>) -> bool {
@@ -299,24 +340,15 @@ impl ClusterHealth {
     /// transactions and settings.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
-        let mut findings = self.findings_of_brokers();
-        match &self.quorum {
-            None => {}
-            Some(Err(error)) => findings.push(Finding::NoActiveController { error: Some(error.message()) }),
-            Some(Ok(quorum)) => {
-                let controllers = quorum.controllers();
-                if !controllers.iter().any(|controller| controller.is_active) {
-                    findings.push(Finding::NoActiveController { error: None });
-                }
-                findings
-                    .extend(controllers.into_iter().filter(ControllerState::is_silent).map(Finding::ControllerSilent));
-            }
-        }
+        let liveness = self.liveness();
+        let mut findings = liveness.findings_of_brokers();
+        findings.extend(self.findings_in_brokers());
+        findings.extend(liveness.finding_of_quorum());
+        let controllers = self.quorum.iter().flatten().flat_map(QuorumInfo::controllers);
+        findings.extend(controllers.filter(ControllerState::is_silent).map(Finding::ControllerSilent));
         findings.extend(self.affected(|it| it.leader.is_none()).map(Finding::NoLeader));
-        findings.extend(self.affected(|it| it.leader.is_some() && it.isr.len() < it.min_isr).map(Finding::UnderMinIsr));
-        let under_replicated =
-            self.affected(|it| it.leader.is_some() && (it.min_isr..it.replicas.len()).contains(&it.isr.len()));
-        findings.extend(under_replicated.map(Finding::UnderReplicated));
+        findings.extend(self.affected(PartitionHealth::is_under_min_isr).map(Finding::UnderMinIsr));
+        findings.extend(self.affected(PartitionHealth::is_under_replicated).map(Finding::UnderReplicated));
         let racks = racks(self.brokers.iter().map(|broker| &broker.node));
         let badly_spread = self.affected(|it| !it.survives_rack(&racks) && it.could_survive_rack(&racks));
         findings.extend(badly_spread.map(Finding::BadlySpread));
@@ -328,10 +360,35 @@ impl ClusterHealth {
             group: group.group_id.clone(),
             reason: group.dead_letter_topic_problem.clone(),
         }));
-        let up = self.brokers.iter().filter(|broker| broker.state.is_ok()).count();
+        let up = self.brokers.iter().filter(|it| liveness.condition(it.node.id) != BrokerCondition::Down).count();
         let unmet = self.requirements.iter().filter(|requirement| requirement.brokers > up);
         findings.extend(unmet.map(|requirement| Finding::TooFewBrokers { requirement: requirement.clone(), up }));
         findings
+    }
+
+    /// Which of its nodes have answered.
+    #[must_use]
+    pub fn liveness(&self) -> Liveness {
+        let brokers = self.brokers.iter().map(|it| (it.node.clone(), it.state.as_ref().err().cloned()));
+        Liveness { id: self.id.clone(), brokers: brokers.collect(), quorum: self.quorum.clone() }
+    }
+
+    /// The number of partitions whose leaders and in-sync replicas are not known, whatever the metadata says.
+    #[must_use]
+    pub fn unknown_partition_count(&self) -> usize {
+        let liveness = self.liveness();
+        self.partitions.iter().filter(|partition| !liveness.confirms(&partition.isr)).count()
+    }
+
+    /// Whether every group has a coordinator, and every coordinator has listed its groups.
+    #[must_use]
+    pub fn has_all_groups(&self) -> bool {
+        let has_listed = |state: &Result<super::BrokerState, BrokerDown>| match state {
+            Ok(state) => state.failure.is_none(),
+            Err(down) => matches!(down, BrokerDown::Fenced),
+        };
+        self.brokers.iter().all(|broker| has_listed(&broker.state))
+            && self.partitions.iter().all(|it| it.leader.is_some() || it.topic != "__consumer_offsets")
     }
 
     /// The partitions that the loss of one rack would stop wherever their replicas were, such as those with one
@@ -357,19 +414,16 @@ impl ClusterHealth {
         by_broker
     }
 
-    fn findings_of_brokers(&self) -> Vec<Finding> {
+    /// What the brokers that are up report about themselves.
+    fn findings_in_brokers(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
-        for health in &self.brokers {
-            let broker = health.node.id;
-            match &health.state {
-                Err(reason) => findings.push(Finding::BrokerDown { broker, reason: reason.to_string() }),
-                Ok(state) => {
-                    let failed = state.log_dirs.iter().filter(|directory| directory.error.is_some());
-                    findings.extend(failed.map(|it| Finding::DirectoryFailed { broker, path: it.path.clone() }));
-                    let full = state.log_dirs.iter().filter(|directory| directory.is_almost_full());
-                    findings.extend(full.map(|it| Finding::DiskAlmostFull { broker, path: it.path.clone() }));
-                }
-            }
+        for (broker, state) in self.brokers.iter().filter_map(|it| Some((it.node.id, it.state.as_ref().ok()?))) {
+            let failed = state.log_dirs.iter().filter(|directory| directory.error.is_some());
+            findings.extend(failed.map(|it| Finding::DirectoryFailed { broker, path: it.path.clone() }));
+            let full = state.log_dirs.iter().filter(|directory| directory.is_almost_full());
+            findings.extend(full.map(|it| Finding::DiskAlmostFull { broker, path: it.path.clone() }));
+            findings
+                .extend(state.failure.iter().map(|error| Finding::ReportMissing { broker, reason: error.message() }));
         }
         findings
     }

@@ -4,6 +4,7 @@
 //! requests.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 use dohle_protocol::messages::describe_group_lag_response::{GroupLagResult, GroupLagTopic};
@@ -11,7 +12,7 @@ use dohle_protocol::messages::{DescribeGroupLagRequest, DescribeGroupLagResponse
 use futures_util::future::join_all;
 
 use super::own_apis::time_in;
-use super::{Admin, Results};
+use super::{Admin, Results, counted};
 use crate::cluster::{CoordinatorKind, Route};
 use crate::coordinators::ask_coordinators;
 use crate::errors::ClientError;
@@ -28,13 +29,59 @@ pub enum LagDetail {
 /// How far a group is behind in one partition, or in several.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lag {
-    /// The number of records up to the high watermark that the group has not committed, or that a share group has not
-    /// finished. `None` if the group has no offset, or no leader has answered.
+    /// The number of unfinished offsets from the next record that the group has to process up to the high watermark.
+    /// `None` if it is known in no partition.
     pub records: Option<i64>,
-    /// The age of the oldest of these records, and zero if there is none. `None` if it is not known.
+    /// The age of that record, and zero if there is none. `None` if it is not known.
     pub age: Option<Duration>,
-    /// The number of partitions that are not counted, because their lag is not known.
+    /// The number of partitions that are not counted, because their lag is not known. It includes the next two.
     pub unknown_partition_count: usize,
+    /// The partitions with records in which the group has no offset, although it subscribes to them.
+    pub uncommitted_partition_count: usize,
+    /// The partitions whose logs end before the group's offset.
+    pub beyond_end_partition_count: usize,
+    /// The number of offsets that were deleted before the group has reached them.
+    pub deleted_unread: i64,
+}
+
+impl Lag {
+    /// The lag in one partition. `records` is `None` if it is not known, and `end_offset` if the leader has not
+    /// answered.
+    pub(super) fn in_partition(
+        offset: Option<i64>,
+        (start_offset, end_offset): (Option<i64>, Option<i64>),
+        records: Option<i64>,
+        age: Option<Duration>,
+    ) -> Self {
+        let is_named = records.is_none() && end_offset.is_some();
+        Self {
+            records,
+            age,
+            unknown_partition_count: records.is_none().into(),
+            uncommitted_partition_count: (is_named && offset.is_none()).into(),
+            beyond_end_partition_count: (is_named && offset.is_some()).into(),
+            deleted_unread: start_offset.zip(offset).map_or(0, |(start, offset)| start.saturating_sub(offset).max(0)),
+        }
+    }
+
+    /// The number of partitions for which a leader or a share coordinator has not answered.
+    #[must_use]
+    pub fn unanswered_partition_count(&self) -> usize {
+        self.unknown_partition_count.saturating_sub(self.uncommitted_partition_count + self.beyond_end_partition_count)
+    }
+
+    /// What the numbers do not show.
+    #[must_use]
+    pub fn findings(&self) -> Vec<LagFinding> {
+        let (unanswered, uncommitted) = (self.unanswered_partition_count(), self.uncommitted_partition_count);
+        let findings = [
+            (self.deleted_unread > 0).then_some(LagFinding::DeletedUnread(self.deleted_unread)),
+            (self.beyond_end_partition_count > 0).then_some(LagFinding::BeyondEnd(self.beyond_end_partition_count)),
+            (uncommitted > 0).then_some(LagFinding::Uncommitted(uncommitted)),
+            (unanswered > 0).then_some(LagFinding::Unanswered(unanswered)),
+        ];
+        findings.into_iter().flatten().collect()
+    }
 }
 
 impl std::iter::Sum for Lag {
@@ -43,16 +90,73 @@ impl std::iter::Sum for Lag {
             records: lag.records.map(|records| records.saturating_add(sum.records.unwrap_or(0))).or(sum.records),
             age: sum.age.max(lag.age),
             unknown_partition_count: sum.unknown_partition_count + lag.unknown_partition_count,
+            uncommitted_partition_count: sum.uncommitted_partition_count + lag.uncommitted_partition_count,
+            beyond_end_partition_count: sum.beyond_end_partition_count + lag.beyond_end_partition_count,
+            deleted_unread: sum.deleted_unread.saturating_add(lag.deleted_unread),
         });
         // The partitions without lag say nothing about the age in the others.
-        Self { age: sum.age.filter(|age| !age.is_zero() || sum.records == Some(0)), ..sum }
+        let is_current = sum.records == Some(0) && sum.unknown_partition_count == 0;
+        Self { age: sum.age.filter(|age| !age.is_zero() || is_current), ..sum }
+    }
+}
+
+/// Something about a group that its lag does not show. It is displayed as one line without a full stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LagFinding {
+    /// So many offsets were deleted before the group has reached them.
+    DeletedUnread(i64),
+    /// In so many partitions, the group's offset is beyond the end of the log.
+    BeyondEnd(usize),
+    /// In so many partitions with records, the group has no offset.
+    Uncommitted(usize),
+    /// For so many partitions, a leader or a share coordinator has not answered.
+    Unanswered(usize),
+}
+
+impl LagFinding {
+    /// What that means, and what an operator can do, in whole sentences.
+    #[must_use]
+    pub fn advice(self) -> &'static str {
+        match self {
+            Self::DeletedUnread(_) => {
+                "The group will never get them. Raise the topic's retention, or make the group faster. Consumers go on \
+                 where auto.offset.reset says, which by default skips the remaining records, too."
+            }
+            Self::BeyondEnd(_) => {
+                "The log has lost records, or the offset was meant for another one. The group may skip the records \
+                 that arrive up to that offset, so reset it."
+            }
+            Self::Uncommitted(_) => {
+                "The lag there is unknown. A member may hang at its first record, or have begun at the end and received \
+                 nothing yet."
+            }
+            Self::Unanswered(_) => "A leader is missing, has just been elected, or has not answered within a second.",
+        }
+    }
+}
+
+impl fmt::Display for LagFinding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::DeletedUnread(count) => {
+                write!(f, "the group has missed {}, deleted before it got there", counted(count, "record"))
+            }
+            Self::BeyondEnd(count) => {
+                write!(f, "the offset is beyond the end of the log in {}", counted(count, "partition"))
+            }
+            Self::Uncommitted(count) => {
+                write!(f, "the group has no offset in {} with records", counted(count, "partition"))
+            }
+            Self::Unanswered(count) => write!(f, "the lag in {} is not known", counted(count, "partition")),
+        }
     }
 }
 
 /// The position of a group in a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PartitionProgress {
-    /// The committed offset, or the start offset of a share group. `None` if it could not be read.
+    /// The committed offset, or the first one that a share group has not finished. `None` if the group has none, or if
+    /// it could not be read.
     pub offset: Option<i64>,
     /// The high watermark, if the leader has answered.
     pub end_offset: Option<i64>,
@@ -67,7 +171,7 @@ pub struct PartitionProgress {
 pub struct TopicLag {
     /// The sum over the partitions.
     pub lag: Lag,
-    /// The partitions in which the group has an offset, by index.
+    /// The partitions in which the group has an offset, or to which it subscribes, by index.
     pub partitions: BTreeMap<i32, PartitionProgress>,
 }
 
@@ -84,7 +188,7 @@ pub struct GroupLag {
     pub member_count: Option<usize>,
     /// When its latest rebalance began, in milliseconds since 1970. Only Dohle reports it.
     pub rebalanced_at_ms: Option<i64>,
-    /// The topics in which it has offsets, as far as the client may describe them.
+    /// The topics in which it has offsets or to which it subscribes, as far as the client may describe them.
     pub topics: BTreeMap<String, TopicLag>,
     /// Whether the ages are estimated from the timestamps of records.
     pub is_age_estimated: bool,
@@ -192,21 +296,24 @@ fn results(response: DescribeGroupLagResponse) -> Result<Results<String, GroupLa
 }
 
 fn topic_lag(topic: GroupLagTopic) -> (String, TopicLag) {
-    let lag = |records, age_ms, unknown_partition_count| Lag {
-        records: known(records),
-        age: time_in(age_ms),
-        unknown_partition_count,
-    };
     let partitions = topic.partitions.into_iter().map(|it| {
-        let progress = PartitionProgress {
-            offset: known(it.committed_offset),
-            end_offset: known(it.end_offset),
-            last_stable_offset: known(it.last_stable_offset),
-            lag: lag(it.lag, it.age_ms, usize::from(it.lag < 0)),
-        };
-        (it.partition_index, progress)
+        let (offset, end_offset) = (known(it.committed_offset), known(it.end_offset));
+        let lag =
+            Lag::in_partition(offset, (known(it.log_start_offset), end_offset), known(it.lag), time_in(it.age_ms));
+        (
+            it.partition_index,
+            PartitionProgress { offset, end_offset, last_stable_offset: known(it.last_stable_offset), lag },
+        )
     });
-    let sum = lag(topic.lag, topic.age_ms, usize::try_from(topic.unknown_partition_count).unwrap_or(0));
+    let count = |count: i32| usize::try_from(count).unwrap_or(0);
+    let sum = Lag {
+        records: known(topic.lag),
+        age: time_in(topic.age_ms),
+        unknown_partition_count: count(topic.unknown_partition_count),
+        uncommitted_partition_count: count(topic.uncommitted_partition_count),
+        beyond_end_partition_count: count(topic.beyond_end_partition_count),
+        deleted_unread: topic.deleted_unread,
+    };
     // As in any sum, an age of zero stands only for a group without lag.
     (topic.topic_name, TopicLag { lag: [sum].into_iter().sum(), partitions: partitions.collect() })
 }
@@ -220,11 +327,7 @@ mod tests {
     use super::*;
 
     fn lag(records: Option<i64>, age_seconds: Option<u64>) -> Lag {
-        Lag {
-            records,
-            age: age_seconds.map(Duration::from_secs),
-            unknown_partition_count: usize::from(records.is_none()),
-        }
+        Lag::in_partition(None, (None, None), records, age_seconds.map(Duration::from_secs))
     }
 
     #[test]
@@ -237,5 +340,6 @@ mod tests {
     fn a_group_that_is_behind_by_an_unknown_time_is_not_reported_as_current() {
         assert_eq!([lag(Some(0), Some(0)), lag(Some(4), None)].into_iter().sum::<Lag>(), lag(Some(4), None));
         assert_eq!([lag(Some(0), Some(0))].into_iter().sum::<Lag>(), lag(Some(0), Some(0)));
+        assert_eq!([lag(Some(0), Some(0)), lag(None, None)].into_iter().sum::<Lag>().age, None);
     }
 }

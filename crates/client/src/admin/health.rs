@@ -11,8 +11,8 @@ use futures_util::future::{join, join_all};
 
 use super::findings::racks;
 use super::{
-    Admin, ConfigEntry, ConfigResourceType, DescribeConfigsOptions, LogDirDescription, NotReadyCause, OpenTransaction,
-    QuorumInfo, TopicDescription, UnansweredBrokers, only,
+    Admin, ConfigEntry, ConfigResourceType, DescribeConfigsOptions, Liveness, LogDirDescription, NotReadyCause,
+    OpenTransaction, QuorumInfo, TopicDescription, UnansweredBrokers, only,
 };
 use crate::cluster::{Node, Route};
 use crate::errors::ClientError;
@@ -96,7 +96,7 @@ pub struct BrokerHealth {
     pub state: Result<BrokerState, BrokerDown>,
 }
 
-/// Why a registered broker counts as down.
+/// Why a registered broker has not answered. [`Liveness::condition`] says whether it is down.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum BrokerDown {
     /// The controller has fenced it, so it was not asked.
@@ -114,6 +114,8 @@ pub struct BrokerState {
     pub log_dirs: Vec<LogDirDescription>,
     /// The number of groups that it coordinates, by state.
     pub groups: BTreeMap<String, usize>,
+    /// Why it has not reported all of this, although it answers.
+    pub failure: Option<ClientError>,
 }
 
 /// The replicas of a partition.
@@ -151,42 +153,36 @@ enum Detail {
 }
 
 impl Admin {
-    /// Asks each broker once, with five requests, and one more for streams groups that are not ready.
+    /// Asks each broker once, with six requests, and one more for streams groups that are not ready.
     /// Watches the transactions that are ending for up to five seconds.
     /// Reports the brokers that do not answer, and fails only if the first one does not.
     pub async fn describe_health(&self) -> Result<ClusterHealth, ClientError> {
-        self.examine_cluster(Detail::Full).await
+        self.examine_cluster(Detail::Full, &self.describe_liveness(None).await?).await
     }
 
-    /// Like [`describe_health`](Self::describe_health) but much faster in a large cluster. Its
+    /// Like [`describe_health`](Self::describe_health) but much faster in a large cluster. It asks only the nodes that
+    /// have answered in `liveness`. Its
     /// [findings](ClusterHealth::findings) lack only the stuck transactions.
     /// The log directories list no replicas, `min_isr` is 1 in topics whose replicas are all in sync and as well
-    /// spread over the racks as possible, and no streams group is described.
-    pub async fn describe_health_briefly(&self) -> Result<ClusterHealth, ClientError> {
-        self.examine_cluster(Detail::Brief).await
+    /// spread over the racks as possible, no streams group is described, and no backlog is measured.
+    pub async fn describe_health_briefly(&self, liveness: &Liveness) -> Result<ClusterHealth, ClientError> {
+        self.in_view_of(liveness).examine_cluster(Detail::Brief, liveness).await
     }
 
-    async fn examine_cluster(&self, detail: Detail) -> Result<ClusterHealth, ClientError> {
+    async fn examine_cluster(&self, detail: Detail, liveness: &Liveness) -> Result<ClusterHealth, ClientError> {
         let admin = &Self::new(self.cluster.without_retries());
-        let mut described = match admin.describe_cluster_with_fenced_brokers().await {
-            Err(ClientError::TooOld { .. }) => admin.describe_cluster().await?,
-            described => described?,
-        };
-        described.nodes.sort_by_key(|node| node.id);
-        let mut hidden = BTreeSet::new();
-        let racks = racks(described.nodes.iter());
-        let examined = described.nodes.iter().cloned().map(|node| async move {
-            let answers = match node.is_fenced {
-                true => Err(BrokerDown::Fenced),
-                false => admin.examine_broker(node.id, detail).await.map_err(BrokerDown::Failed),
-            };
-            (node, answers)
+        let mut hidden = BTreeSet::from_iter(liveness.quorum.is_none().then_some(HiddenPart::Controllers));
+        let racks = racks(liveness.brokers.iter().map(|(node, _)| node));
+        let examined = liveness.brokers.iter().cloned().map(|(node, down)| async move {
+            if let Some(down) = down {
+                return (node, Err(down));
+            }
+            let mut answers = BrokerAnswers::default();
+            answers.state.failure = admin.examine_broker(node.id, detail, &mut answers).await.err();
+            (node, Ok(answers))
         });
-        let shared = async {
-            let quorum = visible(admin.describe_metadata_quorum().await, HiddenPart::Controllers, &mut hidden);
-            (quorum.transpose(), admin.examine_partitions(detail, &racks, &mut hidden).await)
-        };
-        let (examined, (quorum, partitions)) = join(join_all(examined), shared).await;
+        let (examined, partitions) =
+            join(join_all(examined), admin.examine_partitions(detail, &racks, &mut hidden)).await;
         let (topics, partitions) = partitions?;
         let exists = |topic: &str| partitions.iter().any(|partition| partition.topic == topic);
         let has_share_groups = examined.iter().any(|(_, answers)| answers.as_ref().is_ok_and(|it| it.has_share_groups));
@@ -206,9 +202,9 @@ impl Admin {
             brokers.push(BrokerHealth { node, state });
         }
         let mut health = ClusterHealth {
-            id: described.id,
+            id: liveness.id.clone(),
             brokers,
-            quorum,
+            quorum: liveness.quorum.clone(),
             topics,
             partitions,
             share_groups: BTreeMap::new(),
@@ -219,7 +215,7 @@ impl Admin {
             requirements,
             hidden,
         };
-        admin.examine_share_groups(&mut health, has_share_groups).await;
+        admin.examine_share_groups(&mut health, has_share_groups, detail).await;
         if detail == Detail::Full && !waiting.is_empty() {
             admin.examine_streams_groups(&waiting, &mut health).await;
         }
@@ -250,9 +246,12 @@ impl Admin {
     }
 
     /// A dead-letter topic can be wrong before its group exists. A missing answer only matters once one does.
-    async fn examine_share_groups(&self, health: &mut ClusterHealth, has_share_groups: bool) {
+    async fn examine_share_groups(&self, health: &mut ClusterHealth, has_share_groups: bool, detail: Detail) {
         let cluster = &self.cluster.operation("describeShareGroupHealth");
-        let request = &DescribeShareGroupHealthRequest { blocking_records_max: BLOCKING_RECORDS_MAX };
+        let request = &DescribeShareGroupHealthRequest {
+            blocking_records_max: BLOCKING_RECORDS_MAX,
+            omits_backlog: detail == Detail::Brief,
+        };
         let up = health.brokers.iter().filter(|broker| broker.state.is_ok()).map(|broker| broker.node.id);
         let answers = up.map(|id| async move {
             (id, cluster.ask(Route::Node(id), request, |it| ClientError::check(it.error_code, None)).await)
@@ -270,8 +269,7 @@ impl Admin {
         }
     }
 
-    async fn examine_broker(&self, id: i32, detail: Detail) -> Result<BrokerAnswers, ClientError> {
-        let mut answers = BrokerAnswers::default();
+    async fn examine_broker(&self, id: i32, detail: Detail, answers: &mut BrokerAnswers) -> Result<(), ClientError> {
         let log_dirs = match detail {
             Detail::Full => self.describe_log_dirs_of(id).await,
             Detail::Brief => self.describe_disks_of(id).await,
@@ -289,7 +287,7 @@ impl Admin {
         let options = DescribeConfigsOptions { names, include_synonyms: false };
         let configs = only(self.describe_configs(&[ConfigResourceType::Broker.named(id)], &options).await);
         answers.configs = visible(configs, HiddenPart::BrokerConfigs, &mut answers.hidden)?.unwrap_or_default();
-        Ok(answers)
+        Ok(())
     }
 
     /// Returns the number of topics, and all partitions.
@@ -339,6 +337,7 @@ fn add_part(sum: &mut ShareGroupHealth, part: ShareGroupHealth) {
     sum.group_id = part.group_id;
     sum.backlog = sum.backlog.max(part.backlog);
     sum.oldest_age_ms = sum.oldest_age_ms.max(part.oldest_age_ms);
+    sum.unknown_partition_count += part.unknown_partition_count;
     sum.in_flight += part.in_flight;
     sum.redeliveries += part.redeliveries;
     sum.dead_letters += part.dead_letters;

@@ -32,7 +32,8 @@ pub struct ShareDeliveries {
 impl Admin {
     /// Needs Describe on the cluster. Fails with [`ClientError::Unsupported`] at Apache Kafka.
     pub async fn describe_share_deliveries(&self, group_id: &str) -> Result<ShareDeliveries, ClientError> {
-        let request = DescribeShareGroupHealthRequest { blocking_records_max: BLOCKING_RECORDS_MAX };
+        let request =
+            DescribeShareGroupHealthRequest { blocking_records_max: BLOCKING_RECORDS_MAX, omits_backlog: true };
         let (responses, unanswered) =
             self.ask_all_brokers("describeShareGroupHealth", &request, |it| it.error_code).await?;
         let mut sum = ShareDeliveries { unanswered, ..ShareDeliveries::default() };

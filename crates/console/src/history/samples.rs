@@ -15,6 +15,7 @@ const TRACKED_MAX: usize = 64;
 const WATCHED_MAX: usize = 16;
 /// The number of groups that are tracked because they are furthest behind.
 const FURTHEST_MAX: usize = 5;
+const CHART_STEP_MIN_MS: i64 = 10_000;
 
 /// The lag of a group at one time.
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +28,7 @@ pub(crate) struct LagPoint {
 impl LagPoint {
     /// A lag that lacks partitions counts as unknown, because the smaller sum would look like progress.
     fn new(time_ms: i64, lag: Lag) -> Self {
-        let lag = if lag.unknown_partition_count == 0 { lag } else { Lag::default() };
+        let lag = if lag.unanswered_partition_count() == 0 { lag } else { Lag::default() };
         Self {
             time_ms,
             records: lag.records.map(|records| records as f32),
@@ -48,10 +49,17 @@ impl LagPoint {
 
 #[derive(Debug, Default)]
 pub(crate) struct Samples {
-    /// The groups with the oldest unread records in the latest sample, the oldest first.
+    /// The groups with the oldest unread records in the latest sample, the oldest first, and then those whose
+    /// lag does not show what is wrong.
     pub(crate) furthest_behind: Vec<(String, GroupLag)>,
     /// The age in seconds of the oldest record that any group has yet to read, by time.
     longest_lags: VecDeque<(i64, f64)>,
+    /// When the latest sample was taken.
+    pub(crate) lag_time_ms: Option<i64>,
+    /// Whether all coordinators and leaders have answered for the latest sample.
+    pub(crate) has_all_lags: bool,
+    /// When the charts got their latest points.
+    charted_ms: Option<i64>,
     /// Why the latest sample lacks groups, if it does.
     pub(crate) lag_error: Option<ClientError>,
     /// Whether the traffic is to be derived from end offsets, because the brokers do not report it to this viewer.
@@ -128,17 +136,27 @@ impl Samples {
             Ok(lags) => (lags.groups, lags.failures.into_values().next()),
             Err(error) => (BTreeMap::new(), Some(error)),
         };
+        let is_measured = |group: &GroupLag| !group.is_lag_omitted && group.total().unanswered_partition_count() == 0;
+        let had_gaps = self.lag_time_ms.replace(now_ms).is_some() && !self.has_all_lags;
+        self.has_all_lags = error.is_none() && groups.values().all(is_measured);
         self.lag_error = error;
         let mut totals: Vec<(&String, Lag)> = groups.iter().map(|(id, group)| (id, group.total())).collect();
-        totals.sort_by_key(|(_, lag)| Reverse((lag.age.filter(|age| !age.is_zero()), lag.records)));
-        let furthest = totals.iter().take(FURTHEST_MAX).filter(|(_, lag)| lag.records > Some(0));
+        totals.sort_by_key(|(_, lag)| Reverse((lag.age.filter(|age| !age.is_zero()), lag.records.unwrap_or(0))));
+        let furthest =
+            totals.iter().filter(|(_, lag)| lag.records > Some(0) || !lag.findings().is_empty()).take(FURTHEST_MAX);
         self.furthest_behind = furthest.map(|(id, _)| ((*id).clone(), groups[*id].clone())).collect();
+        // Samples with gaps follow each other quickly, which must not swell the charts.
+        let is_early = self.charted_ms.is_some_and(|at_ms| (0..CHART_STEP_MIN_MS).contains(&(now_ms - at_ms)));
+        if is_early && had_gaps && !self.has_all_lags {
+            return;
+        }
+        self.charted_ms = Some(now_ms);
         self.longest_lags.retain(|(time_ms, _)| (now_ms - KEPT_MS..now_ms).contains(time_ms));
         let longest = match self.furthest_behind.first() {
-            Some((_, group)) => group.total().age,
-            None => self.lag_error.is_none().then_some(Duration::ZERO),
+            Some((_, group)) if group.total().records > Some(0) => group.total().age,
+            _ => self.lag_error.is_none().then_some(Duration::ZERO),
         };
-        let longest = longest.filter(|_| totals.iter().all(|(_, lag)| lag.unknown_partition_count == 0));
+        let longest = longest.filter(|_| totals.iter().all(|(_, lag)| lag.unanswered_partition_count() == 0));
         self.longest_lags.extend(longest.map(|age| (now_ms, age.as_secs_f64())));
 
         let is_needed = |id: &String| self.watched.contains(id) || self.furthest_behind.iter().any(|(it, _)| it == id);

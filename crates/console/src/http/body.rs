@@ -28,6 +28,12 @@ pub(super) fn whole(bytes: impl Into<Bytes>) -> Body {
     Either::Left(Full::new(bytes.into()))
 }
 
+/// A document whose beginning leaves at once.
+pub(super) fn in_two_parts(first: String, second: impl Future<Output = String> + 'static) -> Body {
+    let texts = stream::iter([first]).chain(stream::once(second));
+    Either::Right(StreamBody::new(texts.map(|text| Ok(Frame::data(text.into()))).boxed_local()))
+}
+
 /// Reads a form of at most `bytes_max` encoded bytes.
 pub(super) async fn form(headers: &HeaderMap, body: Incoming, bytes_max: usize) -> Result<Parameters, PageError> {
     let bytes = match timeout(FORM_TIME_MAX, Limited::new(body, bytes_max).collect()).await {

@@ -1,6 +1,6 @@
 //! Keeps other web sites from using the console through a viewer's browser.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use hyper::header::{HOST, HeaderMap, HeaderName, HeaderValue, ORIGIN};
 use hyper::http::uri::Authority;
@@ -90,6 +90,12 @@ pub(super) fn check_not_forwarded(headers: &HeaderMap) -> Result<(), PageError> 
         return Err(PageError::new(StatusCode::FORBIDDEN, message));
     }
     Ok(())
+}
+
+/// The address from which a proxy has received the request. It appends that to whatever the browser has claimed.
+pub(super) fn forwarded_for(headers: &HeaderMap) -> Option<IpAddr> {
+    let last = headers.get_all("x-forwarded-for").iter().next_back()?.to_str().ok()?.rsplit(',').next()?.trim();
+    last.parse().ok().or_else(|| last.parse().ok().map(|address: SocketAddr| address.ip()))
 }
 
 /// The port does not matter: a tunnel changes it, and a name server cannot.

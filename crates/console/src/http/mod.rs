@@ -20,6 +20,6 @@ pub(crate) use self::connections::accept;
 pub(crate) use self::parameters::Parameters;
 pub(crate) use self::request::{Request, Visit};
 pub(crate) use self::response::{Event, Notice, PageError, PageResult, Response};
-pub(crate) use self::routes::Route;
+pub(crate) use self::routes::{PageFunction, Route};
 pub(crate) use self::service::Service;
 pub(crate) use self::url::Url;

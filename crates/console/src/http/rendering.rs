@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::LocalBoxFuture;
 use hyper::StatusCode;
 use hyper::header::{
     CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue, IF_NONE_MATCH, LOCATION,
@@ -12,12 +13,14 @@ use ring::digest::{SHA256, digest};
 use super::body::{self, Body};
 use super::guard::header;
 use super::request::{NOTICE, Visit};
-use super::response::{PageError, Response};
+use super::response::{PageError, PageResult, Response};
 use super::url::Url;
 use crate::sessions::Viewer;
 use crate::ui::{self, ASSETS, Frame, Page, Section, Tone};
 
 const HTML: &str = "text/html; charset=utf-8";
+/// Without this header, nginx holds the parts of a response back.
+const UNBUFFERED: (HeaderName, &str) = (HeaderName::from_static("x-accel-buffering"), "no");
 /// Longer names of files are cut.
 const FILE_NAME_MAX: usize = 200;
 
@@ -47,8 +50,7 @@ pub(super) fn render(visit: &Visit, viewer: &Arc<Viewer>, result: Response) -> H
         Response::Redirect(url, None) => redirect(&url),
         Response::Redirect(url, Some(notice)) => redirect(&url.with(NOTICE, viewer.add_notice(notice))),
         Response::Events(events) => {
-            // Without the second header, nginx holds events back.
-            let headers = [(CONTENT_TYPE, "text/event-stream"), (HeaderName::from_static("x-accel-buffering"), "no")];
+            let headers = [(CONTENT_TYPE, "text/event-stream"), UNBUFFERED];
             response(StatusCode::OK, &headers, body::events(events, Arc::clone(viewer)))
         }
         Response::Download { file_name, content } => {
@@ -68,6 +70,33 @@ pub(super) fn redirect(url: &Url) -> HttpResponse {
 }
 
 pub(super) fn page(visit: &Visit, status: StatusCode, page: &Page) -> HttpResponse {
+    response(status, &[(CONTENT_TYPE, HTML)], body::whole(ui::document(&frame(visit), page).into_string()))
+}
+
+/// The frame of a page at once, and its content when that is `ready`. The status has left by then, so it is 200.
+pub(super) fn late_page(visit: &Visit, ready: LocalBoxFuture<'static, PageResult>) -> HttpResponse {
+    let (visit, beginning) = (visit.clone(), ui::waiting_document(&frame(visit), section(visit)));
+    let rest = async move {
+        let (status, page) = match ready.await {
+            Ok(Response::Page(page)) => (StatusCode::OK, page),
+            Ok(Response::Rejected(status, page)) => (status, page),
+            Ok(Response::Fragment(markup)) => (StatusCode::OK, Page::new(None, "Details", markup)),
+            Ok(Response::Redirect(..) | Response::Events(_) | Response::Download { .. }) => {
+                let error = PageError::new(StatusCode::GATEWAY_TIMEOUT, "The request took too long. Send it again.");
+                (error.status, error_page(&visit, &error))
+            }
+            Err(error) => (error.status, error_page(&visit, &error)),
+        };
+        ui::rest_of_document(&frame(&visit), &page, status.as_u16()).into_string()
+    };
+    response(StatusCode::OK, &[(CONTENT_TYPE, HTML), UNBUFFERED], body::in_two_parts(beginning.into_string(), rest))
+}
+
+fn section(visit: &Visit) -> Option<Section> {
+    visit.segments.first().and_then(|segment| Section::of_segment(segment))
+}
+
+fn frame(visit: &Visit) -> Frame<'_> {
     let viewer = visit.viewer.as_deref();
     let notice = viewer.zip(visit.query().get(NOTICE)).and_then(|(viewer, id)| viewer.notice(id)).map(|notice| {
         html! {
@@ -75,23 +104,27 @@ pub(super) fn page(visit: &Visit, status: StatusCode, page: &Page) -> HttpRespon
             @if let Some(line) = &notice.command { (ui::command_line("The same in a terminal", line)) }
         }
     });
-    let frame = Frame {
+    Frame {
         prefix: visit.context.settings.path_prefix(),
         cluster: visit.bootstrap_servers(),
         user: visit.user(),
         is_locked: viewer.is_none(),
         is_read_only: visit.is_read_only(),
         notice,
-    };
-    response(status, &[(CONTENT_TYPE, HTML)], body::whole(ui::document(&frame, page).into_string()))
+        now_ms: visit.now_ms(),
+    }
 }
 
 /// An error as a page, or as a fragment if a script has asked.
 pub(super) fn error(visit: &Visit, error: &PageError) -> HttpResponse {
-    let notice = ui::notice(Tone::Bad, &error.message, "");
     if visit.is_fragment() {
+        let notice = ui::notice(Tone::Bad, &error.message, "");
         return response(error.status, &[(CONTENT_TYPE, HTML)], body::whole(notice.into_string()));
     }
+    page(visit, error.status, &error_page(visit, error))
+}
+
+fn error_page(visit: &Visit, error: &PageError) -> Page {
     let title = match error.status {
         StatusCode::NOT_FOUND => "Not found",
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => "Not allowed",
@@ -102,9 +135,12 @@ pub(super) fn error(visit: &Visit, error: &PageError) -> HttpResponse {
         }
         _ => "That did not work",
     };
-    let body = html! { (notice) p { a href=(visit.url(&[])) { "Go to the overview" } } };
-    let section = visit.segments.first().and_then(|segment| Section::of_segment(segment));
-    page(visit, error.status, &Page::new(section, title, body))
+    let body = html! {
+        (ui::notice(Tone::Bad, &error.message, ""))
+        p { a href=(visit.url(&[])) { "Go to the overview" } }
+        @if visit.is_get && error.status == StatusCode::SERVICE_UNAVAILABLE { (ui::retrying()) }
+    };
+    Page::new(section(visit), title, body)
 }
 
 /// An error for a request that is not trusted with a page.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use dohle_client::Admin;
+use dohle_client::admin::Liveness;
 use dohle_seams::WallClock;
 use dohle_seams::live::LiveClock;
 use hyper::StatusCode;
@@ -26,6 +27,8 @@ pub(crate) struct Visit {
     pub(super) segments: Vec<String>,
     pub(super) query: Parameters,
     pub(super) is_fragment: bool,
+    /// Whether the browser may repeat the request.
+    pub(super) is_get: bool,
     pub(super) viewer: Option<Arc<Viewer>>,
 }
 
@@ -42,6 +45,7 @@ impl Visit {
             segments: segments.ok_or_else(|| PageError::invalid("The address contains text that is not UTF-8."))?,
             query: Parameters::parse(query.as_bytes())?,
             is_fragment: false,
+            is_get: false,
             viewer: None,
         })
     }
@@ -100,6 +104,8 @@ pub(crate) struct Request {
     pub(super) viewer: Arc<Viewer>,
     pub(super) names: Vec<(&'static str, String)>,
     pub(super) form: Parameters,
+    /// The nodes that have just answered, and a client that waits for no others.
+    pub(super) liveness: Option<(Arc<Liveness>, Admin)>,
 }
 
 impl std::ops::Deref for Request {
@@ -130,7 +136,28 @@ impl Request {
 
     /// The viewer's client. Its calls give up after some seconds.
     pub(crate) fn admin(&self) -> &Admin {
-        self.viewer.admin()
+        self.liveness.as_ref().map_or(self.viewer.admin(), |(_, admin)| admin)
+    }
+
+    /// Lets the calls of this request pass over the nodes that have not answered.
+    pub(crate) fn in_view_of(self, liveness: Arc<Liveness>) -> Self {
+        let admin = self.viewer.admin().in_view_of(&liveness);
+        Self { liveness: Some((liveness, admin)), ..self }
+    }
+
+    /// Which nodes have answered, if that has been found out.
+    pub(crate) fn liveness(&self) -> Option<&Liveness> {
+        self.liveness.as_ref().map(|(liveness, _)| &**liveness)
+    }
+
+    /// Whether the metadata may be out of date. The frame of the page then says why.
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.liveness().is_some_and(Liveness::is_in_doubt)
+    }
+
+    /// Whether the metadata of a partition with these in-sync replicas can be believed.
+    pub(crate) fn confirms(&self, isr: &[i32]) -> bool {
+        self.liveness().is_none_or(|liveness| liveness.confirms(isr))
     }
 
     /// Whether the cluster is one of Dohle. Releases from before the console count as Apache Kafka.

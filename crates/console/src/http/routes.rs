@@ -1,12 +1,15 @@
 //! Which page function serves an address.
 
+use std::rc::Rc;
+
 use futures_util::future::LocalBoxFuture;
 use hyper::Method;
 
 use super::request::Request;
 use super::response::PageResult;
 
-type PageFunction = Box<dyn Fn(Request) -> LocalBoxFuture<'static, PageResult>>;
+/// Answers a request.
+pub(crate) type PageFunction = Rc<dyn Fn(Request) -> LocalBoxFuture<'static, PageResult>>;
 
 /// A method and a pattern of paths, with their page function.
 ///
@@ -16,6 +19,8 @@ pub(crate) struct Route {
     pub(super) method: Method,
     pub(super) pattern: &'static str,
     pub(super) page: PageFunction,
+    /// Whether it answers with events or a file.
+    pub(super) is_stream: bool,
 }
 
 impl Route {
@@ -25,8 +30,8 @@ impl Route {
     where
         F: Future<Output = PageResult> + 'static,
     {
-        let page: PageFunction = Box::new(move |request| Box::pin(page(request)));
-        Self { method: Method::GET, pattern, page }
+        let page: PageFunction = Rc::new(move |request| Box::pin(page(request)));
+        Self { method: Method::GET, pattern, page, is_stream: false }
     }
 
     /// A route that changes something. A read-only console refuses it before the page function runs.
@@ -35,6 +40,26 @@ impl Route {
         F: Future<Output = PageResult> + 'static,
     {
         Self { method: Method::POST, ..Self::get(pattern, page) }
+    }
+
+    /// Like [`get`](Self::get), for a route that answers with events or a file.
+    pub(crate) fn stream<F>(pattern: &'static str, page: fn(Request) -> F) -> Self
+    where
+        F: Future<Output = PageResult> + 'static,
+    {
+        Self { is_stream: true, ..Self::get(pattern, page) }
+    }
+
+    /// Lets `around` call the page function, if the route shows a page or a fragment.
+    pub(crate) fn shown_through<F>(self, around: fn(Request, PageFunction) -> F) -> Self
+    where
+        F: Future<Output = PageResult> + 'static,
+    {
+        if self.method != Method::GET || self.is_stream {
+            return self;
+        }
+        let inner = self.page;
+        Self { page: Rc::new(move |request| Box::pin(around(request, Rc::clone(&inner)))), ..self }
     }
 
     /// The names in a path, by their placeholders. `None` if the path does not have the pattern.

@@ -1,14 +1,18 @@
 //! The way of every request: the guard, the session, the route, and the refusal of changes by a read-only console.
 
+mod forms;
 mod login;
 
 use std::cell::RefCell;
 use std::net::IpAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
+use futures_util::future::LocalBoxFuture;
 use hyper::body::Incoming;
-use hyper::header::ALLOW;
+use hyper::header::{ACCEPT, ALLOW};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use tokio::task::spawn_local;
@@ -17,8 +21,8 @@ use tokio::time::timeout;
 use super::parameters::Parameters;
 use super::rendering::{self, HttpResponse};
 use super::request::{Request, Visit};
-use super::response::{PageError, Response};
-use super::routes::Route;
+use super::response::{PageError, PageResult};
+use super::routes::{PageFunction, Route};
 use super::{body, guard};
 use crate::context::Context;
 use crate::sessions::{Admission, LoginAttempts, Sessions, Viewer};
@@ -28,6 +32,8 @@ const FORM_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// How long a page function may take, with all its calls.
 const PAGE_TIME_MAX: Duration = Duration::from_secs(120);
 
+/// If a page takes longer, a browser gets its frame first.
+const FRAME_TIME_MAX: Duration = Duration::from_millis(1500);
 /// How long the search for the cause of a timeout may take.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(2);
 
@@ -66,7 +72,7 @@ impl Service {
     pub(super) async fn respond(&self, addresses: Addresses, request: hyper::Request<Incoming>) -> HttpResponse {
         let (head, body) = request.into_parts();
         let mut response = match self.visit(addresses, &head) {
-            Ok(visit) => match self.dispatch(&visit, addresses.peer, &head, body).await {
+            Ok(visit) => match self.dispatch(&visit, self.visitor(addresses, &head), &head, body).await {
                 Ok(response) => response,
                 Err(error) => rendering::error(&visit, &error),
             },
@@ -84,9 +90,15 @@ impl Service {
         let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
         Ok(Visit {
             is_fragment: head.headers.contains_key("dohle-fragment"),
+            is_get: head.method == Method::GET,
             viewer: self.viewer(&head.headers),
             ..Visit::of(&self.context, target)?
         })
+    }
+
+    /// The address of the browser. Behind a declared proxy, all connections have that of the proxy.
+    fn visitor(&self, addresses: Addresses, head: &Parts) -> IpAddr {
+        self.context.settings.proxy.as_ref().and_then(|_| guard::forwarded_for(&head.headers)).unwrap_or(addresses.peer)
     }
 
     async fn dispatch(
@@ -129,20 +141,38 @@ impl Service {
         let (route, names) = found.swap_remove(index);
         let form =
             if is_change { body::form(&head.headers, body, FORM_BYTES_MAX).await? } else { Parameters::default() };
-        let request = Request { visit: visit.clone(), viewer: Arc::clone(viewer), names, form };
-        let page = timeout(PAGE_TIME_MAX, (route.page)(request));
-        // A change must not stop halfway because the browser has left.
-        let finished = if is_change { spawn_local(page).await.map_err(|_| failed())? } else { page.await };
-        let result = finished.map_err(|_| PageError::new(StatusCode::GATEWAY_TIMEOUT, "The request took too long."))?;
-        if is_change && matches!(result, Ok(Response::Redirect(..))) {
-            tracing::info!(user = viewer.user(), path = head.uri.path(), "a viewer of the console has made a change");
-        }
+        let request = Request { visit: visit.clone(), viewer: Arc::clone(viewer), names, form, liveness: None };
+        let page = Rc::clone(&route.page);
+        let is_browser = guard::header(&head.headers, ACCEPT.as_str()).is_some_and(|types| types.contains("text/html"));
+        let result = if is_change {
+            // A change must not stop halfway because the browser has left.
+            spawn_local(forms::apply_once(request, move |request| run(&page, request))).await.map_err(|_| failed())?
+        } else if is_browser && visit.is_get && !visit.is_fragment() && !route.is_stream {
+            let mut running = run(&page, request);
+            match timeout(FRAME_TIME_MAX, &mut running).await {
+                Ok(result) => result,
+                Err(_) => return Ok(rendering::late_page(visit, running)),
+            }
+        } else {
+            run(&page, request).await
+        };
         match result {
             Err(error) if error.status == StatusCode::UNAUTHORIZED => self.credentials_refused(visit, head, error),
-            Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => Err(with_cause(error, viewer).await),
             result => Ok(rendering::render(visit, viewer, result?)),
         }
     }
+}
+
+/// Runs a page function within its time.
+fn run(page: &PageFunction, request: Request) -> LocalBoxFuture<'static, PageResult> {
+    let (viewer, running) = (Arc::clone(request.viewer()), timeout(PAGE_TIME_MAX, page(request)));
+    let finished = async move {
+        match running.await.map_err(|_| PageError::new(StatusCode::GATEWAY_TIMEOUT, "The request took too long."))? {
+            Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => Err(with_cause(error, &viewer).await),
+            result => result,
+        }
+    };
+    finished.boxed_local()
 }
 
 /// A call that has timed out does not say why. If no broker can be reached, a new connection does.

@@ -33,6 +33,14 @@ async fn change(request: Request) -> PageResult {
     Ok(Response::Redirect(request.path(), Some(notice)))
 }
 
+/// Answers once a change has been made.
+async fn late(request: Request) -> PageResult {
+    while request.viewer().state::<AtomicUsize>().load(Ordering::Relaxed) == 0 {
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
+    Err(PageError::not_found("at last"))
+}
+
 async fn fail(_: Request) -> PageResult {
     Err(PageError::not_found(MARKUP))
 }
@@ -58,6 +66,7 @@ fn routes() -> Vec<Route> {
     vec![
         Route::get("/things/{name}", show),
         Route::post("/things/{name}", change),
+        Route::get("/late", late),
         Route::get("/error", fail),
         Route::get("/events", events),
         Route::get("/download", download),
@@ -418,4 +427,44 @@ fn sources_neither_bypass_escaping_nor_resolve_references_nor_start_programs() {
     for word in ["PreEscaped", ".resolved()", "sasl.jaas.config", "std::process"] {
         assert_eq!(sources_with(word, Path::new("src")), Vec::<String>::new(), "{word}");
     }
+}
+
+#[tokio::test]
+async fn form_takes_effect_once_however_often_it_is_sent() {
+    let console = start(Identity::Anonymous, "");
+    let send = |form| post(&console, "/things/a", &[], form);
+    let (first, second) = tokio::join!(send("form-id=1&value=x"), send("form-id=1&value=x"));
+    assert_eq!([first.status(), second.status(), send("form-id=1&value=x").await.status()], [303; 3]);
+    let page = get(&console, second.header("location").unwrap(), &[]).await.0;
+    assert!(page.contains("changes: 1") && page.contains("Changed x."), "{page}");
+    for other in ["form-id=1&value=y", "form-id=2&value=x"] {
+        send(other).await;
+    }
+    assert!(get(&console, "/things/a", &[]).await.0.contains("changes: 3"));
+}
+
+#[tokio::test]
+async fn browser_gets_the_frame_of_a_page_that_hangs() {
+    let console = start(Identity::Anonymous, "");
+    let mut stream = open(&console, "GET /late", &["Accept: text/html"], "").await;
+    let mut beginning = Vec::new();
+    while !String::from_utf8_lossy(&beginning).contains("Waiting for the cluster") {
+        assert!(stream.read_buf(&mut beginning).await.unwrap() > 0);
+    }
+    post(&console, "/things/a", &[], "value=x").await;
+    let rest = rest_of(stream).await.0;
+    assert!(rest.contains(r#"data-status="404""#) && rest.contains("at last"), "{rest}");
+}
+
+#[tokio::test]
+async fn failed_logins_behind_a_proxy_count_for_the_address_that_it_reports() {
+    let identity = Identity::Viewer(vec![dohle_security::SaslMechanism::Plain]);
+    let console = start(identity, "proxy.url=http://localhost");
+    // No broker is asked about a password with this character.
+    let status = async |header| post(&console, "/login", &[header], "user=alice&password=%00").await.status();
+    for _ in 0..5 {
+        assert_eq!(status("X-Forwarded-For: 192.0.2.1").await, 400);
+    }
+    assert_eq!(status("X-Forwarded-For: 192.0.2.2, 192.0.2.1").await, 429);
+    assert_eq!(status("X-Forwarded-For: 192.0.2.2").await, 400);
 }

@@ -5,7 +5,7 @@ mod balance;
 mod broker;
 mod replicas;
 
-use dohle_client::admin::{ClusterHealth, LogDirDescription, QuorumInfo};
+use dohle_client::admin::{BrokerCondition, ClusterHealth, HiddenPart, LogDirDescription, QuorumInfo};
 use dohle_client::{Admin, ClientError};
 use maud::{Markup, html};
 
@@ -19,7 +19,13 @@ pub(crate) fn routes() -> Vec<Route> {
 async fn list(request: Request) -> PageResult {
     let view = request.query().text("view");
     let body = match view {
-        None => nodes(&request, &request.admin().describe_health_briefly().await?),
+        None => {
+            let liveness = match request.liveness() {
+                Some(liveness) => liveness,
+                None => &*request.viewer().liveness().await?,
+            };
+            nodes(&request, &request.admin().describe_health_briefly(liveness).await?)
+        }
         Some("replicas") => replicas::out_of_sync(&request).await?,
         Some("balance") => balance::plan(&request).await?,
         Some("moves") => balance::progress(&request).await?,
@@ -50,36 +56,40 @@ fn nodes(request: &Request, cluster: &ClusterHealth) -> Markup {
 const NEEDS_DESCRIBE: &str = "They need the permission Describe on the cluster.";
 
 fn brokers(request: &Request, cluster: &ClusterHealth) -> Markup {
-    let counts = cluster.replica_counts();
+    let (counts, liveness) = (cluster.replica_counts(), cluster.liveness());
     let rows = cluster.brokers.iter().map(|broker| {
         let (node, counts) = (&broker.node, counts.get(&broker.node.id).copied().unwrap_or_default());
+        let is_known = liveness.confirms(&[node.id]);
         let replicas = request.path().with("view", "replicas").with("broker", node.id);
         [
             broker_link(request, node.id),
             ui::literal(format_args!("{}:{}", node.host, node.port)),
             ui::or_absent(node.rack.as_deref().map(ui::name)),
-            match &broker.state {
-                Ok(_) => ui::badge(Tone::Good, "Up"),
-                Err(reason) => html! { (ui::badge(Tone::Bad, "Down")) (ui::remark(reason.to_string())) },
+            html! {
+                (condition_badge(liveness.condition(node.id)))
+                @if let Err(reason) = &broker.state { (ui::remark(reason.to_string())) }
             },
-            ui::number(counts.leaders),
+            ui::or_unknown(is_known.then(|| ui::number(counts.leaders))),
             ui::number(counts.replicas),
             match counts.out_of_sync {
+                _ if !is_known => ui::unknown(),
                 0 => ui::muted("0"),
                 count => html! { a href=(replicas) { (ui::toned(Tone::Warning, ui::number(count))) } },
             },
-            ui::or_absent(broker.state.as_ref().ok().map(|state| ui::number(state.groups.values().sum::<usize>()))),
+            ui::or_absent(
+                broker.state.as_ref().ok().map(|it| ui::at_least(it.groups.values().sum(), it.failure.is_none())),
+            ),
         ]
     });
     let columns = [
         Column::short("Broker"),
-        Column::short("Address"),
+        Column::short("Address").minor(),
         Column::short("Rack").shown_if(cluster.brokers.iter().any(|broker| broker.node.rack.is_some())),
         Column::text("State"),
         Column::number("Leaders"),
-        Column::number("Replicas"),
+        Column::number("Replicas").minor(),
         Column::number("Out of sync"),
-        Column::number("Groups"),
+        Column::number("Groups").minor(),
     ];
     html! { (Table::new("Brokers", columns).rows(rows)) }
 }
@@ -100,11 +110,13 @@ fn log_directories(request: &Request, cluster: &ClusterHealth) -> Markup {
     let columns = [
         Column::short("Broker"),
         Column::text("Path"),
-        Column::number("Disk"),
+        Column::number("Disk").minor(),
         Column::number("Free"),
         Column::number("Used"),
     ];
-    html! { (Table::new("Log directories", columns).rows(rows).empty("No log directory is visible to you", NEEDS_DESCRIBE)) }
+    let table =
+        Table::new("Log directories", columns).rows(rows).complete_if(cluster.hidden.contains(&HiddenPart::LogDirs));
+    html! { (table.empty("No log directory is visible to you", NEEDS_DESCRIBE)) }
 }
 
 /// How full the disk of a log directory is, or that it has failed.
@@ -136,12 +148,25 @@ fn controllers(quorum: &QuorumInfo) -> Markup {
     });
     let columns = [
         Column::short("Controller"),
-        Column::text("Address"),
+        Column::text("Address").minor(),
         Column::text("State"),
         Column::number("Entries behind"),
         Column::number("Last heard"),
     ];
     html! { (Table::new("Controllers", columns).rows(rows)) }
+}
+
+pub(super) fn condition_badge(condition: BrokerCondition) -> Markup {
+    match condition {
+        BrokerCondition::Up => ui::badge(Tone::Good, "Up"),
+        BrokerCondition::Down => ui::badge(Tone::Bad, "Down"),
+        BrokerCondition::Unknown => ui::badge(Tone::Warning, "Unknown"),
+    }
+}
+
+/// Whether the notice in the frame of the page has said this already.
+pub(super) fn is_told(error: &ClientError) -> bool {
+    matches!(error, ClientError::Skipped { .. })
 }
 
 fn broker_link(request: &Request, id: i32) -> Markup {
@@ -150,11 +175,13 @@ fn broker_link(request: &Request, id: i32) -> Markup {
 
 /// Says which brokers have not answered, so that nobody takes a part for the whole.
 pub(super) fn unanswered(brokers: &[(i32, ClientError)]) -> Markup {
-    html! {
-        @for (id, error) in brokers {
-            (ui::notice(Tone::Warning, html! { "Broker " (id) " has not answered, so its part is missing" }, error.message()))
-        }
-    }
+    let untold: Vec<_> = brokers.iter().filter(|(_, error)| !is_told(error)).collect();
+    let Some((first, error)) = untold.first() else { return html! {} };
+    let headline = html! {
+        @if untold.len() == 1 { "Broker " (first) " has not answered, so its part is missing" }
+        @else { "Brokers " (ui::list(untold.iter().map(|(id, _)| id))) " have not answered, so their parts are missing" }
+    };
+    ui::notice(Tone::Warning, headline, error.message())
 }
 
 /// The viewer's client for questions to all brokers. With retries, one that has just died would hold up the answers of

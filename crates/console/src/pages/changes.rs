@@ -16,7 +16,7 @@ use crate::ui::{self, Confirmation, Emphasis, Form, Page, Tone};
 /// The field of a query that leads from the form to the review.
 const REVIEW: &str = "review";
 /// The field that carries the [`Change::subject`] from the review to the change.
-const SUBJECT: &str = "subject";
+pub(super) const SUBJECT: &str = "subject";
 /// Brokers learn of a change shortly after the controller has confirmed it. The next page waits at most this long for
 /// that.
 const VISIBLE_WITHIN: Duration = Duration::from_secs(2);

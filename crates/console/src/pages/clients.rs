@@ -47,11 +47,12 @@ async fn show(request: Request) -> PageResult {
         }
         Err(error) => return Err(error.into()),
     };
+    let is_complete = cluster.unanswered.is_empty();
     let table = match view {
         View::Connected => connected(&request, &cluster),
-        View::Throttled => throttled(&request, &cluster.throttles),
-        View::Denied => denied(&request, &cluster.denials),
-        View::FailedLogins => failed_logins(&request, &cluster.failed_logins),
+        View::Throttled => throttled(&request, &cluster.throttles, is_complete),
+        View::Denied => denied(&request, &cluster.denials, is_complete),
+        View::FailedLogins => failed_logins(&request, &cluster.failed_logins, is_complete),
     };
     let body =
         ui::refreshing("clients", html! { (unanswered(&cluster.unanswered)) (ui::figures(figures(&cluster))) (table) });
@@ -62,15 +63,16 @@ async fn show(request: Request) -> PageResult {
 }
 
 fn figures(cluster: &ClusterClients) -> Markup {
+    let count = |count: usize| ui::at_least(count, cluster.unanswered.is_empty());
     let connections: u64 = cluster.clients.iter().map(|client| client.connections).sum();
     let throttled = cluster.clients.iter().filter(|client| !client.throttled_by.is_empty()).count();
     let denials: u64 = cluster.denials.iter().map(|denial| denial.count).sum();
     let logins: u64 = cluster.failed_logins.iter().map(|login| login.count).sum();
     html! {
-        (ui::figure("Clients", ui::number(cluster.clients.len()), ui::count(connections, "connection")))
-        (ui::figure("Throttled", ui::number(throttled), "in the last minute"))
-        (ui::figure("Denials", ui::number(denials), "recently"))
-        (ui::figure("Failed logins", ui::number(logins), "recently"))
+        (ui::figure("Clients", count(cluster.clients.len()), ui::count(connections, "connection")))
+        (ui::figure("Throttled", count(throttled), "in the last minute"))
+        (ui::figure("Denials", count(denials.try_into().unwrap_or(usize::MAX)), "recently"))
+        (ui::figure("Failed logins", count(logins.try_into().unwrap_or(usize::MAX)), "recently"))
     }
 }
 
@@ -139,7 +141,7 @@ fn marks(request: &Request, client: &ConnectedClient, denials: &[Denial]) -> Mar
     }
 }
 
-fn throttled(request: &Request, throttles: &[Throttle]) -> Markup {
+fn throttled(request: &Request, throttles: &[Throttle], is_complete: bool) -> Markup {
     let listing = Listing::new(&request.current_url(), "");
     let throttles: Vec<_> =
         throttles.iter().filter(|it| listing.matches(&it.clients()) || listing.matches(&it.key)).collect();
@@ -150,7 +152,7 @@ fn throttled(request: &Request, throttles: &[Throttle]) -> Markup {
     let columns = [Column::text("Clients"), Column::short("Broker"), Column::text("Why"), Column::number("Recent use")];
     let table = Table::new("Quotas", columns).rows(rows).listing(&listing, throttles.len()).searchable();
     let table = table.tools(ui::link(request.url(&["quotas"]), "Show all quotas"));
-    html! { (table.empty("No client is throttled", "A quota appears here for up to a minute after it has delayed a request.")) }
+    html! { (table.complete_if(is_complete).empty("No client is throttled", "A quota appears here for up to a minute after it has delayed a request.")) }
 }
 
 fn recent_use(throttle: &Throttle) -> Markup {
@@ -161,7 +163,7 @@ fn recent_use(throttle: &Throttle) -> Markup {
     }
 }
 
-fn denied(request: &Request, denials: &[Denial]) -> Markup {
+fn denied(request: &Request, denials: &[Denial], is_complete: bool) -> Markup {
     let listing = Listing::new(&request.current_url(), "last");
     let matches = |it: &&Denial| [&it.principal, &it.address, &it.to_string()].iter().any(|text| listing.matches(text));
     let mut denials: Vec<_> = denials.iter().filter(matches).collect();
@@ -190,10 +192,10 @@ fn denied(request: &Request, denials: &[Denial]) -> Markup {
     ];
     let table = Table::new("Denials", columns).rows(rows).listing(&listing, denials.len()).searchable();
     let table = table.tools(ui::link(request.url(&["acls"]), "Show the ACLs"));
-    html! { (table.empty("Nothing was denied in the last hour", "An operation that the ACLs deny appears here with the reason.")) }
+    html! { (table.complete_if(is_complete).empty("Nothing was denied in the last hour", "An operation that the ACLs deny appears here with the reason.")) }
 }
 
-fn failed_logins(request: &Request, logins: &[FailedLogin]) -> Markup {
+fn failed_logins(request: &Request, logins: &[FailedLogin], is_complete: bool) -> Markup {
     let listing = Listing::new(&request.current_url(), "last");
     let matches = |it: &&FailedLogin| {
         [&it.client_id, &it.address, &it.listener, &it.reason].iter().any(|text| listing.matches(text))
@@ -220,7 +222,7 @@ fn failed_logins(request: &Request, logins: &[FailedLogin]) -> Markup {
         Column::short("Last").sortable("last"),
     ];
     let table = Table::new("Failed logins", columns).rows(rows).listing(&listing, logins.len()).searchable();
-    html! { (table.empty("No login has failed in the last hour", "Failed TLS handshakes and SASL logins appear here with the reason.")) }
+    html! { (table.complete_if(is_complete).empty("No login has failed in the last hour", "Failed TLS handshakes and SASL logins appear here with the reason.")) }
 }
 
 fn client_id(id: &str) -> Markup {

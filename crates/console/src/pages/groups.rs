@@ -52,24 +52,35 @@ pub(crate) fn state_badge(state: &str) -> Markup {
     ui::badge(tone, state)
 }
 
+/// The lag of a group over all its topics. That of a group which was not measured is unknown.
+pub(crate) fn total_lag(group: Option<&GroupLag>) -> Lag {
+    match group.filter(|group| !group.is_lag_omitted) {
+        Some(group) => group.total(),
+        None => Lag { unknown_partition_count: 1, ..Lag::default() },
+    }
+}
+
 /// A lag in records. It is a lower bound if some partitions are not counted.
 pub(crate) fn lag_records(lag: Lag) -> Markup {
-    match lag.records {
-        None if lag.unknown_partition_count > 0 => ui::muted("unknown"),
+    let amount = match lag.records {
+        None | Some(0) if lag.unknown_partition_count > 0 => ui::unknown(),
         None => ui::absent(),
         Some(records) if lag.unknown_partition_count > 0 => html! { "≥ " (ui::number(records)) },
         Some(0) => ui::muted("0"),
         Some(records) => ui::number(records),
-    }
+    };
+    html! { (amount) @if lag.deleted_unread > 0 { (ui::remark(ui::toned(Tone::Warning, html! { (ui::number(lag.deleted_unread)) " missed" }))) } }
 }
 
 /// The age of the oldest record that a group has yet to process.
 pub(crate) fn lag_age(lag: Lag, is_estimated: bool) -> Markup {
     match lag.age {
-        None => ui::absent(),
+        None if lag.records.is_none() && lag.unknown_partition_count == 0 => ui::absent(),
+        None => ui::unknown(),
+        Some(age) if age.is_zero() && lag.unknown_partition_count > 0 => ui::unknown(),
         Some(age) if age.is_zero() => ui::muted(ui::duration(age)),
         Some(age) => {
-            let text = html! { @if is_estimated { "≈ " } (ui::duration(age)) };
+            let text = html! { @if lag.unknown_partition_count > 0 { "≥ " } @else if is_estimated { "≈ " } (ui::duration(age)) };
             if age >= NOTABLE_AGE { ui::toned(Tone::Warning, text) } else { text }
         }
     }

@@ -6,6 +6,7 @@ mod changes;
 mod clients;
 mod groups;
 pub(crate) mod login;
+mod outage;
 mod overview;
 mod quotas;
 mod records;
@@ -18,7 +19,6 @@ use crate::http::Route;
 /// The routes of all pages that need a viewer.
 pub(crate) fn routes() -> Vec<Route> {
     let sections = [
-        overview::routes(),
         brokers::routes(),
         topics::routes(),
         records::routes(),
@@ -29,5 +29,7 @@ pub(crate) fn routes() -> Vec<Route> {
         quotas::routes(),
         clients::routes(),
     ];
-    sections.into_iter().flatten().collect()
+    // The overview says more about an outage than the notice on the other pages.
+    let others = sections.into_iter().flatten().map(|route| route.shown_through(outage::around));
+    overview::routes().into_iter().chain(others).collect()
 }

@@ -3,10 +3,13 @@
 mod activity;
 mod health;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::join3;
+use dohle_client::ClientError;
+use dohle_client::admin::Liveness;
+use futures_util::future::{OptionFuture, join3};
 use maud::{Markup, html};
 use tokio::time::{Instant, timeout};
 
@@ -44,11 +47,18 @@ async fn fragment(request: Request) -> PageResult {
 }
 
 async fn state(request: &Request) -> Markup {
-    let admin = request.admin();
-    let (cluster, moves, activity) =
-        join3(admin.describe_health_briefly(), admin.list_partition_reassignments(None), Activity::read(request)).await;
-    let cluster = match cluster {
-        Ok(cluster) => cluster,
+    let examine = |request: Request, liveness: Arc<Liveness>| async move {
+        let admin = request.admin();
+        // Only the active controller knows the moves, and a finding says if there is none.
+        let moves =
+            OptionFuture::from((!liveness.lacks_controller()).then(|| admin.list_partition_reassignments(None)));
+        let (cluster, moves, activity) =
+            join3(admin.describe_health_briefly(&liveness), moves, Activity::read(&request)).await;
+        Ok::<_, ClientError>((cluster?, moves, activity))
+    };
+    let read = async { super::outage::in_view_of(request, request.viewer().liveness().await?, examine).await.0 };
+    let (cluster, moves, activity) = match read.await {
+        Ok(read) => read,
         Err(error) => {
             let advice = html! { p { (error.message()) } p { "Check that a broker runs at " code { (request.bootstrap_servers()) } "." } };
             return ui::notice(Tone::Bad, "The cluster does not answer", advice);
@@ -56,11 +66,11 @@ async fn state(request: &Request) -> Markup {
     };
     html! {
         (health::findings(request, &cluster))
-        (ui::figures(html! { (health::figures(request, &cluster)) (activity.figures()) }))
+        (ui::figures(html! { (health::figures(request, &cluster)) (activity.figures(&cluster)) }))
         (activity.charts(request, &cluster))
         (health::nodes(request, &cluster, &activity))
-        (health::moves(request, &cluster, &moves))
-        (ui::columns(html! { (activity.busiest_topics(request)) (activity.groups_behind(request)) }))
+        @if let Some(moves) = &moves { (health::moves(request, &cluster, moves)) }
+        (ui::columns(html! { (activity.busiest_topics(request)) (activity.groups_behind(request, &cluster)) }))
         (health::hidden_parts(&cluster))
     }
 }

@@ -10,7 +10,7 @@ mod view;
 
 use std::time::Duration;
 
-use dohle_client::Cluster;
+use dohle_client::{Admin, Cluster};
 use hyper::StatusCode;
 use maud::{Markup, html};
 
@@ -33,11 +33,11 @@ const LATER_SEARCH_TIME: Duration = Duration::from_secs(2);
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get("/topics/{topic}/records", list),
-        Route::get("/topics/{topic}/records/search", streams::search),
-        Route::get("/topics/{topic}/records/tail", streams::tail),
-        Route::get("/topics/{topic}/records/export", streams::export),
+        Route::stream("/topics/{topic}/records/search", streams::search),
+        Route::stream("/topics/{topic}/records/tail", streams::tail),
+        Route::stream("/topics/{topic}/records/export", streams::export),
         Route::get("/topics/{topic}/records/{partition}/{offset}", record::show),
-        Route::get("/topics/{topic}/records/{partition}/{offset}/{part}", record::download),
+        Route::stream("/topics/{topic}/records/{partition}/{offset}/{part}", record::download),
         Route::get("/topics/{topic}/produce", produce::form),
         Route::post("/topics/{topic}/produce", produce::send),
     ]
@@ -63,7 +63,11 @@ async fn list(request: Request) -> PageResult {
         Err(error) => return rejected(error),
     };
     let (job, selector) = (Job::admit(&request, JobKind::Page).await?, view.selector(&request));
-    let scanned = match job.run(|cluster| first_scan(cluster, selector, view.clone())).await {
+    let without_silent = |cluster: Cluster| match request.liveness() {
+        Some(liveness) => Admin::new(cluster).in_view_of(liveness).cluster().clone(),
+        None => cluster,
+    };
+    let scanned = match job.run(|cluster| first_scan(without_silent(cluster), selector, view.clone())).await {
         Err(error) if error.status == StatusCode::NOT_FOUND && view.selection.partition.is_some() => {
             return rejected(error);
         }

@@ -5,6 +5,7 @@ mod deletion;
 mod growth;
 mod list;
 mod overview;
+mod record_deletion;
 mod settings;
 
 use dohle_client::admin::{PartitionInfo, TopicDescription, UnansweredBrokers, only};
@@ -12,6 +13,7 @@ use dohle_client::{Admin, ClientError};
 use dohle_protocol::ErrorCode;
 use maud::{Markup, Render, html};
 
+use super::brokers::is_told;
 use super::changes;
 use crate::http::{PageError, Request, Route, Url};
 use crate::ui::{self, Page, Section, Tone};
@@ -26,6 +28,7 @@ pub(crate) fn routes() -> Vec<Route> {
     routes.extend(changes::routes::<creation::TopicCreation>("/create-topic"));
     routes.extend(changes::routes::<growth::TopicGrowth>("/topics/{topic}/grow"));
     routes.extend(changes::routes::<deletion::TopicDeletion>("/topics/{topic}/delete"));
+    routes.extend(changes::routes::<record_deletion::RecordDeletion>("/topics/{topic}/delete-records"));
     routes.extend(changes::routes::<settings::NewValue>("/topics/{topic}/settings/{setting}"));
     routes.extend(changes::routes::<settings::Reset>("/topics/{topic}/settings/{setting}/reset"));
     routes
@@ -86,14 +89,17 @@ fn topic_pattern(name: &str) -> String {
 struct Health {
     offline: usize,
     under_replicated: usize,
+    /// Those whose leaders and in-sync replicas cannot be believed.
+    unknown: usize,
 }
 
 impl Health {
-    fn of(partitions: &[PartitionInfo]) -> Self {
+    fn of(partitions: &[PartitionInfo], confirms: impl Fn(&[i32]) -> bool) -> Self {
         let led = || partitions.iter().filter(|partition| partition.leader.is_some());
         Self {
             offline: partitions.len() - led().count(),
-            under_replicated: led().filter(|partition| partition.isr.len() < partition.replicas.len()).count(),
+            under_replicated: led().filter(|it| confirms(&it.isr) && it.isr.len() < it.replicas.len()).count(),
+            unknown: led().filter(|partition| !confirms(&partition.isr)).count(),
         }
     }
 
@@ -106,8 +112,9 @@ impl Health {
         html! {
             @if self.offline > 0 { (ui::badge(Tone::Bad, html! { (ui::number(self.offline)) " offline" })) " " }
             @if self.under_replicated > 0 {
-                (ui::badge(Tone::Warning, html! { (ui::number(self.under_replicated)) " under-replicated" }))
+                (ui::badge(Tone::Warning, html! { (ui::number(self.under_replicated)) " under-replicated" })) " "
             }
+            @if self.unknown > 0 { (ui::badge(Tone::Warning, html! { (ui::number(self.unknown)) " unknown" })) }
         }
     }
 }
@@ -129,26 +136,30 @@ impl Render for ReplicationFactor {
     }
 }
 
-/// Says why values are missing or incomplete. `subject` is a plural, such as "Sizes". A missing permission is no fault.
-fn gaps(subject: &str, result: Result<&UnansweredBrokers, &ClientError>) -> Markup {
-    html! {
-        @match result {
-            Ok(unanswered) => {
-                @if let Some((broker, error)) = unanswered.first() {
-                    (ui::notice(
-                        Tone::Warning,
-                        format!("{subject} lack the answer of {}", ui::count(unanswered.len(), "broker")),
-                        format!("Broker {broker}: {}", error.message()),
-                    ))
-                }
-            },
-            Err(error) => {
-                @if !error.is_authorization_failure() {
-                    (ui::notice(Tone::Warning, format!("{subject} are not known"), error.message()))
-                }
-            },
+/// Says why values are missing or incomplete, unless the frame does. `subject` is a plural, such as "Sizes".
+fn gap(subject: &str, result: Result<&UnansweredBrokers, &ClientError>) -> Option<String> {
+    match result {
+        Ok(unanswered) => {
+            let (broker, error) = unanswered.iter().find(|(_, error)| !is_told(error))?;
+            Some(format!("{subject} lack the answer of broker {broker}: {}", error.message()))
         }
+        // A missing permission is no fault, and the page has no place for such values.
+        Err(error) if is_told(error) || error.is_authorization_failure() => None,
+        Err(error) => Some(format!("{subject} are not known: {}", error.message())),
     }
+}
+
+/// One notice for all [gaps](gap) of a page.
+fn gaps(gaps: impl IntoIterator<Item = Option<String>>) -> Markup {
+    let gaps: Vec<String> = gaps.into_iter().flatten().collect();
+    html! {
+        @if !gaps.is_empty() { (ui::notice(Tone::Warning, "Some values are unknown", html! { ul { @for it in &gaps { li { (it) } } } })) }
+    }
+}
+
+/// Whether the leaders of all partitions have answered, so that a sum over them is the whole.
+fn is_covered(topic: &TopicDescription, unanswered: &UnansweredBrokers) -> bool {
+    topic.partitions.iter().all(|it| it.leader.is_some_and(|leader| unanswered.iter().all(|(id, _)| *id != leader)))
 }
 
 #[cfg(test)]
@@ -171,7 +182,8 @@ mod tests {
             eligible: None,
         };
         let partitions = [partition(Some(1), &[1, 2]), partition(Some(1), &[1]), partition(None, &[])];
-        assert_eq!(Health::of(&partitions), Health { offline: 1, under_replicated: 1 });
-        assert!(Health::of(&partitions[..1]).is_good());
+        assert_eq!(Health::of(&partitions, |_| true), Health { offline: 1, under_replicated: 1, unknown: 0 });
+        assert_eq!(Health::of(&partitions, |_| false), Health { offline: 1, under_replicated: 0, unknown: 2 });
+        assert!(Health::of(&partitions[..1], |_| true).is_good());
     }
 }

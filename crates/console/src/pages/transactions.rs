@@ -8,7 +8,7 @@ use dohle_client::{Admin, ClientError};
 use dohle_protocol::ErrorCode;
 use maud::{Markup, html};
 
-use super::brokers::{without_coordinator, without_retries};
+use super::brokers::{unanswered, without_coordinator, without_retries};
 use super::changes::{self, Change};
 use crate::http::{PageError, PageResult, Parameters, Request, Route, Url};
 use crate::ui::{self, Column, Emphasis, Listing, Page, Section, Table, Tone};
@@ -29,12 +29,12 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn list(request: Request) -> PageResult {
+    let leaderless_count = request.admin().count_leaderless_partitions(STATE_TOPIC).await;
     let (body, is_open) = match request.query().text("view") {
-        None => (open_transactions(&request).await?, true),
+        None => (open_transactions(&request, leaderless_count == 0).await?, true),
         Some("all") => (transactional_ids(&request).await?, false),
         Some(_) => return Err(PageError::invalid("The view of the transactions must be \"all\", or be left out.")),
     };
-    let leaderless_count = request.admin().count_leaderless_partitions(STATE_TOPIC).await;
     let body = html! { (without_coordinator("transactional ids", STATE_TOPIC, leaderless_count)) (body) };
     let page = Page::new(Section::Transactions, "Transactions", ui::refreshing("transactions", body))
         .tab("Open", request.path(), is_open)
@@ -42,7 +42,7 @@ async fn list(request: Request) -> PageResult {
     Ok(page.into())
 }
 
-async fn open_transactions(request: &Request) -> Result<Markup, PageError> {
+async fn open_transactions(request: &Request, has_coordinators: bool) -> Result<Markup, PageError> {
     let mut open = request.admin().describe_open_transactions(None, LISTED_MAX).await?;
     let listed_count = open.transactions.len();
     let listing = Listing::new(&request.current_url(), "-open");
@@ -87,14 +87,12 @@ async fn open_transactions(request: &Request) -> Result<Markup, PageError> {
         "One appears here from its first record until its producer commits or aborts it.",
     );
     Ok(html! {
-        @for (broker, error) in &open.unanswered {
-            (ui::notice(Tone::Warning, format!("The transactions of broker {broker} are missing"), error.message()))
-        }
+        (unanswered(&open.unanswered))
         @if open.count > listed_count {
             (ui::notice(Tone::Info, format!("{} are open", ui::count(open.count, "transaction")), "The list has only the oldest ones."))
         }
         (held_gaps(&held))
-        (table)
+        (table.complete_if(has_coordinators && open.unanswered.is_empty()))
     })
 }
 

@@ -78,15 +78,25 @@ pub(crate) struct Selection {
     pub(crate) value_format: Option<Format>,
 }
 
+/// The number of digits of the milliseconds since 1970, from 2001 to 2286.
+const MILLISECONDS_DIGITS: usize = 13;
+
 /// Reads a time as the console and the logs print it, or in milliseconds since 1970. Without a zone, it is in UTC.
 pub(crate) fn parse_time(text: &str) -> Option<i64> {
     if text.bytes().all(|byte| byte.is_ascii_digit()) {
-        return text.parse().ok();
+        // Other lengths may as well be seconds, or a date without its hyphens.
+        return text.parse().ok().filter(|_| text.len() == MILLISECONDS_DIGITS);
     }
+    // The order of 01-02-03 differs between countries.
+    text.split_once('-').filter(|(year, _)| year.len() == 4)?;
+    let says_utc = text.ends_with("UTC");
     let text = text.trim_end_matches("UTC").trim_end().replace(',', ".").replacen(' ', "T", 1);
     let zoned = ["%Y-%m-%dT%H:%M:%S%.f%#z", "%Y-%m-%dT%H:%M%#z"]
         .into_iter()
         .find_map(|format| DateTime::parse_from_str(&text, format).ok());
+    if says_utc && zoned.is_some_and(|time| time.offset().local_minus_utc() != 0) {
+        return None;
+    }
     let in_utc = || {
         let completed = ["", ":00", "T00:00:00"].into_iter().map(|rest| format!("{text}{rest}"));
         completed.filter_map(|text| NaiveDateTime::parse_from_str(&text, "%Y-%m-%dT%H:%M:%S%.f").ok()).next()
@@ -112,6 +122,15 @@ mod tests {
             assert_eq!(parse_time(text), Some(1_772_323_200_000), "{text}");
         }
         for text in ["", "yesterday", "2026-02-30", "12:00", "-5"] {
+            assert_eq!(parse_time(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn time_with_several_readings_is_refused() {
+        for text in
+            ["20261230", "202612301200", "20261230120000", "1772323200", "01-02-03", "2026-03-01 01:00+01:00 UTC"]
+        {
             assert_eq!(parse_time(text), None, "{text}");
         }
     }

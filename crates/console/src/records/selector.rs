@@ -17,7 +17,7 @@ use super::budget::ReadingBudget;
 use super::entry::{Content, Entry, StoredRecord, memory_of, payload_of};
 use super::filter::{Filter, FilterScope};
 use super::selection::{Direction, Selection, Visibility};
-use crate::registry::{Decoder, Registry};
+use crate::registry::{Decoder, Fetched, Registry};
 
 /// The limit on the decoded text of a key, a value or a header that is searched.
 const SEARCHED_TEXT_BYTES_MAX: usize = 16_000_000;
@@ -139,6 +139,11 @@ impl Selector {
     pub(crate) async fn decode(&mut self, stored: &StoredRecord, part: Part, text_bytes_max: usize) -> Option<Decoded> {
         let payload = stored.payload(&self.selection.topic, part);
         self.decoder.decode(payload, format_of(&self.selection, part), text_bytes_max).await
+    }
+
+    /// The schema with which [`decode`](Self::decode) has just read a part.
+    pub(crate) fn schema_of(&self, stored: &StoredRecord, part: Part) -> Option<&Fetched> {
+        self.decoder.schema_of(stored.payload(&self.selection.topic, part), format_of(&self.selection, part))
     }
 
     /// How long it has waited for schemas.

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dohle_record_formats::{Decoded, Format, Part, Payload, Schema, SchemaId, SchemaLookup, decode};
+use dohle_record_formats::{Decoded, Format, Part, Payload, SchemaId, SchemaLookup, decode};
 use tokio::time::Instant;
 
 use super::{Fetched, LookupError, Registry};
@@ -20,10 +20,13 @@ pub(super) const FAILURES_MAX: usize = 20;
 /// The texts of the schemas that are kept.
 const CACHE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Decodes payloads. Each reader has its own, so viewers share no cache.
+/// An id, and whether a key has it. Keys and values have subjects of their own, which may be in different contexts.
+type SchemaKey = (SchemaId, bool);
+
+/// Decodes the payloads of one topic. Each reader has its own, with the schemas that it has parsed.
 pub(crate) struct Decoder {
     registry: Option<Arc<Registry>>,
-    schemas: HashMap<SchemaId, Schema>,
+    schemas: HashMap<SchemaKey, Fetched>,
     schema_bytes: usize,
     period: Period,
     waiting_time: Duration,
@@ -34,7 +37,7 @@ struct Period {
     start: Instant,
     lookup_count: usize,
     /// The reason for each id that has failed, or `None` if the registry does not know it.
-    failures: HashMap<SchemaId, Option<String>>,
+    failures: HashMap<SchemaKey, Option<String>>,
     key_failure_count: usize,
     /// Why the registry is not asked any more.
     outage: Option<String>,
@@ -45,7 +48,7 @@ impl Period {
         Self { start: Instant::now(), lookup_count: 0, failures: HashMap::new(), key_failure_count: 0, outage: None }
     }
 
-    fn allows_lookup(&self, id: SchemaId, part: Part) -> bool {
+    fn allows_lookup(&self, id: SchemaKey, part: Part) -> bool {
         let failure_count =
             if part == Part::Key { self.key_failure_count } else { self.failures.len() - self.key_failure_count };
         self.outage.is_none()
@@ -54,7 +57,7 @@ impl Period {
             && self.lookup_count < LOOKUPS_MAX
     }
 
-    fn record_failure(&mut self, id: SchemaId, part: Part, error: &LookupError) {
+    fn record_failure(&mut self, id: SchemaKey, part: Part, error: &LookupError) {
         if error.is_outage() {
             self.outage = Some(error.to_string());
         }
@@ -90,11 +93,12 @@ impl Decoder {
         let Some(id) = payload.schema_id(format).filter(|_| self.registry.is_some()) else {
             return decode(payload, format, SchemaLookup::NoRegistry, text_bytes_max);
         };
+        let id = (id, payload.part == Part::Key);
         if !self.schemas.contains_key(&id) {
-            self.look_up(id, payload.part).await;
+            self.look_up(id, payload.topic, payload.part).await;
         }
         let lookup = match (self.schemas.get(&id), self.period.failures.get(&id), &self.period.outage) {
-            (Some(schema), ..) => SchemaLookup::Found(schema),
+            (Some(fetched), ..) => SchemaLookup::Found(&fetched.schema),
             (None, Some(None), _) => SchemaLookup::Unknown,
             (None, Some(Some(reason)), _) | (None, None, Some(reason)) => SchemaLookup::Failed(reason),
             (None, None, None) => SchemaLookup::Skipped,
@@ -102,24 +106,31 @@ impl Decoder {
         decode(payload, format, lookup, text_bytes_max)
     }
 
-    async fn look_up(&mut self, id: SchemaId, part: Part) {
+    /// The schema with which [`decode`](Self::decode) has just read a payload.
+    pub(crate) fn schema_of(&self, payload: Payload<'_>, format: Option<Format>) -> Option<&Fetched> {
+        self.schemas.get(&(payload.schema_id(format)?, payload.part == Part::Key))
+    }
+
+    async fn look_up(&mut self, id: SchemaKey, topic: &str, part: Part) {
         if self.period.start.elapsed() >= PERIOD {
             self.period = Period::begin();
         }
         let Some(registry) = self.registry.as_ref().filter(|_| self.period.allows_lookup(id, part)) else { return };
         self.period.lookup_count += 1;
         let asked = Instant::now();
+        let subject = format!("{topic}-{}", if part == Part::Key { "key" } else { "value" });
         // The future of a request is large, and rarely needed.
-        let fetched = Box::pin(registry.fetch(id)).await;
+        let fetched = Box::pin(registry.fetch(id.0, &subject)).await;
         self.waiting_time += asked.elapsed();
         match fetched {
-            Ok(Fetched { schema, size_bytes }) => {
+            Ok(fetched) => {
+                let size_bytes = fetched.size_bytes;
                 if self.schemas.len() == LOOKUPS_MAX || self.schema_bytes + size_bytes > CACHE_BYTES_MAX {
                     self.schemas.clear();
                     self.schema_bytes = 0;
                 }
                 self.schema_bytes += size_bytes;
-                self.schemas.insert(id, schema);
+                self.schemas.insert(id, fetched);
             }
             Err(error) => self.period.record_failure(id, part, &error),
         }

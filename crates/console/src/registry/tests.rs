@@ -15,6 +15,7 @@ use dohle_tls::{ServerTls, Store, TlsOptions};
 use parking_lot::Mutex;
 use serde_json::json;
 
+use super::cache::AGE_MAX;
 use super::decoder::{FAILURES_MAX, PERIOD};
 use super::*;
 
@@ -29,6 +30,7 @@ struct Servers {
     tls: Option<ServerTls>,
     /// The host and the head of each request.
     requests: Arc<Mutex<Vec<String>>>,
+    connection_count: AtomicUsize,
 }
 
 impl Connect for Servers {
@@ -54,6 +56,7 @@ impl Connect for Servers {
                 "silent" => std::future::pending().await,
                 _ => {}
             }
+            self.connection_count.fetch_add(1, Ordering::Relaxed);
             let network = SimulatedNetwork::new(1);
             let mut acceptor = network.listen("HTTP", "127.0.0.1:80".parse().unwrap())?;
             let client = network.connect("HTTP")?;
@@ -69,23 +72,24 @@ impl Connect for Servers {
 
 async fn serve(host: String, mut stream: Box<dyn ByteStream>, requests: Arc<Mutex<Vec<String>>>) -> io::Result<()> {
     poll_fn(|context| stream.poll_established(context)).await?;
-    let mut head = BytesMut::with_capacity(4096);
-    while !head.ends_with(b"\r\n\r\n") {
-        if poll_fn(|context| stream.poll_read(context, &mut head, 1024)).await? == 0 {
-            return Ok(());
+    loop {
+        let mut head = BytesMut::with_capacity(4096);
+        while !head.ends_with(b"\r\n\r\n") {
+            if poll_fn(|context| stream.poll_read(context, &mut head, 1024)).await? == 0 {
+                return Ok(());
+            }
+        }
+        let head = str::from_utf8(&head).unwrap();
+        requests.lock().push(format!("{host} {head}"));
+        let (status, body) = answer(head.split(' ').nth(1).unwrap().trim_start_matches("/prefix"));
+        let response =
+            format!("HTTP/1.1 {status} \r\nLocation: http://other/\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        let mut rest = response.as_bytes();
+        while !rest.is_empty() {
+            let count = poll_fn(|context| stream.poll_write(context, &[IoSlice::new(rest)], WriteHint::Flush)).await?;
+            rest = &rest[count..];
         }
     }
-    let head = str::from_utf8(&head).unwrap();
-    requests.lock().push(format!("{host} {head}"));
-    let (status, body) = answer(head.split(' ').nth(1).unwrap().trim_start_matches("/prefix"));
-    let response =
-        format!("HTTP/1.1 {status} \r\nLocation: http://other/\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-    let mut rest = response.as_bytes();
-    while !rest.is_empty() {
-        let count = poll_fn(|context| stream.poll_write(context, &[IoSlice::new(rest)], WriteHint::Flush)).await?;
-        rest = &rest[count..];
-    }
-    Ok(())
 }
 
 fn answer(path: &str) -> (u16, String) {
@@ -100,7 +104,15 @@ fn answer(path: &str) -> (u16, String) {
         let version: u32 = version.trim_end_matches("?deleted=true").parse().unwrap();
         return record("Link", "next", "null", "endless", version + 1);
     }
-    match path {
+    // The context of the subject `refunds-value` has a schema 1 of its own, and its own version of the reference.
+    if path == "/schemas/ids/1?subject=refunds-value" {
+        let (_, body) = record("Refund", "amount", "Price", "shop/net-price.avsc", 3);
+        return (200, body.replacen('{', r#"{"subject":":.finance:refunds-value","#, 1));
+    }
+    match path.split_once("?subject=").map_or(path, |(path, _)| path) {
+        "/subjects/%3A.finance%3Ashop%2Fnet-price.avsc/versions/3?deleted=true" => {
+            record("Price", "euros", "long", "shop/net-price.avsc", 3)
+        }
         "/schemas/ids/1" | "/schemas/guids/07070707-0707-0707-0707-070707070707" => {
             record("Order", "price", "Price", "shop/net-price.avsc", 3)
         }
@@ -149,7 +161,28 @@ async fn a_schema_and_its_references_are_fetched_once() {
     }
     let requests = servers.requests.lock();
     assert_eq!(requests.len(), 2);
-    assert!(requests[0].starts_with("registry GET /prefix/schemas/ids/1 "), "{requests:?}");
+    assert!(requests[0].starts_with("registry GET /prefix/schemas/ids/1?subject=orders-value "), "{requests:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_readers_share_one_connection_and_the_responses_of_an_hour() {
+    let servers = Arc::default();
+    let registry = registry(&servers, &[("url", "http://registry")]).unwrap().map(Arc::new);
+    let read = || async { shown(&mut Decoder::new(registry.clone()), Part::Value, ORDER).await };
+    assert_eq!(futures_util::future::join_all([read(), read(), read()]).await, [ORDER_JSON; 3]);
+    assert_eq!((servers.requests.lock().len(), servers.connection_count.load(Ordering::Relaxed)), (2, 1));
+    tokio::time::advance(AGE_MAX).await;
+    assert_eq!((read().await.as_str(), servers.requests.lock().len()), (ORDER_JSON, 4));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_id_and_its_references_are_those_of_the_context_of_the_topic() {
+    let registry = registry(&Arc::default(), &[("url", "http://registry")]).unwrap().map(Arc::new);
+    let value = Bytes::from_static(ORDER);
+    for (topic, text) in [("orders", ORDER_JSON), ("refunds", r#"{"amount":{"euros":42}}"#)] {
+        let payload = Payload { part: Part::Value, topic, key: None, value: Some(&value), headers: &[] };
+        assert_eq!(Decoder::new(registry.clone()).decode(payload, None, 1000).await.unwrap().text, text);
+    }
 }
 
 #[tokio::test(start_paused = true)]

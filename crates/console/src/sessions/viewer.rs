@@ -6,7 +6,8 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use dohle_client::{Admin, ClientKind, Cluster, Properties, PropertyError, Route};
+use dohle_client::admin::Liveness;
+use dohle_client::{Admin, ClientError, ClientKind, Cluster, Properties, PropertyError, Route};
 use dohle_protocol::messages::DescribeClientsRequest;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -19,6 +20,10 @@ use crate::http::Notice;
 pub(super) const CLIENT_ID: &str = "dohle-console";
 /// Older notices are forgotten.
 const NOTICES_MAX: usize = 16;
+/// How long a node may take before pages do without it.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// For how long pages rely on the last answers of the nodes.
+const LIVENESS_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// Somebody who has logged in, or everybody if the console has no login. Viewers share no connection and no state.
 pub(crate) struct Viewer {
@@ -26,6 +31,7 @@ pub(crate) struct Viewer {
     properties: Properties,
     admin: Admin,
     is_dohle: OnceLock<bool>,
+    liveness: tokio::sync::Mutex<Option<(Instant, Arc<Liveness>)>>,
     last_request: Mutex<Instant>,
     notices: Mutex<VecDeque<(String, Notice)>>,
     states: Mutex<Vec<Arc<dyn Any + Send + Sync>>>,
@@ -40,6 +46,7 @@ impl Viewer {
             admin: Admin::new(Cluster::new(&properties, CLIENT_ID, report)?),
             properties,
             is_dohle: OnceLock::new(),
+            liveness: tokio::sync::Mutex::default(),
             last_request: Mutex::new(Instant::now()),
             notices: Mutex::default(),
             states: Mutex::default(),
@@ -55,6 +62,20 @@ impl Viewer {
     /// The client for pages. Its calls give up after some seconds.
     pub(crate) fn admin(&self) -> &Admin {
         &self.admin
+    }
+
+    /// Which nodes answer. Requests that arrive together share one round of questions.
+    ///
+    /// # Errors
+    /// If no broker does.
+    pub(crate) async fn liveness(&self) -> Result<Arc<Liveness>, ClientError> {
+        let mut latest = self.liveness.lock().await;
+        if let Some((_, liveness)) = latest.as_ref().filter(|(at, _)| at.elapsed() < LIVENESS_AGE_MAX) {
+            return Ok(Arc::clone(liveness));
+        }
+        let liveness = Arc::new(self.admin.describe_liveness(Some(PATIENCE)).await?);
+        *latest = Some((Instant::now(), Arc::clone(&liveness)));
+        Ok(liveness)
     }
 
     /// A client with connections of its own and the viewer's login, for a search, a tail or a producer.

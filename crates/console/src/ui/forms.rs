@@ -5,6 +5,10 @@ use std::fmt::Display;
 use maud::{Markup, Render, html};
 
 use super::{Emphasis, Tone, button, notice};
+use crate::sessions::Secret;
+
+/// The field by which the server recognizes a form that is sent again.
+pub(crate) const FORM_ID: &str = "form-id";
 
 #[derive(Debug)]
 enum Control {
@@ -217,6 +221,7 @@ impl Render for Form {
         html! {
             form class=(self.class) method=(self.method) action=(self.action) {
                 @if let Some(error) = &self.error { div role="alert" { (error) } }
+                @if self.method == "post" { (hidden(FORM_ID, Secret::random().text())) }
                 (self.fields)
                 div.inline { @for button in &self.buttons { (button) } }
             }

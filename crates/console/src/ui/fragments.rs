@@ -38,6 +38,11 @@ pub(crate) fn refreshing(id: &str, body: impl Render) -> Markup {
     html! { div.stack id=(id) data-refresh { (body) } }
 }
 
+/// Makes the script ask for the page again and again, and load it once the answer is no error.
+pub(crate) fn retrying() -> Markup {
+    html! { p.muted data-retry hidden { "This page tries again every five seconds." } }
+}
+
 /// Stands for a value or a block that is on its way.
 pub(crate) fn loading() -> Markup {
     html! { span.loading { "…" } }

@@ -2,9 +2,10 @@
 
 use std::fmt::Display;
 
-use maud::{DOCTYPE, Markup, Render, html};
+use maud::{DOCTYPE, Markup, PreEscaped, Render, html};
 
-use super::{Tone, badge, name};
+use super::values::time_text;
+use super::{Tone, badge, name, notice};
 
 /// A file that the server serves at `/assets/NAME`, to viewers who have not logged in, too.
 #[derive(Clone, Copy, Debug)]
@@ -86,6 +87,7 @@ pub(crate) struct Page {
     actions: Vec<Markup>,
     tabs: Vec<Markup>,
     script: Option<&'static str>,
+    outage: Markup,
     body: Markup,
 }
 
@@ -101,6 +103,7 @@ impl Page {
             actions: Vec::new(),
             tabs: Vec::new(),
             script: None,
+            outage: html! {},
             body,
         }
     }
@@ -129,6 +132,18 @@ impl Page {
         self
     }
 
+    /// Sets the [`notice`] that says why parts of the page are unknown.
+    pub(crate) fn outage(mut self, notice: Markup) -> Self {
+        self.outage = notice;
+        self
+    }
+
+    /// The title with its trail, for the browser's tab.
+    fn full_title(&self) -> String {
+        let parents = self.parents.iter().rev().map(|(label, _)| label.as_str());
+        Vec::from_iter(std::iter::once(self.title.as_str()).chain(parents).chain(["Dohle"])).join(" · ")
+    }
+
     /// Loads one of the [`ASSETS`] as a module.
     pub(crate) fn script(mut self, name: &'static str) -> Self {
         self.script = Some(name);
@@ -151,37 +166,69 @@ pub(crate) struct Frame<'a> {
     /// The outcome of the change that led here: a [`notice`](super::notice), often with a
     /// [`command`](super::command()).
     pub(crate) notice: Option<Markup>,
+    /// When the page was made, in milliseconds since 1970.
+    pub(crate) now_ms: i64,
 }
 
 /// Renders a whole HTML document.
 pub(crate) fn document(frame: &Frame<'_>, page: &Page) -> Markup {
-    let prefix = frame.prefix;
     html! {
         (DOCTYPE)
         html lang="en" {
-            head {
-                meta charset="utf-8";
-                meta name="viewport" content="width=device-width, initial-scale=1";
-                meta name="color-scheme" content="light dark";
-                title {
-                    (page.title) " · "
-                    @for (label, _) in page.parents.iter().rev() { (label) " · " }
-                    "Dohle"
-                }
-                link rel="icon" type="image/svg+xml" href={ (prefix) "/assets/icon.svg" };
-                link rel="stylesheet" href={ (prefix) "/assets/console.css" };
-                script type="module" src={ (prefix) "/assets/console.js" } {}
-                @if let Some(script) = page.script { script type="module" src={ (prefix) "/assets/" (script) } {} }
-            }
-            body.locked[frame.is_locked] {
-                (masthead(frame, page.section))
-                main #main tabindex="-1" {
-                    (heading(page))
-                    @if let Some(notice) = &frame.notice { (notice) }
-                    (page.body)
-                }
-            }
+            head { (head(frame, &page.full_title())) (script(frame, page)) }
+            body.locked[frame.is_locked] { (masthead(frame, page.section)) main #main tabindex="-1" { (content(frame, page)) } }
         }
+    }
+}
+
+/// The beginning of a document whose page is not ready yet. [`rest_of_document`] hides its notice, and ends it.
+pub(crate) fn waiting_document(frame: &Frame<'_>, section: Option<Section>) -> Markup {
+    let detail = html! {
+        "The page appears here as soon as it has answered. The " a href={ (frame.prefix) "/" } { "overview" }
+        " says whether a node is missing."
+    };
+    html! {
+        (DOCTYPE)
+        (PreEscaped(r#"<html lang="en">"#))
+        head { (head(frame, "Waiting · Dohle")) }
+        (PreEscaped("<body>"))
+        (masthead(frame, section))
+        div #waiting role="status" { (notice(Tone::Neutral, "Waiting for the cluster…", detail)) }
+    }
+}
+
+/// What follows a [`waiting_document`]. `status` is the one that the response would have had.
+pub(crate) fn rest_of_document(frame: &Frame<'_>, page: &Page, status: u16) -> Markup {
+    html! {
+        main #main tabindex="-1" data-title=(page.full_title()) data-status=(status) { (content(frame, page)) }
+        (script(frame, page))
+        (PreEscaped("</body></html>"))
+    }
+}
+
+fn head(frame: &Frame<'_>, title: &str) -> Markup {
+    let prefix = frame.prefix;
+    html! {
+        meta charset="utf-8";
+        meta name="viewport" content="width=device-width, initial-scale=1";
+        meta name="color-scheme" content="light dark";
+        title { (title) }
+        link rel="icon" type="image/svg+xml" href={ (prefix) "/assets/icon.svg" };
+        link rel="stylesheet" href={ (prefix) "/assets/console.css" };
+        script type="module" src={ (prefix) "/assets/console.js" } {}
+    }
+}
+
+fn script(frame: &Frame<'_>, page: &Page) -> Markup {
+    html! { @if let Some(script) = page.script { script type="module" src={ (frame.prefix) "/assets/" (script) } {} } }
+}
+
+fn content(frame: &Frame<'_>, page: &Page) -> Markup {
+    html! {
+        (heading(page))
+        div #outage { (page.outage) }
+        @if let Some(notice) = &frame.notice { (notice) }
+        (page.body)
     }
 }
 
@@ -200,6 +247,7 @@ fn masthead(frame: &Frame<'_>, current: Option<Section>) -> Markup {
                 }
                 div.viewer {
                     span #staleness role="status" {}
+                    span #as-of { "As of " (time_text(frame.now_ms, "%H:%M:%S")) " UTC" }
                     @if frame.is_read_only { (badge(Tone::Neutral, "Read-only")) }
                     span.cluster title=(frame.cluster) { (frame.cluster) }
                     @if let Some(user) = frame.user {

@@ -12,11 +12,12 @@ pub(crate) struct Column {
     class: &'static str,
     sort_key: Option<&'static str>,
     is_shown: bool,
+    is_minor: bool,
 }
 
 impl Column {
     const fn new(label: &'static str, class: &'static str) -> Self {
-        Self { label, class, sort_key: None, is_shown: true }
+        Self { label, class, sort_key: None, is_shown: true, is_minor: false }
     }
 
     /// Names and sentences, which may wrap.
@@ -50,6 +51,16 @@ impl Column {
         self
     }
 
+    /// Leaves the column out on a narrow screen, so that the important ones fit.
+    pub(crate) const fn minor(mut self) -> Self {
+        self.is_minor = true;
+        self
+    }
+
+    fn classes(&self) -> String {
+        if self.is_minor { format!("{} minor", self.class) } else { self.class.to_owned() }
+    }
+
     /// Leaves the column and its cells out unless `is_shown`.
     pub(crate) const fn shown_if(mut self, is_shown: bool) -> Self {
         self.is_shown = is_shown;
@@ -60,7 +71,7 @@ impl Column {
 /// Renders one row. [`Table::rows`] calls it, and so does whatever sends rows to a table that is already shown.
 pub(crate) fn table_row<const N: usize>(columns: &[Column; N], cells: &[Markup; N]) -> Markup {
     html! {
-        tr { @for (column, cell) in columns.iter().zip(cells) { @if column.is_shown { td class=(column.class) { (cell) } } } }
+        tr { @for (column, cell) in columns.iter().zip(cells) { @if column.is_shown { td class=(column.classes()) { (cell) } } } }
     }
 }
 
@@ -75,6 +86,7 @@ pub(crate) struct Table<'a, const N: usize> {
     is_searchable: bool,
     tools: Option<Markup>,
     empty: Option<Markup>,
+    is_complete: bool,
     body_id: Option<&'a str>,
 }
 
@@ -82,7 +94,17 @@ impl<'a, const N: usize> Table<'a, N> {
     /// `label` names the rows in the plural, such as "Topics", and is unique within the page.
     pub(crate) fn new(label: &'a str, columns: [Column; N]) -> Self {
         let rows = Vec::new();
-        Self { label, columns, rows, listing: None, is_searchable: false, tools: None, empty: None, body_id: None }
+        Self {
+            label,
+            columns,
+            rows,
+            listing: None,
+            is_searchable: false,
+            tools: None,
+            empty: None,
+            is_complete: true,
+            body_id: None,
+        }
     }
 
     /// Adds rows, each with a cell for every column.
@@ -115,6 +137,13 @@ impl<'a, const N: usize> Table<'a, N> {
         self
     }
 
+    /// Says whether all who know of rows have answered. Otherwise a table without rows does not claim that there are
+    /// none.
+    pub(crate) fn complete_if(mut self, is_complete: bool) -> Self {
+        self.is_complete = is_complete;
+        self
+    }
+
     /// Names the `tbody`, so that a script can add rows. The table then has its headings even without rows.
     pub(crate) fn body_id(mut self, id: &'a str) -> Self {
         self.body_id = Some(id);
@@ -123,14 +152,14 @@ impl<'a, const N: usize> Table<'a, N> {
 
     fn heading(&self, column: &Column) -> Markup {
         let (Some(key), Some((listing, _))) = (column.sort_key, self.listing) else {
-            return html! { th class=(column.class) scope="col" { span { (column.label) } } };
+            return html! { th class=(column.classes()) scope="col" { span { (column.label) } } };
         };
         let is_current = listing.sort_key() == key;
         let descends_next = if is_current { !listing.is_descending() } else { column.class == "number" };
         let next =
             listing.start().with(&listing.parameter("sort"), format!("{}{key}", if descends_next { "-" } else { "" }));
         let order = is_current.then_some(if listing.is_descending() { "descending" } else { "ascending" });
-        html! { th class=(column.class) scope="col" aria-sort=[order] { a href=(next.to_string()) { (column.label) } } }
+        html! { th class=(column.classes()) scope="col" aria-sort=[order] { a href=(next.to_string()) { (column.label) } } }
     }
 
     fn search_box(&self, listing: &Listing) -> Markup {
@@ -169,6 +198,7 @@ impl<'a, const N: usize> Table<'a, N> {
 
     fn empty_state(&self) -> Markup {
         match self.listing {
+            _ if !self.is_complete => empty("Unknown", "The answers that have arrived have no entry for this list."),
             Some((listing, _)) if !listing.search().is_empty() => empty(
                 html! { "No " (self.noun()) " match “" (listing.search()) "”" },
                 html! { a href=(listing.start().without(&listing.parameter("q")).to_string()) { "Show all" } },

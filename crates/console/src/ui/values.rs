@@ -7,9 +7,33 @@ use std::time::Duration;
 use chrono::DateTime;
 use maud::{Markup, Render, html};
 
-/// Stands for a value that is unknown or does not apply.
+/// Stands for a value that does not apply, or that the viewer has no way to learn.
 pub(crate) fn absent() -> Markup {
     html! { span.muted { "–" } }
+}
+
+/// Stands for a value that the cluster has failed to give. The page says why.
+pub(crate) fn unknown() -> Markup {
+    html! { span.muted { "unknown" } }
+}
+
+/// Shows a value, or [`unknown`].
+pub(crate) fn or_unknown(value: Option<impl Render>) -> Markup {
+    value.map_or_else(unknown, |value| value.render())
+}
+
+/// A count that lacks some of its parts unless `is_complete`. A zero then says nothing.
+pub(crate) fn at_least(count: usize, is_complete: bool) -> Markup {
+    html! { @if is_complete { (number(count)) } @else if count == 0 { (unknown()) } @else { "≥ " (number(count)) } }
+}
+
+/// A finding as the beginning of a sentence.
+pub(crate) fn capitalized(finding: impl Display) -> String {
+    let mut text = finding.to_string();
+    if let Some(first) = text.get_mut(..1) {
+        first.make_ascii_uppercase();
+    }
+    text
 }
 
 /// Shows a value, or [`absent`]: `or_absent(lag.map(number))`.

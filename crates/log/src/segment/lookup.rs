@@ -132,14 +132,6 @@ impl Segment {
         }
     }
 
-    /// Returns about the timestamp of the record at `offset`, according to the time index. -1 without timestamps.
-    pub(crate) fn time_around(&self, offset: Offset) -> io::Result<i64> {
-        let relative = offset.0.saturating_sub(self.base_offset.0).clamp(0, RELATIVE_MAX);
-        let indexed = self.inner.read().index.time_around(u32::try_from(relative).expect("31 bits fit"))?;
-        // The last records have no entry yet. None of them is later than the latest record.
-        Ok(indexed.unwrap_or_else(|| self.max_timestamp().0))
-    }
-
     /// Returns the batch at `position`, or `None` if there is no valid header.
     fn batch_at(&self, position: u64, waiting: Waiting) -> io::Result<Option<BatchPosition>> {
         let mut walk = BatchWalk::new(self.file()?, position, self.size_bytes(), LOOKUP_BYTES).waiting(waiting);

@@ -107,11 +107,6 @@ proptest! {
         let expected = model.records.iter().find(|(_, timestamp)| *timestamp == largest).unwrap();
         let found = reader.max_timestamp(Offset(count as i64)).unwrap().unwrap();
         prop_assert_eq!((found.0.0, found.1), *expected);
-        for (offset, timestamp) in &model.records {
-            let about = reader.time_around(Offset(*offset)).unwrap().unwrap();
-            prop_assert!((*timestamp..=largest).contains(&about), "offset {offset}: {about}, not {timestamp}");
-        }
-        prop_assert_eq!(reader.time_around(Offset(count as i64)).unwrap(), None);
     }
 }
 

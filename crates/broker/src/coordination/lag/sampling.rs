@@ -9,7 +9,7 @@ use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep_until};
 
 use super::history::{KEPT, TotalLag};
-use super::{LagMonitor, PartitionProgress, measure};
+use super::{LagMonitor, LagSum, PartitionProgress, measure};
 
 const INTERVAL: Duration = Duration::from_secs(30);
 /// A timer that is later than this means that the process was frozen.
@@ -73,6 +73,7 @@ async fn sample(monitor: &LagMonitor, position: Position, previous: Option<Posit
     let mut is_settled = previous == Some(position);
     let (mut lags, mut offset_count) = (Vec::new(), 0);
     for (group, partitions) in groups.into_iter().zip(measured) {
+        let Some(partitions) = partitions else { continue };
         is_settled = is_settled && changes_are_visible(monitor, &group, &partitions);
         offset_count += partitions.len();
         lags.extend(total(group.group_id, &partitions));
@@ -95,16 +96,10 @@ fn changes_are_visible(monitor: &LagMonitor, group: &GroupSummary, partitions: &
         && partitions.iter().all(|progress| progress.lag.is_some() && is_replicated_here(progress))
 }
 
-/// Sums up the partitions. Returns `None` unless the lag of all is known, because a smaller sum would look like
+/// Sums up the partitions. Returns `None` unless all were measured, because a smaller sum would look like
 /// progress.
 fn total(group_id: String, partitions: &[PartitionProgress]) -> Option<TotalLag> {
-    let lags = || partitions.iter().filter_map(|partition| partition.lag);
-    if lags().count() < partitions.len() {
-        return None;
-    }
-    let records = lags().map(|lag| lag.records).reduce(i64::saturating_add)?;
-    // The partitions without lag say nothing about the age in the others.
-    let time = lags().filter(|lag| lag.records > 0 || records == 0).filter_map(|lag| lag.time).max();
+    let sum = Some(LagSum::of(partitions)).filter(|sum| sum.unanswered == 0)?;
     let topics = partitions.chunk_by(|a, b| a.topic == b.topic).map(|chunk| chunk[0].topic.clone()).collect();
-    Some(TotalLag { group_id, topics, records, time })
+    Some(TotalLag { group_id, topics, records: sum.records?, time: sum.age })
 }

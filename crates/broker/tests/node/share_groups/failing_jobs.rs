@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use dohle_protocol::ApiKey;
 use dohle_protocol::messages::share_fetch_request::FetchPartition;
-use dohle_protocol::messages::{ShareAcknowledgeResponse, ShareFetchResponse};
+use dohle_protocol::messages::{
+    DescribeShareGroupHealthRequest, DescribeShareGroupHealthResponse, ShareAcknowledgeResponse, ShareFetchResponse,
+};
 use tokio::time::sleep;
 
 use super::{
@@ -13,8 +15,8 @@ use super::{
     start,
 };
 use crate::simulation::share_consumer::{ACCEPT, REJECT, RELEASE};
-use crate::simulation::simulate;
 use crate::simulation::transactions::Versions;
+use crate::simulation::{World, simulate};
 use crate::transactions::begin;
 
 #[test]
@@ -109,6 +111,32 @@ fn marker_is_finished_without_an_acknowledgement() {
             assert_eq!(worker.fetch().await, []);
             assert_eq!(lag(&mut client).await, 0);
         }
+    });
+}
+
+#[test]
+fn backlog_is_as_old_as_its_first_unfinished_job() {
+    simulate(5, |mut world| async move {
+        let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
+        let mut worker = Worker::join(&world, "one").await;
+        produce(&mut client, 0..3).await;
+        assert_eq!(worker.fetch().await.len(), 3);
+        for offset in 0..3 {
+            assert_eq!(worker.acknowledge(&[(offset, ACCEPT)]).await, Ok(()));
+        }
+        worker.leave().await;
+        let backlog = async |world: &World| {
+            let request = DescribeShareGroupHealthRequest::default();
+            let response: DescribeShareGroupHealthResponse =
+                world.connect().call(ApiKey::DescribeShareGroupHealth, 0, &request).await.unwrap();
+            (response.groups[0].backlog, response.groups[0].oldest_age_ms / 1000)
+        };
+        sleep(Duration::from_secs(300)).await;
+        assert_eq!(backlog(&world).await, (0, 0));
+        produce(&mut client, 3..5).await;
+        sleep(Duration::from_secs(60)).await;
+        let (jobs, age) = backlog(&world).await;
+        assert!(jobs == 2 && (60..=70).contains(&age), "{jobs} jobs, {age} s");
     });
 }
 

@@ -3,36 +3,51 @@
 use std::collections::BTreeSet;
 
 use dohle_client::admin::{
-    ConfigEntry, ConfigResourceType, ConfigSource, DescribeConfigsOptions, LogDirDescription, Rates, TRAFFIC_STEP, only,
+    BrokerCondition, ConfigEntry, ConfigResourceType, ConfigSource, DescribeConfigsOptions, LogDirDescription, Rates,
+    TRAFFIC_STEP, only,
 };
 use dohle_client::{ClientError, Node};
 use futures_util::future::join;
 use maud::{Markup, html};
 
-use super::{NEEDS_DESCRIBE, disk_use};
+use super::{NEEDS_DESCRIBE, condition_badge, disk_use};
 use crate::http::{PageError, PageResult, Request};
 use crate::ui::{self, Chart, Column, Listing, Page, Section, Series, Table, Tone, Unit};
 
 pub(super) async fn show(request: Request) -> PageResult {
     let node = find(&request).await?;
     let view = request.query().text("view");
+    let condition = match request.liveness() {
+        _ if node.is_fenced => BrokerCondition::Down,
+        Some(liveness) if liveness.brokers.iter().any(|(it, _)| it.id == node.id && !it.is_fenced) => {
+            liveness.condition(node.id)
+        }
+        _ => BrokerCondition::Up,
+    };
     let body = match view {
-        None | Some("settings") if node.is_fenced => html! {
-            (ui::notice(Tone::Bad, "The controller receives no heartbeats from this broker", html! {
-                "Read its log, and start it again. "
-                a href=(request.url(&["brokers"]).with("view", "replicas").with("broker", node.id)) { "Show its replicas" }
-            }))
-        },
+        None | Some("settings") if node.is_fenced => ui::refreshing(
+            "broker",
+            html! {
+                (ui::notice(Tone::Bad, "The controller receives no heartbeats from this broker", html! {
+                    "Read its log, and start it again. "
+                    a href=(request.url(&["brokers"]).with("view", "replicas").with("broker", node.id)) { "Show its replicas" }
+                }))
+            },
+        ),
+        None | Some("settings") if condition != BrokerCondition::Up => ui::refreshing(
+            "broker",
+            ui::empty("Unknown", "Only the broker itself knows its traffic, its data and its settings."),
+        ),
         None => {
             let (rates, directories) = join(rates(&request, node.id), directories(&request, node.id)).await;
             ui::refreshing("broker", data(&request, &rates, directories?.as_deref()))
         }
-        Some("settings") => settings(&request, node.id).await?,
+        Some("settings") => ui::refreshing("broker", settings(&request, node.id).await?),
         Some(other) => return Err(PageError::not_found(format!("A broker has no view called “{other}”."))),
     };
     let page = Page::new(Section::Brokers, format!("Broker {}", node.id), body)
         .parent("Brokers", request.url(&["brokers"]))
-        .badge(if node.is_fenced { ui::badge(Tone::Bad, "Down") } else { ui::badge(Tone::Good, "Up") })
+        .badge(condition_badge(condition))
         .badge(ui::muted(ui::literal(format_args!("{}:{}", node.host, node.port))))
         .tab("Traffic and data", request.path(), view.is_none())
         .tab("Settings", request.path().with("view", "settings"), view.is_some());

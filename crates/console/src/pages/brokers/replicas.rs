@@ -45,16 +45,17 @@ pub(super) async fn out_of_sync(request: &Request) -> Result<Markup, PageError> 
         Column::text("Topic").sortable("partition"),
         Column::short("Partition"),
         Column::short("Replica on").sortable("broker"),
-        Column::short("Leader"),
+        Column::short("Leader").minor(),
         Column::text("Why"),
-        Column::number("Records behind").sortable("behind").shown_if(is_explained),
-        Column::number("Last caught up").sortable("time").shown_if(is_explained),
+        Column::number("Records behind").sortable("behind").minor().shown_if(is_explained),
+        Column::number("Last caught up").sortable("time").minor().shown_if(is_explained),
     ];
     let mut table = Table::new("Replicas", columns).rows(rows).listing(&listing, replicas.len()).searchable();
     if let Some(id) = broker {
         let all = request.current_url().without("broker").without("page");
         table = table.tools(html! { span { "On broker " (id) ". " a href=(all) { "Show those of all brokers" } } });
     }
+    let is_complete = found.unanswered.is_empty() && !request.is_in_doubt();
     Ok(html! {
         (unanswered(&found.unanswered))
         (advice(&replicas))
@@ -63,7 +64,7 @@ pub(super) async fn out_of_sync(request: &Request) -> Result<Markup, PageError> 
                 "The brokers have left out " (ui::count(found.omitted, "replica")) ". The page of a topic explains all of its own."
             }))
         }
-        (table.empty("No replica is out of sync", "A replica that falls behind its leader appears here."))
+        (table.empty("No replica is out of sync", "A replica that falls behind its leader appears here.").complete_if(is_complete))
     })
 }
 

@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 
 use dohle_client::ClientError;
-use dohle_client::admin::{Lag, LagDetail, MemberDescription, PartitionProgress, Rebalance, ShareDeliveries, only};
+use dohle_client::admin::{
+    Lag, LagDetail, LagFinding, MemberDescription, PartitionProgress, Rebalance, ShareDeliveries, only,
+};
 use futures_util::future::join4;
 use maud::{Markup, Render as _, html};
 
-use super::{Group, Membership, host_of, lag_age, lag_records, name_of, reads_topics, rebalances, streams};
+use super::{Group, Membership, host_of, lag_age, lag_records, name_of, reads_topics, rebalances, streams, total_lag};
 use crate::history::group_lag_chart;
 use crate::http::{PageResult, Request};
+use crate::pages::brokers::unanswered;
 use crate::ui::{self, Column, Emphasis, Listing, Table, Tone};
 
 /// A partition in which the group has an offset, or that a member reads.
@@ -65,18 +68,20 @@ async fn latest_rebalance(group: &Group<'_>) -> Option<Rebalance> {
 }
 
 fn figures(group: &Group<'_>, membership: Option<&Membership>, deliveries: Option<&ShareDeliveries>) -> Markup {
-    let (lag, total) = (&group.lag, group.lag.total());
+    let (lag, total) = (&group.lag, total_lag(Some(&group.lag)));
     let (label, remark) = if lag.is_share_group() { ("Backlog", "unfinished records") } else { ("Lag", "records") };
     let source = if lag.is_age_estimated { "oldest record, estimated" } else { "oldest record" };
     ui::figures(html! {
         @if reads_topics(&lag.protocol_type) {
-            (ui::figure(label, lag_records(total), remark))
+            // A notice names the deleted records.
+            (ui::figure(label, lag_records(Lag { deleted_unread: 0, ..total }), remark))
             (ui::figure("Behind", lag_age(total, lag.is_age_estimated), source))
         }
         @if let Some(deliveries) = deliveries {
-            (ui::figure("In flight", ui::number(deliveries.in_flight), "held by members"))
-            (ui::figure("Redeliveries", ui::number(deliveries.redeliveries), "by current leaders"))
-            (ui::figure("Dead letters", ui::number(deliveries.dead_letters), "since the last start"))
+            @let count = |count: i64| ui::at_least(usize::try_from(count).unwrap_or(0), deliveries.unanswered.is_empty());
+            (ui::figure("In flight", count(deliveries.in_flight), "held by members"))
+            (ui::figure("Redeliveries", count(deliveries.redeliveries), "by current leaders"))
+            (ui::figure("Dead letters", count(deliveries.dead_letters), "since the last start"))
         }
         (ui::figure("Members", ui::or_absent(lag.member_count.map(ui::number)), html! {
             @if let Some(it) = membership.filter(|it| !it.assignor.is_empty()) { "assignor " (ui::name(&it.assignor)) }
@@ -90,24 +95,36 @@ fn figures(group: &Group<'_>, membership: Option<&Membership>, deliveries: Optio
     })
 }
 
+/// The offset of the next record of a consumer group, which may follow markers.
+fn next_offset(progress: &PartitionProgress) -> Option<i64> {
+    Some(progress.end_offset? - progress.lag.records?)
+}
+
 /// What keeps the group from catching up.
 fn findings(group: &Group<'_>, deliveries: Option<&Result<ShareDeliveries, ClientError>>) -> Markup {
     let total = group.lag.total();
-    let waits_for_transaction = |it: &&PartitionProgress| matches!((it.offset, it.last_stable_offset, it.end_offset), (Some(offset), Some(stable), Some(end)) if offset == stable && stable < end);
+    let waits_for_transaction = |it: &&PartitionProgress| {
+        next_offset(it).is_some_and(|next| it.last_stable_offset == Some(next) && it.end_offset > Some(next))
+    };
     let waiting =
         group.lag.topics.values().flat_map(|topic| topic.partitions.values()).filter(waits_for_transaction).count();
     html! {
         @if group.lag.is_lag_omitted {
             (ui::notice(Tone::Warning, "The lag was not measured", "The group has too many offsets for one request."))
         }
-        @if total.unknown_partition_count > 0 {
-            (ui::notice(
-                Tone::Warning,
-                html! { "The lag in " (ui::count(total.unknown_partition_count, "partition")) " is not known" },
-                html! { "A leader is missing or has not answered. The " (ui::link(group.request.url(&[]), "overview")) " says why." },
-            ))
+        @for finding in total.findings() {
+            @match finding {
+                // The frame has the cause.
+                LagFinding::Unanswered(_) if group.request.is_in_doubt() => {},
+                LagFinding::Unanswered(_) => {
+                    (ui::notice(Tone::Warning, ui::capitalized(finding), html! {
+                        (finding.advice()) " The " (ui::link(group.request.url(&[]), "overview")) " says why."
+                    }))
+                },
+                _ => { (ui::notice(Tone::Warning, ui::capitalized(finding), finding.advice())) },
+            }
         }
-        @if waiting > 0 {
+        @if waiting > 0 && !group.lag.is_share_group() {
             (ui::notice(
                 Tone::Info,
                 html! { "The group has reached an open transaction in " (ui::count(waiting, "partition")) },
@@ -145,9 +162,7 @@ fn delivery_findings(group: &Group<'_>, deliveries: &ShareDeliveries) -> Markup 
                 "The log of the brokers says why.",
             ))
         }
-        @for (broker, error) in &deliveries.unanswered {
-            (ui::notice(Tone::Warning, html! { "The deliveries of broker " (broker) " are not counted" }, error.message()))
-        }
+        (unanswered(&deliveries.unanswered))
     }
 }
 
@@ -184,10 +199,10 @@ fn topics(group: &Group<'_>) -> Markup {
     });
     let columns = [
         Column::text("Topic").sortable("name"),
-        Column::number("Partitions"),
+        Column::number("Partitions").minor(),
         Column::number(if group.lag.is_share_group() { "Backlog" } else { "Lag" }).sortable("lag"),
         Column::number("Behind").sortable("age"),
-        Column::actions().shown_if(!group.request.is_read_only()),
+        Column::actions().minor().shown_if(!group.request.is_read_only()),
     ];
     Table::new("Topics", columns).rows(rows).listing(&listing, topics.len()).render()
 }
@@ -217,9 +232,9 @@ fn partitions(group: &Group<'_>, members: &[MemberDescription]) -> Markup {
     let columns = [
         Column::text("Topic").sortable("partition"),
         Column::short("Partition"),
-        Column::text(if is_share { "Members" } else { "Member" }),
-        Column::number(if is_share { "Start offset" } else { "Committed offset" }),
-        Column::number("End offset"),
+        Column::text(if is_share { "Members" } else { "Member" }).minor(),
+        Column::number(if is_share { "First unfinished" } else { "Committed offset" }).minor(),
+        Column::number("End offset").minor(),
         Column::number(if is_share { "Backlog" } else { "Lag" }).sortable("lag"),
         Column::number("Behind").sortable("age"),
     ];
@@ -243,7 +258,7 @@ fn partition_cells(group: &Group<'_>, topic: &str, index: i32, row: &Row<'_>) ->
     let position = match offset {
         Some(offset) if lag.records > Some(0) => offset_link(group, topic, index, offset),
         Some(offset) => ui::literal(offset),
-        None if lag.unknown_partition_count > 0 => ui::absent(),
+        None if lag.unanswered_partition_count() > 0 => ui::unknown(),
         None => ui::muted("none yet"),
     };
     let stable = last_stable_offset.filter(|stable| Some(*stable) < end_offset);
@@ -258,7 +273,9 @@ fn partition_cells(group: &Group<'_>, topic: &str, index: i32, row: &Row<'_>) ->
         },
         html! {
             (lag_records(lag))
-            @if let Some((stable, offset)) = stable.zip(offset).filter(|_| !group.lag.is_share_group()) {
+            @if lag.beyond_end_partition_count > 0 { (ui::remark(ui::toned(Tone::Warning, "beyond the end"))) }
+            @if lag.uncommitted_partition_count > 0 { (ui::remark(ui::toned(Tone::Warning, "no offset"))) }
+            @if let Some((stable, offset)) = stable.zip(next_offset(&row.progress)).filter(|_| !group.lag.is_share_group()) {
                 (ui::remark(html! { (ui::number((stable - offset).max(0))) " stable" }))
             }
         },

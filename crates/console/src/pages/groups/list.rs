@@ -9,9 +9,9 @@ use dohle_protocol::ErrorCode;
 use futures_util::future::{join, join_all};
 use maud::{Markup, Render as _, html};
 
-use super::{OFFSETS_TOPIC, lag_age, lag_records, reads_topics, state_badge, type_label};
+use super::{OFFSETS_TOPIC, lag_age, lag_records, reads_topics, state_badge, total_lag, type_label};
 use crate::http::{PageError, PageResult, Request, Url};
-use crate::pages::brokers::{unanswered, without_coordinator, without_retries};
+use crate::pages::brokers::{is_told, unanswered, without_coordinator, without_retries};
 use crate::ui::{self, Column, Listing, Page, Section, Table, Tone};
 
 /// With more groups than this, the page appears before the lag of all of them is known.
@@ -153,6 +153,11 @@ impl<'a> Selection<'a> {
         Ok(Self { request, url, listing, kind, counts, groups, unanswered, leaderless_count })
     }
 
+    /// Whether every group has a coordinator that has answered.
+    fn is_complete(&self) -> bool {
+        self.unanswered.is_empty() && self.leaderless_count == 0
+    }
+
     fn sort(&mut self, measured: &Measurements) {
         let key = self.listing.sort_key();
         let amount = |group: &GroupListing| {
@@ -177,14 +182,15 @@ impl<'a> Selection<'a> {
     fn table(&self, measured: &Measurements) -> Markup {
         let columns = [
             Column::text("Group").sortable("name"),
-            Column::short("Type").sortable("type"),
+            Column::short("Type").sortable("type").minor(),
             Column::short("State").sortable("state"),
-            Column::text("Topics"),
-            Column::number("Members").sortable("members"),
+            Column::text("Topics").minor(),
+            Column::number("Members").sortable("members").minor(),
             Column::number("Lag").sortable("lag"),
             Column::number("Behind").sortable("age"),
             Column::number("Rebalanced")
                 .sortable("rebalanced")
+                .minor()
                 .shown_if(measured.groups.values().any(|lag| lag.rebalanced_at_ms.is_some())),
         ];
         let visible = self.listing.visible(&self.groups);
@@ -195,7 +201,7 @@ impl<'a> Selection<'a> {
         html! {
             (unanswered(&self.unanswered))
             (without_coordinator("groups", OFFSETS_TOPIC, self.leaderless_count))
-            @if let Some(error) = &measured.error {
+            @if let Some(error) = measured.error.as_ref().filter(|error| !is_told(error) && self.unanswered.is_empty()) {
                 (ui::notice(Tone::Warning, "The lag of some groups is not known", error.message()))
             }
             @if omitted > 0 {
@@ -205,13 +211,13 @@ impl<'a> Selection<'a> {
                     "They have too many offsets for one request. Sort by name, or open a group.",
                 ))
             }
-            (table.tools(self.filter()).empty(headline, self.next_step()))
+            (table.tools(self.filter()).empty(headline, self.next_step()).complete_if(self.is_complete()))
         }
     }
 
     fn row(&self, group: &GroupListing, lag: Option<&GroupLag>) -> [Markup; 8] {
         let url = self.request.url(&["groups", &group.group_id]);
-        let total = lag.map(GroupLag::total).unwrap_or_default();
+        let total = total_lag(lag);
         let rebalanced = lag.and_then(|lag| lag.rebalanced_at_ms).map(|at_ms| {
             html! { a href=(url.clone().join("rebalances").to_string()) { (ui::ago(at_ms, self.request.now_ms())) } }
         });
@@ -238,7 +244,7 @@ impl<'a> Selection<'a> {
             |kind: &str| !matches!(kind, "streams" | "other") || kind == self.kind || self.counts.contains_key(kind);
         let choices = KINDS.into_iter().filter(|(kind, _)| is_offered(kind)).map(|(kind, label)| {
             let all = self.url.clone().without("page").without("kind");
-            let count = ui::number(self.counts.get(kind).copied().unwrap_or(0));
+            let count = ui::at_least(self.counts.get(kind).copied().unwrap_or(0), self.is_complete());
             (
                 html! { (label) " " (ui::muted(count)) },
                 if kind.is_empty() { all } else { all.with("kind", kind) },

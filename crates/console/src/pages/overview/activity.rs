@@ -1,10 +1,12 @@
 //! The parts of the overview that show traffic and lag.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use dohle_client::admin::{ClusterHealth, Rates, TRAFFIC_STEP, TopicRates, TrafficHistory};
+use dohle_client::admin::{ClusterHealth, Lag, Rates, TRAFFIC_STEP, TopicRates, TrafficHistory};
 use futures_util::future::join;
 use maud::{Markup, html};
+use tokio::time::timeout;
 
 use crate::history::{History, LagPoint, measured_since};
 use crate::http::Request;
@@ -15,6 +17,8 @@ use crate::ui::{self, Chart, Column, Series, Table, Tone, Unit};
 const BUSIEST_MAX: usize = 5;
 /// The number of groups in the chart of lag.
 const CHARTED_MAX: usize = 3;
+/// How long the findings wait for the first lag. Without it, the lag is unknown until the next refresh.
+const FIRST_SAMPLE_WAIT_MAX: Duration = Duration::from_millis(700);
 
 /// The traffic as the brokers report it, and the viewer's own samples.
 pub(super) struct Activity {
@@ -34,7 +38,7 @@ impl Activity {
             topics = by_topic.ok().filter(|_| traffic.is_some());
         }
         history.samples().wants_end_offsets = traffic.is_none();
-        history.first_sample().await;
+        let _ = timeout(FIRST_SAMPLE_WAIT_MAX, history.first_sample()).await;
         Self { traffic, topics, history }
     }
 
@@ -48,19 +52,28 @@ impl Activity {
         self.traffic.as_ref()?.by_broker.get(&broker)?.first().copied()
     }
 
-    pub(super) fn figures(&self) -> Markup {
+    pub(super) fn figures(&self, cluster: &ClusterHealth) -> Markup {
         let samples = self.history.samples();
         let furthest = samples.furthest_behind.first();
+        let is_complete = samples.has_all_lags && cluster.has_all_groups();
         let lag = match furthest {
-            Some((_, group)) => lag_age(group.total(), group.is_age_estimated),
-            None if samples.lag_error.is_some() => ui::absent(),
-            None => html! { "None" },
+            Some((_, group)) => {
+                let total = group.total();
+                let unknown_partition_count = total.unknown_partition_count + usize::from(!is_complete);
+                lag_age(Lag { unknown_partition_count, ..total }, group.is_age_estimated)
+            }
+            None if is_complete => html! { "None" },
+            None => ui::unknown(),
         };
         html! {
             @if let Some(traffic) = &self.traffic {
                 @let rates = traffic.total.first().copied().unwrap_or_default();
-                (ui::figure("Produced", ui::byte_rate(rates.bytes_in), ui::record_rate(rates.records_in)))
-                (ui::figure("Consumed", ui::byte_rate(rates.bytes_out), "by all consumers"))
+                @if traffic.unanswered.is_empty() {
+                    (ui::figure("Produced", ui::byte_rate(rates.bytes_in), ui::record_rate(rates.records_in)))
+                    (ui::figure("Consumed", ui::byte_rate(rates.bytes_out), "by all consumers"))
+                } @else {
+                    @for label in ["Produced", "Consumed"] { (ui::figure(label, ui::unknown(), "brokers are missing")) }
+                }
             } @else {
                 (ui::figure("Produced", ui::or_absent(samples.record_rates.back().map(|(_, rate)| ui::rate(*rate))), "records"))
             }
@@ -126,6 +139,7 @@ impl Activity {
         let bytes = |label| Column::number(label).shown_if(self.topics.is_some());
         let table =
             Table::new("Busiest topics", [Column::text("Topic"), Column::number("Records"), bytes("In"), bytes("Out")]);
+        let is_complete = self.topics.as_ref().map_or(samples.traffic_error.is_none(), |it| it.unanswered.is_empty());
         let table = if self.topics.is_none() && samples.record_rates.is_empty() {
             table.empty("Nothing has been measured yet", "The first rates appear within a minute.")
         } else {
@@ -134,13 +148,20 @@ impl Activity {
                 html! { "Open a " (ui::link(request.url(&["topics"]), "topic")) " to produce a record." },
             )
         };
-        ui::panel_with("Busiest topics", ui::link(request.url(&["topics"]), "All topics"), table.rows(rows))
+        ui::panel_with(
+            "Busiest topics",
+            ui::link(request.url(&["topics"]), "All topics"),
+            table.rows(rows).complete_if(is_complete),
+        )
     }
 
-    pub(super) fn groups_behind(&self, request: &Request) -> Markup {
+    pub(super) fn groups_behind(&self, request: &Request, cluster: &ClusterHealth) -> Markup {
         let samples = self.history.samples();
         let rows = samples.furthest_behind.iter().map(|(id, group)| {
-            let link = ui::link(request.url(&["groups", id]), id);
+            let link = html! {
+                (ui::link(request.url(&["groups", id]), id))
+                @if let Some(finding) = group.total().findings().first() { (ui::remark(ui::capitalized(finding))) }
+            };
             [
                 link,
                 state_badge(&group.state),
@@ -148,16 +169,26 @@ impl Activity {
                 lag_age(group.total(), group.is_age_estimated),
             ]
         });
-        let columns =
-            [Column::text("Group"), Column::short("State"), Column::number("Records"), Column::number("Behind")];
+        let columns = [
+            Column::text("Group"),
+            Column::short("State").minor(),
+            Column::number("Records"),
+            Column::number("Behind"),
+        ];
         let table = Table::new("Groups behind", columns).rows(rows);
+        let is_complete = samples.has_all_lags && cluster.has_all_groups();
+        let table = table.empty("No group is behind", "Groups appear here while they have records to read.");
+        // A finding names the coordinators that are missing.
+        let error = samples.lag_error.as_ref().filter(|_| cluster.has_all_groups());
         let body = html! {
-            @if let Some(error) = &samples.lag_error { (ui::notice(Tone::Warning, "Some groups are missing", error.message())) }
-            @if samples.lag_error.is_none() || !samples.furthest_behind.is_empty() {
-                (table.empty("No group is behind", "Groups appear here while they have records to read."))
-            }
+            @if let Some(error) = error { (ui::notice(Tone::Warning, "Some groups are missing", error.message())) }
+            (table.complete_if(is_complete))
         };
-        ui::panel_with("Groups furthest behind", ui::link(request.url(&["groups"]), "All groups"), body)
+        let aside = html! {
+            @if let Some(at_ms) = samples.lag_time_ms { span { "measured " (ui::ago(at_ms, request.now_ms())) } }
+            (ui::link(request.url(&["groups"]), "All groups"))
+        };
+        ui::panel_with("Groups furthest behind", aside, body)
     }
 }
 

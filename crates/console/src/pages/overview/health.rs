@@ -4,37 +4,44 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_client::ClientError;
 use dohle_client::admin::{
-    BrokerHealth, ClusterHealth, ControllerState, Finding, LogDirDescription, Reassignments, Severity,
+    BrokerCondition, BrokerHealth, ClusterHealth, ControllerState, Finding, LogDirDescription, Reassignments, Severity,
 };
 use maud::{Markup, html};
 
 use super::activity::Activity;
 use crate::http::Request;
+use crate::pages::brokers::condition_badge;
 use crate::ui::{self, Column, Table, Tone};
 
 /// The number of moves that are listed.
 const MOVES_MAX: usize = 10;
 
-/// What is wrong and what to do. Causes come before their consequences.
+/// What is wrong and what to do, with one notice for each cause.
 pub(super) fn findings(request: &Request, cluster: &ClusterHealth) -> Markup {
-    let findings = cluster.findings();
+    let problems = cluster.problems(cluster.findings());
     html! {
-        @for finding in &findings {
-            @let tone = if finding.severity() == Severity::Critical { Tone::Bad } else { Tone::Warning };
-            (ui::notice(tone, headline(finding), html! { (finding.advice()) " " (details(request, finding)) }))
+        @for problem in &problems {
+            @let tone = if problem.severity() == Severity::Critical { Tone::Bad } else { Tone::Warning };
+            @let mut links = problem.causes.iter().chain(&problem.consequences).filter_map(|it| details(request, it));
+            (ui::notice(
+                tone,
+                html! { @for (index, cause) in problem.causes.iter().enumerate() { @if index > 0 { br; } (headline(cause)) } },
+                html! {
+                    (ui::prose(problem.causes[0].advice())) @if let Some(link) = links.next() { " " (link) }
+                    @if !problem.consequences.is_empty() { ul { @for it in &problem.consequences { li { (headline(it)) } } } }
+                },
+            ))
         }
-        @if findings.is_empty() {
-            (ui::notice(Tone::Good, if cluster.hidden.is_empty() { "The cluster is healthy" } else { "No problem is visible to you" }, ""))
+        @if problems.is_empty() && cluster.hidden.is_empty() { (ui::notice(Tone::Good, "The cluster is healthy", "")) }
+        @else if problems.is_empty() {
+            (ui::notice(Tone::Neutral, "No problem is visible to you", "The state of what you may not see is unknown."))
         }
     }
 }
 
 /// The finding with a capital letter. Its list of partitions recedes.
 fn headline(finding: &Finding) -> Markup {
-    let mut text = finding.to_string();
-    if let Some(first) = text.get_mut(..1) {
-        first.make_ascii_uppercase();
-    }
+    let text = ui::capitalized(finding);
     let has_list = matches!(
         finding,
         Finding::NoLeader(_) | Finding::UnderMinIsr(_) | Finding::UnderReplicated(_) | Finding::BadlySpread(_)
@@ -46,9 +53,9 @@ fn headline(finding: &Finding) -> Markup {
 }
 
 /// A link to the page that says more.
-fn details(request: &Request, finding: &Finding) -> Markup {
+fn details(request: &Request, finding: &Finding) -> Option<Markup> {
     let brokers = request.url(&["brokers"]);
-    match finding {
+    Some(match finding {
         Finding::DirectoryFailed { broker, .. } | Finding::DiskAlmostFull { broker, .. } => {
             ui::link(brokers.join(broker), "Show the broker")
         }
@@ -57,31 +64,42 @@ fn details(request: &Request, finding: &Finding) -> Markup {
         }
         Finding::BadlySpread(_) => ui::link(brokers.with("view", "balance"), "Show the plan"),
         Finding::BrokerDown { .. }
+        | Finding::BrokersUnreachable { .. }
+        | Finding::ReportMissing { .. }
         | Finding::NoActiveController { .. }
         | Finding::ControllerSilent(_)
         | Finding::TransactionsStuck(_)
         | Finding::WrongDeadLetterTopic { .. }
-        | Finding::TooFewBrokers { .. } => html! {},
-    }
+        | Finding::TooFewBrokers { .. } => return None,
+    })
 }
 
 pub(super) fn figures(request: &Request, cluster: &ClusterHealth) -> Markup {
     let up: Vec<_> = cluster.brokers.iter().filter_map(|broker| broker.state.as_ref().ok()).collect();
-    let down = cluster.brokers.len() - up.len();
-    let short = cluster.partitions.iter().filter(|it| it.leader.is_none() || it.isr.len() < it.replicas.len()).count();
+    let liveness = cluster.liveness();
+    let brokers = |condition| cluster.brokers.iter().filter(|it| liveness.condition(it.node.id) == condition).count();
+    let known = cluster.partitions.iter().filter(|it| liveness.confirms(&it.isr));
+    let short = known.filter(|it| it.leader.is_none() || it.isr.len() < it.replicas.len()).count();
     let groups = |is_counted: fn(&str) -> bool| -> usize {
         up.iter().flat_map(|state| &state.groups).filter(|(state, _)| is_counted(state)).map(|(_, count)| count).sum()
     };
-    let linked = |section: &str, count: usize| html! { a href=(request.url(&[section])) { (ui::number(count)) } };
-    let trouble = |count: usize, problem: &str, otherwise: &str| {
-        html! { @if count == 0 { (otherwise) } @else { (ui::toned(Tone::Warning, html! { (ui::number(count)) " " (problem) })) } }
+    let linked = |section: &str, count: Markup| html! { a href=(request.url(&[section])) { (count) } };
+    let trouble = |count: usize, problem: &str, unknown: usize, otherwise: &str| {
+        let parts = [(count, problem), (unknown, "unknown")].into_iter().filter(|(count, _)| *count > 0);
+        let parts = parts.map(|(count, words)| html! { (ui::number(count)) " " (words) });
+        html! { @if count + unknown == 0 { (otherwise) } @else { (ui::toned(Tone::Warning, ui::list(parts))) } }
     };
-    let active = html! { (ui::number(groups(|state| !matches!(state, "Empty" | "Dead")))) " with members" };
+    let (down, unreachable) = (brokers(BrokerCondition::Down), brokers(BrokerCondition::Unknown));
+    let (unknown, has_all_groups) = (cluster.unknown_partition_count(), cluster.has_all_groups());
+    let active = html! {
+        @if has_all_groups { (ui::number(groups(|state| !matches!(state, "Empty" | "Dead")))) " with members" }
+        @else { "coordinators are missing" }
+    };
     html! {
-        (ui::figure("Brokers", linked("brokers", cluster.brokers.len()), trouble(down, "down", "all up")))
-        (ui::figure("Topics", linked("topics", cluster.topics), "including internal"))
-        (ui::figure("Partitions", ui::number(cluster.partitions.len()), trouble(short, "not in sync", "all in sync")))
-        (ui::figure("Groups", linked("groups", groups(|_| true)), active))
+        (ui::figure("Brokers", linked("brokers", ui::number(cluster.brokers.len())), trouble(down, "down", unreachable, "all up")))
+        (ui::figure("Topics", linked("topics", ui::number(cluster.topics)), "including internal"))
+        (ui::figure("Partitions", ui::number(cluster.partitions.len()), trouble(short, "not in sync", unknown, "all in sync")))
+        (ui::figure("Groups", linked("groups", ui::at_least(groups(|_| true), has_all_groups)), active))
     }
 }
 
@@ -90,39 +108,36 @@ pub(super) fn nodes(request: &Request, cluster: &ClusterHealth, activity: &Activ
     let brokers: BTreeMap<_, _> = cluster.brokers.iter().map(|broker| (broker.node.id, broker)).collect();
     let voters = cluster.quorum.iter().flatten().flat_map(|quorum| quorum.controllers());
     let controllers: BTreeMap<_, _> = voters.map(|controller| (controller.id, controller)).collect();
-    let counts = cluster.replica_counts();
+    let (counts, liveness) = (cluster.replica_counts(), cluster.liveness());
     let ids: BTreeSet<i32> = brokers.keys().chain(controllers.keys()).copied().collect();
-    let rows =
-        ids.into_iter().map(|id| {
-            let broker = brokers.get(&id);
-            let counts = broker.map(|_| counts.get(&id).copied().unwrap_or_default());
-            let rates = activity.rates_of(id);
-            [
-                match broker {
-                    Some(_) => ui::link(request.url(&["brokers"]).join(id), &format!("Broker {id}")),
-                    None => html! { "Controller " (id) },
-                },
-                ui::or_absent(broker.map(|it| ui::literal(format_args!("{}:{}", it.node.host, it.node.port)))),
-                ui::or_absent(broker.map(|it| {
-                    if it.state.is_ok() { ui::badge(Tone::Good, "Up") } else { ui::badge(Tone::Bad, "Down") }
-                })),
-                ui::or_absent(controllers.get(&id).map(controller_badge)),
-                ui::or_absent(counts.map(|it| ui::number(it.leaders))),
-                ui::or_absent(counts.map(|it| ui::number(it.replicas))),
-                ui::or_absent(rates.map(|it| ui::byte_rate(it.bytes_in))),
-                ui::or_absent(rates.map(|it| ui::byte_rate(it.bytes_out))),
-                ui::or_absent(broker.and_then(|broker| disks(broker))),
-            ]
-        });
+    let rows = ids.into_iter().map(|id| {
+        let broker = brokers.get(&id);
+        let counts = broker.map(|_| counts.get(&id).copied().unwrap_or_default());
+        let rates = activity.rates_of(id);
+        [
+            match broker {
+                Some(_) => ui::link(request.url(&["brokers"]).join(id), &format!("Broker {id}")),
+                None => html! { "Controller " (id) },
+            },
+            ui::or_absent(broker.map(|it| ui::literal(format_args!("{}:{}", it.node.host, it.node.port)))),
+            ui::or_absent(broker.map(|_| condition_badge(liveness.condition(id)))),
+            ui::or_absent(controllers.get(&id).map(controller_badge)),
+            ui::or_absent(counts.map(|it| ui::or_unknown(liveness.confirms(&[id]).then(|| ui::number(it.leaders))))),
+            ui::or_absent(counts.map(|it| ui::number(it.replicas))),
+            ui::or_absent(rates.map(|it| ui::byte_rate(it.bytes_in))),
+            ui::or_absent(rates.map(|it| ui::byte_rate(it.bytes_out))),
+            ui::or_absent(broker.and_then(|broker| disks(broker))),
+        ]
+    });
     let columns = [
         Column::short("Node"),
-        Column::short("Address"),
+        Column::short("Address").minor(),
         Column::short("State"),
         Column::short("Controller").shown_if(!controllers.is_empty()),
-        Column::number("Leaders"),
-        Column::number("Replicas"),
-        Column::number("In").shown_if(activity.has_bytes()),
-        Column::number("Out").shown_if(activity.has_bytes()),
+        Column::number("Leaders").minor(),
+        Column::number("Replicas").minor(),
+        Column::number("In").minor().shown_if(activity.has_bytes()),
+        Column::number("Out").minor().shown_if(activity.has_bytes()),
         Column::number("Disk"),
     ];
     ui::panel_with("Nodes", html! { "Cluster id " (ui::literal(&cluster.id)) }, Table::new("Nodes", columns).rows(rows))

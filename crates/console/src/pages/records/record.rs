@@ -1,7 +1,7 @@
 //! The page of one record, and the bytes of its key or value as a file.
 
 use dohle_client::Cluster;
-use dohle_record_formats::Part;
+use dohle_record_formats::{Part, json};
 use futures_util::stream::{self, StreamExt};
 use hyper::StatusCode;
 use maud::{Markup, html};
@@ -14,6 +14,7 @@ use crate::records::{
     Anchor, Content, Cursor, Direction, Ending, Entry, Findings, Job, JobKind, Limits, Scan, Selection, Selector,
     StoredRecord, Visibility,
 };
+use crate::registry::Fetched;
 use crate::ui::{self, Emphasis, Form, Page, Section, Tone};
 
 const ON_PAGE: Detail = Detail { text_bytes: 256_000, header_count: 500, header_bytes: 2000 };
@@ -144,9 +145,11 @@ async fn parts(stored: &StoredRecord, selector: &mut Selector, address: &Url) ->
         panels.push(match decoded.filter(|_| bytes.as_ref().is_some_and(|bytes| !bytes.is_empty())) {
             Some(decoded) => {
                 let name = title.to_lowercase();
+                let fetched = selector.schema_of(stored, part);
+                let body = html! { (rows::block(&decoded)) @if let Some(it) = fetched { (schema(&name, it)) } };
                 let download =
                     ui::button(Emphasis::Plain, &format!("Download the {name}"), address.clone().join(&name));
-                ui::panel_with(title, html! { (ui::muted(description)) (download) }, rows::block(&decoded))
+                ui::panel_with(title, html! { (ui::muted(description)) (download) }, body)
             }
             None => ui::panel(title, html! { p { (description) } }),
         });
@@ -156,6 +159,21 @@ async fn parts(stored: &StoredRecord, selector: &mut Selector, address: &Url) ->
         @for panel in &panels { (panel) }
         @if !record.headers.is_empty() { (ui::panel("Headers", html! { div { (headers) } })) }
     }
+}
+
+/// The schema of a key or a value, with its references.
+fn schema(part: &str, fetched: &Fetched) -> Markup {
+    let source = |text: &str| match text.starts_with(['{', '[']) {
+        true => html! { pre { (ui::json(&json::pretty(text))) } },
+        false => ui::code_block(text),
+    };
+    let body = html! {
+        (source(fetched.text()))
+        @for (subject, version, text) in fetched.references() {
+            (ui::disclosure(html! { "It refers to " (ui::name(subject)) ", version " (version) }, source(text)))
+        }
+    };
+    ui::disclosure(html! { "The schema of the " (part) }, body)
 }
 
 fn batch_facts(stored: &StoredRecord) -> Markup {

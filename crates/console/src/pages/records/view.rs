@@ -150,8 +150,8 @@ fn parse_selection(topic: &str, query: &Parameters) -> Result<Selection, PageErr
         (Some(offset), None) => Some(Anchor::Offset(offset)),
         (None, Some(text)) => Some(Anchor::Time(parse_time(text).ok_or_else(|| {
             PageError::invalid(format!(
-                "“{text}” is not a time. Write 2026-03-01 12:00:05 for UTC, 2026-03-01 13:00+01:00 for another zone, or \
-                 milliseconds since 1970."
+                "“{text}” is not a time with one meaning. Write 2026-03-01 12:00:05 for UTC, 2026-03-01 13:00+01:00 for another zone, or \
+                 the 13 digits of the milliseconds since 1970."
             ))
         })?)),
         (None, None) => None,

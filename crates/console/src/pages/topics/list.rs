@@ -4,11 +4,11 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use dohle_client::ClientError;
-use dohle_client::admin::{PartitionSizes, Rates, TopicDescription, TopicRates};
+use dohle_client::admin::{Liveness, PartitionSizes, Rates, TopicDescription, TopicRates};
 use futures_util::future::join;
 use maud::{Markup, html};
 
-use super::{Health, ReplicationFactor, gaps};
+use super::{Health, ReplicationFactor, gap, gaps, is_covered};
 use crate::http::{PageError, PageResult, Request, Url};
 use crate::pages::changes;
 use crate::ui::{self, Column, Emphasis, Listing, Page, Section, Table};
@@ -79,11 +79,13 @@ impl Details {
     }
 
     fn size(&self, topic: &Topic) -> Option<i64> {
-        Some(self.sizes.as_ref().ok()?.of_topic(&topic.name)?.bytes)
+        let sizes = self.sizes.as_ref().ok().filter(|it| is_covered(&topic.description, &it.unanswered))?;
+        Some(sizes.of_topic(&topic.name)?.bytes)
     }
 
     fn rates(&self, topic: &Topic) -> Option<Rates> {
-        Some(self.rates.as_ref()?.as_ref().ok()?.topics.get(&topic.name).copied().unwrap_or_default())
+        let rates = self.rates.as_ref()?.as_ref().ok().filter(|it| is_covered(&topic.description, &it.unanswered))?;
+        Some(rates.topics.get(&topic.name).copied().unwrap_or_default())
     }
 
     /// Orders the topics if the listing is sorted by one of these values.
@@ -109,7 +111,11 @@ pub(super) async fn show(request: Request) -> PageResult {
     };
     let all = request.admin().list_topics().await?.into_iter();
     let all: Vec<Topic> = all
-        .map(|(name, description)| Topic { name, health: Health::of(&description.partitions), description })
+        .map(|(name, description)| Topic {
+            name,
+            health: Health::of(&description.partitions, |isr| request.confirms(isr)),
+            description,
+        })
         .collect();
     let url = request.current_url().without(DETAILS);
     let listing = Listing::new(&url, "name");
@@ -133,7 +139,10 @@ pub(super) async fn show(request: Request) -> PageResult {
         details.insert(Details::load(&request, &listing, listing.visible(&topics)).await).sort(&listing, &mut topics);
     }
     let has_rates = request.is_dohle().await;
-    let table = table(&request, &listing, &topics, details.as_ref(), has_rates).tools(views(&url, view, &all));
+    let is_complete = !request.liveness().is_some_and(Liveness::lacks_controller);
+    let table = table(&request, &listing, &topics, details.as_ref(), has_rates)
+        .tools(views(&url, view, &all))
+        .complete_if(is_complete);
     let create = changes::button(&request, Emphasis::Primary, "Create topic", &request.url(&["create-topic"]));
     let table = match view {
         View::Ordinary => table.empty(
@@ -149,8 +158,10 @@ pub(super) async fn show(request: Request) -> PageResult {
     };
     let table = html! {
         @if let Some(details) = &details {
-            (gaps("Sizes", details.sizes.as_ref().map(|it| &it.unanswered)))
-            @if let Some(rates) = &details.rates { (gaps("Rates", rates.as_ref().map(|it| &it.unanswered))) }
+            (gaps([
+                gap("Sizes", details.sizes.as_ref().map(|it| &it.unanswered)),
+                details.rates.as_ref().and_then(|rates| gap("Rates", rates.as_ref().map(|it| &it.unanswered))),
+            ]))
         }
         (table)
     };
@@ -181,23 +192,23 @@ fn table<'a>(
 ) -> Table<'a, 7> {
     let columns = [
         Column::text("Topic").sortable("name"),
-        Column::number("Partitions").sortable("partitions"),
-        Column::number("Replicas").sortable("replicas"),
+        Column::number("Partitions").sortable("partitions").minor(),
+        Column::number("Replicas").sortable("replicas").minor(),
         Column::number("Size").sortable("size").shown_if(details.is_none_or(|it| it.sizes.is_ok())),
-        Column::number("Records in").sortable("records").shown_if(has_rates),
+        Column::number("Records in").sortable("records").minor().shown_if(has_rates),
         Column::number("Bytes in").sortable("in").shown_if(has_rates),
-        Column::number("Bytes out").sortable("out").shown_if(has_rates),
+        Column::number("Bytes out").sortable("out").minor().shown_if(has_rates),
     ];
     let rows = listing.visible(topics).iter().map(|topic| {
         let rate = |pick: fn(Rates) -> f64, show: fn(f64) -> Markup| {
             let shown = |value: f64| if value > 0.0 { show(value) } else { ui::muted("0") };
-            details.map_or_else(ui::loading, |details| ui::or_absent(details.rates(topic).map(pick).map(shown)))
+            details.map_or_else(ui::loading, |details| ui::or_unknown(details.rates(topic).map(pick).map(shown)))
         };
         [
             html! { (ui::link(request.url(&["topics", &topic.name]), &topic.name)) " " (topic.health.badges()) },
             ui::number(topic.description.partitions.len()),
             html! { (ReplicationFactor::of(&topic.description)) },
-            details.map_or_else(ui::loading, |details| ui::or_absent(details.size(topic).map(ui::bytes))),
+            details.map_or_else(ui::loading, |details| ui::or_unknown(details.size(topic).map(ui::bytes))),
             rate(|it| it.records_in, ui::rate),
             rate(|it| it.bytes_in, ui::byte_rate),
             rate(|it| it.bytes_out, ui::byte_rate),

@@ -11,9 +11,9 @@ use dohle_protocol::ErrorCode;
 use futures_util::future::{join3, join5};
 use maud::{Markup, Render, html};
 
-use super::{Health, ReplicationFactor, Tab, describe, frame, gaps, settings, topic_url};
+use super::{Health, ReplicationFactor, Tab, describe, frame, gap, gaps, is_covered, settings, topic_url};
 use crate::http::{PageResult, Request};
-use crate::pages::brokers::{without_coordinator, without_retries};
+use crate::pages::brokers::{is_told, unanswered, without_coordinator, without_retries};
 use crate::pages::{changes, groups};
 use crate::ui::{self, Column, Emphasis, Listing, Table, Tone};
 
@@ -24,6 +24,7 @@ type PartitionOffsets = Result<Results<PartitionName, i64>, ClientError>;
 
 /// A topic with everything that its brokers say about it.
 struct TopicState<'a> {
+    request: &'a Request,
     name: &'a str,
     description: &'a TopicDescription,
     /// Whether the offsets and the sizes are those of all partitions.
@@ -42,11 +43,11 @@ struct TopicState<'a> {
 pub(super) async fn show(request: Request) -> PageResult {
     let name = request.name("topic");
     let description = describe(request.admin(), name).await?;
-    let health = Health::of(&description.partitions);
+    let health = Health::of(&description.partitions, |isr| request.confirms(isr));
     let listing = Listing::new(&request.current_url(), "");
     let mut partitions: Vec<&PartitionInfo> = description.partitions.iter().collect();
     // Those that need attention come first, so that they are on the first page.
-    partitions.sort_by_key(|it| (it.leader.is_some(), it.isr.len() >= it.replicas.len()));
+    partitions.sort_by_key(|it| (it.leader.is_some(), request.confirms(&it.isr) && it.isr.len() >= it.replicas.len()));
     let topic = TopicState::load(&request, &description, listing.visible(&partitions)).await;
 
     let readers = request.query().iter().filter(|(field, _)| field.starts_with("groups-"));
@@ -62,6 +63,9 @@ pub(super) async fn show(request: Request) -> PageResult {
     let page = frame(&request, name, Tab::Overview, body)
         .badge(html! { @if description.is_internal { (ui::badge(Tone::Neutral, "Internal")) } (health.badges()) })
         .action(action(Emphasis::Plain, "Add partitions", "grow"))
+        .action(
+            html! { @if !description.is_internal { (action(Emphasis::Danger, "Delete records", "delete-records")) } },
+        )
         .action(action(Emphasis::Danger, "Delete", "delete"));
     Ok(page.into())
 }
@@ -81,7 +85,7 @@ impl<'a> TopicState<'a> {
         let rates =
             async { if is_dohle { Some(admin.describe_topic_rates(Some(&[name.to_owned()])).await) } else { None } };
         let out_of_sync = async {
-            let is_wanted = is_dohle && !Health::of(&description.partitions).is_good();
+            let is_wanted = is_dohle && !Health::of(&description.partitions, |_| true).is_good();
             if is_wanted { Some(admin.describe_out_of_sync_replicas(Some(name)).await) } else { None }
         };
         let offsets = async {
@@ -93,6 +97,7 @@ impl<'a> TopicState<'a> {
         let ((starts, ends), sizes, configs, rates, out_of_sync) =
             join5(offsets, sizes, settings::describe(admin, name), rates, out_of_sync).await;
         Self {
+            request,
             name,
             description,
             is_complete,
@@ -123,58 +128,69 @@ impl<'a> TopicState<'a> {
         partition.leader.is_some() && partition.isr.len() < min_isr.min(partition.replicas.len())
     }
 
+    /// One notice for the partitions that clients cannot use, and one for the values that are missing otherwise.
     fn problems(&self) -> Markup {
         let partitions = &self.description.partitions;
-        let offline = Health::of(partitions).offline;
-        let under_min_isr = partitions.iter().filter(|partition| self.is_under_min_isr(partition)).count();
+        let offline = partitions.iter().filter(|partition| partition.leader.is_none()).count();
+        let under_min_isr =
+            partitions.iter().filter(|it| self.request.confirms(&it.isr) && self.is_under_min_isr(it)).count();
+        // A new leader without enough replicas cannot report its end.
+        let is_explained = |error: &&ClientError| {
+            error.is_missing_leader()
+                || is_told(error)
+                || (under_min_isr > 0 && error.code() == Some(ErrorCode::OffsetNotAvailable))
+        };
         let unread = match &self.ends {
-            Ok(ends) => ends.values().find_map(|end| end.as_ref().err().filter(|error| !error.is_missing_leader())),
+            Ok(ends) => ends.values().find_map(|end| end.as_ref().err().filter(|error| !is_explained(error))),
             Err(error) => Some(error),
         };
+        let headline = html! {
+            @if offline > 0 { "No broker leads " (ui::count(offline, "partition")) }
+            @if offline > 0 && under_min_isr > 0 { br; }
+            @if under_min_isr > 0 { "Producers with acks=all cannot write to " (ui::count(under_min_isr, "partition")) }
+        };
+        let advice = html! {
+            @if offline > 0 { "Without a leader, clients can neither write nor read. Start a broker that was in sync last. " }
+            @if under_min_isr > 0 { "Fewer replicas are in sync than min.insync.replicas requires. The table below says why." }
+        };
+        let reasons = "The reasons for replicas out of sync";
         html! {
-            @if offline > 0 {
-                (ui::notice(
-                    Tone::Bad,
-                    format!("No broker leads {}", ui::count(offline, "partition")),
-                    "Clients can neither write nor read there. Start a broker that was in sync last.",
-                ))
-            }
-            @if under_min_isr > 0 {
-                (ui::notice(
-                    Tone::Bad,
-                    format!("Producers with acks=all cannot write to {}", ui::count(under_min_isr, "partition")),
-                    "Fewer replicas are in sync than min.insync.replicas requires.",
-                ))
-            }
-            @if let Some(error) = unread { (ui::notice(Tone::Warning, "Some offsets are not known", why_no_offset(error))) }
-            (gaps("Sizes", self.sizes.as_ref().map(|it| &it.unanswered)))
-            @if let Some(rates) = &self.rates { (gaps("Rates", rates.as_ref().map(|it| &it.unanswered))) }
-            @if let Some(replicas) = &self.out_of_sync {
-                (gaps("The reasons for replicas out of sync", replicas.as_ref().map(|it| &it.unanswered)))
-            }
+            @if offline + under_min_isr > 0 { (ui::notice(Tone::Bad, headline, advice)) }
+            (gaps([
+                unread.map(|error| format!("Some offsets are not known: {}", why_no_offset(error))),
+                gap("Sizes", self.sizes.as_ref().map(|it| &it.unanswered)),
+                self.rates.as_ref().and_then(|rates| gap("Rates", rates.as_ref().map(|it| &it.unanswered))),
+                self.out_of_sync.as_ref().and_then(|replicas| gap(reasons, replicas.as_ref().map(|it| &it.unanswered))),
+            ]))
         }
     }
 
     fn figures(&self) -> Markup {
         let partitions = &self.description.partitions;
         let records: Option<i64> = partitions.iter().map(|partition| self.offset_count(partition)).sum();
-        let size = self.sizes.as_ref().ok().filter(|_| self.is_complete).and_then(|sizes| sizes.of_topic(self.name));
-        let rates = self.rates.as_ref().and_then(|rates| rates.as_ref().ok());
-        let rates = rates.map(|rates| rates.topics.get(self.name).copied().unwrap_or_default());
+        let sizes = self.sizes.as_ref().ok().filter(|_| self.is_complete);
+        let size =
+            sizes.map(|sizes| sizes.of_topic(self.name).filter(|_| is_covered(self.description, &sizes.unanswered)));
+        let rates = self.rates.as_ref().and_then(|rates| rates.as_ref().ok()).map(|rates| {
+            is_covered(self.description, &rates.unanswered)
+                .then(|| rates.topics.get(self.name).copied().unwrap_or_default())
+        });
         let policy = self.config("cleanup.policy");
         let replicas = ReplicationFactor::of(self.description);
         ui::figures(html! {
             (ui::figure("Partitions", ui::number(partitions.len()), html! { "replication factor " (replicas) }))
             @if self.is_complete {
                 // Compaction and the markers of transactions leave offsets without records.
-                (ui::figure("Records", ui::or_absent(records.map(ui::number)), "counted by offsets"))
+                (ui::figure("Records", ui::or_unknown(records.map(ui::number)), "counted by offsets"))
             }
             @if let Some(size) = size {
-                (ui::figure("Size", ui::bytes(size.bytes), html! { (ui::bytes(size.replicated_bytes)) " on all disks" }))
+                @let copies = html! { @if let Some(size) = &size { (ui::bytes(size.replicated_bytes)) " on all disks" } };
+                (ui::figure("Size", ui::or_unknown(size.map(|size| ui::bytes(size.bytes))), copies))
             }
             @if let Some(rates) = rates {
-                (ui::figure("In", ui::byte_rate(rates.bytes_in), ui::record_rate(rates.records_in)))
-                (ui::figure("Out", ui::byte_rate(rates.bytes_out), "to consumers"))
+                @let records = html! { @if let Some(rates) = rates { (ui::record_rate(rates.records_in)) } };
+                (ui::figure("In", ui::or_unknown(rates.map(|it| ui::byte_rate(it.bytes_in))), records))
+                (ui::figure("Out", ui::or_unknown(rates.map(|it| ui::byte_rate(it.bytes_out))), "to consumers"))
             }
             @if let Some(policy) = policy { (self.retention(policy)) }
         })
@@ -207,12 +223,12 @@ impl<'a> TopicState<'a> {
         let columns = [
             Column::short("Partition"),
             Column::short("Leader"),
-            Column::short("Replicas"),
+            Column::short("Replicas").minor(),
             Column::text("State"),
-            Column::number("Start offset"),
-            Column::number("End offset"),
+            Column::number("Start offset").minor(),
+            Column::number("End offset").minor(),
             Column::number("Records"),
-            Column::number("Size").shown_if(self.sizes.is_ok()),
+            Column::number("Size").minor().shown_if(self.sizes.is_ok()),
         ];
         let broker = |id: i32| html! { a href=(request.url(&["brokers"]).join(id)) { (id) } };
         let rows = listing.visible(partitions).iter().map(|partition| {
@@ -222,10 +238,10 @@ impl<'a> TopicState<'a> {
                 ui::or_absent(partition.leader.map(broker)),
                 ui::list(partition.replicas.iter().map(replica)),
                 self.partition_state(partition),
-                ui::or_absent(self.offset(&self.starts, partition).map(ui::literal)),
-                ui::or_absent(self.offset(&self.ends, partition).map(ui::literal)),
-                ui::or_absent(self.offset_count(partition).map(ui::number)),
-                ui::or_absent(sizes.and_then(|sizes| sizes.get(&partition.index)).map(|size| ui::bytes(size.bytes))),
+                ui::or_unknown(self.offset(&self.starts, partition).map(ui::literal)),
+                ui::or_unknown(self.offset(&self.ends, partition).map(ui::literal)),
+                ui::or_unknown(self.offset_count(partition).map(ui::number)),
+                ui::or_unknown(sizes.and_then(|sizes| sizes.get(&partition.index)).map(|size| ui::bytes(size.bytes))),
             ]
         });
         Table::new("Partitions", columns).rows(rows).listing(listing, partitions.len())
@@ -238,6 +254,7 @@ impl<'a> TopicState<'a> {
         let explanation = |id: i32| explained.clone().find(|it| it.partition.1 == partition.index && it.broker == id);
         html! {
             @if partition.leader.is_none() { (ui::badge(Tone::Bad, "Offline")) }
+            @else if !self.request.confirms(&partition.isr) { (ui::badge(Tone::Warning, "Unknown")) }
             @else if self.is_under_min_isr(partition) { (ui::badge(Tone::Bad, "Under min ISR")) }
             @else if missing.is_empty() { (ui::muted("In sync")) }
             @else { (ui::badge(Tone::Warning, "Under-replicated")) }
@@ -282,9 +299,9 @@ pub(super) async fn groups(request: Request) -> PageResult {
     });
     let columns = [
         Column::text("Group").sortable("name"),
-        Column::short("Type"),
+        Column::short("Type").minor(),
         Column::short("State"),
-        Column::number("Members"),
+        Column::number("Members").minor(),
         Column::number("Lag").sortable("lag"),
         Column::number("Behind").sortable("behind"),
     ];
@@ -294,14 +311,15 @@ pub(super) async fn groups(request: Request) -> PageResult {
             groups::type_label(&group.group_type, &group.protocol_type),
             groups::state_badge(&group.state),
             ui::or_absent(group.member_count.map(ui::number)),
-            groups::lag_records(group.total()),
-            groups::lag_age(group.total(), group.is_age_estimated),
+            groups::lag_records(groups::total_lag(Some(group))),
+            groups::lag_age(groups::total_lag(Some(group)), group.is_age_estimated),
         ]
     });
     let table = Table::new("Groups", columns).rows(rows).listing(&listing, readers.len());
     let table =
         table.empty("No group reads this topic", "A group appears here once it has a member or an offset in it.");
-    let unanswered = lags.failures.clone().into_iter().collect();
+    let table = table.complete_if(lags.failures.is_empty() && leaderless_count == 0);
+    let failures = Vec::from_iter(lags.failures.clone());
     let missing = without_coordinator("groups", groups::OFFSETS_TOPIC, leaderless_count);
-    Ok(html! { (gaps("The groups", Ok(&unanswered))) (missing) (table) }.into())
+    Ok(html! { (unanswered(&failures)) (missing) (table) }.into())
 }

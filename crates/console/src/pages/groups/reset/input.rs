@@ -97,7 +97,9 @@ fn parse_partitions(text: &str) -> Result<BTreeSet<i32>, PageError> {
 fn time_in(text: &str) -> Result<DateTime<Utc>, PageError> {
     let time = parse_time(text).filter(|time_ms| *time_ms >= 0).and_then(DateTime::from_timestamp_millis);
     time.ok_or_else(|| {
-        PageError::invalid(format!("\"{text}\" is not a time since 1970. Write it as 2026-03-01 12:00:00, in UTC."))
+        PageError::invalid(format!(
+            "\"{text}\" is not a time with one meaning. Write it as 2026-03-01 12:00:00, in UTC."
+        ))
     })
 }
 

@@ -1,0 +1,75 @@
+//! Puts findings together by their causes, so that one cause gives one message.
+
+use super::{ClusterHealth, Finding, PartitionHealth, Severity};
+
+/// Findings that have one remedy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// One finding, or one for each broker that is down. Never empty.
+    pub causes: Vec<Finding>,
+    /// What ends with these causes.
+    pub consequences: Vec<Finding>,
+}
+
+impl Problem {
+    /// The highest severity among its findings.
+    #[must_use]
+    pub fn severity(&self) -> Severity {
+        self.causes.iter().chain(&self.consequences).map(Finding::severity).max().unwrap_or(Severity::Unknown)
+    }
+
+    /// The brokers at which the causes lie.
+    fn brokers(&self) -> Vec<i32> {
+        let brokers = self.causes.iter().flat_map(|cause| match cause {
+            Finding::BrokerDown { broker, .. }
+            | Finding::DirectoryFailed { broker, .. }
+            | Finding::DiskAlmostFull { broker, .. } => std::slice::from_ref(broker),
+            Finding::BrokersUnreachable { brokers, .. } => &brokers[..],
+            _ => &[],
+        });
+        brokers.copied().collect()
+    }
+
+    fn is_about_absence(&self) -> bool {
+        matches!(self.causes[0], Finding::BrokerDown { .. } | Finding::BrokersUnreachable { .. })
+    }
+}
+
+impl ClusterHealth {
+    /// Groups some of its [findings](Self::findings), in their order.
+    #[must_use]
+    pub fn problems(&self, findings: Vec<Finding>) -> Vec<Problem> {
+        let mut problems = Vec::<Problem>::new();
+        for finding in findings {
+            let is_down = |finding: &Finding| matches!(finding, Finding::BrokerDown { .. });
+            if let Some(same) = problems.iter_mut().find(|it| is_down(&finding) && is_down(&it.causes[0])) {
+                same.causes.push(finding);
+            } else if let Some(cause) = problems.iter_mut().find(|problem| self.explains(problem, &finding)) {
+                cause.consequences.push(finding);
+            } else {
+                problems.push(Problem { causes: vec![finding], consequences: Vec::new() });
+            }
+        }
+        problems
+    }
+
+    fn explains(&self, problem: &Problem, finding: &Finding) -> bool {
+        let brokers = problem.brokers();
+        let mut partitions = self.partitions.iter();
+        let lacks_only_these =
+            |it: &PartitionHealth| it.replicas.iter().all(|id| it.isr.contains(id) || brokers.contains(id));
+        match finding {
+            _ if brokers.is_empty() => false,
+            Finding::ControllerSilent(voter) => problem.is_about_absence() && brokers.contains(&voter.id),
+            Finding::TooFewBrokers { requirement, .. } => {
+                problem.is_about_absence() && requirement.brokers <= self.brokers.len()
+            }
+            Finding::NoLeader(_) => {
+                partitions.all(|it| it.leader.is_some() || it.replicas.iter().any(|id| brokers.contains(id)))
+            }
+            Finding::UnderMinIsr(_) => partitions.all(|it| !it.is_under_min_isr() || lacks_only_these(it)),
+            Finding::UnderReplicated(_) => partitions.all(|it| !it.is_under_replicated() || lacks_only_these(it)),
+            _ => false,
+        }
+    }
+}
