@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use dohle_integration_tests::broker::binary;
 use dohle_integration_tests::cache::made_once;
 use dohle_integration_tests::checkout::package_folder;
 use dohle_integration_tests::nodes::sample_cluster;
@@ -21,7 +22,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::monitoring::get;
-use crate::stage::trial_with_brokers;
+use crate::stage::{trial, trial_with_brokers};
 
 /// The labels by which Strimzi's dashboards select a cluster and its nodes.
 const STRIMZI: &str = r#"namespace="kafka",strimzi_io_cluster="main",kubernetes_pod_name=~"main-.*""#;
@@ -88,10 +89,30 @@ const COUNTERS: [&str; 15] = [
 ];
 
 pub(crate) fn trials() -> Vec<Trial> {
-    vec![trial_with_brokers("monitoring::every_panel_and_alert_finds_data", || match prometheus() {
-        Ok(program) => every_panel_and_alert_finds_data(&program).map(|()| Completion::Completed),
-        Err(missing) => skip(&missing),
-    })]
+    let with_prometheus = |test: fn(&Path) -> Result<()>| {
+        move || match prometheus() {
+            Ok(program) => test(&program).map(|()| Completion::Completed),
+            Err(missing) => skip(&missing),
+        }
+    };
+    vec![
+        trial_with_brokers(
+            "monitoring::every_panel_and_alert_finds_data",
+            with_prometheus(every_panel_and_alert_finds_data),
+        ),
+        trial("monitoring::every_alert_fires_and_ends", with_prometheus(every_alert_fires_and_ends)),
+    ]
+}
+
+fn every_alert_fires_and_ends(program: &Path) -> Result<()> {
+    let (rules, tests) = (monitoring().join("alerts.yml"), monitoring().join("alerts.test.yml"));
+    let (rules, cases) = (fs::read_to_string(rules)?, fs::read_to_string(&tests)?);
+    for alert in rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
+        ensure!(cases.contains(&format!("- alertname: {alert}\n")), "monitoring/alerts.test.yml lacks {alert}");
+    }
+    let mut promtool = Command::new(program.with_file_name("promtool"));
+    promtool.args(["test", "rules"]).arg(tests);
+    run_to_end(promtool)
 }
 
 /// The installed program, or Debian's, which is unpacked into the cache.
@@ -203,8 +224,11 @@ fn every_panel_and_alert_finds_data(program: &Path) -> Result<()> {
         [" > ", " < ", " == ", " != "].iter().find_map(|operator| Some(alert.rsplit_once(operator)?.0.to_owned()))
     });
     let is_about_queues = |expression: &String| expression.contains("sharegroup");
-    let (mut of_queues, mut expressions): (Vec<_>, Vec<_>) =
+    let (mut of_queues, expressions): (Vec<_>, Vec<_>) =
         panels()?.into_iter().chain(compared).partition(is_about_queues);
+    // These series exist only in trouble.
+    let (of_offsets, mut expressions): (Vec<_>, Vec<_>) =
+        expressions.into_iter().partition(|expression| expression.starts_with("dohle_group_"));
     // This alert must fire. The other one does so only after a minute.
     of_queues.retain(|expression| !expression.contains("given_up"));
     of_queues.extend(conditions.iter().filter(|alert| alert.contains("given_up")).cloned());
@@ -228,6 +252,17 @@ fn every_panel_and_alert_finds_data(program: &Path) -> Result<()> {
     ensure!(series(port, seconds)? == 1, "the age of the sixth record is known");
     for alert in &conditions {
         ensure!(series(port, alert)? == 0, "a healthy cluster raises an alert: {alert}");
+    }
+    observer.commit("misled", "orders", &[(0, 50, ""), (1, 1, "")])?;
+    let offsets = folder.path().join("offsets.json");
+    fs::write(&offsets, r#"{"version": 1, "partitions": [{"topic": "orders", "partition": 1, "offset": 3}]}"#)?;
+    let mut deletion = Command::new(binary()?);
+    deletion
+        .args(["kafka-delete-records", "--bootstrap-server", &nodes.bootstrap(), "--offset-json-file"])
+        .arg(offsets);
+    run_to_end(deletion)?;
+    for expression in &of_offsets {
+        wait_for(expression, PATIENCE, || series(port, expression).ok().filter(|series| *series == 1))?;
     }
     queues::check_trouble(&mut nodes, port, &of_queues).with_context(|| nodes.last_words())
 }

@@ -44,11 +44,28 @@ groups:
         for: 5m
         annotations:
           summary: "{{ $labels.consumergroup }} is {{ $value }} s behind in {{ $labels.topic }}"
+      - alert: LagUnknown
+        # In these partitions, ConsumersBehind cannot fire.
+        expr: dohle_group_lag_unknown_partitions > 0
+        for: 15m
+        annotations:
+          summary: "The lag of {{ $labels.group }} is not known in {{ $value }} partitions of {{ $labels.topic }}: {{ $labels.cause }}"
+      - alert: RecordsDeletedUnread
+        expr: dohle_group_deleted_unread_records > 0
+        for: 1m
+        annotations:
+          summary: "{{ $value }} records of {{ $labels.topic }} were deleted before {{ $labels.group }} has reached them"
       - alert: RecordBlocksQueue
         # The offset is the same for a minute. Under load, a window is often full for a moment.
         expr: dohle_sharegroup_blocking_offset == dohle_sharegroup_blocking_offset offset 1m
         annotations:
           summary: "{{ $labels.group }} receives no new records of {{ $labels.topic }}-{{ $labels.partition }}: offset {{ $value }} is not finished"
+      - alert: DeadLetterTopicWrong
+        # Each broker reports the same.
+        expr: max by (job, group, cause) (dohle_sharegroup_dead_letter_topic_wrong) > 0
+        for: 1m
+        annotations:
+          summary: "The dead-letter topic of {{ $labels.group }} would lose letters: {{ $labels.cause }}"
       - alert: DeadLettersGivenUp
         # The second part covers the first letter, with which the series begins.
         expr: >-

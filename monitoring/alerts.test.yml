@@ -1,0 +1,273 @@
+# Tests of alerts.yml: promtool test rules alerts.test.yml
+# Each alert is silent at first, fires in trouble, and ends with it.
+rule_files: [alerts.yml]
+evaluation_interval: 30s
+tests:
+  - name: NodeDown
+    interval: 1m
+    input_series:
+      - series: up{job="kafka",instance="a"}
+        values: 1 0 0 0 1
+      - series: up{job="other",instance="b"}
+        values: 0x4
+    alert_rule_test:
+      - { alertname: NodeDown, eval_time: 1m }
+      - { alertname: NodeDown, eval_time: 4m }
+      - alertname: NodeDown
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { job: kafka, instance: a }
+            exp_annotations:
+              summary: "a does not answer"
+
+  - name: NoActiveController
+    interval: 1m
+    input_series:
+      - series: kafka_controller_kafkacontroller_activecontrollercount{job="kafka",instance="a"}
+        values: 1 0 0 0 0
+      - series: kafka_controller_kafkacontroller_activecontrollercount{job="kafka",instance="b"}
+        values: 0 1 0 0 1
+    alert_rule_test:
+      - { alertname: NoActiveController, eval_time: 1m }
+      - { alertname: NoActiveController, eval_time: 4m }
+      - alertname: NoActiveController
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { job: kafka }
+            exp_annotations:
+              summary: "No controller decides: a majority of them is missing. Records are served, but no leader is replaced"
+
+  - name: PartitionsWithoutLeader
+    interval: 1m
+    input_series:
+      - series: kafka_controller_kafkacontroller_offlinepartitionscount{job="kafka",instance="a"}
+        values: 0 3 3 0
+      - series: kafka_controller_kafkacontroller_offlinepartitionscount{job="kafka",instance="b"}
+        values: 0 3 3 0
+    alert_rule_test:
+      - { alertname: PartitionsWithoutLeader, eval_time: 1m }
+      - { alertname: PartitionsWithoutLeader, eval_time: 3m }
+      - alertname: PartitionsWithoutLeader
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { job: kafka }
+            exp_annotations:
+              summary: "3 partitions can be neither written nor read: all their in-sync replicas are down"
+
+  - name: PartitionsRefuseRecords
+    interval: 1m
+    input_series:
+      - series: kafka_server_replicamanager_underminisrpartitioncount{job="kafka",instance="a"}
+        values: 0 1 1 0
+      - series: kafka_server_replicamanager_underminisrpartitioncount{job="kafka",instance="b"}
+        values: 0 2 2 0
+    alert_rule_test:
+      - { alertname: PartitionsRefuseRecords, eval_time: 1m }
+      - { alertname: PartitionsRefuseRecords, eval_time: 3m }
+      - alertname: PartitionsRefuseRecords
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { job: kafka }
+            exp_annotations:
+              summary: "3 partitions refuse records sent with acks=all: too few replicas are in sync"
+
+  - name: UnderReplicatedPartitions
+    interval: 1m
+    input_series:
+      - series: kafka_server_replicamanager_underreplicatedpartitions{job="kafka",instance="a"}
+        values: 0 4x11 0
+    alert_rule_test:
+      - { alertname: UnderReplicatedPartitions, eval_time: 10m }
+      - { alertname: UnderReplicatedPartitions, eval_time: 13m }
+      - alertname: UnderReplicatedPartitions
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { job: kafka }
+            exp_annotations:
+              summary: "4 partitions lack a replica. One more failure may stop them"
+
+  - name: LogDirectoryFailed
+    interval: 1m
+    input_series:
+      - series: kafka_log_logmanager_offlinelogdirectorycount{job="kafka",instance="a"}
+        values: 0 1 0
+    alert_rule_test:
+      - { alertname: LogDirectoryFailed, eval_time: 0m }
+      - { alertname: LogDirectoryFailed, eval_time: 2m }
+      - alertname: LogDirectoryFailed
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { job: kafka, instance: a }
+            exp_annotations:
+              summary: "a cannot use 1 of its log directories"
+
+  - name: DiskAlmostFull
+    interval: 1m
+    input_series:
+      - series: dohle_log_directory_almost_full{job="kafka",instance="a",logDirectory="/data"}
+        values: 0 1 0
+    alert_rule_test:
+      - { alertname: DiskAlmostFull, eval_time: 0m }
+      - { alertname: DiskAlmostFull, eval_time: 2m }
+      - alertname: DiskAlmostFull
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { job: kafka, instance: a, logDirectory: /data }
+            exp_annotations:
+              summary: "a refuses records: the disk of /data is almost full"
+
+  - name: RecordsMayBeLost
+    interval: 1m
+    input_series:
+      - series: kafka_controller_controllerstats_uncleanleaderelections_total{job="kafka",instance="a"}
+        values: 5x11 7x12
+    alert_rule_test:
+      - { alertname: RecordsMayBeLost, eval_time: 11m }
+      - { alertname: RecordsMayBeLost, eval_time: 23m }
+      - alertname: RecordsMayBeLost
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: kafka, instance: a }
+            exp_annotations:
+              summary: "2 partitions have a leader that may lack committed records"
+
+  - name: ConsumersBehind
+    interval: 1m
+    input_series:
+      - series: kafka_consumergroup_lag_seconds{job="kafka",instance="a",consumergroup="billing",topic="orders",partition="0"}
+        values: 0 900x6 0
+      - series: kafka_consumergroup_lag_seconds{job="kafka",instance="a",consumergroup="billing",topic="orders",partition="1"}
+        values: 599x8
+    alert_rule_test:
+      - { alertname: ConsumersBehind, eval_time: 5m }
+      - { alertname: ConsumersBehind, eval_time: 8m }
+      - alertname: ConsumersBehind
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { job: kafka, consumergroup: billing, topic: orders }
+            exp_annotations:
+              summary: "billing is 900 s behind in orders"
+
+  - name: LagUnknown
+    interval: 1m
+    input_series:
+      - series: dohle_group_lag_unknown_partitions{job="kafka",instance="a",group="workers",topic="jobs",cause="beyond-end"}
+        values: _ 2x16 stale
+    alert_rule_test:
+      - { alertname: LagUnknown, eval_time: 15m }
+      - { alertname: LagUnknown, eval_time: 18m }
+      - alertname: LagUnknown
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: { job: kafka, instance: a, group: workers, topic: jobs, cause: beyond-end }
+            exp_annotations:
+              summary: "The lag of workers is not known in 2 partitions of jobs: beyond-end"
+
+  - name: RecordsDeletedUnread
+    interval: 1m
+    input_series:
+      - series: dohle_group_deleted_unread_records{job="kafka",instance="a",group="workers",topic="jobs"}
+        values: _ 30 30 stale
+    alert_rule_test:
+      - { alertname: RecordsDeletedUnread, eval_time: 1m }
+      - { alertname: RecordsDeletedUnread, eval_time: 3m }
+      - alertname: RecordsDeletedUnread
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { job: kafka, instance: a, group: workers, topic: jobs }
+            exp_annotations:
+              summary: "30 records of jobs were deleted before workers has reached them"
+
+  - name: RecordBlocksQueue
+    interval: 1m
+    input_series:
+      - series: dohle_sharegroup_blocking_offset{job="kafka",instance="a",group="workers",topic="jobs",partition="0"}
+        values: 3 7 7 stale
+    alert_rule_test:
+      - { alertname: RecordBlocksQueue, eval_time: 1m }
+      - { alertname: RecordBlocksQueue, eval_time: 3m }
+      - alertname: RecordBlocksQueue
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { job: kafka, instance: a, group: workers, topic: jobs, partition: "0" }
+            exp_annotations:
+              summary: "workers receives no new records of jobs-0: offset 7 is not finished"
+
+  - name: DeadLetterTopicWrong
+    interval: 1m
+    input_series:
+      - series: dohle_sharegroup_dead_letter_topic_wrong{job="kafka",instance="a",group="workers",cause="missing"}
+        values: _ 1 1 stale
+      - series: dohle_sharegroup_dead_letter_topic_wrong{job="kafka",instance="b",group="workers",cause="missing"}
+        values: _ 1 1 stale
+    alert_rule_test:
+      - { alertname: DeadLetterTopicWrong, eval_time: 1m }
+      - { alertname: DeadLetterTopicWrong, eval_time: 3m }
+      - alertname: DeadLetterTopicWrong
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { job: kafka, group: workers, cause: missing }
+            exp_annotations:
+              summary: "The dead-letter topic of workers would lose letters: missing"
+
+  - name: DeadLettersGivenUp
+    interval: 1m
+    input_series:
+      - series: dohle_sharegroup_dead_letters_given_up_total{job="kafka",instance="a",group="workers"}
+        values: _ 1x12
+    alert_rule_test:
+      - { alertname: DeadLettersGivenUp, eval_time: 0m }
+      - { alertname: DeadLettersGivenUp, eval_time: 12m }
+      - alertname: DeadLettersGivenUp
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { job: kafka, instance: a, group: workers }
+            exp_annotations:
+              summary: "Records of workers were archived without their dead letters: the log of a says why"
+
+  - name: BrokerBusy
+    interval: 1m
+    input_series:
+      - series: kafka_network_socketserver_networkprocessoravgidle_percent{job="kafka",instance="a"}
+        values: 0.9 0.1x11 0.9
+    alert_rule_test:
+      - { alertname: BrokerBusy, eval_time: 10m }
+      - { alertname: BrokerBusy, eval_time: 13m }
+      - alertname: BrokerBusy
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { job: kafka, instance: a }
+            exp_annotations:
+              summary: "a has little CPU time left for more clients"
+
+  - name: MemoryBudgetRunningLow
+    interval: 1m
+    input_series:
+      - series: dohle_memory_budget_used_ratio{job="kafka",instance="a",budget="groups"}
+        values: 0.8 0.9x6 0.5
+    alert_rule_test:
+      - { alertname: MemoryBudgetRunningLow, eval_time: 5m }
+      - { alertname: MemoryBudgetRunningLow, eval_time: 8m }
+      - alertname: MemoryBudgetRunningLow
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { job: kafka, instance: a, budget: groups }
+            exp_annotations:
+              summary: "a has used 90% of its memory for groups"
+
+  - name: FilesRunningLow
+    interval: 1m
+    input_series:
+      - series: process_open_fds{job="kafka",instance="a"}
+        values: 80 90x6 50
+      - series: process_max_fds{job="kafka",instance="a"}
+        values: 100x8
+    alert_rule_test:
+      - { alertname: FilesRunningLow, eval_time: 5m }
+      - { alertname: FilesRunningLow, eval_time: 8m }
+      - alertname: FilesRunningLow
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { job: kafka, instance: a }
+            exp_annotations:
+              summary: "a is close to its limit of open files and connections"
