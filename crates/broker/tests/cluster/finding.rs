@@ -100,6 +100,16 @@ impl Finder {
         false
     }
 
+    /// Pauses, and connects to the node with a role as soon as there is one.
+    pub(crate) async fn reach(&self, role: Role<'_>) -> Client {
+        loop {
+            sleep(RETRY).await;
+            if let Ok(Ok(client)) = timeout(FINDING_MAX, self.find(role)).await {
+                return client;
+            }
+        }
+    }
+
     /// Asks the right node once. Returns `None` if there was no response in time. `client` is its connection, which is
     /// looked up again after any failure.
     pub(crate) async fn ask<T>(

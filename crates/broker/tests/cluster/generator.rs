@@ -329,7 +329,7 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
         properties
             .retain(|name, value| !name.starts_with("replica.fetch.") || !["500", "1000"].contains(&value.as_str()));
     }
-    clients.extend([Clients::Queue, Clients::Sessions]);
+    clients.extend([Clients::Queue, Clients::Sessions, Clients::Observer]);
     properties.extend(generator.settings(SHARE_PROPERTIES, 3));
     // Drawn last, so that the settings and faults above do not depend on them.
     if generator.below(3) == 0 {

@@ -34,6 +34,7 @@ mod moves;
 mod name_server;
 mod names;
 mod node_rights;
+mod observer;
 mod open_transactions;
 mod out_of_sync_replicas;
 mod queue;

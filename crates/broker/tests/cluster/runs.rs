@@ -16,6 +16,7 @@ use crate::finding::Finder;
 use crate::invariants::check_replicas_are_equal;
 use crate::ledger::{self, LEDGER, Ledger};
 use crate::mixed_group::{self, MixedGroup};
+use crate::observer::Observer;
 use crate::queue::{self, Queue};
 use crate::queue_resets::RewoundGroup;
 use crate::readers::{self, Readers};
@@ -335,6 +336,8 @@ pub(crate) fn run(scenario: &Scenario) -> Report {
     }
     cluster.start(&(1..=nodes).collect::<Vec<_>>());
     let crowd = Crowd::start(scenario, &mut cluster);
+    let observer = (scenario.clients.contains(&Clients::Observer))
+        .then(|| Observer::start(scenario, &mut cluster, Arc::clone(&crowd.faults_are_over)));
     carry_out(scenario, &mut cluster);
     crowd.faults_are_over.store(true, Ordering::Relaxed);
 
@@ -343,6 +346,9 @@ pub(crate) fn run(scenario: &Scenario) -> Report {
     (1..=nodes).for_each(|node| cluster.may_fail(node, false));
     if scenario.properties.contains_key("auto.balance.enable") {
         wait_for_rest(&mut cluster, nodes);
+    }
+    if let Some(observer) = observer {
+        observer.check_all_is_well(&mut cluster);
     }
     crowd.check_readers(&mut cluster, scenario.round_trip);
     crowd.finish(&mut cluster, scenario.round_trip);

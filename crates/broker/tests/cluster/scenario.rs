@@ -38,10 +38,12 @@ pub(crate) enum Clients {
     Queue,
     /// A consumer with fetch sessions (`fetch_sessions.rs`). It only runs in scenarios that name it.
     Sessions,
+    /// Asks for the findings and for lag (`observer.rs`). It only runs in scenarios that name it.
+    Observer,
 }
 
 impl Clients {
-    const ALL: [(Self, &'static str); 8] = [
+    const ALL: [(Self, &'static str); 9] = [
         (Self::Orders, "orders"),
         (Self::Copies, "copies"),
         (Self::Ledger, "ledger"),
@@ -50,6 +52,7 @@ impl Clients {
         (Self::Topics, "topics"),
         (Self::Queue, "queue"),
         (Self::Sessions, "sessions"),
+        (Self::Observer, "observer"),
     ];
 }
 
@@ -92,7 +95,7 @@ impl Default for Scenario {
             clients: Clients::ALL
                 .iter()
                 .map(|(clients, _)| *clients)
-                .filter(|it| ![Clients::Queue, Clients::Sessions].contains(it))
+                .filter(|it| ![Clients::Queue, Clients::Sessions, Clients::Observer].contains(it))
                 .collect(),
             gap_max: None,
             properties: Values::new(),

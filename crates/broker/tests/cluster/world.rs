@@ -3,6 +3,7 @@
 //! The runtimes are single-threaded and paused, and advance in turn by one millisecond, so that a seed always produces
 //! the same run. Dropping a node's runtime kills the node with all its tasks.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -199,12 +200,16 @@ fn formatted_disk(seed: u64, config: &ServerConfig, cluster_id: &str, directory_
     disk
 }
 
+/// For how long the process of each node has been dead or paused. Zero if it runs.
+pub(crate) type Absences = Arc<Mutex<BTreeMap<u8, Duration>>>;
+
 /// All nodes are brokers, and the first ones also controllers.
 pub(crate) struct Cluster {
     seed: u64,
     time: Duration,
     pub(crate) network: Arc<SimulatedNetwork>,
     pub(crate) names: Arc<NameServer>,
+    pub(crate) absences: Absences,
     machines: Vec<Machine>,
     clients: Runtime,
 }
@@ -283,6 +288,7 @@ impl Cluster {
             time: Duration::ZERO,
             network: SimulatedNetwork::new(seed),
             names: Arc::default(),
+            absences: Absences::default(),
             machines: (1..=count).map(|id| Machine::new(seed, id, id, CLUSTER_ID, controllers, extra)).collect(),
             clients: runtime(seed),
         }
@@ -646,7 +652,11 @@ impl Cluster {
         logs::set_time(self.time);
         self.schedule();
         for machine in &mut self.machines {
-            if let Some(life) = machine.life.as_ref().filter(|life| life.paused.is_none()) {
+            let running = machine.life.as_ref().filter(|life| life.paused.is_none());
+            let mut absences = self.absences.lock().unwrap();
+            let absence = absences.entry(machine.id).or_default();
+            *absence = if running.is_some() { Duration::ZERO } else { *absence + STEP };
+            if let Some(life) = running {
                 let _span = tracing::error_span!("node", id = machine.id).entered();
                 life.runtime.block_on(async { tokio::time::sleep(STEP).await });
                 if life.has_stopped.load(Ordering::Relaxed) {
@@ -697,6 +707,12 @@ impl Cluster {
             self.step();
         }
         self.time - started
+    }
+
+    /// The network for Dohle's own client.
+    pub(crate) fn network_of_clients(&self) -> Arc<dyn Connect> {
+        let (network, names) = (Arc::clone(&self.network), Arc::clone(&self.names));
+        Arc::new(NodeNetwork { network, names, node: CLIENTS, life: 0 })
     }
 
     /// Starts a client, which runs as simulated time passes.

@@ -1,0 +1,164 @@
+//! An operator who asks for the findings and for a group's lag during the faults, as the console does. Any answer may
+//! be "unknown" then, but none may be false. Afterwards, the cluster must be found healthy.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use dohle_client::admin::{BrokerCondition, ClusterHealth, Finding, GroupLag, Lag, LagDetail};
+use dohle_client::{Admin, Properties};
+use tokio::time::{Instant, sleep};
+
+use crate::finding::{Finder, Role};
+use crate::runs::REPLICAS;
+use crate::scenario::Scenario;
+use crate::transactional::{Producer, Versions};
+use crate::world::{Absences, Cluster, address_of};
+
+/// The group stands at the second of three records in partition 0, and at the final marker in partition 1.
+const TOPIC: &str = "quiet";
+const GROUP: &str = "observed";
+const RECORD_INTERVAL: Duration = Duration::from_millis(200);
+const QUESTION_INTERVAL: Duration = Duration::from_millis(700);
+const PATIENCE: Duration = Duration::from_secs(1);
+/// The clocks of the nodes and of the clients advance in turn.
+const CLOCK_ERROR_MAX: Duration = Duration::from_millis(20);
+/// For how long an active controller may miss that it has lost its majority.
+const RESIGNATION_MAX: Duration = Duration::from_secs(5);
+/// For how long a healed cluster may have findings, or an unknown lag.
+const FALSE_ALARM_MAX: Duration = Duration::from_secs(10);
+
+pub(crate) struct Observer {
+    admin: Admin,
+    absences: Absences,
+    controllers: u8,
+    /// When the record was appended that the group has to process next.
+    appended: Range<Instant>,
+}
+
+/// Writes the records. Returns when the second one was appended.
+async fn write(finder: &Finder) -> Range<Instant> {
+    let settings = [("message.timestamp.type", "LogAppendTime")];
+    finder.any().await.unwrap().create_replicated_topic(TOPIC, 2, REPLICAS as i16, &settings).await.unwrap();
+    let (values, mut times) = (["value".to_owned()], Vec::new());
+    while times.len() < 3 {
+        let mut leader = finder.reach(Role::Leader(TOPIC, 0)).await;
+        let begun = Instant::now();
+        if let Ok(offset) = leader.produce(TOPIC, 0, &values).await.unwrap() {
+            assert_eq!(usize::try_from(offset), Ok(times.len()));
+            times.push(begun..Instant::now());
+            sleep(RECORD_INTERVAL).await;
+        }
+    }
+    let (coordinator, leader) = (Role::TransactionCoordinator(GROUP), Role::Leader(TOPIC, 1));
+    let mut producer = loop {
+        if let Ok(begun) = Producer::begin(&mut finder.reach(coordinator).await, GROUP, Versions::NEWEST).await.unwrap()
+        {
+            break begun;
+        }
+    };
+    while producer.produce(&mut finder.reach(leader).await, TOPIC, 1, &values).await.unwrap().is_err() {}
+    while producer.end(&mut finder.reach(coordinator).await, true).await.unwrap().is_err() {}
+    times.swap_remove(1)
+}
+
+impl Observer {
+    /// Creates the topic and the group, and asks until `is_over`.
+    pub(crate) fn start(scenario: &Scenario, cluster: &mut Cluster, is_over: Arc<AtomicBool>) -> Arc<Self> {
+        let mut properties = Properties::default();
+        let servers: Vec<_> = (1..=scenario.nodes).map(|node| format!("{}:9092", address_of(node))).collect();
+        properties.set("bootstrap.servers", &servers.join(","));
+        properties.set("request.timeout.ms", "5000");
+        properties.set("default.api.timeout.ms", "10000");
+        let (network, absences) = (cluster.network_of_clients(), Arc::clone(&cluster.absences));
+        let finder = Finder::new(scenario.randomness ^ 0x0b5e, scenario.nodes, &cluster.network);
+        let controllers = scenario.controllers;
+        let observer = cluster.run(async move {
+            let appended = write(&finder).await;
+            let admin = Admin::new(dohle_client::Cluster::on_network(&properties, "observer", network).unwrap());
+            let offsets = [0, 1].map(|partition| ((TOPIC.to_owned(), partition), 1));
+            let commits = BTreeMap::from([(GROUP.to_owned(), offsets.into())]);
+            admin.alter_consumer_group_offsets(&commits).await.remove(GROUP).unwrap().unwrap();
+            Arc::new(Self { admin, absences, controllers, appended })
+        });
+        let asking = Arc::clone(&observer);
+        cluster.spawn(async move {
+            while !is_over.load(Ordering::Relaxed) {
+                let _ = asking.ask().await;
+                sleep(QUESTION_INTERVAL).await;
+            }
+        });
+        observer
+    }
+
+    /// Checks that the alarms end, now that the cluster is whole.
+    pub(crate) fn check_all_is_well(self: Arc<Self>, cluster: &mut Cluster) {
+        cluster.run(async move {
+            let healed = Instant::now();
+            while let Err(alarm) = self.ask().await {
+                assert!(healed.elapsed() < FALSE_ALARM_MAX, "a false alarm lasts: {alarm}");
+                sleep(QUESTION_INTERVAL).await;
+            }
+        });
+    }
+
+    /// Panics at a false answer. Fails with what is reported as unhealthy or unknown.
+    async fn ask(&self) -> Result<(), String> {
+        let asked = Instant::now();
+        let liveness = self.admin.describe_liveness(Some(PATIENCE)).await.map_err(|error| error.message())?;
+        let health = self.admin.describe_health_briefly(&liveness).await;
+        if let Ok(health) = &health {
+            self.check_health(health, asked);
+        }
+        let asked = Instant::now();
+        let lags =
+            self.admin.in_view_of(&liveness).describe_group_lag(&[GROUP.to_owned()], LagDetail::Partitions).await;
+        let group = lags[GROUP].as_ref().map_err(|error| error.message())?;
+        self.check_lag(group, asked);
+        let (findings, lag) = (health.map_err(|error| error.message())?.findings(), group.total());
+        let is_known = lag.records.is_some() && lag.age.is_some() && lag.findings().is_empty();
+        if findings.is_empty() && is_known { Ok(()) } else { Err(format!("{findings:?}, {lag:?}")) }
+    }
+
+    /// The nodes whose processes have been dead or paused for this long.
+    fn absent_for(&self, time: Duration) -> Vec<i32> {
+        let absences = self.absences.lock().unwrap();
+        absences.iter().filter(|(_, absence)| **absence > time + CLOCK_ERROR_MAX).map(|(id, _)| (*id).into()).collect()
+    }
+
+    fn check_health(&self, health: &ClusterHealth, asked: Instant) {
+        let (findings, liveness) = (health.findings(), health.liveness());
+        for node in self.absent_for(asked.elapsed()) {
+            let names_it = |finding: &Finding| match finding {
+                Finding::BrokerDown { broker, .. } => *broker == node,
+                Finding::BrokersUnreachable { brokers, .. } => brokers.contains(&node),
+                _ => false,
+            };
+            assert!(findings.iter().any(names_it), "node {node} is absent, and the findings are {findings:?}");
+            assert_ne!(liveness.condition(node), BrokerCondition::Up);
+            let mut led = health.partitions.iter().filter(|it| it.leader.is_some() && it.isr.contains(&node));
+            let confirmed = led.find(|partition| liveness.confirms(&partition.isr));
+            assert!(confirmed.is_none(), "node {node} is absent, and said to be in sync in {confirmed:?}");
+        }
+        let absent = self.absent_for(asked.elapsed() + RESIGNATION_MAX);
+        let voters = absent.iter().filter(|node| **node <= self.controllers.into()).count();
+        if 2 * voters >= self.controllers.into() {
+            assert!(liveness.lacks_controller(), "nodes {absent:?} are absent, and the findings are {findings:?}");
+        }
+    }
+
+    fn check_lag(&self, group: &GroupLag, asked: Instant) {
+        let partitions = &group.topics.get(TOPIC).unwrap_or_else(|| panic!("the group is {group:?}")).partitions;
+        let (Lag { records, age, .. }, at_marker) = (partitions[&0].lag, partitions[&1].lag);
+        assert!(records.is_none_or(|records| records == 2), "two records are waiting, and the lag is {records:?}");
+        let least = asked.duration_since(self.appended.end).saturating_sub(CLOCK_ERROR_MAX);
+        let right = least..self.appended.start.elapsed() + CLOCK_ERROR_MAX;
+        assert!(age.is_none_or(|age| right.contains(&age)), "the record's age is in {right:?}, and not {age:?}");
+        let is_current = at_marker.records.is_none_or(|it| it == 0) && at_marker.age.is_none_or(|it| it.is_zero());
+        assert!(is_current, "only a marker is left, and the lag is {at_marker:?}");
+        let total = group.total();
+        assert_eq!(total.unknown_partition_count, total.unanswered_partition_count(), "a false cause in {group:?}");
+    }
+}
