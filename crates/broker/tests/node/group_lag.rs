@@ -107,9 +107,9 @@ fn lag_is_reported_for_the_groups_and_topics_that_the_client_may_describe() {
         client.share_heartbeat("waiting", ("one", 0), HIDDEN).await.unwrap().unwrap();
         assert_eq!(
             lags(&mut client, None, None).await,
-            ["hidden open=0", "readers hidden=6 open=6", "waiting", "workers open=3"]
+            ["hidden open=0", "readers hidden=6 open=6", "waiting hidden=-1", "workers open=3"]
         );
-        assert_eq!(lags(&mut client, None, Some(&[HIDDEN])).await, ["readers hidden=6", "waiting"]);
+        assert_eq!(lags(&mut client, None, Some(&[HIDDEN])).await, ["readers hidden=6", "waiting hidden=-1"]);
 
         hide(&mut client).await;
         assert_eq!(lags(&mut client, None, None).await, ["readers open=6", "waiting", "workers open=3"]);

@@ -87,9 +87,9 @@ pub(super) fn late_page(visit: &Visit, ready: LocalBoxFuture<'static, PageResult
             }
             Err(error) => (error.status, error_page(&visit, &error)),
         };
-        ui::rest_of_document(&frame(&visit), &page, status.as_u16()).into_string()
+        ui::rest_of_document(&frame(&visit), &page, status.as_u16())
     };
-    response(StatusCode::OK, &[(CONTENT_TYPE, HTML), UNBUFFERED], body::in_two_parts(beginning.into_string(), rest))
+    response(StatusCode::OK, &[(CONTENT_TYPE, HTML), UNBUFFERED], body::in_two_parts(beginning, rest))
 }
 
 fn section(visit: &Visit) -> Option<Section> {

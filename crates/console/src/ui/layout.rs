@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use maud::{DOCTYPE, Markup, PreEscaped, Render, html};
+use maud::{DOCTYPE, Markup, Render, html};
 
 use super::values::time_text;
 use super::{Tone, badge, name, notice};
@@ -181,29 +181,34 @@ pub(crate) fn document(frame: &Frame<'_>, page: &Page) -> Markup {
     }
 }
 
+const DOCUMENT_END: &str = "</body></html>";
+
 /// The beginning of a document whose page is not ready yet. [`rest_of_document`] hides its notice, and ends it.
-pub(crate) fn waiting_document(frame: &Frame<'_>, section: Option<Section>) -> Markup {
+pub(crate) fn waiting_document(frame: &Frame<'_>, section: Option<Section>) -> String {
     let detail = html! {
         "The page appears here as soon as it has answered. The " a href={ (frame.prefix) "/" } { "overview" }
         " says whether a node is missing."
     };
-    html! {
+    let whole = html! {
         (DOCTYPE)
-        (PreEscaped(r#"<html lang="en">"#))
-        head { (head(frame, "Waiting · Dohle")) }
-        (PreEscaped("<body>"))
-        (masthead(frame, section))
-        div #waiting role="status" { (notice(Tone::Neutral, "Waiting for the cluster…", detail)) }
-    }
+        html lang="en" {
+            head { (head(frame, "Waiting · Dohle")) }
+            body {
+                (masthead(frame, section))
+                div #waiting role="status" { (notice(Tone::Neutral, "Waiting for the cluster…", detail)) }
+            }
+        }
+    };
+    whole.into_string().trim_end_matches(DOCUMENT_END).to_owned()
 }
 
 /// What follows a [`waiting_document`]. `status` is the one that the response would have had.
-pub(crate) fn rest_of_document(frame: &Frame<'_>, page: &Page, status: u16) -> Markup {
-    html! {
+pub(crate) fn rest_of_document(frame: &Frame<'_>, page: &Page, status: u16) -> String {
+    let rest = html! {
         main #main tabindex="-1" data-title=(page.full_title()) data-status=(status) { (content(frame, page)) }
         (script(frame, page))
-        (PreEscaped("</body></html>"))
-    }
+    };
+    rest.into_string() + DOCUMENT_END
 }
 
 fn head(frame: &Frame<'_>, title: &str) -> Markup {
