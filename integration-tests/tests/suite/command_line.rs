@@ -102,7 +102,12 @@ fn status_names_what_is_wrong() -> Result<()> {
     ensure!(healthy.output.contains(&format!("{build} on brokers 1, 2, 3")), "{healthy:?}");
     nodes[3].kill();
     let said = wait_for("the failure", PATIENCE, || status(&nodes).ok().filter(|said| !said.status.success()))?;
-    ensure!(said.output.iter().any(|line| line.starts_with("- broker 3 is down: ")), "{said:?}");
+    // It is not known to be down until the controller has fenced it.
+    let has_line = |said: &Finished, start: &str| said.output.iter().any(|line| line.starts_with(start));
+    ensure!(has_line(&said, "- the state of broker 3, ") || has_line(&said, "- broker 3 is down: "), "{said:?}");
+    let said =
+        wait_for("the fencing", PATIENCE, || status(&nodes).ok().filter(|it| has_line(it, "- broker 3 is down: ")))?;
+    ensure!(!said.status.success(), "{said:?}");
     let nobody = dohle(&["status", "--bootstrap-server", &format!("localhost:{}", free_port())])?;
     ensure!(nobody.status.code() == Some(1) && nobody.output.is_empty() && nobody.errors.len() == 1, "{nobody:?}");
     let file = nodes.folder().join("client.properties");

@@ -223,16 +223,19 @@ fn every_panel_and_alert_finds_data(program: &Path) -> Result<()> {
     let compared = conditions.iter().filter_map(|alert| {
         [" > ", " < ", " == ", " != "].iter().find_map(|operator| Some(alert.rsplit_once(operator)?.0.to_owned()))
     });
+    let (panels, compared) = (panels()?, Vec::from_iter(compared));
+    ensure!(
+        panels.len() >= 27 && compared.len() == conditions.len(),
+        "expressions are missing: {panels:?}, {compared:?}"
+    );
     let is_about_queues = |expression: &String| expression.contains("sharegroup");
-    let (mut of_queues, expressions): (Vec<_>, Vec<_>) =
-        panels()?.into_iter().chain(compared).partition(is_about_queues);
+    let (mut of_queues, expressions): (Vec<_>, Vec<_>) = panels.into_iter().chain(compared).partition(is_about_queues);
     // These series exist only in trouble.
     let (of_offsets, mut expressions): (Vec<_>, Vec<_>) =
         expressions.into_iter().partition(|expression| expression.starts_with("dohle_group_"));
     // This alert must fire. The other one does so only after a minute.
     of_queues.retain(|expression| !expression.contains("given_up"));
     of_queues.extend(conditions.iter().filter(|alert| alert.contains("given_up")).cloned());
-    ensure!(expressions.len() > conditions.len() + 20, "expressions are missing: {expressions:?}");
     expressions.extend(GAUGES.iter().map(|metric| select(metric, STRIMZI)));
     expressions.extend(COUNTERS.iter().map(|metric| format!("irate({}[10s])", select(metric, STRIMZI))));
     let mut answers = Vec::new();
