@@ -43,9 +43,13 @@ impl SharePersister for ShareStatePersister {
         let earlier = self.read_summary(&key).await.map_err(group_error)?;
         self.initialize(&key, InitialState { state_epoch, start_offset }).await.map_err(group_error)?;
         if earlier != StateSummary::UNINITIALIZED {
-            sleep(LEASE).await;
+            self.outlast_leases().await;
         }
         Ok(())
+    }
+
+    async fn outlast_leases(&self) {
+        sleep(LEASE).await;
     }
 
     async fn state_epoch(&self, group_id: &Arc<str>, (topic_id, partition): Partition) -> Result<i32, GroupError> {
@@ -55,7 +59,7 @@ impl SharePersister for ShareStatePersister {
 
     async fn delete_state(&self, group_id: &Arc<str>, (topic_id, partition): Partition) -> Result<(), GroupError> {
         self.delete(&SharePartitionKey::new(Arc::clone(group_id), topic_id, partition)).await.map_err(group_error)?;
-        sleep(LEASE).await;
+        self.outlast_leases().await;
         Ok(())
     }
 }

@@ -8,8 +8,8 @@ use dohle_protocol::ApiKey;
 use dohle_protocol::messages::initialize_share_group_state_request::{self, InitializeStateData};
 use dohle_protocol::messages::write_share_group_state_request::{self, StateBatch, WriteStateData};
 use dohle_protocol::messages::{
-    InitializeShareGroupStateRequest, InitializeShareGroupStateResponse, ShareFetchResponse,
-    WriteShareGroupStateRequest, WriteShareGroupStateResponse,
+    DeleteGroupsRequest, DeleteGroupsResponse, InitializeShareGroupStateRequest, InitializeShareGroupStateResponse,
+    ShareFetchResponse, WriteShareGroupStateRequest, WriteShareGroupStateResponse,
 };
 use tokio::time::sleep;
 
@@ -27,7 +27,7 @@ const SETTINGS: &str = "auto.leader.rebalance.enable=false\nmin.insync.replicas=
     share.coordinator.state.topic.num.partitions=1\nshare.coordinator.state.topic.min.isr=1\n\
     broker.heartbeat.interval.ms=500\nbroker.session.timeout.ms=3000\n\
     group.share.record.lock.duration.ms=5000\ngroup.share.min.record.lock.duration.ms=5000\n\
-    group.share.delivery.count.limit=2\nunclean.leader.election.interval.ms=500\n";
+    offsets.topic.num.partitions=1\ngroup.share.delivery.count.limit=2\nunclean.leader.election.interval.ms=500\n";
 const RETRY: Duration = Duration::from_millis(50);
 
 /// Runs `work` with a connection to a node.
@@ -222,6 +222,34 @@ fn epoch_0_that_kafkas_coordinator_keeps_after_a_reset_is_not_taken_for_a_loss_o
     });
     produce(&mut cluster, 3, &["c"]);
     assert_eq!(work(&mut cluster, 3), ["c"]);
+}
+
+#[test]
+fn reset_after_an_interrupted_deletion_takes_effect() {
+    const OFFSETS: &str = "__consumer_offsets";
+    let mut cluster = cluster();
+    produce(&mut cluster, 2, &["a"]);
+    let network = Arc::clone(&cluster.network);
+    with_client(&mut cluster, 1, |mut coordinator| async move {
+        place(&mut coordinator, OFFSETS, &[1, 3]).await;
+        let mut worker = Worker::new(connect(&network, 2).await.unwrap(), "one").await;
+        let mut successor = connect(&network, 3).await.unwrap();
+        assert_eq!(worker.work(ACCEPT).await, ["a"]);
+        // The state is gone when the coordinator moves, but the leader's lease has not ended yet.
+        let request = DeleteGroupsRequest { groups_names: vec![GROUP.to_owned()] };
+        let deleting = coordinator.call(ApiKey::DeleteGroups, 2, &request);
+        let moving = async {
+            sleep(RETRY).await;
+            place(&mut successor, OFFSETS, &[3, 1]).await;
+        };
+        let (deleted, ()) = tokio::join!(deleting, moving);
+        let deleted: DeleteGroupsResponse = deleted.unwrap();
+        assert_ne!(deleted.results[0].error_code, 0);
+        while successor.alter_share_offset(GROUP, TOPIC, 0).await.unwrap().is_err() {
+            sleep(RETRY).await;
+        }
+        assert_eq!(worker.work(ACCEPT).await, ["a"]);
+    });
 }
 
 #[test]

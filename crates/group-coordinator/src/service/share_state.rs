@@ -143,9 +143,12 @@ impl GroupCoordinator {
 
     async fn initialize_partitions(
         &self,
-        Initialization { lock, state_epoch, offsets }: &Initialization,
+        Initialization { lock, state_epoch, offsets, follows_interruption }: &Initialization,
         persister: &impl SharePersister,
     ) -> Outcomes<Partition> {
+        if *follows_interruption {
+            persister.outlast_leases().await;
+        }
         let time_max = self.0.config.share_initialize_retry_interval;
         let calls: Vec<_> = (offsets.iter())
             .map(|&StartOffset { partition, offset, .. }| async move {

@@ -38,6 +38,8 @@ pub(crate) struct Initialization {
     pub(crate) lock: StateLock,
     pub(crate) state_epoch: i32,
     pub(crate) offsets: Vec<StartOffset>,
+    /// Whether an earlier change of these partitions was interrupted, and so may not have waited for their leaders.
+    pub(crate) follows_interruption: bool,
 }
 
 /// How an [`Initialization`] has ended.
@@ -168,13 +170,17 @@ impl ShareDraft<'_> {
     pub(super) fn start_initialization(&mut self, lock: StateLock, offsets: Vec<StartOffset>) -> Initialization {
         // An earlier attempt may still reach the share coordinator, and would discard the progress since this one. A
         // greater state epoch fences it.
-        if offsets.iter().any(|start| self.group.state_partitions.is_initializing(start.partition)) {
+        let state = &self.group.state_partitions;
+        let is_repeated = offsets.iter().any(|start| state.is_initializing(start.partition));
+        let follows_interruption =
+            is_repeated || offsets.iter().any(|start| state.deleting.contains_key(&start.partition.0));
+        if is_repeated {
             self.causes.push(Cause::new(RebalanceReason::InitializationRepeated));
             self.update_epoch();
         }
         self.update_state_partitions(|state| {
             offsets.iter().for_each(|start| state.start_initializing(start.partition, &start.topic));
         });
-        Initialization { lock, state_epoch: self.group.epoch().number, offsets }
+        Initialization { lock, state_epoch: self.group.epoch().number, offsets, follows_interruption }
     }
 }

@@ -21,6 +21,10 @@ pub trait SharePersister: Clone + Send + Sync + 'static {
         start_offset: i64,
     ) -> impl Future<Output = Result<(), GroupError>> + Send;
 
+    /// Waits until no leader relies on a state that was replaced or deleted before this call. The other calls do that
+    /// themselves, unless they are interrupted.
+    fn outlast_leases(&self) -> impl Future<Output = ()> + Send;
+
     /// Reads the state epoch of a share partition, which is 0 if it has no state.
     fn state_epoch(
         &self,

@@ -75,6 +75,8 @@ impl MemoryPersister {
 }
 
 impl SharePersister for MemoryPersister {
+    async fn outlast_leases(&self) {}
+
     async fn initialize_state(
         &self,
         _: &Arc<str>,
