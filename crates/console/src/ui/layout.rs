@@ -163,7 +163,7 @@ pub(crate) struct Frame<'a> {
     /// Whether the viewer has yet to log in. The frame then has no navigation, and does not name the cluster.
     pub(crate) is_locked: bool,
     pub(crate) is_read_only: bool,
-    /// The outcome of the change that led here: a [`notice`](super::notice), often with a
+    /// The outcome of the change that led here: a [`notice`], often with a
     /// [`command`](super::command()).
     pub(crate) notice: Option<Markup>,
     /// When the page was made, in milliseconds since 1970.

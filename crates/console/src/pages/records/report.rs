@@ -29,7 +29,7 @@ impl Report {
     /// `ending` is `None` while the scan runs. `shown` counts the rows of the page.
     pub(super) fn of_scan(view: &View, scan: &Scan, ending: Option<Ending>, shown: usize) -> Self {
         let (cursor, (passed, total), findings) = (scan.cursor(), scan.progress(), &scan.selector.findings);
-        let (is_search, failures) = (view.selection.filter.is_some(), findings.failures());
+        let (is_search, mut failures) = (view.selection.filter.is_some(), findings.failures());
         let next_page = view.url().with("cursor", &cursor);
         let is_interrupted = matches!(ending, None | Some(Ending::TimeLimit | Ending::SizeLimit));
         let stream = (is_search && is_interrupted).then(|| {
@@ -50,7 +50,10 @@ impl Report {
             Some(Ending::Exhausted) if !failures.is_empty() => Some(ui::notice(
                 Tone::Warning,
                 "These are not all records",
-                html! { @if is_search { (searched) } (go_on("Try the missing partitions again")) },
+                html! {
+                    @for failure in std::mem::take(&mut failures) { p { (failure) } }
+                    @if is_search { (searched) } (go_on("Try the missing partitions again"))
+                },
             )),
             Some(Ending::Exhausted) => is_search.then(|| html! { p { "The search has reached the end. " (searched) } }),
             Some(Ending::Full) => {
@@ -139,7 +142,9 @@ impl Report {
                 @if let Some(outcome) = &self.outcome { (outcome) }
             }
             div.stack #reading-failures hidden[self.failures.is_empty()] {
-                @for failure in &self.failures { (ui::notice(Tone::Bad, failure, "")) }
+                @if !self.failures.is_empty() {
+                    (ui::notice(Tone::Bad, "Records are missing", html! { @for it in &self.failures { p { (it) } } }))
+                }
             }
             div.stack #reading-notes hidden[self.notes.is_empty()] {
                 @for note in &self.notes { (ui::notice(Tone::Info, note, "")) }
