@@ -177,6 +177,10 @@ impl ShareDraft<'_> {
         if is_repeated {
             self.causes.push(Cause::new(RebalanceReason::InitializationRepeated));
             self.update_epoch();
+        } else if offsets.iter().any(|start| state.is_initialized(start.partition)) {
+            // The present state may have the group's epoch, and a leader may still write it for a former member.
+            let epoch = self.group.epoch.clone();
+            self.write(ShareRecord::Epoch(Some(GroupEpoch { number: epoch.number.saturating_add(1), ..epoch })));
         }
         self.update_state_partitions(|state| {
             offsets.iter().for_each(|start| state.start_initializing(start.partition, &start.topic));

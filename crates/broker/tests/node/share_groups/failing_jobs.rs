@@ -67,7 +67,6 @@ fn worker_that_keeps_its_session_follows_each_reset_at_once() {
         produce(&mut client, 0..2).await;
         let mut worker = Worker::join(&world, "one").await;
         client.share_heartbeat(GROUP, (worker.id, -1), TOPIC).await.unwrap().unwrap();
-        // Without a new member in between, the resets have the same state epoch.
         for _ in 0..3 {
             assert_eq!(worker.fetch().await, [(0, 1), (1, 1)]);
             assert_eq!(worker.acknowledge(&each(0..2, ACCEPT)).await, Ok(()));

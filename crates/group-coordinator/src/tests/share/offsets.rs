@@ -51,7 +51,9 @@ async fn altering_reports_each_partition_by_itself() {
 async fn altering_fences_the_state_that_former_members_had() {
     let (service, _) = empty_group().await;
     service.alter(&[("jobs", 1, 9)]).await;
-    assert_eq!(service.persister.of(JOBS), [(1, -1), (3, 9)]);
+    assert_eq!(service.persister.of(JOBS), [(1, -1), (4, 9)]);
+    service.alter(&[("jobs", 1, 0)]).await;
+    assert_eq!(service.persister.of(JOBS), [(1, -1), (5, 0)]);
 }
 
 #[tokio::test(start_paused = true)]
