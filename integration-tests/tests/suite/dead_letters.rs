@@ -29,6 +29,7 @@ pub(crate) fn trials() -> Vec<Trial> {
     vec![
         trial("records_are_listed_and_sent_again_with_keys_and_headers", listed_and_sent),
         trial("letters_without_a_record_are_named_and_skipped", skipped),
+        trial("new_record_at_the_offset_of_a_sent_one_is_sent_too", offset_used_again),
         trial("each_record_goes_once_through_kills_and_rival_commands", once),
     ]
 }
@@ -194,6 +195,21 @@ fn skipped(queue: &Queue) -> Result<()> {
         queue.observer.topic_config("jobs", "max.message.bytes").ok().filter(|it| it != "1000")
     })?;
     has(&queue.run(&format!("{RESEND} jobs:0:5"))?, &["Sent 1 record again."])
+}
+
+fn offset_used_again(queue: &Queue) -> Result<()> {
+    queue.observer.send("jobs", 0, [(None, "old".to_owned())], &[])?;
+    queue.add_letters("workers", "jobs", [(0, 0, "-")])?;
+    has(&queue.run(RESEND)?, &["Sent 1 record again."])?;
+    queue.observer.delete_topic("jobs")?;
+    wait_for("the deletion", PATIENCE, || queue.observer.topics().ok().filter(|it| !it.contains_key("jobs")))?;
+    queue.observer.create_topic("jobs", 1, &[])?;
+    queue.produce("jobs", "a=b\t-\tnew\n")?;
+    for summary in ["Sent 1 record again.", "Sent 0 records again."] {
+        queue.add_letters("workers", "jobs", [(0, 0, "-")])?;
+        has(&queue.run(RESEND)?, &[summary])?;
+    }
+    same("the values", &["new".to_owned()], &queue.values(0, 1)?)
 }
 
 fn once(queue: &Queue) -> Result<()> {

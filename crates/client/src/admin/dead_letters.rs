@@ -97,6 +97,7 @@ impl Admin {
         letter::remove_duplicates(&mut listed.letters);
         listed.journal_log = TopicLog::open(&self.cluster, &listed.journal_topic(), limits.unpacked_bytes_max).await?;
         listed.read_journal().await?;
+        listed.identify_later_letters().await?;
         Ok(listed)
     }
 }
@@ -143,7 +144,24 @@ impl DeadLetters {
             return Ok(LetterContent::Gone);
         }
         let copy = self.log.record_at(letter.place.0, letter.place.1).await?;
+        let copy = copy.filter(|copy| letter::checksum(copy).is_some());
         Ok(copy.map_or(LetterContent::Gone, |copy| LetterContent::Copy(Record { headers: Vec::new(), ..copy })))
+    }
+
+    /// Takes the checksum from the record if a letter has no copy, and is newer than the sending of its offset. Only
+    /// the record shows whether that letter is a duplicate, or the offset was given to another record.
+    async fn identify_later_letters(&mut self) -> Result<(), ClientError> {
+        let mut letters = std::mem::take(&mut self.letters);
+        for letter in &mut letters {
+            if letter.checksum.is_none()
+                && self.journal.is_announced_before(letter)
+                && let LetterContent::Original(record) = self.content(letter).await?
+            {
+                letter.checksum = letter::checksum(&record);
+            }
+        }
+        self.letters = letters;
+        Ok(())
     }
 
     /// The log of a record, if its topic and its partition exist.
@@ -181,7 +199,7 @@ impl DeadLetters {
         let Some(log) = &mut self.journal_log else { return Ok(()) };
         let mut rest = self.journal_offset..log.offsets(0).await?.end;
         while let Some(records) = log.next_records(0, &mut rest).await? {
-            for Record { offset, key, value, .. } in records {
+            for Record { offset, timestamp, key, value, .. } in records {
                 let entry = value.and_then(|value| journal::Entry::parse(std::str::from_utf8(&value).ok()?));
                 let Some(entry) = entry else {
                     let text = format!(
@@ -192,7 +210,7 @@ impl DeadLetters {
                     return Err(ClientError::refused(ErrorCode::InvalidRecord.code(), Some(&text)));
                 };
                 if key.is_some_and(|key| key == self.group) {
-                    self.journal.apply(entry);
+                    self.journal.apply(entry, timestamp);
                 }
             }
         }

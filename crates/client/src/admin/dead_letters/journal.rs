@@ -3,7 +3,7 @@
 //! An entry announces each batch before it is sent, and another one ends it. The first announcement of a letter counts,
 //! so commands that run at the same time agree on who sends it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 
 use super::letter::{DeadLetter, is_same_record};
@@ -103,8 +103,8 @@ pub(super) struct Journal {
     claims: BTreeMap<String, BTreeMap<i32, Claims>>,
     /// The announcements that count and have not ended, by their producer ids.
     open: BTreeMap<i64, Announcement>,
-    /// The producer ids of all announcements. One is written twice if its response is lost.
-    announced: BTreeSet<i64>,
+    /// The times of all announcements, by their producer ids. One is written twice if its response is lost.
+    announced: BTreeMap<i64, i64>,
 }
 
 fn claim_of(claims: &Claims, (offset, checksum): LetterId) -> Option<i64> {
@@ -113,9 +113,10 @@ fn claim_of(claims: &Claims, (offset, checksum): LetterId) -> Option<i64> {
 }
 
 impl Journal {
-    pub(super) fn apply(&mut self, entry: Entry) {
+    pub(super) fn apply(&mut self, entry: Entry, timestamp_ms: i64) {
         match entry {
-            Entry::Sending(batch) if self.announced.insert(batch.producer_id) => {
+            Entry::Sending(batch) if !self.announced.contains_key(&batch.producer_id) => {
+                self.announced.insert(batch.producer_id, timestamp_ms);
                 let claims = self.claims.entry(batch.topic.clone()).or_default().entry(batch.partition).or_default();
                 if batch.letters.iter().all(|letter| claim_of(claims, *letter).is_none()) {
                     claims.extend(batch.letters.iter().map(|letter| (*letter, batch.producer_id)));
@@ -145,6 +146,12 @@ impl Journal {
         }
     }
 
+    /// Whether the offset of a letter was announced before the letter was written.
+    pub(super) fn is_announced_before(&self, letter: &DeadLetter) -> bool {
+        let announced_ms = self.producer_of(letter).and_then(|producer_id| self.announced.get(&producer_id));
+        announced_ms.is_some_and(|announced_ms| *announced_ms < letter.timestamp_ms)
+    }
+
     /// The announcement of a letter that is being sent.
     pub(super) fn announcement_of(&self, letter: &DeadLetter) -> Option<&Announcement> {
         self.open.get(&self.producer_of(letter)?)
@@ -160,7 +167,7 @@ mod tests {
     /// The states of the offsets 1 to 3 after some entries.
     fn states(entries: &[&str]) -> [LetterState; 3] {
         let mut journal = Journal::default();
-        entries.iter().for_each(|entry| journal.apply(Entry::parse(entry).unwrap()));
+        entries.iter().for_each(|entry| journal.apply(Entry::parse(entry).unwrap(), 0));
         [1, 2, 3].map(|offset| journal.state(&letter(offset, None)))
     }
 
@@ -190,7 +197,7 @@ mod tests {
     #[test]
     fn other_record_at_the_offset_of_a_sent_one_waits() {
         let (mut journal, sent) = (Journal::default(), letter(1, Some("old")));
-        journal.apply(Entry::parse(&format!("sending 7 jobs 0 10 1/{}", sent.checksum.unwrap())).unwrap());
+        journal.apply(Entry::parse(&format!("sending 7 jobs 0 10 1/{}", sent.checksum.unwrap())).unwrap(), 0);
         let states = [sent, letter(1, None), letter(1, Some("new"))].map(|letter| journal.state(&letter));
         assert_eq!(states, [Sending, Sending, Waiting]);
     }

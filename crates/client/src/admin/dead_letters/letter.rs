@@ -64,7 +64,7 @@ pub struct DeadLetter {
     pub delivery_count: Option<i16>,
     /// Why the record was given up. It may be any text.
     pub cause: String,
-    /// The checksum of the key and the value, if they were copied. An offset alone does not identify a record, because
+    /// The checksum of the key and the value, if they are known. An offset alone does not identify a record, because
     /// a topic can be created again, and a log can lose its end.
     pub(super) checksum: Option<u32>,
     /// Its own partition and offset in the dead-letter topic.
@@ -98,7 +98,8 @@ impl DeadLetter {
     }
 }
 
-fn checksum(Record { key, value, .. }: &Record) -> Option<u32> {
+/// `None` if a record has neither a key nor a value.
+pub(super) fn checksum(Record { key, value, .. }: &Record) -> Option<u32> {
     let of_key = crc32c::crc32c(key.as_deref().unwrap_or_default());
     (key.is_some() || value.is_some()).then(|| crc32c::crc32c_append(!of_key, value.as_deref().unwrap_or_default()))
 }

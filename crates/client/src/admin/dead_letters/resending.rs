@@ -16,7 +16,7 @@ use dohle_seams::WallClock;
 use dohle_seams::live::LiveClock;
 
 use super::journal::{Announcement, Entry, LetterId, id_of};
-use super::letter::is_same_record;
+use super::letter::{checksum, is_same_record};
 use super::topic_log::TopicLog;
 use super::{DeadLetter, DeadLetters, LetterContent, LetterState, RecordName};
 use crate::admin::{Execution, NewTopic, counted, only};
@@ -202,7 +202,8 @@ impl DeadLetters {
                 return Ok(None);
             }
         };
-        Ok(Some(Outgoing { letter: letter.clone(), record: detached(record), is_copy }))
+        let letter = DeadLetter { checksum: checksum(&record), ..letter.clone() };
+        Ok(Some(Outgoing { letter, record: detached(record), is_copy }))
     }
 
     /// Sends an announced batch, and notes its end.
