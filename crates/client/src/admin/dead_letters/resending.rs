@@ -167,14 +167,8 @@ impl DeadLetters {
         record: &RecordName,
         progress: &mut Progress<'_>,
     ) -> Result<(), ClientError> {
-        let Announcement { producer_id, partition, end_offset, .. } = *announcement;
-        let source = self.source_of(record).await?.ok_or_else(unanswered)?;
-        // The leader alone would not do: it forgets a producer after `producer.id.expiration.ms`.
-        let mut rest = end_offset..source.offsets(partition).await?.end;
-        while let Some((_, batch)) = source.next_batch(partition, &mut rest).await? {
-            if batch.header.producer_id == producer_id {
-                return self.add_to_journal(Entry::Ended(producer_id, Vec::new())).await;
-            }
+        if let Some(unsent) = self.missing_from_partition(announcement, record).await? {
+            return self.add_to_journal(Entry::Ended(announcement.producer_id, unsent)).await;
         }
         let mut batch = Vec::new();
         for &(offset, checksum) in &announcement.letters {
@@ -187,6 +181,32 @@ impl DeadLetters {
             }
         }
         self.send(announcement, &batch, progress).await
+    }
+
+    /// Looks for the batch of an announcement, and returns the letters that it lacks. `None` if it has not arrived.
+    /// `record` is one of its records.
+    async fn missing_from_partition(
+        &mut self,
+        announcement: &Announcement,
+        record: &RecordName,
+    ) -> Result<Option<Vec<LetterId>>, ClientError> {
+        let Announcement { producer_id, partition, end_offset, .. } = *announcement;
+        let source = self.source_of(record).await?.ok_or_else(unanswered)?;
+        // The leader alone would not do: it forgets a producer after `producer.id.expiration.ms`.
+        let mut rest = end_offset..source.offsets(partition).await?.end;
+        while let Some((_, batch)) = source.next_batch(partition, &mut rest).await? {
+            if batch.header.producer_id != producer_id {
+                continue;
+            }
+            // Compaction removes records from a batch, but leaves its offsets.
+            let sent = batch.header.last_offset() - batch.header.base_offset + 1;
+            if usize::try_from(sent) == Ok(announcement.letters.len()) {
+                return Ok(Some(Vec::new()));
+            }
+            let checksums = source.unpack(partition, &batch)?.iter().map(checksum).collect::<Vec<_>>();
+            return Ok(Some(left_out(&announcement.letters, &checksums)));
+        }
+        Ok(None)
     }
 
     async fn load(
@@ -225,7 +245,14 @@ impl DeadLetters {
             Ok(()) => batch,
             // The leader has a batch of this producer that has other records than are left now.
             Err(error) if error.code() == Some(ErrorCode::OutOfOrderSequenceNumber) => {
-                return self.add_to_journal(Entry::Ended(producer_id, Vec::new())).await;
+                let cluster = self.admin.cluster.operation("fetch");
+                loop {
+                    if let Some(unsent) = self.missing_from_partition(announcement, &batch[0].letter.record).await? {
+                        return self.add_to_journal(Entry::Ended(producer_id, unsent)).await;
+                    }
+                    // That batch is found only once it is committed.
+                    cluster.wait_after(&error).await?;
+                }
             }
             Err(error) if is_due_to_records(&error) => {
                 if let [outgoing] = batch {
@@ -273,6 +300,13 @@ impl DeadLetters {
     }
 }
 
+/// The announced letters that are not among the records of a batch, which have these checksums. A command that resumes
+/// a batch leaves out the letters that it has not listed, and keeps the order of the others.
+fn left_out(announced: &[LetterId], sent: &[Option<u32>]) -> Vec<LetterId> {
+    let mut sent = sent.iter().peekable();
+    announced.iter().copied().filter(|(_, checksum)| sent.next_if_eq(&checksum).is_none()).collect()
+}
+
 /// A record that keeps no response and no other record in memory.
 fn detached(record: Record) -> Record {
     let copy = |bytes: Option<Bytes>| bytes.map(|bytes| Bytes::copy_from_slice(&bytes));
@@ -309,5 +343,17 @@ async fn append(cluster: &Cluster, topic: &str, partition: i32, batch: Bytes) ->
             _ if error.is_transient() => cluster.wait_after(&error).await?,
             _ => return Err(error),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::left_out;
+
+    #[test]
+    fn letters_that_a_shorter_batch_lacks_are_not_taken_for_sent() {
+        let announced = [(1, Some(7)), (2, Some(8)), (3, Some(7)), (4, None)];
+        assert_eq!(left_out(&announced, &[Some(8), Some(7)]), [(1, Some(7)), (4, None)]);
+        assert_eq!(left_out(&announced, &[Some(7), None]), [(2, Some(8)), (3, Some(7))]);
     }
 }

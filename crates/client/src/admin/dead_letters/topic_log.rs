@@ -125,7 +125,7 @@ impl TopicLog {
         Ok(records.binary_search_by_key(&offset, |record| record.offset).ok().map(|at| records[at].clone()))
     }
 
-    fn unpack(&self, partition: i32, batch: &FetchedBatch) -> Result<Vec<Record>, ClientError> {
+    pub(super) fn unpack(&self, partition: i32, batch: &FetchedBatch) -> Result<Vec<Record>, ClientError> {
         let reason = match records_within(&batch.bytes, self.unpacked_bytes_max) {
             _ if !crc_is_right(&batch.bytes) => "its checksum is wrong".to_owned(),
             Ok(_) if batch.header.is_control() => return Ok(Vec::new()),
